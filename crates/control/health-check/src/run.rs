@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use evenkeel_config::{Check, PoolProtocol, ProbeSpec};
+use evenkeel_config::{Check, ProbeSpec};
 use evenkeel_health::Outcome;
 use evenkeel_http1::ResponseDefect;
 use evenkeel_net::{DialError, RelayedStream, Socket, WorkerDialer, connect, connect_tls};
@@ -231,7 +231,7 @@ async fn check_over(
     transport: impl Transport,
 ) -> Result<(), ProbeError> {
     let Some(peer) = &call.tls else {
-        return check(spec, probe, call, transport, spec.protocol == PoolProtocol::Http2).await;
+        return check(spec, probe, call, transport, spec.protocol.requires_http2()).await;
     };
     let secured = connect_tls(transport, peer).await.map_err(|error| {
         spec.live.set_error(error.detail().map(|what| ErrorDetail { reason: error.reason, what }));
@@ -239,7 +239,7 @@ async fn check_over(
     });
     let secured = secured?;
     let is_http2 =
-        spec.protocol == PoolProtocol::Http2 || secured.get_ref().1.alpn_protocol() == Some(b"h2");
+        spec.protocol.requires_http2() || secured.get_ref().1.alpn_protocol() == Some(b"h2");
     check(spec, probe, call, secured, is_http2).await?;
     // With a bare handshake, the target may still reject our certificate.
     let has_received_data = !matches!(probe.check, Check::Tcp | Check::Tls);

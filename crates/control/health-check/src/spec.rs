@@ -152,10 +152,11 @@ fn tls_connector(
 ) -> Option<Arc<TlsConnector>> {
     if let Some(tls) = probe.own_tls.as_ref().filter(|_| !negotiates_tls(&probe.check)) {
         let own = tls.tls_connector(&target.address);
-        let is_http2 = matches!(
-            (&probe.check, protocol),
-            (Check::Grpc { .. }, _) | (Check::Http(_), PoolProtocol::Http2)
-        );
+        let is_http2 = match probe.check {
+            Check::Grpc { .. } => true,
+            Check::Http(_) => protocol.requires_http2(),
+            _ => false,
+        };
         return Some(Arc::new(if is_http2 { own.with_alpn("h2") } else { own }));
     }
     let own = target.peer.as_ref().filter(|_| probe.tls);

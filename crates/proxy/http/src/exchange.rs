@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 
-use evenkeel_config::{PoolProtocol, Route};
+use evenkeel_config::Route;
 use evenkeel_http1::{Framing, Head, RequestInfo};
 use evenkeel_net::DrainSignal;
 use evenkeel_net::rt::{self, Instant};
@@ -28,9 +28,8 @@ use crate::sources::delivery::ResponseSource;
 use crate::sources::pool::PoolSource;
 use crate::sources::{file, local};
 use crate::upstream::attempt::{Attempt, AttemptContext, AttemptError};
-use crate::upstream::connect::ConnectOptions;
+use crate::upstream::connect::{ConnectOptions, Connector};
 use crate::upstream::connection::Upstream;
-use crate::upstream::h2::StreamNeeds;
 use crate::upstream::hedge::{Hedge, RaceOutcome};
 use crate::upstream::idle_pool::ReuseCheck;
 use crate::upstream::wait_clock::WaitClock;
@@ -230,7 +229,7 @@ impl Exchange<'_> {
     /// pool uses HTTP/2.
     fn needs_downgrade(&self, pool: &Pool) -> bool {
         self.request.connection_auth == Some(ConnectionAuth::Handshake)
-            && (self.client.is_stream() || pool.config.protocol == PoolProtocol::Http2)
+            && (self.client.is_stream() || !pool.config.protocol.allows_http1())
     }
 
     /// Sends the request to one target, over an idle connection if there is one. If that turns out
@@ -275,28 +274,35 @@ impl Exchange<'_> {
     async fn connect(&mut self, lease: &Lease, fresh: bool) -> Result<Option<Upstream>, Reason> {
         self.shared.server_names.assign(lease, &self.request.outgoing);
         let reuse_check = self.reuse_check(lease);
-        let existing = self.pinned.as_mut().filter(|pinned| pinned.target == lease.id());
-        let existing = existing.and_then(|pinned| pinned.upstream.take()).filter(|_| !fresh);
-        match existing
-            .and_then(|existing| existing.try_reuse(lease, reuse_check != ReuseCheck::Runtime))
+
+        if let Some(pinned) = self.pinned.as_mut().filter(|pinned| pinned.target == lease.id())
+            && let Some(upstream) = pinned.upstream.take()
+            && !fresh
+            && let Some(upstream) = upstream.try_reuse(lease, reuse_check != ReuseCheck::Runtime)
         {
-            Some(existing) => Ok(Some(existing)),
-            None => {
-                let http1 =
-                    self.request.upgrade || (self.is_pinned() && self.request.grpc.is_none());
-                let stream = StreamNeeds::of_request(self.request);
-                let fresh = fresh || self.is_pinned();
-                let websocket = self.request.upgrade
-                    && self.request.outgoing.get("sec-websocket-key").is_some();
-                let needs = ConnectOptions { fresh, reuse_check, http1, websocket, stream };
-                if lease.destination().forwards_client_addr() {
-                    let connecting =
-                        self.shared.connect_for_client(self.admitted, lease, self.client, needs);
-                    // Boxed, so that it does not enlarge the future of every request.
-                    return Box::pin(connecting).await;
-                }
-                self.shared.connect(lease, self.client, needs).await
-            }
+            return Ok(Some(upstream));
+        }
+
+        let request = &*self.request;
+        let options = ConnectOptions {
+            fresh: fresh || self.is_pinned(),
+            reuse_check,
+            http1: request.upgrade || (self.is_pinned() && request.grpc.is_none()),
+            websocket: request.upgrade && request.outgoing.get("sec-websocket-key").is_some(),
+            has_body: request.framing != Framing::None || request.body.is_some() || request.upgrade,
+        };
+        let client = lease.destination().forwards_client_addr().then_some(self.admitted);
+        let connector =
+            Connector { shared: self.shared, lease, head: &request.outgoing, client, options };
+        if let Some(upstream) = connector.try_get() {
+            return Ok(Some(upstream));
+        }
+
+        let to = self.admitted.destination_for(lease, || self.client.local_addr());
+        let opening = pin!(connector.open(&to));
+        match rt::either(opening, self.client.disconnected()).await {
+            rt::Either::Left(upstream) => upstream.map(Some),
+            rt::Either::Right(()) => Ok(None),
         }
     }
 

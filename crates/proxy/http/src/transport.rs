@@ -15,7 +15,7 @@ use crate::body::framing::BodyDecoder;
 
 /// The client's or the target's side. Dropping it resets a stream that is incomplete.
 #[derive(Debug)]
-pub(crate) enum Transport<S> {
+pub(crate) enum Transport<S: ?Sized> {
     /// A connection, which carries one message after another as text.
     Http1(Stream),
     /// A stream of a shared connection, which carries one request and its response as frames.
@@ -23,7 +23,7 @@ pub(crate) enum Transport<S> {
 }
 
 /// A stream that carries one request and its response as frames.
-pub(crate) trait FrameStream: FrameSource + FrameSink + 'static {
+pub(crate) trait FrameStream: FrameSource + FrameSink + AsEndpoints + 'static {
     /// Whether its connection leads through a tunnel.
     fn is_tunnelled(&self) -> bool;
     fn byte_counts(&self) -> &ByteCounts;
@@ -33,6 +33,22 @@ pub(crate) trait FrameStream: FrameSource + FrameSink + 'static {
     fn is_cancelled(&self) -> bool;
     /// Ends our direction after a protocol switch.
     fn poll_finish(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>>;
+}
+
+/// The two directions of a stream. Generic code cannot coerce a type that may be a trait object.
+pub(crate) trait AsEndpoints {
+    fn as_source(&self) -> &dyn FrameSource;
+    fn as_sink(&self) -> &dyn FrameSink;
+}
+
+impl<S: FrameSource + FrameSink> AsEndpoints for S {
+    fn as_source(&self) -> &dyn FrameSource {
+        self
+    }
+
+    fn as_sink(&self) -> &dyn FrameSink {
+        self
+    }
 }
 
 /// The traffic of a stream: its payload, and its heads and trailers as HTTP/1 text.
@@ -52,7 +68,7 @@ impl ByteCounts {
     }
 }
 
-impl<S: FrameStream> Transport<S> {
+impl<S: FrameStream + ?Sized> Transport<S> {
     /// The connection, if it belongs to this side alone.
     #[inline]
     pub(crate) fn http1(&self) -> Option<&Stream> {
@@ -64,7 +80,7 @@ impl<S: FrameStream> Transport<S> {
     pub(crate) fn source<'s>(&'s self, buffer: &'s mut Buffer) -> BodySource<'s> {
         let input = match self {
             Self::Http1(stream) => BodyInput::Http1(stream),
-            Self::Frames(stream) => BodyInput::Frames(&**stream),
+            Self::Frames(stream) => BodyInput::Frames(stream.as_source()),
         };
         BodySource { input, buffer }
     }
@@ -74,7 +90,7 @@ impl<S: FrameStream> Transport<S> {
     pub(crate) fn sink(&self) -> BodySink<'_> {
         match self {
             Self::Http1(stream) => BodySink::Http1(stream),
-            Self::Frames(stream) => BodySink::Frames(&**stream),
+            Self::Frames(stream) => BodySink::Frames(stream.as_sink()),
         }
     }
 
@@ -152,9 +168,9 @@ impl<S: FrameStream> Transport<S> {
 
 /// The data frames of a stream as bytes, which is how HTTP/2 carries a WebSocket (RFC 8441).
 #[derive(Debug)]
-struct DataFrames<S>(Rc<S>);
+struct DataFrames<S: ?Sized>(Rc<S>);
 
-impl<S: FrameStream> VirtualStream for DataFrames<S> {
+impl<S: FrameStream + ?Sized> VirtualStream for DataFrames<S> {
     fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         if space.is_empty() {
             return Poll::Ready(Ok(0));

@@ -12,7 +12,6 @@ use std::task::Poll;
 use std::time::Instant;
 
 use evenkeel_balance::{Algorithm, AttemptOutcome, TargetIndex};
-use evenkeel_config::PoolProtocol;
 use evenkeel_health::{Outcome, TimeoutCause};
 use evenkeel_http1::{GrpcStatus, Head, ResponseDefect};
 use evenkeel_tls::TlsConnector;
@@ -366,7 +365,7 @@ impl Lease {
         }
         let target = self.target();
         let may_have_any = target.peer.is_some()
-            || self.pool.config.protocol != PoolProtocol::Http1
+            || !self.pool.config.protocol.requires_http1()
             || target.live.has_response_error();
         if may_have_any && target.live.set_error(error) {
             self.report(Observation::ErrorChanged);

@@ -11,7 +11,7 @@ use evenkeel_balance::{
 };
 use evenkeel_config::edit::AdminState;
 use evenkeel_config::{
-    Action, AffinitySource, EligibleTarget, PoolProtocol, ReplicationRole, Service, SourceAddr,
+    Action, AffinitySource, EligibleTarget, ReplicationRole, Service, SourceAddr,
 };
 use evenkeel_health::HealthState;
 use evenkeel_types::{AgentId, Destination, DialAddr, IdMap, PoolName, Reason, TargetAddr};
@@ -355,7 +355,7 @@ fn build_target(
     if let Some(peer) = &member.peer {
         destination = destination.with_settings_hash(peer.config_id());
     }
-    if pool.config.protocol != PoolProtocol::Http1 {
+    if !pool.config.protocol.requires_http1() {
         destination = destination.with_settings_hash(pool.config.protocol as u64);
     }
     let is_proved = member.live.is_proved();

@@ -3,7 +3,6 @@
 //! A split avoids pools that are known to be down. But without probes, a pool's last target is never
 //! taken out, because only requests can show that it has recovered.
 
-use evenkeel_config::PoolProtocol;
 use evenkeel_http1::HeaderScratch;
 use evenkeel_state::{RouteAction, TargetSelector};
 use evenkeel_types::{ClientAddr, Reason};
@@ -52,8 +51,7 @@ impl Exchange<'_> {
             return None;
         }
         // A head for an HTTP/1 pool lacks the `TE` that gRPC servers require.
-        let [had_te, needs_te] =
-            [failed, pool].map(|pool| pool.config.protocol != PoolProtocol::Http1);
+        let [had_te, needs_te] = [failed, pool].map(|pool| pool.config.protocol.allows_http2());
         if request.grpc.is_some() && needs_te && !had_te {
             return None;
         }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use evenkeel_config::PoolProtocol;
 use evenkeel_http1::{HeadRules, ResponseDefect};
 use evenkeel_state::{ErrorDetail, Lease};
 use evenkeel_types::Reason;
@@ -68,7 +67,7 @@ fn head_defect(unparsed: &[u8], context: &ResponseContext) -> ResponseDefect {
 /// a server that crashes, which is the likely cause once the target has responded to any request.
 fn silence(lease: &Lease, target: &Upstream) -> Option<ResponseDefect> {
     let stream = &target.transport;
-    let is_suspect = lease.pool().config.protocol == PoolProtocol::Http1
+    let is_suspect = lease.pool().config.protocol.requires_http1()
         && !target.reused
         && !stream.is_tunnelled()
         && !lease.target().live.has_responded();

@@ -11,17 +11,17 @@ use evenkeel_state::{ByteMeter, Lease, ServerName};
 use evenkeel_types::TargetAddr;
 
 use crate::transport::Transport;
-use crate::upstream::h2::H2Stream;
+use crate::upstream::target_stream::TargetStream;
 
 /// How long after it was opened a tunnel stream is reused for further requests. On a busy tunnel
 /// this saves most of the per-stream work. It is short enough that requests still follow the best
 /// path to their agent, do not delay a migration, and still measure the agent's load.
 pub(crate) const STREAM_REUSE_PERIOD: Duration = Duration::from_millis(100);
 
-/// A connection to a target, new or reused, or a stream of an HTTP/2 connection.
+/// A connection to a target, new or reused, or a stream of another protocol.
 #[derive(Debug)]
 pub(crate) struct Upstream {
-    pub(crate) transport: Transport<H2Stream>,
+    pub(crate) transport: Transport<dyn TargetStream>,
     /// How much of its traffic has been counted.
     meter: ByteMeter,
     /// It has served an earlier request.
@@ -41,7 +41,7 @@ pub(crate) struct Upstream {
     pub(crate) reuse_until: Option<Instant>,
 }
 
-impl Transport<H2Stream> {
+impl Transport<dyn TargetStream> {
     /// The connection, which may be shared.
     #[inline]
     pub(crate) fn connection(&self) -> &Stream {
@@ -75,7 +75,7 @@ impl Upstream {
     }
 
     /// A stream for one request. `reused`: its connection has served an earlier one.
-    pub(crate) fn of_stream(stream: H2Stream, reused: bool) -> Self {
+    pub(crate) fn of_stream(stream: impl TargetStream, reused: bool) -> Self {
         Self {
             transport: Transport::Frames(Rc::new(stream)),
             meter: ByteMeter::default(),

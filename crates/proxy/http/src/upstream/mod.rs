@@ -12,4 +12,5 @@ pub(crate) mod read_failure;
 pub(crate) mod receive;
 pub(crate) mod server_names;
 pub(crate) mod subrequest;
+pub(crate) mod target_stream;
 pub(crate) mod wait_clock;

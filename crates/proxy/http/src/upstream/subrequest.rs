@@ -9,10 +9,9 @@ use std::future::poll_fn;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
-use evenkeel_config::PoolProtocol;
 use evenkeel_http1::{Head, Method, ParseProgress, RequestInfo, Version};
+use evenkeel_net::Buffer;
 use evenkeel_net::rt::{self, Instant};
-use evenkeel_net::{Buffer, dial_with_tls};
 use evenkeel_state::{AttemptFailure, Lease, RetryDecision, SendState, TargetSelector, Worker};
 use evenkeel_types::{ClientAddr, PoolName, Reason};
 
@@ -21,8 +20,8 @@ use crate::body::reader::{BodyReader, ReadOptions, TransferError};
 use crate::body::transfer::Transfer;
 use crate::message::response::{Response, ResponseContext, response_limits};
 use crate::upstream::bad_response::record_head_error;
+use crate::upstream::connect::{ConnectOptions, Connector};
 use crate::upstream::connection::Upstream;
-use crate::upstream::h2::StreamNeeds;
 use crate::upstream::idle_pool::ReuseCheck;
 use crate::upstream::read_failure::ReadFailure;
 use crate::worker_context::WorkerContext;
@@ -242,30 +241,18 @@ impl WorkerContext {
         fresh: bool,
     ) -> Result<Upstream, Reason> {
         self.server_names.assign(lease, head);
-        if !fresh && let Some(idle) = self.idle.take(lease, ReuseCheck::Kernel) {
-            return Ok(idle);
+
+        let options = ConnectOptions {
+            fresh,
+            reuse_check: ReuseCheck::Kernel,
+            has_body: true,
+            ..ConnectOptions::default()
+        };
+        let connector = Connector { shared: self, lease, head, client: None, options };
+        match connector.try_get() {
+            Some(upstream) => Ok(upstream),
+            None => connector.open(lease.destination()).await,
         }
-        let mut http1 = None;
-        if lease.pool().config.protocol != PoolProtocol::Http1 {
-            let needs = StreamNeeds::of(head);
-            let grant = match self.h2_pool.try_get(lease, true, needs) {
-                Some(grant) => grant,
-                None => self.h2_pool.wait(lease, true, needs).await?,
-            };
-            if let Some(upstream) = Upstream::of_grant(grant, lease, fresh) {
-                return Ok(upstream);
-            }
-            http1 = lease.tls_connector().map(|peer| peer.with_alpn("http/1.1").into());
-        }
-        let peer = http1.or_else(|| lease.tls_connector());
-        let dialled =
-            dial_with_tls(&*self.dial, lease.destination(), peer.as_deref(), &self.buffers).await;
-        let stream = dialled.map_err(|error| {
-            lease.counters().connect_errors.add(1);
-            error.reason
-        })?;
-        lease.counters().connects.add(1);
-        Ok(Upstream::new(stream, lease))
     }
 }
 

@@ -307,7 +307,7 @@ fn read_tls(
         return PoolTls::read(&reader, &pool.key_position(POOL.tls), protocol);
     }
     let Some(address) = &schemes.https else {
-        if protocol == PoolProtocol::Auto {
+        if protocol.is_negotiated() {
             let message = "`protocol = \"auto\"` requires TLS, which this pool does not use";
             pool.conflict(POOL.protocol, message, "write \"http1\" or \"http2\", or `tls = true`");
         }

@@ -15,7 +15,40 @@ keyword_enum! {
     }
 }
 
+// Other code asks these methods instead of naming variants, so that the compiler lists what a new
+// protocol has to decide.
 impl PoolProtocol {
+    /// Whether a target may get requests in HTTP/1, on connections that carry one at a time.
+    pub const fn allows_http1(self) -> bool {
+        match self {
+            Self::Http1 | Self::Auto => true,
+            Self::Http2 => false,
+        }
+    }
+
+    /// Whether a target may get requests in HTTP/2.
+    pub const fn allows_http2(self) -> bool {
+        match self {
+            Self::Http2 | Self::Auto => true,
+            Self::Http1 => false,
+        }
+    }
+
+    /// Whether the target chooses by ALPN, which needs TLS.
+    pub const fn is_negotiated(self) -> bool {
+        self.offered().len() > 1
+    }
+
+    /// Whether every request goes in HTTP/1.
+    pub const fn requires_http1(self) -> bool {
+        self.allows_http1() && !self.is_negotiated()
+    }
+
+    /// Whether every request goes in HTTP/2.
+    pub const fn requires_http2(self) -> bool {
+        self.allows_http2() && !self.is_negotiated()
+    }
+
     /// The ALPN names to offer.
     pub(crate) const fn offered(self) -> &'static [&'static str] {
         match self {

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use crate::diagnostics::problem::Position;
 use crate::read::{NamedSection, ReadContext};
 use crate::sections::pool::loops::pools_of;
-use crate::{Listener, Pool, PoolProtocol, Service};
+use crate::{Listener, Pool, Service};
 
 pub(crate) fn check(
     cx: &ReadContext<'_>,
@@ -50,8 +50,9 @@ pub(crate) fn check_relayed(cx: &ReadContext<'_>, position: &Position, pool: &Po
 
 /// Checks a pool of an HTTP listener.
 pub(crate) fn check_http(cx: &ReadContext<'_>, position: &Position, pool: &Pool) {
-    let tls = pool.tls.as_ref().filter(|_| pool.protocol == PoolProtocol::Http1);
-    if tls.is_some_and(|tls| tls.alpn.iter().any(|name| name == "h2")) {
+    let offers_http2 =
+        pool.tls.as_ref().is_some_and(|tls| tls.alpn.iter().any(|name| name == "h2"));
+    if offers_http2 && !pool.protocol.allows_http2() {
         let message = format!(
             "the pool {:?} offers HTTP/2 to its targets in `alpn`, but uses HTTP/1",
             pool.name.as_str()

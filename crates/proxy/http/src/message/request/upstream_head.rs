@@ -1,6 +1,5 @@
 //! Writes the request head that is sent to the target.
 
-use evenkeel_config::PoolProtocol;
 use evenkeel_http1::{FieldKind, Framing, Head, Method, RequestHead, add_forwarded};
 use evenkeel_state::Pool;
 
@@ -47,8 +46,7 @@ pub(super) fn write_end_to_end(out: &mut Head, ctx: &RequestContext<'_>) {
 /// Adds the hop-by-hop headers, after the filters have run.
 pub(super) fn write_hop_by_hop(out: &mut Head, ctx: &RequestContext<'_>) {
     let request = ctx.request;
-    let may_use_http2 =
-        || pool_of(ctx).is_some_and(|pool| pool.config.protocol != PoolProtocol::Http1);
+    let may_use_http2 = || pool_of(ctx).is_some_and(|pool| pool.config.protocol.allows_http2());
     if request.kinds.has(FieldKind::Te) && accepts_trailers(request) && may_use_http2() {
         // gRPC servers require `TE: trailers`.
         out.add("connection", b"te");

@@ -21,7 +21,6 @@ use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use evenkeel_config::PoolProtocol;
 use evenkeel_net::rt::{self, Instant};
 use evenkeel_net::{BufferPool, Dial, DialError, Stream, dial_with_tls};
 use evenkeel_state::{
@@ -348,7 +347,7 @@ impl TargetConnections {
                 tls: lease.tls_connector(),
                 worker: lease.worker(),
                 keep_alive: lease.pool().config.keep_alive_timeout,
-                may_be_http1: lease.pool().config.protocol == PoolProtocol::Auto,
+                may_be_http1: lease.pool().config.protocol.allows_http1(),
                 dialled: Rc::clone(dialling.insert(Rc::default())),
             };
             drop(rt::spawn_local(dial.run()));

@@ -5,10 +5,8 @@
 //! others. Each request therefore has a share: the most that it can hold. It joins other requests
 //! with a body only if all shares fit into the window together.
 
-use evenkeel_http1::{Framing, Head};
+use evenkeel_http1::Head;
 use evenkeel_http2::SendWindows;
-
-use crate::message::request::Request;
 
 /// Requests with a larger head use connections of their own. Some servers close the connection with
 /// all its streams if a head exceeds their limit; that of nginx is 8 KiB per field.
@@ -26,18 +24,12 @@ pub(crate) struct StreamNeeds {
 }
 
 impl StreamNeeds {
-    /// Does not search the head of a request without a body.
-    #[inline]
-    pub(crate) fn of_request(request: &Request) -> Self {
-        if request.framing != Framing::None || request.body.is_some() || request.upgrade {
-            return Self::of(&request.outgoing);
-        }
-        Self { has_large_head: is_large(&request.outgoing), body_bytes: 0 }
-    }
-
     /// From the head that goes to the target.
-    pub(crate) fn of(head: &Head) -> Self {
-        Self { has_large_head: is_large(head), body_bytes: max_body_bytes(head) }
+    pub(crate) fn of(head: &Head, has_body: bool) -> Self {
+        Self {
+            has_large_head: head.as_bytes().len() > MAX_ORDINARY_HEAD_BYTES,
+            body_bytes: if has_body { max_body_bytes(head) } else { 0 },
+        }
     }
 
     /// The most of the connection's window that the request can hold.
@@ -56,10 +48,6 @@ impl StreamNeeds {
         let is_exhausted = windows.available < windows.connection / 8;
         has_room && !is_exhausted
     }
-}
-
-fn is_large(head: &Head) -> bool {
-    head.as_bytes().len() > MAX_ORDINARY_HEAD_BYTES
 }
 
 fn max_body_bytes(head: &Head) -> u32 {

@@ -24,6 +24,7 @@ use crate::body::endpoints::{FrameSink, FrameSource};
 use crate::body::filter::Frame;
 use crate::transport::{ByteCounts, FrameStream};
 use crate::upstream::read_failure::ReadFailure;
+use crate::upstream::target_stream::TargetStream;
 
 /// How much of a body is buffered while waiting for flow control before sending blocks.
 const MAX_BUFFERED_BYTES: usize = 16 * 1024;
@@ -46,11 +47,6 @@ pub(crate) struct H2Stream {
 }
 
 impl H2Stream {
-    /// The connection that it shares with other streams.
-    pub(crate) fn connection(&self) -> &Stream {
-        self.connection.stream()
-    }
-
     /// A stream for one request on this connection.
     pub(super) fn new(
         connection: Rc<H2Connection>,
@@ -71,55 +67,9 @@ impl H2Stream {
         }
     }
 
-    /// Whether the target has reported that it did not process the request.
-    pub(crate) fn is_unprocessed(&self) -> bool {
-        self.is_unprocessed.get()
-    }
-
     /// Whether the target accepts WebSockets on this connection (RFC 8441).
     pub(crate) fn allows_websocket(&self) -> bool {
         self.connection.transport.codec().allows_extended_connect()
-    }
-
-    /// Moves the heads that have arrived to `buffer`, as text for the strict parser.
-    pub(crate) fn poll_heads(
-        &self,
-        cx: &mut Context<'_>,
-        buffer: &mut Buffer,
-    ) -> Poll<Result<(), ReadFailure>> {
-        let polled = match self.handle.get() {
-            None => Poll::Pending,
-            Some(Err(error)) => Poll::Ready(Err(error)),
-            Some(Ok(handle)) => self.connection.transport.update(|state| {
-                let Some((receiver, codec)) = state.receiver(handle) else { return Poll::Pending };
-                match codec.error(handle) {
-                    Some(error) if receiver.heads.is_empty() || is_malformed(error) => {
-                        Poll::Ready(Err(error))
-                    }
-                    _ if receiver.heads.is_empty() => state.pending(handle, cx),
-                    _ => {
-                        buffer.append(&receiver.heads);
-                        self.counts.add_received(receiver.heads.len());
-                        receiver.heads.clear();
-                        Poll::Ready(Ok(()))
-                    }
-                }
-            }),
-        };
-        polled.map_err(|error| match self.handle_error(error) {
-            ReadFailure::Aborted(Reason::TargetBusy)
-                if self.connection.transport.is_congested() =>
-            {
-                ReadFailure::Congested
-            }
-            // Other requests may have exhausted a limit of the connection, so a new one is tried.
-            ReadFailure::Aborted(Reason::TargetBusy)
-                if self.is_idempotent.get() && self.connection.streams() > 1 =>
-            {
-                ReadFailure::Closed
-            }
-            failure => failure,
-        })
     }
 
     /// Classifies the error of a response that is missing or incomplete.
@@ -166,6 +116,56 @@ impl H2Stream {
 /// before them has been read.
 fn is_malformed(error: StreamError) -> bool {
     matches!(error, StreamError::Malformed(_))
+}
+
+impl TargetStream for H2Stream {
+    fn connection(&self) -> &Stream {
+        self.connection.stream()
+    }
+
+    fn poll_heads(
+        &self,
+        cx: &mut Context<'_>,
+        buffer: &mut Buffer,
+    ) -> Poll<Result<(), ReadFailure>> {
+        let polled = match self.handle.get() {
+            None => Poll::Pending,
+            Some(Err(error)) => Poll::Ready(Err(error)),
+            Some(Ok(handle)) => self.connection.transport.update(|state| {
+                let Some((receiver, codec)) = state.receiver(handle) else { return Poll::Pending };
+                match codec.error(handle) {
+                    Some(error) if receiver.heads.is_empty() || is_malformed(error) => {
+                        Poll::Ready(Err(error))
+                    }
+                    _ if receiver.heads.is_empty() => state.pending(handle, cx),
+                    _ => {
+                        buffer.append(&receiver.heads);
+                        self.counts.add_received(receiver.heads.len());
+                        receiver.heads.clear();
+                        Poll::Ready(Ok(()))
+                    }
+                }
+            }),
+        };
+        polled.map_err(|error| match self.handle_error(error) {
+            ReadFailure::Aborted(Reason::TargetBusy)
+                if self.connection.transport.is_congested() =>
+            {
+                ReadFailure::Congested
+            }
+            // Other requests may have exhausted a limit of the connection, so a new one is tried.
+            ReadFailure::Aborted(Reason::TargetBusy)
+                if self.is_idempotent.get() && self.connection.streams() > 1 =>
+            {
+                ReadFailure::Closed
+            }
+            failure => failure,
+        })
+    }
+
+    fn is_unprocessed(&self) -> bool {
+        self.is_unprocessed.get()
+    }
 }
 
 impl FrameSource for H2Stream {

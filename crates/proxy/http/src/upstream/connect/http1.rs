@@ -1,0 +1,62 @@
+//! HTTP/1: a connection carries one request at a time.
+
+use evenkeel_net::{DialError, Stream, dial_with_tls};
+use evenkeel_state::{ErrorDetail, Lease};
+use evenkeel_types::{Destination, Reason};
+
+use super::{ConnectOptions, Connector};
+use crate::upstream::connection::Upstream;
+
+#[inline]
+pub(super) fn try_get(connector: &Connector<'_>) -> Option<Upstream> {
+    let Connector { shared, lease, client, options, .. } = *connector;
+    let ConnectOptions { fresh, reuse_check, .. } = options;
+
+    match client {
+        _ if fresh => None,
+        Some(client) => shared.per_client.take(client, lease, connector.checks_socket()),
+        None => shared
+            .idle
+            .take(lease, reuse_check)
+            .or_else(|| shared.tunnel_streams.take(lease, reuse_check)),
+    }
+}
+
+pub(super) async fn open(connector: &Connector<'_>, to: &Destination) -> Result<Upstream, Reason> {
+    let Connector { shared, lease, .. } = *connector;
+    let tls = lease.tls_connector();
+
+    let dialled = if tls.is_none() && may_send_early(connector) {
+        shared.dial.dial_early(to).await
+    } else {
+        dial_with_tls(&*shared.dial, to, tls.as_deref(), &shared.buffers).await
+    };
+
+    record_dial(dialled, lease)
+}
+
+/// Counts a new connection or its failure for the target.
+pub(super) fn record_dial(
+    dialled: Result<Stream, DialError>,
+    lease: &Lease,
+) -> Result<Upstream, Reason> {
+    match dialled {
+        Ok(stream) => {
+            lease.counters().connects.add(1);
+            Ok(Upstream::new(stream, lease))
+        }
+        Err(error) => {
+            lease.counters().connect_errors.add(1);
+            let reason = error.reason;
+            lease.set_protocol_error(error.detail().map(|what| ErrorDetail { reason, what }));
+            Err(reason)
+        }
+    }
+}
+
+/// A request may be sent before its connection is confirmed only if it would be repeated.
+fn may_send_early(connector: &Connector<'_>) -> bool {
+    let retry = &connector.lease.pool().config.retry;
+    let is_repeatable = !connector.checks_socket() && retry.on_connect && retry.on_stale;
+    is_repeatable && !connector.options.fresh && connector.client.is_none()
+}
