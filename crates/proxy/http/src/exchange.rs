@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 
-use evenkeel_config::Route;
 use evenkeel_http1::{Framing, Head, RequestInfo};
 use evenkeel_net::DrainSignal;
 use evenkeel_net::rt::{self, Instant};
@@ -20,13 +19,10 @@ use self::timeouts::head_timeout;
 use crate::body::framing::FramingMode;
 use crate::body::transfer::Transfer;
 use crate::downstream::client::Downstream;
-use crate::filters::FileRequest;
-use crate::message::request::{Action, ConnectionAuth, Request, request_limits};
-use crate::message::request_context::RouteMatch;
+use crate::message::request::{ConnectionAuth, Request, request_limits};
 use crate::message::response::{ATTEMPTS_HEADER, Response, ResponseContext, response_limits};
-use crate::sources::delivery::ResponseSource;
+use crate::sources::delivery::ResponseBody;
 use crate::sources::pool::PoolSource;
-use crate::sources::{file, local};
 use crate::upstream::attempt::{Attempt, AttemptContext, AttemptError};
 use crate::upstream::connect::{ConnectOptions, Connector};
 use crate::upstream::connection::Upstream;
@@ -70,6 +66,8 @@ pub(crate) struct RequestStats {
     /// A target may have read some of the request.
     may_be_read: bool,
     last_target: Option<TargetId>,
+    /// The target whose response is being replaced by that of another source.
+    replaced: Option<Arc<Target>>,
     failed_attempts: Vec<FailedAttempt>,
 }
 
@@ -99,6 +97,14 @@ pub(crate) struct PinnedUpstream {
     upstream: Option<Upstream>,
 }
 
+/// What a [source](crate::sources::source::Source) has done with a request.
+enum Served {
+    /// The client has its response, or can no longer get one.
+    Done(ConnectionNext),
+    /// Nothing was sent or read, so the next source is asked.
+    Declined,
+}
+
 /// The outcome of an attempt.
 enum AttemptOutcome {
     /// The client has its response, or can no longer get one.
@@ -112,63 +118,34 @@ enum AttemptOutcome {
 impl Exchange<'_> {
     /// Runs the exchange to its end.
     pub(crate) async fn run(&mut self) -> ConnectionNext {
-        let view = self.view;
         if let Some(chain) = self.chain() {
-            // Boxed, like those below: large and rarely needed, so it must not enlarge the state of
-            // every request.
+            // Boxed: large and rarely needed, so it must not enlarge the state of every request.
             if self.request.filter_state.is_suspended()
                 && let Some(next) = Box::pin(self.resume_filters(chain)).await
             {
                 return next;
             }
-            match self.request.filter_state.rejection() {
-                Some(reason) => self.add_rejection_fields(chain, reason),
-                None => {
-                    if let Some(file) = FileRequest::take(&mut self.request.filter_state)
-                        && let Some(next) = self.serve_file(file, chain).await
-                    {
-                        return next;
-                    }
-                    self.request.detect_added_connection_auth();
-                    self.filter_request_body(chain);
-                }
+
+            if let Some(reason) = self.request.filter_state.rejection() {
+                self.add_rejection_fields(chain, reason);
             }
         }
-        match self.request.action(view) {
-            Action::Forward(pool) => self.forward(pool).await,
-            Action::Respond(status, body) => {
-                let is_challenge = self.request.route_match == RouteMatch::Challenge;
-                let challenge = self.request.response_text.take_if(|_| is_challenge);
-                let body = challenge.as_deref().unwrap_or(body);
-                // The response of a filter, as to a preflight, must not get the route's file.
-                let route = self
-                    .request
-                    .route_match
-                    .route(view)
-                    .filter(|_| self.request.filter_state.stop.is_none());
-                self.send_local_response(status, |out, options| {
-                    match route.and_then(Route::respond_file) {
-                        Some(page) => file::write_page(out, status, page, options),
-                        None => local::write_route_response(out, status, body, options),
-                    }
-                })
-                .await
+
+        loop {
+            let source = self.request.next_source(self.view);
+            if let Served::Done(next) = self.serve(source).await {
+                return next;
             }
-            Action::Redirect(status, to) => {
-                let existing = self.request.response_text.take();
-                let location = existing.as_deref().unwrap_or(to.as_str());
-                self.send_local_response(status, |out, options| {
-                    local::write_redirect(out, status, location, to, options);
-                })
-                .await
-            }
-            Action::Options => self.send_local_response(204, local::write_options).await,
-            Action::Reject(reason) => self.reject(reason).await,
         }
     }
 
     /// Makes attempts until a target responds or none is left.
     async fn forward(&mut self, pool: &Arc<Pool>) -> ConnectionNext {
+        if let Some(chain) = self.chain() {
+            self.request.detect_added_connection_auth();
+            self.filter_request_body(chain);
+        }
+
         let worker = &self.admitted.worker;
         if worker.is_short_of_memory() {
             return self.reject(Reason::Overloaded).await;
@@ -419,7 +396,7 @@ impl Exchange<'_> {
                 self.add_attempts_header(lease, &mut response);
                 self.set_affinity_cookie(lease, &mut response.head);
                 let source = PoolSource::new(lease, target, &mut recv_buffer, Some(&mut upload));
-                let source = &mut ResponseSource::Pool(source);
+                let source = &mut ResponseBody::Pool(source);
                 AttemptOutcome::Done(self.deliver(&mut response, source, now).await)
             }
             Err(error) => {
@@ -573,6 +550,7 @@ mod flight_recorder;
 mod hedging;
 mod outcome;
 mod respond;
+mod serve;
 mod split;
 mod target_down;
 mod target_errors;

@@ -32,7 +32,7 @@ pub(crate) struct ResponseRules {
 }
 
 /// A source of response bytes in HTTP/1 form.
-pub(crate) trait ResponseSource {
+pub(crate) trait ResponseBody {
     /// Appends the next part, and returns its length; 0 is the end.
     async fn read(&mut self, into: &mut Vec<u8>) -> Result<usize, Reason>;
 }
@@ -56,7 +56,7 @@ impl<W: Transport> Http1Probe<W> {
     }
 }
 
-impl<W: Transport> ResponseSource for Http1Probe<W> {
+impl<W: Transport> ResponseBody for Http1Probe<W> {
     async fn read(&mut self, into: &mut Vec<u8>) -> Result<usize, Reason> {
         match self.0.read_buf(into).await {
             // A TLS close without close_notify ends a response, as it does for real traffic.
@@ -69,7 +69,7 @@ impl<W: Transport> ResponseSource for Http1Probe<W> {
 /// Reads and checks the response. Redirects are not followed; their status is checked like any
 /// other. `if_silent` explains a connection that ends without any response.
 pub(crate) async fn check_response(
-    source: impl ResponseSource,
+    source: impl ResponseBody,
     check: &HttpCheck,
     rules: ResponseRules,
     if_silent: Option<ResponseDefect>,
@@ -179,7 +179,7 @@ struct ResponseReader<S> {
     defect: Option<ResponseDefect>,
 }
 
-impl<S: ResponseSource> ResponseReader<S> {
+impl<S: ResponseBody> ResponseReader<S> {
     /// Reads more. Returns whether anything arrived.
     async fn read_more(&mut self) -> Result<bool, Reason> {
         Ok(self.source.read(&mut self.bytes).await? > 0)

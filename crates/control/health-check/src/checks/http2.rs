@@ -10,7 +10,7 @@ use evenkeel_http2::{
 use evenkeel_types::Reason;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::checks::http::{ResponseSource, Transport, escaped, headers};
+use crate::checks::http::{ResponseBody, Transport, escaped, headers};
 use crate::error::ProbeError;
 
 const NOT_HTTP2: &str =
@@ -191,7 +191,7 @@ impl<W: Transport> Http2Probe<W> {
     }
 }
 
-impl<W: Transport> ResponseSource for Http2Probe<W> {
+impl<W: Transport> ResponseBody for Http2Probe<W> {
     async fn read(&mut self, into: &mut Vec<u8>) -> Result<usize, Reason> {
         let before = into.len();
         match self.call.next_part().await? {

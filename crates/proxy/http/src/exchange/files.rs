@@ -3,35 +3,28 @@
 use evenkeel_http1::Head;
 use evenkeel_types::Reason;
 
-use super::{ConnectionNext, Exchange};
-use crate::files::cache::FileCache;
+use super::{Exchange, Served};
+use crate::files::cache::{FileCache, LookupResult};
 use crate::files::conditions::Selection;
 use crate::files::lookup::Role;
-use crate::filters::{FileRequest, FilterChain, Phase};
+use crate::filters::{FileRequest, Phase};
 use crate::sources::file::{write_file, write_folder_redirect};
 
 impl Exchange<'_> {
-    /// Returns `None` if there is no such file, so that the route's action applies.
-    pub(super) async fn serve_file(
-        &mut self,
-        request: FileRequest,
-        chain: &FilterChain,
-    ) -> Option<ConnectionNext> {
-        let config = self.request.route_match.route(self.view)?.policies.files.as_ref()?;
-        let cache = self.shared.state.get::<FileCache>();
-        let found = match cache.get(&request.key) {
-            _ if self.admitted.worker.is_short_of_memory() => Err(Reason::Overloaded),
-            Some(cached) => cached,
-            None => cache.load(config, &request.key, self.timeouts().response()).await,
+    /// Declines if there is no such file.
+    pub(super) async fn serve_file(&mut self) -> Served {
+        let Some(request) = FileRequest::take(&mut self.request.filter_state) else {
+            return Served::Declined;
         };
-        let found = match found {
+        let found = match self.find_file(&request).await {
             Ok(found) => found,
-            Err(Reason::FileMissing) => return None,
-            Err(reason) => return Some(self.reject(reason).await),
+            Err(Reason::FileMissing) => return Served::Declined,
+            Err(reason) => return Served::Done(self.reject(reason).await),
         };
+
         let head = &self.request.outgoing;
-        Some(match (found.role, &request.folder_url) {
-            (Role::Fallback, _) if is_subresource(head) => return None,
+        Served::Done(match (found.role, &request.folder_url) {
+            (Role::Fallback, _) if is_subresource(head) => return Served::Declined,
             (Role::Index(_), Some(url)) => {
                 self.send_local_response(301, |out, options| {
                     write_folder_redirect(out, url, options);
@@ -44,12 +37,28 @@ impl Exchange<'_> {
             _ => {
                 let variant @ (file, _) = found.negotiate(head);
                 let selection = Selection::of(head, file.validators.as_ref(), file.length);
+                let has_filters = self.chain().is_some_and(|chain| chain.has(Phase::ResponseBody));
+
                 self.send_local_response(selection.status(), |out, options| {
-                    write_file(out, variant, selection, chain.has(Phase::ResponseBody), options);
+                    write_file(out, variant, selection, has_filters, options);
                 })
                 .await
             }
         })
+    }
+
+    async fn find_file(&self, request: &FileRequest) -> LookupResult {
+        let route = self.request.route_match.route(self.view).ok_or(Reason::FileMissing)?;
+        let config = route.policies.files.as_ref().ok_or(Reason::FileMissing)?;
+        if self.admitted.worker.is_short_of_memory() {
+            return Err(Reason::Overloaded);
+        }
+
+        let cache = self.shared.state.get::<FileCache>();
+        match cache.get(&request.key) {
+            Some(cached) => cached,
+            None => cache.load(config, &request.key, self.timeouts().response()).await,
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use crate::filters::{
 };
 use crate::message::request::request_limits;
 use crate::message::response::Response;
-use crate::sources::delivery::ResponseSource;
+use crate::sources::delivery::ResponseBody;
 use crate::sources::local;
 
 impl<'a> Exchange<'a> {
@@ -109,12 +109,12 @@ impl<'a> Exchange<'a> {
 
     /// Applies the route's filters to a response head, whether local or from a target.
     #[inline]
-    pub(super) fn edit_response(&self, head: &mut Head, source: &ResponseSource<'_>) {
+    pub(super) fn edit_response(&self, head: &mut Head, source: &ResponseBody<'_>) {
         if let Some(chain) = self.chain() {
             let is_secure = self.request.client.is_secure;
             let target = match source {
-                ResponseSource::Pool(pool) => Some(&**pool.lease.target()),
-                _ => None,
+                ResponseBody::Pool(pool) => Some(&**pool.lease.target()),
+                _ => self.stats.replaced.as_deref(),
             };
             let info = ResponseInfo { is_secure, target };
             chain.response_head(head, info, &self.request.filter_state);

@@ -7,7 +7,7 @@ use evenkeel_state::{FailedAttempt, Lease, RequestLine, RequestRecord, SLOW_THRE
 use evenkeel_types::Reason;
 
 use super::Exchange;
-use crate::message::request::Action;
+use crate::sources::source::Source;
 use crate::upstream::attempt::AttemptError;
 
 /// Counts the wait for a response head in the target's percentiles, if it ended with a timeout.
@@ -60,7 +60,7 @@ impl Exchange<'_> {
     fn sample(&mut self, reason: Reason, total: Duration) {
         let stats = &mut self.stats;
         let admitted = self.admitted;
-        let Action::Forward(pool) = self.request.action(self.view) else { return };
+        let Source::Pool(pool) = self.request.last_source(self.view) else { return };
         if !pool.live.sampler.should_record(total, RequestRecord::is_failure(reason, stats.status))
         {
             return;

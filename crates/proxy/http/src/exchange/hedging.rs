@@ -8,7 +8,7 @@ use evenkeel_net::rt::Instant;
 use evenkeel_state::{AttemptFailure, Lease, TargetSelector};
 
 use super::{ConnectionNext, Exchange};
-use crate::sources::delivery::ResponseSource;
+use crate::sources::delivery::ResponseBody;
 use crate::sources::pool::PoolSource;
 use crate::upstream::attempt::AttemptError;
 use crate::upstream::hedge::HedgedResponse;
@@ -48,7 +48,7 @@ impl Exchange<'_> {
         self.stats.first_byte = now - self.started;
         self.set_affinity_cookie(&lease, &mut response.head);
         let source = PoolSource::new(&lease, &mut target, &mut recv_buffer, None);
-        let next = self.deliver(&mut response, &mut ResponseSource::Pool(source), now).await;
+        let next = self.deliver(&mut response, &mut ResponseBody::Pool(source), now).await;
         self.release_upstream(&lease, target);
         next
     }

@@ -14,7 +14,7 @@ use crate::filters::error_page;
 use crate::message::grpc::error_trailers;
 use crate::message::response::{Response, UNSENT_HEADER};
 use crate::message::target::{BYPASS_DETAIL, REWRITE_DETAIL};
-use crate::sources::delivery::{Delivery, DeliveryError, ResponseSource};
+use crate::sources::delivery::{Delivery, DeliveryError, ResponseBody};
 use crate::sources::local::{self, ErrorFormat, LocalResponse, ResponseOptions};
 use crate::transport::Transport;
 use crate::upstream::bad_response::record_body_error;
@@ -26,18 +26,26 @@ impl Exchange<'_> {
     pub(super) async fn deliver(
         &mut self,
         response: &mut Response,
-        source: &mut ResponseSource<'_>,
+        source: &mut ResponseBody<'_>,
         begun: Instant,
     ) -> ConnectionNext {
+        if let Some(chain) = self.chain()
+            && let ResponseBody::Pool(pool) = source
+            && self.stats.replaced.is_none()
+            && let Some(other) = chain.replacement(&response.head, &mut self.request.filter_state)
+        {
+            return Box::pin(self.replace(response, pool, other)).await;
+        }
+
         self.stats.status = response.status;
         self.edit_response(&mut response.head, source);
         match source {
-            ResponseSource::Pool(pool) if response.upgrade => {
+            ResponseBody::Pool(pool) if response.upgrade => {
                 // Boxed, so that it does not enlarge the future of every request.
                 return Box::pin(self.relay_upgraded(response, pool)).await;
             }
             // The short texts of the proxy are sent as they are.
-            ResponseSource::Whole(..) => {}
+            ResponseBody::Whole(..) => {}
             _ => self.filter_response_body(response),
         }
         let message = Message { head: &response.head, body: source.whole_body() };
@@ -81,11 +89,11 @@ impl Exchange<'_> {
     fn finish(
         &mut self,
         response: &Response,
-        source: &mut ResponseSource<'_>,
+        source: &mut ResponseBody<'_>,
         download: &Transfer,
     ) -> ConnectionNext {
         self.client.transport.reset_on_drop(false);
-        let ResponseSource::Pool(pool) = source else {
+        let ResponseBody::Pool(pool) = source else {
             return if response.close { ConnectionNext::Linger } else { ConnectionNext::KeepAlive };
         };
         let grpc_trailers = download.trailers().filter(|_| self.request.grpc.is_some());
@@ -104,7 +112,7 @@ impl Exchange<'_> {
         &mut self,
         error: DeliveryError,
         response: &Response,
-        source: &ResponseSource<'_>,
+        source: &ResponseBody<'_>,
         download: &mut Transfer,
     ) -> ConnectionNext {
         let (DeliveryError::Client(reason)
@@ -112,7 +120,7 @@ impl Exchange<'_> {
         | DeliveryError::Source(reason)) = error;
         let was_error =
             self.stats.reason.replace(reason).is_some_and(|it| it != Reason::RouteResponse);
-        if let (DeliveryError::Source(_), ResponseSource::Pool(pool)) = (error, source) {
+        if let (DeliveryError::Source(_), ResponseBody::Pool(pool)) = (error, source) {
             self.stats.detail = record_body_error(pool.lease, pool.target, reason);
         }
         if download.moved() == 0 && !was_error && !matches!(error, DeliveryError::Client(_)) {
@@ -192,11 +200,11 @@ impl Exchange<'_> {
         let begun = Instant::now();
         let mut source = if let Some(stream) = &stream {
             self.stats.first_byte = begun - self.started;
-            ResponseSource::Stream(&**stream, buffers.buffer())
+            ResponseBody::Stream(&**stream, buffers.buffer())
         } else {
             // The response may report that the client's deadline has passed.
             self.client.client_deadline = None;
-            ResponseSource::Whole(&body, buffers.buffer())
+            ResponseBody::Whole(&body, buffers.buffer())
         };
         self.deliver(&mut response, &mut source, begun).await
     }

@@ -15,6 +15,7 @@ use super::filter::{
 use super::state::{FilterState, Stop};
 use super::suspended::{Interrupt, SuspendedRequest};
 use crate::message::request_context::RouteMatch;
+use crate::sources::source::Source;
 
 /// The filters of a route. Each method calls the [`Filter`] method of its name on those that take
 /// part in the phase.
@@ -124,6 +125,11 @@ impl FilterChain {
 
     pub(crate) fn request_sent(&self, request: &SentRequest<'_>) {
         self.during(Phase::RequestSent).for_each(|filter| filter.request_sent(request));
+    }
+
+    #[inline]
+    pub(crate) fn replacement(&self, head: &Head, state: &mut FilterState) -> Option<Source<'_>> {
+        self.during(Phase::Replacement).rev().find_map(|filter| filter.replacement(head, state))
     }
 
     /// Runs both phases for the head, and adds the filters' fields between them.

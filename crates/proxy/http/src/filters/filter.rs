@@ -12,6 +12,7 @@ use super::state::{FilterState, Stop};
 use super::suspended::{Resumed, SuspendedRequest};
 use crate::body::filter::BodyFilter;
 use crate::body::filter_chain::BodyFilters;
+use crate::sources::source::Source;
 use crate::worker_context::WorkerContext;
 
 /// One policy of one route. All workers share it, until a reload compiles the route again.
@@ -74,6 +75,11 @@ pub(crate) trait Filter: Any + Debug + Send + Sync {
     /// [`Phase::RequestSent`]: a target has sent the response that the client will get.
     fn request_sent(&self, request: &SentRequest<'_>) {}
 
+    /// [`Phase::Replacement`]: the source that responds instead of the target that has sent `head`.
+    fn replacement(&self, head: &Head, state: &mut FilterState) -> Option<Source<'_>> {
+        None
+    }
+
     /// [`Phase::ResponseHead`]: edits the head of any response, as its source made it.
     fn response_head(&self, head: &mut Head, response: ResponseInfo<'_>, state: &FilterState) {}
 
@@ -112,6 +118,7 @@ pub(crate) enum Phase {
     RequestBody,
     RequestTrailers,
     RequestSent,
+    Replacement,
     ResponseHead,
     FinalResponseHead,
     ResponseBody,

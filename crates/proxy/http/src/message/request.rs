@@ -5,11 +5,11 @@
 //! 3. *Write* ([`upstream_head`]): writes the head for the target, which the route's filters check
 //!    and edit. The client's bytes are consumed only after this step.
 
-mod action;
 mod agent_hop;
 pub(crate) mod explain;
 mod hidden_fields;
 mod routing;
+mod source;
 mod upstream_head;
 
 use std::ops::Range;
@@ -34,7 +34,6 @@ use crate::message::request_context::{
     ParseContext, RequestClient, RequestTarget, RouteMatch, prefers_html,
 };
 use crate::telemetry::trace::{self, Trace};
-pub(crate) use action::Action;
 
 /// A parsed request. It owns its data, because the bytes it was parsed from have been consumed.
 #[derive(Debug)]

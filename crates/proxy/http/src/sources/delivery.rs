@@ -22,7 +22,7 @@ const LOCAL_LIMITS: HeadLimits =
 
 /// Where the body of a response comes from.
 #[derive(Debug)]
-pub(crate) enum ResponseSource<'s> {
+pub(crate) enum ResponseBody<'s> {
     /// A target, for which the request holds a lease.
     Pool(PoolSource<'s>),
     /// The proxy, which has all of it in memory. The buffer stays empty.
@@ -31,7 +31,7 @@ pub(crate) enum ResponseSource<'s> {
     Stream(&'s dyn FrameSource, Buffer),
 }
 
-impl<'s> ResponseSource<'s> {
+impl<'s> ResponseBody<'s> {
     /// The body if it is in memory; otherwise nothing.
     #[inline]
     pub(crate) fn whole_body(&self) -> &'s [u8] {
@@ -80,7 +80,7 @@ pub(crate) enum DeliveryError {
 #[derive(Debug)]
 pub(crate) struct Delivery<'d, 's> {
     pub(crate) client: &'d mut Downstream,
-    pub(crate) source: &'d mut ResponseSource<'s>,
+    pub(crate) source: &'d mut ResponseBody<'s>,
     pub(crate) request: Message<'d>,
     pub(crate) response: Message<'d>,
     pub(crate) download: &'d mut Transfer,
@@ -97,7 +97,7 @@ impl Delivery<'_, '_> {
     #[inline]
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), DeliveryError>> {
         let polled = self.poll_bodies(cx);
-        if let ResponseSource::Pool(pool) = self.source {
+        if let ResponseBody::Pool(pool) = self.source {
             match polled {
                 Poll::Pending => pool.target.count_bytes(pool.lease),
                 Poll::Ready(Err(DeliveryError::Source(reason))) => {
@@ -110,7 +110,7 @@ impl Delivery<'_, '_> {
     }
 
     fn poll_bodies(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), DeliveryError>> {
-        if let ResponseSource::Pool(pool) = self.source {
+        if let ResponseBody::Pool(pool) = self.source {
             pool.poll_upload(cx, self.request, self.client, self.download)
                 .map_err(DeliveryError::Client)?;
         }
@@ -145,7 +145,7 @@ impl Delivery<'_, '_> {
             let timeout =
                 of_stream.unwrap_or_else(|| self.clock.timeout(waiting, &self.timeouts, now));
             self.client.set_deadline(now, timeout);
-            if let ResponseSource::Pool(pool) = self.source {
+            if let ResponseBody::Pool(pool) = self.source {
                 pool.lease.set_awaits_head(false);
                 pool.lease.record_partial_response();
             }
@@ -188,7 +188,7 @@ impl Delivery<'_, '_> {
             {
                 DeliveryError::Client(Reason::DeadlineExceeded)
             }
-            (error, ResponseSource::Pool(pool)) => {
+            (error, ResponseBody::Pool(pool)) => {
                 DeliveryError::Source(pool.target.body_error_reason(error))
             }
             (TransferError::Aborted(reason), _) => DeliveryError::Source(reason),

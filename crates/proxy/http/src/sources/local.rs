@@ -8,10 +8,12 @@ use evenkeel_state::{ListenerView, RouteAction};
 use evenkeel_types::Reason;
 
 use crate::body::endpoints::{FrameSource, Message};
+use crate::files::body::Content;
 use crate::message::grpc::GrpcFormat;
 use crate::message::request_context::RouteMatch;
 use crate::message::response::ATTEMPTS_HEADER;
 use crate::piko;
+use crate::sources::source::GeneratedResponse;
 use crate::worker_context::DateCache;
 
 /// The format of error responses that a client expects.
@@ -205,14 +207,31 @@ pub(crate) fn write_subrequest_response(
     body: &[u8],
     options: ResponseOptions<'_>,
 ) {
-    const REGENERATED_FIELDS: [&str; 4] =
-        ["connection", "content-length", "date", "transfer-encoding"];
-    (*out.head).clone_from(head);
-    out.head.remove_if(|own| REGENERATED_FIELDS.iter().any(|name| own.is(name)));
+    copy_head(out, head);
     if matches!(status, 204 | 304) {
         return finish_head(out, options);
     }
     finish_with_body(out, body, options);
+}
+
+/// Writes a response that a filter has made. Its body is a stream, so that it can be compressed.
+pub(crate) fn write_generated(
+    out: &mut LocalResponse,
+    response: GeneratedResponse,
+    options: ResponseOptions<'_>,
+) {
+    copy_head(out, &response.head);
+
+    let length = response.body.len() as u64;
+    let body = Content::Small(response.body.into()).body(0..length);
+    finish_with_stream(out, body, Some(length), options);
+}
+
+fn copy_head(out: &mut LocalResponse, head: &Head) {
+    const REGENERATED_FIELDS: [&str; 4] =
+        ["connection", "content-length", "date", "transfer-encoding"];
+    (*out.head).clone_from(head);
+    out.head.remove_if(|own| REGENERATED_FIELDS.iter().any(|name| own.is(name)));
 }
 
 /// Writes a redirect to `location`, which was made from `template`.

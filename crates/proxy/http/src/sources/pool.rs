@@ -2,10 +2,11 @@
 
 use std::io;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use evenkeel_http1::{Framing, Head};
 use evenkeel_net::Buffer;
-use evenkeel_net::rt::Instant;
+use evenkeel_net::rt::{self, Instant};
 use evenkeel_state::Lease;
 use evenkeel_types::Reason;
 
@@ -17,7 +18,13 @@ use crate::downstream::client::Downstream;
 use crate::message::grpc::status_from_trailers;
 use crate::message::response::{Response, response_limits};
 use crate::upstream::connection::Upstream;
+use crate::upstream::response_sink::DiscardedBody;
 use crate::upstream::wait_clock::WaitClock;
+
+/// How much of a replaced body is read so that its connection can be reused, and for how long. The
+/// next request of an HTTP/1 client waits meanwhile.
+const MAX_DISCARDED_BYTES: usize = 1 << 20;
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A target whose response head has arrived.
 #[derive(Debug)]
@@ -104,6 +111,21 @@ impl<'s> PoolSource<'s> {
         self.lease.finished();
         self.target.reusable =
             self.is_request_sent() && self.target.can_reuse_after(response, self.recv_buffer);
+    }
+
+    /// Reads a body that the client does not get.
+    pub(crate) async fn discard(&mut self, request: &Head, response: &Response) {
+        let sink = &mut DiscardedBody { bytes_left: MAX_DISCARDED_BYTES };
+        let reading = self.target.read_body(self.lease, response, self.recv_buffer, sink);
+
+        match rt::timeout(DISCARD_TIMEOUT, reading).await {
+            Some(Ok(())) => self.finish(request, response, None, Instant::now()),
+            None | Some(Err(Reason::BodyTooLarge)) => {}
+            Some(Err(reason)) => {
+                self.lease.attribute_failure(request);
+                self.lease.body_failed(reason);
+            }
+        }
     }
 
     /// Records a failed delivery if it is due to the target. `has_length`: the head has declared

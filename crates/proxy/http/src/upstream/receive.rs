@@ -1,16 +1,19 @@
 //! Receives and validates a response from a target of any HTTP version.
 
+use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
 use evenkeel_http1::{ParseProgress, ResponseDefect, response_error_reason};
 use evenkeel_net::Buffer;
+use evenkeel_state::Lease;
 use evenkeel_types::Reason;
 
-use crate::body::reader::TransferError;
-use crate::message::response::{Response, ResponseContext};
+use crate::body::reader::{BodyReader, ReadOptions, TransferError};
+use crate::message::response::{Response, ResponseContext, response_limits};
 use crate::transport::Transport;
 use crate::upstream::connection::Upstream;
 use crate::upstream::read_failure::ReadFailure;
+use crate::upstream::response_sink::ResponseSink;
 use crate::worker_context::WorkerContext;
 
 impl Upstream {
@@ -46,6 +49,36 @@ impl Upstream {
                 }
             }
         }
+    }
+
+    /// Passes the body of `response` to `sink` as it arrives.
+    pub(crate) async fn read_body(
+        &mut self,
+        lease: &Lease,
+        response: &Response,
+        buffer: &mut Buffer,
+        sink: &mut dyn ResponseSink,
+    ) -> Result<(), Reason> {
+        let lenient = lease.pool().config.lenient;
+        let decoder = self.transport.decoder(response.framing, &response_limits(lease), lenient);
+        let mut reader = BodyReader::new(decoder, 0);
+        let from = &mut self.transport.source(buffer);
+
+        let read = poll_fn(|cx| {
+            loop {
+                reader.decode(from.buffer, ReadOptions::default())?;
+                sink.handle_data(reader.data(&[], from.buffer)).map_err(TransferError::Filter)?;
+                reader.consume(from.buffer, reader.ready());
+
+                if reader.is_done() {
+                    return Poll::Ready(Ok(()));
+                }
+                if from.buffer.is_empty() {
+                    ready!(reader.poll_fill(cx, from))?;
+                }
+            }
+        });
+        read.await.map_err(|error| self.body_error_reason(error))
     }
 
     /// Whether the connection can serve another request after this complete response. `buffer`

@@ -16,7 +16,6 @@ use evenkeel_state::{AttemptFailure, Lease, RetryDecision, SendState, TargetSele
 use evenkeel_types::{ClientAddr, PoolName, Reason};
 
 use crate::body::endpoints::Message;
-use crate::body::reader::{BodyReader, ReadOptions, TransferError};
 use crate::body::transfer::Transfer;
 use crate::message::response::{Response, ResponseContext, response_limits};
 use crate::upstream::bad_response::record_head_error;
@@ -24,6 +23,7 @@ use crate::upstream::connect::{ConnectOptions, Connector};
 use crate::upstream::connection::Upstream;
 use crate::upstream::idle_pool::ReuseCheck;
 use crate::upstream::read_failure::ReadFailure;
+use crate::upstream::response_sink::{BufferedBody, DiscardedBody, ResponseSink};
 use crate::worker_context::WorkerContext;
 
 /// A request that the proxy sends itself. It must be safe to retry.
@@ -71,13 +71,24 @@ impl SubrequestError {
 }
 
 impl Subrequest<'_> {
-    /// Sends the request to one target after another until one responds. `timeout` covers all
-    /// attempts. The response body is limited to `most` bytes.
+    /// Like [`Self::stream`], and returns a body of up to `max_bytes`.
     pub(crate) async fn send(
         &self,
         timeout: Duration,
-        max: usize,
+        max_bytes: usize,
     ) -> Result<SubrequestResponse, Reason> {
+        let mut body = BufferedBody { bytes: Vec::new(), max_bytes };
+        let response = self.stream(timeout, &mut body).await?;
+        Ok(SubrequestResponse { response, body: body.bytes })
+    }
+
+    /// Sends the request to one target after another until one responds, and passes the response to
+    /// `sink`. `timeout` covers all attempts.
+    pub(crate) async fn stream(
+        &self,
+        timeout: Duration,
+        sink: &mut dyn ResponseSink,
+    ) -> Result<Response, Reason> {
         let until = Instant::now() + timeout;
         let left = || until.saturating_duration_since(Instant::now());
         let mut search =
@@ -93,30 +104,24 @@ impl Subrequest<'_> {
                     reason: Reason::RequestTimeout,
                     failure: AttemptFailure::Timeout,
                 };
-                let mut body = Vec::new();
-                let keep = |piece: &[u8]| {
-                    let fits = body.len() + piece.len() <= max;
-                    if fits {
-                        body.extend_from_slice(piece);
-                    }
-                    fits
-                };
                 let since = Instant::now();
-                let result = rt::timeout(left(), self.send_to_target(&lease, fresh, keep)).await;
+                let result = rt::timeout(left(), self.send_to_target(&lease, fresh, sink)).await;
                 // The queue or earlier attempts may have left this target too little time.
                 if result.is_none() && since.elapsed() >= timeout / 2 {
                     lease.detached_timed_out(since.into_std(), Instant::now().into_std());
                 }
                 let SubrequestError { reason, failure } = match result.unwrap_or(Err(timeout_error))
                 {
-                    Ok(response) => return Ok(SubrequestResponse { response, body }),
+                    Ok(response) => return Ok(response),
                     // Other targets would send the same body, and this is not a target failure.
                     Err(SubrequestError { reason: reason @ Reason::BodyTooLarge, .. }) => {
                         return Err(reason);
                     }
                     Err(error) => error,
                 };
-                let sent = SendState { is_whole: true, is_idempotent: true, is_unread: false };
+
+                let sent =
+                    SendState { is_whole: sink.may_retry(), is_idempotent: true, is_unread: false };
                 match search.failed(&lease, sent, failure, reason) {
                     _ if left().is_zero() => return Err(reason),
                     RetryDecision::SameTarget => fresh = true,
@@ -127,20 +132,17 @@ impl Subrequest<'_> {
         }
     }
 
-    /// Sends the request to one target, if one is available immediately, and discards up to `most`
+    /// Sends the request to one target, if one is available immediately, and discards up to `max`
     /// bytes of the response.
     pub(crate) async fn send_and_discard(&self, timeout: Duration, max: usize) {
         let Some(pool) = self.worker.pool(self.pool) else { return };
         let found =
             TargetSelector::new(pool, self.client).try_next(self.worker, Instant::now().into_std());
         let Ok(lease) = found else { return };
-        let mut left = max;
-        let keep = |piece: &[u8]| {
-            left = left.saturating_sub(piece.len());
-            left > 0
-        };
+
+        let sink = &mut DiscardedBody { bytes_left: max };
         let since = Instant::now();
-        match rt::timeout(timeout, self.send_to_target(&lease, false, keep)).await {
+        match rt::timeout(timeout, self.send_to_target(&lease, false, sink)).await {
             Some(Ok(_) | Err(SubrequestError { reason: Reason::BodyTooLarge, .. })) => {}
             Some(Err(error)) => error.record(&lease),
             None => lease.detached_timed_out(since.into_std(), Instant::now().into_std()),
@@ -151,7 +153,7 @@ impl Subrequest<'_> {
         &self,
         lease: &Lease,
         fresh: bool,
-        keep: impl FnMut(&[u8]) -> bool,
+        sink: &mut dyn ResponseSink,
     ) -> Result<Response, SubrequestError> {
         let response_ctx = ResponseContext {
             request: RequestInfo { method: self.method, upgrade: false },
@@ -163,7 +165,7 @@ impl Subrequest<'_> {
             websocket_accept: None,
         };
         let pending = self.shared.send_detached(lease, self.message, &response_ctx, fresh).await?;
-        let finished = pending.read_body(self.shared, lease, keep).await;
+        let finished = pending.read_body(self.shared, lease, sink).await;
         finished.map_err(|reason| SubrequestError { reason, failure: AttemptFailure::Invalid })
     }
 }
@@ -257,35 +259,17 @@ impl WorkerContext {
 }
 
 impl PendingResponse {
-    /// Passes the body to `keep` piece by piece until it returns `false`. After a complete body,
-    /// returns the connection to the idle pool if it is reusable.
+    /// Passes the response to `sink`. After a complete body, returns the connection to the idle
+    /// pool if it is reusable.
     async fn read_body(
         mut self,
         shared: &WorkerContext,
         lease: &Lease,
-        mut keep: impl FnMut(&[u8]) -> bool,
+        sink: &mut dyn ResponseSink,
     ) -> Result<Response, Reason> {
-        let lenient = lease.pool().config.lenient;
-        let transport = &self.target.transport;
-        let decoder = transport.decoder(self.response.framing, &response_limits(lease), lenient);
-        let mut reader = BodyReader::new(decoder, 0);
-        let from = &mut transport.source(&mut self.recv_buffer);
-        let read = poll_fn(|cx| {
-            loop {
-                reader.decode(from.buffer, ReadOptions::default())?;
-                if !keep(reader.data(&[], from.buffer)) {
-                    return Poll::Ready(Err(TransferError::Filter(Reason::BodyTooLarge)));
-                }
-                reader.consume(from.buffer, reader.ready());
-                if reader.is_done() {
-                    return Poll::Ready(Ok(()));
-                }
-                if from.buffer.is_empty() {
-                    ready!(reader.poll_fill(cx, from))?;
-                }
-            }
-        });
-        read.await.map_err(|error| self.target.body_error_reason(error))?;
+        sink.handle_head(&self.response.head);
+        self.target.read_body(lease, &self.response, &mut self.recv_buffer, sink).await?;
+
         let now = Instant::now();
         lease.finished();
         lease.record_served(now.into_std());

@@ -343,7 +343,7 @@ impl Drop for H3Stream {
             }
             _ if self.is_cancelled() => self.reset(Code::RequestCancelled),
             _ if self.has_final_head.get() => {
-                closing.response = Some(TruncatedResponse::new(self.unsent.take()))
+                closing.response = Some(TruncatedResponse::new(self.unsent.take()));
             }
             _ => self.reset(Code::Internal),
         }

@@ -1,7 +1,6 @@
 //! `errors`: configured pages for our own errors, and optionally for those of targets.
 
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
 use evenkeel_config::{ErrorPages, InheritedSetting, Page};
 use evenkeel_http_filters::{TemplateValues as _, Variable};
@@ -9,12 +8,12 @@ use evenkeel_http1::{FieldKind, Head};
 use evenkeel_net::Pooled;
 use evenkeel_types::Reason;
 
-use crate::body::filter::{BodyFilter, Frame};
 use crate::filters::{
-    CompileContext, Filter, FilterChain, FilterState, Flow, Phase, RequestContext,
-    ResponseBodyPlan, ResponseInfo, Stop,
+    CompileContext, Filter, FilterChain, FilterState, Flow, Phase, RequestContext, ResponseInfo,
+    Stop,
 };
 use crate::message::request_context::prefers_html;
+use crate::sources::source::{GeneratedResponse, Source};
 
 /// The placeholders for parts of the request.
 const REQUEST_VALUES: [(&str, Variable); 5] = [
@@ -63,7 +62,10 @@ struct RequestValues(Pooled<Head>);
 
 impl ErrorPagesFilter {
     fn find(&self, status: u16, reason: Option<Reason>) -> Option<&Page> {
-        self.tables.iter().filter(|_| status >= 400).find_map(|table| table.find(status, reason))
+        if status < 400 {
+            return None;
+        }
+        self.tables.iter().find_map(|table| table.find(status, reason))
     }
 
     /// Fills in the placeholders. Any other text in braces stays, since scripts may have some.
@@ -95,7 +97,7 @@ impl ErrorPagesFilter {
 impl Filter for ErrorPagesFilter {
     fn phases(&self) -> &'static [Phase] {
         match self.replaces {
-            true => &[Phase::RequestHead, Phase::ResponseHead, Phase::ResponseBody],
+            true => &[Phase::RequestHead, Phase::Replacement, Phase::ResponseHead],
             false => &[Phase::RequestHead],
         }
     }
@@ -116,28 +118,23 @@ impl Filter for ErrorPagesFilter {
         Ok(Flow::Continue)
     }
 
-    fn response_head(&self, head: &mut Head, response: ResponseInfo<'_>, state: &FilterState) {
-        if response.target.is_none() || self.find(head.status(), None).is_none() {
-            return;
-        }
-        head.add("vary", "accept");
-        if state.get::<RequestValues>().is_some() {
-            head.remove_if(|own| {
-                own.begins_with("content-") && !own.is("content-length")
-                    || BODY_HEADERS.iter().any(|name| own.is(name))
-            });
-        }
+    fn replacement(&self, head: &Head, state: &mut FilterState) -> Option<Source<'_>> {
+        let RequestValues(values) = state.get()?;
+        let page = self.render(head.status(), None, values)?;
+
+        // Other fields stay, such as a cookie or a challenge.
+        let mut head = head.clone();
+        head.remove_if(|own| {
+            own.begins_with("content-") || BODY_HEADERS.iter().any(|name| own.is(name))
+        });
+        head.add("content-type", "text/html; charset=utf-8");
+
+        Some(Source::Generated(Box::new(GeneratedResponse { head, body: page.into_bytes() })))
     }
 
-    fn response_body(&self, body: &mut ResponseBodyPlan<'_>, state: &mut FilterState) {
-        let Some(RequestValues(values)) = state.get() else { return };
-        if let Some(page) = self.render(body.head.status(), None, values) {
-            body.head.set("content-type", "text/html; charset=utf-8");
-            body.transform(Box::new(ReplacedBody {
-                is_sent: page.is_empty(),
-                page,
-                has_end: false,
-            }));
+    fn response_head(&self, head: &mut Head, response: ResponseInfo<'_>, _: &FilterState) {
+        if response.target.is_some() && self.find(head.status(), None).is_some() {
+            head.add("vary", "accept");
         }
     }
 }
@@ -150,27 +147,5 @@ fn push_escaped(out: &mut String, value: &str) {
         } else {
             out.push(character);
         }
-    }
-}
-
-/// Sends a page, and discards the target's body, so that its connection can be reused.
-#[derive(Debug)]
-struct ReplacedBody {
-    page: String,
-    is_sent: bool,
-    has_end: bool,
-}
-
-impl BodyFilter for ReplacedBody {
-    fn handle_frame(&mut self, frame: Frame<'_>) -> Result<(), Reason> {
-        self.has_end = matches!(frame, Frame::End);
-        Ok(())
-    }
-
-    fn poll_frame(&mut self, _: &mut Context<'_>) -> Poll<Result<Option<Frame<'_>>, Reason>> {
-        Poll::Ready(Ok(match std::mem::replace(&mut self.is_sent, true) {
-            false => Some(Frame::Data(self.page.as_bytes())),
-            true => std::mem::take(&mut self.has_end).then_some(Frame::End),
-        }))
     }
 }

@@ -48,6 +48,11 @@ pub(crate) struct FileRequest {
 
 impl FileRequest {
     #[inline]
+    pub(crate) fn is_in(state: &FilterState) -> bool {
+        state.get::<Self>().is_some()
+    }
+
+    #[inline]
     pub(crate) fn take(state: &mut FilterState) -> Option<Self> {
         state.take()
     }

@@ -7,12 +7,11 @@ use evenkeel_config::Mirror;
 use evenkeel_net::rt;
 use evenkeel_types::PoolName;
 
-use crate::body::endpoints::Message;
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Phase, RequestContext, SentRequest,
 };
 use crate::type_map::PerWorker;
-use crate::upstream::subrequest::Subrequest;
+use crate::upstream::fetch::Fetch;
 
 /// Marks a mirrored request.
 const MIRROR_HEADER: &str = "x-evenkeel-mirror";
@@ -73,17 +72,9 @@ fn send_copy(request: &SentRequest<'_>, pool: &PoolName) {
     head.remove_if(|name| name.is_read_as(MIRROR_HEADER));
     head.add(MIRROR_HEADER, "1");
     let worker = Rc::clone(&admitted.worker);
-    let pool = pool.clone();
+    let fetch = Fetch { shared, worker, client, pool: pool.clone(), method, head, body };
     let task = async move {
-        let subrequest = Subrequest {
-            shared: &shared,
-            worker: &worker,
-            client,
-            pool: &pool,
-            method,
-            message: Message { head: &head, body: &body },
-        };
-        subrequest.send_and_discard(MIRROR_TIMEOUT, MAX_MIRROR_RESPONSE_BYTES).await;
+        fetch.request().send_and_discard(MIRROR_TIMEOUT, MAX_MIRROR_RESPONSE_BYTES).await;
     };
     drop(rt::spawn_holding(task, Rc::clone(&in_flight.0)));
 }

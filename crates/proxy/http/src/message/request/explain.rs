@@ -9,11 +9,12 @@ use evenkeel_route::RouteMismatches;
 use evenkeel_state::{AffinityKey, ListenerView, Pool, TlsInfo, Worker};
 use evenkeel_types::{ClientAddr, Reason};
 
-use super::{Action, request_limits};
+use super::request_limits;
 use crate::filters::{Explanation, FilterChain, RequestContext, ResponseInfo, RouteRequirement};
 use crate::message::request_context::{ParseContext, RequestTarget, Reread};
 use crate::message::route_input::RouteInput;
 use crate::sources::local::ErrorFormat;
+use crate::sources::source::Source;
 use crate::type_map::WorkerState;
 
 /// A request to be explained.
@@ -130,20 +131,24 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
         let info = ResponseInfo { is_secure: parsed.client.is_secure, target: None };
         chain.response_head(&mut response, info, &parsed.filter_state);
     }
-    let action = match parsed.action(view) {
-        Action::Forward(pool) => ExplainedAction::Pool(Arc::clone(pool), parsed.affinity_key),
-        Action::Respond(status, _) => ExplainedAction::LocalResponse(status, None),
-        Action::Redirect(status, to) => ExplainedAction::LocalResponse(
+    let action = match parsed.last_source(view) {
+        Source::Pool(pool) => ExplainedAction::Pool(Arc::clone(pool), parsed.affinity_key),
+        Source::Challenge => ExplainedAction::LocalResponse(200, None),
+        Source::Generated(response) => ExplainedAction::LocalResponse(response.head.status(), None),
+        Source::Fixed(status, _) | Source::FixedPage(status, _) => {
+            ExplainedAction::LocalResponse(status, None)
+        }
+        Source::Redirect(status, to) => ExplainedAction::LocalResponse(
             status,
             Some(parsed.response_text.unwrap_or_else(|| to.as_str().to_owned())),
         ),
-        Action::Reject(Reason::FileMissing) => {
+        Source::Files | Source::Error(Reason::FileMissing) => {
             let file = filters.effects.iter().find(|(key, _)| *key == "files");
             let missing = ExplainedAction::Reject(Reason::FileMissing);
             file.map_or(missing, |(_, text)| ExplainedAction::File(text.clone()))
         }
-        Action::Options => ExplainedAction::LocalResponse(204, None),
-        Action::Reject(reason) => ExplainedAction::Reject(reason),
+        Source::Options => ExplainedAction::LocalResponse(204, None),
+        Source::Error(reason) => ExplainedAction::Reject(reason),
     };
     Ok(RequestExplanation {
         action,

@@ -6,7 +6,7 @@ use tokio::join;
 use super::*;
 use crate::body::framing::{BodyDecoder, FramingMode};
 use crate::fixture::Fixture;
-use crate::upstream::connect::ConnectOptions;
+use crate::upstream::connect::{ConnectOptions, Connector};
 use evenkeel_test_support::memory::{run_virtual, settle};
 
 const HEAD: &[u8] = b"GET / HTTP/1.1\r\nhost: a.example\r\n\r\n";
@@ -41,12 +41,14 @@ fn outcome(reused: bool, body: Framing, then: NextEvent) -> (Result<u16, Attempt
         let mut scene = Fixture::new();
         let lease = scene.lease();
         let drain = scene.world.drain.signal();
-        let mut target = scene
-            .shared
-            .connect(&lease, &mut scene.client, ConnectOptions::default())
-            .await
-            .unwrap()
-            .unwrap();
+        let connector = Connector {
+            shared: &scene.shared,
+            lease: &lease,
+            head: &Head::default(),
+            client: None,
+            options: ConnectOptions::default(),
+        };
+        let mut target = connector.open(lease.destination()).await.unwrap();
         target.reused = reused;
         let (_, far) = scene.world.network.accept().await;
         let mut far = Some(far);
