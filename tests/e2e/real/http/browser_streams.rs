@@ -79,7 +79,7 @@ fn browse(line: &EmulatedLine, site: &Site, config: Config, script: &str) -> Str
 #[test]
 fn a_download_does_not_delay_small_requests() {
     let script = "
-        const headers = { 'x-answer-bytes': '30000000', priority: 'u=0, i' };
+        const headers = { priority: 'u=0, i' };
         const reader = (await fetch('/large', { headers })).body.getReader();
         let received = 0;
         const read = async (until) => {
@@ -102,7 +102,12 @@ fn a_download_does_not_delay_small_requests() {
     for (protocol, listener) in [("h3", ""), ("h2", "headers.response.set.alt-svc = 'clear'")] {
         with_site(|line, site| {
             let script = format!("await awaitProtocol('{protocol}');{script}");
-            let delay = browse(line, site, site.config().listener(listener), &script);
+            let large = std::fs::File::create(site.files.path().join("large")).unwrap();
+            large.set_len(30_000_000).unwrap();
+            let files = site.files.expand("files.root = '{dir}'");
+            let config = site.config().listener(listener).route("path = '/large'", files);
+
+            let delay = browse(line, site, config, &script);
             println!("{protocol}: {delay}");
             assert!(delay.parse::<u64>().unwrap() < 1_500_000);
         });
