@@ -51,7 +51,7 @@ fn f07_connection_refused_fails_over_to_the_next_target() {
     wait_until("no place taken", IO_TIMEOUT, || proxy.admin.target("app", &dead).in_flight == 0);
 }
 
-/// How long exactly it is waited for is tested in `crates/proxy/tcp/tests/connections.rs`.
+/// How long exactly it is waited for is tested in `crates/proxy/tcp/src/tests.rs`.
 #[test]
 fn f06_connect_timeout_fails_over_to_the_next_target() {
     retry_if_late(|| {

@@ -11,6 +11,8 @@
 
 mod dns;
 mod sources;
+#[cfg(test)]
+mod tests;
 
 pub use dns::scheduler::{INITIAL_RETRY_DELAY, MAX_RETRY_DELAY};
 pub use dns::system_files::HOSTS_TTL;

@@ -17,6 +17,8 @@ mod run;
 mod scheduler;
 mod spec;
 mod stall_timeout;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 

@@ -9,6 +9,8 @@
 mod credential_cache;
 mod decision_cache;
 pub mod jwt;
+#[cfg(test)]
+mod tests;
 mod users;
 mod wrapped_secret;
 

@@ -13,6 +13,8 @@ mod early_data;
 mod log;
 mod peek;
 mod proxy;
+#[cfg(test)]
+mod tests;
 
 pub use context::LoopDetector;
 pub use peek::{ConnectionInfo, match_route};

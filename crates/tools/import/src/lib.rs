@@ -26,6 +26,8 @@ mod routes;
 mod samples;
 mod statement;
 mod table;
+#[cfg(test)]
+mod tests;
 mod values;
 
 pub use comparison::{ComparedPool, Comparison, Invocation, LoopbackProvider, ProbeComparison};

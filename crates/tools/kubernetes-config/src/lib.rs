@@ -25,6 +25,8 @@ mod owners;
 mod pools;
 mod spec;
 mod status;
+#[cfg(test)]
+mod tests;
 mod translation;
 
 pub use gateway::{GATEWAY_CONTROLLER, ServiceChange};

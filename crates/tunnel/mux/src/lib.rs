@@ -23,6 +23,8 @@ mod round_trip;
 mod scheduler;
 mod send_queue;
 mod stream;
+#[cfg(test)]
+mod tests;
 mod window_budget;
 
 pub use burst_size::BurstSize;

@@ -1,0 +1,81 @@
+//! Translations as `config` reads them and `route` decides by them. Those beside the real programs
+//! are in `tests/e2e/real`.
+
+mod access;
+mod completeness;
+mod notes;
+mod settings;
+
+use evenkeel_config::{Config, EmptySource, ServedFolder};
+
+use crate::{Dialect, Error, Source, SourceConfig, Translation};
+
+/// Has a file that includes itself, a page, and an HTTP response.
+struct Files;
+
+impl Source for Files {
+    fn files(&self, pattern: &str) -> Result<Vec<(String, String)>, Box<dyn std::error::Error>> {
+        let text = match pattern {
+            "itself" => "include itself;",
+            "/srv/50x.html" => "<p>Sorry</p>",
+            "robots.http" => "HTTP/1.0 200 OK\r\nContent-Type: text/plain\r\n\r\nDisallow: /",
+            _ => return Ok(Vec::new()),
+        };
+        Ok(vec![(pattern.to_owned(), text.to_owned())])
+    }
+
+    fn absolute(&self, path: &str) -> String {
+        path.to_owned()
+    }
+
+    fn is_folder(&self, _: &str) -> bool {
+        false
+    }
+
+    fn env(&self, _: &str) -> Option<String> {
+        None
+    }
+}
+
+/// Has no files, but every folder can be served.
+struct AnyFolder;
+
+impl evenkeel_config::Source for AnyFolder {
+    fn include(&self, pattern: &str) -> Result<evenkeel_config::Files<'_>, String> {
+        EmptySource.include(pattern)
+    }
+
+    fn env(&self, _: &str) -> Option<String> {
+        None
+    }
+
+    fn secret_file(&self, path: &str) -> Result<String, String> {
+        EmptySource.secret_file(path)
+    }
+
+    fn served_folder(&self, path: &str) -> Result<ServedFolder, String> {
+        Ok(ServedFolder { path: path.into(), problem: None })
+    }
+}
+
+fn translate(dialect: Dialect, text: &str) -> Result<Translation, Error> {
+    SourceConfig { dialect, name: "f", text, source: &Files }.translate()
+}
+
+/// A translation that must be valid.
+fn checked(dialect: Dialect, text: &str) -> (Translation, Config) {
+    let translation = translate(dialect, text).unwrap();
+    let config = evenkeel_config::load(&translation.toml, "result", &AnyFolder);
+    let config =
+        config.unwrap_or_else(|problems| panic!("{text}\n{}\n{problems}", translation.toml));
+    (translation, config)
+}
+
+/// A whole configuration around some lines.
+fn around(dialect: Dialect, lines: &str) -> String {
+    match dialect {
+        Dialect::Haproxy => format!("listen web\nbind :80\nmode http\n{lines}\nserver last z:80\n"),
+        Dialect::Nginx => format!("server {{ location / {{ proxy_pass http://z; }}\n{lines} }}"),
+        Dialect::Pen => format!("pen 80 z\n{lines}"),
+    }
+}

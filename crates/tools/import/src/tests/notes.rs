@@ -1,0 +1,107 @@
+//! Every line is accounted for, and no text breaks the translation.
+
+use evenkeel_types::SplitMix64;
+
+use super::settings::{HAPROXY, NGINX, PEN};
+use super::{around, checked, translate};
+use crate::Dialect::{self, Haproxy, Nginx, Pen};
+use crate::LineStatus;
+
+const ORIGINALS: [(Dialect, &str); 3] = [(Haproxy, HAPROXY), (Nginx, NGINX), (Pen, PEN)];
+
+#[test]
+fn every_line_is_quoted_in_the_result() {
+    for (dialect, text) in ORIGINALS {
+        let toml = checked(dialect, text).0.toml;
+        for (line, number) in text.lines().zip(1..).filter(|(line, _)| {
+            !line.ends_with(['{', '}']) && !["global", "defaults"].contains(line)
+        }) {
+            assert!(
+                toml.contains(&format!("f:{number}: {}", line.trim().trim_end_matches(';'))),
+                "{line}\n{toml}"
+            );
+        }
+    }
+}
+
+#[test]
+fn rules_behind_a_closed_one_and_includes_without_files_are_missed() {
+    for (dialect, lines, missed) in [
+        (
+            Haproxy,
+            "http-request lua.check\nhttp-request deny if { path /a }",
+            "f:5: http-request deny",
+        ),
+        (Nginx, "include deny.d/*;", "f:2: include"),
+    ] {
+        let notes = checked(dialect, &around(dialect, lines)).0.notes;
+        assert!(
+            notes
+                .iter()
+                .any(|note| note.status == LineStatus::Missing && note.quote.starts_with(missed)),
+            "{notes:?}"
+        );
+    }
+}
+
+#[test]
+fn quotes_have_no_passwords_and_cannot_end_their_comment() {
+    let lines = "stats auth anna:secret\ndescription \"a\\n[broken\x1b\"";
+    let toml = checked(
+        Haproxy,
+        &(around(Haproxy, lines) + "userlist staff\nuser anna insecure-password secret"),
+    )
+    .0
+    .toml;
+    assert!(
+        toml.contains("stats auth …") && !toml.contains("secret") && !toml.contains('\x1b'),
+        "{toml}"
+    );
+}
+
+#[test]
+fn errors_have_file_and_line() {
+    for (dialect, text, wanted) in [
+        (Nginx, "server {\n listen 80\n}", "f:2: a `;` is missing"),
+        (Nginx, "server {\n", "f:2: a `}` is missing"),
+        (Nginx, "include deny.conf;", "f:1: cannot read deny.conf: there is no such file"),
+        (Nginx, "include itself;", "itself:1: cannot read itself: too much is included"),
+        (Nginx, &"a {".repeat(10_000), "f:1: blocks are nested too deeply"),
+        (Haproxy, "server {", "f:1: this is in no section"),
+        (Haproxy, "global\n.if defined(A)", "f:2: conditional blocks"),
+        (Haproxy, "listen a\nbind \":$PORT\"", "f:2: the variable PORT is not set"),
+        (Haproxy, "listen a\nacl bad src -f bad.list", "f:2: cannot read bad.list"),
+        (Pen, "pen -y 80 a", "f:1: pen has no option -y"),
+        (Pen, "pen $OPTIONS 80 a", "f:1: only a shell can read this"),
+        (Pen, "roundrobin", "f: there is no listen address"),
+    ] {
+        let error = translate(dialect, text).unwrap_err().to_string();
+        assert!(error.starts_with(wanted), "{error}");
+    }
+}
+
+#[test]
+fn damaged_originals_cause_no_panic() {
+    let mut random = SplitMix64::new(1);
+    let mut pick = |count: usize| random.next_u64() as usize % count;
+    for (dialect, text) in ORIGINALS.into_iter().cycle().take(900) {
+        let mut words: Vec<_> = text.split_inclusive([' ', '\n', ';']).collect();
+        for _ in 0..3 {
+            let odd = [
+                "",
+                "\n",
+                "; ",
+                "é",
+                "% ",
+                "$",
+                "'' ",
+                "0 ",
+                "18446744073709551615 ",
+                words[pick(words.len())],
+            ];
+            let at = pick(words.len());
+            words[at] = odd[pick(odd.len())];
+        }
+        let _ = translate(dialect, &words.concat());
+    }
+}

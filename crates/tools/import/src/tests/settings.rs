@@ -1,0 +1,182 @@
+//! Settings that a comparison cannot observe: addresses, weights, probes, timeouts and limits.
+
+use evenkeel_config::{EmptySource, load, to_toml};
+
+use super::checked;
+use crate::Dialect;
+
+pub(crate) const HAPROXY: &str = "global
+    daemon
+    nbthread 2
+defaults
+    mode http
+    timeout connect 5000
+    timeout server 1m
+frontend web
+    bind *:80,[::1]:81
+    maxconn 900
+    acl unused path /x
+    stick-table type ip size 1k store http_req_rate(10s)
+    http-request track-sc0 src
+    http-request deny if { sc_http_req_rate(0) gt 25 }
+    default_backend app
+backend app
+    balance leastconn
+    retries 1
+    cookie SERVER insert indirect
+    option httpchk GET /healthz
+    http-check expect status 204
+    default-server check inter 3s fall 5
+    server a 10.0.0.1:8080 weight 3 maxconn 50
+    server b b.internal:8080 backup
+    server c /run/c.sock backup
+";
+
+pub(crate) const NGINX: &str = "limit_req_zone $http_x_key zone=keys:1m rate=30r/m;
+upstream app {
+    ip_hash;
+    server 10.0.0.1 weight=2 max_conns=7 max_fails=4 fail_timeout=20;
+    server [2001:db8::1]:81 down;
+}
+server {
+    listen 8080 backlog=99;
+    listen [::]:8080;
+    sendfile on;
+    keepalive_timeout 1m30s;
+    location / {
+        limit_req zone=keys burst=4;
+        client_max_body_size 2m;
+        proxy_connect_timeout 500ms;
+        proxy_read_timeout 7d;
+        proxy_next_upstream error http_503;
+        proxy_pass http://app/v1/;
+    }
+}
+";
+
+pub(crate) const PEN: &str = "pen -dW -b10 -x 99 -T 60 -e sorry 10.0.0.5:80 a:81:5:9:2
+server 1 address 2001:db8::1 port 82 weight 1
+stubborn
+no stubborn
+idle_timeout 120
+timeout
+transparent
+tcp_fastclose both
+";
+
+#[track_caller]
+fn assert_means(dialect: Dialect, original: &str, ours: &str) {
+    assert_eq!(
+        to_toml(&checked(dialect, original).1),
+        to_toml(&load(ours, "wanted", &EmptySource).unwrap())
+    );
+}
+
+#[test]
+fn haproxy_closes_the_sessions_of_a_server_that_is_down() {
+    let original = "listen db\nbind :6379\nmode tcp\n\
+                    server a 10.0.0.1:6379 check on-marked-down shutdown-sessions \
+                    on-marked-up shutdown-backup-sessions\n";
+    let (_, config) = checked(Dialect::Haproxy, original);
+    assert!(config.pools[0].health.as_ref().unwrap().close_on_down);
+    assert!(config.pools[0].health.as_ref().unwrap().close_on_failback);
+}
+
+#[test]
+fn the_settings_of_haproxy_keep_their_values() {
+    let ours = "workers.count = 2
+        [listener.web]
+        bind = ['0.0.0.0:80', '[::1]:81']
+        protocol = 'http'
+        max_connections = 900
+        http.path = 'as-received'
+        timeouts.response = '60s'
+        route = [{ pool = 'app', rate_limit = { rate = '150/m', burst = 25 } }]
+        [pool.app]
+        algorithm = 'least-connections'
+        connect_timeout = '5s'
+        limits.queue_timeout = '5s'
+        retry.attempts = 1
+        affinity = { by = 'cookie', cookie = 'SERVER' }
+        health = { check = 'http', path = '/healthz', expect.status = '204', interval = '3s', timeout = '3s', fall = 5 }
+        targets = [
+            { address = '10.0.0.1:8080', weight = 3, max_connections = 50 },
+            { address = 'b.internal:8080', priority = 1 },
+            { address = 'unix:/run/c.sock', priority = 2 },
+        ]";
+    assert_means(Dialect::Haproxy, HAPROXY, ours);
+}
+
+#[test]
+fn the_settings_of_nginx_keep_their_values() {
+    let ours = "[listener.http-8080]
+        bind = ['0.0.0.0:8080', '[::]:8080']
+        protocol = 'http'
+        backlog = 99
+        idle_timeout = '1d'
+        http.path = 'as-received'
+        http.max_body_bytes = '1MiB'
+        timeouts = { keep_alive = '90s', response = '1d' }
+        [[listener.http-8080.route]]
+        pool = 'app'
+        rate_limit = { key = 'header:x-key', rate = '30/m', burst = 5 }
+        max_body_bytes = '2MiB'
+        rewrite = { add_prefix = '/v1', host = 'app' }
+        [pool.app]
+        algorithm = 'ip-hash'
+        connect_timeout = '500ms'
+        retry.on = ['connect', 'stale', 'failure', '503']
+        passive = { connect_errors = 4, eject_for = '20s', max_eject_for = '20s' }
+        targets = [{ address = '10.0.0.1:80', weight = 2, max_connections = 7 }, { address = '[2001:db8::1]:81', weight = 0 }]";
+    assert_means(Dialect::Nginx, NGINX, ours);
+}
+
+#[test]
+fn timeouts_that_differ_become_those_of_routes() {
+    let nginx = "server { listen 80; proxy_read_timeout 5s; proxy_next_upstream timeout;
+        location / { proxy_pass http://10.0.0.1; }
+        location /events/ { proxy_read_timeout 1h; proxy_pass http://10.0.0.1; } }";
+    let haproxy = "defaults\n mode http\n timeout server 5s
+frontend web\n bind :80\n use_backend events if { path_beg /events/ }\n default_backend app
+backend app\n server a 10.0.0.1:80
+backend events\n timeout server 1h\n server a 10.0.0.1:80\n";
+    for (dialect, original) in [(Dialect::Nginx, nginx), (Dialect::Haproxy, haproxy)] {
+        let config = checked(dialect, original).1;
+        let routes = config.listeners[0].routes().iter();
+        let timeouts = routes.filter_map(|route| route.policies.timeouts.response);
+        let mut seconds: Vec<_> = timeouts.map(|timeout| timeout.as_secs()).collect();
+        seconds.dedup();
+        assert_eq!(seconds, [3_600, 5], "{}", to_toml(&config));
+    }
+    assert!(to_toml(&checked(Dialect::Nginx, nginx).1).contains(r#"["connect", "timeout"]"#));
+}
+
+#[test]
+fn the_settings_of_pen_keep_their_values() {
+    let ours = "[listener.pen-80]
+        bind = '10.0.0.5:80'
+        protocol = 'tcp'
+        pool = 'pen-80'
+        max_connections = 99
+        idle_timeout = '2m'
+        [pool.pen-80]
+        algorithm = 'least-connections'
+        connect_timeout = '3s'
+        source = 'client'
+        emergency = 'sorry:80'
+        affinity = { table_size = 2048, ttl = '1m' }
+        passive = { connect_errors = 1, http_5xx_percent = 0, eject_for = '10s', max_eject_for = '10s', max_ejected_percent = 100 }
+        targets = [{ address = 'a:81', weight = 2, max_connections = 9 }, '[2001:db8::1]:82']";
+    assert_means(Dialect::Pen, PEN, ours);
+}
+
+#[test]
+fn a_tiny_affinity_table_is_raised_to_the_minimum() {
+    let haproxy =
+        "listen web\nbind :80\nstick-table type ip size 10\nstick on src\nserver a a:80\n";
+    let smallest = format!("table_size = {}", evenkeel_config::limits::MIN_AFFINITY_CLIENTS);
+    for (dialect, original) in [(Dialect::Haproxy, haproxy), (Dialect::Pen, "pen -c 10 80 a")] {
+        let ours = to_toml(&checked(dialect, original).1);
+        assert!(ours.contains(&smallest), "{ours}");
+    }
+}
