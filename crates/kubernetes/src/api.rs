@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use evenkeel_kubernetes_config::Kind;
 use kube::api::{ApiResource, GroupVersionKind};
-use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::{Api, Client, Config};
 use tokio::runtime::{Builder, Runtime};
 
@@ -14,23 +14,39 @@ use crate::object_text::ObjectText;
 /// For all requests but watches.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(crate) fn runtime() -> Result<Runtime, String> {
-    Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())
+/// Why there is no client for the API server.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ClientError {
+    #[error(transparent)]
+    Thread(#[from] std::io::Error),
+    #[error("the thread of the Kubernetes client has ended")]
+    ThreadEnded,
+    #[error(transparent)]
+    Kubeconfig(Box<KubeconfigError>),
+    #[error("there are no credentials for Kubernetes: {0}")]
+    Credentials(#[source] Box<dyn Error + Send + Sync>),
+    #[error("{}", describe(.0))]
+    Settings(#[source] Box<kube::Error>),
 }
 
-pub(crate) async fn client(kubeconfig: Option<&str>) -> Result<Client, String> {
+pub(crate) fn runtime() -> std::io::Result<Runtime> {
+    Builder::new_current_thread().enable_all().build()
+}
+
+/// Without a file, the credentials come from `KUBECONFIG`, the home folder or the service account.
+pub(crate) async fn client(kubeconfig: Option<&str>) -> Result<Client, ClientError> {
     let config = match kubeconfig {
         Some(path) => {
-            let file = Kubeconfig::read_from(path).map_err(|error| error.to_string())?;
-            Config::from_custom_kubeconfig(file, &KubeConfigOptions::default())
-                .await
-                .map_err(|error| error.to_string())
+            let file = Kubeconfig::read_from(path)
+                .map_err(|error| ClientError::Kubeconfig(error.into()))?;
+            let options = KubeConfigOptions::default();
+            Config::from_custom_kubeconfig(file, &options).await.map_err(Box::from)
         }
-        None => Config::infer().await.map_err(|error| error.to_string()),
+        None => Config::infer().await.map_err(Box::from),
     };
-    let config =
-        config.map_err(|error| format!("there are no credentials for Kubernetes: {error}"))?;
-    Client::try_from(config).map_err(|error| describe(&error))
+
+    let config = config.map_err(ClientError::Credentials)?;
+    Client::try_from(config).map_err(|error| ClientError::Settings(error.into()))
 }
 
 pub(crate) fn objects(
@@ -43,9 +59,12 @@ pub(crate) fn objects(
         &GroupVersionKind::gvk(kind.group(), version, kind.name()),
         kind.plural(),
     );
-    match namespace.filter(|_| kind.is_namespaced()) {
-        Some(namespace) => Api::namespaced_with(client.clone(), namespace, &resource),
-        None => Api::all_with(client.clone(), &resource),
+
+    match namespace {
+        Some(namespace) if kind.is_namespaced() => {
+            Api::namespaced_with(client.clone(), namespace, &resource)
+        }
+        _ => Api::all_with(client.clone(), &resource),
     }
 }
 

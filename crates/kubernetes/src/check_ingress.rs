@@ -43,8 +43,11 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<u8, Failure> {
-    let mut all =
-        if arguments.cluster { api::runtime()?.block_on(from_cluster())? } else { Vec::new() };
+    let mut all = if arguments.cluster {
+        api::runtime().map_err(|error| error.to_string())?.block_on(from_cluster())?
+    } else {
+        Vec::new()
+    };
     for file in &arguments.files {
         all.extend(from_file(file).map_err(|error| format!("{}: {error}", file.display()))?);
     }
@@ -146,7 +149,7 @@ fn from_file(path: &Path) -> Result<Vec<(Kind, Json)>, String> {
 }
 
 async fn from_cluster() -> Result<Vec<(Kind, Json)>, String> {
-    let client = api::client(None).await?;
+    let client = api::client(None).await.map_err(|error| error.to_string())?;
     let mut objects = Vec::new();
     for kind in KINDS {
         let mut page = ListParams::default().limit(100);

@@ -1,4 +1,14 @@
 //! Keeps the balancer up to date with the objects, and decides when status is written.
+//!
+//! ```text
+//! listing ──all lists and the owners have arrived──▶ serving ──changes──▶ translate, contribute
+//!    ▲                                                  │
+//!    └────────────a reload needs other watches──────────┘
+//! ```
+//!
+//! While it lists, the balancer keeps its routes, because a partial list would remove some, or their
+//! guards. Changes are translated in batches, as soon as they arrive. The status is not urgent, and
+//! follows on a timer.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -33,10 +43,12 @@ pub(crate) async fn run(mut client: Client, source: ContributionSource) {
         let config = source.config();
         let mut controller = Controller::new(&client, &source, Arc::clone(&config), owners);
         controller.run(&client).await;
+
         owners = controller.owners;
         if let Some(writer) = controller.writer {
             writer.lease.release().await;
         }
+
         let file = kubeconfig(&source.config());
         if file != kubeconfig(&config) {
             match api::client(file.as_deref()).await {
@@ -116,18 +128,8 @@ impl<'s> Controller<'s> {
     /// Returns when the balancer stops, or a reload needs other watches.
     async fn run(&mut self, client: &Client) {
         let (sender, mut changes) = mpsc::channel(MAX_PENDING_CHANGES);
-        let mut tasks = JoinSet::new();
-        for scope in &self.unlisted {
-            tasks.spawn(watches::watch(client.clone(), scope.clone(), sender.clone()));
-        }
-        if self.zone.is_none() {
-            tasks.spawn(watches::find_zone(client.clone(), sender.clone()));
-        }
-        if let Some(Writer { lease, .. }) = &self.writer {
-            let store =
-                OwnerStore::new(client, &lease.name, lease.leadership.clone(), sender.clone());
-            tasks.spawn(store.run(self.proposals.subscribe()));
-        }
+        let _watches = self.start_watches(client, &sender);
+
         let mut ticks = interval(STATUS_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut batch = Vec::new();
@@ -135,18 +137,51 @@ impl<'s> Controller<'s> {
             if self.needs_translation && self.unlisted.is_empty() && !self.awaits_owners {
                 self.contribute().await;
             }
+
             tokio::select! {
-                _ = changes.recv_many(&mut batch, MAX_PENDING_CHANGES) => batch.drain(..).for_each(|change| self.apply(change)),
-                _ = ticks.tick() => self.write_status(),
+                _ = changes.recv_many(&mut batch, MAX_PENDING_CHANGES) => {
+                    batch.drain(..).for_each(|change| self.apply(change));
+                }
+                _ = ticks.tick() => {
+                    self.collect_problems();
+                    self.write_status();
+                }
                 () = self.source.config_changed(&self.config) => {
                     let new = self.source.config();
-                    if new.kubernetes != self.config.kubernetes || watches::scopes(&new) != watches::scopes(&self.config) {
+                    if self.needs_other_watches(&new) {
                         return;
                     }
-                    (self.config, self.needs_translation) = (new, true);
+
+                    self.config = new;
+                    self.needs_translation = true;
                 }
             }
         }
+    }
+
+    /// They run until the result is dropped.
+    fn start_watches(&self, client: &Client, sender: &mpsc::Sender<Change>) -> JoinSet<()> {
+        let mut tasks = JoinSet::new();
+        for scope in &self.unlisted {
+            tasks.spawn(watches::watch(client.clone(), scope.clone(), sender.clone()));
+        }
+
+        if self.zone.is_none() {
+            tasks.spawn(watches::find_zone(client.clone(), sender.clone()));
+        }
+
+        if let Some(Writer { lease, .. }) = &self.writer {
+            let store =
+                OwnerStore::new(client, &lease.name, lease.leadership.clone(), sender.clone());
+            tasks.spawn(store.run(self.proposals.subscribe()));
+        }
+
+        tasks
+    }
+
+    fn needs_other_watches(&self, new: &Config) -> bool {
+        new.kubernetes != self.config.kubernetes
+            || watches::scopes(new) != watches::scopes(&self.config)
     }
 
     fn apply(&mut self, change: Change) {
@@ -156,6 +191,8 @@ impl<'s> Controller<'s> {
                     objects.into_iter().filter_map(|text| serde_json::from_str(&text).ok());
                 let names: HashSet<_> =
                     parsed.map(|object| self.objects.insert(scope.kind, object).0.name).collect();
+
+                // Objects that are missing from the list were deleted while nothing watched them.
                 self.objects.retain(scope.kind, scope.namespace.as_deref(), &names);
                 self.api_versions.insert(scope.kind, version);
                 self.unlisted.remove(&scope);
@@ -163,7 +200,8 @@ impl<'s> Controller<'s> {
             Change::Applied(kind, object) => {
                 // Some kinds change all the time, in fields that nothing depends on.
                 self.needs_status |= kind.is_custom() || kind == Kind::Ingress;
-                if !self.objects.insert(kind, object).1 {
+                let (_, has_changed) = self.objects.insert(kind, object);
+                if !has_changed {
                     return;
                 }
             }
@@ -195,18 +233,25 @@ impl<'s> Controller<'s> {
         if is_first || old.contribution != new.contribution {
             self.source.replace(Some(new.contribution.clone())).await;
         }
+
         self.former_ingresses.extend(old.ingresses.difference(&new.ingresses).cloned());
         if is_first {
+            // The first lists take far more memory than later changes.
             evenkeel_net::release_heap();
         }
-        (self.translation, self.needs_translation, self.needs_status) = (Some(new), false, true);
+
+        self.translation = Some(new);
+        self.needs_translation = false;
+        self.needs_status = true;
     }
 
-    fn write_status(&mut self) {
+    /// Takes the balancer's rejections, and logs the notices that are new.
+    fn collect_problems(&mut self) {
         let Some(translation) = &self.translation else { return };
         let rejections = self.source.rejections();
         self.needs_status |= self.rejections != rejections;
         self.rejections = rejections;
+
         if self.needs_status {
             // The balancer logs its own rejections.
             let notices = translation.notices(&[]);
@@ -215,11 +260,16 @@ impl<'s> Controller<'s> {
             }
             self.notices = notices;
         }
+    }
+
+    fn write_status(&mut self) {
+        let Some(translation) = &self.translation else { return };
         let (Some(writer), Some(settings)) = (&mut self.writer, &self.config.kubernetes) else {
             self.needs_status = false;
             return;
         };
         writer.is_outdated |= std::mem::take(&mut self.needs_status);
+
         let mut addresses = settings
             .address_from
             .as_ref()
@@ -227,6 +277,7 @@ impl<'s> Controller<'s> {
             .unwrap_or_default();
         addresses.extend(settings.addresses.iter().cloned());
         let Some(former_addresses) = writer.poll(&addresses) else { return };
+
         let updates = translation.status_updates(StatusContext {
             objects: &self.objects,
             settings,
@@ -236,8 +287,11 @@ impl<'s> Controller<'s> {
             former_ingresses: &self.former_ingresses,
             now: &crate::writer::now(),
         });
+
+        // An Ingress that is no longer ours is remembered until our address has left its status.
         self.former_ingresses
             .retain(|name| updates.iter().any(|update| update.object.name == *name));
+
         writer.write(
             updates,
             translation.service_changes(),

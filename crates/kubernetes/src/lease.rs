@@ -1,7 +1,14 @@
 //! Elects the replica that writes status and Events.
 //!
 //! As in client-go, a Lease has expired when it has not changed for its duration by our own clock,
-//! so the clocks of nodes need not agree.
+//! so the clocks of nodes need not agree. Every write names the version that was read, so of two
+//! replicas that claim it at once, one gets a conflict.
+//!
+//! ```text
+//! candidate ──the Lease is free or has expired──▶ holder ──renews it every 2 s
+//!     ▲                                             │
+//!     └──another holder, or no renewal for 10 s─────┘
+//! ```
 
 use std::time::Duration;
 
@@ -53,12 +60,16 @@ impl Lease {
     pub(crate) fn start(client: &Client, name: ObjectName) -> Self {
         let (term, leadership) = watch::channel(None);
         let (addresses, wanted) = watch::channel(Vec::new());
+
         let host = std::env::var("HOSTNAME").unwrap_or_default();
         let candidate = Candidate {
             leases: Api::namespaced(client.clone(), &name.namespace),
             name: name.clone(),
             identity: format!("{host}_{}", std::process::id()),
-            seen: (None, Instant::now()),
+            version: None,
+            unchanged_since: Instant::now(),
+            held: None,
+            last_error: None,
         };
         Self {
             name,
@@ -87,60 +98,48 @@ struct Candidate {
     leases: Api<coordination::Lease>,
     name: ObjectName,
     identity: String,
-    /// The last version of the Lease, and since when it is known.
-    seen: (Option<String>, Instant),
+    /// The last version of the Lease that was read.
+    version: Option<String>,
+    unchanged_since: Instant,
+    /// The Lease as we last wrote it, while we hold it.
+    held: Option<coordination::Lease>,
+    /// The last one that was logged.
+    last_error: Option<String>,
 }
 
 impl Candidate {
+    /// Runs until the sender of `addresses` is dropped.
     async fn run(
         mut self,
         term: watch::Sender<Option<Term>>,
         mut addresses: watch::Receiver<Vec<String>>,
     ) {
-        let mut held: Option<coordination::Lease> = None;
-        let mut last_error = None;
         loop {
+            // The term counts from before the request, since its response may be delayed.
             let began = Instant::now();
             let wanted = addresses.borrow_and_update().clone();
+
             match self.acquire(&wanted).await {
                 Ok(lease) => {
-                    if lease.is_some() != held.is_some() {
-                        let change = if lease.is_some() { "acquired" } else { "lost" };
-                        tracing::info!("{change} the Lease {}", self.name);
-                    }
-                    term.send_replace(
-                        lease.as_ref().map(|lease| Term {
-                            until: began + VALIDITY,
-                            addresses: recorded(lease),
-                        }),
-                    );
-                    (held, last_error) = (lease, None);
+                    self.set_held(lease);
+                    term.send_replace(self.term(began));
                 }
-                // Another replica was faster.
-                Err(RequestError { status: Some(409), .. }) => {}
-                Err(RequestError { message, .. }) => {
-                    if last_error.replace(message.clone()).as_ref() != Some(&message) {
-                        tracing::warn!(
-                            "cannot get the Lease {}: {message}; without it, no status is written",
-                            self.name
-                        );
-                    }
-                }
+                // A current term lasts until its end.
+                Err(error) => self.report(error),
             }
+
             tokio::select! {
                 () = sleep_until(began + INTERVAL) => {}
                 changed = addresses.changed() => if changed.is_err() { break },
             }
         }
+
+        // Our writes stop before another replica can begin.
         term.send_replace(None);
-        if let Some(mut lease) = held {
-            lease.spec.get_or_insert_default().holder_identity = None;
-            let _ =
-                request(self.leases.replace(&self.name.name, &PostParams::default(), &lease)).await;
-        }
+        self.release().await;
     }
 
-    /// `None` if another replica holds it.
+    /// Claims or renews the Lease. `None` if another replica holds it.
     async fn acquire(
         &mut self,
         addresses: &[String],
@@ -148,31 +147,21 @@ impl Candidate {
         let found = request(self.leases.get_opt(&self.name.name)).await?;
         let exists = found.is_some();
         let mut lease = found.unwrap_or_default();
-        if self.seen.0 != lease.metadata.resource_version {
-            self.seen = (lease.resource_version(), Instant::now());
+
+        if self.version != lease.metadata.resource_version {
+            self.version = lease.resource_version();
+            self.unchanged_since = Instant::now();
         }
+
         let spec = lease.spec.get_or_insert_default();
-        let now = MicroTime(jiff::Timestamp::now());
-        if spec.holder_identity.as_ref() != Some(&self.identity) {
-            let duration = Duration::from_secs(
-                spec.lease_duration_seconds.unwrap_or_default().unsigned_abs().into(),
-            );
-            if spec.holder_identity.as_ref().is_some_and(|holder| !holder.is_empty())
-                && self.seen.1.elapsed() < duration
-            {
-                return Ok(None);
-            }
-            spec.holder_identity = Some(self.identity.clone());
-            spec.acquire_time = Some(now.clone());
-            spec.lease_transitions =
-                Some(spec.lease_transitions.map_or(0, |count| count.saturating_add(1)));
+        if self.is_held_by_another(spec) {
+            return Ok(None);
         }
-        spec.lease_duration_seconds = Some(DURATION_SECONDS.into());
-        spec.renew_time = Some(now);
-        let former = recorded(&lease).into_iter().filter(|address| !addresses.contains(address));
-        let all: Vec<_> = addresses.iter().cloned().chain(former).take(MAX_ADDRESSES).collect();
-        lease.annotations_mut().insert(ADDRESSES_ANNOTATION.to_owned(), all.join(" "));
+
+        self.claim(spec);
+        add_addresses(&mut lease, addresses);
         lease.metadata.name = Some(self.name.name.clone());
+
         let parameters = PostParams::default();
         let written = if exists {
             request(self.leases.replace(&self.name.name, &parameters, &lease)).await
@@ -181,6 +170,71 @@ impl Candidate {
         };
         written.map(Some)
     }
+
+    fn is_held_by_another(&self, spec: &coordination::LeaseSpec) -> bool {
+        let holder = spec.holder_identity.as_deref().unwrap_or_default();
+        let seconds = spec.lease_duration_seconds.unwrap_or_default().unsigned_abs();
+        let has_expired = self.unchanged_since.elapsed() >= Duration::from_secs(seconds.into());
+
+        !holder.is_empty() && holder != self.identity && !has_expired
+    }
+
+    fn claim(&self, spec: &mut coordination::LeaseSpec) {
+        let now = MicroTime(jiff::Timestamp::now());
+
+        if spec.holder_identity.as_ref() != Some(&self.identity) {
+            spec.holder_identity = Some(self.identity.clone());
+            spec.acquire_time = Some(now.clone());
+            spec.lease_transitions =
+                Some(spec.lease_transitions.map_or(0, |count| count.saturating_add(1)));
+        }
+
+        spec.lease_duration_seconds = Some(DURATION_SECONDS.into());
+        spec.renew_time = Some(now);
+    }
+
+    fn set_held(&mut self, lease: Option<coordination::Lease>) {
+        if lease.is_some() != self.held.is_some() {
+            let change = if lease.is_some() { "acquired" } else { "lost" };
+            tracing::info!("{change} the Lease {}", self.name);
+        }
+
+        self.held = lease;
+        self.last_error = None;
+    }
+
+    fn term(&self, renewed_at: Instant) -> Option<Term> {
+        let lease = self.held.as_ref()?;
+        Some(Term { until: renewed_at + VALIDITY, addresses: recorded(lease) })
+    }
+
+    fn report(&mut self, RequestError { status, message }: RequestError) {
+        // A conflict only means that another replica was faster.
+        if status == Some(409) || self.last_error.as_ref() == Some(&message) {
+            return;
+        }
+
+        tracing::warn!(
+            "cannot get the Lease {}: {message}; without it, no status is written",
+            self.name
+        );
+        self.last_error = Some(message);
+    }
+
+    async fn release(self) {
+        let Some(mut lease) = self.held else { return };
+        lease.spec.get_or_insert_default().holder_identity = None;
+
+        // After a failure, the Lease expires by itself.
+        let _ = request(self.leases.replace(&self.name.name, &PostParams::default(), &lease)).await;
+    }
+}
+
+/// The present addresses come first, so that the limit drops the oldest.
+fn add_addresses(lease: &mut coordination::Lease, addresses: &[String]) {
+    let former = recorded(lease).into_iter().filter(|address| !addresses.contains(address));
+    let all: Vec<_> = addresses.iter().cloned().chain(former).take(MAX_ADDRESSES).collect();
+    lease.annotations_mut().insert(ADDRESSES_ANNOTATION.to_owned(), all.join(" "));
 }
 
 fn recorded(lease: &coordination::Lease) -> Vec<String> {

@@ -33,7 +33,9 @@ pub(crate) fn run(file: PathBuf) -> Result<u8, Failure> {
         hints: if is_json { hints.lines() } else { Vec::new() },
         log_filter: log_filter.map_err(|error| format!("{LOG_VARIABLE}: {error}"))?,
         release_memory: Some(evenkeel_net::release_heap),
-        kubernetes: Some(KubernetesClient(Arc::new(move |source| start(source, done.clone())))),
+        kubernetes: Some(KubernetesClient(Arc::new(move |source| {
+            start(source, done.clone()).map_err(|error| error.to_string())
+        }))),
         ..Options::whole_process(Some(file))
     };
     let outcome = evenkeel_server::run(config, options).map_err(|error| error.to_string())?;
@@ -46,7 +48,7 @@ pub(crate) fn run(file: PathBuf) -> Result<u8, Failure> {
 }
 
 /// Fails if there are no credentials. It does not wait for the API server.
-fn start(source: ContributionSource, done: mpsc::Sender<()>) -> Result<(), String> {
+fn start(source: ContributionSource, done: mpsc::Sender<()>) -> Result<(), api::ClientError> {
     let runtime = api::runtime()?;
     let logs = tracing::dispatcher::get_default(Clone::clone);
     let (report, started) = mpsc::channel();
@@ -65,9 +67,8 @@ fn start(source: ContributionSource, done: mpsc::Sender<()>) -> Result<(), Strin
             Err(error) => drop(report.send(Err(error))),
         }
     };
+
     let thread = std::thread::Builder::new().name("kubernetes".to_owned());
-    thread
-        .spawn(move || tracing::dispatcher::with_default(&logs, || runtime.block_on(run)))
-        .map_err(|error| error.to_string())?;
-    started.recv().map_err(|error| error.to_string())?
+    thread.spawn(move || tracing::dispatcher::with_default(&logs, || runtime.block_on(run)))?;
+    started.recv().map_err(|_| api::ClientError::ThreadEnded)?
 }

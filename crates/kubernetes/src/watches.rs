@@ -1,4 +1,12 @@
 //! Watches the objects that a configuration needs.
+//!
+//! ```text
+//! listing ──complete──▶ watching ──410, the version has expired──▶ listing
+//!    └──404──▶ the kind's next API version, or a wait for its definition
+//! ```
+//!
+//! A list is reported only once it is complete, and an error is never reported as an empty one. The
+//! balancer therefore keeps serving the last known objects while the API server is away.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -47,38 +55,43 @@ pub(crate) enum Change {
 /// Without `[kubernetes]`, only the namespaces of `discover.kubernetes` are watched.
 pub(crate) fn scopes(config: &Config) -> BTreeSet<Scope> {
     let settings = config.kubernetes.as_deref();
+    let own_namespaces = settings.map_or(&[][..], |settings| &settings.namespaces);
+    let watches_all = settings.is_some() && own_namespaces.is_empty();
+
+    let mut scopes = BTreeSet::new();
+    for kind in Kind::needed(settings) {
+        if watches_all || !kind.is_namespaced() {
+            scopes.insert(Scope { kind, namespace: None });
+            continue;
+        }
+
+        let others = named_objects(config, kind).into_iter().map(|name| &name.namespace);
+        for namespace in own_namespaces.iter().chain(others) {
+            scopes.insert(Scope { kind, namespace: Some(namespace.clone()) });
+        }
+    }
+
+    scopes
+}
+
+/// The objects that the configuration names. They may be outside `kubernetes.namespaces`.
+fn named_objects(config: &Config, kind: Kind) -> Vec<&ObjectName> {
+    let settings = config.kubernetes.as_deref();
+    let address_from = settings.and_then(|settings| settings.address_from.as_ref());
+    let certificate =
+        settings.and_then(|settings| settings.ingress.as_ref()?.default_certificate.as_ref());
     let discovered =
         config.pools.iter().filter_map(|pool| match &pool.discover.as_ref()?.discovery_source {
             DiscoverySource::Kubernetes(port) => Some(&port.service),
             _ => None,
         });
-    let mut scopes = BTreeSet::new();
-    for kind in Kind::needed(settings) {
-        if settings.is_some_and(|settings| settings.namespaces.is_empty()) || !kind.is_namespaced()
-        {
-            scopes.insert(Scope { kind, namespace: None });
-            continue;
-        }
-        let named: Vec<&ObjectName> = match kind {
-            Kind::Service => discovered
-                .clone()
-                .chain(settings.and_then(|one| one.address_from.as_ref()))
-                .collect(),
-            Kind::EndpointSlice => discovered.clone().collect(),
-            Kind::Secret => settings
-                .and_then(|one| one.ingress.as_ref()?.default_certificate.as_ref())
-                .into_iter()
-                .collect(),
-            _ => Vec::new(),
-        };
-        let namespaces = settings
-            .into_iter()
-            .flat_map(|one| &one.namespaces)
-            .chain(named.iter().map(|name| &name.namespace));
-        scopes
-            .extend(namespaces.map(|namespace| Scope { kind, namespace: Some(namespace.clone()) }));
+
+    match kind {
+        Kind::Service => discovered.chain(address_from).collect(),
+        Kind::EndpointSlice => discovered.collect(),
+        Kind::Secret => certificate.into_iter().collect(),
+        _ => Vec::new(),
     }
-    scopes
 }
 
 /// Never gives up, and reports nothing while the API server is away.
@@ -88,12 +101,14 @@ pub(crate) async fn watch(client: Client, scope: Scope, changes: Sender<Change>)
         for version in watch.scope.kind.versions() {
             watch.until_not_found(version).await;
         }
+
         // Objects are deleted before their definition, so a later 404 never empties the list.
         if !std::mem::replace(&mut watch.has_listed, true) {
             let kind = watch.scope.kind.name();
             tracing::info!(kind, "the cluster has no definition of {kind}");
             let _ = watch.changes.send(Change::Listed(watch.scope.clone(), "v1", Vec::new())).await;
         }
+
         sleep(DEFINITION_INTERVAL).await;
     }
 }
@@ -113,6 +128,7 @@ impl Watch {
         let objects = api::objects(&self.client, kind, version, self.scope.namespace.as_deref());
         let start =
             |is_cached| watcher::watcher(objects.clone(), settings(kind, is_cached)).boxed();
+
         let mut is_cached = !self.has_listed && is_listed_from_cache(kind);
         let mut events = start(is_cached);
         let mut listed = Vec::new();
@@ -123,7 +139,8 @@ impl Watch {
                     listed.clear();
                     // A cache may be older than what is known already.
                     if is_cached && self.has_listed {
-                        (is_cached, events) = (false, start(false));
+                        is_cached = false;
+                        events = start(is_cached);
                     }
                     continue;
                 }
@@ -136,10 +153,8 @@ impl Watch {
                 }
                 Ok(Event::Apply(object)) => Change::Applied(kind, object.to_json()),
                 Ok(Event::Delete(object)) => {
-                    let (namespace, name) = (
-                        object.metadata.namespace.unwrap_or_default(),
-                        object.metadata.name.unwrap_or_default(),
-                    );
+                    let namespace = object.metadata.namespace.unwrap_or_default();
+                    let name = object.metadata.name.unwrap_or_default();
                     Change::Deleted(ObjectId { kind, name: ObjectName { namespace, name } })
                 }
                 Err(error) => {

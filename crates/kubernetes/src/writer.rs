@@ -1,4 +1,12 @@
-//! Writes status, Events and the Services of Gateways, beside the controller, so that a slow API server delays no route.
+//! Writes status, Events and the Services of Gateways.
+//!
+//! ```text
+//! up to date ──a change──▶ outdated ──we hold the Lease──▶ writing ──all have succeeded──▶ up to date
+//!                              ▲─────────a failure, and a pause──┘
+//! ```
+//!
+//! Writes run in their own task, so that a slow API server delays no route. A failed one is not
+//! repeated as it was: the status is computed again, from the objects of that time.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -21,6 +29,8 @@ const CONCURRENT_WRITES: usize = 8;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Events expire, so those of lasting problems are created again.
 const EVENT_INTERVAL: Duration = Duration::from_secs(15 * 60);
+/// The Lease records a limited number of addresses, so writing does not wait for all.
+const MAX_AWAITED_ADDRESSES: usize = 16;
 const MAX_EVENT_CHARS: usize = 1_000;
 
 pub(crate) struct Writer {
@@ -30,8 +40,9 @@ pub(crate) struct Writer {
     pub(crate) is_outdated: bool,
     /// Results in whether all writes have succeeded.
     running: Option<JoinHandle<bool>>,
-    /// The hashes of the Events that were created, and since when they are collected.
-    events: (HashSet<u64>, Instant),
+    /// The hashes of the Events that were created since `events_since`.
+    events: HashSet<u64>,
+    events_since: Instant,
 }
 
 enum Write {
@@ -48,25 +59,35 @@ impl Writer {
             lease,
             is_outdated: false,
             running: None,
-            events: (HashSet::new(), Instant::now()),
+            events: HashSet::new(),
+            events_since: Instant::now(),
         }
     }
 
     /// If it is time to [`write`](Self::write), returns the addresses that were ever published.
     pub(crate) fn poll(&mut self, addresses: &[String]) -> Option<Vec<String>> {
         self.lease.record(addresses);
+
+        // Only one batch of writes runs at a time.
         let has_failed = match &mut self.running {
             Some(task) => !task.now_or_never()?.unwrap_or(false),
             None => false,
         };
         self.running = None;
+
         let term = self.lease.leadership.term();
-        if has_failed || term.is_none() || self.events.1.elapsed() > EVENT_INTERVAL {
-            (self.is_outdated, self.events) = (true, (HashSet::new(), Instant::now()));
+        if has_failed || term.is_none() || self.events_since.elapsed() > EVENT_INTERVAL {
+            self.is_outdated = true;
+            self.events.clear();
+            self.events_since = Instant::now();
         }
+
         // An address is recorded first, so that any later holder can remove it.
         let term = term.filter(|term| {
-            addresses.iter().take(16).all(|address| term.addresses.contains(address))
+            addresses
+                .iter()
+                .take(MAX_AWAITED_ADDRESSES)
+                .all(|address| term.addresses.contains(address))
         })?;
         std::mem::take(&mut self.is_outdated).then_some(term.addresses)
     }
@@ -88,23 +109,41 @@ impl Writer {
             .into_iter()
             .map(|update| (version(update.object.kind), update))
             .map(|(version, update)| Write::Status(update, version));
+
         let mut writes: Vec<_> = services.chain(updates).collect();
-        let created = std::mem::take(&mut self.events.0);
-        for notice in notices {
-            let Some(uid) = objects.version(&notice.object).map(|version| &version.uid) else {
-                continue;
-            };
-            let hash = event_hash(&notice, uid);
-            self.events.0.insert(hash);
-            if !created.contains(&hash) {
-                writes.push(Write::Event(event(&notice, uid, version(notice.object.kind)).into()));
-            }
+        for (notice, uid) in self.unreported(notices, objects) {
+            let event = event(&notice, uid, version(notice.object.kind));
+            writes.push(Write::Event(event.into()));
         }
+
         self.running = Some(tokio::spawn(write_all(
             self.client.clone(),
             self.lease.leadership.clone(),
             writes,
         )));
+    }
+
+    /// The notices that have no Event yet, with the UIDs of their objects. One that has gone is
+    /// forgotten, so that it is reported again if it returns.
+    fn unreported<'o>(
+        &mut self,
+        notices: BTreeSet<Notice>,
+        objects: &'o Objects,
+    ) -> Vec<(Notice, &'o str)> {
+        let reported = std::mem::take(&mut self.events);
+        let mut unreported = Vec::new();
+
+        for notice in notices {
+            let Some(version) = objects.version(&notice.object) else { continue };
+            let hash = event_hash(&notice, &version.uid);
+
+            self.events.insert(hash);
+            if !reported.contains(&hash) {
+                unreported.push((notice, version.uid.as_str()));
+            }
+        }
+
+        unreported
     }
 }
 
@@ -119,11 +158,13 @@ async fn write_all(client: Client, leadership: Leadership, writes: Vec<Write>) -
         .take_while(is_leader)
         .map(|one| write(client.clone(), one))
         .buffer_unordered(CONCURRENT_WRITES);
+
     // After a conflict or a deletion, the watch delivers the newer version.
     let errors = results.filter_map(|result| {
         std::future::ready(result.err().filter(|error| !matches!(error.status, Some(404 | 409))))
     });
     let errors: Vec<_> = errors.collect().await;
+
     let Some(first) = errors.first() else { return true };
     tracing::warn!("{} writes to the API server have failed: {}", errors.len(), first.message);
     sleep(RETRY_DELAY).await;
@@ -155,12 +196,14 @@ async fn write_service(
     let Some(manifest) = manifest else {
         return request(services.delete(&service.name, &DeleteParams::default())).await.map(drop);
     };
+
     let parameters = PatchParams::apply("evenkeel").force();
     let Err(error) =
         request(services.patch(&service.name, &parameters, &Patch::Apply(manifest))).await
     else {
         return Ok(());
     };
+
     let message = format!("the Service {service} cannot be written: {}", error.message);
     let notice = Notice { object: gateway, reason: "ServiceFailed", message };
     let reported = create(client, &event(&notice, &uid.unwrap_or_default(), "v1")).await;
@@ -181,8 +224,10 @@ fn event_hash(notice: &Notice, uid: &str) -> u64 {
 
 fn event(notice: &Notice, uid: &str, version: &str) -> Event {
     let hash = event_hash(notice, uid);
-    let (kind, name) = (notice.object.kind, &notice.object.name);
+    let kind = notice.object.kind;
+    let name = &notice.object.name;
     let now = Some(Time(jiff::Timestamp::now()));
+
     Event {
         metadata: ObjectMeta {
             name: Some(format!("evenkeel.{hash:016x}")),

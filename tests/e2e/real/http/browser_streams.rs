@@ -131,7 +131,7 @@ fn early_and_truncated_responses_are_seen_and_nothing_is_sent_twice() {
         let half =
             b"HTTP/1.1 201 Created\r\ncontent-type: image/png\r\ncontent-length: 9\r\n\r\nhalf";
         dying.set(|origin| {
-            origin.response_style = ResponseStyle::Script(half.into(), AfterScript::Close)
+            origin.response_style = ResponseStyle::Script(half.into(), AfterScript::Close);
         });
         let config = site
             .config()

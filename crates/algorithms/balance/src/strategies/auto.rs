@@ -10,6 +10,10 @@
 //!
 //! Without evidence, this is least connections. `search` compares the two in random scenarios.
 //!
+//! A pick has three steps. A weighted draw yields a first target. Its best rival in a random window of
+//! the pool replaces it. Rarely, an avoided target gets the request instead, because only a response
+//! can show that it has recovered.
+//!
 //! All costs are logarithms, so the factors are added.
 
 use evenkeel_types::SplitMix64;
@@ -52,7 +56,9 @@ struct Entry {
 struct Contender<'h> {
     slot: TargetIndex,
     in_flight: u32,
+    /// The logarithm of its requests per weight, including this one.
     load: i32,
+    /// Its penalty for having stopped responding.
     stall: i32,
     history: &'h ResponseHistory,
 }
@@ -68,6 +74,7 @@ impl Auto {
         Self { ring, members: members.len(), max_weight, alias_table: AliasTable::new(members) }
     }
 
+    /// The best of `best` and the targets in `window`.
     #[inline]
     fn best_of<'l, L: Loads>(
         &self,
@@ -83,10 +90,13 @@ impl Auto {
                 let Some(history) = loads.history(entry.slot) else { continue };
                 let other = Contender::new(*entry, loads.in_flight(entry.slot), history, now_ms);
                 sum = sum.wrapping_add(other.in_flight);
+
                 if other.is_better_than(&best) && loads.admits(entry.slot) {
                     best = other;
                 }
             }
+
+            // A target far below the mean load is good enough to stop searching.
             if best.in_flight <= sum / (2 * BATCH as u32) {
                 break;
             }
@@ -94,6 +104,7 @@ impl Auto {
         best
     }
 
+    /// Up to [`MAX_COMPARED`] neighbours in the ring, from a random start.
     fn window(&self, random: u32) -> &[Entry] {
         let start = ((u64::from(random) * self.members as u64) >> 32) as usize;
         self.ring.get(start..start + self.ring.len() - self.members).unwrap_or_default()
@@ -118,6 +129,8 @@ impl Selector for Auto {
         if ticket.random.is_multiple_of(TEST_INTERVAL) {
             return longest_unused(window, best.in_flight, loads, now_ms).or(Some(best.slot));
         }
+
+        // With little traffic, that interval would be too long.
         let is_due = history.age_ms(now_ms) > MAX_AGE_MS && history.is_untried(in_flight);
         Some(if is_due && first.load <= best.load { first.slot } else { best.slot })
     }
@@ -133,7 +146,10 @@ impl<'h> Contender<'h> {
     #[inline]
     fn is_better_than(&self, other: &Self) -> bool {
         let failures = self.history.failure_penalty(other.history);
-        self.load + failures - self.lead_over(other) < other.load - other.lead_over(self)
+        let own_cost = self.load + failures - self.lead_over(other);
+        let other_cost = other.load - other.lead_over(self);
+
+        own_cost < other_cost
     }
 
     /// How much more loaded `other` counts for being slower or silent.
@@ -158,6 +174,7 @@ fn load_of(in_flight: u32, weight: i32) -> i32 {
     log2(in_flight.wrapping_add(1).into()).wrapping_sub(weight)
 }
 
+/// The target to test: the one with the oldest history, among those with at most this load.
 #[cold]
 fn longest_unused<L: Loads>(
     window: &[Entry],

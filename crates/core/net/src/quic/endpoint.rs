@@ -1,4 +1,13 @@
 //! One worker's socket: passes datagrams to their connections, and yields new clients.
+//!
+//! ```text
+//! datagram ──its ID names another worker──▶ that worker's queue
+//!    ├──a known connection──▶ its state, and its task is woken
+//!    └──a first packet──▶ `QuicIncoming` ──▶ accept, retry or refuse
+//! ```
+//!
+//! A first packet may have a forged address, so the caller decides on it before a handshake costs
+//! memory or a signature.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -62,14 +71,18 @@ impl QuicEndpoint {
         let steering = share.group.claim()?.ok_or(io::ErrorKind::AddrInUse)?;
         let index = steering.bank.start + share.worker;
         let socket = share.group.socket(index)?;
+
+        // A probe that the kernel fragments would always succeed (RFC 9000 §14).
         let may_probe_mtu =
             sys::udp::forbid_fragments(socket.as_fd(), socket.local_addr()?.is_ipv6()).is_ok();
+
         let mut config = EndpointConfig::default();
         let own = steering.clone();
         config
             .cid_generator(move || Box::new(IdGenerator { steering: own.clone(), socket: index }));
         // The drafts of QUIC are obsolete.
         config.supported_versions(vec![1]);
+
         let endpoint = RefCell::new(Endpoint::new(Arc::new(config), None, may_probe_mtu, None));
         let state = Rc::new(EndpointState::new(DatagramListener::serve(socket)?, endpoint));
         Ok(Self {
@@ -106,6 +119,7 @@ impl QuicEndpoint {
         while let Poll::Ready(Some((meta, datagram))) = self.share.misdirected.poll_recv(cx) {
             self.handle(now, meta, &datagram);
         }
+
         let mut batch = self.received.take().unwrap_or_default();
         let received = self.receive(cx, &mut batch, now);
         self.received = Some(batch);
@@ -119,11 +133,18 @@ impl QuicEndpoint {
         while let Poll::Ready(count) = self.state.socket.poll_receive(cx, batch)? {
             for slot in 0..count {
                 let meta = batch.meta(slot);
+                if meta.is_broadcast {
+                    continue;
+                }
+
+                // With GRO, one slot holds several datagrams of the same length.
                 let length = if meta.segment == 0 { meta.len.max(1) } else { meta.segment.into() };
-                for datagram in batch.bytes(slot).chunks(length).filter(|_| !meta.is_broadcast) {
+                for datagram in batch.bytes(slot).chunks(length) {
                     self.dispatch(now, meta, datagram);
                 }
             }
+
+            // More may be waiting, but connections get their turn first.
             if count == BATCH_SLOTS {
                 rt::wake_next_turn(cx.waker());
                 break;
@@ -134,16 +155,14 @@ impl QuicEndpoint {
 
     /// GRO delivers several datagrams to the socket of the first, whatever their connection IDs.
     fn dispatch(&mut self, now: Instant, meta: RecvMeta, datagram: &[u8]) {
-        let Some(worker) = self
-            .steering
-            .socket_for(datagram)
-            .and_then(|index| index.checked_sub(self.steering.bank.start))
-        else {
-            return;
-        };
+        let Some(socket) = self.steering.socket_for(datagram) else { return };
+        // A socket outside our bank belongs to the other process of an upgrade.
+        let Some(worker) = socket.checked_sub(self.steering.bank.start) else { return };
+
         if worker == self.share.worker {
             self.handle(now, meta, datagram);
         } else if let Some(queue) = self.share.group.queues.get(worker as usize) {
+            // If the queue is full, the datagram counts as lost.
             let _ = queue.try_send((meta, datagram.into()));
         }
     }
@@ -159,6 +178,7 @@ impl QuicEndpoint {
             datagram.into(),
             &mut self.response,
         );
+
         match event {
             Some(DatagramEvent::ConnectionEvent(handle, event)) => {
                 self.state.deliver(handle, event);

@@ -58,24 +58,29 @@ impl Steering {
     pub(super) fn program(&self) -> Vec<(u16, u8, u8, u32)> {
         let plain = |operation, constant| (operation, 0, 0, constant);
         vec![
+            // X = the offset of the ID, by the form of the header.
             plain(LOAD_BYTE, 0),
             (JUMP_IF_SET, 2, 0, LONG_HEADER.into()),
             plain(SET_X, SHORT_OFFSET),
             plain(JUMP, 1),
             plain(SET_X, LONG_OFFSET),
+            // M[0] = the masked index; A = M[1] = the random bytes.
             plain(LOAD_WORD_AT_X, 4),
             plain(STORE, 0),
             plain(LOAD_WORD_AT_X, 0),
             plain(STORE, 1),
+            // A = `mask(A)`.
             plain(XOR, self.keys[0]),
             plain(MULTIPLY, self.keys[1]),
             plain(COPY_TO_X, 0),
             plain(SHIFT_RIGHT, SHIFT),
             plain(XOR_X, 0),
             plain(MULTIPLY, self.keys[2]),
+            // A = the index, which is the result if it is valid.
             plain(LOAD_STORED_X, 0),
             plain(XOR_X, 0),
             (JUMP_IF_AT_LEAST, 0, 3, self.sockets),
+            // Otherwise the client has chosen the ID, and its bytes select a socket of our bank.
             plain(LOAD_STORED, 1),
             plain(MODULO, self.bank.len() as u32),
             plain(ADD, self.bank.start),

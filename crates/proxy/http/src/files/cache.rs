@@ -2,6 +2,10 @@
 //!
 //! Any other path is looked up for each request, so a change to a file shows at once. A frequent
 //! one is looked up once per tick, and may be that much out of date.
+//!
+//! ```text
+//! unknown ──a request──▶ counted ──16 requests in one tick──▶ frequent ──a tick with fewer──▶ unknown
+//! ```
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -46,6 +50,7 @@ impl FileCache {
             entry.is_frequent |= entry.requests >= FREQUENT_REQUESTS;
             return entry.result.clone();
         }
+
         if entries.len() < MAX_PATHS {
             entries.insert(key.into(), Entry::default());
         }
@@ -62,6 +67,7 @@ impl FileCache {
         let config = Arc::clone(config);
         let path = key[size_of::<u64>()..].to_vec();
         let task = disk::spawn(move || lookup::find(&config, &path));
+
         let result = match rt::timeout(timeout, task).await.ok_or(Reason::FileFailed)? {
             Ok(FoundFile { role, variants }) => {
                 let variants = variants.into_iter().map(|(variant, bytes)| (variant, bytes.into()));
@@ -70,6 +76,7 @@ impl FileCache {
             Err(error) => Err(match error.kind() {
                 ErrorKind::NotFound => Reason::FileMissing,
                 ErrorKind::PermissionDenied => Reason::FileForbidden,
+                // These may pass at any moment, so they are not cached.
                 ErrorKind::OutOfMemory => return Err(Reason::Overloaded),
                 _ => {
                     tracing::debug!("a file cannot be opened: {error}");
@@ -77,6 +84,8 @@ impl FileCache {
                 }
             }),
         };
+
+        // Concurrent look-ups keep the first result, so that they share its descriptors.
         match self.0.borrow_mut().get_mut(key).filter(|entry| entry.is_frequent) {
             Some(entry) => entry.result.get_or_insert(result).clone(),
             None => result,

@@ -1,5 +1,15 @@
 //! Conditional requests and ranges (RFC 9110 §13, §14).
+//!
+//! ```text
+//! If-Match, or else If-Unmodified-Since ──fails──▶ 412
+//! If-None-Match, or else If-Modified-Since ──the client's copy is current──▶ 304
+//! If-Range ──the client's part is outdated──▶ 200
+//! Range ──▶ 206, or 416 if it lies beyond the end
+//! ```
+//!
+//! Tags take precedence over dates, which cannot tell two versions within one second apart.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -56,34 +66,19 @@ impl Selection {
         if !request.iter().any(|(name, _)| name.begins_with("if-") || name.is("range")) {
             return Self::Whole;
         }
-        let etag = validators.map(|own| own.etag.as_bytes());
-        // `None` without such a field.
-        let lists_tag = |name, weak_prefix: &[u8]| {
-            let tags = request.get_all(name).flat_map(|list| list.split(|byte| *byte == b','));
-            let matches = |tag: &[u8]| {
-                tag == b"*" || Some(tag.strip_prefix(weak_prefix).unwrap_or(tag)) == etag
-            };
-            tags.map(|tag| matches(tag.trim_ascii())).max()
-        };
-        let compare_date = |name| {
-            let date: HttpDate = str::from_utf8(request.get(name)?).ok()?.parse().ok()?;
-            Some(validators?.modified.cmp(&date))
-        };
-        let is_unchanged = |name| Some(compare_date(name)?.is_le());
-        if lists_tag("if-match", b"").or_else(|| is_unchanged("if-unmodified-since")) == Some(false)
-        {
+
+        let conditions = Conditions { request, validators };
+        if conditions.precondition_fails() {
             return Self::PreconditionFailed;
         }
-        if lists_tag("if-none-match", b"W/").or_else(|| is_unchanged("if-modified-since"))
-            == Some(true)
-        {
+        if conditions.has_current_copy() {
             return Self::NotModified;
         }
-        let is_same = request.get("if-range").is_none_or(|value| {
-            Some(value) == etag || compare_date("if-range").is_some_and(std::cmp::Ordering::is_eq)
-        });
-        let range = request.get("range").filter(|_| is_same && length > 0);
-        match range.and_then(|range| single_range(range, length)) {
+        if length == 0 || !conditions.allows_range() {
+            return Self::Whole;
+        }
+
+        match request.get("range").and_then(|range| single_range(range, length)) {
             None => Self::Whole,
             Some(range) if range.is_empty() => Self::Unsatisfiable,
             Some(range) => Self::Part(range),
@@ -101,14 +96,78 @@ impl Selection {
     }
 }
 
+/// The conditions of a request, applied to one version of a file.
+struct Conditions<'c> {
+    request: &'c Head,
+    validators: Option<&'c Validators>,
+}
+
+/// How tags are compared (§8.8.3.2).
+#[derive(Clone, Copy)]
+enum Comparison {
+    Strong,
+    Weak,
+}
+
+impl Conditions<'_> {
+    fn precondition_fails(&self) -> bool {
+        match self.lists_tag("if-match", Comparison::Strong) {
+            Some(is_listed) => !is_listed,
+            None => self.compare_modified("if-unmodified-since").is_some_and(Ordering::is_gt),
+        }
+    }
+
+    fn has_current_copy(&self) -> bool {
+        match self.lists_tag("if-none-match", Comparison::Weak) {
+            Some(is_listed) => is_listed,
+            None => self.compare_modified("if-modified-since").is_some_and(Ordering::is_le),
+        }
+    }
+
+    /// Parts of two versions must not be combined, so only an exact match counts (§13.1.5).
+    fn allows_range(&self) -> bool {
+        let Some(value) = self.request.get("if-range") else { return true };
+        self.is_own_tag(value) || self.compare_modified("if-range").is_some_and(Ordering::is_eq)
+    }
+
+    /// `None` without such a field.
+    fn lists_tag(&self, field: &str, comparison: Comparison) -> Option<bool> {
+        self.request.get(field)?;
+
+        let lists = self.request.get_all(field);
+        let mut tags = lists.flat_map(|list| list.split(|byte| *byte == b','));
+        Some(tags.any(|tag| match (tag.trim_ascii(), comparison) {
+            (b"*", _) => true,
+            ([b'W', b'/', tag @ ..], Comparison::Weak) | (tag, _) => self.is_own_tag(tag),
+        }))
+    }
+
+    fn is_own_tag(&self, tag: &[u8]) -> bool {
+        self.validators.is_some_and(|own| own.etag.as_bytes() == tag)
+    }
+
+    /// Compares the file's date to that of a field. An invalid date counts as absent (§13.1.3).
+    fn compare_modified(&self, field: &str) -> Option<Ordering> {
+        let text = str::from_utf8(self.request.get(field)?).ok()?;
+        let date: HttpDate = text.parse().ok()?;
+        Some(self.validators?.modified.cmp(&date))
+    }
+}
+
 /// `None` for an invalid range and for several, which a server may ignore.
 fn single_range(value: &[u8], length: u64) -> Option<Range<u64>> {
     let (unit, range) = str::from_utf8(value).ok()?.split_once('=')?;
+    if !unit.eq_ignore_ascii_case("bytes") {
+        return None;
+    }
+
+    // A number that overflows lies beyond the end of any file.
     let number = |digits: &str| {
         let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
         is_number.then(|| digits.parse().unwrap_or(u64::MAX))
     };
-    match range.trim().split_once('-').filter(|_| unit.eq_ignore_ascii_case("bytes"))? {
+
+    match range.trim().split_once('-')? {
         ("", suffix) => Some(length.saturating_sub(number(suffix)?)..length),
         (first, "") => Some(number(first)?..length),
         (first, last) => {

@@ -1,5 +1,9 @@
 //! Finds the file for a path, with its precompressed siblings. This blocks, and runs on a disk
 //! thread.
+//!
+//! It tries the named file, the folder's index files and the fallback, in that order. Only a missing
+//! file leads to the next one, so that a fallback does not hide wrong permissions. All variants are
+//! opened at once, because the result is cached for clients with different `Accept-Encoding`.
 
 use std::ffi::OsStr;
 use std::fs::{File, Metadata};
@@ -75,11 +79,13 @@ pub(super) fn find(config: &StaticFiles, path: &[u8]) -> io::Result<FoundFile<Op
     let root = Folder::open(&config.folder)?;
     let is_folder = matches!(path, [] | [.., b'/']);
     let path = Path::new(OsStr::from_bytes(path));
+
     let named = (!is_folder).then(|| (Role::Named, path.to_owned()));
     let indexes =
         config.index.iter().enumerate().map(|(at, name)| (Role::Index(at), path.join(&**name)));
     let fallback =
         config.fallback.iter().map(|file| (Role::Fallback, file.trim_start_matches('/').into()));
+
     for (role, path) in named.into_iter().chain(indexes).chain(fallback) {
         match open_variants(&root, &path, config) {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -97,7 +103,10 @@ fn open_variants(
     let (file, metadata) = open_public(root, path, config)?;
     let modified = metadata.mtime();
     let mut files = vec![(None, file, metadata)];
-    for (coding, extension) in SIBLINGS.into_iter().filter(|_| config.precompressed) {
+
+    let siblings = if config.precompressed { &SIBLINGS[..] } else { &[] };
+    for &(coding, extension) in siblings {
+        // An older sibling is left over from an earlier version of the file.
         if let Ok((file, metadata)) =
             open_public(root, &path.with_added_extension(extension), config)
             && metadata.mtime() >= modified
@@ -105,10 +114,12 @@ fn open_variants(
             files.push((Some(coding), file, metadata));
         }
     }
+
     let mut fields = type_fields(config, path);
     if files.len() > 1 {
         fields.add("vary", "accept-encoding");
     }
+
     files
         .into_iter()
         .map(|(coding, file, metadata)| read(file, &metadata, coding, fields.clone()))
@@ -166,11 +177,13 @@ fn read(
     let mut length = metadata.len();
     let content = if length <= MAX_SMALL_FILE_BYTES {
         let mut bytes = Vec::with_capacity(length as usize);
+        // The file may have been truncated since its metadata was read.
         length = file.take(length).read_to_end(&mut bytes)? as u64;
         Opened::Small(bytes)
     } else {
         Opened::Large(file)
     };
+
     let validators = Validators::new(metadata.modified()?, length, coding, SystemTime::now());
     if let Some(validators) = &validators {
         validators.add_to(&mut fields);
@@ -179,5 +192,6 @@ fn read(
         fields.add("content-encoding", coding.as_str());
     }
     fields.add("accept-ranges", "bytes");
+
     Ok((Representation { length, validators, fields, coding }, content))
 }

@@ -1,6 +1,6 @@
 //! Static files.
 //!
-//! [`path`] turns a request target into a path below the root. [`lookup`] finds and opens the file
+//! The `files` filter turns a URL into a path below the root. [`lookup`] finds and opens the file
 //! on a disk thread, unless it is in the worker's [`cache`]. [`conditions`] evaluates the request's
 //! validators and range, and [`body`] yields the bytes.
 

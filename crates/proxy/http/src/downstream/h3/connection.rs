@@ -1,4 +1,15 @@
 //! A client connection that speaks HTTP/3.
+//!
+//! One task does all its work, in turns: it handles QUIC's events, polls the requests that they
+//! concern, and then sends. Responses that are ready together therefore share datagrams.
+//!
+//! ```text
+//! new stream ──head complete──▶ request ──ends early──▶ closing stream
+//!     └──malformed, too slow, or after GOAWAY──▶ reset
+//! ```
+//!
+//! Heads can arrive in any order and in pieces, so a new stream gets no handle and no future until its
+//! head is complete.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -110,6 +121,8 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
         self.transport.quic.close(code as u32);
         self.tasks.finish();
         self.admitted.set_close_reason(reason);
+
+        // The client's permit and window are released before the close has been repeated.
         let transport = Rc::clone(&self.transport);
         drop(self);
         transport.quic.linger().await;
@@ -120,11 +133,13 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
         self.drains.iter_mut().for_each(|drain| drain.register_waker(cx));
         self.tasks.begin_turn(cx.waker());
         self.transport.quic.begin_turn(cx);
+
         let result = self.turn(cx);
         if result.is_ok() {
             self.transport.quic.end_turn(cx);
             self.tasks.end_turn();
         }
+
         let (received, sent) = self.transport.quic.traffic();
         self.admitted.count_bytes(received, sent);
         result.err().map_or(Poll::Pending, Poll::Ready)
@@ -164,6 +179,7 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
             if !id.is_multiple_of(STREAM_STEP) {
                 self.read_unidirectional(id)?;
             } else if id >= self.stream_limit {
+                // This code tells the client that it may repeat the request (RFC 9114 §5.2).
                 self.reject(id, Code::RequestRejected.into());
             } else {
                 self.next_stream = id + STREAM_STEP;
@@ -191,6 +207,7 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
         if !id.is_multiple_of(STREAM_STEP) {
             return self.read_unidirectional(id);
         }
+
         match self.new_streams.iter_mut().find(|stream| stream.id == id) {
             Some(stream) => stream.has_input = true,
             None => self.tasks.mark_ready(self.transport.scheduler().handle_of(id)),
@@ -209,11 +226,11 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
 
     fn read_unidirectional(&self, id: u64) -> Result<(), Error> {
         let transport = &self.transport;
-        if !transport
-            .session
-            .borrow_mut()
-            .read_unidirectional(id, &mut transport.input(id, &mut None))?
-        {
+        let session = &mut transport.session.borrow_mut();
+        let is_known = session.read_unidirectional(id, &mut transport.input(id, &mut None))?;
+
+        // A stream of an unknown type must not close the connection (RFC 9114 §6.2).
+        if !is_known {
             transport.quic.stop(id, Code::StreamCreation as u32);
         }
         Ok(())
@@ -223,6 +240,7 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
     fn poll_new_stream(&mut self, stream: &mut NewStream, now: Instant) -> Poll<()> {
         let polled =
             if std::mem::take(&mut stream.has_input) { self.read_head(stream) } else { Ok(None) };
+
         match polled {
             Ok(Some(incoming)) => {
                 self.start(stream.id, incoming, std::mem::take(&mut stream.receiver));
@@ -245,22 +263,26 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
         if transport.quic.is_stopped(stream.id) {
             return Err(Code::RequestCancelled.into());
         }
+
         let Receiver { reader, end } = &mut stream.receiver;
         let session = &mut transport.session.borrow_mut();
         let input = &mut transport.input(stream.id, end);
         if reader.poll_head(input, session)?.is_pending() {
             return Ok(None);
         }
+
         let handle = session.scheduler.free_handle();
         if handle >= self.max_handles {
             return Err(Code::RequestRejected.into());
         }
+
         let buffers = &transport.shared.buffers;
         let mut fields = transport.shared.fields.borrow_mut();
         let Some(request) = reader.head(&mut fields, session)? else {
             session.scheduler.open(handle, stream.id, Priority::UNSIGNALLED);
             return Ok(Some(IncomingRequest::too_large(buffers, handle, None)));
         };
+
         // The end of the stream may come in a later packet. These methods should not reach a target
         // with a chunked body just because of that.
         let is_bodiless = matches!(request.method, b"GET" | b"HEAD" | b"DELETE" | b"OPTIONS")
@@ -283,7 +305,9 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
     }
 
     fn start(&mut self, id: u64, incoming: IncomingRequest<usize>, receiver: Receiver) {
-        let (handle, rejection) = (incoming.handle, incoming.rejection);
+        let handle = incoming.handle;
+        let rejection = incoming.rejection;
+
         let connection = Connection::for_stream(
             Rc::clone(&self.transport.shared),
             self.admitted.clone_for_stream(),
@@ -292,6 +316,7 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
             u32::try_from(id / STREAM_STEP + 1).unwrap_or(u32::MAX),
             rejection,
         );
+
         self.tasks.add(
             handle,
             (self.make_future)(ClientConnection { connection, slots: self.slots.clone() }),
@@ -350,12 +375,8 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
         }
     }
 
-    fn advance_lifetime(
-        &mut self,
-        cx: &mut Context<'_>,
-        now: Instant,
-        closing_due: Option<Instant>,
-    ) -> Result<(), Error> {
+    /// Tells the lifetime what is going on, and whether the client should reconnect.
+    fn update_lifetime(&mut self, now: Instant) {
         let quic = &self.transport.quic;
         if self.drains.iter().any(|drain| drain.is_draining()) || self.admitted.view.is_superseded()
         {
@@ -366,15 +387,28 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
             // A legitimate client continues on a new connection.
             self.lifetime.go_away(Reason::Finished);
         }
-        let activity =
-            if !self.tasks.is_empty() || !self.new_streams.is_empty() || closing_due.is_some() {
-                Activity::Requests
-            } else if quic.sending_streams() > usize::from(self.control_stream.is_some()) {
-                Activity::Delivery
-            } else {
-                Activity::Idle
-            };
+
+        let has_closing = !self.transport.closing.borrow().is_empty();
+        let activity = if !self.tasks.is_empty() || !self.new_streams.is_empty() || has_closing {
+            Activity::Requests
+        } else if quic.sending_streams() > usize::from(self.control_stream.is_some()) {
+            Activity::Delivery
+        } else {
+            Activity::Idle
+        };
         self.lifetime.handle_activity(now, activity);
+    }
+
+    /// Sends the PING or GOAWAY that is due, and sets the timer. An error closes the connection.
+    fn advance_lifetime(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Instant,
+        closing_due: Option<Instant>,
+    ) -> Result<(), Error> {
+        self.update_lifetime(now);
+
+        let quic = &self.transport.quic;
         let due = loop {
             match self.lifetime.poll(
                 now,
@@ -394,6 +428,7 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
                 }
             }
         };
+
         self.deadline.set_from(now, due.saturating_duration_since(now));
         if self.deadline.poll_expired(cx).is_ready() {
             self.tasks.request_turn();
@@ -404,7 +439,10 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
     fn send_control_output(&mut self) -> Result<(), Error> {
         let quic = &self.transport.quic;
         self.control_stream = self.control_stream.or_else(|| quic.open_control_stream());
-        if let Some(id) = self.control_stream.filter(|_| !self.control_output.is_empty()) {
+
+        if let Some(id) = self.control_stream
+            && !self.control_output.is_empty()
+        {
             let written = quic.write(id, &self.control_output).ok_or(Code::ClosedCriticalStream)?;
             self.control_output.drain(..written);
         }
