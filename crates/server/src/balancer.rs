@@ -45,6 +45,8 @@ pub(crate) struct Balancer {
     lifecycle: Weak<Lifecycle>,
     /// Notified to make the balancer stop.
     pub(crate) stop: Notify,
+    /// Notified after a reload that was requested as such, unlike an edit or a watched file.
+    pub(crate) reloaded: Arc<Notify>,
     pub(crate) draining: AtomicBool,
     pub(crate) listeners: tokio::sync::Mutex<ListenerManager>,
     bound: Mutex<Vec<(ListenerName, Vec<BindAddr>)>>,
@@ -98,6 +100,7 @@ impl Balancer {
             tasks: lifecycle.tasks().clone(),
             lifecycle: Arc::downgrade(lifecycle),
             stop: Notify::new(),
+            reloaded: Arc::default(),
             draining: AtomicBool::new(false),
             listeners: tokio::sync::Mutex::new(listeners),
             bound: Mutex::default(),
@@ -143,7 +146,9 @@ impl Balancer {
     /// questionable settings.
     pub(crate) async fn reload(self: &Arc<Self>) -> Result<(Vec<Change>, Hints), ReloadError> {
         // Lock before reading, so that the version read last is the one that takes effect.
-        self.reload_locked(&self.registry.lock_changes().await).await
+        let applied = self.reload_locked(&self.registry.lock_changes().await).await?;
+        self.reloaded.notify_one();
+        Ok(applied)
     }
 
     /// Reads and checks the file.

@@ -258,3 +258,27 @@ fn routes_give_the_names_and_valid_files_and_wildcards_win() {
     proxy.reload(config);
     wait_until("the removal", ORDER_TIMEOUT, || certificates(&proxy).len() == 3);
 }
+
+#[test]
+fn an_unrelated_route_does_not_end_the_back_off() {
+    let ca = ScriptedCa::start();
+    let state = TempDir::new();
+    ca.script(|call| {
+        let is_rejected = call.payload["identifiers"][0]["value"] == "a.example";
+        is_rejected.then(|| Reply::error(400, "rejectedIdentifier"))
+    });
+    let config =
+        site(&state, "issuers = 'main'").route("host = 'a.example'", "respond.status = 200");
+    let proxy = start(config.append(ca.issuer("main")));
+    let failures = || wait_state(&proxy, "a.example", "missing").automatic.unwrap().failures;
+
+    // After the second failure, the back-off is longer than any wait of this test.
+    assert_eq!(failures(), 1);
+    proxy.admin.reload();
+    wait_until("a second failure", WAIT_TIMEOUT, || failures() == 2);
+
+    let line = ["route", "add", "web", "b", "when.host=b.example", "respond.status=200"];
+    run_cli_on(&proxy, &line).expect_success();
+    wait_state(&proxy, "b.example", "valid");
+    assert_eq!(failures(), 2);
+}

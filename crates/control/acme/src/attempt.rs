@@ -1,25 +1,34 @@
-//! One attempt at one issuer: continues a stored order, or tries each challenge with a new one.
+//! One attempt at one issuer: tries each challenge until one succeeds.
+//!
+//! CAs limit orders, failed validations and certificates. So an order is stored and replicated before
+//! anything is done with it, and the next challenge, attempt, process or node continues it for as
+//! long as it can still succeed.
 
 use std::sync::Arc;
 
 use evenkeel_config::ChallengeKind;
 use evenkeel_state::Challenges;
 use evenkeel_tls::Certificate;
+use instant_acme::{Order, OrderStatus};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use tracing::debug;
 
 use crate::client::account::IssuerClient;
 use crate::client::order::OrderContext;
 use crate::clock::unix_time;
-use crate::error::OrderError;
+use crate::error::{Cause, OrderError};
 use crate::local;
 use crate::peers::{Claim, SharedRecords, share};
-use crate::schedule::{FailureKind, HOUR};
+use crate::schedule::{FailureKind, HOUR, MINUTE};
 use crate::storage::files::blocking;
 use crate::storage::records::{Issued, PendingOrder, Record, Records};
 
 /// An order that cannot be completed for this long is replaced.
 const MAX_ORDER_AGE: i64 = HOUR;
+/// The same if the CA has issued its certificate. Let's Encrypt allows a duplicate every 34 hours.
+const MAX_ISSUED_ORDER_AGE: i64 = 36 * HOUR;
+/// A younger order that the CA does not find may still be on its way to a database replica.
+const MAX_REPLICATION_LAG: i64 = 5 * MINUTE;
 
 pub(crate) struct Attempt<'a> {
     pub(crate) issuer: &'a IssuerClient,
@@ -40,18 +49,21 @@ impl Attempt<'_> {
         if self.record().order.is_none() {
             self.save().await?;
         }
+
         let name = self.records.name.clone();
         let Some(transport) = &self.issuer.transport else {
             let root = Arc::clone(&self.issuer.root);
             let certificate = blocking(move || local::issue(&root, &name)).await?;
             return Ok(Issued::new(certificate, None, unix_time()));
         };
+
         let account = &self.issuer.account(transport).await?;
         let cx = OrderContext {
             account,
             transport,
             name: &name,
             challenges: self.challenges,
+            peers: &self.issuer.peers,
             claim: self.claim,
         };
         match self.order(&cx).await {
@@ -67,39 +79,21 @@ impl Attempt<'_> {
     }
 
     async fn order(&mut self, cx: &OrderContext<'_>) -> Result<Certificate, OrderError> {
-        let mut kinds = cx.transport.issuer.challenges_for(cx.name, self.has_plain_http);
-        if let Some(pending) = self.record().order.clone()
-            && let Some(&kind) =
-                kinds.iter().find(|kind| kind.as_str() == pending.challenge).or(kinds.first())
-        {
-            let resume = async {
-                cx.complete(cx.account.order(pending.url).await?, &pending.key, kind, true).await
-            };
-            let is_recent = unix_time().saturating_sub(pending.created_at) < MAX_ORDER_AGE;
-            match resume.await {
-                Ok(certificate) => return Ok(certificate),
-                Err(error)
-                    if error.retry_after.is_some()
-                        || is_recent && error.kind == FailureKind::Unavailable =>
-                {
-                    return Err(error);
-                }
-                Err(error) => debug!(name = %cx.name, %error, "the stored order is replaced"),
-            }
-        }
-        let shared = *self.issuer.last_challenge();
-        let last = self.record().challenge.as_deref().or(shared.map(ChallengeKind::as_str));
-        kinds.sort_by_key(|kind| Some(kind.as_str()) != last);
         let mut messages = Vec::new();
-        for kind in kinds {
-            match self.new_order(cx, kind).await {
-                Ok(certificate) => {
-                    self.record().challenge = Some(kind.as_str().to_owned());
-                    // A wildcard has no choice, so its success says nothing about other names.
-                    if !cx.name.is_wildcard() {
-                        *self.issuer.last_challenge() = Some(kind);
-                    }
+        for kind in self.challenge_kinds(cx) {
+            let mut result = self.try_challenge(cx, kind).await;
+            // It has failed while nothing answered its challenge, which says nothing about the kind.
+            if matches!(result, Ok(None)) && self.may_validate() {
+                result = self.try_challenge(cx, kind).await;
+            }
+
+            match result {
+                Ok(Some(certificate)) => {
+                    self.remember_challenge(kind);
                     return Ok(certificate);
+                }
+                Ok(None) => {
+                    messages.push(format!("{}: the stored order is invalid", kind.as_str()))
                 }
                 Err(error) if error.kind == FailureKind::Validation => {
                     messages.push(format!("{}: {error}", kind.as_str()));
@@ -109,34 +103,126 @@ impl Attempt<'_> {
                     return Err(OrderError { message: messages.join("; "), ..error });
                 }
             }
+            if !self.may_validate() {
+                break;
+            }
         }
         Err(OrderError::new(FailureKind::Validation, messages.join("; ")))
     }
 
-    async fn new_order(
+    /// First that of the stored order, which the CA may be validating, then the last that has worked.
+    fn challenge_kinds(&mut self, cx: &OrderContext<'_>) -> Vec<ChallengeKind> {
+        let mut kinds = cx.transport.issuer.challenges_for(cx.name, self.has_plain_http);
+        let of_issuer = self.issuer.last_challenge().map(ChallengeKind::as_str);
+        let record = self.record();
+        let stored = record.order.as_ref().map(|order| order.challenge.as_str());
+        let last = record.challenge.as_deref().or(of_issuer);
+
+        kinds.sort_by_key(|kind| (Some(kind.as_str()) != stored, Some(kind.as_str()) != last));
+        kinds
+    }
+
+    fn remember_challenge(&mut self, kind: ChallengeKind) {
+        self.record().challenge = Some(kind.as_str().to_owned());
+        // A wildcard has no choice, so its success says nothing about other names.
+        if !self.records.name.is_wildcard() {
+            *self.issuer.last_challenge() = Some(kind);
+        }
+    }
+
+    fn may_validate(&mut self) -> bool {
+        let now = unix_time();
+        self.record().validations_at(1, now) <= now
+    }
+
+    /// `None` if the stored order was invalid already, and has been discarded.
+    async fn try_challenge(
         &mut self,
         cx: &OrderContext<'_>,
         kind: ChallengeKind,
-    ) -> Result<Certificate, OrderError> {
-        let record = self.record();
-        let own =
-            record.issued.as_ref().filter(|old| old.account.as_deref() == Some(cx.account.id()));
-        let order = cx.create(own.map(|old| &*old.certificate)).await?;
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?.serialize_pem();
-        // It must count as newer than the order that it replaces.
-        let created_at = unix_time().max(record.order.as_ref().map_or(0, |old| old.created_at + 1));
-        record.order = Some(PendingOrder {
-            url: order.url().to_owned(),
-            key: key.clone(),
+    ) -> Result<Option<Certificate>, OrderError> {
+        let resumed = self.resume(cx).await?;
+        let is_resumed = resumed.is_some();
+        let mut order = match resumed {
+            Some(order) => order,
+            None => self.create(cx).await?,
+        };
+        let was_invalid = is_resumed && order.state().status == OrderStatus::Invalid;
+        let stored = self.store(order.url(), kind).await?;
+
+        let error = match cx.complete(&mut order, &stored, kind, is_resumed).await {
+            Ok(certificate) => return Ok(Some(certificate)),
+            Err(error) => error,
+        };
+
+        let now = unix_time();
+        let max_age = match order.state().status {
+            OrderStatus::Valid => MAX_ISSUED_ORDER_AGE,
+            _ => MAX_ORDER_AGE,
+        };
+        let is_stuck =
+            error.retry_after.is_none() && now.saturating_sub(stored.created_at) > max_age;
+        if is_stuck || !error.keeps_order() {
+            self.record().order = None;
+        }
+        if error.cause == Cause::InvalidOrder {
+            self.record().count_failed_validation(now);
+        }
+        if was_invalid { Ok(None) } else { Err(error) }
+    }
+
+    /// `None` if there is no stored order, or the CA no longer gives it to us.
+    async fn resume(&mut self, cx: &OrderContext<'_>) -> Result<Option<Order>, OrderError> {
+        let Some(stored) = &self.record().order else { return Ok(None) };
+        let error = match cx.fetch(&stored.url).await {
+            Ok(order) => return Ok(Some(order)),
+            Err(error) => error,
+        };
+
+        let max_age =
+            if error.cause == Cause::NotFound { MAX_REPLICATION_LAG } else { MAX_ORDER_AGE };
+        let is_recent = unix_time().saturating_sub(stored.created_at) < max_age;
+        if error.retry_after.is_some() || is_recent && error.is_transient() {
+            return Err(error);
+        }
+
+        debug!(name = %cx.name, %error, "the stored order is replaced");
+        Ok(None)
+    }
+
+    async fn create(&mut self, cx: &OrderContext<'_>) -> Result<Order, OrderError> {
+        // Only the account that has ordered a certificate may replace it (RFC 9773 §5).
+        let old = self.record().issued.as_ref();
+        let own = old.filter(|old| old.account.as_deref() == Some(cx.account.id()));
+        cx.create(own.map(|old| &*old.certificate)).await
+    }
+
+    /// Writes the order to the disk and to the peers, unless they have it.
+    async fn store(&mut self, url: &str, kind: ChallengeKind) -> Result<PendingOrder, OrderError> {
+        let key = match &self.record().order {
+            Some(old) if old.url == url && old.challenge == kind.as_str() => return Ok(old.clone()),
+            Some(old) if old.url == url => old.key.clone(),
+            _ => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?.serialize_pem(),
+        };
+
+        // It must count as newer than any order that the peers know.
+        let previous = self.shared.borrow().iter().filter_map(Record::order_time).max();
+        let created_at = unix_time().max(previous.unwrap_or(0).saturating_add(1));
+        let order = PendingOrder {
+            url: url.to_owned(),
+            key,
             challenge: kind.as_str().to_owned(),
             created_at,
-        });
+        };
+        self.record().order = Some(order.clone());
         self.save().await?;
+
         share(self.shared, self.records);
         if let Some(claim) = self.claim {
-            claim.replicate_records(cx.name, vec![self.record().clone()]).await;
+            let record = self.record().clone();
+            claim.replicate_records(&self.records.name, vec![record]).await;
         }
-        cx.complete(order, &key, kind, false).await
+        Ok(order)
     }
 
     fn record(&mut self) -> &mut Record {

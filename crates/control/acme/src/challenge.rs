@@ -11,15 +11,16 @@ use instant_acme::KeyAuthorization;
 use rcgen::{CertificateParams, CustomExtension, KeyPair, PKCS_ECDSA_P256_SHA256};
 use tracing::warn;
 
-use crate::error::OrderError;
+use crate::error::{Cause, OrderError};
 use crate::network::{Action, Network, TxtRecord, dns_lookup};
-use crate::peers::Claim;
+use crate::peers::{Claim, Peers};
+use crate::retry::retry;
 
 /// What the CA expects for one challenge.
 pub(crate) struct Proof<'p> {
     pub(crate) kind: ChallengeKind,
     pub(crate) name: &'p CertificateName,
-    pub(crate) token: &'p str,
+    pub(crate) token: String,
     pub(crate) key: KeyAuthorization,
 }
 
@@ -28,10 +29,12 @@ pub(crate) struct Solver<'s> {
     issuer: &'s Issuer,
     network: &'s dyn Network,
     challenges: &'s Challenges,
+    peers: &'s Peers,
     claim: Option<&'s Claim>,
     published: Vec<ChallengeGuard<'s>>,
     /// A record to remove from another name server.
     record: Option<TxtRecord>,
+    record_claim: Option<Claim>,
 }
 
 impl<'s> Solver<'s> {
@@ -39,21 +42,31 @@ impl<'s> Solver<'s> {
         issuer: &'s Issuer,
         network: &'s dyn Network,
         challenges: &'s Challenges,
+        peers: &'s Peers,
         claim: Option<&'s Claim>,
     ) -> Self {
-        Self { issuer, network, challenges, claim, published: Vec::new(), record: None }
+        Self {
+            issuer,
+            network,
+            challenges,
+            peers,
+            claim,
+            published: Vec::new(),
+            record: None,
+            record_claim: None,
+        }
     }
 
     /// Returns once the CA should be able to see the response.
     pub(crate) async fn present(&mut self, proof: &Proof<'_>) -> Result<(), OrderError> {
         self.track_record(proof).await?;
-        if let Some((dns, record)) = self.issuer.dns.as_ref().zip(self.record.as_ref()) {
-            self.network.update_record(dns, Action::Present, record).await?;
-            return Ok(());
+        if self.record.is_some() {
+            return self.update_record(Action::Present).await;
         }
+
         let response = match proof.kind {
             ChallengeKind::Http => ChallengeResponse::Http {
-                token: proof.token.to_owned(),
+                token: proof.token.clone(),
                 body: proof.key.as_str().to_owned(),
             },
             ChallengeKind::TlsAlpn => tls_response(proof)?,
@@ -71,21 +84,39 @@ impl<'s> Solver<'s> {
 
     /// Notes the record for [`Solver::clean_up`], if it belongs on another name server.
     pub(crate) async fn track_record(&mut self, proof: &Proof<'_>) -> Result<(), OrderError> {
-        if proof.kind == ChallengeKind::Dns
-            && self.issuer.dns.iter().any(|dns| dns.listener.is_none())
-        {
-            let name = self.network.record_name(proof.name).await?;
-            self.record = Some(TxtRecord { name, value: proof.key.dns_value() });
+        let Some(dns) = &self.issuer.dns else { return Ok(()) };
+        if proof.kind != ChallengeKind::Dns || dns.listener.is_some() {
+            return Ok(());
         }
+
+        // Aliases lead several names to one record. Many programs replace or delete all of its
+        // values, so one order has the record from `present` to `cleanup`.
+        let name = self.network.record_name(proof.name).await?;
+        if !dns.command.is_empty() {
+            self.record_claim = Some(self.peers.claim_record(&dns_lookup::text(&name)).await);
+        }
+
+        self.record = Some(TxtRecord { name, value: proof.key.dns_value() });
         Ok(())
     }
 
     pub(crate) async fn clean_up(self) {
-        if let Some((dns, record)) = self.issuer.dns.as_ref().zip(self.record)
-            && let Err(error) = self.network.update_record(dns, Action::Cleanup, &record).await
+        if let Some(record) = &self.record
+            && let Err(error) = self.update_record(Action::Cleanup).await
         {
             warn!("the TXT record {} was not removed: {error}", record.name);
         }
+    }
+
+    async fn update_record(&self, action: Action) -> Result<(), OrderError> {
+        let Some((dns, record)) = self.issuer.dns.as_ref().zip(self.record.as_ref()) else {
+            return Ok(());
+        };
+        let update = || async {
+            let updated = self.network.update_record(dns, action, record).await;
+            updated.map_err(|error| error.with_cause(Cause::NotPresented))
+        };
+        retry(update).await
     }
 }
 

@@ -1,10 +1,7 @@
 //! Why an attempt has failed, in words for an operator.
 
-use std::time::Instant;
-
 use instant_acme::{Error, Problem};
 
-use crate::clock::unix_time;
 use crate::schedule::FailureKind;
 use crate::storage::files::StorageError;
 
@@ -19,12 +16,48 @@ pub(crate) struct OrderError {
     pub(crate) message: String,
     /// The CA's `Retry-After`, in seconds since 1970.
     pub(crate) retry_after: Option<i64>,
-    pub(crate) is_account_unknown: bool,
+    pub(crate) cause: Cause,
+}
+
+/// The failures that need more than the back-off of their [`FailureKind`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// A new account must be registered.
+    UnknownAccount,
+    /// The CA has lost the object, or its database replica does not have it yet.
+    NotFound,
+    /// The challenge could not be published, so the CA was not asked to validate.
+    NotPresented,
+    /// The CA has marked the order as invalid, and counts that against us.
+    InvalidOrder,
+    /// The order's certificate has expired before it was downloaded.
+    Outdated,
+    /// By our clock, the certificate had expired before it was ordered.
+    WrongClock,
+    Other,
 }
 
 impl OrderError {
     pub(crate) fn new(kind: FailureKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), retry_after: None, is_account_unknown: false }
+        Self { kind, message: message.into(), retry_after: None, cause: Cause::Other }
+    }
+
+    pub(crate) fn with_cause(self, cause: Cause) -> Self {
+        Self { cause, ..self }
+    }
+
+    /// Whether the same request may succeed in a moment.
+    pub(crate) fn is_transient(&self) -> bool {
+        match self.cause {
+            Cause::NotPresented => true,
+            Cause::UnknownAccount | Cause::Outdated | Cause::InvalidOrder => false,
+            _ => self.kind == FailureKind::Unavailable,
+        }
+    }
+
+    /// Whether a new order would be no better than the present one.
+    pub(crate) fn keeps_order(&self) -> bool {
+        self.is_transient() || self.cause == Cause::WrongClock
     }
 
     /// For the error of a challenge.
@@ -43,6 +76,7 @@ impl From<&Problem> for OrderError {
     fn from(problem: &Problem) -> Self {
         use FailureKind::{Rejected, Unavailable, Validation};
         let name = problem_type(problem);
+        let is_missing = problem.status == Some(404);
         let (kind, meaning) = match name {
             "connection" => (Validation, "the CA cannot connect; check DNS and the firewall"),
             "dns" => (Validation, "the CA cannot look up the name"),
@@ -57,11 +91,20 @@ impl From<&Problem> for OrderError {
             "invalidContact" | "unsupportedContact" => (Rejected, "the CA rejects `email`"),
             "invalidProfile" => (Rejected, "the CA rejects `profile`"),
             "accountDoesNotExist" => (Unavailable, "the CA does not know our account"),
-            "badNonce" | "serverInternal" => (Unavailable, "the CA has a temporary error"),
+            "badNonce" | "serverInternal" | "orderNotReady" => {
+                (Unavailable, "the CA has a temporary error")
+            }
+            _ if is_missing => (Unavailable, "the CA does not find what we request"),
+            _ if problem.r#type.is_none() => (Unavailable, "the CA's response is not valid ACME"),
             _ => (Rejected, "the CA rejects the request"),
         };
-        let is_account_unknown = name == "accountDoesNotExist";
-        Self { is_account_unknown, ..Self::new(kind, describe(meaning, problem)) }
+
+        let cause = match name {
+            "accountDoesNotExist" => Cause::UnknownAccount,
+            _ if is_missing => Cause::NotFound,
+            _ => Cause::Other,
+        };
+        Self::new(kind, describe(meaning, problem)).with_cause(cause)
     }
 }
 
@@ -70,19 +113,10 @@ impl From<Error> for OrderError {
         match &error {
             Error::Api(problem) => problem.into(),
             Error::Other(inner) if let Some(own) = inner.downcast_ref::<Self>() => own.clone(),
-            Error::Timeout(until) => {
-                let wait = until.map(|until| until.saturating_duration_since(Instant::now()));
-                let retry_after = wait.map(|wait| unix_time() + wait.as_secs().cast_signed() + 1);
-                Self {
-                    retry_after,
-                    ..Self::new(
-                        FailureKind::Unavailable,
-                        "the CA has not finished the order in time",
-                    )
-                }
-            }
+            Error::Unsupported(_) => Self::new(FailureKind::Rejected, error.to_string()),
+            // Such as the error page of a proxy, or a truncated body.
             _ => Self::new(
-                FailureKind::Rejected,
+                FailureKind::Unavailable,
                 format!("the CA's response is not valid ACME: {}", printable(&error.to_string())),
             ),
         }

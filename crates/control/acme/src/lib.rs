@@ -21,6 +21,7 @@ mod manager;
 mod network;
 mod peers;
 mod renewal;
+mod retry;
 mod schedule;
 mod storage;
 mod wanted;

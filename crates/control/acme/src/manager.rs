@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::Arc;
 
-use evenkeel_config::{AffinitySyncConfig, CertificateName, Config, IssuerChoice};
+use evenkeel_config::{AffinitySyncConfig, CertificateName, Config, IssuerChoice, Listener};
 use evenkeel_net::peers::PeerChannel;
 use evenkeel_rate_limit::Quota;
 use evenkeel_state::{
@@ -45,7 +45,12 @@ pub struct Manager {
     issuers: Vec<Arc<IssuerClient>>,
     limiters: HashMap<ListenerName, Arc<RateLimiter>>,
     has_plain_http: bool,
-    reloads: u64,
+    /// The listeners that can answer a challenge.
+    responders: Vec<Arc<Listener>>,
+    /// See [`Assignment::repairs`].
+    repairs: u64,
+    /// The time of the last one, or of the start.
+    repaired_at: i64,
     /// Tasks whose certificates are served already, and that start in [`Manager::run`].
     unstarted: Vec<(CertificateName, Box<RenewalTask>, watch::Receiver<Arc<Assignment>>)>,
 }
@@ -98,7 +103,9 @@ impl Manager {
             issuers: Vec::new(),
             limiters: HashMap::new(),
             has_plain_http: false,
-            reloads: 0,
+            responders: Vec::new(),
+            repairs: 0,
+            repaired_at: unix_time(),
             unstarted: Vec::new(),
         };
         manager.follow_snapshot().await;
@@ -135,7 +142,7 @@ impl Manager {
             tokio::select! {
                 Ok(()) = snapshots.changed() => self.follow_snapshot().await,
                 () = reloaded.notified() => {
-                    self.reloads += 1;
+                    self.end_backoff();
                     self.inputs = None;
                     self.follow_snapshot().await;
                 }
@@ -194,8 +201,36 @@ impl Manager {
         shared.set_generation(snapshot.generation);
     }
 
+    fn end_backoff(&mut self) {
+        self.repairs += 1;
+        self.repaired_at = unix_time();
+    }
+
+    /// Ends the back-off if a CA has a new way to reach us. Routes and pools do not affect that.
+    fn follow_listeners(&mut self, config: &Config) {
+        let can_answer =
+            |one: &&Arc<Listener>| one.tls.is_some() || one.is_plain_http() || one.dns().is_some();
+        let responders: Vec<_> = config.listeners.iter().filter(can_answer).cloned().collect();
+        let is_known = |new: &Arc<Listener>| {
+            self.responders.iter().any(|old| {
+                old.bind == new.bind
+                    && old.access == new.access
+                    && old.proxies == new.proxies
+                    && old.tls.is_some() == new.tls.is_some()
+                    && old.dns() == new.dns()
+            })
+        };
+
+        if !responders.iter().all(is_known) {
+            self.end_backoff();
+        }
+        self.responders = responders;
+    }
+
     fn follow_settings(&mut self, snapshot: &Snapshot) {
         let config = &snapshot.config;
+        self.follow_listeners(config);
+
         self.root = self.dirs.certificates(config).into();
         self.has_plain_http = config.listeners.iter().any(|listener| listener.is_plain_http());
         self.issuers.retain(|known| {
@@ -276,7 +311,9 @@ impl Manager {
             new.into_iter().map(load).collect()
         })
         .await;
-        for (records, assignment) in loaded {
+
+        for (mut records, assignment) in loaded {
+            records.shorten_backoff(self.repaired_at);
             let name = records.name.clone();
             let task = RenewalTask::new(
                 Arc::clone(&self.registry),
@@ -311,7 +348,7 @@ impl Manager {
                 .and_then(|_| self.limiters.get(&wanted.listeners[0]))
                 .cloned(),
             has_plain_http: self.has_plain_http,
-            reloads: self.reloads,
+            repairs: self.repairs,
             wanted,
         })
     }

@@ -42,12 +42,22 @@ pub(crate) enum FailureKind {
 pub(crate) struct Failure {
     pub(crate) kind: FailureKind,
     pub(crate) count: u32,
+    /// How many of them were [`FailureKind::Unavailable`].
+    #[serde(default)]
+    pub(crate) outages: u32,
     pub(crate) failed_at: i64,
     /// The end of our own back-off.
     pub(crate) retry_at: i64,
     /// The CA's `Retry-After`, which nothing shortens.
     pub(crate) retry_after: Option<i64>,
     pub(crate) message: String,
+}
+
+/// A token bucket for the failed validations of one name, with the limit of Let's Encrypt: five at
+/// once, and one more every 12 minutes.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct ValidationBudget {
+    full_at: i64,
 }
 
 /// When a certificate in use is to be replaced.
@@ -95,6 +105,28 @@ impl Lifetime {
 
     fn length(self) -> i64 {
         (self.not_after - self.obtained_at).max(1)
+    }
+}
+
+impl ValidationBudget {
+    const BURST: i64 = 5;
+
+    /// When it has `count` tokens.
+    pub(crate) fn available_at(self, count: i64, lifetime: Option<Lifetime>, now: i64) -> i64 {
+        self.full_at(now) - (Self::BURST - count) * Self::interval(lifetime)
+    }
+
+    pub(crate) fn take(&mut self, lifetime: Option<Lifetime>, now: i64) {
+        self.full_at = self.full_at(now).max(now) + Self::interval(lifetime);
+    }
+
+    /// A time far ahead was recorded with a wrong clock.
+    fn full_at(self, now: i64) -> i64 {
+        if (0..now + MAX_BACKOFF).contains(&self.full_at) { self.full_at } else { 0 }
+    }
+
+    fn interval(lifetime: Option<Lifetime>) -> i64 {
+        lifetime.map_or(HOUR, |lifetime| lifetime.at_most(HOUR)) / Self::BURST
     }
 }
 
@@ -170,7 +202,15 @@ mod tests {
     use super::*;
 
     fn failure(kind: FailureKind, count: u32, retry_at: i64) -> Failure {
-        Failure { kind, count, failed_at: 0, retry_at, retry_after: None, message: String::new() }
+        Failure {
+            kind,
+            count,
+            outages: 0,
+            failed_at: 0,
+            retry_at,
+            retry_after: None,
+            message: String::new(),
+        }
     }
 
     #[test]

@@ -62,6 +62,7 @@ pub(crate) async fn reload_until_confirmed(
         return Err(ApiRejection::new(Reason::BadInput, message).at("confirm"));
     }
     let reloaded = balancer.reload_locked(&guard).await?;
+    balancer.reloaded.notify_one();
     let mut revisions = balancer.revisions();
     let before = revisions.confirm().unwrap_or(before);
     let deadline = Instant::now() + time;

@@ -71,7 +71,7 @@ async fn follow(balancer: Arc<Balancer>, mut watch: ConfigWatcher, mut has_chang
     while is_enabled(&balancer) {
         if has_changed {
             // The reload itself reports why it was rejected.
-            let _ = balancer.reload().await;
+            let _ = balancer.reload_locked(&balancer.registry.lock_changes().await).await;
         }
         if watch.files.changed().await.is_err() {
             return;

@@ -150,7 +150,12 @@ impl ServerHandle {
         let (sender, applied) = sync_channel(1);
         let balancer = Arc::clone(&self.started.balancer);
         self.started.runtime.spawn(async move {
-            let _ = sender.send(balancer.apply(config).await);
+            let applied = balancer.apply(config).await;
+            // This is also how a program edits its routes, so only a reload without changes counts.
+            if applied.as_ref().is_ok_and(Vec::is_empty) {
+                balancer.reloaded.notify_one();
+            }
+            let _ = sender.send(applied);
         });
         // A runtime that has ended drops the task.
         applied.recv().unwrap_or(Err(ReloadError::Draining))

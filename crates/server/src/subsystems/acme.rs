@@ -8,7 +8,7 @@ use evenkeel_state::Registry;
 use tokio::sync::Notify;
 
 use crate::balancer::Balancer;
-use crate::lifecycle::{BoxFuture, PrepareResult, Subsystem, Task, Tasks, Transition, prepared};
+use crate::lifecycle::{BoxFuture, Subsystem, Task, Tasks};
 use crate::process::state_dir::state_dirs;
 use crate::upgrade::protocol::InheritedState;
 
@@ -27,23 +27,11 @@ impl Acme {
         let dirs = state_dirs(&registry.snapshot().config, balancer.file.as_deref());
         let manager =
             Some(Manager::load(Arc::clone(&registry), dirs, Arc::clone(&balancer.peers)).await);
-        Self { registry, manager, task: None, reloaded: Arc::default() }
+        Self { registry, manager, task: None, reloaded: Arc::clone(&balancer.reloaded) }
     }
 }
 
 impl Subsystem for Acme {
-    fn prepare<'s, 'f>(&'s mut self, _: &'f mut Transition<'_>) -> BoxFuture<'f, PrepareResult<'s>>
-    where
-        's: 'f,
-    {
-        let commit = async move {
-            if self.task.is_some() {
-                self.reloaded.notify_one();
-            }
-        };
-        Box::pin(async move { Ok(prepared(commit)) })
-    }
-
     fn run<'f>(&'f mut self, tasks: &'f Tasks) -> BoxFuture<'f, ()> {
         let work = self.manager.take().map(|manager| manager.run(Arc::clone(&self.reloaded)));
         self.task = work.map(|work| tasks.spawn("automatic certificates", work));

@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use data_encoding::BASE64;
 use evenkeel_config::{ChallengeKind, IssuerChoice};
@@ -13,15 +12,15 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::transport::Transport;
-use crate::error::OrderError;
+use crate::error::{Cause, OrderError};
 use crate::network::Network;
-use crate::peers::{Claim, Peers};
+use crate::peers::Peers;
+use crate::retry::retry;
 use crate::schedule::{FailureKind, MINUTE};
 use crate::storage::files::{self, blocking};
 use crate::storage::records::{StoredAccount, account_path, folder_of};
 
 const MAX_CONCURRENT_ORDERS: usize = 8;
-const CLAIM_RETRY_DELAY: Duration = Duration::from_millis(300);
 const MAX_BACKGROUND_STEPS: usize = 2;
 /// A rate limit may concern only one name, so the others wait no longer than this.
 const MAX_SHARED_PAUSE: i64 = MINUTE;
@@ -127,7 +126,7 @@ impl IssuerClient {
         let mut state = self.account.lock().await;
         let was_last =
             state.open.take().is_none_or(|open| open.key_thumbprint() == account.key_thumbprint());
-        if error.is_account_unknown && was_last && !state.unknown.contains(&state.key) {
+        if error.cause == Cause::UnknownAccount && was_last && !state.unknown.contains(&state.key) {
             let key = state.key.clone();
             state.unknown.push(key);
         }
@@ -152,25 +151,28 @@ impl IssuerClient {
             let der = BASE64.decode(stored.key.as_bytes()).unwrap_or_default();
             Key::from_pkcs8_der(der.as_slice().into()).is_ok() && !unknown.contains(&stored.key)
         };
+
         // Before the lock, which another node with the same folder may need to finish.
         let claim = if read().await?.as_ref().is_some_and(is_usable) {
             None
         } else {
-            Some(self.claim_account().await)
+            Some(self.peers.claim_account(&self.folder).await)
         };
+
         // A stored account is usable even if nothing can be written.
         let lock = files::lock(&self.root, format!("_account.{}", self.folder)).await;
         let own = read().await?.filter(is_usable);
         let known =
             own.clone().or_else(|| self.peers.accounts(&self.folder).into_iter().find(is_usable));
         let (account, stored) = if let Some(stored) = known {
-            self.resume_account(transport, stored).await?
+            retry(|| self.resume_account(transport, stored.clone())).await?
         } else {
             if let Err(error) = lock {
                 return Err(error.into());
             }
-            create_account(transport).await?
+            retry(|| create_account(transport)).await?
         };
+
         if own.as_ref() != Some(&stored) {
             let copy = stored.clone();
             blocking(move || files::write(&path, &copy))
@@ -182,15 +184,6 @@ impl IssuerClient {
             claim.replicate_account(stored.clone()).await;
         }
         Ok((account, stored.key))
-    }
-
-    async fn claim_account(&self) -> Claim {
-        loop {
-            if let Some(claim) = self.peers.claim_account(&self.folder).await {
-                return claim;
-            }
-            tokio::time::sleep(CLAIM_RETRY_DELAY).await;
-        }
     }
 
     async fn resume_account(

@@ -1,4 +1,15 @@
-//! The steps of one order, for one name.
+//! Takes one order through the states of RFC 8555 §7.1.6.
+//!
+//! | State | Step |
+//! |---|---|
+//! | `pending` | Publish the challenge, ask the CA to validate, and poll |
+//! | `ready` | Send the certificate request |
+//! | `processing` | Poll |
+//! | `valid` | Download the certificate |
+//! | `invalid` | Find the reason |
+//!
+//! Each step follows from the state that the CA reports, not from the step before: a request that
+//! has failed may have taken effect, and another node may have advanced the same order.
 
 use std::time::Duration;
 
@@ -7,22 +18,23 @@ use evenkeel_state::Challenges;
 use evenkeel_tls::Certificate;
 use instant_acme::{
     Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType,
-    Identifier, NewOrder, Order, OrderStatus, RetryPolicy,
+    Identifier, NewOrder, Order, OrderStatus,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use tracing::debug;
 
-use super::transport::Transport;
+use super::transport::{Transport, with_retry_after};
 use crate::challenge::{Proof, Solver};
 use crate::clock::unix_time;
-use crate::error::OrderError;
-use crate::peers::Claim;
+use crate::error::{Cause, OrderError};
+use crate::peers::{Claim, Peers};
+use crate::retry::{Pacer, retry};
 use crate::schedule::FailureKind;
+use crate::storage::records::PendingOrder;
 
-const POLLING: RetryPolicy = RetryPolicy::new()
-    .initial_delay(Duration::from_millis(100))
-    .backoff(1.5)
-    .timeout(Duration::from_secs(240));
+/// How long a challenge stays published. The CA may validate even while its API fails.
+const VALIDATION_TIMEOUT: Duration = Duration::from_secs(600);
+const STEP_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// What the steps share.
 pub(crate) struct OrderContext<'c> {
@@ -30,6 +42,7 @@ pub(crate) struct OrderContext<'c> {
     pub(crate) transport: &'c Transport,
     pub(crate) name: &'c CertificateName,
     pub(crate) challenges: &'c Challenges,
+    pub(crate) peers: &'c Peers,
     pub(crate) claim: Option<&'c Claim>,
 }
 
@@ -53,125 +66,227 @@ impl OrderContext<'_> {
                 return Err(OrderError::new(FailureKind::Rejected, message));
             }
         }
+
         let new = || profile.into_iter().fold(NewOrder::new(&names), NewOrder::profile);
         if let Some(id) = replaces.and_then(identifier) {
-            match self.account.new_order(&new().replaces(id)).await.map_err(OrderError::from) {
+            match self.send_order(&new().replaces(id)).await {
                 Err(error) if error.retry_after.is_none() => {
                     debug!(%error, "ordering without `replaces`");
                 }
                 result => return result,
             }
         }
-        Ok(self.account.new_order(&new()).await?)
+        self.send_order(&new()).await
     }
 
-    /// Takes an order from any state to its certificate. `key` is in PEM format.
+    /// The present state of a stored order.
+    pub(crate) async fn fetch(&self, url: &str) -> Result<Order, OrderError> {
+        retry(|| async { Ok(self.account.order(url.to_owned()).await?) }).await
+    }
+
+    /// Takes an order from any state to its certificate.
     pub(crate) async fn complete(
         &self,
-        mut order: Order,
-        key: &str,
+        order: &mut Order,
+        stored: &PendingOrder,
         kind: ChallengeKind,
         is_resumed: bool,
     ) -> Result<Certificate, OrderError> {
-        if order.state().status == OrderStatus::Pending || is_resumed && kind == ChallengeKind::Dns
+        let Transport { issuer, network } = self.transport;
+        let mut solver = Solver::new(issuer, &**network, self.challenges, self.peers, self.claim);
+        let mut validated = Ok(());
+        if order.state().status == OrderStatus::Pending {
+            validated = self.validate(order, kind, &mut solver).await;
+        } else if is_resumed
+            && kind == ChallengeKind::Dns
+            && let Ok((_, Some(proof))) = self.authorization(order, kind).await
         {
-            let mut solver = Solver::new(
-                &self.transport.issuer,
-                &*self.transport.network,
-                self.challenges,
-                self.claim,
-            );
-            let validated = self.validate(&mut order, kind, &mut solver, is_resumed).await;
-            solver.clean_up().await;
-            validated?;
+            // The process that began the order may have left its record.
+            let _ = solver.track_record(&proof).await;
         }
-        if order.state().status == OrderStatus::Ready {
-            let mut params = CertificateParams::new([self.name.to_string()])?;
-            params.distinguished_name = DistinguishedName::new();
-            let request = params.serialize_request(&KeyPair::from_pem(key)?)?;
-            order.finalize_csr(request.der()).await?;
-        }
-        let chain = match order.state().status {
-            OrderStatus::Invalid => return Err(validation_error(&mut order).await),
-            OrderStatus::Valid => order.certificate().await?.unwrap_or_default(),
-            _ => order.poll_certificate(&POLLING).await?,
-        };
-        let certificate = Certificate::read(chain, key)?;
-        let defect = if !certificate.names().iter().any(|name| name == self.name.as_str()) {
-            "the new certificate is for another name"
-        } else if certificate.not_after() <= unix_time() {
-            "the new certificate has expired; check this machine's clock"
-        } else {
-            return Ok(certificate);
-        };
-        Err(OrderError::new(FailureKind::Rejected, defect))
+        solver.clean_up().await;
+        validated?;
+
+        let chain = self.issue(order, &stored.key).await?;
+        self.check(Certificate::read(chain, &stored.key)?, stored)
     }
 
+    async fn send_order(&self, new: &NewOrder<'_>) -> Result<Order, OrderError> {
+        retry(|| async { Ok(self.account.new_order(new).await?) }).await
+    }
+
+    /// Returns once the order is no longer pending.
     async fn validate(
         &self,
         order: &mut Order,
         kind: ChallengeKind,
         solver: &mut Solver<'_>,
-        is_resumed: bool,
     ) -> Result<(), OrderError> {
-        let mut authorizations = order.authorizations();
-        while let Some(authorization) = authorizations.next().await {
-            let mut authorization = authorization?;
-            let is_pending = authorization.status == AuthorizationStatus::Pending;
-            let offered = authorization.challenge(match kind {
-                ChallengeKind::TlsAlpn => ChallengeType::TlsAlpn01,
-                ChallengeKind::Http => ChallengeType::Http01,
-                ChallengeKind::Dns => ChallengeType::Dns01,
-            });
-            let Some(mut challenge) = offered else {
-                if is_pending {
-                    return Err(OrderError::new(
-                        FailureKind::Validation,
-                        "the CA does not offer it",
-                    ));
-                }
-                continue;
-            };
-            let proof = Proof {
-                kind,
-                name: self.name,
-                token: &challenge.token,
-                key: challenge.key_authorization(),
-            };
-            if is_pending {
-                solver.present(&proof).await?;
-            } else if is_resumed {
-                // The process that began the order may have left its record.
-                solver.track_record(&proof).await?;
+        match self.authorization(order, kind).await? {
+            (AuthorizationStatus::Pending, Some(proof)) => solver.present(&proof).await?,
+            (AuthorizationStatus::Pending, None) => {
+                let error = OrderError::new(FailureKind::Validation, "the CA does not offer it");
+                return Err(error.with_cause(Cause::NotPresented));
             }
-            if is_pending && challenge.status == ChallengeStatus::Pending {
-                // A CA that validates at once reports a failure here; the order then shows it too.
-                let posted = challenge.set_ready().await;
-                if posted.is_err() && order.refresh().await?.status == OrderStatus::Pending {
-                    posted?;
-                }
-                // An order for one name has one pending authorization.
-                break;
+            (AuthorizationStatus::Valid, _) => {}
+            _ => return Err(validation_error(order).await),
+        }
+
+        let mut pacer = Pacer::persistent(VALIDATION_TIMEOUT);
+        let mut is_requested = false;
+        let mut rejection = None;
+        while order.state().status == OrderStatus::Pending {
+            if let Some(error) = rejection.take() {
+                return Err(error);
             }
+            if !is_requested {
+                match request_validation(order, kind).await {
+                    Ok(()) => is_requested = true,
+                    // The validation may be over already; the order then shows its result.
+                    Err(error) => rejection = pacer.handle_error(error).err(),
+                }
+            }
+            self.poll(order, &mut pacer).await?;
         }
-        if order.state().status != OrderStatus::Pending {
-            return Ok(());
-        }
-        match order.poll_ready(&POLLING).await {
-            Err(error) if order.state().status != OrderStatus::Invalid => Err(error.into()),
-            _ => Ok(()),
+        Ok(())
+    }
+
+    /// The state of the order's one authorization, and the proof if it offers this challenge.
+    async fn authorization(
+        &self,
+        order: &mut Order,
+        kind: ChallengeKind,
+    ) -> Result<(AuthorizationStatus, Option<Proof<'_>>), OrderError> {
+        let mut pacer = Pacer::new(STEP_TIMEOUT);
+        loop {
+            match order.authorizations().next().await {
+                Some(Ok(mut authorization)) => {
+                    let status = authorization.status;
+                    let proof =
+                        authorization.challenge(challenge_type(kind)).map(|challenge| Proof {
+                            kind,
+                            name: self.name,
+                            token: challenge.token.clone(),
+                            key: challenge.key_authorization(),
+                        });
+                    return Ok((status, proof));
+                }
+                Some(Err(error)) => pacer.handle_error(error.into())?,
+                None => return Ok((AuthorizationStatus::Valid, None)),
+            }
+            pacer.wait().await?;
         }
     }
+
+    /// Takes a validated order to its chain. `key` is in PEM format.
+    async fn issue(&self, order: &mut Order, key: &str) -> Result<String, OrderError> {
+        let mut pacer = Pacer::new(STEP_TIMEOUT);
+        loop {
+            match order.state().status {
+                OrderStatus::Ready => match self.finalize(order, key).await {
+                    Ok(()) if order.state().status == OrderStatus::Valid => continue,
+                    Ok(()) => {}
+                    Err(error) => pacer.handle_error(error)?,
+                },
+                OrderStatus::Valid => match download(order).await {
+                    Ok(chain) => return Ok(chain),
+                    Err(error) => pacer.handle_error(error)?,
+                },
+                OrderStatus::Invalid => return Err(validation_error(order).await),
+                // A database replica of the CA may still show `pending`.
+                OrderStatus::Pending | OrderStatus::Processing => {}
+            }
+            self.poll(order, &mut pacer).await?;
+        }
+    }
+
+    async fn finalize(&self, order: &mut Order, key: &str) -> Result<(), OrderError> {
+        let mut params = CertificateParams::new([self.name.to_string()])?;
+        params.distinguished_name = DistinguishedName::new();
+        let request = params.serialize_request(&KeyPair::from_pem(key)?)?;
+        Ok(order.finalize_csr(request.der()).await?)
+    }
+
+    /// Waits, and reads the order's state again.
+    async fn poll(&self, order: &mut Order, pacer: &mut Pacer) -> Result<(), OrderError> {
+        loop {
+            pacer.wait().await?;
+            match with_retry_after(order.refresh()).await {
+                (Ok(_), retry_after) => {
+                    pacer.handle_success(retry_after);
+                    return Ok(());
+                }
+                (Err(error), _) => pacer.handle_error(error.into())?,
+            }
+        }
+    }
+
+    fn check(
+        &self,
+        certificate: Certificate,
+        stored: &PendingOrder,
+    ) -> Result<Certificate, OrderError> {
+        if !certificate.names().iter().any(|name| name == self.name.as_str()) {
+            return Err(OrderError::new(
+                FailureKind::Rejected,
+                "the new certificate is for another name",
+            ));
+        }
+        if unix_time() < certificate.not_after() {
+            return Ok(certificate);
+        }
+
+        let message = "the new certificate has expired; check this machine's clock";
+        Err(if certificate.not_after() <= stored.created_at {
+            OrderError::new(FailureKind::Rejected, message).with_cause(Cause::WrongClock)
+        } else {
+            OrderError::new(FailureKind::Unavailable, message).with_cause(Cause::Outdated)
+        })
+    }
+}
+
+fn challenge_type(kind: ChallengeKind) -> ChallengeType {
+    match kind {
+        ChallengeKind::TlsAlpn => ChallengeType::TlsAlpn01,
+        ChallengeKind::Http => ChallengeType::Http01,
+        ChallengeKind::Dns => ChallengeType::Dns01,
+    }
+}
+
+/// Asks the CA to validate, unless it has begun already.
+async fn request_validation(order: &mut Order, kind: ChallengeKind) -> Result<(), OrderError> {
+    let mut authorizations = order.authorizations();
+    let Some(mut authorization) = authorizations.next().await.transpose()? else { return Ok(()) };
+    if authorization.status == AuthorizationStatus::Pending
+        && let Some(mut challenge) = authorization.challenge(challenge_type(kind))
+        && challenge.status == ChallengeStatus::Pending
+    {
+        challenge.set_ready().await?;
+    }
+    Ok(())
+}
+
+async fn download(order: &mut Order) -> Result<String, OrderError> {
+    let chain = order.certificate().await?.unwrap_or_default();
+    let complete = chain.matches("-----END ").count();
+    if complete == 0 || complete != chain.matches("-----BEGIN ").count() {
+        let message = "the CA's response is not a complete certificate chain";
+        return Err(OrderError::new(FailureKind::Unavailable, message));
+    }
+    Ok(chain)
 }
 
 /// Why an order is invalid.
 async fn validation_error(order: &mut Order) -> OrderError {
-    let mut authorizations = order.authorizations();
-    while let Some(Ok(authorization)) = authorizations.next().await {
-        if let Some(problem) = authorization.challenges.iter().find_map(|one| one.error.as_ref()) {
-            return OrderError::of_validation(problem);
+    let of_challenge = match order.authorizations().next().await {
+        Some(Ok(authorization)) => {
+            authorization.challenges.iter().find_map(|one| one.error.clone())
         }
-    }
-    let unexplained = || OrderError::new(FailureKind::Validation, "the CA gives no reason");
-    order.state().error.as_ref().map_or_else(unexplained, OrderError::of_validation)
+        _ => None,
+    };
+    let error = match of_challenge.as_ref().or(order.state().error.as_ref()) {
+        Some(problem) => OrderError::of_validation(problem),
+        None => OrderError::new(FailureKind::Validation, "the CA gives no reason"),
+    };
+    error.with_cause(Cause::InvalidOrder)
 }

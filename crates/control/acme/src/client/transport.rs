@@ -3,6 +3,7 @@
 //! The library drops `Retry-After` from errors, so responses with status 429 or 5xx become errors
 //! here.
 
+use std::cell::Cell;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -22,6 +23,17 @@ use crate::schedule::{FailureKind, HOUR, MAX_RETRY_AFTER};
 
 /// For renewal information without `Retry-After` (RFC 9773 §4.3.3).
 pub(crate) const DEFAULT_POLL_INTERVAL: i64 = 6 * HOUR;
+
+tokio::task_local! {
+    static LAST_RETRY_AFTER: Cell<Option<i64>>;
+}
+
+/// Adds the `Retry-After` of the last successful response, in seconds since 1970, which the library
+/// keeps private.
+pub(crate) async fn with_retry_after<T>(request: impl Future<Output = T>) -> (T, Option<i64>) {
+    let observed = async { (request.await, LAST_RETRY_AFTER.with(Cell::get)) };
+    LAST_RETRY_AFTER.scope(Cell::new(None), observed).await
+}
 
 #[derive(Clone)]
 pub(crate) struct Transport {
@@ -68,12 +80,16 @@ impl Transport {
         }
         if *uri == self.directory_uri()? && !is_directory(&body) {
             let message = format!("{uri} is not an ACME directory (status {status})");
-            return Err(OrderError::new(FailureKind::Rejected, message));
+            return Err(OrderError::new(FailureKind::Unavailable, message));
         }
+
+        let until = retry_after.map(|seconds| unix_time() + seconds + 1);
+        let _ = LAST_RETRY_AFTER.try_with(|last| last.set(until));
         match retry_after.or((head.method == Method::GET).then_some(DEFAULT_POLL_INTERVAL)) {
             Some(seconds) => headers.insert(RETRY_AFTER, seconds.into()),
             None => headers.remove(RETRY_AFTER),
         };
+
         let mut response = Response::new(Full::new(body));
         // Some CAs give a nonce with 204, which the library rejects.
         *response.status_mut() =

@@ -15,6 +15,7 @@ use crate::storage::records::{Record, Records, StoredAccount, merge_replica};
 
 /// For each peer that ranks higher, so that the first claim is usually the only one.
 const RANK_DELAY: Duration = Duration::from_millis(100);
+const CLAIM_RETRY_DELAY: Duration = Duration::from_millis(300);
 
 /// What a task has to say.
 pub(super) enum Command {
@@ -121,8 +122,23 @@ impl Peers {
         self.claim(name.base().to_owned()).await
     }
 
-    pub(crate) async fn claim_account(&self, folder: &str) -> Option<Claim> {
-        self.claim(account_key(folder)).await
+    /// Waits for the right to register an account.
+    pub(crate) async fn claim_account(&self, folder: &str) -> Claim {
+        self.wait_for_claim(account_key(folder)).await
+    }
+
+    /// Waits until no other order, on any node, uses this TXT record.
+    pub(crate) async fn claim_record(&self, record: &str) -> Claim {
+        self.wait_for_claim(format!("_record.{record}")).await
+    }
+
+    async fn wait_for_claim(&self, key: String) -> Claim {
+        loop {
+            if let Some(claim) = self.claim(key.clone()).await {
+                return claim;
+            }
+            sleep(CLAIM_RETRY_DELAY).await;
+        }
     }
 
     async fn claim(&self, key: String) -> Option<Claim> {

@@ -46,8 +46,8 @@ pub(crate) struct Assignment {
     /// `on_demand.rate`.
     pub(crate) limiter: Option<Arc<RateLimiter>>,
     pub(crate) has_plain_http: bool,
-    /// A new number ends the back-off.
-    pub(crate) reloads: u64,
+    /// Counts the events that may have removed the cause of a failure. Each ends the back-off.
+    pub(crate) repairs: u64,
 }
 
 pub(crate) struct RenewalTask {
@@ -107,7 +107,7 @@ impl Assignment {
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.has_same_issuers(other)
             && self.has_plain_http == other.has_plain_http
-            && self.reloads == other.reloads
+            && self.repairs == other.repairs
             && self.wanted == other.wanted
     }
 
@@ -236,7 +236,7 @@ impl RenewalTask {
         }
 
         self.postponed = None;
-        if new.reloads != self.assignment.reloads {
+        if new.repairs != self.assignment.repairs || !new.has_same_issuers(&self.assignment) {
             let failures = self.records.all.iter_mut().filter_map(|record| record.failure.as_mut());
             failures.for_each(|failure| failure.retry_at = 0);
         }

@@ -70,6 +70,9 @@ impl RenewalTask {
         let mut next = schedule::next_attempt(renewal, failures);
 
         next.at = next.at.max(self.covered_until());
+        if let Some(record) = self.records.get(&self.assignment.issuers[next.issuer].folder) {
+            next.at = next.at.max(record.validations_at(1, now));
+        }
         if let Some(postponed) = &self.postponed {
             next.at = next.at.max(postponed.until);
         }

@@ -33,6 +33,7 @@ const CLAIM_RETRY_DELAY: Duration = Duration::from_millis(500);
 const FAILURE_DELAY: Duration = Duration::from_millis(1_200);
 /// The CA may have asked for the renewal because it has revoked the certificate.
 const MAX_MINORITY_WAIT: i64 = 24 * HOUR;
+const CHALLENGE_KINDS: i64 = 3;
 const SAVE_RETRY_INTERVAL: i64 = 2;
 
 impl RenewalTask {
@@ -138,12 +139,12 @@ impl RenewalTask {
         }
     }
 
+    /// A name counts once, at its first attempt, which leaves a record. Its back-off limits the rest.
     fn check_rate(&self) -> Result<(), Postponement> {
         let Some(limiter) = &self.assignment.limiter else { return Ok(()) };
-        let is_counted = self
-            .failure(&self.assignment.issuers[0])
-            .is_some_and(|last| last.kind == FailureKind::Unavailable);
-        if is_counted || self.current().is_some() {
+        let is_counted =
+            self.assignment.issuers.iter().any(|one| self.records.get(&one.folder).is_some());
+        if is_counted {
             return Ok(());
         }
 
@@ -227,11 +228,20 @@ impl RenewalTask {
         let previous = last.map(|last| last.failed_at).max(lifetime.map(|one| one.obtained_at));
         let failed_at = now.max(previous.unwrap_or(0).saturating_add(1));
 
-        let count = last.map_or(1, |last| last.count.saturating_add(1));
-        let retry_at = now + schedule::backoff(kind, count, lifetime, random());
+        // Outages are counted apart, or the first rejection after one would wait for hours.
+        let is_outage = kind == FailureKind::Unavailable;
+        let count = last.map_or(0, |last| last.count).saturating_add(1);
+        let outages = last.map_or(0, |last| last.outages).saturating_add(is_outage.into());
+        let of_kind = if is_outage { outages } else { count.saturating_sub(outages) };
+        let mut retry_at = now + schedule::backoff(kind, of_kind, lifetime, random());
+
         let record = self.records.entry(&issuer.folder);
-        record.failure = Some(Failure { kind, count, failed_at, retry_at, retry_after, message });
-        record.order.take_if(|_| kind != FailureKind::Unavailable);
+        if kind == FailureKind::Validation {
+            // The next attempt must be able to try every challenge.
+            retry_at = retry_at.max(record.validations_at(CHALLENGE_KINDS, now));
+        }
+        record.failure =
+            Some(Failure { kind, count, outages, failed_at, retry_at, retry_after, message });
     }
 
     async fn save_certificates(&mut self) {

@@ -12,7 +12,7 @@ use evenkeel_tls::{Certificate, sha256};
 use serde::{Deserialize, Serialize};
 
 use super::files::{self, StorageError, blocking};
-use crate::schedule::{Failure, Lifetime, MINUTE, Renewal};
+use crate::schedule::{Failure, Lifetime, MINUTE, Renewal, ValidationBudget};
 
 /// Leaves room for suffixes within the 255 bytes of a file name.
 const MAX_STEM_BYTES: usize = 200;
@@ -32,6 +32,8 @@ pub(crate) struct Record {
     pub(crate) failure: Option<Failure>,
     /// The challenge that has worked last.
     pub(crate) challenge: Option<String>,
+    #[serde(default)]
+    pub(crate) validations: ValidationBudget,
 }
 
 /// A certificate with its renewal time.
@@ -77,6 +79,19 @@ pub(crate) struct Records {
 }
 
 impl Record {
+    /// When `count` more validations may fail.
+    pub(crate) fn validations_at(&self, count: i64, now: i64) -> i64 {
+        self.validations.available_at(count, self.lifetime(), now)
+    }
+
+    pub(crate) fn count_failed_validation(&mut self, now: i64) {
+        self.validations.take(self.lifetime(), now);
+    }
+
+    fn lifetime(&self) -> Option<Lifetime> {
+        self.issued.as_ref().map(|issued| issued.renewal().lifetime)
+    }
+
     /// When its certificate was obtained, and when an attempt has last failed.
     fn progress(&self) -> (Option<i64>, Option<i64>) {
         (
@@ -85,7 +100,7 @@ impl Record {
         )
     }
 
-    fn order_time(&self) -> Option<i64> {
+    pub(crate) fn order_time(&self) -> Option<i64> {
         self.order.as_ref().map(|order| order.created_at)
     }
 }
@@ -142,11 +157,16 @@ impl Records {
         };
         let mut all: Vec<Record> = folders.iter().filter_map(read).collect();
         all.shrink_to_fit();
-        // A restart may follow a repair, but a crash loop must not exhaust the CA's limits.
-        for failure in all.iter_mut().filter_map(|record| record.failure.as_mut()) {
+        Self { name, root, all }
+    }
+
+    /// Shortens the back-off of failures before `time`, when the cause may have been repaired. A
+    /// minute remains, so that a crash loop does not exhaust the CA's limits.
+    pub(crate) fn shorten_backoff(&mut self, time: i64) {
+        let failures = self.all.iter_mut().filter_map(|record| record.failure.as_mut());
+        for failure in failures.filter(|failure| failure.failed_at <= time) {
             failure.retry_at = failure.retry_at.min(failure.failed_at.saturating_add(MINUTE));
         }
-        Self { name, root, all }
     }
 
     pub(crate) fn get(&self, folder: &str) -> Option<&Record> {
@@ -181,10 +201,10 @@ impl Records {
             let own = self.entry(&stored.folder);
             if stored.progress() > own.progress() {
                 *own = stored;
-            } else if stored.progress().0 == own.progress().0
-                && stored.order_time() > own.order_time()
+            } else if stored.progress() == own.progress() && stored.order_time() > own.order_time()
             {
                 own.order = stored.order;
+                own.validations = stored.validations;
             }
         }
     }
