@@ -7,12 +7,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use evenkeel_testkit::{
-    ChildProcess, Config, Origin, ScriptedServer, TempDir, WAIT_TIMEOUT, wait_until,
+    ChildProcess, Config, Origin, ScriptedServer, TempDir, WAIT_TIMEOUT, reserve_port, wait_until,
 };
 
 use super::helpers::{certificates, site, visit, wait_state};
+use super::nodes::sync_table;
 use super::scripted_ca::ScriptedCa;
-use crate::support::{binary, start};
+use crate::support::{binary, launch, start};
 
 /// Allows the names that begin with `shop`.
 struct AskService {
@@ -146,4 +147,28 @@ fn a_name_that_is_no_longer_allowed_is_not_renewed() {
     assert_eq!(ca.issued().len(), 1);
     ask.refuses_all.store(false, Relaxed);
     ca.wait_calls("certificate", 2);
+}
+
+#[test]
+fn a_standby_has_the_certificates_of_the_active_node() {
+    let ca = ScriptedCa::start();
+    let ask = AskService::start();
+    let states = [(); 2].map(|()| TempDir::new());
+    let ports = [(); 2].map(|()| reserve_port());
+    let start = |own: usize| {
+        let config = ask.site(&states[own], &ca).append(sync_table(&ports, own));
+        launch(config).env("SECRET", &"secret".repeat(8)).start()
+    };
+    let hosts = ["shop1.example.com", "shop2.example.com"];
+
+    let active = start(0);
+    let earlier = visit(&active, &ca.client(), hosts[0]).unwrap();
+    let standby = start(1);
+    wait_state(&standby, hosts[0], "valid");
+    let later = visit(&active, &ca.client(), hosts[1]).unwrap();
+    wait_state(&standby, hosts[1], "valid");
+    drop(active);
+
+    assert_eq!(hosts.map(|host| visit(&standby, &ca.client(), host).unwrap()), [earlier, later]);
+    assert_eq!(ca.issued(), hosts);
 }

@@ -5,6 +5,7 @@
 //! long as it can still succeed.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use evenkeel_config::ChallengeKind;
 use evenkeel_state::Challenges;
@@ -37,6 +38,8 @@ pub(crate) struct Attempt<'a> {
     /// `None` for `local`, since each node has its own.
     pub(crate) claim: Option<&'a Claim>,
     pub(crate) shared: &'a SharedRecords,
+    /// Set once a peer has sent the certificate.
+    pub(crate) is_superseded: &'a AtomicBool,
     pub(crate) has_plain_http: bool,
     /// Order even if nothing can be stored, because expiry would be worse.
     pub(crate) is_overdue: bool,
@@ -65,6 +68,7 @@ impl Attempt<'_> {
             challenges: self.challenges,
             peers: &self.issuer.peers,
             claim: self.claim,
+            is_superseded: self.is_superseded,
         };
         match self.order(&cx).await {
             Ok(certificate) => {

@@ -19,14 +19,11 @@ use crate::ask::{Questions, limiter};
 use crate::client::account::IssuerClient;
 use crate::clock::unix_time;
 use crate::network::{Network, SystemNetwork};
-use crate::peers::{Exchange, Peers};
+use crate::peers::{Exchange, MAX_NAMES, Peers};
 use crate::renewal::{Assignment, RenewalTask};
 use crate::storage::files::{self, StateDirs, blocking};
-use crate::storage::records::{Records, stored_names};
+use crate::storage::records::{Record, Records, merge_replica, stored_names};
 use crate::wanted::{Demand, Wanted, WantedNames, agent_names, on_demand_views};
-
-/// Beyond this number of names, no more are added on demand.
-const MAX_NAMES: usize = 100_000;
 
 /// Manages all automatic certificates. Dropping it cancels the orders in progress, which a later
 /// process continues.
@@ -139,19 +136,23 @@ impl Manager {
                     name
                 });
             }
+
             tokio::select! {
-                Ok(()) = snapshots.changed() => self.follow_snapshot().await,
+                // Handshakes come last, so that a scanner cannot delay anything else.
+                biased;
+                Some(Ok(name)) = tasks.join_next() => self.handle_finished(&name),
                 () = reloaded.notified() => {
                     self.end_backoff();
                     self.inputs = None;
                     self.follow_snapshot().await;
                 }
+                Ok(()) = snapshots.changed() => self.follow_snapshot().await,
+                Some((name, _handshakes)) = questions.next_allowed() => self.add_allowed(name).await,
+                offered = self.peers.next_unmanaged() => self.adopt(&offered).await,
                 // Another handshake may have added the name since.
                 Some(request) = requests.recv() => if !self.is_running(&request.name) {
                     questions.handle_request(request);
                 },
-                Some((name, _handshakes)) = questions.next_allowed() => self.add_allowed(name).await,
-                Some(Ok(name)) = tasks.join_next() => self.handle_finished(&name),
             }
         }
     }
@@ -172,6 +173,9 @@ impl Manager {
             }
             self.sync.clone_from(&snapshot.config.sync);
             self.follow_settings(&snapshot);
+            if last.as_ref().is_none_or(|last| has_new_demand(&last.config, &snapshot.config)) {
+                self.peers.request_offers();
+            }
 
             let mut known: Vec<_> = self.names.keys().cloned().collect();
             let is_used = snapshot.config.listeners.iter().any(|one| one.automatic_tls().is_some());
@@ -189,7 +193,7 @@ impl Manager {
 
             let unwanted: Vec<_> =
                 self.names.extract_if(.., |name, _| !wanted.names.contains_key(name)).collect();
-            self.assign(wanted.names, None).await;
+            self.assign(wanted.names, None, &BTreeMap::new()).await;
             shared.set_default_names(wanted.defaults);
             unwanted.iter().for_each(|(name, _)| shared.remove(name));
         }
@@ -253,7 +257,32 @@ impl Manager {
         let snapshot = self.registry.snapshot();
         let mut wanted = WantedNames::new(&snapshot, now);
         wanted.add_known(&[name]);
-        self.assign(wanted.names, Some(now)).await;
+        self.assign(wanted.names, Some(now), &BTreeMap::new()).await;
+    }
+
+    /// Takes the certificates of peers for names that this node could be asked to serve. The peer has
+    /// consulted the `ask` service, and nothing is ordered here before the renewal.
+    async fn adopt(&mut self, offered: &BTreeMap<CertificateName, Vec<Record>>) {
+        let names: Vec<_> = offered.keys().cloned().collect();
+        let snapshot = self.registry.snapshot();
+        let mut wanted = WantedNames::new(&snapshot, unix_time());
+        wanted.add_configured();
+        wanted.add_known(&names);
+        wanted.add_replaced(&names);
+
+        let mut adopted = BTreeMap::new();
+        for (name, records) in offered {
+            let Some(wanted) = wanted.names.remove(name).filter(Wanted::has_acme_issuer) else {
+                continue;
+            };
+            // A task that has started in the meantime gets the response itself.
+            if records.is_empty() || self.is_running(name) {
+                self.peers.fetch(name);
+            } else {
+                adopted.insert(name.clone(), wanted);
+            }
+        }
+        self.assign(adopted, None, offered).await;
     }
 
     fn is_running(&self, name: &CertificateName) -> bool {
@@ -274,6 +303,7 @@ impl Manager {
         &mut self,
         names: BTreeMap<CertificateName, Wanted>,
         requested_at: Option<i64>,
+        replicas: &BTreeMap<CertificateName, Vec<Record>>,
     ) {
         let shared = Arc::clone(self.registry.automatic_certificates());
         let mut new = Vec::new();
@@ -315,6 +345,12 @@ impl Manager {
         for (mut records, assignment) in loaded {
             records.shorten_backoff(self.repaired_at);
             let name = records.name.clone();
+            for replica in replicas.get(&name).into_iter().flatten() {
+                if assignment.accepts(replica) {
+                    merge_replica(&mut records.all, replica);
+                }
+            }
+
             let task = RenewalTask::new(
                 Arc::clone(&self.registry),
                 Arc::clone(&self.network),
@@ -371,4 +407,11 @@ impl Manager {
         self.issuers.push(Arc::clone(&new));
         new
     }
+}
+
+/// Whether offers that were declined may be wanted now.
+fn has_new_demand(old: &Config, new: &Config) -> bool {
+    let [before, after] =
+        [old, new].map(|config| config.listeners.iter().filter_map(|one| one.automatic_tls()));
+    old.issuers != new.issuers || before.ne(after)
 }

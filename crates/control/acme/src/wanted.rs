@@ -54,6 +54,13 @@ pub(crate) struct WantedNames<'s> {
     pub(crate) defaults: HashMap<ListenerName, CertificateName>,
 }
 
+impl Wanted {
+    /// Only then can peers have its certificate, since each node has its own `local` CA.
+    pub(crate) fn has_acme_issuer(&self) -> bool {
+        self.issuers.iter().any(|issuer| matches!(issuer, IssuerChoice::Acme(_)))
+    }
+}
+
 impl<'s> WantedNames<'s> {
     pub(crate) fn new(snapshot: &'s Snapshot, now: i64) -> Self {
         let mut files = HashMap::new();

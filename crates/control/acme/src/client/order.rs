@@ -11,6 +11,7 @@
 //! Each step follows from the state that the CA reports, not from the step before: a request that
 //! has failed may have taken effect, and another node may have advanced the same order.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use evenkeel_config::{CertificateName, ChallengeKind};
@@ -44,6 +45,7 @@ pub(crate) struct OrderContext<'c> {
     pub(crate) challenges: &'c Challenges,
     pub(crate) peers: &'c Peers,
     pub(crate) claim: Option<&'c Claim>,
+    pub(crate) is_superseded: &'c AtomicBool,
 }
 
 /// How a CA identifies a certificate (RFC 9773 §4.1).
@@ -112,6 +114,7 @@ impl OrderContext<'_> {
     }
 
     async fn send_order(&self, new: &NewOrder<'_>) -> Result<Order, OrderError> {
+        self.check_needed()?;
         retry(|| async { Ok(self.account.new_order(new).await?) }).await
     }
 
@@ -201,6 +204,8 @@ impl OrderContext<'_> {
     }
 
     async fn finalize(&self, order: &mut Order, key: &str) -> Result<(), OrderError> {
+        self.check_needed()?;
+
         let mut params = CertificateParams::new([self.name.to_string()])?;
         params.distinguished_name = DistinguishedName::new();
         let request = params.serialize_request(&KeyPair::from_pem(key)?)?;
@@ -211,6 +216,8 @@ impl OrderContext<'_> {
     async fn poll(&self, order: &mut Order, pacer: &mut Pacer) -> Result<(), OrderError> {
         loop {
             pacer.wait().await?;
+            self.check_needed()?;
+
             match with_retry_after(order.refresh()).await {
                 (Ok(_), retry_after) => {
                     pacer.handle_success(retry_after);
@@ -219,6 +226,13 @@ impl OrderContext<'_> {
                 (Err(error), _) => pacer.handle_error(error.into())?,
             }
         }
+    }
+
+    fn check_needed(&self) -> Result<(), OrderError> {
+        if self.is_superseded.load(Relaxed) {
+            return Err(OrderError::new(FailureKind::Rejected, "a peer has the certificate"));
+        }
+        Ok(())
     }
 
     fn check(

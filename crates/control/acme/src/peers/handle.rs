@@ -1,18 +1,25 @@
 //! What renewal tasks use to claim a name, and to replicate their steps.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use evenkeel_config::CertificateName;
 use evenkeel_net::peers::PeerChannel;
 use evenkeel_state::ChallengeResponse;
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::sleep;
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep};
 
+use super::link::Transfer;
 use super::message::Body;
 use crate::storage::records::{Record, Records, StoredAccount, merge_replica};
 
+/// Beyond this number of names, no more are added on demand.
+pub(crate) const MAX_NAMES: usize = 100_000;
+/// After the start, and after a peer was lost, nothing is claimed for so long. A peer that is alive
+/// has connected by then, and has said what it owns.
+pub(super) const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// For each peer that ranks higher, so that the first claim is usually the only one.
 const RANK_DELAY: Duration = Duration::from_millis(100);
 const CLAIM_RETRY_DELAY: Duration = Duration::from_millis(300);
@@ -24,9 +31,6 @@ pub(super) enum Command {
     Claim(String, oneshot::Sender<Option<Claim>>),
     /// Responds once all peers have applied it.
     Replicate(String, Body, oneshot::Sender<()>),
-    Release(String),
-    /// Peers are about to connect.
-    Unsettle,
 }
 
 /// The records of a name that may go to other nodes, and those that came from them.
@@ -35,8 +39,14 @@ pub(crate) type SharedRecords = watch::Sender<Vec<Record>>;
 /// The other nodes, of which there may be none.
 pub(crate) struct Peers {
     pub(super) channel: Arc<PeerChannel>,
-    /// Holds at most a few commands for each task.
-    pub(super) commands: mpsc::UnboundedSender<Command>,
+    commands: mpsc::Sender<Command>,
+    pub(super) connected: AtomicUsize,
+    /// Nothing is claimed before this time.
+    pub(super) settled_at: Mutex<Instant>,
+    /// For all peers; at most two for each name.
+    pub(super) outgoing: Mailbox<BTreeSet<Transfer>>,
+    /// For the manager: names that peers have, and that are not managed here.
+    pub(super) unmanaged: Mailbox<BTreeMap<CertificateName, Vec<Record>>>,
     pub(super) names: Mutex<HashMap<CertificateName, SharedRecords>>,
     /// For the key of each configured CA: the accounts that are known, this node's own last.
     pub(super) accounts: Mutex<HashMap<String, Vec<StoredAccount>>>,
@@ -44,8 +54,30 @@ pub(crate) struct Peers {
 
 /// The right to order, until it is dropped.
 pub(crate) struct Claim {
-    pub(super) key: String,
-    pub(super) commands: mpsc::UnboundedSender<Command>,
+    key: String,
+    commands: mpsc::Sender<Command>,
+    /// Dropping it tells the exchange, without needing room in a queue.
+    _release: oneshot::Sender<()>,
+}
+
+/// A collection that one task takes as a whole. Writers never wait, and duplicates merge.
+#[derive(Default)]
+pub(super) struct Mailbox<T> {
+    content: Mutex<T>,
+    changed: Notify,
+}
+
+impl<T: Default> Mailbox<T> {
+    pub(super) fn update<R>(&self, change: impl FnOnce(&mut T) -> R) {
+        change(&mut lock(&self.content));
+        self.changed.notify_one();
+    }
+
+    /// Cancel-safe.
+    pub(super) async fn take(&self) -> T {
+        self.changed.notified().await;
+        std::mem::take(&mut lock(&self.content))
+    }
 }
 
 /// No host name has an underscore.
@@ -70,6 +102,39 @@ pub(crate) fn share(shared: &SharedRecords, records: &Records) {
 }
 
 impl Peers {
+    pub(super) fn new(channel: Arc<PeerChannel>, commands: mpsc::Sender<Command>) -> Self {
+        Self {
+            channel,
+            commands,
+            connected: AtomicUsize::new(0),
+            settled_at: Mutex::new(Instant::now()),
+            outgoing: Mailbox::default(),
+            unmanaged: Mailbox::default(),
+            names: Mutex::default(),
+            accounts: Mutex::default(),
+        }
+    }
+
+    /// Tells the peers that this node has a new certificate.
+    pub(crate) fn offer(&self, name: &CertificateName) {
+        self.outgoing.update(|all| all.insert(Transfer::Offer(name.to_string())));
+    }
+
+    /// Requests a name's records, which include its private key.
+    pub(crate) fn fetch(&self, name: &CertificateName) {
+        self.outgoing.update(|all| all.insert(Transfer::Fetch(name.to_string())));
+    }
+
+    /// Makes the peers offer all of their certificates again.
+    pub(crate) fn request_offers(&self) {
+        self.outgoing.update(|all| all.insert(Transfer::List));
+    }
+
+    /// Waits for names that only peers manage. They have records once they were fetched. Cancel-safe.
+    pub(crate) async fn next_unmanaged(&self) -> BTreeMap<CertificateName, Vec<Record>> {
+        self.unmanaged.take().await
+    }
+
     /// This node's name, if it has peers.
     pub(crate) fn own_name(&self) -> Option<String> {
         (self.channel.counts() != (0, 0)).then(|| self.channel.own().name.clone())
@@ -77,13 +142,13 @@ impl Peers {
 
     /// Whether more than half of all nodes are connected, including this one.
     pub(crate) fn has_majority(&self) -> bool {
-        let (connected, expected) = self.channel.counts();
-        2 * (connected + 1) > expected + 1
+        let (_, expected) = self.channel.counts();
+        2 * (self.connected.load(Relaxed) + 1) > expected + 1
     }
 
     /// Delays claims, because the list of peers has changed.
     pub(crate) fn expect_changes(&self) {
-        let _ = self.commands.send(Command::Unsettle);
+        *lock(&self.settled_at) = Instant::now() + SETTLE_TIME;
     }
 
     /// Marks a name as wanted here, for as long as the result lives.
@@ -143,15 +208,20 @@ impl Peers {
 
     async fn claim(&self, key: String) -> Option<Claim> {
         let (reply, position) = oneshot::channel();
-        self.commands.send(Command::Position(key.clone(), reply)).ok()?;
+        self.commands.send(Command::Position(key.clone(), reply)).await.ok()?;
         sleep(RANK_DELAY * position.await.ok()?.min(10) as u32).await;
+
         let (reply, decided) = oneshot::channel();
-        self.commands.send(Command::Claim(key, reply)).ok()?;
+        self.commands.send(Command::Claim(key, reply)).await.ok()?;
         decided.await.ok()?
     }
 }
 
 impl Claim {
+    pub(super) fn new(peers: &Peers, key: String, release: oneshot::Sender<()>) -> Self {
+        Self { key, commands: peers.commands.clone(), _release: release }
+    }
+
     pub(crate) async fn replicate_records(&self, name: &CertificateName, records: Vec<Record>) {
         self.replicate(records_body(name, &records)).await;
     }
@@ -167,14 +237,8 @@ impl Claim {
 
     async fn replicate(&self, body: Body) {
         let (reply, applied) = oneshot::channel();
-        let _ = self.commands.send(Command::Replicate(self.key.clone(), body, reply));
+        let _ = self.commands.send(Command::Replicate(self.key.clone(), body, reply)).await;
         let _ = applied.await;
-    }
-}
-
-impl Drop for Claim {
-    fn drop(&mut self) {
-        let _ = self.commands.send(Command::Release(std::mem::take(&mut self.key)));
     }
 }
 

@@ -24,6 +24,13 @@ pub(super) enum Body {
     Signal(Signal),
     /// Requests the records of the names, without a claim.
     Fetch,
+    /// The sender has a valid certificate. A node that wants it responds with `Fetch`.
+    Offer {
+        name: String,
+        obtained_at: i64,
+    },
+    /// Requests an `Offer` for every name, because the sender's `on_demand` has changed.
+    List,
     /// Each with the folder of its CA.
     Records {
         name: String,

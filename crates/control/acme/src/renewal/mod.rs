@@ -61,6 +61,8 @@ pub(crate) struct RenewalTask {
     shared: SharedRecords,
     /// Notified when a peer has sent a newer record.
     replicas: watch::Receiver<Vec<Record>>,
+    /// When the certificate that was last offered to peers was obtained.
+    offered: Option<i64>,
     /// The last attempt of this node has failed, so others should go first.
     has_failed: bool,
     /// When the `ask` service has allowed a handshake's request.
@@ -116,7 +118,7 @@ impl Assignment {
     }
 
     /// Whether a peer's record is from one of the configured CAs.
-    fn accepts(&self, replica: &Record) -> bool {
+    pub(crate) fn accepts(&self, replica: &Record) -> bool {
         self.issuers.iter().any(|one| one.transport.is_some() && one.folder == replica.folder)
     }
 }
@@ -141,6 +143,7 @@ impl RenewalTask {
             records,
             shared,
             replicas,
+            offered: None,
             has_failed: false,
             requested_at,
             expired_at: None,
@@ -171,6 +174,11 @@ impl RenewalTask {
 
     /// Runs until the name is not wanted any more. A step in progress is completed.
     pub(crate) async fn run(&mut self, mut assignments: watch::Receiver<Arc<Assignment>>) {
+        // The peers' offers may have come before the name was wanted here.
+        if !self.has_valid(unix_time()) && self.assignment.wanted.has_acme_issuer() {
+            self.assignment.issuers[0].peers.fetch(&self.records.name);
+        }
+
         while assignments.has_changed().is_ok() {
             self.assign(Arc::clone(&assignments.borrow_and_update()));
             self.merge_replicas();
@@ -228,6 +236,12 @@ impl RenewalTask {
         }
 
         share(&self.shared, &self.records);
+
+        let newest = self.records.issued().map(|issued| issued.obtained_at).max();
+        if newest != self.offered {
+            self.offered = newest;
+            self.assignment.issuers[0].peers.offer(&self.records.name);
+        }
     }
 
     fn assign(&mut self, new: Arc<Assignment>) {

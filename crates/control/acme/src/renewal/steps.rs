@@ -5,6 +5,7 @@
 //! checked again before the CA is contacted.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use evenkeel_state::EventKind;
@@ -24,7 +25,7 @@ use crate::error::OrderError;
 use crate::network::Answer;
 use crate::peers::{Claim, share};
 use crate::schedule::{self, Failure, FailureKind, HOUR, MINUTE};
-use crate::storage::records::Issued;
+use crate::storage::records::{Issued, Record};
 use crate::wanted::Demand;
 
 const MAX_QUEUE_TIME: Duration = Duration::from_secs(60);
@@ -153,7 +154,7 @@ impl RenewalTask {
     }
 
     async fn order(&mut self, issuer: &IssuerClient, claim: Option<&Claim>) {
-        let result = self.attempt(issuer, claim).await;
+        let Some(result) = self.attempt(issuer, claim).await else { return };
         self.has_failed = result.is_err();
 
         let name = self.records.name.clone();
@@ -186,11 +187,15 @@ impl RenewalTask {
         self.registry.events().emit(event, reason);
     }
 
+    /// `None` if a peer has obtained the certificate meanwhile, as after a pause of this node.
     async fn attempt(
         &mut self,
         issuer: &IssuerClient,
         claim: Option<&Claim>,
-    ) -> Result<Issued, OrderError> {
+    ) -> Option<Result<Issued, OrderError>> {
+        let known = self.current().map(|(_, issued)| issued.obtained_at);
+        let replica = newer_replica(self.replicas.clone(), &self.assignment, known);
+        let is_superseded = AtomicBool::new(false);
         let attempt = Attempt {
             issuer,
             is_overdue: self.renewal().is_some_and(|renewal| renewal.overdue_at() <= unix_time()),
@@ -199,8 +204,21 @@ impl RenewalTask {
             challenges: &self.registry.automatic_certificates().challenges,
             claim,
             shared: &self.shared,
+            is_superseded: &is_superseded,
         };
-        attempt.run().await
+
+        let mut running = std::pin::pin!(attempt.run());
+        let issued = tokio::select! {
+            biased;
+            Some(issued) = replica => issued,
+            result = &mut running => return Some(result),
+        };
+
+        // Clients get it at once. The attempt stops at its next step, and removes its TXT record.
+        self.status.send_modify(|status| status.certificate = Some(issued.certificate));
+        is_superseded.store(true, Relaxed);
+        let _ = running.await;
+        None
     }
 
     fn record_certificate(&mut self, issuer: &IssuerClient, mut issued: Issued) {
@@ -299,6 +317,24 @@ impl RenewalTask {
             issued.renew_at = lifetime.renew_within(&window, random());
             issued.window = Some(window);
             let _ = self.records.save(&issuer.folder).await;
+        }
+    }
+}
+
+/// Waits for a valid certificate from a peer that was obtained after `known`.
+async fn newer_replica(
+    mut replicas: watch::Receiver<Vec<Record>>,
+    assignment: &Assignment,
+    known: Option<i64>,
+) -> Option<Issued> {
+    loop {
+        replicas.changed().await.ok()?;
+        for record in replicas.borrow().iter().filter(|record| assignment.accepts(record)) {
+            if let Some(issued) = record.valid(unix_time())
+                && Some(issued.obtained_at) > known
+            {
+                return Some(issued.clone());
+            }
         }
     }
 }

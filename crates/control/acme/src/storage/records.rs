@@ -79,6 +79,11 @@ pub(crate) struct Records {
 }
 
 impl Record {
+    /// Its certificate, unless that has expired.
+    pub(crate) fn valid(&self, now: i64) -> Option<&Issued> {
+        self.issued.as_ref().filter(|issued| now < issued.certificate.not_after())
+    }
+
     /// When `count` more validations may fail.
     pub(crate) fn validations_at(&self, count: i64, now: i64) -> i64 {
         self.validations.available_at(count, self.lifetime(), now)
