@@ -136,7 +136,17 @@ impl Attempt<'_> {
 
     fn may_validate(&mut self) -> bool {
         let now = unix_time();
-        self.record().validations_at(1, now) <= now
+        self.merge_validations();
+        let needed = self.issuer.validations_needed(1);
+        self.record().validations_at(needed, now) <= now
+    }
+
+    /// Peers may have made attempts while this node was paused or cut off.
+    fn merge_validations(&mut self) {
+        let own = self.records.entry(&self.issuer.folder);
+        if let Some(replica) = self.shared.borrow().iter().find(|one| one.folder == own.folder) {
+            own.merge_validations(replica);
+        }
     }
 
     /// `None` if the stored order was invalid already, and has been discarded.
@@ -152,7 +162,20 @@ impl Attempt<'_> {
             None => self.create(cx).await?,
         };
         let was_invalid = is_resumed && order.state().status == OrderStatus::Invalid;
+
+        // The CA may have validated an order that we can no longer read.
+        let replaces_unknown =
+            self.record().order.as_ref().is_some_and(|old| old.url != order.url());
+        if replaces_unknown {
+            self.record().count_failed_validation(unix_time());
+        }
         let stored = self.store(order.url(), kind).await?;
+        if !is_resumed && !self.may_validate() {
+            return Err(OrderError::new(
+                FailureKind::Validation,
+                "too many validations have failed",
+            ));
+        }
 
         let error = match cx.complete(&mut order, &stored, kind, is_resumed).await {
             Ok(certificate) => return Ok(Some(certificate)),
@@ -166,10 +189,16 @@ impl Attempt<'_> {
         };
         let is_stuck =
             error.retry_after.is_none() && now.saturating_sub(stored.created_at) > max_age;
-        if is_stuck || !error.keeps_order() {
+        let is_discarded = is_stuck || !error.keeps_order();
+        if is_discarded {
             self.record().order = None;
         }
-        if error.cause == Cause::InvalidOrder {
+
+        // The validation of a pending order may still fail, now that its challenge is withdrawn.
+        let is_unproved =
+            matches!(order.state().status, OrderStatus::Pending | OrderStatus::Invalid);
+        if is_discarded && is_unproved && error.cause != Cause::NotPresented {
+            self.merge_validations();
             self.record().count_failed_validation(now);
         }
         if was_invalid { Ok(None) } else { Err(error) }

@@ -5,7 +5,8 @@
 //! The [`Manager`] follows the snapshot and runs one task per name (`renewal`), which publishes its
 //! certificate in the index that handshakes read.
 //!
-//! With other nodes, one of them orders for all (`peers`).
+//! With other nodes, one of them orders for all (`peers`). All requests go through `network`, and all
+//! times come from `clock`, which the tests in `simulation` replace.
 //!
 //! Does not know: handshakes, listeners' sockets, the admin API, or how nodes find each other.
 
@@ -23,6 +24,8 @@ mod peers;
 mod renewal;
 mod retry;
 mod schedule;
+#[cfg(test)]
+mod simulation;
 mod storage;
 mod wanted;
 

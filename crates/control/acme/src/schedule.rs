@@ -120,6 +120,11 @@ impl ValidationBudget {
         self.full_at = self.full_at(now).max(now) + Self::interval(lifetime);
     }
 
+    /// Nodes share an account, so the emptier of their buckets applies.
+    pub(crate) fn merged(self, other: Self, now: i64) -> Self {
+        Self { full_at: self.full_at(now).max(other.full_at(now)) }
+    }
+
     /// A time far ahead was recorded with a wrong clock.
     fn full_at(self, now: i64) -> i64 {
         if (0..now + MAX_BACKOFF).contains(&self.full_at) { self.full_at } else { 0 }

@@ -132,6 +132,12 @@ impl IssuerClient {
         }
     }
 
+    /// The budget that `count` validations need. One more is left for a peer that was cut off
+    /// during its attempt.
+    pub(crate) fn validations_needed(&self, count: usize) -> i64 {
+        count as i64 + i64::from(self.peers.has_others())
+    }
+
     /// The challenge that has worked last for any name.
     pub(crate) fn last_challenge(&self) -> std::sync::MutexGuard<'_, Option<ChallengeKind>> {
         self.last_challenge.lock().unwrap_or_else(PoisonError::into_inner)

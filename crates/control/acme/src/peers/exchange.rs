@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
 
 use super::claims::{Claims, LinkId, Output, Signal};
-use super::handle::{Claim, Command, MAX_NAMES, Peers, SETTLE_TIME, lock, records_body};
+use super::handle::{Claim, Command, MAX_NAMES, Peers, SETTLE_TIME, lock};
 use super::link::{Link, LinkEvent, Transfer};
 use super::message::{Body, Message};
 use crate::clock::unix_time;
@@ -203,9 +203,13 @@ impl Running<'_> {
         self.claims.handle_connected(id, stream.peer.id);
         let mut link = Link::open(id, stream, inbox);
 
-        // A name in back-off makes no claim, and a peer of version 0.3 makes no offers.
+        // A name in back-off or in an attempt makes no new claim, and a peer of version 0.3 makes no offers.
         for (name, records) in lock(&self.peers.names).iter() {
-            if records.borrow().iter().any(|record| record.failure.is_some()) {
+            if records
+                .borrow()
+                .iter()
+                .any(|record| record.failure.is_some() || record.order.is_some())
+            {
                 link.defer(Transfer::Fetch(name.to_string()));
             }
         }
@@ -396,9 +400,7 @@ impl Running<'_> {
 
     /// Sends the records of a name, or the accounts of a CA.
     fn send_content(&mut self, link: LinkId, name: &str) {
-        let records = lock(&self.peers.names)
-            .get_key_value(name)
-            .map(|(name, all)| records_body(name, &all.borrow()));
+        let records = self.peers.records(name);
         let accounts = lock(&self.peers.accounts).get(name).cloned().unwrap_or_default();
 
         for body in records.into_iter().chain(accounts.into_iter().map(Body::Account)) {

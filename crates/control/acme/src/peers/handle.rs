@@ -13,6 +13,8 @@ use tokio::time::{Instant, sleep};
 
 use super::link::Transfer;
 use super::message::Body;
+use crate::clock::unix_time;
+use crate::schedule::HOUR;
 use crate::storage::records::{Record, Records, StoredAccount, merge_replica};
 
 /// Beyond this number of names, no more are added on demand.
@@ -23,6 +25,9 @@ pub(super) const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// For each peer that ranks higher, so that the first claim is usually the only one.
 const RANK_DELAY: Duration = Duration::from_millis(100);
 const CLAIM_RETRY_DELAY: Duration = Duration::from_millis(300);
+/// The period of the limit on failed validations.
+const FAILURE_TTL: i64 = HOUR;
+const MAX_FAILED_NAMES: usize = 1_000;
 
 /// What a task has to say.
 pub(super) enum Command {
@@ -48,6 +53,9 @@ pub(crate) struct Peers {
     /// For the manager: names that peers have, and that are not managed here.
     pub(super) unmanaged: Mailbox<BTreeMap<CertificateName, Vec<Record>>>,
     pub(super) names: Mutex<HashMap<CertificateName, SharedRecords>>,
+    /// On-demand names that were given up. A peer that gets the next handshake continues their
+    /// back-off.
+    failed: Mutex<HashMap<CertificateName, Vec<Record>>>,
     /// For the key of each configured CA: the accounts that are known, this node's own last.
     pub(super) accounts: Mutex<HashMap<String, Vec<StoredAccount>>>,
 }
@@ -111,6 +119,7 @@ impl Peers {
             outgoing: Mailbox::default(),
             unmanaged: Mailbox::default(),
             names: Mutex::default(),
+            failed: Mutex::default(),
             accounts: Mutex::default(),
         }
     }
@@ -135,9 +144,14 @@ impl Peers {
         self.unmanaged.take().await
     }
 
+    /// Whether any is configured or connected.
+    pub(crate) fn has_others(&self) -> bool {
+        self.channel.counts() != (0, 0)
+    }
+
     /// This node's name, if it has peers.
     pub(crate) fn own_name(&self) -> Option<String> {
-        (self.channel.counts() != (0, 0)).then(|| self.channel.own().name.clone())
+        self.has_others().then(|| self.channel.own().name.clone())
     }
 
     /// Whether more than half of all nodes are connected, including this one.
@@ -161,12 +175,35 @@ impl Peers {
         (records, changes)
     }
 
-    /// Drops the records of a name whose task has ended.
+    /// Drops the records of a name whose task has ended, unless it has failed recently.
     pub(crate) fn forget(&self, name: &CertificateName) {
         let mut names = lock(&self.names);
-        if names.get(name).is_some_and(watch::Sender::is_closed) {
-            names.remove(name);
+        let Some(shared) = names.get(name).filter(|shared| shared.is_closed()) else { return };
+        let records = shared.borrow().clone();
+        names.remove(name);
+
+        let since = unix_time() - FAILURE_TTL;
+        let is_recent = |records: &[Record]| {
+            records
+                .iter()
+                .filter_map(|record| record.failure.as_ref())
+                .any(|one| since < one.failed_at)
+        };
+        if is_recent(&records) {
+            let mut failed = lock(&self.failed);
+            failed.retain(|_, records| is_recent(records));
+            if failed.len() < MAX_FAILED_NAMES {
+                failed.insert(name.clone(), records);
+            }
         }
+    }
+
+    /// What this node knows of a name.
+    pub(super) fn records(&self, name: &str) -> Option<Body> {
+        if let Some((name, records)) = lock(&self.names).get_key_value(name) {
+            return Some(records_body(name, &records.borrow()));
+        }
+        lock(&self.failed).get_key_value(name).map(|(name, records)| records_body(name, records))
     }
 
     /// Marks a CA as used here, and notes this node's account.
@@ -242,7 +279,7 @@ impl Claim {
     }
 }
 
-pub(super) fn records_body(name: &CertificateName, records: &[Record]) -> Body {
+fn records_body(name: &CertificateName, records: &[Record]) -> Body {
     let records = records.iter().map(|record| (record.folder.clone(), record.clone())).collect();
     Body::Records { name: name.to_string(), records }
 }

@@ -70,6 +70,8 @@ pub(crate) struct RenewalTask {
     /// When the task has noticed that its certificate has expired.
     expired_at: Option<i64>,
     postponed: Option<Postponement>,
+    /// A peer has sent a failure, which must outlast a restart like one of our own.
+    has_unsaved_failure: bool,
     save_at: i64,
     save_error: Option<SaveError>,
     renewal_info_at: i64,
@@ -148,6 +150,7 @@ impl RenewalTask {
             requested_at,
             expired_at: None,
             postponed: None,
+            has_unsaved_failure: false,
             save_at: 0,
             save_error: None,
             renewal_info_at: 0,
@@ -232,6 +235,7 @@ impl RenewalTask {
                 self.assignment.accepts(replica) && merge_replica(&mut self.records.all, replica);
             if is_new && replica.order.is_none() {
                 self.postponed = None;
+                self.has_unsaved_failure |= replica.failure.is_some();
             }
         }
 

@@ -70,8 +70,9 @@ impl RenewalTask {
         let mut next = schedule::next_attempt(renewal, failures);
 
         next.at = next.at.max(self.covered_until());
-        if let Some(record) = self.records.get(&self.assignment.issuers[next.issuer].folder) {
-            next.at = next.at.max(record.validations_at(1, now));
+        let issuer = &self.assignment.issuers[next.issuer];
+        if let Some(record) = self.records.get(&issuer.folder) {
+            next.at = next.at.max(record.validations_at(issuer.validations_needed(1), now));
         }
         if let Some(postponed) = &self.postponed {
             next.at = next.at.max(postponed.until);
@@ -81,7 +82,8 @@ impl RenewalTask {
 
     pub(super) fn next_step(&self, now: i64) -> Option<(NextAttempt, Step)> {
         let order = self.next_attempt(now);
-        let save = self.is_unsaved().then_some(NextAttempt { at: self.save_at, issuer: 0 });
+        let must_save = self.is_unsaved() || self.has_unsaved_failure;
+        let save = must_save.then_some(NextAttempt { at: self.save_at, issuer: 0 });
         let info = order.and(self.next_renewal_info(now));
 
         let all = [(order, Step::Order), (save, Step::Save), (info, Step::FetchRenewalInfo)];

@@ -34,7 +34,6 @@ const CLAIM_RETRY_DELAY: Duration = Duration::from_millis(500);
 const FAILURE_DELAY: Duration = Duration::from_millis(1_200);
 /// The CA may have asked for the renewal because it has revoked the certificate.
 const MAX_MINORITY_WAIT: i64 = 24 * HOUR;
-const CHALLENGE_KINDS: i64 = 3;
 const SAVE_RETRY_INTERVAL: i64 = 2;
 
 impl RenewalTask {
@@ -90,11 +89,12 @@ impl RenewalTask {
             }
         }
 
+        self.save_failures().await;
         self.save_certificates().await;
     }
 
     async fn claim(&self, issuer: &IssuerClient) -> Option<Claim> {
-        if self.has_failed && issuer.peers.own_name().is_some() {
+        if self.has_failed && issuer.peers.has_others() {
             sleep(with_jitter(FAILURE_DELAY)).await;
         }
         issuer.peers.claim_name(&self.records.name).await
@@ -253,13 +253,32 @@ impl RenewalTask {
         let of_kind = if is_outage { outages } else { count.saturating_sub(outages) };
         let mut retry_at = now + schedule::backoff(kind, of_kind, lifetime, random());
 
+        let challenges = issuer.transport.as_ref().map_or(0, |transport| {
+            transport
+                .issuer
+                .challenges_for(&self.records.name, self.assignment.has_plain_http)
+                .len()
+        });
         let record = self.records.entry(&issuer.folder);
         if kind == FailureKind::Validation {
             // The next attempt must be able to try every challenge.
-            retry_at = retry_at.max(record.validations_at(CHALLENGE_KINDS, now));
+            retry_at =
+                retry_at.max(record.validations_at(issuer.validations_needed(challenges), now));
         }
         record.failure =
             Some(Failure { kind, count, outages, failed_at, retry_at, retry_after, message });
+    }
+
+    /// Tried only once, since no certificate depends on it.
+    async fn save_failures(&mut self) {
+        if !std::mem::take(&mut self.has_unsaved_failure) {
+            return;
+        }
+        for issuer in &self.assignment.issuers {
+            if self.failure(issuer).is_some() {
+                let _ = self.records.save(&issuer.folder).await;
+            }
+        }
     }
 
     async fn save_certificates(&mut self) {

@@ -58,6 +58,11 @@ impl StorageError {
 
 /// Runs disk access off the control plane's thread.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    // Threads would make the simulation differ between runs of one seed.
+    if cfg!(test) {
+        return work();
+    }
+
     let logs = tracing::dispatcher::get_default(Clone::clone);
     let done = tokio::task::spawn_blocking(move || tracing::dispatcher::with_default(&logs, work));
     match done.await.map_err(tokio::task::JoinError::try_into_panic) {
@@ -135,11 +140,16 @@ pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
     let temporary = path.with_added_extension("new");
     let _ = fs::remove_file(&temporary);
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+    let written = file.write_all(text.as_bytes()).and_then(|()| sync(&file));
     written
         .and_then(|()| fs::rename(&temporary, path))
         .inspect_err(|_| drop(fs::remove_file(&temporary)))?;
-    File::open(folder)?.sync_all()
+    sync(&File::open(folder)?)
+}
+
+/// The simulation writes thousands of files, and has no power failures.
+fn sync(file: &File) -> io::Result<()> {
+    if cfg!(test) { Ok(()) } else { file.sync_all() }
 }
 
 /// Opens the file whose lock protects `name` from other tasks and processes.

@@ -12,6 +12,7 @@ use evenkeel_tls::{Certificate, sha256};
 use serde::{Deserialize, Serialize};
 
 use super::files::{self, StorageError, blocking};
+use crate::clock::unix_time;
 use crate::schedule::{Failure, Lifetime, MINUTE, Renewal, ValidationBudget};
 
 /// Leaves room for suffixes within the 255 bytes of a file name.
@@ -93,6 +94,10 @@ impl Record {
         self.validations.take(self.lifetime(), now);
     }
 
+    pub(crate) fn merge_validations(&mut self, other: &Self) {
+        self.validations = self.validations.merged(other.validations, unix_time());
+    }
+
     fn lifetime(&self) -> Option<Lifetime> {
         self.issued.as_ref().map(|issued| issued.renewal().lifetime)
     }
@@ -112,19 +117,16 @@ impl Record {
 
 /// Takes a copy from another node or task, if it is newer. Returns whether it was.
 pub(crate) fn merge_replica(all: &mut Vec<Record>, replica: &Record) -> bool {
-    let at = all.iter().position(|own| own.folder == replica.folder);
-    let own = at.map(|at| &all[at]);
-    let is_newer = own.is_none_or(|own| {
-        (replica.progress(), replica.order_time()) > (own.progress(), own.order_time())
-    });
+    let Some(own) = all.iter_mut().find(|own| own.folder == replica.folder) else {
+        all.push(Record { is_unsaved: replica.issued.is_some(), ..replica.clone() });
+        return true;
+    };
+
+    own.merge_validations(replica);
+    let is_newer = (replica.progress(), replica.order_time()) > (own.progress(), own.order_time());
     if is_newer {
-        let is_unsaved = own.is_some_and(|own| own.is_unsaved)
-            || replica.progress().0 > own.and_then(|own| own.progress().0);
-        let new = Record { is_unsaved, ..replica.clone() };
-        match at {
-            Some(at) => all[at] = new,
-            None => all.push(new),
-        }
+        let is_unsaved = own.is_unsaved || replica.progress().0 > own.progress().0;
+        *own = Record { is_unsaved, validations: own.validations, ..replica.clone() };
     }
     is_newer
 }
@@ -204,12 +206,12 @@ impl Records {
             blocking(move || Self::load(Arc::clone(&root), &files::list(&root), name)).await;
         for stored in stored.all {
             let own = self.entry(&stored.folder);
+            own.merge_validations(&stored);
             if stored.progress() > own.progress() {
-                *own = stored;
+                *own = Record { validations: own.validations, ..stored };
             } else if stored.progress() == own.progress() && stored.order_time() > own.order_time()
             {
                 own.order = stored.order;
-                own.validations = stored.validations;
             }
         }
     }

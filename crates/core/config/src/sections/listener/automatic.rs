@@ -20,7 +20,8 @@ text_value!(Rate, rate);
 
 section! {
     /// Obtains and renews one certificate per name. A name that has a valid certificate in
-    /// `certificates` gets none. See [Automatic HTTPS](../guides/automatic-https.md).
+    /// `certificates` gets none until that is close to expiry. See
+    /// [Automatic HTTPS](../guides/automatic-https.md).
     AUTOMATIC: AutomaticKeys = "listener.NAME.tls.automatic";
     pub struct AutomaticTls;
 
@@ -46,7 +47,7 @@ section! {
     /// Why this default: Each name appears in public Certificate Transparency logs.
     pub agents: bool = flag(false);
     pub ask: Option<AskService> = one();
-    /// The most attempts to obtain first certificates. Renewals do not count.
+    /// The most new names that are ordered. Retries and renewals do not count.
     /// Why this default: It stays below Let's Encrypt's limit of 300 orders in three hours.
     pub rate: Rate = form("a rate such as \"20/h\"").or_text("20/h");
 }

@@ -1,0 +1,11 @@
+//! Runs whole nodes in virtual time: the manager, its tasks, the ACME client, the peer exchange, the
+//! storage and the index that handshakes read. Only the clock and the network are simulated.
+//!
+//! In every test, the CA fails the run if a limit of Let's Encrypt is exceeded.
+
+mod ca;
+mod faults;
+mod network;
+mod scenarios;
+mod search;
+mod world;
