@@ -97,7 +97,7 @@ impl Attempt<'_> {
                     return Ok(certificate);
                 }
                 Ok(None) => {
-                    messages.push(format!("{}: the stored order is invalid", kind.as_str()))
+                    messages.push(format!("{}: the stored order is invalid", kind.as_str()));
                 }
                 Err(error) if error.kind == FailureKind::Validation => {
                     messages.push(format!("{}: {error}", kind.as_str()));
