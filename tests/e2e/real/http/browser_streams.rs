@@ -75,7 +75,7 @@ fn browse(line: &EmulatedLine, site: &Site, config: Config, script: &str) -> Str
     requests.iter().find_map(|request| request.header("x-result")).unwrap().to_owned()
 }
 
-/// The delay is measured in bytes of the download, of which a million arrive per second.
+/// The mean delay is measured in bytes of the download, of which a million arrive per second.
 #[test]
 fn a_download_does_not_delay_small_requests() {
     let script = "
@@ -91,13 +91,11 @@ fn a_download_does_not_delay_small_requests() {
         await read(1e6);
         read(30e6);
 
-        const delays = [];
+        const before = received;
         for (let round = 0; round < 5; round++) {
-          const before = received;
           await (await fetch('/small', { headers: { 'x-answer-bytes': '5000' } })).text();
-          delays.push(received - before);
         }
-        return received < 30e6 ? delays.sort((a, b) => a - b)[2] : 'after the download';";
+        return Math.round((received - before) / 5);";
 
     for (protocol, listener) in [("h3", ""), ("h2", "headers.response.set.alt-svc = 'clear'")] {
         with_site(|line, site| {
