@@ -12,7 +12,7 @@ use evenkeel_admin::ConnectionSelector;
 use evenkeel_config::contribution::Rejection;
 use evenkeel_config::{Change, Config, Hints, effective_config};
 use evenkeel_net::SessionTickets;
-use evenkeel_net::peers::{Peer, PeerChannel};
+use evenkeel_peer_channel::{Peer, PeerChannel};
 use evenkeel_state::Registry;
 use evenkeel_telemetry::log::{Logs, OpenedLogs, inherit};
 use evenkeel_types::{BindAddr, ListenerName};

@@ -43,6 +43,8 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
         "net",
         "backtrace bytes libc libmimalloc-sys mio pin-project-lite quinn-proto rustix rustls socket2 tokio tokio-rustls",
     ),
+    ("disk", "rustix tokio"),
+    ("peer-channel", "tokio tokio-rustls"),
     ("dsr", "aya ipnet libc tokio"),
     ("http", "data-encoding http httpdate mime_guess percent-encoding"),
     ("dns", "hickory-proto ipnet"),

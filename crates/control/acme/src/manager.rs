@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use evenkeel_config::{AffinitySyncConfig, CertificateName, Config, IssuerChoice, Listener};
-use evenkeel_net::peers::PeerChannel;
+use evenkeel_peer_channel::PeerChannel;
 use evenkeel_rate_limit::Quota;
 use evenkeel_state::{
     AutomaticEntry, AutomaticStatus, CertificateStore, RateLimiter, Registry, Snapshot,

@@ -22,7 +22,7 @@ mod tables;
 use std::sync::Arc;
 
 use evenkeel_config::AffinitySyncConfig;
-use evenkeel_net::peers::{PeerChannel, Route, Topic};
+use evenkeel_peer_channel::{PeerChannel, Route, Topic};
 use evenkeel_state::Registry;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use evenkeel_config::AffinitySyncConfig;
 use evenkeel_mux::Role;
-use evenkeel_net::peers::{PeerChannel, PeerConnection, PeerId, Route};
+use evenkeel_peer_channel::{PeerChannel, PeerConnection, PeerId, Route};
 use evenkeel_state::Registry;
 use tokio::sync::watch;
 

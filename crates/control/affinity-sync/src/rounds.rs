@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_net::peers::PeerStream;
+use evenkeel_peer_channel::PeerStream;
 use evenkeel_state::{Registry, uptime};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;

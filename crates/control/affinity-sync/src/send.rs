@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use evenkeel_mux::Role;
-use evenkeel_net::peers::{PeerId, Route};
+use evenkeel_peer_channel::{PeerId, Route};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::sleep;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_net::peers::PeerStream;
+use evenkeel_peer_channel::PeerStream;
 use evenkeel_rate_limit::{BanKey, Network};
 use evenkeel_state::{BanRequest, Bans, Registry, uptime};
 use tokio::sync::{Notify, mpsc};

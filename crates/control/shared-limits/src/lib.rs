@@ -15,7 +15,7 @@ mod message;
 
 use std::sync::Arc;
 
-use evenkeel_net::peers::{PeerChannel, Topic};
+use evenkeel_peer_channel::{PeerChannel, Topic};
 use evenkeel_state::Registry;
 
 /// Subscribes at once, and returns the work, which lasts until it is dropped.

@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use evenkeel_net::peers::{PeerChannel, PeerStream};
+use evenkeel_peer_channel::{PeerChannel, PeerStream};
 use evenkeel_rate_limit::{Round, RoundAge};
 use evenkeel_state::{RateLimiter, Registry, SharedSeed, uptime};
 use tokio::sync::{Notify, mpsc, watch};

@@ -50,8 +50,8 @@ fn refresh_limit() {
     FIRST_RESERVED.store(i32::try_from(first).unwrap_or(i32::MAX), Relaxed);
 }
 
-/// Marks this thread as a worker.
-pub(crate) fn mark_worker_thread() {
+/// Marks this thread as one that works for clients, and so may not use reserved descriptors.
+pub fn mark_worker_thread() {
     IS_WORKER.set(true);
 }
 
@@ -74,7 +74,7 @@ fn may_use(descriptor: &impl AsRawFd) -> bool {
 }
 
 /// Fails with `EMFILE` if the descriptor is reserved and this thread is a worker.
-pub(crate) fn allow(descriptor: &impl AsRawFd) -> io::Result<()> {
+pub fn allow(descriptor: &impl AsRawFd) -> io::Result<()> {
     if may_use(descriptor) { Ok(()) } else { Err(shortage()) }
 }
 

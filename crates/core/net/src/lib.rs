@@ -1,8 +1,8 @@
 //! The lowest layer: the only crate that touches sockets, timers and the kernel.
 //!
 //! Owns: the async runtime's types under our own names ([`rt`]), listening, dialling, buffers, the
-//! byte relay with `splice(2)`, batches of datagrams ([`datagram`]), QUIC ([`quic`]), reading files without blocking
-//! ([`disk`]), replacing a file safely, and every line of `unsafe` in the product.
+//! byte relay with `splice(2)`, batches of datagrams ([`datagram`]), QUIC ([`quic`]), the system
+//! calls that differ between platforms, and every line of `unsafe` in the product.
 //!
 //! Does not know: pools, routes, health, HTTP, or what a connection is for.
 
@@ -11,13 +11,10 @@
 
 mod buffer;
 pub mod datagram;
-pub mod disk;
 mod drain;
 mod fd_reserve;
-mod files;
 #[cfg(target_os = "linux")]
 pub mod netlink;
-pub mod peers;
 pub mod process;
 pub mod quic;
 mod relay;
@@ -33,8 +30,10 @@ mod work_limiter;
 pub use buffer::io_buffer::{Buffer, BufferPool};
 pub use buffer::object_pool::{ObjectPool, Pooled};
 pub use drain::{Drain, DrainSignal, DrainWatch, HandoverTarget, PausedRelay};
-pub use fd_reserve::{descriptor_limit, reserve_descriptors, wait_for_descriptor_shortage};
-pub use files::replace_file;
+pub use fd_reserve::{
+    allow as allow_descriptor, descriptor_limit, mark_worker_thread, reserve_descriptors,
+    wait_for_descriptor_shortage,
+};
 #[cfg(target_os = "linux")]
 pub use netlink::interface::InterfaceAddress;
 #[cfg(target_os = "linux")]
@@ -62,6 +61,7 @@ pub use stream::duplex::{DuplexStream, RejectHandle};
 pub use stream::transport::{ByteSink, VirtualStream};
 pub use stream::unconfirmed::{Unconfirmed, unconfirmed_stream};
 pub use stream::worker_dial::{DialRequest, RelayedStream, WorkerDialer};
+pub use sys::files;
 pub use sys::named_socket::{bind_named, connect_named};
 pub use sys::process::{
     disable_huge_pages, host_name, lower_thread_priority, raise_descriptor_limit,

@@ -19,7 +19,7 @@ use evenkeel_config::{
     Config, Extensions, Hints, InheritedFiles, Problems, ServedFolder, Source, Table, load_tree,
     load_with_hints,
 };
-use evenkeel_net::disk::{PrivatePath, mark_private};
+use evenkeel_disk::{PrivatePath, mark_private};
 use evenkeel_telemetry::humanize::cause;
 use evenkeel_tls::pem_text;
 use evenkeel_types::decode_text;

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
 use evenkeel_config::Config;
-use evenkeel_net::disk::{PrivatePath, mark_private};
+use evenkeel_disk::{PrivatePath, mark_private};
 
 use crate::process::state_dir::certificate_folder;
 

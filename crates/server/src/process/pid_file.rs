@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use evenkeel_net::replace_file;
+use evenkeel_disk::replace_file;
 
 use crate::config::loader::{read_regular, require_regular};
 use crate::config::paths::resolve_path;

@@ -89,7 +89,7 @@ impl AffinitySync {
         self.close();
         let registry = Arc::clone(&self.balancer.registry);
         registry.process_stats().peers.send_modify(std::collections::BTreeMap::clear);
-        self.balancer.peers.set_expected(evenkeel_net::peers::Route::Sync, Some(0));
+        self.balancer.peers.set_expected(evenkeel_peer_channel::Route::Sync, Some(0));
         let Some((sync, socket, listener)) = prepared else { return };
         let syncing = evenkeel_affinity_sync::run(
             registry,

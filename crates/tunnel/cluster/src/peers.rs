@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_mux::Role;
-use evenkeel_net::peers::{PEER_PREFACE, PeerChannel, PeerConnection, Route};
+use evenkeel_peer_channel::{PEER_PREFACE, PeerChannel, PeerConnection, Route};
 use evenkeel_state::{NodeState, Registry};
 use evenkeel_tls::ClusterKeys;
 use tokio::io::AsyncWriteExt;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use evenkeel_config::Cluster as ClusterConfig;
-use evenkeel_net::peers::{PeerChannel, Route};
 use evenkeel_net::{AcceptQueue, BoundSocket};
+use evenkeel_peer_channel::{PeerChannel, Route};
 use evenkeel_state::{Registry, uptime};
 use evenkeel_types::{BindAddr, NodeId};
 use tokio::net::TcpListener;
@@ -288,7 +288,7 @@ mod tests {
             accept_link: Arc::new(|_: std::net::TcpStream, _: Box<dyn Send>| {}),
             agents_listener: Box::new(|| None),
             channel: PeerChannel::new(
-                evenkeel_net::peers::Peer { id: 1, name: String::new() },
+                evenkeel_peer_channel::Peer { id: 1, name: String::new() },
                 true,
             ),
             takes_over: false,

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use evenkeel_mux::Role;
-use evenkeel_net::peers::{PEER_PREFACE, PeerChannel, PeerConnection, Route};
 use evenkeel_net::{GOSSIP_PREFACE, LINK_PREFACE, PreAuthLimiter, PreAuthPermit, RPC_PREFACE};
+use evenkeel_peer_channel::{PEER_PREFACE, PeerChannel, PeerConnection, Route};
 use evenkeel_state::{ApiCall, EventKind, Registry, uptime};
 use evenkeel_tls::ClusterKeys;
 use evenkeel_types::Reason;

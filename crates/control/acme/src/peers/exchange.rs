@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use evenkeel_config::CertificateName;
-use evenkeel_net::peers::{PeerChannel, PeerStream, Topic};
+use evenkeel_peer_channel::{PeerChannel, PeerStream, Topic};
 use evenkeel_state::{ChallengeGuard, Challenges};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use evenkeel_config::CertificateName;
-use evenkeel_net::peers::PeerChannel;
+use evenkeel_peer_channel::PeerChannel;
 use evenkeel_state::ChallengeResponse;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use evenkeel_net::peers::PeerStream;
+use evenkeel_peer_channel::PeerStream;
 use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::task::AbortHandle;
 
@@ -112,7 +112,7 @@ async fn relay(
 
 #[cfg(test)]
 mod tests {
-    use evenkeel_net::peers::Peer;
+    use evenkeel_peer_channel::Peer;
 
     use super::*;
     use crate::peers::message::Body;

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use evenkeel_config::{CertificateName, Config, Files, Source, load};
-use evenkeel_net::peers::{Peer, PeerChannel, PeerStream, Route};
+use evenkeel_peer_channel::{Peer, PeerChannel, PeerStream, Route};
 use evenkeel_state::Registry;
 use evenkeel_testkit::{TempDir, TestCa};
 use evenkeel_tls::Certificate;

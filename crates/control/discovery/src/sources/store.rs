@@ -185,7 +185,7 @@ fn back_up_if_unusable(file: &mut WatchedFile) -> io::Result<Option<String>> {
 /// Replaces the file by renaming, so that a crash leaves the old text or the new one.
 fn replace(dir: &Path, path: &Path, text: &str) -> io::Result<()> {
     std::fs::create_dir_all(dir)?;
-    evenkeel_net::replace_file(path, text, None)
+    evenkeel_disk::replace_file(path, text, None)
 }
 
 #[cfg(test)]

@@ -289,12 +289,12 @@ impl Socket {
     }
 
     /// Ready when the socket is writable, or has failed.
-    pub(crate) fn poll_has_room(&self, cx: &mut Context<'_>) -> Poll<()> {
+    pub fn poll_has_room(&self, cx: &mut Context<'_>) -> Poll<()> {
         self.fd.poll_write_ready(cx).map(drop)
     }
 
     /// Waits until the socket is writable, then sends as much of a file's range as it takes.
-    pub(crate) fn poll_send_file(
+    pub fn poll_send_file(
         &self,
         cx: &mut Context<'_>,
         file: &std::fs::File,

@@ -376,7 +376,7 @@ impl Stream {
 
     /// The socket, if bytes may pass unchanged, as `splice(2)` requires.
     #[inline]
-    pub(crate) fn socket(&self) -> Option<&Socket> {
+    pub fn socket(&self) -> Option<&Socket> {
         match &self.layer {
             StreamLayer::Plain(transport) => transport.socket(),
             StreamLayer::Tls(_) => None,

@@ -17,8 +17,12 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 #[cfg(not(portable))]
+pub use linux::files;
+#[cfg(not(portable))]
 pub(crate) use linux::*;
 pub(crate) use option::NO_SIGNAL;
+#[cfg(portable)]
+pub use posix::files;
 #[cfg(portable)]
 pub(crate) use posix::*;
 

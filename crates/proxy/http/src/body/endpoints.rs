@@ -5,8 +5,8 @@ use std::fmt::Debug;
 use std::io;
 use std::task::{Context, Poll};
 
+use evenkeel_disk::SendFile;
 use evenkeel_http1::Head;
-use evenkeel_net::disk::SendFile;
 use evenkeel_net::{Buffer, Stream};
 use evenkeel_types::Reason;
 

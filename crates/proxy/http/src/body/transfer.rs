@@ -7,8 +7,8 @@
 use std::io;
 use std::task::{Context, Poll, ready};
 
+use evenkeel_disk::SendFile;
 use evenkeel_http1::Head;
-use evenkeel_net::disk::SendFile;
 use evenkeel_net::{Buffer, BufferPool, RelayDirection, RelayError};
 use evenkeel_types::Reason;
 

@@ -6,9 +6,9 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
+use evenkeel_disk::{FileReader, SendFile, SharedFile};
 use evenkeel_http1::Head;
 use evenkeel_net::Stream;
-use evenkeel_net::disk::{FileReader, SendFile, SharedFile};
 use evenkeel_types::Reason;
 
 use super::lookup::Opened;

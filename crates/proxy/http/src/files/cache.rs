@@ -15,7 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::StaticFiles;
-use evenkeel_net::{disk, rt};
+use evenkeel_disk as disk;
+use evenkeel_net::rt;
 use evenkeel_types::Reason;
 
 use super::body::Content;

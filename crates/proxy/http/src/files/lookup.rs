@@ -14,9 +14,9 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use evenkeel_config::StaticFiles;
+use evenkeel_disk::{Folder, is_private};
 use evenkeel_http_filters::AcceptedEncoding;
 use evenkeel_http1::Head;
-use evenkeel_net::disk::{Folder, is_private};
 use evenkeel_types::ContentCoding;
 
 use super::conditions::Validators;

@@ -14,7 +14,7 @@ use evenkeel_config::edit::{EditError, RouteChange, RouteKeys, SavedRoute};
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{Change, Check, Config, Hints, effective_config};
 use evenkeel_config_tools::edit;
-use evenkeel_net::replace_file;
+use evenkeel_disk::replace_file;
 use evenkeel_types::Reason;
 
 use crate::balancer::Balancer;

@@ -9,19 +9,19 @@ use rustix::fs::{Mode, OFlags, ResolveFlags, openat2, sendfile};
 use rustix::io::{ReadWriteFlags, Result, preadv2};
 
 /// The access mode for a folder in which names are only looked up.
-pub(crate) const SEARCH_ONLY: OFlags = OFlags::PATH;
+pub const SEARCH_ONLY: OFlags = OFlags::PATH;
 
 /// Opens a path that, with its symbolic links, stays in the folder.
-pub(crate) fn open_beneath(folder: &OwnedFd, path: &Path, flags: OFlags) -> Result<OwnedFd> {
+pub fn open_beneath(folder: &OwnedFd, path: &Path, flags: OFlags) -> Result<OwnedFd> {
     openat2(folder, path, flags, Mode::empty(), ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS)
 }
 
 /// Reads from the page cache, and fails with `EAGAIN` instead of waiting for the disk.
-pub(crate) fn read_cached(file: &File, space: &mut [u8], offset: u64) -> Result<usize> {
+pub fn read_cached(file: &File, space: &mut [u8], offset: u64) -> Result<usize> {
     preadv2(file, &mut [IoSliceMut::new(space)], offset, ReadWriteFlags::NOWAIT)
 }
 
 /// Sends up to `len` bytes of a file without copying them.
-pub(crate) fn send(to: BorrowedFd<'_>, file: &File, mut offset: u64, len: usize) -> Result<usize> {
+pub fn send(to: BorrowedFd<'_>, file: &File, mut offset: u64, len: usize) -> Result<usize> {
     sendfile(to, file, Some(&mut offset), len)
 }

@@ -1,7 +1,7 @@
 //! The implementations for Linux. Their comments describe the interface that `posix` has, too.
 
 pub(crate) mod channel;
-pub(crate) mod files;
+pub mod files;
 pub(crate) mod named_socket;
 pub(crate) mod pipe;
 pub(crate) mod privileges;

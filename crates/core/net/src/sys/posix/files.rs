@@ -8,16 +8,20 @@ use std::path::Path;
 use rustix::fs::OFlags;
 use rustix::io::{Errno, Result};
 
-pub(crate) const SEARCH_ONLY: OFlags = OFlags::RDONLY;
+/// The access mode for a folder in which names are only looked up.
+pub const SEARCH_ONLY: OFlags = OFlags::RDONLY;
 
-pub(crate) fn open_beneath(_folder: &OwnedFd, _: &Path, _: OFlags) -> Result<OwnedFd> {
+/// Fails with `ENOSYS`.
+pub fn open_beneath(_folder: &OwnedFd, _: &Path, _: OFlags) -> Result<OwnedFd> {
     Err(Errno::NOSYS)
 }
 
-pub(crate) fn read_cached(_: &File, _space: &mut [u8], _offset: u64) -> Result<usize> {
+/// Fails with `ENOSYS`.
+pub fn read_cached(_: &File, _space: &mut [u8], _offset: u64) -> Result<usize> {
     Err(Errno::NOSYS)
 }
 
-pub(crate) fn send(_to: BorrowedFd<'_>, _: &File, _offset: u64, _len: usize) -> Result<usize> {
+/// Fails with `ENOSYS`.
+pub fn send(_to: BorrowedFd<'_>, _: &File, _offset: u64, _len: usize) -> Result<usize> {
     Err(Errno::NOSYS)
 }

@@ -2,7 +2,7 @@
 //! Comments say only how they differ from those in `linux`.
 
 pub(crate) mod channel;
-pub(crate) mod files;
+pub mod files;
 pub(crate) mod named_socket;
 pub(crate) mod pipe;
 pub(crate) mod privileges;

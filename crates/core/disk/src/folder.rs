@@ -7,11 +7,9 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path};
 
+use evenkeel_net::{allow_descriptor, files};
 use rustix::fs::{Mode, OFlags, open, openat, readlinkat};
 use rustix::io::Errno;
-
-use crate::fd_reserve;
-use crate::sys::files;
 
 /// Without `NONBLOCK`, opening a named pipe would wait for a writer.
 const READ: OFlags =
@@ -48,7 +46,7 @@ impl Folder {
             result => result.unwrap_or(Err(Errno::AGAIN)),
         };
         let file = file.map_err(classify)?;
-        fd_reserve::allow(&file).map_err(|_| classify(Errno::MFILE))?;
+        allow_descriptor(&file).map_err(|_| classify(Errno::MFILE))?;
         Ok(file.into())
     }
 

@@ -16,11 +16,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+use evenkeel_net::{Stream, files};
 use rustix::io::Errno;
 
-use super::threads::{DiskTask, spawn};
-use crate::stream::byte_stream::Stream;
-use crate::sys::files;
+use crate::threads::{DiskTask, spawn};
 
 /// How much a disk thread reads at a time.
 const CHUNK_BYTES: u64 = 128 << 10;

@@ -1,6 +1,10 @@
 //! The peer channel: one TLS 1.3 connection between two nodes of a pair or a cluster, which carries
 //! reliable messages on several topics.
 //!
+//! Owns: the handshake, the frames, and the choice of one connection for each peer.
+//!
+//! Does not know: how nodes find each other, or what their messages mean.
+//!
 //! ```text
 //! hello  = version (1) · topics (1, as bits) · process ID (8) · length of name (1) · name
 //! frame  = topic (1) · length (4) · message

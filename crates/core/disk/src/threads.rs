@@ -73,7 +73,7 @@ impl Threads {
 
     fn work(&self) {
         // Clients cause this work, so it must leave the reserved descriptors alone.
-        crate::fd_reserve::mark_worker_thread();
+        evenkeel_net::mark_worker_thread();
         while let Some(job) = self.jobs.lock().ok().and_then(|jobs| jobs.recv().ok()) {
             let _ = catch_unwind(AssertUnwindSafe(job));
             self.unfinished.fetch_sub(1, Relaxed);

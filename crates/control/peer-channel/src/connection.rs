@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use super::channel::{Peer, PeerChannel, PeerId, Route};
+use crate::channel::{Peer, PeerChannel, PeerId, Route};
 
 /// Precedes the peer channel's TLS on the cluster's port.
 pub const PEER_PREFACE: [u8; 8] = *b"EVKL1 P\n";

@@ -1,0 +1,18 @@
+//! Access to files, above all for workers, which must never wait for a disk.
+//!
+//! Owns: the disk threads, opening files below a folder, reading and sending them, the list of
+//! files that are never served, and replacing a file atomically.
+//!
+//! Does not know: HTTP, what a file contains, or which system calls a platform has (`evenkeel-net`).
+
+mod folder;
+mod private;
+mod reader;
+mod replace;
+mod threads;
+
+pub use folder::Folder;
+pub use private::{PrivatePath, is_private, mark_private};
+pub use reader::{FileReader, SendFile, SharedFile};
+pub use replace::replace_file;
+pub use threads::{DiskTask, spawn};
