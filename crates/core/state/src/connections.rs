@@ -3,6 +3,7 @@
 //! One lock per worker, taken when a connection opens and closes, not per request.
 
 mod flows;
+pub(crate) mod proxy_header;
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,7 +14,7 @@ use std::time::{Duration, Instant};
 use crossbeam_utils::atomic::AtomicCell;
 use evenkeel_types::{ClientAddr, HandoverRecord, IdMap, ListenerName, TargetId, WorkerId};
 
-use crate::admission::proxy_header::ProxyHeaderInfo;
+use crate::connections::proxy_header::ProxyHeaderInfo;
 use crate::counters::{ByteMeter, CachePadded, Counter};
 
 pub use flows::{FlowCommand, FlowReport, FlowRequest, FlowTables};

@@ -8,7 +8,7 @@ use evenkeel_types::{AgentId, PoolName, Reason, RouterName, TargetAddr};
 use tokio::sync::broadcast;
 
 use crate::cluster::vrrp::RouterRole;
-use crate::snapshot::target::ErrorDetail;
+use crate::status::error_detail::ErrorDetail;
 
 /// Events kept for late readers: about a day's worth in a calm installation, an hour's in a busy
 /// one.

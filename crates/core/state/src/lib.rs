@@ -9,33 +9,39 @@
 //! Does not know: sockets, HTTP, probes, the admin API's wire form, or how a configuration was
 //! written.
 
+mod access;
 mod admission;
 mod atomic;
+mod attempt;
 mod certificates;
 mod clock;
 mod cluster;
 mod connections;
 mod counters;
 mod events;
+mod flight_recorder;
+mod pools;
 mod registry;
 mod select;
 mod snapshot;
 mod stats;
+mod status;
 mod store;
 #[cfg(test)]
 mod tests;
 mod upgrade_state;
 mod worker;
 
-pub use admission::bans::{BanRequest, Bans};
-pub use admission::connection::{
-    AcceptedConnection, AdmittedConnection, ClientInfo, ListenerPermit, TlsInfo,
-};
-pub use admission::jwt::{KeySet, TokenVerifier, VerifiedToken};
-pub use admission::key_refresh::{KeyFetch, KeyRefresh, KeyRefresher};
-pub use admission::limits::{ConcurrencyLimit, ConcurrencyPermit, RateLimiter, rate_limit_seed};
-pub use admission::proxy_header::{ProxyHeaderInfo, generate_unique_id};
-pub use admission::sharing::{SharedSeed, Sharing};
+pub use access::bans::{BanRequest, Bans};
+pub use access::jwt::{KeySet, TokenVerifier, VerifiedToken};
+pub use access::key_refresh::{KeyFetch, KeyRefresh, KeyRefresher};
+pub use access::limits::{ConcurrencyLimit, ConcurrencyPermit, RateLimiter, rate_limit_seed};
+pub use access::sharing::{SharedSeed, Sharing};
+pub use admission::{AcceptedConnection, AdmittedConnection, ClientInfo, ListenerPermit, TlsInfo};
+pub use attempt::lease::{Lease, ServerName};
+pub use attempt::queue::{Availability, LeaseGrant, QueueEntry};
+pub use attempt::retry::{AttemptFailure, RetryDecision, SendState, decide_retry};
+pub use attempt::selector::TargetSelector;
 pub use certificates::automatic::{
     AutomaticCertificates, AutomaticEntry, AutomaticMatch, AutomaticStatus, CertificateRequest,
     OrderCounts,
@@ -54,6 +60,7 @@ pub use cluster::tunnels::{
 pub use cluster::vrrp::{
     DropCause, InheritedRole, RouterLive, RouterRole, RouterStatus, VirtualRouters,
 };
+pub use connections::proxy_header::{ProxyHeaderInfo, generate_unique_id};
 pub use connections::{
     ConnectionGuard, ConnectionId, ConnectionState, ConnectionView, Connections,
 };
@@ -64,36 +71,31 @@ pub use counters::{
 };
 pub use evenkeel_config::edit::{AdminState, TargetEdit};
 pub use events::{Event, EventKind, Events};
+pub use flight_recorder::{FlightRecorder, RecorderEntry};
+pub use pools::affinity_cookies::AffinityCookies;
+pub use pools::affinity_table::{AffinityTables, ClientAffinity, flow_affinity_key};
+pub use pools::pool::{Observation, Pool, PoolAdminState, PoolEdit, PoolLive, TargetReport};
+pub use pools::target::{StaleAddresses, Target, TargetLive, TargetOrigin, TargetStatus};
 pub use registry::{Registry, ServiceTargets};
-pub use select::affinity_cookies::AffinityCookies;
-pub use select::affinity_table::{AffinityTables, ClientAffinity, flow_affinity_key};
 pub use select::dns_selection::{AddressFamily, DnsPools};
 pub use select::dsr_weights::DsrWeights;
-pub use select::lease::{Lease, ServerName};
-pub use select::queue::{Availability, LeaseGrant, QueueEntry};
-pub use select::retry::{AttemptFailure, RetryDecision, SendState, decide_retry};
 pub use select::selection::{
     AffinityKey, MAX_ATTEMPTS, SelectionCause, SelectionContext, TriedTargets,
 };
-pub use select::selector::TargetSelector;
 pub use select::split::{PoolSplit, SplitDraw};
-pub use snapshot::discovery_status::{DiscoveryState, DiscoveryStatus};
-pub use snapshot::pool::{Observation, Pool, PoolAdminState, PoolEdit, PoolLive, TargetReport};
 pub use snapshot::route_filters::{
     ExportedRateLimit, FilterCompiler, FilterExports, FilterInput, FilterScope, RouteFilters,
 };
 pub use snapshot::route_plan::{EndpointPools, RouteAction, RoutePlan};
-pub use snapshot::target::{
-    ErrorDetail, StaleAddresses, Target, TargetLive, TargetOrigin, TargetStatus,
-};
 pub use snapshot::view::{ListenerLive, ListenerView, Snapshot, SnapshotHolder};
 pub use stats::dsr_counters::DsrCounters;
-pub use stats::flight_recorder::{FlightRecorder, RecorderEntry};
 pub use stats::process_stats::ProcessStats;
 pub use stats::request_record::{
     FailedAttempt, RequestLine, RequestRecord, RequestSampler, SLOW_THRESHOLD,
 };
 pub use stats::route_stats::RouteStats;
+pub use status::discovery_status::{DiscoveryState, DiscoveryStatus};
+pub use status::error_detail::ErrorDetail;
 pub use store::RegistryError;
 pub use upgrade_state::{SharingStage, Usage};
 pub use worker::{CachedView, MEMORY_FULL_PERCENT, PoolRef, Worker};

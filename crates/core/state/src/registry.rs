@@ -19,9 +19,9 @@ use evenkeel_tls::TokenKey;
 use evenkeel_types::{AgentId, PoolName, Reason, TargetAddr, TargetId};
 use tokio::sync::{Notify, mpsc, watch};
 
-use crate::admission::bans::Bans;
-use crate::admission::jwt::KeySet;
-use crate::admission::sharing::Sharing;
+use crate::access::bans::Bans;
+use crate::access::jwt::KeySet;
+use crate::access::sharing::Sharing;
 use crate::certificates::CertificateRenewal;
 use crate::certificates::automatic::AutomaticCertificates;
 use crate::clock::uptime;
@@ -30,13 +30,14 @@ use crate::cluster::tunnels::TunnelRegistry;
 use crate::cluster::vrrp::VirtualRouters;
 use crate::connections::Connections;
 use crate::events::{EventKind, Events};
-use crate::select::affinity_cookies::random_key;
-use crate::snapshot::pool::{Observation, PoolEdit, TargetReport};
+use crate::flight_recorder::FlightRecorder;
+use crate::pools::affinity_cookies::random_key;
+use crate::pools::pool::{Observation, PoolEdit, TargetReport};
+use crate::pools::target::StaleAddresses;
 use crate::snapshot::route_filters::FilterCompiler;
-use crate::snapshot::target::{ErrorDetail, StaleAddresses};
 use crate::snapshot::view::{Snapshot, SnapshotHolder};
-use crate::stats::flight_recorder::FlightRecorder;
 use crate::stats::process_stats::ProcessStats;
+use crate::status::error_detail::ErrorDetail;
 use crate::store::{
     ChangeOrigin, Command, CommandEffects, MemberStates, RegistryError, RoutingState, error_event,
 };

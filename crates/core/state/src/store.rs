@@ -47,15 +47,15 @@ use evenkeel_types::{
 };
 use tokio::sync::mpsc;
 
-use crate::admission::jwt::KeySets;
+use crate::access::jwt::KeySets;
 use crate::certificates::{CertificateRenewal, CertificateStore};
 use crate::clock::unix_time;
 use crate::events::EventKind;
-use crate::select::affinity_cookies::AffinityCookies;
-use crate::select::affinity_table::AffinityTables;
-use crate::snapshot::pool::{Pool, PoolAdminState, PoolEdit, PoolLive, TargetReport};
+use crate::pools::affinity_cookies::AffinityCookies;
+use crate::pools::affinity_table::AffinityTables;
+use crate::pools::pool::{Pool, PoolAdminState, PoolEdit, PoolLive, TargetReport};
+use crate::pools::target::{StaleAddresses, TargetLive};
 use crate::snapshot::route_filters::{FilterCompiler, RouteFilters};
-use crate::snapshot::target::{StaleAddresses, TargetLive};
 use crate::snapshot::view::{ListenerLive, Snapshot};
 use crate::stats::route_stats::RouteStats;
 use crate::store::publish_throttle::{MAX_UNTHROTTLED_OBJECTS, PublishThrottle};
@@ -178,7 +178,7 @@ struct CompiledListener {
     table: Arc<RouteTable>,
     identity_headers: Arc<evenkeel_config::IdentityHeaders>,
     zones: Option<Arc<crate::select::dns_selection::DnsListenerState>>,
-    offences: Option<crate::admission::limits::RateLimiter>,
+    offences: Option<crate::access::limits::RateLimiter>,
     /// The filters of each route.
     filters: Arc<[Option<Arc<RouteFilters>>]>,
     /// Those of requests that match no route.
@@ -186,8 +186,8 @@ struct CompiledListener {
     /// See [`ListenerView::unrouted`](crate::ListenerView::unrouted).
     unrouted: Option<Arc<RouteFilters>>,
     stats: Option<Arc<RouteStats>>,
-    tokens: Option<Arc<crate::admission::jwt::TokenVerifier>>,
-    tenants: Arc<[Arc<crate::admission::jwt::TokenVerifier>]>,
+    tokens: Option<Arc<crate::access::jwt::TokenVerifier>>,
+    tenants: Arc<[Arc<crate::access::jwt::TokenVerifier>]>,
 }
 
 /// All routing state.

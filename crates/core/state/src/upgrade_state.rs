@@ -19,12 +19,12 @@ use evenkeel_config::edit::{AdminState, TargetEdit};
 use evenkeel_health::{HealthState, Outcome};
 use evenkeel_types::{PoolName, Reason};
 
-use crate::admission::proxy_header::unique_id_prefix;
 use crate::clock::uptime;
+use crate::connections::proxy_header::unique_id_prefix;
 use crate::counters::{ListenerCounters, NamedCounters, TargetCounters};
+use crate::pools::pool::{Observation, Pool, PoolEdit, TargetReport};
+use crate::pools::target::Target;
 use crate::registry::Registry;
-use crate::snapshot::pool::{Observation, Pool, PoolEdit, TargetReport};
-use crate::snapshot::target::Target;
 use crate::snapshot::view::Snapshot;
 
 impl Snapshot {

@@ -12,19 +12,19 @@ use evenkeel_config::Config;
 use evenkeel_rate_limit::RateLimitKey;
 use evenkeel_types::{ClientAddr, ListenerName, PoolName, Reason, SplitMix64, WorkerId};
 
-use crate::admission::bans::{BanRequest, Bans};
-use crate::admission::jwt::{TokenVerifier, VerifiedToken, WorkerTokenCache};
-use crate::admission::limits::RateLimiter;
-use crate::admission::sharing::Sharing;
+use crate::access::bans::{BanRequest, Bans};
+use crate::access::jwt::{TokenVerifier, VerifiedToken, WorkerTokenCache};
+use crate::access::limits::RateLimiter;
+use crate::access::sharing::Sharing;
 use crate::certificates::automatic::AutomaticCertificates;
 use crate::clock::{uptime, uptime_at};
 use crate::connections::Connections;
 use crate::counters::ListenerCounters;
+use crate::flight_recorder::FlightRecorder;
+use crate::pools::pool::Pool;
 use crate::registry::Registry;
 use crate::select::selection::SelectionContext;
-use crate::snapshot::pool::Pool;
 use crate::snapshot::view::{ListenerView, SnapshotHolder};
-use crate::stats::flight_recorder::FlightRecorder;
 use evenkeel_telemetry::SpanBatch;
 use evenkeel_telemetry::access_log::LogBatch;
 

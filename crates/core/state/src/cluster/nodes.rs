@@ -11,7 +11,8 @@ use arc_swap::ArcSwapOption;
 use evenkeel_types::{AgentId, NodeId, NodeName, PoolName, Reason, TargetName, Weight};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use crate::snapshot::target::ErrorDetail;
+use crate::cluster::tunnels::RetiredStreams;
+use crate::status::error_detail::ErrorDetail;
 
 /// The state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -155,7 +156,7 @@ pub struct MoveRequest {
     /// `None`: wherever there is room.
     pub to: Option<NodeName>,
     /// Receives the destination node and what became of the agent's streams.
-    pub outcome: oneshot::Sender<Result<(NodeName, crate::RetiredStreams), ErrorDetail>>,
+    pub outcome: oneshot::Sender<Result<(NodeName, RetiredStreams), ErrorDetail>>,
 }
 
 /// A request of the admin API between two nodes.

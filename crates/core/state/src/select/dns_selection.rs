@@ -12,11 +12,11 @@ use evenkeel_config::{AffinitySource, ClientKey, DnsService, OnAllDown, RateLimi
 use evenkeel_rate_limit::{Quota, Rate};
 use evenkeel_types::{PoolName, SplitMix64, Weight};
 
-use crate::admission::limits::RateLimiter;
-use crate::select::affinity_table::AffinityTables;
+use crate::access::limits::RateLimiter;
+use crate::pools::affinity_table::AffinityTables;
+use crate::pools::pool::{Pool, TIERS};
+use crate::pools::target::{Target, TargetStatus};
 use crate::select::selection::{PoolLoads, SelectionContext, TriedTargets};
-use crate::snapshot::pool::{Pool, TIERS};
-use crate::snapshot::target::{Target, TargetStatus};
 
 /// How many turns in a row round robin leaves to targets of the other address family.
 const MAX_SKIPPED_TURNS: usize = 64;

@@ -4,8 +4,8 @@
 use evenkeel_balance::Algorithm;
 use evenkeel_health::HealthState;
 
-use crate::snapshot::pool::Pool;
-use crate::snapshot::target::{Target, TargetStatus};
+use crate::pools::pool::Pool;
+use crate::pools::target::{Target, TargetStatus};
 
 /// The targets that may keep their flows, each with its weight for new ones, which may be 0.
 pub type DsrWeights<'p> = Vec<(&'p Target, u16)>;

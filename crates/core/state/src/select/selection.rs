@@ -13,9 +13,9 @@ use evenkeel_config::AffinitySource;
 use evenkeel_http1::Fields;
 use evenkeel_types::{ClientAddr, TargetId, Weight, WorkerId};
 
-use crate::snapshot::pool::Pool;
-use crate::snapshot::pool::TargetSlot;
-use crate::snapshot::target::{Target, TargetStatus};
+use crate::pools::pool::Pool;
+use crate::pools::pool::TargetSlot;
+use crate::pools::target::{Target, TargetStatus};
 
 /// The inputs to target selection.
 #[derive(Debug, Clone, Copy)]

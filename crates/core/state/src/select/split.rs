@@ -9,7 +9,7 @@ use evenkeel_http1::{FieldKind, Fields};
 use evenkeel_types::TargetId;
 
 use crate::clock::uptime;
-use crate::snapshot::pool::{Pool, TIERS};
+use crate::pools::pool::{Pool, TIERS};
 
 /// Several pools, each with its share.
 #[derive(Debug, Clone)]

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use evenkeel_config::{HeaderPatterns, Jwt, Listener, Route};
 
-use crate::admission::jwt::{KeySet, KeySets, TokenVerifier};
-use crate::admission::limits::{ConcurrencyLimit, RateLimiter};
+use crate::access::jwt::{KeySet, KeySets, TokenVerifier};
+use crate::access::limits::{ConcurrencyLimit, RateLimiter};
 
 /// Compiles the filters of one route; `None` if it has none. Runs on the control plane.
 pub type FilterCompiler = fn(&FilterInput<'_>) -> Option<RouteFilters>;

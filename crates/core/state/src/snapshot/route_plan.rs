@@ -5,8 +5,8 @@ use std::sync::Arc;
 use evenkeel_config::RedirectLocation;
 use evenkeel_types::Reason;
 
+use crate::pools::pool::Pool;
 use crate::select::split::PoolSplit;
-use crate::snapshot::pool::Pool;
 use crate::snapshot::route_filters::RouteFilters;
 
 /// Everything to be done with the requests of one route, compiled when the snapshot is built.

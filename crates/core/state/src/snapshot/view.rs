@@ -15,12 +15,12 @@ use evenkeel_route::RouteTable;
 use evenkeel_telemetry::access_log::DropCounter;
 use evenkeel_types::{ListenerName, PoolName, WorkerId};
 
-use crate::admission::jwt::KeySet;
+use crate::access::jwt::KeySet;
 use crate::certificates::{CertificateStore, ListenerCertificates};
 use crate::counters::{CachePadded, ListenerCounters};
-use crate::select::affinity_table::AffinityTables;
+use crate::pools::affinity_table::AffinityTables;
+use crate::pools::pool::Pool;
 use crate::select::dns_selection::DnsPools;
-use crate::snapshot::pool::Pool;
 use crate::snapshot::route_filters::{ExportedRateLimit, RouteFilters};
 use crate::snapshot::route_plan::{RouteAction, RoutePlan};
 use crate::stats::route_stats::RouteStats;
@@ -121,7 +121,7 @@ pub struct ListenerView {
     /// The pools behind the names of a DNS listener.
     pub zones: Option<DnsPools>,
     /// Counts the offences of each client for `ban`.
-    pub offences: Option<crate::admission::limits::RateLimiter>,
+    pub offences: Option<crate::access::limits::RateLimiter>,
     /// How many of the traces that begin here are reported; `None`: requests are not traced.
     pub tracing: Option<Percentage>,
     /// In the order of the configuration.
@@ -135,9 +135,9 @@ pub struct ListenerView {
     /// What is counted per route; `None` unless this is an HTTP listener with routes.
     pub stats: Option<Arc<RouteStats>>,
     /// The tokens that the whole listener requires.
-    pub tokens: Option<Arc<crate::admission::jwt::TokenVerifier>>,
+    pub tokens: Option<Arc<crate::access::jwt::TokenVerifier>>,
     /// Those of each tenant, in the order of the configuration.
-    pub tenants: Arc<[Arc<crate::admission::jwt::TokenVerifier>]>,
+    pub tenants: Arc<[Arc<crate::access::jwt::TokenVerifier>]>,
 }
 
 impl ListenerView {

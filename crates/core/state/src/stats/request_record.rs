@@ -1,4 +1,4 @@
-//! The record that the [flight recorder](crate::stats::flight_recorder) keeps of a request, and the
+//! The record that the [flight recorder](crate::flight_recorder) keeps of a request, and the
 //! sampler that decides which requests are recorded.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};

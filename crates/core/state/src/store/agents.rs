@@ -10,7 +10,7 @@ use evenkeel_config::{Discovery, DiscoverySource, Pool, Target};
 use evenkeel_types::{AgentId, PoolName, TargetAddr};
 
 use super::{PoolState, RoutingState};
-use crate::snapshot::pool::AGENT_RECONNECT_TIMEOUT;
+use crate::pools::pool::AGENT_RECONNECT_TIMEOUT;
 
 /// How long an endpoint's own pool is kept without agents. If one returns in time, the counters
 /// continue.

@@ -15,10 +15,10 @@ use super::agents::Vacancy;
 use super::membership::DiscoveredTargets;
 use super::primary::PrimarySelection;
 use super::{PoolState, RoutingState, TargetState};
-use crate::select::affinity_cookies::AffinityCookies;
-use crate::select::affinity_table::AffinityTables;
-use crate::snapshot::pool::{PoolAdminState, PoolLive};
-use crate::snapshot::target::TargetLive;
+use crate::pools::affinity_cookies::AffinityCookies;
+use crate::pools::affinity_table::AffinityTables;
+use crate::pools::pool::{PoolAdminState, PoolLive};
+use crate::pools::target::TargetLive;
 use crate::snapshot::view::ListenerLive;
 
 impl RoutingState {

@@ -18,11 +18,11 @@ use evenkeel_types::{AgentId, Destination, DialAddr, IdMap, PoolName, Reason, Ta
 
 use super::agents::{Vacancy, headroom_of, uses_headroom};
 use super::{CompiledListener, PoolState, RoutingState, TargetState};
+use crate::pools::pool::{FailOpen, Pool, PoolAdminState, TIERS, TargetSlot};
+use crate::pools::target::{StaleAddresses, Target, TargetOrigin, TargetStatus};
 use crate::select::dns_selection::DnsPools;
 use crate::select::split::PoolSplit;
-use crate::snapshot::pool::{FailOpen, Pool, PoolAdminState, TIERS, TargetSlot};
 use crate::snapshot::route_plan::{EndpointPools, RouteAction, RoutePlan};
-use crate::snapshot::target::{StaleAddresses, Target, TargetOrigin, TargetStatus};
 use crate::snapshot::view::{ListenerLive, ListenerView, Snapshot};
 
 impl RoutingState {

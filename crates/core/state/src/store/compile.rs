@@ -11,7 +11,7 @@ use evenkeel_rate_limit::Quota;
 
 use super::reuse::{UnchangedRoutes, route_table};
 use super::{CompiledListener, RoutingState};
-use crate::admission::limits::RateLimiter;
+use crate::access::limits::RateLimiter;
 use crate::select::dns_selection::DnsListenerState;
 use crate::snapshot::route_filters::{FilterInput, FilterScope, RouteFilters};
 use crate::stats::route_stats::RouteStats;

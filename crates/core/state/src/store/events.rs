@@ -9,9 +9,10 @@ use evenkeel_health::Transition;
 use evenkeel_types::{IdMap, PoolName, Reason, TargetId};
 
 use crate::events::EventKind;
-use crate::snapshot::pool::Pool;
-use crate::snapshot::target::{ErrorDetail, Target, TargetStatus};
+use crate::pools::pool::Pool;
+use crate::pools::target::{Target, TargetStatus};
 use crate::snapshot::view::Snapshot;
+use crate::status::error_detail::ErrorDetail;
 
 pub(crate) type PendingEvent = (EventKind, Reason);
 

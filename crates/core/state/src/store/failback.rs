@@ -5,7 +5,7 @@ use std::sync::Arc;
 use evenkeel_types::Reason;
 
 use super::PoolState;
-use crate::snapshot::target::{Target, TargetStatus};
+use crate::pools::target::{Target, TargetStatus};
 
 impl PoolState {
     /// Marks the backups among the targets of the next snapshot. Only a return closes anything, so

@@ -10,7 +10,7 @@ use evenkeel_config::{AffinitySource, Pool, Target};
 use evenkeel_types::{PoolName, TargetAddr};
 
 use super::{PoolState, RoutingState, TargetState};
-use crate::snapshot::target::TargetOrigin;
+use crate::pools::target::TargetOrigin;
 
 /// The delay before first checking whether a delisted target has drained. By then, every worker
 /// knows that it is leaving.

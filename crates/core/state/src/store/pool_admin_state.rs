@@ -5,7 +5,7 @@ use evenkeel_config::edit::AdminState;
 use evenkeel_types::{PoolName, TargetAddr};
 
 use super::{RegistryError, RoutingState};
-use crate::snapshot::pool::{PoolAdminState, PoolEdit};
+use crate::pools::pool::{PoolAdminState, PoolEdit};
 
 /// The pools that are draining or in maintenance.
 pub(super) struct PoolAdminStates(Vec<(PoolName, PoolAdminState)>);

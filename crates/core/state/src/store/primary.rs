@@ -12,9 +12,10 @@ use evenkeel_types::{IdMap, Reason, TargetAddr, TargetId};
 use super::events::PendingEvent;
 use super::{PoolState, RoutingState};
 use crate::events::EventKind;
-use crate::snapshot::pool::Pool;
-use crate::snapshot::target::{ErrorDetail, Target, TargetStatus};
+use crate::pools::pool::Pool;
+use crate::pools::target::{Target, TargetStatus};
 use crate::snapshot::view::Snapshot;
+use crate::status::error_detail::ErrorDetail;
 
 /// Which primary a pool uses.
 #[derive(Debug, Default)]

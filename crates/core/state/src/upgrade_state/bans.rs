@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::admission::bans::Bans;
+use crate::access::bans::Bans;
 
 /// Followed by one entry per line.
 const BANS: &str = "bans\n";

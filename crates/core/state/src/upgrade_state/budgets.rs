@@ -8,8 +8,8 @@ use std::time::Duration;
 use evenkeel_balance::hash_bytes;
 use evenkeel_rate_limit::UsedBudget;
 
-use crate::admission::limits::RateLimiter;
-use crate::admission::sharing::SharedSeed;
+use crate::access::limits::RateLimiter;
+use crate::access::sharing::SharedSeed;
 use crate::snapshot::view::Snapshot;
 
 /// Followed by the number of a rate limit, and one budget per line.

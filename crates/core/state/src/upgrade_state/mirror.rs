@@ -9,9 +9,9 @@ use evenkeel_config::{Config, Target};
 use evenkeel_types::{TargetAddr, Weight};
 
 use crate::clock::uptime;
+use crate::pools::pool::{Pool, PoolEdit};
+use crate::pools::target::TargetOrigin;
 use crate::registry::Registry;
-use crate::snapshot::pool::{Pool, PoolEdit};
-use crate::snapshot::target::TargetOrigin;
 use crate::store::{ChangeOrigin, Command};
 
 /// Followed by a pool, its [`transport`], its admin state, and whether it is in maintenance. The

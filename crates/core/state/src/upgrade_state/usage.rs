@@ -7,11 +7,11 @@ use std::sync::atomic::Ordering::SeqCst;
 use evenkeel_balance::hash_bytes;
 use evenkeel_types::{PoolName, TargetAddr};
 
-use crate::admission::limits::ConcurrencyLimit;
+use crate::access::limits::ConcurrencyLimit;
+use crate::pools::pool::Pool;
+use crate::pools::shared_limit::SharedLimit;
+use crate::pools::target::{Target, TargetStatus};
 use crate::registry::Registry;
-use crate::snapshot::pool::Pool;
-use crate::snapshot::shared_limit::SharedLimit;
-use crate::snapshot::target::{Target, TargetStatus};
 use crate::snapshot::view::{ListenerView, Snapshot};
 use crate::store::{ChangeOrigin, Command};
 

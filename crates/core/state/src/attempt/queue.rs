@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use evenkeel_types::Reason;
 
-use crate::select::lease::Lease;
+use crate::attempt::lease::Lease;
+use crate::pools::pool::{Pool, TargetSlot};
+use crate::pools::target::Target;
 use crate::select::selection::{
     SelectError, Selection, SelectionCause, SelectionContext, TriedTargets,
 };
-use crate::snapshot::pool::{Pool, TargetSlot};
-use crate::snapshot::target::Target;
 use crate::worker::PoolRef;
 
 /// The result of requesting a lease.

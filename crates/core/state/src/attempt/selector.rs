@@ -11,13 +11,13 @@ use evenkeel_balance::TargetIndex;
 use evenkeel_health::retry_delay;
 use evenkeel_types::{ClientAddr, Reason, TargetId};
 
+use crate::attempt::lease::Lease;
+use crate::attempt::queue::{Availability, LeaseGrant, QueueEntry};
+use crate::attempt::retry::{AttemptFailure, RetryDecision, SendState, decide_retry};
 use crate::clock::uptime;
-use crate::select::lease::Lease;
-use crate::select::queue::{Availability, LeaseGrant, QueueEntry};
-use crate::select::retry::{AttemptFailure, RetryDecision, SendState, decide_retry};
+use crate::pools::pool::AGENT_RECONNECT_TIMEOUT;
+use crate::pools::target::{Target, TargetLive};
 use crate::select::selection::{AffinityKey, SelectionContext, TriedTargets};
-use crate::snapshot::pool::AGENT_RECONNECT_TIMEOUT;
-use crate::snapshot::target::{Target, TargetLive};
 use crate::worker::{PoolRef, Worker};
 
 /// The state of target selection: which targets were tried, with what result, and how long the

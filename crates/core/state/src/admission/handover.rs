@@ -7,7 +7,7 @@ use std::sync::Arc;
 use evenkeel_types::{HandoverRecord, ListenerName};
 
 use super::{Accounting, AdmittedConnection, ListenerPermit, TlsInfo};
-use crate::admission::proxy_header::ProxyHeaderInfo;
+use crate::connections::proxy_header::ProxyHeaderInfo;
 use crate::worker::Worker;
 
 impl AdmittedConnection {

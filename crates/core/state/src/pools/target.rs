@@ -9,16 +9,16 @@ use arc_swap::ArcSwapOption;
 use evenkeel_balance::ResponseHistory;
 use evenkeel_config::edit::AdminState;
 use evenkeel_health::{Activity, HealthState};
-use evenkeel_http1::ResponseDefect;
 use evenkeel_tls::TlsConnector;
 use evenkeel_types::{Destination, Reason, TargetAddr, TargetId, TargetName, Weight, WorkerId};
 
 use crate::atomic::AtomicU32;
 use crate::counters::{CachePadded, Counter, TargetCounters, TargetTotals, in_flight};
-use crate::snapshot::down_signal::DownSignal;
-use crate::snapshot::shared_limit::SharedLimit;
-use crate::snapshot::timeout_history::TimeoutHistory;
+use crate::pools::down_signal::DownSignal;
+use crate::pools::shared_limit::SharedLimit;
+use crate::pools::timeout_history::TimeoutHistory;
 use crate::stats::dsr_counters::DsrCounters;
+use crate::status::error_detail::ErrorDetail;
 
 /// Whether a target may be chosen, and why not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -261,34 +261,6 @@ impl Target {
             && !self.awaits_probe()
             && !self.is_held_back
             && !self.ends_affinity
-    }
-}
-
-/// What exactly is wrong with a target, if more is known than the reason.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ErrorDetail {
-    /// The named reason.
-    pub reason: Reason,
-    /// For example "its certificate expired on 2026-01-31".
-    pub what: String,
-}
-
-impl ErrorDetail {
-    /// The detail of a response that was rejected for this reason.
-    pub fn of_response(reason: Reason, defect: ResponseDefect) -> Self {
-        Self { reason, what: defect.advice().to_owned() }
-    }
-
-    /// Whether it is about an HTTP response, so that a good response disproves it.
-    pub fn is_of_response(&self) -> bool {
-        matches!(
-            self.reason,
-            Reason::BadResponse
-                | Reason::AnswerHeadTooLarge
-                | Reason::AnswerTooManyHeaders
-                | Reason::TargetClosedEarly
-                | Reason::TargetReset
-        )
     }
 }
 

@@ -14,13 +14,13 @@ use tokio::sync::{Notify, mpsc};
 
 use crate::atomic::{AtomicU32, AtomicU64};
 use crate::counters::{CachePadded, Counter, PoolCounters};
-use crate::select::affinity_cookies::AffinityCookies;
-use crate::select::affinity_table::AffinityTables;
-use crate::select::request_errors::RequestErrors;
-use crate::snapshot::discovery_status::DiscoveryState;
-use crate::snapshot::shared_limit::SharedLimit;
-use crate::snapshot::target::{Target, TargetLive, TargetStatus};
+use crate::pools::affinity_cookies::AffinityCookies;
+use crate::pools::affinity_table::AffinityTables;
+use crate::pools::request_errors::RequestErrors;
+use crate::pools::shared_limit::SharedLimit;
+use crate::pools::target::{Target, TargetLive, TargetStatus};
 use crate::stats::request_record::RequestSampler;
+use crate::status::discovery_status::DiscoveryState;
 
 /// A proxy's report about a target.
 #[derive(Debug, Clone)]
@@ -185,11 +185,6 @@ impl TargetSlot {
         }
         is_taken
     }
-}
-
-/// Increases a count that is below `max`.
-pub(crate) fn take_below(count: &AtomicU32, max: u32) -> bool {
-    count.fetch_update(AcqRel, Acquire, |held| (held < max).then(|| held + 1)).is_ok()
 }
 
 fn take_one(left: &AtomicU32) -> bool {

@@ -5,9 +5,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use evenkeel_types::{ClientAddr, Destination, OriginalClient};
 
-use crate::admission::connection::AdmittedConnection;
-use crate::admission::proxy_header::generate_unique_id;
-use crate::select::lease::Lease;
+use crate::admission::AdmittedConnection;
+use crate::attempt::lease::Lease;
+use crate::connections::proxy_header::generate_unique_id;
 
 impl AdmittedConnection {
     /// How to reach the lease's target for this client: if the target is to see the client, that

@@ -13,7 +13,7 @@ use evenkeel_telemetry::access_log::LineWriter;
 use evenkeel_types::{ClientAddr, ListenerName, Reason, WorkerId};
 use tracing::debug;
 
-use crate::admission::proxy_header::{ProxyHeaderInfo, generate_unique_id};
+use crate::connections::proxy_header::{ProxyHeaderInfo, generate_unique_id};
 use crate::connections::{ConnectionGuard, ConnectionId};
 use crate::counters::ListenerCounters;
 use crate::snapshot::view::{ListenerLive, ListenerView};

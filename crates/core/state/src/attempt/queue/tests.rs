@@ -19,10 +19,10 @@ use shuttle::scheduler::{PctScheduler, RandomScheduler};
 use shuttle::thread::{scope, yield_now};
 
 use super::{LeaseGrant, QueueEntry};
+use crate::attempt::lease::Lease;
+use crate::pools::target::TargetStatus;
 use crate::registry::Registry;
-use crate::select::lease::Lease;
 use crate::select::selection::{SelectionContext, TriedTargets};
-use crate::snapshot::target::TargetStatus;
 use crate::worker::PoolRef;
 
 const WORKERS: u16 = 4;
@@ -269,7 +269,7 @@ fn a_full_queue_rejects_new_requests_and_keeps_its_waiters() {
 #[test]
 fn a_rejected_request_never_holds_a_route_permit() {
     in_any_order("targets = [\"127.0.0.1:1\"]", |_| {
-        let places = Arc::new(crate::admission::limits::ConcurrencyLimit::default());
+        let places = Arc::new(crate::access::limits::ConcurrencyLimit::default());
         let first = places.try_acquire(1).unwrap();
         let taken = scope(|scope| {
             let other = scope.spawn(|| places.try_acquire(1));

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use evenkeel_types::{PoolName, TargetAddr, TargetId};
 
-use crate::snapshot::pool::Pool;
+use crate::pools::pool::Pool;
 use crate::snapshot::view::Snapshot;
 use crate::stats::request_record::{MAX_RECORDS, RequestRecord};
 

@@ -13,8 +13,8 @@ use evenkeel_auth::jwt::{Claims, TokenCache, TokenCacheKey, VerifyingKeys};
 use evenkeel_config::{Config, JwksLocation, Jwt, JwtRule, KeySource};
 use evenkeel_types::Reason;
 
-use crate::admission::key_refresh::{KeyRefresh, KeyRefresher};
-use crate::snapshot::discovery_status::DiscoveryState;
+use crate::access::key_refresh::{KeyRefresh, KeyRefresher};
+use crate::status::discovery_status::DiscoveryState;
 
 /// The claim that limits a token to some endpoints.
 const ENDPOINTS_CLAIM: &str = "piko.endpoints";

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use arc_swap::ArcSwapOption;
 
-use crate::snapshot::target::ErrorDetail;
+use crate::status::error_detail::ErrorDetail;
 
 /// Holds the latest status of a pool's discovery source.
 #[derive(Debug, Default)]

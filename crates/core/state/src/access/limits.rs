@@ -2,17 +2,16 @@
 //! outlive snapshots and reloads.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use evenkeel_config::{ClientKey, RateLimit};
 use evenkeel_rate_limit::{BudgetTable, GcraClock, KeyHasher, Quota, RateLimitKey, UsedBudget};
 
-use crate::admission::sharing::SharedSeed;
+use crate::access::sharing::SharedSeed;
 use crate::atomic::AtomicU32;
 use crate::counters::CachePadded;
-use crate::snapshot::pool::take_below;
 
 /// The secret seed of the keys of all rate limits in this process. The first call decides it:
 /// budgets from the old process of an upgrade are valid only with its seed, `inherited`.
@@ -177,6 +176,11 @@ impl Drop for ConcurrencyPermit {
     fn drop(&mut self) {
         self.0.in_use.fetch_sub(1, Relaxed);
     }
+}
+
+/// Increases a count that is below `max`.
+fn take_below(count: &AtomicU32, max: u32) -> bool {
+    count.fetch_update(AcqRel, Acquire, |held| (held < max).then(|| held + 1)).is_ok()
 }
 
 #[cfg(test)]

@@ -23,9 +23,10 @@ use self::history::Stage;
 use crate::atomic::AtomicU32;
 use crate::clock::{uptime, uptime_at};
 use crate::counters::{ByteMeter, TargetCounters};
+use crate::pools::pool::{Observation, Pool, TargetReport, TargetSlot};
+use crate::pools::target::{Target, TargetLive};
 use crate::select::selection::{Selection, release_permit};
-use crate::snapshot::pool::{Observation, Pool, TargetReport, TargetSlot};
-use crate::snapshot::target::{ErrorDetail, Target, TargetLive};
+use crate::status::error_detail::ErrorDetail;
 use crate::worker::{PoolRef, Worker};
 
 /// With how many other targets a timeout is compared, which bounds its cost in a large pool.

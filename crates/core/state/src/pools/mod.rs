@@ -1,0 +1,11 @@
+//! Pools and their targets, with the state that outlives a snapshot.
+
+pub(crate) mod affinity_cookies;
+pub(crate) mod affinity_table;
+mod broken_page;
+pub(crate) mod down_signal;
+pub(crate) mod pool;
+pub(crate) mod request_errors;
+pub(crate) mod shared_limit;
+pub(crate) mod target;
+pub(crate) mod timeout_history;
