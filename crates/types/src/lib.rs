@@ -15,6 +15,7 @@ mod destination;
 mod handover;
 mod id_map;
 mod name;
+mod nat;
 mod random;
 mod reason;
 mod regex;
@@ -32,6 +33,7 @@ pub use name::{
     AgentId, IssuerName, ListenerName, MAX_ENDPOINT_BYTES, MAX_NAME_BYTES, NameError, NodeId,
     NodeName, PoolName, RouteName, RouterName, TargetId, TargetName, Weight, WorkerId,
 };
+pub use nat::{is_locally_translated, untranslated};
 pub use random::SplitMix64;
 pub use reason::{Reason, UnknownReason};
 pub use regex::{CaptureGroups, MAX_REGEX_BYTES, Regex, RegexError};

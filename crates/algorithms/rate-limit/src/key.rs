@@ -2,9 +2,8 @@
 
 use std::net::IpAddr;
 
+use evenkeel_types::{is_locally_translated, untranslated};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-use crate::network::{is_locally_translated, untranslated};
 
 /// A keyed hash that identifies a client. Only this process can compute it, and for a shared
 /// limit, its peers.

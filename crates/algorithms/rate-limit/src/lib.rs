@@ -2,8 +2,8 @@
 //! without a lock.
 //!
 //! Owns: the text form of rates, a client's budget (GCRA, the generic cell rate algorithm), the
-//! table of clients with a partly used budget, how table keys are derived, what nodes tell each
-//! other of their requests (`rounds`), and the table of bans with its merging between nodes.
+//! table of clients with a partly used budget, how table keys are derived, and what nodes tell each
+//! other of their requests (`rounds`).
 //!
 //! Does not know: HTTP, listeners, clocks or randomness. `now` is the monotonic time since an
 //! arbitrary start, and the secret seed of the keys is an argument.
@@ -25,22 +25,16 @@
 //! ```
 
 mod atomic;
-mod ban_set;
-mod bans;
 mod gcra;
 mod key;
-mod network;
 mod rate;
 mod rounds;
 #[cfg(test)]
 mod simulation;
 mod table;
 
-pub use ban_set::BanSet;
-pub use bans::{Ban, BanKey, BanTable, MAX_BANS};
 pub use gcra::GcraClock;
 pub use key::{KeyHasher, RateLimitKey};
-pub use network::{Network, untranslated};
 pub use rate::{ParseRateError, Quota, Rate};
 pub use rounds::{Charge, Round, RoundAge};
 pub use table::{BudgetTable, UsedBudget};

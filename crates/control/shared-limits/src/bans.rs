@@ -1,11 +1,11 @@
 //! Bans offenders, and exchanges bans with each peer: first all, then changes. A message consists of
-//! the lines of [`BanTable`](evenkeel_rate_limit::BanTable).
+//! the lines of [`BanTable`](evenkeel_bans::BanTable).
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_bans::{BanKey, Network};
 use evenkeel_peer_channel::PeerStream;
-use evenkeel_rate_limit::{BanKey, Network};
 use evenkeel_state::{BanRequest, Bans, Registry, uptime};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;

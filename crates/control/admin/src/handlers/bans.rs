@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::{Extension, Json};
 use evenkeel_admin_api::{Ban, NewBan};
-use evenkeel_rate_limit::{BanKey, MAX_BANS, Network};
+use evenkeel_bans::{BanKey, MAX_BANS, Network};
 use evenkeel_state::uptime;
 use evenkeel_types::Reason;
 use serde::Deserialize;
@@ -136,7 +136,7 @@ fn active(app: &AppState, is_wanted: impl Fn(&BanKey) -> bool) -> Vec<Ban> {
     table.active(uptime()).filter(|(key, _)| is_wanted(key)).map(view).collect()
 }
 
-fn view((key, ban): (&BanKey, &evenkeel_rate_limit::Ban)) -> Ban {
+fn view((key, ban): (&BanKey, &evenkeel_bans::Ban)) -> Ban {
     Ban {
         network: key.network.to_string(),
         listener: key.listener.clone(),

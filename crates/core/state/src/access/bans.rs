@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
+use evenkeel_bans::{BanSet, BanTable};
 use evenkeel_config::{BanRule, Listener};
-use evenkeel_rate_limit::{BanSet, BanTable};
 use evenkeel_types::{ListenerName, Reason};
 use tokio::sync::{mpsc, watch};
 

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use evenkeel_rate_limit::{Rate, untranslated};
-use evenkeel_types::Reason;
+use evenkeel_rate_limit::Rate;
+use evenkeel_types::{Reason, untranslated};
 use ipnet::IpNet;
 
 use crate::Listener;

@@ -5,10 +5,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_types::untranslated;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::bans::BanTable;
-use crate::network::{Network, untranslated};
+use crate::network::Network;
+use crate::table::BanTable;
 
 /// A change copies the list of shards and one shard. In a full table, they are about equally long.
 const SHARDS: usize = 512;
