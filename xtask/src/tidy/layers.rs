@@ -31,7 +31,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
         "config admin-api",
         "annotate-snippets aws-lc-rs data-encoding foldhash ipnet serde serde_json strsim toml toml_edit utoipa",
     ),
-    ("bans", "xxhash-rust"),
+    ("bans", "arc-swap ipnet tokio xxhash-rust"),
     ("config-tools", "serde_json toml_edit"),
     ("kubernetes-config", "aws-lc-rs data-encoding foldhash regex-syntax serde serde_json strsim"),
     ("import", "ipnet regex-syntax shlex"),

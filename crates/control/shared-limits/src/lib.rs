@@ -1,10 +1,10 @@
 //! Rate limits and bans across nodes. Every node decides by itself, and tells the others afterwards.
 //!
 //! Owns: the messages of the peer channel's topics for limits and bans, the agreement on a seed,
-//! and turning offenders into bans.
+//! and the timers that publish and expire bans.
 //!
 //! Does not know: how nodes find each other, or how budgets and bans are computed
-//! (`evenkeel-rate-limit`).
+//! (`evenkeel-rate-limit`, `evenkeel-bans`).
 
 // This crate runs on the control plane, which uses the tokio runtime directly.
 #![allow(clippy::disallowed_types)]

@@ -1,88 +1,111 @@
-//! An IP network that can be banned.
+//! The networks that are banned. They have no host bits, and IPv4 is never mapped to IPv6, so that
+//! the same clients have the same key on every node.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv6Addr};
-use std::str::FromStr;
+use std::net::IpAddr;
 
 use evenkeel_types::{is_locally_translated, untranslated};
+use ipnet::IpNet;
 
 /// What an IPv4 prefix is longer by once it is mapped to IPv6.
 const MAPPED_PREFIX: u8 = 96;
+/// One IPv6 customer has at least this network (RFC 6177).
+const CLIENT_PREFIX: u8 = 64;
 
-/// An address with a prefix length, such as `192.0.2.0/24`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Network {
-    pub(crate) bits: u128,
-    pub(crate) prefix: u8,
+/// Why a text is not a network.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NetworkError {
+    /// Its address or its prefix length is invalid.
+    #[error("{0:?} is neither an address nor a network such as 192.0.2.0/24")]
+    Malformed(String),
+    /// It may mean the address or the whole network.
+    #[error("{text:?} has bits beyond its prefix; write {network}")]
+    HostBits {
+        /// What was written.
+        text: String,
+        /// The network without those bits.
+        network: IpNet,
+    },
 }
 
-impl Network {
-    /// One client: an IPv4 address, also [behind a translator](untranslated), or an IPv6 /64.
-    pub fn of_client(ip: IpAddr) -> Self {
-        match untranslated(ip) {
-            IpAddr::V6(v6) if !is_locally_translated(v6) => Self::containing(ip, 64),
-            single => Self::containing(single, 128),
-        }
-    }
+/// Reads a network or a single address.
+///
+/// # Errors
+/// If it is neither, or has host bits.
+pub fn parse_network(text: &str) -> Result<IpNet, NetworkError> {
+    let written = read(text).ok_or_else(|| NetworkError::Malformed(text.to_owned()))?;
 
-    /// `prefix` counts as for IPv6.
-    pub(crate) fn containing(ip: IpAddr, prefix: u8) -> Self {
-        let bits = match ip {
-            IpAddr::V4(v4) => v4.to_ipv6_mapped(),
-            IpAddr::V6(v6) => v6,
-        };
-        Self { bits: bits.to_bits() & !u128::MAX.unbounded_shr(prefix.into()), prefix }
+    let network = unmapped(written.trunc());
+    if written != written.trunc() {
+        return Err(NetworkError::HostBits { text: text.to_owned(), network });
     }
-
-    /// Its first address.
-    pub fn address(&self) -> IpAddr {
-        Ipv6Addr::from_bits(self.bits).to_canonical()
-    }
-
-    /// An IPv6 network contains no IPv4 address.
-    pub fn contains(&self, ip: IpAddr) -> bool {
-        Self::containing(ip, self.prefix) == *self
-            && ip.to_canonical().is_ipv4() == self.address().is_ipv4()
-    }
+    Ok(network)
 }
 
-impl FromStr for Network {
-    type Err = String;
+/// The form in the API, in logs and in records: a single address has no prefix length.
+pub fn display_network(network: IpNet) -> impl fmt::Display {
+    fmt::from_fn(move |f| {
+        if is_single(network) { write!(f, "{}", network.addr()) } else { write!(f, "{network}") }
+    })
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let invalid =
-            || format!("{text:?} is neither an address nor a network such as 192.0.2.0/24");
-        let (address, prefix) =
-            text.split_once('/').map_or((text, None), |(address, prefix)| (address, Some(prefix)));
-        let ip: IpAddr = address.parse().map_err(|_| invalid())?;
-        let offset = if ip.is_ipv4() { MAPPED_PREFIX } else { 0 };
-        let prefix =
-            prefix.map_or(Some(128), |prefix| prefix.parse::<u8>().ok()?.checked_add(offset));
-        let network =
-            Self::containing(ip, prefix.filter(|prefix| *prefix <= 128).ok_or_else(invalid)?);
-        if network.address() == ip.to_canonical() {
-            Ok(network)
-        } else {
-            Err(format!("{text:?} has bits beyond its prefix; write {network}"))
+/// One client: an IPv4 address, also [behind a translator](untranslated), or an IPv6 /64.
+pub(crate) fn client_network(ip: IpAddr) -> IpNet {
+    match untranslated(ip) {
+        IpAddr::V6(v6) if !is_locally_translated(v6) => {
+            IpNet::new_assert(ip, CLIENT_PREFIX).trunc()
         }
+        single => single.into(),
     }
 }
 
-impl fmt::Display for Network {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.address(), self.prefix) {
-            (address, 128) => address.fmt(f),
-            (IpAddr::V4(address), prefix) => {
-                write!(f, "{address}/{}", prefix.saturating_sub(MAPPED_PREFIX))
-            }
-            (address, prefix) => write!(f, "{address}/{prefix}"),
-        }
+pub(crate) fn is_single(network: IpNet) -> bool {
+    network.prefix_len() == network.max_prefix_len()
+}
+
+/// Its first address, as a number that orders both families.
+pub(crate) fn address_bits(network: IpNet) -> u128 {
+    match network.addr() {
+        IpAddr::V4(v4) => v4.to_ipv6_mapped().to_bits(),
+        IpAddr::V6(v6) => v6.to_bits(),
+    }
+}
+
+/// The parser of `ipnet` would accept octets with leading zeros, which others read as octal.
+fn read(text: &str) -> Option<IpNet> {
+    match text.split_once('/') {
+        Some((address, prefix)) => IpNet::new(address.parse().ok()?, prefix.parse().ok()?).ok(),
+        None => text.parse::<IpAddr>().ok().map(IpNet::from),
+    }
+}
+
+fn unmapped(network: IpNet) -> IpNet {
+    match (network.addr().to_canonical(), network.prefix_len().checked_sub(MAPPED_PREFIX)) {
+        (v4 @ IpAddr::V4(_), Some(prefix)) => IpNet::new(v4, prefix).unwrap_or(network),
+        _ => network,
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::ban::BanKey;
+    use crate::set::BanSet;
+    use crate::table::BanTable;
+
+    fn error(text: &str) -> String {
+        parse_network(text).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn a_network_has_one_form() {
+        assert_eq!(parse_network("::ffff:192.0.2.0/120"), Ok("192.0.2.0/24".parse().unwrap()));
+        assert_eq!(parse_network("::ffff:192.0.2.7"), Ok("192.0.2.7/32".parse().unwrap()));
+        assert!(error("::ffff:192.0.2.7/64").ends_with("write ::/64"));
+        assert!(error("010.0.0.0/8").contains("neither"));
+    }
 
     #[test]
     fn networks_are_read_printed_and_matched() {
@@ -93,10 +116,15 @@ mod tests {
             ("2001:db8::/64", "2001:db8::9", "2001:db8:0:1::"),
             ("::/0", "2001:db8::", "1.2.3.4"),
         ] {
-            let network: Network = text.parse().unwrap();
-            assert_eq!(network.to_string(), text);
+            let network = parse_network(text).unwrap();
+            let mut table = BanTable::new(1);
+            table.set(BanKey { network, listener: None, is_shared: true }, Duration::MAX, None);
+            let set = BanSet::of(&table, Duration::ZERO);
+            let contains = |ip| set.contains("web", ip, || Duration::ZERO, || false);
+
+            assert_eq!(display_network(network).to_string(), text);
             assert_eq!(
-                [inside, outside].map(|ip| network.contains(ip.parse().unwrap())),
+                [inside, outside].map(|ip| contains(ip.parse().unwrap())),
                 [true, false],
                 "{text}"
             );
@@ -104,8 +132,8 @@ mod tests {
         for text in
             ["", "a.test", "192.0.2.0/33", "192.0.2.0/200", "::/129", "192.0.2.0/", "192.0.2.7:80"]
         {
-            assert!(text.parse::<Network>().unwrap_err().contains("neither"), "{text}");
+            assert!(error(text).contains("neither"), "{text}");
         }
-        assert!("192.0.2.7/24".parse::<Network>().unwrap_err().ends_with("write 192.0.2.0/24"));
+        assert!(error("192.0.2.7/24").ends_with("write 192.0.2.0/24"));
     }
 }

@@ -5,10 +5,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_types::untranslated;
+use evenkeel_types::{ListenerName, untranslated};
+use ipnet::IpNet;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::network::Network;
+use crate::network::{address_bits, is_single};
 use crate::table::BanTable;
 
 /// A change copies the list of shards and one shard. In a full table, they are about equally long.
@@ -16,20 +17,21 @@ const SHARDS: usize = 512;
 
 /// An immutable view of a [`BanTable`]. Successive views share the shards that have not changed.
 #[derive(Debug, Clone)]
-pub struct BanSet {
+pub(crate) struct BanSet {
     /// The prefix lengths that may occur.
-    prefixes: Vec<u8>,
+    v4_prefixes: Vec<u8>,
+    v6_prefixes: Vec<u8>,
     shards: Vec<Arc<Shard>>,
     /// The table's counts when this was made.
     changes: u64,
     expired: u64,
 }
 
-type Shard = HashMap<Network, Arc<[ActiveBan]>>;
+type Shard = HashMap<IpNet, Arc<[ActiveBan]>>;
 
 #[derive(Debug)]
 struct ActiveBan {
-    listener: Option<String>,
+    listener: Option<ListenerName>,
     until: Duration,
     /// It is automatic, and covers further addresses than that of the offender.
     is_widened: bool,
@@ -37,13 +39,13 @@ struct ActiveBan {
 
 impl BanSet {
     /// The table's present state.
-    pub fn of(table: &BanTable, now: Duration) -> Self {
+    pub(crate) fn of(table: &BanTable, now: Duration) -> Self {
         Self { expired: table.expired, ..Self::default() }.updated(table, now)
     }
 
     /// The same, at the cost of the changes since `self` was made from this table.
     #[must_use]
-    pub fn updated(&self, table: &BanTable, now: Duration) -> Self {
+    pub(crate) fn updated(&self, table: &BanTable, now: Duration) -> Self {
         // The table no longer knows which entries have expired.
         if self.expired != table.expired {
             return Self::of(table, now);
@@ -54,7 +56,7 @@ impl BanSet {
             let bans = table.active_of(network, now).map(|(key, ban)| ActiveBan {
                 listener: key.listener.clone(),
                 until: ban.until,
-                is_widened: ban.cause.is_some() && network.prefix < 128,
+                is_widened: ban.cause.is_some() && !is_single(network),
             });
             set.replace(network, bans.collect());
         }
@@ -62,13 +64,13 @@ impl BanSet {
     }
 
     /// Whether nobody is banned.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.shards.iter().all(|shard| shard.is_empty())
     }
 
     /// Whether an address is banned on a listener. One that `is_exempt` is not banned for the
     /// offences of others in its /64. The closures are called only for a listed address.
-    pub fn contains(
+    pub(crate) fn contains(
         &self,
         listener: &str,
         ip: IpAddr,
@@ -76,24 +78,26 @@ impl BanSet {
         is_exempt: impl Fn() -> bool,
     ) -> bool {
         let applies = |ban: &ActiveBan| {
-            ban.listener.as_deref().is_none_or(|name| name == listener)
+            ban.listener.as_ref().is_none_or(|name| name.as_str() == listener)
                 && now() < ban.until
                 && !(ban.is_widened && is_exempt())
         };
+
+        let ip = ip.to_canonical();
         let inner = untranslated(ip);
-        self.bans_of(ip).any(applies)
-            || inner != ip.to_canonical() && self.bans_of(inner).any(applies)
+        self.bans_of(ip).any(applies) || inner != ip && self.bans_of(inner).any(applies)
     }
 
     fn bans_of(&self, ip: IpAddr) -> impl Iterator<Item = &ActiveBan> {
-        let networks = self.prefixes.iter().map(move |prefix| Network::containing(ip, *prefix));
-        let networks = networks.filter(move |network| network.contains(ip));
+        let prefixes = if ip.is_ipv4() { &self.v4_prefixes } else { &self.v6_prefixes };
+        let networks =
+            prefixes.iter().filter_map(move |prefix| Some(IpNet::new(ip, *prefix).ok()?.trunc()));
         networks
             .filter_map(|network| self.shards[shard_of(network)].get(&network))
             .flat_map(|bans| &**bans)
     }
 
-    fn replace(&mut self, network: Network, bans: Arc<[ActiveBan]>) {
+    fn replace(&mut self, network: IpNet, bans: Arc<[ActiveBan]>) {
         let shard = Arc::make_mut(&mut self.shards[shard_of(network)]);
         if bans.is_empty() {
             shard.remove(&network);
@@ -101,8 +105,12 @@ impl BanSet {
         }
 
         shard.insert(network, bans);
-        if !self.prefixes.contains(&network.prefix) {
-            self.prefixes.push(network.prefix);
+        let prefixes = match network {
+            IpNet::V4(_) => &mut self.v4_prefixes,
+            IpNet::V6(_) => &mut self.v6_prefixes,
+        };
+        if !prefixes.contains(&network.prefix_len()) {
+            prefixes.push(network.prefix_len());
         }
     }
 }
@@ -110,12 +118,18 @@ impl BanSet {
 impl Default for BanSet {
     fn default() -> Self {
         let empty = Arc::default();
-        Self { prefixes: Vec::new(), shards: vec![empty; SHARDS], changes: 0, expired: 0 }
+        Self {
+            v4_prefixes: Vec::new(),
+            v6_prefixes: Vec::new(),
+            shards: vec![empty; SHARDS],
+            changes: 0,
+            expired: 0,
+        }
     }
 }
 
-fn shard_of(network: Network) -> usize {
-    xxh3_64(&network.bits.to_ne_bytes()) as usize % SHARDS
+fn shard_of(network: IpNet) -> usize {
+    xxh3_64(&address_bits(network).to_ne_bytes()) as usize % SHARDS
 }
 
 #[cfg(test)]
@@ -125,10 +139,12 @@ mod tests {
     use evenkeel_types::SplitMix64;
 
     use super::*;
-    use crate::{BanKey, MAX_BANS};
+    use crate::ban::BanKey;
+    use crate::network::client_network;
+    use crate::table::MAX_BANS;
 
     fn key(number: u64) -> BanKey {
-        let network = Network::of_client(Ipv4Addr::from_bits(number as u32).into());
+        let network = client_network(Ipv4Addr::from_bits(number as u32).into());
         BanKey { network, listener: None, is_shared: true }
     }
 
@@ -160,7 +176,7 @@ mod tests {
             set = set.updated(&table, now);
 
             for key in (0..16).map(key) {
-                let is_banned = set.contains("web", key.network.address(), || now, || false);
+                let is_banned = set.contains("web", key.network.addr(), || now, || false);
                 assert_eq!(is_banned, table.is_active(&key, now), "{now:?} {key:?}");
             }
         }

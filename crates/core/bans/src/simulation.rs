@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use evenkeel_types::SplitMix64;
 
-use crate::{BanKey, BanSet, BanTable};
+use crate::ban::BanKey;
+use crate::set::BanSet;
+use crate::table::BanTable;
 
 #[test]
 fn bans_converge_in_any_order_and_a_lifted_one_stays_lifted() {
     let exchange = |tables: &mut [BanTable], from: usize, to: usize, now| {
-        for line in tables[from].lines(0, false, now) {
-            tables[to].merge(&line, now);
+        for record in tables[from].shared_records(0, now) {
+            tables[to].merge(record.to_string().parse().unwrap(), now);
         }
     };
     for seed in 0..200 {
@@ -20,7 +22,7 @@ fn bans_converge_in_any_order_and_a_lifted_one_stays_lifted() {
         for second in 0..40 {
             let (now, node) = (Duration::from_secs(second), below(3) as usize);
             let key = BanKey {
-                network: format!("192.0.2.{}", below(3)).parse().unwrap(),
+                network: format!("192.0.2.{}/32", below(3)).parse().unwrap(),
                 listener: None,
                 is_shared: true,
             };
@@ -49,7 +51,7 @@ fn bans_converge_in_any_order_and_a_lifted_one_stays_lifted() {
     let (mut tables, second) = ([1, 2].map(BanTable::new), Duration::from_secs(1));
     let key = BanKey {
         network: "192.0.2.0/24".parse().unwrap(),
-        listener: Some("web".to_owned()),
+        listener: Some("web".parse().unwrap()),
         is_shared: true,
     };
     let is_banned = |table: &BanTable, listener, now| {
@@ -75,7 +77,7 @@ fn bans_converge_in_any_order_and_a_lifted_one_stays_lifted() {
     restarted.advance(1_000);
     restarted.set(key, 90 * second, None);
     assert!(
-        tables[1].merge(&restarted.lines(0, false, second)[0], second)
+        tables[1].merge(restarted.shared_records(0, second).remove(0), second)
             && tables[1].expire(90 * second)
             && tables[1].is_empty()
     );

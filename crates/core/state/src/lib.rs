@@ -32,7 +32,6 @@ mod tests;
 mod upgrade_state;
 mod worker;
 
-pub use access::bans::{BanRequest, Bans};
 pub use access::jwt::{KeySet, TokenVerifier, VerifiedToken};
 pub use access::key_refresh::{KeyFetch, KeyRefresh, KeyRefresher};
 pub use access::limits::{ConcurrencyLimit, ConcurrencyPermit, RateLimiter, rate_limit_seed};

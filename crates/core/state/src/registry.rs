@@ -6,11 +6,13 @@
 //! control plane calls it; the proxies never wait for its lock.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use evenkeel_auth::jwt::VerifyingKeys;
+use evenkeel_bans::{Bans, Clock};
 use evenkeel_config::contribution::{Contribution, Contributions, Rejection};
 use evenkeel_config::edit::TargetEdit;
 use evenkeel_config::{Change, Config, ExpiryWarning, ServicePort};
@@ -19,12 +21,11 @@ use evenkeel_tls::TokenKey;
 use evenkeel_types::{AgentId, PoolName, Reason, TargetAddr, TargetId};
 use tokio::sync::{Notify, mpsc, watch};
 
-use crate::access::bans::Bans;
 use crate::access::jwt::KeySet;
 use crate::access::sharing::Sharing;
 use crate::certificates::CertificateRenewal;
 use crate::certificates::automatic::AutomaticCertificates;
-use crate::clock::uptime;
+use crate::clock::{unix_time, uptime};
 use crate::cluster::nodes::ClusterState;
 use crate::cluster::tunnels::TunnelRegistry;
 use crate::cluster::vrrp::VirtualRouters;
@@ -107,7 +108,7 @@ impl Registry {
             metric_history: std::sync::Mutex::default(),
             recorder: Arc::new(FlightRecorder::new()),
             automatic_certificates: Arc::default(),
-            bans: Arc::default(),
+            bans: Arc::new(Bans::new(RandomState::new().hash_one(()), Clock { uptime, unix_time })),
             sharing: Arc::new(Sharing::new(workers)),
             changes: watch::channel(0).0,
             signals: Mutex::new(Some(received)),

@@ -108,7 +108,7 @@ impl Registry {
             records.push(format!("adaptive\n{}\n{}", pool.name(), pool.live.adaptive_limit()));
         }
         records.extend(budgets::export(&snapshot, uptime()));
-        records.extend(bans::export(self.bans(), uptime()));
+        records.extend(bans::export(self.bans()));
         records
     }
 
@@ -173,7 +173,7 @@ impl Registry {
         // After the replay of health states, which it corrects.
         self.resume_members(&members::parse(&records));
         budgets::inherit(&snapshot, &records, uptime());
-        bans::inherit(self.bans(), &records, uptime());
+        bans::inherit(self.bans(), &records);
         totals::inherit(self, &records);
         self.expect_agents(&endpoints);
         // Only now do the pools of endpoints exist.

@@ -8,11 +8,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_bans::{Bans, Offender};
 use evenkeel_config::Config;
 use evenkeel_rate_limit::RateLimitKey;
 use evenkeel_types::{ClientAddr, ListenerName, PoolName, Reason, SplitMix64, WorkerId};
 
-use crate::access::bans::{BanRequest, Bans};
 use crate::access::jwt::{TokenVerifier, VerifiedToken, WorkerTokenCache};
 use crate::access::limits::RateLimiter;
 use crate::access::sharing::Sharing;
@@ -200,7 +200,7 @@ impl Worker {
         }
         let (key, now) = (offences.keys().of_address(client), uptime());
         if self.take_from(offences, key, now).is_err() || offences.left(key, now).is_err() {
-            self.bans.request(BanRequest {
+            self.bans.report(Offender {
                 listener: listener.name.clone(),
                 rule: Arc::clone(rule),
                 client,

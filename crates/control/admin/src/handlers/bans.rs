@@ -6,9 +6,8 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::{Extension, Json};
 use evenkeel_admin_api::{Ban, NewBan};
-use evenkeel_bans::{BanKey, MAX_BANS, Network};
-use evenkeel_state::uptime;
-use evenkeel_types::Reason;
+use evenkeel_bans::{BanKey, NetworkError, display_network, parse_network};
+use evenkeel_types::{ListenerName, Reason};
 use serde::Deserialize;
 
 use crate::app::{ApiResult, AppState, PeerInfo, SharedState};
@@ -21,7 +20,7 @@ const DURATION_RANGE_S: RangeInclusive<u64> = 1..=365 * 24 * 3600;
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/bans", operation_id = "bans", tag = "traffic",
     responses((status = 200, body = Vec<Ban>))))]
 pub(crate) async fn list(State(app): SharedState, _: EmptyQuery) -> Json<Vec<Ban>> {
-    Json(active(&app, |_| true))
+    Json(app.registry.bans().active(|_| true).into_iter().map(view).collect())
 }
 
 /// Bans a network, on all nodes. Its new connections and requests are rejected.
@@ -39,36 +38,22 @@ pub(crate) async fn add(
     JsonObject(body): JsonObject<NewBan>,
 ) -> ApiResult<Json<Ban>> {
     let NewBan { network, listener, expires_in_s } = body;
-    let network = parse(&network)?;
+    let network = parse_network(&network)?;
     if !DURATION_RANGE_S.contains(&expires_in_s) {
         return Err(bad_input("a ban must last from 1s to 365d").at("expires_in_s"));
     }
-    if let Some(name) =
-        listener.as_ref().filter(|name| app.registry.snapshot().config.listener(name).is_none())
-    {
-        return Err(
-            ApiRejection::not_found(format!("there is no listener {name:?}")).at("listener")
-        );
-    }
+    let name = listener.as_deref().map(|name| listener_name(&app, name)).transpose()?;
+
     let bans = app.registry.bans();
-    let has_room = bans.table().set(
-        BanKey { network, listener: listener.clone(), is_shared: true },
-        uptime() + Duration::from_secs(expires_in_s),
-        None,
-    );
+    let key = BanKey { network, listener: name, is_shared: true };
+    let added = bans.add(key, Duration::from_secs(expires_in_s));
     bans.publish();
-    let full = || {
-        ApiRejection::new(Reason::Conflict, format!("there are {MAX_BANS} bans already"))
-            .at("network")
-    };
-    app.record(&peer, "add-ban", &network.to_string(), has_room.then_some(()).ok_or_else(full))?;
-    Ok(Json(Ban {
-        network: network.to_string(),
-        listener,
-        expires_in_s,
-        reason: None,
-        shared: true,
-    }))
+
+    let network = display_network(network).to_string();
+    let result =
+        added.map_err(|full| ApiRejection::new(Reason::Conflict, full.to_string()).at("network"));
+    app.record(&peer, "add-ban", &network, result)?;
+    Ok(Json(Ban { network, listener, expires_in_s, reason: None, shared: true }))
 }
 
 #[derive(Deserialize)]
@@ -95,53 +80,56 @@ pub(crate) async fn remove(
     QueryParams(query): QueryParams<RemoveBanQuery>,
     _: EmptyBody,
 ) -> ApiResult<Json<Vec<Ban>>> {
-    let network = parse(&query.network)?;
-    let bans = app.registry.bans();
-    let mut lifted: Vec<Ban> = bans.table().active_of(network, uptime()).map(view).collect();
-    lifted.retain(|ban| query.listener.is_none() || ban.listener == query.listener);
-    for ban in &lifted {
-        bans.table().set(
-            BanKey { network, listener: ban.listener.clone(), is_shared: ban.shared },
-            Duration::ZERO,
-            None,
-        );
-    }
-    bans.publish();
-    let result = if lifted.is_empty() {
-        let other = active(&app, |key| key.network.contains(network.address())).pop();
-        let hint = other.map(|ban| {
-            format!(
-                "; there is one of {} on {}",
-                ban.network,
-                ban.listener.as_deref().unwrap_or("all listeners")
-            )
-        });
-        Err(ApiRejection::not_found(format!(
-            "there is no such ban of {network}{}",
-            hint.unwrap_or_default()
-        ))
-        .at("network"))
-    } else {
-        Ok(Json(lifted))
+    let network = parse_network(&query.network)?;
+    let is_selected = |key: &BanKey| {
+        let listener = key.listener.as_ref().map(ListenerName::as_str);
+        query.listener.is_none() || listener == query.listener.as_deref()
     };
-    app.record(&peer, "remove-ban", &network.to_string(), result)
+
+    let bans = app.registry.bans();
+    let lifted = bans.lift(network, is_selected);
+    bans.publish();
+
+    let subject = display_network(network).to_string();
+    let result = if lifted.is_empty() {
+        let enclosing = bans.active(|key| key.network.contains(&network.addr())).pop();
+        Err(no_such_ban(&subject, enclosing.map(view)))
+    } else {
+        Ok(Json(lifted.into_iter().map(view).collect()))
+    };
+    app.record(&peer, "remove-ban", &subject, result)
 }
 
-fn parse(network: &str) -> ApiResult<Network> {
-    network.parse().map_err(|message: String| bad_input(message).at("network"))
+impl From<NetworkError> for ApiRejection {
+    fn from(error: NetworkError) -> Self {
+        bad_input(error.to_string()).at("network")
+    }
 }
 
-fn active(app: &AppState, is_wanted: impl Fn(&BanKey) -> bool) -> Vec<Ban> {
-    let table = app.registry.bans().table();
-    table.active(uptime()).filter(|(key, _)| is_wanted(key)).map(view).collect()
+fn listener_name(app: &AppState, name: &str) -> ApiResult<ListenerName> {
+    match app.registry.snapshot().config.listener(name) {
+        Some(listener) => Ok(listener.name.clone()),
+        None => {
+            Err(ApiRejection::not_found(format!("there is no listener {name:?}")).at("listener"))
+        }
+    }
 }
 
-fn view((key, ban): (&BanKey, &evenkeel_bans::Ban)) -> Ban {
+fn no_such_ban(network: &str, enclosing: Option<Ban>) -> ApiRejection {
+    let mut message = format!("there is no such ban of {network}");
+    if let Some(ban) = enclosing {
+        let listener = ban.listener.as_deref().unwrap_or("all listeners");
+        message += &format!("; there is one of {} on {listener}", ban.network);
+    }
+    ApiRejection::not_found(message).at("network")
+}
+
+fn view(ban: evenkeel_bans::Ban) -> Ban {
     Ban {
-        network: key.network.to_string(),
-        listener: key.listener.clone(),
-        expires_in_s: ban.until.saturating_sub(uptime()).as_secs() + 1,
-        reason: ban.cause.clone(),
-        shared: key.is_shared,
+        network: display_network(ban.key.network).to_string(),
+        listener: ban.key.listener.map(|name| name.to_string()),
+        expires_in_s: ban.remaining.as_secs() + 1,
+        reason: ban.cause.map(|cause| cause.to_string()),
+        shared: ban.key.is_shared,
     }
 }

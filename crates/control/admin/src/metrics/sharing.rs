@@ -2,15 +2,15 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use evenkeel_state::{Registry, uptime};
+use evenkeel_state::Registry;
 use evenkeel_telemetry::metrics::{MetricSink, MetricType};
 
 pub(super) fn collect(sink: &mut dyn MetricSink, registry: &Registry) {
     let (bans, sharing) = (registry.bans(), registry.sharing());
-    let active = bans.table().active(uptime()).count();
+    let active = bans.active_count();
     sink.single("evenkeel_bans", MetricType::Gauge, "Bans in force.", active);
     let help = "Clients that this node has banned for their offences.";
-    sink.single("evenkeel_bans_automatic_total", MetricType::Counter, help, bans.automatic.read());
+    sink.single("evenkeel_bans_automatic_total", MetricType::Counter, help, bans.automatic_total());
     let [connected, expected] = sharing.peers.each_ref().map(|count| count.load(Relaxed));
     let help = "Nodes that share certificates, limits and bans with this one now.";
     sink.single("evenkeel_peers_connected", MetricType::Gauge, help, connected);

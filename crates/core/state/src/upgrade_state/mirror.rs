@@ -8,7 +8,6 @@ use evenkeel_config::edit::{AdminState, TargetEdit};
 use evenkeel_config::{Config, Target};
 use evenkeel_types::{TargetAddr, Weight};
 
-use crate::clock::uptime;
 use crate::pools::pool::{Pool, PoolEdit};
 use crate::pools::target::TargetOrigin;
 use crate::registry::Registry;
@@ -96,15 +95,6 @@ impl Registry {
     pub fn mirror_config(&self, config: Config) {
         // Only commands about a single target can fail.
         let _ = self.change(Command::Apply(Arc::new(config)), ChangeOrigin::Operator);
-    }
-
-    /// Applies entries of the serving process's ban table.
-    pub fn mirror_bans(&self, entries: &[String]) {
-        let now = uptime();
-        for entry in entries {
-            self.bans().table().merge(entry, now);
-        }
-        self.bans().publish();
     }
 
     /// The changes fail only for a target that has just gone.

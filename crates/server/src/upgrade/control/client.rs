@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use evenkeel_admin::ConnectionSelector;
 use evenkeel_admin_api::{Connection, OldProcess};
+use evenkeel_bans::{BanRecord, ChangeCursor};
 use evenkeel_config::{Config, to_toml};
 use evenkeel_net::FdChannel;
-use evenkeel_state::{Registry, SharingStage, Usage, uptime};
+use evenkeel_state::{Registry, SharingStage, Usage};
 use evenkeel_telemetry::log::ProcessLog;
 use evenkeel_tunnel_server::OldAgentChecker;
 use tokio::sync::oneshot;
@@ -69,7 +70,7 @@ struct Known {
     usage: Usage,
     generation: u64,
     config: Option<Arc<Config>>,
-    ban_changes: u64,
+    bans: ChangeCursor,
     log_filter: Option<String>,
 }
 
@@ -348,13 +349,13 @@ impl Peer {
     }
 
     async fn send_bans(&self, registry: &Registry) -> Result<(), Unresponsive> {
-        let known = lock(&self.known).ban_changes;
-        let changes = registry.bans().table().changes();
-        if known != changes {
-            let entries = registry.bans().table().lines(known, true, uptime());
-            self.request(BANS, entries).await?;
-            lock(&self.known).ban_changes = changes;
+        let mut cursor = lock(&self.known).bans;
+        let records = registry.bans().records(&mut cursor);
+        if !records.is_empty() {
+            self.request(BANS, records.iter().map(BanRecord::to_string).collect()).await?;
         }
+
+        lock(&self.known).bans = cursor;
         Ok(())
     }
 

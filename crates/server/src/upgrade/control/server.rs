@@ -55,7 +55,10 @@ async fn respond(balancer: Arc<Balancer>, request: Batch) -> Vec<String> {
         [GRANT, ..] => registry.apply_grants(records),
         [MIRROR, ..] if new_process.is_some() => registry.mirror_changes(records),
         [CONFIG, ..] if new_process.is_some() => routes::follow(&balancer, records.to_vec()).await,
-        [BANS, ..] => registry.mirror_bans(records),
+        [BANS, ..] => {
+            registry.bans().merge(records.iter().filter_map(|line| line.parse().ok()));
+            registry.bans().publish();
+        }
         [LIST, limit, ..] => return list(registry, limit.parse().unwrap_or(0)),
         [CLOSE, id, listener, pool, target, ..] => {
             return vec![close(registry, [id, listener, pool, target]).to_string()];
