@@ -11,11 +11,12 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use crossbeam_utils::CachePadded;
 use crossbeam_utils::atomic::AtomicCell;
 use evenkeel_types::{ClientAddr, HandoverRecord, IdMap, ListenerName, TargetId, WorkerId};
 
 use crate::connections::proxy_header::ProxyHeaderInfo;
-use crate::counters::{ByteMeter, CachePadded, Counter};
+use crate::counters::{ByteMeter, Counter};
 
 pub use flows::{FlowCommand, FlowReport, FlowRequest, FlowTables};
 

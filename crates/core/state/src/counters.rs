@@ -7,7 +7,6 @@
 mod by_name;
 mod distribution;
 
-use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use evenkeel_config::Cipher;
@@ -16,18 +15,6 @@ use evenkeel_types::Reason;
 pub(crate) use by_name::{CounterVisitor, NamedCounters, numbered};
 pub use distribution::Distribution;
 use distribution::DistributionCounters;
-
-/// Keeps its content on its own cache lines. 128 bytes, since CPUs prefetch lines in pairs.
-#[derive(Debug, Default)]
-#[repr(align(128))]
-pub struct CachePadded<T>(pub T);
-
-impl<T> Deref for CachePadded<T> {
-    type Target = T;
-    fn deref(&self) -> &T {
-        &self.0
-    }
-}
 
 /// A counter that only its owning worker increases.
 #[derive(Debug, Default)]

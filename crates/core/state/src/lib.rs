@@ -65,7 +65,7 @@ pub use connections::{
 };
 pub use connections::{FlowCommand, FlowReport, FlowRequest, FlowTables};
 pub use counters::{
-    BUCKET_LIMITS_US, ByteMeter, CachePadded, Counter, Distribution, HandshakeCounters, Histogram,
+    BUCKET_LIMITS_US, ByteMeter, Counter, Distribution, HandshakeCounters, Histogram,
     ListenerCounters, ReasonCounters, TargetCounters, TargetTotals,
 };
 pub use evenkeel_config::edit::{AdminState, TargetEdit};

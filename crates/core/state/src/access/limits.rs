@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use crossbeam_utils::CachePadded;
 use evenkeel_config::{ClientKey, RateLimit};
 use evenkeel_rate_limit::{BudgetTable, GcraClock, KeyHasher, Quota, RateLimitKey, UsedBudget};
 
 use crate::access::sharing::SharedSeed;
 use crate::atomic::AtomicU32;
-use crate::counters::CachePadded;
 
 /// The secret seed of the keys of all rate limits in this process. The first call decides it:
 /// budgets from the old process of an upgrade are valid only with its seed, `inherited`.

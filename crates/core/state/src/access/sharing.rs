@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{LazyLock, OnceLock};
 
+use crossbeam_utils::CachePadded;
 use evenkeel_rate_limit::RateLimitKey;
 use evenkeel_types::WorkerId;
 
 use crate::clock::unix_time;
-use crate::counters::CachePadded;
 
 /// At 300,000 requests per second, a worker fills it in two rounds.
 const RING_CAPACITY: usize = 1 << 15;

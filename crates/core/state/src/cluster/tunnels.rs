@@ -7,13 +7,14 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
+use crossbeam_utils::CachePadded;
 use evenkeel_types::{
     AgentId, ClientAddr, NodeName, PoolName, Reason, TargetName, Weight, WorkerId,
 };
 use tokio::sync::mpsc;
 
 use super::old_agents::OldAgents;
-use crate::counters::{CachePadded, Histogram, TargetTotals};
+use crate::counters::{Histogram, TargetTotals};
 
 /// One connection of an agent to this process.
 #[derive(Debug)]

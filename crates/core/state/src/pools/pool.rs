@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, SeqCst};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use crossbeam_utils::CachePadded;
 use evenkeel_balance::{Table, TargetIndex};
 use evenkeel_config::edit::AdminState;
 use evenkeel_health::{AdaptiveLimit, Outcome, RetryBudget};
@@ -13,7 +14,7 @@ use evenkeel_types::{IdMap, PoolName, Reason, TargetAddr, TargetId, WorkerId};
 use tokio::sync::{Notify, mpsc};
 
 use crate::atomic::{AtomicU32, AtomicU64};
-use crate::counters::{CachePadded, Counter, PoolCounters};
+use crate::counters::{Counter, PoolCounters};
 use crate::pools::affinity_cookies::AffinityCookies;
 use crate::pools::affinity_table::AffinityTables;
 use crate::pools::request_errors::RequestErrors;

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwapOption;
+use crossbeam_utils::CachePadded;
 use evenkeel_balance::ResponseHistory;
 use evenkeel_config::edit::AdminState;
 use evenkeel_health::{Activity, HealthState};
@@ -13,7 +14,7 @@ use evenkeel_tls::TlsConnector;
 use evenkeel_types::{Destination, Reason, TargetAddr, TargetId, TargetName, Weight, WorkerId};
 
 use crate::atomic::AtomicU32;
-use crate::counters::{CachePadded, Counter, TargetCounters, TargetTotals, in_flight};
+use crate::counters::{Counter, TargetCounters, TargetTotals, in_flight};
 use crate::pools::down_signal::DownSignal;
 use crate::pools::shared_limit::SharedLimit;
 use crate::pools::timeout_history::TimeoutHistory;
@@ -415,7 +416,7 @@ impl TargetLive {
     pub(crate) fn worker_counters(&self) -> impl Iterator<Item = &TargetCounters> {
         self.worker_counters
             .iter()
-            .map(|counters| &counters.0)
+            .map(|counters| &**counters)
             .chain(self.inherited.get().map(Box::as_ref))
     }
 

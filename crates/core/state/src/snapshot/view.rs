@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use crossbeam_utils::CachePadded;
 use evenkeel_config::contribution::Rejection;
 use evenkeel_config::{Config, ExpiryWarning, Percentage};
 use evenkeel_route::RouteTable;
@@ -17,7 +18,7 @@ use evenkeel_types::{ListenerName, PoolName, WorkerId};
 
 use crate::access::jwt::KeySet;
 use crate::certificates::{CertificateStore, ListenerCertificates};
-use crate::counters::{CachePadded, ListenerCounters};
+use crate::counters::ListenerCounters;
 use crate::pools::affinity_table::AffinityTables;
 use crate::pools::pool::Pool;
 use crate::select::dns_selection::DnsPools;
@@ -230,7 +231,7 @@ impl ListenerLive {
     pub fn worker_counters(&self) -> impl Iterator<Item = &ListenerCounters> {
         self.worker_counters
             .iter()
-            .map(|counters| &counters.0)
+            .map(|counters| &**counters)
             .chain(self.inherited.get().map(Box::as_ref))
     }
 
@@ -304,7 +305,7 @@ impl SnapshotHolder {
         first.wake_waiters();
         let flags =
             HotFlags { generation: AtomicU64::new(first.generation), ..HotFlags::default() };
-        Self { current: ArcSwap::new(first), flags: CachePadded(flags) }
+        Self { current: ArcSwap::new(first), flags: CachePadded::new(flags) }
     }
 
     pub(crate) fn swap(&self, next: Arc<Snapshot>) {

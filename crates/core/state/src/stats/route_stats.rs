@@ -3,12 +3,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use crossbeam_utils::CachePadded;
 use evenkeel_config::Route;
 use evenkeel_types::WorkerId;
 
-use crate::counters::{
-    CachePadded, Counter, CounterVisitor, Histogram, NamedCounters, TargetTotals, numbered,
-};
+use crate::counters::{Counter, CounterVisitor, Histogram, NamedCounters, TargetTotals, numbered};
 
 /// How many routes of a listener have stats of their own. Each takes 384 bytes per worker, up to
 /// 8.5 KiB more once it is used, and 29 metric series.
@@ -91,7 +90,7 @@ impl RouteStats {
     pub(crate) fn export(&self) -> impl Iterator<Item = (&str, String)> {
         self.rows.iter().filter_map(|(label, all)| {
             let is_used = all.iter().any(|counters| counters.requests.read() > 0);
-            is_used.then(|| (&**label, RouteCounters::sums(all.iter().map(|padded| &padded.0))))
+            is_used.then(|| (&**label, RouteCounters::sums(all.iter().map(|padded| &**padded))))
         })
     }
 
@@ -99,7 +98,7 @@ impl RouteStats {
     pub(crate) fn inherit<'s>(&self, sums: impl Fn(&str) -> Option<&'s str>) {
         for (label, all) in &self.rows {
             if let Some((inherited, sums)) = all.last().zip(sums(label)) {
-                inherited.0.set(sums);
+                inherited.set(sums);
             }
         }
     }

@@ -215,7 +215,7 @@ fn share_pool(pool: &Pool, is_removed: bool, reports: &[Usage], grants: &mut [Ve
         let limit: &SharedLimit = target.map_or(&pool.live.shared, |target| &target.live.shared);
         // First, so that no worker takes a permit that is about to be granted.
         freed = freed.saturating_add(limit.reserve(held, wanted));
-        let own = target.map_or(&pool.live.limited.0, |target| &target.live.limited);
+        let own = target.map_or(&*pool.live.limited, |target| &target.live.limited);
         let mut used = held.saturating_add(own.load(SeqCst));
         for (demand, grants) in demands.zip(&mut *grants).filter(|(demand, _)| demand.wanted > 0) {
             let max = match target {
