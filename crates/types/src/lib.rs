@@ -2,12 +2,13 @@
 //! reasons.
 //!
 //! Owns: the product's newtypes and fixed enums with their text forms, the check for unsafe
-//! characters, the text decoder, size-limited regular expressions, and the seeded random generator
-//! that sans-I/O crates take as an argument.
+//! characters, the text decoder, size-limited regular expressions, exponential backoff, and the
+//! seeded random generator that sans-I/O crates take as an argument.
 //!
 //! Does not know: sockets, clocks, configuration files, HTTP, or any other crate here.
 
 mod addr;
+mod backoff;
 mod byte_reader;
 mod capability;
 mod content_coding;
@@ -23,6 +24,7 @@ mod text;
 mod unsafe_chars;
 
 pub use addr::{AddrError, BindAddr, ClientAddr, TargetAddr, effective_addr};
+pub use backoff::Backoff;
 pub use byte_reader::{ByteReader, Truncated};
 pub use capability::Capability;
 pub use content_coding::{CompressionLevel, ContentCoding};

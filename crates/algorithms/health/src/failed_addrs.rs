@@ -11,22 +11,25 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::Duration;
 
+use evenkeel_types::Backoff;
+
 /// How long an address is tried last after its first failure: about as long as a machine takes to
 /// restart.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(30);
 /// The maximum backoff. When it expires, one dial tests whether the address works again.
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
+const BACKOFF: Backoff = Backoff::doubling(INITIAL_BACKOFF, MAX_BACKOFF);
 /// The maximum number of addresses remembered.
 const MAX_ENTRIES: usize = 4096;
 
 /// Remembers which addresses, or other keys that the caller dials, have failed.
 #[derive(Debug)]
 pub struct FailedAddrs<K> {
-    backoffs: HashMap<K, Backoff>,
+    backoffs: HashMap<K, BackoffState>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Backoff {
+struct BackoffState {
     until: Duration,
     pause: Duration,
 }
@@ -47,7 +50,7 @@ impl<K: Eq + Hash> FailedAddrs<K> {
     pub fn record_failure(&mut self, key: K, now: Duration) {
         if let Some(backoff) = self.backoffs.get_mut(&key) {
             if backoff.until <= now {
-                backoff.pause = (backoff.pause * 2).min(MAX_BACKOFF);
+                backoff.pause = BACKOFF.after(backoff.pause);
                 backoff.until = now.saturating_add(backoff.pause);
             }
             return;
@@ -59,7 +62,7 @@ impl<K: Eq + Hash> FailedAddrs<K> {
         if self.backoffs.len() < MAX_ENTRIES {
             self.backoffs.insert(
                 key,
-                Backoff { until: now.saturating_add(INITIAL_BACKOFF), pause: INITIAL_BACKOFF },
+                BackoffState { until: now.saturating_add(INITIAL_BACKOFF), pause: INITIAL_BACKOFF },
             );
         }
     }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use evenkeel_types::Backoff;
+
 /// The maximum delay of a target's first probe: short enough to learn health quickly at start-up,
 /// but spread so that probes do not all start at once.
 pub const MAX_FIRST_PROBE_DELAY: Duration = Duration::from_millis(100);
@@ -23,8 +25,8 @@ pub fn first_probe_delay(interval: Duration, random: u64) -> Duration {
 /// each retry, and is capped at ten times `base`. `random` picks uniformly below it ("full
 /// jitter"), so clients that failed together do not retry together.
 pub fn retry_delay(base: Duration, nth: u32, random: u64) -> Duration {
-    let doubled = base.saturating_mul(1 << nth.saturating_sub(1).min(4));
-    random_fraction(doubled.min(base.saturating_mul(10)), random)
+    let backoff = Backoff::doubling(base, base.saturating_mul(10));
+    random_fraction(backoff.delay(nth.saturating_sub(1)), random)
 }
 
 /// `random` / 2^64 of `whole`, rounded down.

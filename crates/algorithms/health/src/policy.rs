@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evenkeel_types::Reason;
+use evenkeel_types::{Backoff, Reason};
 
 /// A pool's health checking policy. If no part is set, every target is up.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl PassivePolicy {
 
     /// The length of a target's nth ejection, counted from 1.
     pub(crate) fn ejection_length(&self, repetition: u32) -> Duration {
-        doubled(self.eject_for, repetition).min(self.max_eject_for)
+        Backoff::doubling(self.eject_for, self.max_eject_for).delay(repetition.saturating_sub(1))
     }
 }
 
@@ -104,13 +104,8 @@ impl BreakerPolicy {
     }
 
     pub(crate) fn opening_length(&self, repetition: u32) -> Duration {
-        doubled(self.open_for, repetition).min(self.max_open_for)
+        Backoff::doubling(self.open_for, self.max_open_for).delay(repetition.saturating_sub(1))
     }
-}
-
-/// Doubled with each repetition, counted from 1.
-fn doubled(time: Duration, repetition: u32) -> Duration {
-    time.saturating_mul(1 << repetition.saturating_sub(1).min(31))
 }
 
 #[cfg(test)]

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use evenkeel_config::{BoxError, VirtualRouter};
 use evenkeel_state::RouterRole;
+use evenkeel_types::Backoff;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 /// How long `on_change` may take: the APIs of clouds need several seconds.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(60);
-/// The first pause before it is run again after a failure. It doubles, up to [`HOOK_TIMEOUT`].
-const HOOK_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The pauses before it is run again after a failure.
+const HOOK_BACKOFF: Backoff = Backoff::doubling(Duration::from_secs(1), HOOK_TIMEOUT);
 
 type HookFuture = Pin<Box<dyn Future<Output = Result<(), BoxError>> + Send>>;
 type ConfigReceiver = watch::Receiver<Arc<VirtualRouter>>;
@@ -60,7 +61,7 @@ impl HookRunner {
         outdated: &Notify,
     ) {
         while roles.changed().await.is_ok() {
-            let mut pause = HOOK_RETRY_DELAY;
+            let mut pause = HOOK_BACKOFF.first;
             loop {
                 let router = Arc::clone(&configs.borrow());
                 let role = *roles.borrow_and_update();
@@ -80,7 +81,7 @@ impl HookRunner {
                     router.name
                 );
                 let _ = timeout(pause, roles.changed()).await;
-                pause = (pause * 2).min(HOOK_TIMEOUT);
+                pause = HOOK_BACKOFF.after(pause);
             }
         }
     }

@@ -3,20 +3,22 @@
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
+use evenkeel_types::Backoff;
+
 const INITIAL_DELAY: Duration = Duration::from_millis(100);
 const MAX_DELAY: Duration = Duration::from_secs(15);
 
 /// Exponential backoff with full jitter, so that a thousand agents that have lost the same node do
 /// not reconnect at the same moment.
 #[derive(Debug, Default)]
-pub(crate) struct Backoff {
+pub(crate) struct ReconnectDelays {
     failures: u32,
 }
 
-impl Backoff {
+impl ReconnectDelays {
     /// The next delay. `random` provides the jitter.
     pub(crate) fn next_delay(&mut self, random: u64) -> Duration {
-        let max = (INITIAL_DELAY * 2_u32.saturating_pow(self.failures.min(16))).min(MAX_DELAY);
+        let max = Backoff::doubling(INITIAL_DELAY, MAX_DELAY).delay(self.failures);
         self.failures += 1;
         max.mul_f64((random >> 11) as f64 / (1_u64 << 53) as f64)
     }
@@ -38,7 +40,7 @@ mod tests {
 
     #[test]
     fn delays_double_up_to_a_limit_and_use_their_whole_range() {
-        let mut backoff = Backoff::default();
+        let mut backoff = ReconnectDelays::default();
         let longest: Vec<u128> =
             (0..10).map(|_| backoff.next_delay(u64::MAX).as_millis()).collect();
         assert_eq!(longest, [100, 200, 400, 800, 1600, 3200, 6400, 12800, 15000, 15000]);

@@ -12,7 +12,7 @@ use evenkeel_net::rt::{self, Either, Notify};
 use evenkeel_types::{AgentId, NodeName, TargetAddr};
 use tracing::debug;
 
-use crate::backoff::{Backoff, random};
+use crate::backoff::{ReconnectDelays, random};
 use crate::fallbacks::Fallbacks;
 use crate::register::{NodeSelector, RegisteredTunnel, register};
 use crate::remote::RemoteEndpoint;
@@ -44,7 +44,7 @@ impl Connector {
     /// the configured address, unless another node may still succeed.
     pub(crate) async fn connect(
         &self,
-        backoff: &mut Backoff,
+        backoff: &mut ReconnectDelays,
         avoids_configured: bool,
         report: impl Fn(String),
     ) -> RegisteredTunnel {
@@ -125,7 +125,7 @@ impl Connector {
 
     /// Tries the other nodes until one accepts; pending forever if there are none.
     async fn connect_to_fallback(&self, on_failure: impl Fn()) -> RegisteredTunnel {
-        let mut backoff = Backoff::default();
+        let mut backoff = ReconnectDelays::default();
         loop {
             for _ in 0..FALLBACKS_PER_ROUND {
                 let best = self.fallbacks.borrow().best();

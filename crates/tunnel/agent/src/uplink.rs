@@ -16,7 +16,7 @@ use evenkeel_tunnel_transport::Command;
 use evenkeel_types::{AgentId, NodeName, Reason, TargetAddr};
 use tracing::debug;
 
-use crate::backoff::{Backoff, random};
+use crate::backoff::{ReconnectDelays, random};
 use crate::connector::Connector;
 use crate::register::RegisteredTunnel;
 use crate::remote::RemoteEndpoint;
@@ -113,7 +113,7 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
     }
 
     async fn reconnect(self: &Rc<Self>) {
-        let mut backoff = Backoff::default();
+        let mut backoff = ReconnectDelays::default();
         let mut current = self.run(self.connect(&mut backoff, false).await);
         loop {
             if self.error.take().is_some() {
@@ -136,7 +136,7 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
     }
 
     /// Connects, for as long as it takes. If the route changes, it starts again at once.
-    async fn connect(&self, backoff: &mut Backoff, was_silent: bool) -> RegisteredTunnel {
+    async fn connect(&self, backoff: &mut ReconnectDelays, was_silent: bool) -> RegisteredTunnel {
         let report = |cause: String| {
             if self.error.replace(Some(cause.clone())).as_ref() != Some(&cause) {
                 self.runtime.report_error(Some(&cause));
@@ -157,7 +157,7 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
     async fn replace(
         self: &Rc<Self>,
         mut suspect: ActiveTunnel,
-        backoff: &mut Backoff,
+        backoff: &mut ReconnectDelays,
     ) -> ActiveTunnel {
         let since = rt::Instant::now();
         debug!(agent = %self.connector.id, "the tunnel may be broken; opening another");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use evenkeel_types::AgentId;
+use evenkeel_types::{AgentId, Backoff};
 
 use crate::cluster_load::{AcceptMode, ClusterLoad, NodeLoad};
 
@@ -14,8 +14,7 @@ const MAX_RESERVATIONS: usize = 1024;
 /// After this many unused reservations in a row, something is wrong with this node.
 const MAX_CONSECUTIVE_FAILURES: u32 = 3;
 /// The first probation; each further one is twice as long.
-const INITIAL_PROBATION: Duration = Duration::from_secs(30);
-const MAX_PROBATION: Duration = Duration::from_secs(600);
+const PROBATION: Backoff = Backoff::doubling(Duration::from_secs(30), Duration::from_secs(600));
 /// The fraction of the cost of new agents that is still missing from the average usage after
 /// another second.
 const PENDING_COST_DECAY: f64 = 0.9;
@@ -88,7 +87,7 @@ impl Reservations {
         let counts = self.open.remove(&agent).is_some_and(|(_, cost)| cost.is_some());
         self.failures += u32::from(counts && !self.is_on_probation(now));
         if self.failures >= MAX_CONSECUTIVE_FAILURES {
-            self.probation = (self.probation * 2).clamp(INITIAL_PROBATION, MAX_PROBATION);
+            self.probation = PROBATION.after(self.probation);
             (self.failures, self.probation_ends) = (0, now + self.probation);
         }
     }

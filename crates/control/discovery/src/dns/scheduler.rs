@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_types::SplitMix64;
+use evenkeel_types::{Backoff, SplitMix64};
 use tokio::time::Instant;
 
 /// The pause after a first failure. It doubles with each further one.
@@ -123,7 +123,7 @@ impl LookupScheduler {
 /// many names that failed together are not retried together.
 pub(crate) fn retry_delay(failures_before: u32, random: u64) -> Duration {
     let longest = MAX_RETRY_DELAY * 4 / 5;
-    let pause = INITIAL_RETRY_DELAY.saturating_mul(1 << failures_before.min(10)).min(longest);
+    let pause = Backoff::doubling(INITIAL_RETRY_DELAY, longest).delay(failures_before);
     let share = u32::try_from(random >> 48).unwrap_or(0);
     pause + (pause / 4 / (1 << 16)) * share
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use evenkeel_config::HealthTls;
 use evenkeel_net::{TlsSocket, connect_tls};
 use evenkeel_tls::{TlsClient, TlsConnector};
-use evenkeel_types::{Reason, TargetAddr};
+use evenkeel_types::{Backoff, Reason, TargetAddr};
 use tokio::time::Instant;
 
 use crate::checks::http::Transport;
@@ -14,8 +14,7 @@ use crate::error::ProbeError;
 
 /// How long to do without optional TLS after it has failed. This doubles with each failure, since
 /// servers log them, and MySQL counts them against our address.
-const MIN_BACKOFF: Duration = Duration::from_secs(5);
-const MAX_BACKOFF: Duration = Duration::from_secs(60 * 60);
+const BACKOFF: Backoff = Backoff::doubling(Duration::from_secs(5), Duration::from_secs(60 * 60));
 
 /// The TLS settings of one check of one target, and whether TLS has worked there.
 #[derive(Debug)]
@@ -83,7 +82,7 @@ impl StartTls {
     pub(crate) fn avoid(&self) {
         if !self.is_required {
             let mut fallback = self.fallback();
-            fallback.backoff = (fallback.backoff * 2).clamp(MIN_BACKOFF, MAX_BACKOFF);
+            fallback.backoff = BACKOFF.after(fallback.backoff);
             fallback.plain_until = Some(Instant::now() + fallback.backoff);
             fallback.has_switched = true;
         }

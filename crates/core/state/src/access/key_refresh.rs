@@ -9,6 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use evenkeel_balance::hash_bytes;
+use evenkeel_types::Backoff;
 use tokio::sync::{Notify, watch};
 
 use crate::clock::uptime;
@@ -78,12 +79,12 @@ struct Schedule {
     begun: u64,
     ended: u64,
     /// For new ids, and for those in `requested_ids`.
-    backoffs: [Backoff; 2],
+    backoffs: [BackoffState; 2],
     requested_ids: VecDeque<u64>,
 }
 
 #[derive(Debug, Default)]
-struct Backoff {
+struct BackoffState {
     until: Duration,
     /// Consecutive requested fetches without new keys.
     misses: u32,
@@ -196,8 +197,8 @@ impl Schedule {
         for backoff in &mut self.backoffs {
             // A fetch for the other kind of id does not prolong a pause.
             if std::mem::take(&mut backoff.is_requested) && backoff.until <= now {
-                let pause = MIN_PAUSE * (1 << backoff.misses.min(5));
-                backoff.until = now + pause.min(self.max_pause);
+                let pause = Backoff::doubling(MIN_PAUSE, self.max_pause).delay(backoff.misses);
+                backoff.until = now + pause;
                 backoff.misses = backoff.misses.saturating_add(1);
             }
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use evenkeel_config::edit::AdminState;
 use evenkeel_config::{AffinitySource, Pool, Target};
-use evenkeel_types::{PoolName, TargetAddr};
+use evenkeel_types::{Backoff, PoolName, TargetAddr};
 
 use super::{PoolState, RoutingState, TargetState};
 use crate::pools::target::TargetOrigin;
@@ -120,7 +120,8 @@ impl RoutingState {
             leaving.retain(|target| state.has_in_flight(target));
             let is_changed = leaving.len() != before;
             state.discovered.leaving = leaving;
-            let pause = (state.discovered.next_check.1 * 2).min(MAX_DRAIN_CHECK_INTERVAL);
+            let backoff = Backoff::doubling(FIRST_DRAIN_CHECK_DELAY, MAX_DRAIN_CHECK_INTERVAL);
+            let pause = backoff.after(state.discovered.next_check.1);
             state.discovered.next_check = (now + pause, pause);
             if is_changed {
                 self.sync_members(&mut state, now);
