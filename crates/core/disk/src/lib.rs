@@ -14,5 +14,5 @@ mod threads;
 pub use folder::Folder;
 pub use private::{PrivatePath, is_private, mark_private};
 pub use reader::{FileReader, SendFile, SharedFile};
-pub use replace::replace_file;
+pub use replace::{FileAccess, ReplaceOptions, replace_file};
 pub use threads::{DiskTask, spawn};

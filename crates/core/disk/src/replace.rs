@@ -1,25 +1,103 @@
-//! Replaces files safely, even in a folder in which others may write.
+//! Replaces files atomically, even in a folder in which others may write.
 
-use std::fs::{File, Permissions};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+/// How [`replace_file`] writes.
+#[derive(Debug, Clone, Default)]
+pub struct ReplaceOptions {
+    /// Who may read and write the new file.
+    pub access: FileAccess,
+    /// Waits until the file and its name are on the disk, so that they survive a power failure.
+    pub is_durable: bool,
+    /// The caller keeps other writers away. The temporary file then has a fixed name, so that the
+    /// next write removes one that a crash has left.
+    pub is_only_writer: bool,
+}
+
+/// The permissions of a new file.
+#[derive(Debug, Clone, Default)]
+pub enum FileAccess {
+    /// What the umask allows.
+    #[default]
+    Umask,
+    /// Mode 0600, from its creation on.
+    Owner,
+    /// These, whatever the umask.
+    Exactly(Permissions),
+}
+
 /// Replaces a file by renaming, so that readers see either the old text or the new one, never a
-/// part. A symbolic link is replaced, not followed.
+/// part. A symbolic link is replaced, not followed. This blocks.
 ///
 /// # Errors
 /// If no file can be written in its folder, or put in its place.
-pub fn replace_file(file: &Path, text: &str, permissions: Option<Permissions>) -> io::Result<()> {
-    let temp_path = file.with_extension(format!("{}.new", std::process::id()));
-    // Left over if a process with our id was killed here. Never write into it, whatever it is.
-    let _ = std::fs::remove_file(&temp_path);
-    let written = File::create_new(&temp_path).and_then(|mut out| {
-        permissions.map_or(Ok(()), |permissions| out.set_permissions(permissions))?;
-        out.write_all(text.as_bytes())?;
-        std::fs::rename(&temp_path, file)
-    });
-    if written.is_err() {
-        let _ = std::fs::remove_file(&temp_path);
+pub fn replace_file(path: &Path, text: &str, options: &ReplaceOptions) -> io::Result<()> {
+    let temporary = if options.is_only_writer {
+        path.with_added_extension("new")
+    } else {
+        path.with_extension(format!("{}.new", std::process::id()))
+    };
+
+    // Left over if a process was killed here. Never write into it, whatever it is.
+    let _ = fs::remove_file(&temporary);
+
+    let replaced = write_new(&temporary, text, options).and_then(|()| fs::rename(&temporary, path));
+    if let Err(error) = replaced {
+        let _ = fs::remove_file(&temporary);
+        return Err(error);
     }
-    written
+
+    // The new name is a change to the folder.
+    if options.is_durable {
+        File::open(path.with_file_name("."))?.sync_all()?;
+    }
+    Ok(())
+}
+
+fn write_new(path: &Path, text: &str, options: &ReplaceOptions) -> io::Result<()> {
+    let mode = match options.access {
+        FileAccess::Umask => 0o666,
+        FileAccess::Owner | FileAccess::Exactly(_) => 0o600,
+    };
+    let mut file = File::options().write(true).create_new(true).mode(mode).open(path)?;
+    if let FileAccess::Exactly(permissions) = &options.access {
+        file.set_permissions(permissions.clone())?;
+    }
+
+    file.write_all(text.as_bytes())?;
+    if options.is_durable {
+        file.sync_all()?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn a_file_gets_its_mode_and_no_temporary_file_stays() {
+        let folder = std::env::temp_dir().join(format!("evenkeel-replace-{}", std::process::id()));
+        let path = folder.join("a.json");
+        fs::create_dir_all(folder.join("taken")).unwrap();
+        fs::write(folder.join("a.json.new"), "left by a crash").unwrap();
+
+        let shared = FileAccess::Exactly(Permissions::from_mode(0o664));
+        for (access, mode) in [(shared, 0o664), (FileAccess::Owner, 0o600)] {
+            let options = ReplaceOptions { access, is_durable: true, is_only_writer: true };
+            replace_file(&path, &mode.to_string(), &options).unwrap();
+
+            assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, mode);
+            assert_eq!(fs::read_to_string(&path).unwrap(), mode.to_string());
+        }
+        replace_file(&folder.join("taken"), "", &ReplaceOptions::default()).unwrap_err();
+
+        assert_eq!(fs::read_dir(&folder).unwrap().count(), 2);
+        fs::remove_dir_all(folder).unwrap();
+    }
 }

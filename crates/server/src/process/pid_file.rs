@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use evenkeel_disk::replace_file;
+use evenkeel_disk::{ReplaceOptions, replace_file};
 
 use crate::config::loader::{read_regular, require_regular};
 use crate::config::paths::resolve_path;
@@ -66,7 +66,11 @@ impl Subsystem for PidFile {
         if let Some(WrittenFile(place)) =
             self.written.as_ref().filter(|written| check_replaceable(&written.0).is_ok())
         {
-            let _ = replace_file(place, &format!("{}\n", std::process::id()), None);
+            let _ = replace_file(
+                place,
+                &format!("{}\n", std::process::id()),
+                &ReplaceOptions::default(),
+            );
         }
     }
 
@@ -112,7 +116,7 @@ impl WrittenFile {
     /// Writes the whole file, or nothing.
     fn new(place: PathBuf) -> io::Result<Self> {
         check_replaceable(&place)?;
-        replace_file(&place, &format!("{}\n", std::process::id()), None)?;
+        replace_file(&place, &format!("{}\n", std::process::id()), &ReplaceOptions::default())?;
         Ok(Self(place))
     }
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{DiscoverySource, Target, TargetList, targets_of_json, targets_to_json};
+use evenkeel_disk::{ReplaceOptions, replace_file};
 use evenkeel_types::PoolName;
 use evenkeel_types::decode_text;
 use serde_json::Value as Json;
@@ -185,7 +186,7 @@ fn back_up_if_unusable(file: &mut WatchedFile) -> io::Result<Option<String>> {
 /// Replaces the file by renaming, so that a crash leaves the old text or the new one.
 fn replace(dir: &Path, path: &Path, text: &str) -> io::Result<()> {
     std::fs::create_dir_all(dir)?;
-    evenkeel_disk::replace_file(path, text, None)
+    replace_file(path, text, &ReplaceOptions::default())
 }
 
 #[cfg(test)]

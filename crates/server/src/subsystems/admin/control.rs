@@ -14,7 +14,7 @@ use evenkeel_config::edit::{EditError, RouteChange, RouteKeys, SavedRoute};
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{Change, Check, Config, Hints, effective_config};
 use evenkeel_config_tools::edit;
-use evenkeel_disk::replace_file;
+use evenkeel_disk::{FileAccess, ReplaceOptions, replace_file};
 use evenkeel_types::Reason;
 
 use crate::balancer::Balancer;
@@ -372,7 +372,10 @@ fn edited(text: &str, change: &SavedEdit, route: &SavedRoute) -> Result<String, 
 /// Replaces a file's content, following symbolic links.
 fn replace(file: &Path, text: &str) -> Result<(), String> {
     let permissions = std::fs::metadata(file).map(|there| there.permissions());
-    let written = permissions
-        .and_then(|permissions| replace_file(&paths::resolve_path(file)?, text, Some(permissions)));
+    let written = permissions.and_then(|permissions| {
+        let access = FileAccess::Exactly(permissions);
+        let options = ReplaceOptions { access, ..ReplaceOptions::default() };
+        replace_file(&paths::resolve_path(file)?, text, &options)
+    });
     written.map_err(|error| format!("{}: {error}", file.display()))
 }
