@@ -3,6 +3,16 @@
 //! A worker reads only with `RWF_NOWAIT`, which fails instead of waiting for the disk; a disk
 //! thread then reads for it. `sendfile` has no such flag, so a worker uses it only for a range that
 //! a disk thread has just brought into the page cache.
+//!
+//! ```text
+//!        not cached, or 1 MiB read               a chunk arrives
+//! Inline ─────────────────────────▶ OnDiskThread ───────────────▶ Buffered
+//!    ▲                                                               │
+//!    └───────────────────── the chunk is used up ────────────────────┘
+//! ```
+//!
+//! Sending is possible only in the state `Inline`, where no bytes have been read ahead. After any
+//! failure to send, the rest is read, so errors are reported in one place.
 
 use std::cell::RefCell;
 use std::fs::File;
@@ -75,8 +85,8 @@ pub enum SendFile {
 pub struct FileReader {
     shared: Rc<SharedFile>,
     left: Range<u64>,
-    reading: Option<DiskTask<Vec<u8>>>,
-    chunk: Option<Cursor<Vec<u8>>>,
+    state: ReadState,
+    /// What the worker has read itself since a disk thread last did.
     inline_bytes: usize,
     prefetching: Option<DiskTask<Prefetched>>,
     prefetched: Option<Prefetched>,
@@ -85,6 +95,15 @@ pub struct FileReader {
     may_send: Option<bool>,
 }
 
+/// Where the next bytes come from.
+#[derive(Debug)]
+enum ReadState {
+    Inline,
+    OnDiskThread(DiskTask<Vec<u8>>),
+    Buffered(Cursor<Vec<u8>>),
+}
+
+/// A range that was in the page cache at some time.
 #[derive(Debug, Clone)]
 struct Prefetched {
     range: Range<u64>,
@@ -98,8 +117,7 @@ impl FileReader {
         Self {
             shared,
             left: range,
-            reading: None,
-            chunk: None,
+            state: ReadState::Inline,
             inline_bytes: 0,
             prefetching: None,
             prefetched,
@@ -116,6 +134,7 @@ impl FileReader {
         if wanted == 0 {
             return Poll::Ready(Ok(0));
         }
+
         let read = ready!(self.poll_fill(cx, &mut space[..wanted]))?;
         self.left.start += read as u64;
         Poll::Ready(if read == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(read) })
@@ -123,59 +142,91 @@ impl FileReader {
 
     /// Sends the next bytes without copying them, if `to` is a socket without TLS.
     pub fn send_to(&mut self, cx: &mut Context<'_>, to: &Stream) -> SendFile {
-        let is_ready =
-            self.may_send == Some(true) && self.reading.is_none() && self.chunk.is_none();
-        let Some(socket) = to.socket().filter(|_| is_ready) else { return SendFile::Unavailable };
+        if self.may_send != Some(true) || !matches!(self.state, ReadState::Inline) {
+            return SendFile::Unavailable;
+        }
+        let Some(socket) = to.socket() else { return SendFile::Unavailable };
+
         // A wait for the disk would restart the write timeout of a client that does not read.
         if socket.poll_has_room(cx).is_pending() {
             return SendFile::WaitsForSocket;
         }
-        let Poll::Ready(end) = self.poll_prefetch(cx) else { return SendFile::WaitsForDisk };
-        if let (Ok(end), Ok(file)) = (end, self.shared.file()) {
-            match socket.poll_send_file(cx, file, self.left.start..end.min(self.left.end)) {
-                Poll::Pending => return SendFile::WaitsForSocket,
-                Poll::Ready(Ok(sent @ 1..)) => {
-                    self.left.start += sent as u64;
-                    to.add_bypassed(0, sent);
-                    return SendFile::Sent(sent);
-                }
-                Poll::Ready(_) => {}
+
+        let cached = match self.poll_prefetch(cx) {
+            Poll::Pending => return SendFile::WaitsForDisk,
+            Poll::Ready(Ok(end)) => self.left.start..end.min(self.left.end),
+            Poll::Ready(Err(_)) => return self.stop_sending(),
+        };
+
+        let Ok(file) = self.shared.file() else { return self.stop_sending() };
+        match socket.poll_send_file(cx, file, cached) {
+            Poll::Pending => SendFile::WaitsForSocket,
+            Poll::Ready(Ok(0) | Err(_)) => self.stop_sending(),
+            Poll::Ready(Ok(sent)) => {
+                self.left.start += sent as u64;
+                to.add_bypassed(0, sent);
+                SendFile::Sent(sent)
             }
         }
+    }
+
+    fn stop_sending(&mut self) -> SendFile {
         self.may_send = Some(false);
         SendFile::Unavailable
     }
 
     fn poll_fill(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         loop {
-            if let Some(reading) = &mut self.reading {
-                let read = ready!(Pin::new(reading).poll(cx));
-                self.reading = None;
-                self.chunk = Some(Cursor::new(read?));
-            }
-            if let Some(chunk) = &mut self.chunk {
-                let read = chunk.read(space);
-                self.chunk.take_if(|chunk| chunk.position() == chunk.get_ref().len() as u64);
-                return Poll::Ready(read);
-            }
-            let Range { start, end } = self.left;
-            let file = self.shared.file()?;
-            if self.inline_bytes < MAX_INLINE_BYTES {
-                let read = files::read_cached(file, space, start);
-                self.may_send.get_or_insert(matches!(read, Ok(_) | Err(Errno::AGAIN)));
-                // Linux 5.9 and 5.10 may also return 0 before the end of the file.
-                if let Ok(read @ 1..) = read {
-                    self.inline_bytes += read;
-                    return Poll::Ready(Ok(read));
+            match &mut self.state {
+                ReadState::Inline => match self.read_inline(space) {
+                    Some(read) => return Poll::Ready(Ok(read)),
+                    None => self.start_disk_read()?,
+                },
+                ReadState::OnDiskThread(task) => match ready!(Pin::new(task).poll(cx)) {
+                    Ok(chunk) => self.state = ReadState::Buffered(Cursor::new(chunk)),
+                    Err(error) => {
+                        self.state = ReadState::Inline;
+                        return Poll::Ready(Err(error));
+                    }
+                },
+                ReadState::Buffered(chunk) => {
+                    let read = chunk.read(space);
+                    if chunk.position() == chunk.get_ref().len() as u64 {
+                        self.state = ReadState::Inline;
+                    }
+                    return Poll::Ready(read);
                 }
             }
-            self.inline_bytes = 0;
-            let file = Arc::clone(file);
-            self.reading = Some(spawn(move || {
-                let mut chunk = vec![0; CHUNK_BYTES.min(end - start) as usize];
-                file.read_exact_at(&mut chunk, start).map(|()| chunk)
-            }));
         }
+    }
+
+    /// Reads from the page cache; `None` if a disk thread must read.
+    fn read_inline(&mut self, space: &mut [u8]) -> Option<usize> {
+        if self.inline_bytes >= MAX_INLINE_BYTES {
+            return None;
+        }
+
+        let result = files::read_cached(self.shared.file().ok()?, space, self.left.start);
+        self.may_send.get_or_insert(matches!(result, Ok(_) | Err(Errno::AGAIN)));
+
+        // Linux 5.9 and 5.10 may also return 0 before the end of the file.
+        let Ok(read @ 1..) = result else { return None };
+        self.inline_bytes += read;
+        Some(read)
+    }
+
+    fn start_disk_read(&mut self) -> io::Result<()> {
+        let file = Arc::clone(self.shared.file()?);
+        let Range { start, end } = self.left;
+        let task = spawn(move || {
+            let mut chunk = vec![0; CHUNK_BYTES.min(end - start) as usize];
+            file.read_exact_at(&mut chunk, start)?;
+            Ok(chunk)
+        });
+
+        self.inline_bytes = 0;
+        self.state = ReadState::OnDiskThread(task);
+        Ok(())
     }
 
     /// The offset up to which the next bytes are in the page cache.
@@ -187,11 +238,14 @@ impl FileReader {
         {
             return Poll::Ready(Ok(known.range.end));
         }
+
         let file = Arc::clone(self.shared.file()?);
         let range = start..end.min(start + PREFETCH_BYTES);
         let task = self.prefetching.get_or_insert_with(|| spawn(move || prefetch(&file, range)));
         let done = ready!(Pin::new(task).poll(cx));
         self.prefetching = None;
+
+        // Further requests for this file can then send at once.
         let done = self.prefetched.insert(done?);
         self.shared.last_prefetched.replace(Some(done.clone()));
         Poll::Ready(Ok(done.range.end))

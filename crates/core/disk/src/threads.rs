@@ -1,5 +1,8 @@
 //! The threads that may block on a disk. All workers share them. They are never joined, so a hung
 //! file system cannot delay an exit.
+//!
+//! A thread starts when there are more unfinished jobs than threads, so a process that serves no
+//! files has none. A full queue fails the job instead of blocking the worker.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -60,21 +63,36 @@ impl Threads {
     /// Starts another thread if all are busy.
     fn submit(&'static self, job: Job) {
         let wanted = (self.unfinished.fetch_add(1, Relaxed) + 1).min(MAX_THREADS);
+
+        // Dropping a rejected job fails its task.
         if self.queue.try_send(job).is_err() {
             self.unfinished.fetch_sub(1, Relaxed);
         }
+
         let one_more = |started| (started < wanted).then_some(started + 1);
-        if self.started.fetch_update(Relaxed, Relaxed, one_more).is_ok()
-            && std::thread::Builder::new().name("disk".into()).spawn(|| self.work()).is_err()
-        {
+        if self.started.fetch_update(Relaxed, Relaxed, one_more).is_ok() {
+            self.start_thread();
+        }
+    }
+
+    /// If that fails, the next job tries again.
+    fn start_thread(&'static self) {
+        let thread = std::thread::Builder::new().name("disk".into());
+        if thread.spawn(|| self.work()).is_err() {
             self.started.fetch_sub(1, Relaxed);
         }
+    }
+
+    /// One idle thread waits for the queue, and the others for its lock.
+    fn next_job(&self) -> Option<Job> {
+        self.jobs.lock().ok()?.recv().ok()
     }
 
     fn work(&self) {
         // Clients cause this work, so it must leave the reserved descriptors alone.
         evenkeel_net::mark_worker_thread();
-        while let Some(job) = self.jobs.lock().ok().and_then(|jobs| jobs.recv().ok()) {
+
+        while let Some(job) = self.next_job() {
             let _ = catch_unwind(AssertUnwindSafe(job));
             self.unfinished.fetch_sub(1, Relaxed);
         }
