@@ -41,7 +41,7 @@ impl LocalNode {
             Route::Sync,
             keys.clone(),
         );
-        opening.await?.run(&self.channel, || Some(keys.clone())).await
+        Ok(opening.await?.run(&self.channel, || Some(keys.clone())).await?)
     }
 }
 

@@ -1,4 +1,8 @@
 //! The subscribers, and the connection that is in use for each peer.
+//!
+//! Both nodes dial, since a firewall may allow only one direction. If both succeed, each keeps the
+//! connection that the lower ID has dialed, so they agree without a message. A newer connection of
+//! the same dialer replaces the older one, which that side has given up.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -47,7 +51,7 @@ pub struct Peer {
 pub struct PeerStream {
     /// The other side.
     pub peer: Peer,
-    /// For messages of one byte up to [`MAX_MESSAGE_BYTES`](super::MAX_MESSAGE_BYTES).
+    /// For messages of one byte up to [`MAX_MESSAGE_BYTES`](crate::MAX_MESSAGE_BYTES).
     pub sender: mpsc::Sender<Vec<u8>>,
     /// All topics wait while it is full, so reading must never wait for sending.
     pub receiver: mpsc::Receiver<Vec<u8>>,
@@ -56,7 +60,7 @@ pub struct PeerStream {
 /// This process's end of all connections.
 #[derive(Debug)]
 pub struct PeerChannel {
-    pub(super) own: Peer,
+    own: Peer,
     is_in_cluster: bool,
     subscribers: Mutex<BTreeMap<Topic, mpsc::UnboundedSender<PeerStream>>>,
     links: watch::Sender<BTreeMap<(Route, PeerId), Link>>,
@@ -72,20 +76,39 @@ struct Link {
 }
 
 /// The connection's ends of its streams, by the numbers of their topics.
-pub(super) type StreamEnds = HashMap<u8, (mpsc::Sender<Vec<u8>>, mpsc::Receiver<Vec<u8>>)>;
+#[derive(Default)]
+pub(crate) struct StreamEnds {
+    pub(crate) incoming: Incoming,
+    pub(crate) outgoing: Outgoing,
+}
+
+pub(crate) type Incoming = HashMap<u8, mpsc::Sender<Vec<u8>>>;
+/// In the order of their turns.
+pub(crate) type Outgoing = Vec<(u8, mpsc::Receiver<Vec<u8>>)>;
 
 /// Removes a link when its connection ends.
-pub(super) struct Registration<'c> {
+pub(crate) struct Registration<'c> {
     channel: &'c PeerChannel,
     /// Ready if the connection is to be closed.
-    pub(super) closed: oneshot::Receiver<()>,
+    pub(crate) closed: oneshot::Receiver<()>,
+}
+
+impl Topic {
+    fn bit(self) -> u8 {
+        1 << self as u8
+    }
 }
 
 impl PeerChannel {
     /// The channel of the process `own`.
     pub fn new(own: Peer, is_in_cluster: bool) -> Arc<Self> {
-        let (subscribers, links, expected) = Default::default();
-        Arc::new(Self { own, is_in_cluster, subscribers, links, expected })
+        Arc::new(Self {
+            own,
+            is_in_cluster,
+            subscribers: Mutex::default(),
+            links: watch::Sender::default(),
+            expected: watch::Sender::default(),
+        })
     }
 
     /// This process.
@@ -97,6 +120,8 @@ impl PeerChannel {
     pub fn subscribe(&self, topic: Topic) -> mpsc::UnboundedReceiver<PeerStream> {
         let (sender, streams) = mpsc::unbounded_channel();
         self.subscribers().insert(topic, sender);
+
+        // Topics are agreed only in the hellos.
         self.links.send_modify(|links| links.retain(|(route, _), _| !self.carries(*route, topic)));
         streams
     }
@@ -141,45 +166,62 @@ impl PeerChannel {
     }
 
     fn carries(&self, route: Route, topic: Topic) -> bool {
-        route == if topic == Topic::Affinity { Route::Sync } else { self.main_route() }
+        match topic {
+            Topic::Affinity => route == Route::Sync,
+            _ => route == self.main_route(),
+        }
     }
 
     /// The topics to offer, as bits.
-    pub(super) fn topics(&self, route: Route) -> u8 {
+    pub(crate) fn topics(&self, route: Route) -> u8 {
         let subscribers = self.subscribers();
         let offered = subscribers
             .iter()
             .filter(|(topic, to)| self.carries(route, **topic) && !to.is_closed());
-        offered.map(|(topic, _)| 1 << *topic as u8).sum()
+        offered.map(|(topic, _)| topic.bit()).sum()
     }
 
-    /// Takes a connection into use. If both sides have dialed, both keep the connection of the lower
-    /// ID, and the result is `None` for the other.
-    pub(super) fn register(
+    /// Takes a connection into use; `None` if it is not needed.
+    pub(crate) fn register(
         &self,
         route: Route,
-        peer: &Peer,
+        peer: PeerId,
         dialer: PeerId,
-        topics: u8,
-    ) -> Option<(Registration<'_>, StreamEnds)> {
-        let key = (route, peer.id);
-        if peer.id == self.own.id
-            || self.links.borrow().get(&key).is_some_and(|link| link.dialer < dialer)
-        {
+    ) -> Option<Registration<'_>> {
+        // A list of peers may include this node.
+        if peer == self.own.id {
             return None;
         }
+
+        let key = (route, peer);
+        let has_preferred = self.links.borrow().get(&key).is_some_and(|link| link.dialer < dialer);
+        if has_preferred {
+            return None;
+        }
+
         let (guard, closed) = oneshot::channel();
         self.links.send_modify(|links| drop(links.insert(key, Link { dialer, guard })));
-        let mut ends = StreamEnds::new();
-        for (topic, subscriber) in
-            self.subscribers().iter().filter(|(topic, _)| topics & (1 << **topic as u8) != 0)
-        {
-            let [(sender, outgoing), (incoming, receiver)] =
-                [(); 2].map(|()| mpsc::channel(QUEUE_CAPACITY));
-            let _ = subscriber.send(PeerStream { peer: peer.clone(), sender, receiver });
-            ends.insert(*topic as u8, (incoming, outgoing));
+        Some(Registration { channel: self, closed })
+    }
+
+    /// Gives the subscriber of each of these topics a stream to the peer.
+    pub(crate) fn open_streams(&self, peer: &Peer, topics: u8) -> StreamEnds {
+        let mut ends = StreamEnds::default();
+        for (&topic, subscriber) in self.subscribers().iter() {
+            if topics & topic.bit() == 0 {
+                continue;
+            }
+
+            let (sender, outgoing) = mpsc::channel(QUEUE_CAPACITY);
+            let (incoming, receiver) = mpsc::channel(QUEUE_CAPACITY);
+            ends.incoming.insert(topic as u8, incoming);
+            ends.outgoing.push((topic as u8, outgoing));
+
+            // If the subscriber has left, dropping the stream ends the topic.
+            let stream = PeerStream { peer: peer.clone(), sender, receiver };
+            let _ = subscriber.send(stream);
         }
-        Some((Registration { channel: self, closed }, ends))
+        ends
     }
 
     fn subscribers(&self) -> MutexGuard<'_, BTreeMap<Topic, mpsc::UnboundedSender<PeerStream>>> {
@@ -189,6 +231,7 @@ impl PeerChannel {
 
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
+        // Not by its key, under which a newer connection may be registered.
         self.closed.close();
         self.channel.links.send_modify(|links| links.retain(|_, link| !link.guard.is_closed()));
     }

@@ -1,29 +1,32 @@
-//! The handshake and the frames of one connection.
+//! One connection to a peer.
+//!
+//! | State | Ends when |
+//! |---|---|
+//! | Opening | TLS and both hellos are done |
+//! | Open | [`PeerConnection::run`] registers it, or finds that another connection is preferred |
+//! | In use | it breaks or falls silent, the peer's key is withdrawn, or the channel drops its link |
+//!
+//! Reading and writing run concurrently, so two nodes that both send much cannot block each other.
+//! Heartbeats reveal a dead peer within seconds, where TCP would take minutes.
 
-use std::collections::HashMap;
 use std::future::poll_fn;
-use std::io::{self, ErrorKind};
-use std::net::Ipv4Addr;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use evenkeel_mux::Role;
 use evenkeel_tls::ClusterKeys;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use crate::channel::{Peer, PeerChannel, PeerId, Route};
+use crate::channel::{Incoming, Outgoing, Peer, PeerChannel, PeerId, Route};
+use crate::error::ChannelError;
+use crate::wire::{Frame, Hello};
 
-/// Precedes the peer channel's TLS on the cluster's port.
-pub const PEER_PREFACE: [u8; 8] = *b"EVKL1 P\n";
-/// The longest message.
-pub const MAX_MESSAGE_BYTES: usize = 1 << 20;
-const VERSION: u8 = 1;
-const HEARTBEAT: u8 = u8::MAX;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// For the handshake, and for each frame.
 const IO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,6 +39,7 @@ pub struct PeerConnection {
     route: Route,
     peer: Peer,
     dialer: PeerId,
+    /// The topics of both sides, as bits.
     topics: u8,
 }
 
@@ -53,33 +57,16 @@ impl PeerConnection {
     ) -> io::Result<Self> {
         let opening = async {
             socket.set_nodelay(true)?;
-            let mut stream: TlsStream<_> = match role {
-                // The keys verify the peer without a name.
-                Role::Client => {
-                    let name = std::net::IpAddr::from(Ipv4Addr::UNSPECIFIED).into();
-                    TlsConnector::from(Arc::clone(&keys.client)).connect(name, socket).await?.into()
-                }
-                Role::Server => {
-                    TlsAcceptor::from(Arc::clone(&keys.server)).accept(socket).await?.into()
-                }
-            };
-            let (own, offered) = (&channel.own, channel.topics(route));
-            let name = &own.name.as_bytes()[..own.name.len().min(u8::MAX.into())];
-            stream
-                .write_all(
-                    &[&[VERSION, offered][..], &own.id.to_be_bytes(), &[name.len() as u8], name]
-                        .concat(),
-                )
-                .await?;
+            let mut stream = tls_handshake(socket, role, &keys).await?;
+
+            let ours = Hello { sender: channel.own().clone(), topics: channel.topics(route) };
+            stream.write_all(&ours.encode()).await?;
             stream.flush().await?;
-            let _version = stream.read_u8().await?;
-            let (topics, id) = (stream.read_u8().await? & offered, stream.read_u64().await?);
-            let mut name = vec![0; stream.read_u8().await?.into()];
-            stream.read_exact(&mut name).await?;
-            let peer =
-                Peer { id, name: String::from_utf8_lossy(&name).replace(char::is_control, "") };
-            let dialer = if role == Role::Client { own.id } else { id };
-            Ok(Self { stream, keys, route, peer, dialer, topics })
+            let theirs = Hello::read(&mut stream).await?;
+
+            let dialer = if role == Role::Client { ours.sender.id } else { theirs.sender.id };
+            let topics = ours.topics & theirs.topics;
+            Ok(Self { stream, keys, route, peer: theirs.sender, dialer, topics })
         };
         timeout(IO_TIMEOUT, opening).await?
     }
@@ -98,46 +85,61 @@ impl PeerConnection {
         self,
         channel: &PeerChannel,
         current_keys: impl Fn() -> Option<ClusterKeys>,
-    ) -> io::Result<()> {
-        let Some((mut registration, ends)) =
-            channel.register(self.route, &self.peer, self.dialer, self.topics)
-        else {
+    ) -> Result<(), ChannelError> {
+        let Some(mut registration) = channel.register(self.route, self.peer.id, self.dialer) else {
             return Ok(());
         };
-        let presented = self.stream.get_ref().1.peer_certificates().and_then(<[_]>::first).cloned();
-        let is_member = || {
-            current_keys()
-                .zip(presented.as_ref())
-                .is_some_and(|(now, key)| now.still_accepts(key, &self.keys))
+        let streams = channel.open_streams(&self.peer, self.topics);
+
+        // A reload may change the keys, so the peer's is checked again for each frame.
+        let (_, session) = self.stream.get_ref();
+        let presented = session.peer_certificates().and_then(<[_]>::first).cloned();
+        let is_member = || match (current_keys(), &presented) {
+            (Some(current), Some(presented)) => current.still_accepts(presented, &self.keys),
+            _ => false,
         };
-        let (incoming, outgoing) =
-            ends.into_iter().map(|(topic, (to, from))| ((topic, to), (topic, from))).unzip();
+
         let (reader, writer) = tokio::io::split(self.stream);
         tokio::select! {
-            ended = read_frames(reader, incoming, is_member) => ended,
-            ended = write_frames(writer, outgoing) => ended,
+            ended = read_frames(reader, streams.incoming, is_member) => ended,
+            ended = write_frames(writer, streams.outgoing) => ended,
             _ = &mut registration.closed => Ok(()),
+        }
+    }
+}
+
+async fn tls_handshake(
+    socket: TcpStream,
+    role: Role,
+    keys: &ClusterKeys,
+) -> io::Result<TlsStream<TcpStream>> {
+    match role {
+        Role::Client => {
+            // A placeholder: the keys verify the peer without a name.
+            let name = IpAddr::from(Ipv4Addr::UNSPECIFIED).into();
+            let connector = TlsConnector::from(Arc::clone(&keys.client));
+            Ok(connector.connect(name, socket).await?.into())
+        }
+        Role::Server => {
+            let acceptor = TlsAcceptor::from(Arc::clone(&keys.server));
+            Ok(acceptor.accept(socket).await?.into())
         }
     }
 }
 
 async fn read_frames(
     mut reader: impl AsyncRead + Unpin,
-    mut streams: HashMap<u8, mpsc::Sender<Vec<u8>>>,
+    mut streams: Incoming,
     is_member: impl Fn() -> bool,
-) -> io::Result<()> {
+) -> Result<(), ChannelError> {
     loop {
-        let frame = async {
-            let (topic, length) = (reader.read_u8().await?, reader.read_u32().await? as usize);
-            let mut message = (length <= MAX_MESSAGE_BYTES)
-                .then(|| vec![0; length])
-                .ok_or(ErrorKind::InvalidData)?;
-            reader.read_exact(&mut message).await.map(|_| (topic, message))
-        };
-        let (topic, message) = timeout(IO_TIMEOUT, frame).await??;
+        let reading = timeout(IO_TIMEOUT, Frame::read(&mut reader));
+        let Frame { topic, message } = reading.await.unwrap_or(Err(ChannelError::TimedOut))?;
         if !is_member() {
-            return Err(io::Error::other("its key is no longer accepted"));
+            return Err(ChannelError::KeyRejected);
         }
+
+        // Heartbeats and unknown topics have no stream, and so no effect.
         if message.is_empty() {
             streams.remove(&topic);
         } else if let Some(stream) = streams.get(&topic) {
@@ -149,30 +151,32 @@ async fn read_frames(
 
 async fn write_frames(
     mut writer: impl AsyncWrite + Unpin,
-    mut streams: Vec<(u8, mpsc::Receiver<Vec<u8>>)>,
-) -> io::Result<()> {
+    mut streams: Outgoing,
+) -> Result<(), ChannelError> {
     loop {
-        let next = poll_fn(|cx| {
-            let ready = streams.iter_mut().enumerate().find_map(|(at, (_, stream))| {
-                match stream.poll_recv(cx) {
-                    Poll::Ready(message) => Some((at, message)),
-                    Poll::Pending => None,
-                }
-            });
-            ready.map_or(Poll::Pending, Poll::Ready)
-        });
-        let (topic, message) = match timeout(HEARTBEAT_INTERVAL, next).await {
-            Ok((at, message)) => {
-                // Topics take turns.
-                let (topic, stream) = streams.remove(at);
-                streams.extend(message.is_some().then_some((topic, stream)));
-                (topic, message.unwrap_or_default())
-            }
-            Err(_) => (HEARTBEAT, Vec::new()),
-        };
-        writer
-            .write_all(&[&[topic][..], &(message.len() as u32).to_be_bytes(), &message].concat())
-            .await?;
+        let next = poll_fn(|cx| poll_next_frame(cx, &mut streams));
+        let frame = timeout(HEARTBEAT_INTERVAL, next).await.unwrap_or(Frame::HEARTBEAT);
+
+        writer.write_all(&frame.encode()).await?;
         writer.flush().await?;
     }
+}
+
+fn poll_next_frame(cx: &mut Context<'_>, streams: &mut Outgoing) -> Poll<Frame> {
+    for index in 0..streams.len() {
+        let (topic, ref mut stream) = streams[index];
+        match stream.poll_recv(cx) {
+            Poll::Pending => {}
+            Poll::Ready(Some(message)) => {
+                // This topic goes last, so that a busy one cannot delay the others.
+                streams[index..].rotate_left(1);
+                return Poll::Ready(Frame { topic, message });
+            }
+            Poll::Ready(None) => {
+                streams.remove(index);
+                return Poll::Ready(Frame::end_of(topic));
+            }
+        }
+    }
+    Poll::Pending
 }

@@ -5,25 +5,21 @@
 //!
 //! Does not know: how nodes find each other, or what their messages mean.
 //!
-//! ```text
-//! hello  = version (1) · topics (1, as bits) · process ID (8) · length of name (1) · name
-//! frame  = topic (1) · length (4) · message
-//! ```
-//!
-//! Each side first sends a hello, and the topics of both are used. Later versions keep this format
-//! for the topics that they share with version 1. An empty message ends its topic; topic 255 is a
-//! heartbeat.
-//!
 //! A subscriber gets a new [`PeerStream`] for each connection, and must then assume that the peer
-//! knows nothing. The caller dials and accepts.
+//! knows nothing. So nothing has to be kept or repeated here after a connection breaks. The caller
+//! dials and accepts.
 
 // This runs on the control plane, which uses the tokio runtime directly.
 #![allow(clippy::disallowed_types)]
 
 mod channel;
 mod connection;
+mod error;
 #[cfg(test)]
 mod tests;
+mod wire;
 
 pub use channel::{Peer, PeerChannel, PeerId, PeerStream, Route, Topic};
-pub use connection::{MAX_MESSAGE_BYTES, PEER_PREFACE, PeerConnection};
+pub use connection::PeerConnection;
+pub use error::ChannelError;
+pub use wire::{MAX_MESSAGE_BYTES, PEER_PREFACE};
