@@ -28,7 +28,7 @@ pub(crate) fn run(file: PathBuf) -> Result<u8, Failure> {
     }
     let log_filter = std::env::var(LOG_VARIABLE).ok().filter(|text| !text.is_empty());
     let log_filter = log_filter.map(|text| text.parse::<LogFilter>()).transpose();
-    let (done, finished) = mpsc::channel();
+    let (done, finished) = mpsc::sync_channel(1);
     let options = Options {
         hints: if is_json { hints.lines() } else { Vec::new() },
         log_filter: log_filter.map_err(|error| format!("{LOG_VARIABLE}: {error}"))?,
@@ -48,10 +48,10 @@ pub(crate) fn run(file: PathBuf) -> Result<u8, Failure> {
 }
 
 /// Fails if there are no credentials. It does not wait for the API server.
-fn start(source: ContributionSource, done: mpsc::Sender<()>) -> Result<(), api::ClientError> {
+fn start(source: ContributionSource, done: mpsc::SyncSender<()>) -> Result<(), api::ClientError> {
     let runtime = api::runtime()?;
     let logs = tracing::dispatcher::get_default(Clone::clone);
-    let (report, started) = mpsc::channel();
+    let (report, started) = mpsc::sync_channel(1);
     let run = async move {
         let config = source.config();
         match api::client(
@@ -62,7 +62,7 @@ fn start(source: ContributionSource, done: mpsc::Sender<()>) -> Result<(), api::
             Ok(client) => {
                 let _ = report.send(Ok(()));
                 controller::run(client, source).await;
-                let _ = done.send(());
+                let _ = done.try_send(());
             }
             Err(error) => drop(report.send(Err(error))),
         }

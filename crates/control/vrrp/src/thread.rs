@@ -18,7 +18,7 @@ pub(crate) struct ElectionThread {
 impl ElectionThread {
     pub(crate) fn start() -> io::Result<Self> {
         let (stop, stopped) = oneshot::channel();
-        let (report, started) = std::sync::mpsc::channel();
+        let (report, started) = std::sync::mpsc::sync_channel(1);
         let thread = std::thread::Builder::new().name("vrrp".into()).spawn(inherit(move || {
             match Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => {

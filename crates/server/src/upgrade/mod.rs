@@ -4,6 +4,7 @@ pub(crate) mod carry_over;
 pub(crate) mod control;
 pub(crate) mod early;
 pub(crate) mod failure;
+mod outbox;
 pub(crate) mod preserved;
 pub(crate) mod program;
 pub(crate) mod progress;

@@ -12,11 +12,12 @@ use evenkeel_state::{Registry, RouterRole, uptime};
 use evenkeel_telemetry::humanize::plural;
 use evenkeel_types::{ListenerName, WorkerId};
 use evenkeel_udp::HandoverSocket;
-use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::timeout;
 use tracing::info;
 
 use crate::upgrade::control::counters::gains;
+use crate::upgrade::outbox::Outbox;
 use crate::upgrade::protocol::{
     CLIENTS, CONFIRM, END, FAILED, FLOWS, Features, GIVEN_UP, IDLE, InheritedState, MAPPING,
     Message, NOTE, OLD_PROCESS, PREPARED, READY, ROUTER,
@@ -26,6 +27,9 @@ use crate::worker::listen_addr::ListenAddr;
 
 /// The number of flows that fit into one message.
 const FLOWS_PER_MESSAGE: usize = 200;
+/// Each idle connection is one message, and all may be queued at once. This is four times the
+/// descriptors that Linux allows a process by default (`fs.nr_open`).
+const MAX_QUEUED_MESSAGES: usize = 1 << 22;
 /// How long workers may take to begin handing over their connections. It is shorter than the new
 /// process's wait for a message.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(4);
@@ -45,9 +49,8 @@ pub(crate) struct NewProcess {
     registry: Arc<Registry>,
     /// When affinity entries were last sent.
     last_update: Mutex<Option<Duration>>,
-    /// Unbounded, but holds no more than the connections and flows being handed over. It closes if
-    /// the new process stops reading; `None` ends it.
-    outbox: mpsc::UnboundedSender<Option<Message>>,
+    /// It closes if the new process stops reading.
+    outbox: Outbox,
     /// How many of its messages have been written.
     written: Arc<AtomicUsize>,
     pub(crate) features: Features,
@@ -83,7 +86,7 @@ impl NewProcess {
         let features = expect(&to, state.send(&to), PREPARED)?;
         let channels = on_prepared(features)?;
         let written = Arc::<AtomicUsize>::default();
-        let (outbox, mut waiting) = mpsc::unbounded_channel();
+        let (outbox, mut waiting) = Outbox::new(MAX_QUEUED_MESSAGES);
         let mut new_process = Self {
             process,
             registry,
@@ -217,6 +220,11 @@ impl NewProcess {
             self.send_update();
             self.send(END, None);
             tokio::time::sleep(UPDATE_INTERVAL).await;
+
+            // An update covers all the time since the last, so they need not pile up.
+            while !self.outbox.is_empty() && !self.outbox.is_closed() {
+                tokio::time::sleep(UPDATE_INTERVAL).await;
+            }
         }
     }
 
@@ -224,7 +232,7 @@ impl NewProcess {
     pub(crate) async fn finish(&self) {
         self.send_update();
         self.close();
-        let _ = timeout(FLUSH_TIMEOUT, self.outbox.closed()).await;
+        let _ = timeout(FLUSH_TIMEOUT, self.outbox.flushed()).await;
     }
 
     /// Waits until the serving process has fetched the last gains, if it gets any.
@@ -241,7 +249,7 @@ impl NewProcess {
 
     /// Sends no further messages.
     pub(crate) fn close(&self) {
-        let _ = self.outbox.send(None);
+        self.outbox.close();
     }
 
     fn counters(&self) -> MutexGuard<'_, ReportedCounters> {
@@ -265,7 +273,7 @@ impl NewProcess {
     }
 
     fn send(&self, message: impl Into<Vec<u8>>, socket: Option<OwnedFd>) -> bool {
-        self.outbox.send(Some((message.into(), socket))).is_ok()
+        self.outbox.send((message.into(), socket))
     }
 }
 

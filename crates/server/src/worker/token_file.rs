@@ -69,13 +69,13 @@ type TokenReceiver = watch::Receiver<Option<String>>;
 /// A thread that reads one file until this is dropped.
 struct TokenReader {
     tokens: TokenReceiver,
-    _wanted: mpsc::Sender<Infallible>,
+    _wanted: mpsc::SyncSender<Infallible>,
 }
 
 impl TokenReader {
     fn start(path: PathBuf) -> Option<Self> {
         let (sender, tokens) = watch::channel(None);
-        let (wanted, ends) = mpsc::channel::<Infallible>();
+        let (wanted, ends) = mpsc::sync_channel::<Infallible>(0);
         let thread =
             std::thread::Builder::new().name("read-token".into()).spawn(inherit(move || {
                 evenkeel_net::lower_thread_priority();

@@ -4,7 +4,7 @@
 //! The benchmarks use this file too, so it names nothing else of this crate.
 
 use std::io::{self, Write};
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ const LOG_LINE_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct Progress {
     bar: ProgressBar,
     /// The thread that writes lines until the sender is dropped.
-    lines: Option<(Sender<()>, JoinHandle<()>)>,
+    lines: Option<(SyncSender<()>, JoinHandle<()>)>,
 }
 
 impl Progress {
@@ -73,7 +73,7 @@ impl Progress {
     fn with_lines(mut self) -> Self {
         if self.bar.is_hidden() {
             let bar = self.bar.clone();
-            let (alive, ended) = channel();
+            let (alive, ended) = sync_channel(0);
             let thread = std::thread::Builder::new().spawn(move || {
                 while ended.recv_timeout(LOG_LINE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                     let _ = writeln!(io::stderr(), "{}", line(&bar));

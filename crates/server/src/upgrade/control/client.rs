@@ -35,6 +35,8 @@ const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long after an upgrade they may get new ones: their idle connections last five seconds.
 const BUSY_PERIOD: Duration = Duration::from_secs(6);
 const AGENT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// For each old process; several times the connections of the admin API.
+const MAX_QUEUED_REQUESTS: usize = 1024;
 
 /// An old process has not responded in time.
 #[derive(Debug, thiserror::Error)]
@@ -57,7 +59,7 @@ pub(crate) struct OldProcesses {
 #[derive(Debug)]
 struct Peer {
     pid: u32,
-    requests: mpsc::Sender<(Batch, oneshot::Sender<Vec<String>>)>,
+    requests: mpsc::SyncSender<(Batch, oneshot::Sender<Vec<String>>)>,
     has_exited: AtomicBool,
     /// Set from a timeout until the next response. Requests fail at once meanwhile.
     is_late: Arc<AtomicBool>,
@@ -94,7 +96,7 @@ impl OldProcesses {
         workers: &WorkerHandles,
     ) -> io::Result<()> {
         self.workers.get_or_init(|| workers.clone());
-        let (requests, pending) = mpsc::channel();
+        let (requests, pending) = mpsc::sync_channel(MAX_QUEUED_REQUESTS);
         let peer = Peer {
             pid,
             requests,
@@ -231,7 +233,7 @@ impl OldProcesses {
             let request =
                 Batch { socket: Some(theirs.into()), ..Batch::request(CONNECT, Vec::new()) };
             // Queued even for one that is late. If it has exited, the new process notices that.
-            let _ = peer.requests.send((request, oneshot::channel().0));
+            peer.enqueue(request).map_err(io::Error::other)?;
             Ok((peer.pid, new.into()))
         };
         self.peers().iter().map(connect).collect()
@@ -307,8 +309,7 @@ impl Peer {
         if self.is_late.load(Relaxed) {
             return Err(Unresponsive(self.pid));
         }
-        let (reply, mut response) = oneshot::channel();
-        let _ = self.requests.send((Batch::request(head, records), reply));
+        let mut response = self.enqueue(Batch::request(head, records))?;
         let Ok(records) = timeout(RESPONSE_TIMEOUT, &mut response).await else {
             self.is_late.store(true, Relaxed);
             // The thread may have cleared the flag just before.
@@ -319,6 +320,17 @@ impl Peer {
         };
         self.has_exited.fetch_or(records.is_err(), Relaxed);
         Ok(records.unwrap_or_default())
+    }
+
+    /// If the process has exited, the result is closed.
+    fn enqueue(&self, request: Batch) -> Result<oneshot::Receiver<Vec<String>>, Unresponsive> {
+        let (reply, response) = oneshot::channel();
+        if let Err(mpsc::TrySendError::Full(_)) = self.requests.try_send((request, reply)) {
+            // It may have been the configuration, which already counts as sent.
+            lock(&self.known).config = None;
+            return Err(Unresponsive(self.pid));
+        }
+        Ok(response)
     }
 
     async fn send_config(&self, registry: &Registry) -> Result<(), Unresponsive> {

@@ -13,7 +13,7 @@ mod views;
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::mpsc::channel;
+use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use ratatui::crossterm::event::{self, Event};
@@ -30,6 +30,8 @@ use views::{Page, ViewQuery};
 
 /// The longest delay before a response is drawn.
 const TICK: Duration = Duration::from_millis(50);
+/// Enough for a key that repeats for two minutes while the API does not respond.
+const QUEUE_CAPACITY: usize = 4096;
 
 /// Runs until the user quits.
 pub(crate) fn run(global: &GlobalArgs) -> Result<Exit, CliError> {
@@ -55,8 +57,8 @@ fn show(client: ApiClient, mut state: UiState) -> io::Result<()> {
     for signal in [SIGINT, SIGTERM] {
         signal_hook::flag::register(signal, Arc::clone(&is_stopped))?;
     }
-    let (requests, requested) = channel();
-    let (response_tx, responses) = channel();
+    let (requests, requested) = sync_channel(QUEUE_CAPACITY);
+    let (response_tx, responses) = sync_channel(QUEUE_CAPACITY);
     std::thread::Builder::new()
         .name("poll".into())
         .spawn(move || poll::run(client, &requested, &response_tx))?;
@@ -73,8 +75,8 @@ fn show(client: ApiClient, mut state: UiState) -> io::Result<()> {
             && let Some(request) = state.handle_key(key)
         {
             requests
-                .send(request)
-                .map_err(|_| io::Error::other("the client of the API has ended"))?;
+                .try_send(request)
+                .map_err(|_| io::Error::other("the client of the API has ended or is stuck"))?;
         }
         for response in responses.try_iter() {
             state.handle_response(response);

@@ -1,6 +1,6 @@
 //! The thread that talks to the API.
 
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
 use std::time::Duration;
 
 use evenkeel_admin_api::{PREFIX, Plan};
@@ -32,7 +32,7 @@ pub(super) enum PollerResponse {
 pub(super) fn run(
     mut client: ApiClient,
     requests: &Receiver<PollerRequest>,
-    responses: &Sender<PollerResponse>,
+    responses: &SyncSender<PollerResponse>,
 ) {
     let mut query = ViewQuery::default();
     let mut newest = 0;
