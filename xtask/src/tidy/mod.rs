@@ -4,6 +4,7 @@
 mod cycles;
 mod errors;
 mod layers;
+mod order;
 mod rules;
 mod source;
 mod unused;
@@ -32,6 +33,7 @@ pub(crate) fn run(root: &Path) -> TaskResult {
     let mut found = layers::check(&needs, &files);
     found.extend(unused::check(&needs, &files));
     found.extend(cycles::check(&files));
+    found.extend(order::check(&files));
     found.extend(errors::check(&files));
     found.extend(rules::check(&files));
     found.sort();
