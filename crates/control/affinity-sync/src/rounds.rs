@@ -107,10 +107,7 @@ impl RoundSink for ChannelSink {
 }
 
 /// Exchanges rounds with each peer on the channel, until dropped.
-pub(crate) async fn serve_channel(
-    node: Arc<LocalNode>,
-    mut streams: mpsc::UnboundedReceiver<PeerStream>,
-) {
+pub(crate) async fn serve_channel(node: Arc<LocalNode>, mut streams: mpsc::Receiver<PeerStream>) {
     let mut tasks = JoinSet::new();
     while let Some(stream) = streams.recv().await {
         while tasks.try_join_next().is_some() {}

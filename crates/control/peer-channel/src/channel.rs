@@ -7,10 +7,15 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::error::ChannelError;
 
 /// How many messages may wait in each direction of a stream.
 const QUEUE_CAPACITY: usize = 16;
+/// How many new streams may wait for a subscriber. A further connection is closed, and made anew.
+pub(crate) const MAX_QUEUED_STREAMS: usize = 1024;
 
 /// Identifies a process.
 pub type PeerId = u64;
@@ -62,7 +67,7 @@ pub struct PeerStream {
 pub struct PeerChannel {
     own: Peer,
     is_in_cluster: bool,
-    subscribers: Mutex<BTreeMap<Topic, mpsc::UnboundedSender<PeerStream>>>,
+    subscribers: Mutex<BTreeMap<Topic, mpsc::Sender<PeerStream>>>,
     links: watch::Sender<BTreeMap<(Route, PeerId), Link>>,
     /// The nodes that should be connected; `None` until a first attempt has been made for each.
     expected: watch::Sender<BTreeMap<Route, Option<usize>>>,
@@ -117,8 +122,8 @@ impl PeerChannel {
     }
 
     /// Replaces the subscriber of a topic. Connections that lack the topic are made anew.
-    pub fn subscribe(&self, topic: Topic) -> mpsc::UnboundedReceiver<PeerStream> {
-        let (sender, streams) = mpsc::unbounded_channel();
+    pub fn subscribe(&self, topic: Topic) -> mpsc::Receiver<PeerStream> {
+        let (sender, streams) = mpsc::channel(MAX_QUEUED_STREAMS);
         self.subscribers().insert(topic, sender);
 
         // Topics are agreed only in the hellos.
@@ -205,7 +210,7 @@ impl PeerChannel {
     }
 
     /// Gives the subscriber of each of these topics a stream to the peer.
-    pub(crate) fn open_streams(&self, peer: &Peer, topics: u8) -> StreamEnds {
+    pub(crate) fn open_streams(&self, peer: &Peer, topics: u8) -> Result<StreamEnds, ChannelError> {
         let mut ends = StreamEnds::default();
         for (&topic, subscriber) in self.subscribers().iter() {
             if topics & topic.bit() == 0 {
@@ -219,12 +224,14 @@ impl PeerChannel {
 
             // If the subscriber has left, dropping the stream ends the topic.
             let stream = PeerStream { peer: peer.clone(), sender, receiver };
-            let _ = subscriber.send(stream);
+            if let Err(TrySendError::Full(_)) = subscriber.try_send(stream) {
+                return Err(ChannelError::SubscriberBusy);
+            }
         }
-        ends
+        Ok(ends)
     }
 
-    fn subscribers(&self) -> MutexGuard<'_, BTreeMap<Topic, mpsc::UnboundedSender<PeerStream>>> {
+    fn subscribers(&self) -> MutexGuard<'_, BTreeMap<Topic, mpsc::Sender<PeerStream>>> {
         self.subscribers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -89,7 +89,7 @@ impl PeerConnection {
         let Some(mut registration) = channel.register(self.route, self.peer.id, self.dialer) else {
             return Ok(());
         };
-        let streams = channel.open_streams(&self.peer, self.topics);
+        let streams = channel.open_streams(&self.peer, self.topics)?;
 
         // A reload may change the keys, so the peer's is checked again for each frame.
         let (_, session) = self.stream.get_ref();

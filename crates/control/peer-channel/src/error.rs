@@ -17,6 +17,9 @@ pub enum ChannelError {
     /// The keys have changed since the handshake.
     #[error("its key is no longer accepted")]
     KeyRejected,
+    /// A subscriber has not taken its earlier streams.
+    #[error("too many new connections are waiting")]
+    SubscriberBusy,
 }
 
 impl From<ChannelError> for io::Error {

@@ -20,7 +20,7 @@ const LINES_PER_MESSAGE: usize = 2_000;
 /// Further bans of one batch are only counted.
 const MAX_LOG_LINES: usize = 10;
 
-pub(crate) async fn run(registry: &Registry, mut streams: mpsc::UnboundedReceiver<PeerStream>) {
+pub(crate) async fn run(registry: &Registry, mut streams: mpsc::Receiver<PeerStream>) {
     let bans = registry.bans();
     let Some(offenders) = bans.take_offenders() else { return };
     let merged = Arc::new(Notify::new());

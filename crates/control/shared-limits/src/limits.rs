@@ -38,7 +38,7 @@ struct Node {
 pub(crate) async fn run(
     registry: &Arc<Registry>,
     channel: &PeerChannel,
-    mut streams: mpsc::UnboundedReceiver<PeerStream>,
+    mut streams: mpsc::Receiver<PeerStream>,
 ) {
     let node = Arc::new(Node {
         registry: Arc::clone(registry),

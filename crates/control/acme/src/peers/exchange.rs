@@ -44,7 +44,7 @@ pub(crate) struct Exchange {
     peers: Arc<Peers>,
     commands: mpsc::Receiver<Command>,
     /// One for each new connection.
-    pub(crate) streams: mpsc::UnboundedReceiver<PeerStream>,
+    pub(crate) streams: mpsc::Receiver<PeerStream>,
 }
 
 /// A key that this node claims or owns.

@@ -47,7 +47,7 @@ struct Process {
     channel: Arc<PeerChannel>,
     registry: Arc<Registry>,
     reloaded: Arc<Notify>,
-    streams: mpsc::UnboundedSender<PeerStream>,
+    streams: mpsc::Sender<PeerStream>,
     _manager: JoinSet<()>,
 }
 
@@ -119,7 +119,7 @@ impl World {
         let peer = Peer { id: random(), name: format!("n{node}") };
         let channel = PeerChannel::new(peer.clone(), false);
         let mut exchange = Exchange::new(Arc::clone(&channel));
-        let (streams, received) = mpsc::unbounded_channel();
+        let (streams, received) = mpsc::channel(1024);
         exchange.streams = received;
 
         let Node { storage, pause, .. } = &self.nodes[node];
@@ -252,7 +252,7 @@ impl World {
             [(first, second, forward.0, backward.1), (second, first, backward.0, forward.1)]
         {
             let peer = self.process(other).peer.clone();
-            self.process(own).streams.send(PeerStream { peer, sender, receiver }).unwrap();
+            self.process(own).streams.try_send(PeerStream { peer, sender, receiver }).unwrap();
         }
         self.links.push(([first, second], carriers));
     }
