@@ -4,7 +4,9 @@
 //! certificate's lifetime, so the same rules serve certificates of minutes and of months.
 
 use std::ops::Range;
+use std::time::Duration;
 
+use evenkeel_types::Backoff;
 use serde::{Deserialize, Serialize};
 
 pub(crate) const MINUTE: i64 = 60;
@@ -170,11 +172,14 @@ pub(crate) fn backoff(
 ) -> i64 {
     // CAs limit failed validations per hour, so those waits grow faster.
     let (first, factor, limit) = match kind {
-        FailureKind::Unavailable => (2, 2_i64, HOUR),
+        FailureKind::Unavailable => (2, 2, HOUR),
         FailureKind::Rejected | FailureKind::Validation => (MINUTE, 4, MAX_BACKOFF),
     };
     let limit = lifetime.map_or(limit, |lifetime| lifetime.at_most(limit));
-    let wait = factor.saturating_pow(count.saturating_sub(1)).saturating_mul(first).min(limit);
+
+    let duration = |seconds: i64| Duration::from_secs(seconds.unsigned_abs());
+    let backoff = Backoff { first: duration(first), factor, max: duration(limit) };
+    let wait = backoff.delay(count.saturating_sub(1)).as_secs().cast_signed();
     wait - below(wait / 4, random)
 }
 

@@ -4,12 +4,13 @@
 //! damaged file is set aside as `FILE.broken`, and restored from that copy.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use evenkeel_config::Config;
+use evenkeel_disk::{FileAccess, ReplaceOptions, replace_file};
 use evenkeel_types::decode_text;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -136,26 +137,21 @@ pub(crate) fn write(path: &Path, content: &impl Serialize) -> Result<(), Storage
 
 /// Replaces one file durably, with mode 0600.
 pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
-    let folder = create_parent(path)?;
-    let temporary = path.with_added_extension("new");
-    let _ = fs::remove_file(&temporary);
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    let written = file.write_all(text.as_bytes()).and_then(|()| sync(&file));
-    written
-        .and_then(|()| fs::rename(&temporary, path))
-        .inspect_err(|_| drop(fs::remove_file(&temporary)))?;
-    sync(&File::open(folder)?)
-}
+    create_parent(path)?;
 
-/// The simulation writes thousands of files, and has no power failures.
-fn sync(file: &File) -> io::Result<()> {
-    if cfg!(test) { Ok(()) } else { file.sync_all() }
+    let options = ReplaceOptions {
+        access: FileAccess::Owner,
+        // The simulation writes thousands of files, and has no power failures.
+        is_durable: !cfg!(test),
+        is_only_writer: true,
+    };
+    replace_file(path, text, &options)
 }
 
 /// Opens the file whose lock protects `name` from other tasks and processes.
 pub(crate) fn lock_file(root: &Path, name: &str) -> Result<File, StorageError> {
     let path = root.join(".locks").join(name);
-    let open = |_| File::options().append(true).create(true).mode(0o600).open(&path);
+    let open = |()| File::options().append(true).create(true).mode(0o600).open(&path);
     create_parent(&path).and_then(open).map_err(StorageError::at(root))
 }
 
@@ -177,9 +173,9 @@ pub(crate) fn list(folder: &Path) -> Vec<String> {
     names.filter(|name| !name.starts_with('.')).collect()
 }
 
-fn create_parent(path: &Path) -> io::Result<&Path> {
+fn create_parent(path: &Path) -> io::Result<()> {
     let folder = path.parent().ok_or(ErrorKind::InvalidInput)?;
-    DirBuilder::new().recursive(true).mode(0o700).create(folder).map(|()| folder)
+    DirBuilder::new().recursive(true).mode(0o700).create(folder)
 }
 
 #[cfg(test)]
