@@ -60,6 +60,9 @@ pub(crate) struct Failure {
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct ValidationBudget {
     full_at: i64,
+    /// One interval after the first failure, in case our clock is set ahead of the CA's meanwhile.
+    #[serde(default)]
+    refills_from: i64,
 }
 
 /// When a certificate in use is to be replaced.
@@ -115,16 +118,22 @@ impl ValidationBudget {
 
     /// When it has `count` tokens.
     pub(crate) fn available_at(self, count: i64, lifetime: Option<Lifetime>, now: i64) -> i64 {
-        self.full_at(now) - (Self::BURST - count) * Self::interval(lifetime)
+        let at = self.full_at(now) - (Self::BURST - count) * Self::interval(lifetime);
+        if at <= self.refills_from { 0 } else { at }
     }
 
     pub(crate) fn take(&mut self, lifetime: Option<Lifetime>, now: i64) {
-        self.full_at = self.full_at(now).max(now) + Self::interval(lifetime);
+        let interval = Self::interval(lifetime);
+        if self.full_at(now) <= now {
+            self.refills_from = now + interval;
+            self.full_at = self.refills_from;
+        }
+        self.full_at += interval;
     }
 
     /// Nodes share an account, so the emptier of their buckets applies.
     pub(crate) fn merged(self, other: Self, now: i64) -> Self {
-        Self { full_at: self.full_at(now).max(other.full_at(now)) }
+        if self.full_at(now) < other.full_at(now) { other } else { self }
     }
 
     /// A time far ahead was recorded with a wrong clock.

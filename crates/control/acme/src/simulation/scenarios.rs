@@ -214,6 +214,7 @@ fn reloads_and_restarts_stay_within_the_limit_on_failed_validations() {
             world.add_node(&names(&[HOST])).await;
             for _ in 0..10 {
                 pass(2 * MINUTE).await;
+                world.set_skew(5 * MINUTE);
                 world.restart(0).await;
                 world.reload(0);
             }
@@ -273,6 +274,6 @@ fn a_node_continues_the_back_off_of_a_name_that_its_peer_has_given_up() {
         world.restart(1).await;
         assert!(!world.handshake(1, HOST).await);
         pass(MINUTE).await;
-        assert_eq!(world.orders(), ["invalid"; 5]);
+        assert_eq!(world.orders(), ["invalid"; 4]);
     });
 }
