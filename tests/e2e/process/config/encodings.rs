@@ -122,8 +122,10 @@ const OTHER_KEYS: [&str; 11] = [
 
 /// Source files that read only what the kernel or a child process wrote, or systemd's unit files,
 /// or that pass the bytes on to the PEM reader or to a client.
-const OTHER_READERS: [&str; 9] = [
+const OTHER_READERS: [&str; 10] = [
     "control/vrrp/src/virtual_mac.rs",
+    // Opens a folder only to sync it.
+    "core/disk/src/replace.rs",
     "core/net/src/process/socket_owner.rs",
     "core/net/src/sys/linux/usage.rs",
     "evenkeel/src/bin/evenkeel/commands/config/import/original.rs",
