@@ -15,6 +15,8 @@ use serde_json::json;
 use super::helpers::{ORDER_TIMEOUT, site, visit, visit_at, wait_state};
 use crate::support::{launch, run_in, start};
 
+mod sites;
+
 const DIRECTORY: &str = "https://127.0.0.1:14000/dir";
 const KEY: &str = "c2VjcmV0LXNlY3JldC1zZWNyZXQtc2VjcmV0LXNlY3JldC0x";
 const ZONE: &str = "$ORIGIN example.com.
@@ -113,7 +115,9 @@ fn with_pebble(options: &Options, test: impl FnOnce(&World) + Send) {
         let _pebble = ExternalProcess::spawn(pebble, &ReadyCheck::Accepts(address.into()));
         let mut curl = command("curl");
         curl.env_clear().args(["-s", "--retry", "5", "--retry-connrefused", "https://127.0.0.1:15000/roots/0", "--cacert"]).arg(trusted);
-        let client = TlsClient::trusting_pem(&String::from_utf8(curl.output().unwrap().stdout).unwrap());
+        let root = String::from_utf8(curl.output().unwrap().stdout).unwrap();
+        dir.write("root.pem", &root);
+        let client = TlsClient::trusting_pem(&root);
         test(&World { dir, client });
     });
 }

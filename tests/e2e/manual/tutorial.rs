@@ -135,6 +135,8 @@ fn run_tutorial() {
     for (address, port) in ADDRESSES.iter().zip(&ports) {
         page = page.replace(address, &port.to_string());
     }
+    let site = reserve_port();
+    page = page.replace("localhost:8443", &format!("localhost:{}", site.addr().port()));
     let admin = reserve_port();
     let shell = Shell::start(&admin);
     let mut commands = 0;

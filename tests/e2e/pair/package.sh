@@ -47,6 +47,11 @@ exec chroot "$root" env -i PATH=/run/bin:/usr/sbin:/usr/bin:/sbin:/bin sh -euxc 
     as_nobody route add web state files.root=/var/lib/evenkeel | grep "rights of the process"
     evenkeel route add web docs files.root=/usr/share/doc
 
+    printf "[site.localhost]\nlistener = \"web\"\nrespond.status = 204\n" >/etc/evenkeel/sites/a.toml
+    evenkeel reload
+    evenkeel route list web | grep localhost
+    rm /etc/evenkeel/sites/a.toml
+
     echo "# mine" >>/etc/evenkeel/evenkeel.toml
     install 2
     new=$(systemctl show)

@@ -361,7 +361,15 @@ fn check_keys(is_own: fn(&str) -> bool) {
     let mut found = BTreeMap::new();
     keys(&schema, "", &mut found);
     assert!(found.len() > 80, "{found:?}");
-    found.retain(|key, _| is_own(key));
+    // A site only passes on the keys of routes and pools.
+    let passed_on: BTreeSet<_> = found
+        .keys()
+        .filter_map(|key| {
+            key.strip_prefix("listener.NAME.route.").or(key.strip_prefix("pool.NAME."))
+        })
+        .flat_map(|key| [format!("site.NAME.{key}"), format!("site.NAME.route.{key}")])
+        .collect();
+    found.retain(|key, _| is_own(key) && !passed_on.contains(key));
     let world = Fixture::start();
     let mut failed = Vec::new();
     for (key, described) in &found {

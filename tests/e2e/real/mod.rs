@@ -1,6 +1,6 @@
 //! End to end, with real software where Debian has it: the real binary, real sockets, one topic per
 //! file.
-mod helpers;
+pub(crate) mod helpers;
 pub(crate) mod http;
 mod interop;
 mod tls;

@@ -1,5 +1,6 @@
 //! Changes of targets and routes at run time. `evenkeel-config-tools` writes them back to a file.
 
+mod location;
 mod routes;
 mod variables;
 
@@ -12,8 +13,9 @@ use crate::values::address;
 use crate::values::variables::expand;
 use crate::{Source, Target};
 
+pub use location::{ListenerTable, SiteTable};
 pub(crate) use routes::typed_word;
-pub use routes::{RouteChange, RouteKeys, find_route, route_key, tree_with_route};
+pub use routes::{RouteChange, RouteKeys, find_route, new_route_index, route_key, tree_with_route};
 pub use variables::SavedRoute;
 
 /// Why a change was not written.
@@ -41,6 +43,10 @@ pub enum EditError {
     NameMismatch(String),
     /// This key of a new route has no value.
     NoValue(String),
+    /// This follows from how a site is written.
+    PartOfSite(String),
+    /// No table in the files stands for this route.
+    Generated(String),
 }
 
 impl fmt::Display for EditError {
@@ -60,6 +66,12 @@ impl fmt::Display for EditError {
             ),
             Self::NameMismatch(route) => {
                 write!(f, "`name` is not {route:?}; to rename a route, add it under the new name")
+            }
+            Self::Generated(route) => {
+                write!(f, "the route {route:?} is generated, and has no table of its own")
+            }
+            Self::PartOfSite(what) => {
+                write!(f, "{what} follows from a site; edit the site in its file")
             }
             Self::NoValue(key) => write!(f, "`{key}` has no value"),
         }

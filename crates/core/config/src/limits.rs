@@ -7,7 +7,7 @@ use std::time::Duration;
 pub const MAX_FILE_BYTES: usize = 16 << 20;
 
 /// The most included files, since each is opened and parsed on every reload.
-pub const MAX_INCLUDED_FILES: usize = 1_000;
+pub const MAX_INCLUDED_FILES: usize = 10_000;
 
 /// The most bytes in all included files together, so that a pattern matching a folder of logs
 /// cannot use up the memory.

@@ -214,4 +214,4 @@ fn report_no_match(item: &Item<'_>, pattern: &str) {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

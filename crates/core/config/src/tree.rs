@@ -106,6 +106,22 @@ impl Table {
         &mut self.members[index].value
     }
 
+    /// Gives a generated table the span of what it was generated from, so that problems point there.
+    pub(crate) fn placed_at(mut self, span: &Range<usize>) -> Self {
+        for member in &mut self.members {
+            member.span = span.clone();
+            member.value.place_at(span);
+        }
+        self
+    }
+
+    /// Adds the members of `other` whose names are `wanted`, with their spans. They replace those of
+    /// the same name.
+    pub(crate) fn with_members(mut self, other: &Self, wanted: impl Fn(&str) -> bool) -> Self {
+        self.members.extend(other.members.iter().filter(|member| wanted(&member.name)).cloned());
+        Self::of_members(self.members)
+    }
+
     pub(crate) fn remove(&mut self, name: &str) -> Option<Value> {
         Some(self.members.remove(self.index_of(name).ok()?).value)
     }
@@ -172,6 +188,15 @@ impl Value {
         }
     }
 
+    fn place_at(&mut self, span: &Range<usize>) {
+        self.span = span.clone();
+        match &mut self.data {
+            Data::Table(table) => *table = std::mem::take(table).placed_at(span),
+            Data::Array(entries) => entries.iter_mut().for_each(|entry| entry.place_at(span)),
+            _ => {}
+        }
+    }
+
     /// The last entry of a list, or else the value itself.
     fn last_entry(&mut self) -> &mut Self {
         let last = self.data.as_array().and_then(|entries| entries.len().checked_sub(1));
@@ -209,6 +234,12 @@ impl Data {
 
     pub(crate) fn as_array(&self) -> Option<&[Value]> {
         if let Self::Array(entries) = self { Some(entries) } else { None }
+    }
+
+    /// The string, or those in a list.
+    pub(crate) fn strings(&self) -> impl Iterator<Item = &str> {
+        let listed = self.as_array().into_iter().flatten().filter_map(|entry| entry.data.as_str());
+        self.as_str().into_iter().chain(listed)
     }
 
     pub(crate) fn as_table(&self) -> Option<&Table> {

@@ -50,6 +50,7 @@ const FILTERS: &[Compile] = &[
     access::body_limit::compile,
     access::address::compile,
     access::rate_limit::compile,
+    access::concurrency_limit::compile_of_site,
     access::concurrency_limit::compile,
     access::identity_headers::compile,
     access::basic_auth::compile,

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use evenkeel_admin::{ApiRejection, RouteLocator};
-use evenkeel_config::edit::{self, EditError, RouteChange, RouteKeys, SavedRoute};
-use evenkeel_config::{Config, Problem, Problems, expands_all, parse_tree};
+use evenkeel_config::edit::{self, EditError, RouteChange, RouteKeys};
+use evenkeel_config::{Config, Problem, Problems};
 use evenkeel_types::Reason;
 
 use crate::config::loader::reload_tree;
@@ -39,7 +39,9 @@ pub(crate) fn edit(
     };
     let at = edit::find_route(now, listener, route).map_err(rejected)?.map(|(at, _)| at);
     let keys = change.result(now, listener, route).map_err(rejected)?;
-    let at = at.or_else(|| Some(now.listener(listener)?.routes().len())).unwrap_or_default();
+    let at = at
+        .or_else(|| Some(edit::new_route_index(now, listener, keys.as_ref()?)))
+        .unwrap_or_default();
     let tree = edit::tree_with_route(now, listener, at, keys.as_ref());
     let key_of = |problem: &Problem| keys.as_ref().and(edit::route_key(problem, listener, at));
     let (config, hints) =
@@ -65,19 +67,4 @@ fn rejection(problems: &Problems, key_of: impl Fn(&Problem) -> Option<String>) -
 
 fn line(key: &str, problem: &Problem) -> String {
     format!("{key}: {}", problem.text())
-}
-
-/// What a file, with this configuration and this text, has of a route.
-pub(crate) fn find_in_file(
-    config: &Config,
-    text: &str,
-    place: &RouteLocator,
-) -> Result<SavedRoute, EditError> {
-    let found = edit::find_route(config, &place.listener, &place.route)?;
-    let main = parse_tree(text, "");
-    Ok(SavedRoute {
-        at: found.map(|(at, _)| at),
-        loaded: found.map(|(_, route)| RouteKeys::of(route)).unwrap_or_default(),
-        expands_all: main.is_ok_and(|main| expands_all(&main)),
-    })
 }

@@ -13,5 +13,6 @@ pub(crate) mod relative_paths;
 pub(crate) mod reload_error;
 pub(crate) mod revisions;
 pub(crate) mod rollback;
+pub(crate) mod save;
 pub(crate) mod served_files;
 pub(crate) mod watch;

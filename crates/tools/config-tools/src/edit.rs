@@ -7,14 +7,14 @@
 
 mod routes;
 
-use evenkeel_config::edit::{EditError, TargetEdit, is_address_of, target_text};
+use evenkeel_config::edit::{EditError, SiteTable, TargetEdit, is_address_of, target_text};
 use evenkeel_config::{Source, Target};
 use evenkeel_types::{TargetAddr, Weight};
 use toml_edit::{
     Array, ArrayOfTables, DocumentMut, InlineTable, Item, RawString, Table, TableLike, Value,
 };
 
-pub use routes::{remove_route, set_route};
+pub use routes::{remove_route, remove_site_route, set_route, set_site_route};
 
 /// Adds a target at the end of a pool's list, in the style of the existing ones.
 ///
@@ -125,12 +125,15 @@ fn edit(
     change: impl FnOnce(&mut TargetList<'_>) -> Result<(), EditError>,
 ) -> Result<String, EditError> {
     let mut document = document(text)?;
-    let table: &mut dyn TableLike = document
-        .get_mut("pool")
-        .and_then(Item::as_table_like_mut)
-        .and_then(|pools| pools.get_mut(pool))
-        .and_then(Item::as_table_like_mut)
-        .ok_or_else(|| EditError::NoPool(pool.to_owned()))?;
+    let table = if document.get("pool").is_some_and(|pools| pools.get(pool).is_some()) {
+        named_table(&mut document, "pool", pool)
+    } else {
+        // A site may have the name of the pool that it refers to.
+        let site = SiteTable::find(text, pool).and_then(|site| site_table(&mut document, &site));
+        site.filter(|site| site.contains_key("targets") || site.contains_key("discover"))
+    };
+    let table = table.ok_or_else(|| EditError::NoPool(pool.to_owned()))?;
+
     let mut list = match table.get_mut("targets") {
         Some(Item::Value(Value::Array(array))) => TargetList::Array(array),
         Some(Item::ArrayOfTables(tables)) => TargetList::Tables(tables),
@@ -142,6 +145,26 @@ fn edit(
         table.insert("targets", toml_edit::value(Array::new()));
     }
     Ok(document.to_string())
+}
+
+/// The table `[kind.name]`.
+fn named_table<'d>(
+    document: &'d mut DocumentMut,
+    kind: &str,
+    name: &str,
+) -> Option<&'d mut dyn TableLike> {
+    document.get_mut(kind)?.as_table_like_mut()?.get_mut(name)?.as_table_like_mut()
+}
+
+fn site_table<'d>(
+    document: &'d mut DocumentMut,
+    table: &SiteTable,
+) -> Option<&'d mut dyn TableLike> {
+    let site = named_table(document, "site", &table.header)?;
+    match table.route {
+        Some(at) => site.get_mut("route")?.get_mut(at)?.as_table_like_mut(),
+        None => Some(site),
+    }
 }
 
 fn document(text: &str) -> Result<DocumentMut, EditError> {

@@ -18,7 +18,7 @@ pub fn json_schema() -> Value {
 }
 
 fn section(section: &Section) -> Value {
-    let keys = || section.keys.iter().filter(|key| !matches!(key.kind, ValueKind::Unsupported));
+    let keys = || section.all_keys().filter(|key| !matches!(key.kind, ValueKind::Unsupported));
     let properties: Map<String, Value> =
         keys().map(|key| (key.name.to_owned(), property(key))).collect();
     // An included file need not have a listener; only the whole configuration must.
@@ -107,6 +107,14 @@ fn kind(of: &ValueKind) -> Value {
             json!({ "anyOf": all })
         }
         ValueKind::Tables(inner) => json!({ "type": "array", "items": section(inner) }),
+        ValueKind::Named(inner) if inner.path == "listener.NAME" => {
+            // An included file can add routes to a listener without repeating its other keys.
+            let mut listener = section(inner);
+            let required = std::mem::replace(&mut listener["required"], json!([]));
+            listener["if"] = json!({ "required": ["route"], "maxProperties": 1 });
+            listener["else"] = json!({ "required": required });
+            json!({ "type": "object", "additionalProperties": listener })
+        }
         ValueKind::Named(inner) => {
             json!({ "type": "object", "additionalProperties": section(inner) })
         }

@@ -98,7 +98,7 @@ fn meaning(key: &KeyDefinition) -> String {
 /// tables have braces.
 fn header(path: &str) -> String {
     match path {
-        "listener.NAME.route" => "[[listener.NAME.route]]".into(),
+        "listener.NAME.route" | "site.\"HOST\".route" => format!("[[{path}]]"),
         "pool.NAME.targets" => "targets = [{ … }] in [pool.NAME]".into(),
         "admin.token" => "token = { … } in [admin]".into(),
         "pool.NAME.health.expect" => "expect = { … } in [pool.NAME.health]".into(),

@@ -9,3 +9,4 @@ mod inheritance;
 mod offenders;
 mod paths;
 mod services;
+mod sites;

@@ -7,4 +7,5 @@ pub(crate) mod reload;
 pub(crate) mod rollback;
 pub(crate) mod route_changes;
 pub(crate) mod save;
+mod sites;
 pub(crate) mod variables;

@@ -24,6 +24,12 @@ impl KeySuite {
         } else if key.contains(".ban.") || key.ends_with(".rate_limit.shared") {
             // Several clients and machines.
             Some(suite!("pair/bans_and_limits.rs"))
+        } else if key.starts_with("site.")
+            || key.ends_with(".route.site")
+            || key.ends_with(".skip_guards")
+        {
+            // A site.
+            Some(suite!("http/guards/sites.rs"))
         } else if key.starts_with("docker.") {
             // A daemon.
             Some(suite!("targets/discovery/docker/labels.rs"))

@@ -73,7 +73,7 @@ pub(super) fn check(
     cx.has_sources.set(true);
     let reader = Reader::open(cx, &object.keys, Position::default(), "listener".to_owned());
     let named = NamedTable { name: &object.name, position: Position::default(), reader };
-    let read = listener::read(&named);
+    let read = listener::read(&named, listener::added_routes::AddedRoutes::default());
     // The merge checks its pool and its ports.
     cx.pool_references.take();
     cx.binds.take();

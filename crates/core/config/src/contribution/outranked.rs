@@ -84,6 +84,7 @@ pub(super) fn close(
                 action: Action::Reject(Reason::RouteInvalid),
                 policies: Policies::default(),
                 origin: Some(origin.clone()),
+                site: None,
             }));
         }
     }

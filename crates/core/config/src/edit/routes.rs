@@ -64,6 +64,11 @@ impl RouteKeys {
         &self.0
     }
 
+    /// The value of `site`.
+    pub fn site(&self) -> Option<&str> {
+        self.0.get(ROUTE.site.name())?.as_str()
+    }
+
     pub(crate) fn to_tree(&self) -> tree::Table {
         tree::Table::from_iter(pairs(&self.0, Some(policies::RouteKeys::SECTION)))
     }
@@ -151,8 +156,18 @@ pub fn find_route<'c>(
         .find(|(_, known): &(_, &Route)| &*known.label == route))
 }
 
+/// Where a new route goes: behind the others of its site, as in a file, or else behind all.
+pub fn new_route_index(config: &Config, listener: &str, keys: &RouteKeys) -> usize {
+    let routes = config.listener(listener).map_or(&[][..], |listener| listener.routes());
+    let is_sibling = |route: &Route| {
+        route.site.as_ref().is_some_and(|site| keys.site() == Some(site.name.as_str()))
+    };
+
+    routes.iter().rposition(|route| is_sibling(route)).map_or(routes.len(), |last| last + 1)
+}
+
 /// The configuration as a value tree, with these keys for the route at this index of a listener. An
-/// index after the last route adds it; `None` removes it.
+/// index after the last route adds it, as does a new name for a route of a site; `None` removes it.
 pub fn tree_with_route(
     config: &Config,
     listener: &str,
@@ -166,7 +181,11 @@ pub fn tree_with_route(
         _ => Vec::new(),
     };
     let route = keys.map(RouteKeys::to_tree);
-    let replaced = at.min(routes.len())..routes.len().min(at + 1);
+    let is_inserted = keys.is_some_and(|keys| {
+        let name = keys.0.get(ROUTE.name.name()).and_then(Json::as_str).unwrap_or_default();
+        keys.site().is_some() && matches!(find_route(config, listener, name), Ok(None))
+    });
+    let replaced = at.min(routes.len())..routes.len().min(at + usize::from(!is_inserted));
     routes.splice(replaced, route.map(Into::into));
     if !routes.is_empty() {
         table.set(LISTENER.route.name(), routes);

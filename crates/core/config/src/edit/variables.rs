@@ -5,13 +5,15 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value as Json};
 use toml_edit::DocumentMut;
 
+use super::EditError;
+use super::location::SiteTable;
 use super::routes::{RouteKeys, json_of};
 use crate::values::variables::{escape, group_names, references};
 
 /// What the files say about a route that is about to be saved.
 #[derive(Debug, Default)]
 pub struct SavedRoute {
-    /// Its index in its listener; `None` if it is new.
+    /// Its index in the file's list of routes; `None` if it is new.
     pub at: Option<usize>,
     /// Its keys after loading.
     pub loaded: RouteKeys,
@@ -25,9 +27,37 @@ impl SavedRoute {
         let written = text.parse::<DocumentMut>().ok().and_then(|file| {
             file.get("listener")?.get(listener)?.get("route")?.get(self.at?).map(json_of)
         });
+        self.with_variables(keys, &written.unwrap_or_default())
+    }
+
+    /// Like [`Self::keys_to_write`], for a site or one of its routes.
+    ///
+    /// # Errors
+    /// [`EditError::PartOfSite`].
+    pub fn site_keys_to_write(
+        &self,
+        text: &str,
+        table: &SiteTable,
+        keys: &RouteKeys,
+    ) -> Result<RouteKeys, EditError> {
+        let written = text.parse::<DocumentMut>().ok().and_then(|file| {
+            let site = file.get("site")?.get(&table.header)?;
+            table.route.map_or(Some(site), |at| site.get("route")?.get(at)).map(json_of)
+        });
+        let written = written.unwrap_or_default();
+
+        if *keys == self.loaded {
+            return Ok(RouteKeys::of_json(written.as_object().cloned().unwrap_or_default()));
+        }
+
+        let keys = self.with_variables(keys, &written);
+        table.keys(&keys, &self.loaded, written.as_object().unwrap_or(&Map::new()))
+    }
+
+    fn with_variables(&self, keys: &RouteKeys, written: &Json) -> RouteKeys {
         let [new, loaded] = [keys, &self.loaded].map(|keys| Json::from(keys.json().clone()));
         let groups: Vec<_> = group_names(&new.to_string()).collect();
-        match self.merge(&new, &loaded, &written.unwrap_or_default(), &groups) {
+        match self.merge(&new, &loaded, written, &groups) {
             Json::Object(keys) => RouteKeys::of_json(keys),
             _ => keys.clone(),
         }

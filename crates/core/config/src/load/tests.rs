@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Returns the same certificate for every file.
-struct CertificateSource;
+pub(crate) struct CertificateSource;
 
 impl Source for CertificateSource {
     fn include(&self, pattern: &str) -> Result<crate::Files<'_>, String> {
@@ -226,6 +226,7 @@ fn around(path: &str, line: &str) -> String {
     match path {
         "" if is("listener") => format!("{line}{pool}"),
         "" if is("pool") => format!("{line}{whole}"),
+        "site.\"HOST\"" => format!("[site.localhost]\ntargets = []\n{line}"),
         "" => format!("{line}{whole}{pool}"),
         "listener.NAME" if is("pool") => {
             format!("[listener.web]\nbind = \":80\"\nprotocol = \"http\"\n{line}{pool}")

@@ -1,6 +1,7 @@
 //! What all readers share: the lists of problems and hints, and access to the outside world.
 
 use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use evenkeel_auth::Users;
@@ -32,6 +33,8 @@ pub(crate) struct ReadContext<'s> {
     pub(crate) pool_references: RefCell<Vec<PoolReference>>,
     /// The addresses to listen on so far, for the checks across tables.
     pub(crate) binds: RefCell<Vec<Bind>>,
+    /// Where the sites name their hosts.
+    pub(crate) site_hosts: RefCell<HashMap<String, Position>>,
     problems: DiagnosticList,
     hints: DiagnosticList,
 }
@@ -87,6 +90,7 @@ impl<'s> ReadContext<'s> {
             authorities,
             pool_references,
             binds,
+            site_hosts: RefCell::default(),
             problems,
             hints,
         }

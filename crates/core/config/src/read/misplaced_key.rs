@@ -30,6 +30,7 @@ impl<'a, T: Table> Reader<'a, T> {
         };
         let rewritten = rewritten(word, number.as_deref(), Self::known());
         let advice = rewritten
+            .or_else(|| self.unquoted_host(key))
             .or_else(|| self.inside(word))
             .or_else(|| self.outside(word))
             .unwrap_or_else(|| match (nearest(word, Self::known()), only_section_with(word)) {
@@ -42,26 +43,34 @@ impl<'a, T: Table> Reader<'a, T> {
         self.cx.problem(&position, format!("unknown key {word:?}{}", self.within()), Some(advice));
     }
 
+    /// Advice for `[site.example.com]`, which TOML reads as the table `com` of the site `example`.
+    fn unquoted_host(&self, key: &Member) -> Option<String> {
+        let label = self.title.strip_prefix("site.")?;
+        let is_only_key = self.table?.members().len() == 1;
+
+        (is_only_key && key.value.data.is_table() && !label.contains('.'))
+            .then(|| "write a host with dots in quotes: [site.\"example.com\"]".to_owned())
+    }
+
     fn known() -> impl Iterator<Item = &'static str> + Clone {
         T::SECTION
-            .keys
-            .iter()
+            .all_keys()
             .filter(|key| !matches!(key.kind, ValueKind::Unsupported))
             .map(|key| key.name)
     }
 
     /// Advice for a key that belongs in one or more inner tables of this one.
     fn inside(&self, word: &str) -> Option<String> {
-        let has = |key: &&&KeyDefinition| {
-            let found = key.kind.section().and_then(|section| section.key(word));
+        let has = |key: &&KeyDefinition| {
+            let found = key.kind.section().and_then(|section| section.own_key(word));
             found.is_some_and(|found| !matches!(found.kind, ValueKind::Unsupported))
         };
-        let position = |key: &&'static KeyDefinition| match key.kind {
+        let position = |key: &'static KeyDefinition| match key.kind {
             ValueKind::List { .. } => format!("{} = [{{ … }}]", key.name),
             ValueKind::Named(section) => format!("[{}]", section.path),
             _ => format!("[{}]", self.title_of(key.name)),
         };
-        let places: Vec<String> = T::SECTION.keys.iter().filter(has).map(position).collect();
+        let places: Vec<String> = T::SECTION.all_keys().filter(has).map(position).collect();
         (!places.is_empty()).then(|| format!("`{word}` belongs in {}", places.join(" or ")))
     }
 
@@ -134,7 +143,7 @@ fn unsupported_key(word: &str) -> Option<&'static KeyDefinition> {
 fn only_section_with(word: &str) -> Option<&'static str> {
     let sections = all_sections();
     let has = |section: &Section| {
-        section.key(word).is_some_and(|key| !matches!(key.kind, ValueKind::Unsupported))
+        section.own_key(word).is_some_and(|key| !matches!(key.kind, ValueKind::Unsupported))
     };
     let mut having = sections.iter().filter(|section| has(section));
     having.next().filter(|_| having.next().is_none()).map(|section| section.path)

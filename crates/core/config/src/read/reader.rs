@@ -15,11 +15,11 @@ use crate::tree::{self, Data};
 pub(crate) struct Reader<'a, T> {
     pub(crate) cx: &'a ReadContext<'a>,
     /// `None`: the table is missing, so every key has its default.
-    pub(super) table: Option<&'a tree::Table>,
+    pub(crate) table: Option<&'a tree::Table>,
     /// Where to report a missing key.
     pub(crate) position: Position,
     /// As in `[pool.app.health]`, without the brackets.
-    pub(super) title: String,
+    pub(crate) title: String,
     section: PhantomData<T>,
 }
 

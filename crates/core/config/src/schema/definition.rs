@@ -19,6 +19,8 @@ pub struct Section {
     pub doc: &'static str,
     /// In the order of the manual.
     pub keys: &'static [&'static KeyDefinition],
+    /// The tables whose keys it takes too.
+    pub also: &'static [&'static Section],
 }
 
 /// One key of a table.
@@ -166,7 +168,16 @@ impl DefaultValue {
 }
 
 impl Section {
+    /// Its own keys, then those of the tables in `also`.
+    pub fn all_keys(&self) -> impl Iterator<Item = &'static KeyDefinition> + Clone + use<> {
+        self.keys.iter().chain(self.also.iter().flat_map(|other| other.keys)).copied()
+    }
+
     pub(crate) fn key(&self, name: &str) -> Option<&'static KeyDefinition> {
+        self.own_key(name).or_else(|| self.also.iter().find_map(|other| other.own_key(name)))
+    }
+
+    pub(crate) fn own_key(&self, name: &str) -> Option<&'static KeyDefinition> {
         self.keys.iter().copied().find(|key| key.name == name)
     }
 }

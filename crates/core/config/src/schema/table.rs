@@ -62,7 +62,7 @@ pub(crate) const fn strip_raw_prefix(name: &'static str) -> &'static str {
 macro_rules! table {
     (
         $(#[doc = $doc:literal])+
-        $constant:ident: $table:ident = $path:literal $(, alone $alone:ident)?;
+        $constant:ident: $table:ident = $path:literal $(, alone $alone:ident)? $(, also [$($also:ty),+])?;
         $( $(#[doc = $meaning:literal])* $key:ident: $holds:ty = $written:expr; )*
         $( ! $later:ident = $instead:expr; )*
     ) => {
@@ -93,6 +93,7 @@ macro_rules! table {
                 path: $path,
                 alone: $crate::schema::table::first(&[$( stringify!($alone), )?]),
                 doc: concat!($($doc),+).trim_ascii_start(),
+                also: &[$($( <$also as $crate::schema::definition::Table>::SECTION, )+)?],
                 keys: &[
                     $( $constant.$key.definition, )*
                     $( $constant.$later.definition, )*

@@ -1,6 +1,7 @@
 //! `[listener.NAME]`: the keys that all protocols have. Each protocol's table has its own module.
 
 pub(crate) mod access;
+pub(crate) mod added_routes;
 pub(crate) mod agent;
 pub(crate) mod automatic;
 pub(crate) mod ban;
@@ -25,6 +26,7 @@ use evenkeel_types::{BindAddr, ListenerName, PoolName};
 use ipnet::IpNet;
 
 use self::access::{AccessList, TrustedProxies};
+use self::added_routes::AddedRoutes;
 use self::agent::Agent;
 use self::dns::DnsService;
 use self::dsr::DsrService;
@@ -55,13 +57,13 @@ const HTTP2: &str = "write protocol = \"http\", which includes HTTP/2: with TLS 
 section! {
     /// Addresses to accept connections on, their protocol, and where the traffic goes.
     LISTENER: ListenerKeys = "listener.NAME";
-    pub struct Listener, read(reader, named: &NamedListener<'a>);
+    pub struct Listener, read(reader, named: &NamedListener<'a>, added: AddedRoutes<'a>);
 
     /// The contributed object that it comes from; `None`: the file.
     pub origin: Option<Origin> => None;
     let name = named.name(ListenerName::new);
     let protocol = reader.try_get(LISTENER.protocol);
-    let mut service = service::read(protocol, named);
+    let mut service = service::read(protocol, named, added);
     /// The addresses to listen on. `:PORT` means all IPv4 and IPv6 addresses; for port 0 the kernel
     /// chooses a free port. Required unless there is an `agent`. With `protocol = "dsr"`: addresses
     /// that the targets have, too, with a port, a range (`10.0.0.9:5000-5999`) or all ports
@@ -336,9 +338,14 @@ impl Listener {
     }
 }
 
+/// Whether a table only adds routes to a listener that is defined elsewhere.
+pub(crate) fn has_only_routes(table: &crate::Table) -> bool {
+    matches!(table.members(), [only] if only.name == LISTENER.route.name())
+}
+
 /// Reads one listener.
-pub(crate) fn read(named: &NamedListener<'_>) -> Option<Listener> {
-    let listener = Listener::read(&named.reader, named)?;
+pub(crate) fn read<'a>(named: &NamedListener<'a>, added: AddedRoutes<'a>) -> Option<Listener> {
+    let listener = Listener::read(&named.reader, named, added)?;
     check_http3(named, &listener);
     tls::hint_uncovered(&named.reader, &listener);
     tunnel::require_tunnel_auth(&named.reader, &listener);

@@ -13,6 +13,7 @@ pub(crate) mod process;
 pub(crate) mod public;
 pub(crate) mod route;
 pub(crate) mod secret;
+pub(crate) mod site;
 pub(crate) mod sources;
 pub(crate) mod top_level;
 pub(crate) mod total_limits;

@@ -76,6 +76,7 @@ pub use super::route::policy::subrequests::{
 pub use super::route::policy::timeouts::RouteTimeouts;
 pub use super::route::request_timeouts::RequestTimeouts;
 pub use super::route::routes::Route;
+pub use super::route::routes::SiteMembership;
 pub use super::secret::{Secret, SecretSource};
 pub use super::sources::{
     Docker, GatewayServices, Ingress, IngressAnnotations, Kubernetes, ObjectName, ServicePort,

@@ -12,6 +12,7 @@ use super::cluster::node::{self, Cluster};
 use super::cluster::vrrp::{self, VirtualRouter, VrrpKeys};
 use super::extension::Extensions;
 use super::issuer::{Issuer, IssuerKeys};
+use super::listener::added_routes::AddedRoutes;
 use super::listener::{self, Listener, ListenerKeys};
 use super::pool::pools::PoolKeys;
 use super::process::access_log::AccessLog;
@@ -21,6 +22,7 @@ use super::process::privileges::Privileges;
 use super::process::resolver::Resolver;
 use super::process::telemetry::{MetricsExport, Tracing};
 use super::process::workers::{WorkerCount, WorkersKeys};
+use super::site::{Expansion, SiteKeys};
 use super::sources::{self, Docker, Kubernetes};
 use super::total_limits;
 use super::{pool, route};
@@ -43,8 +45,9 @@ section! {
     let reader = Files { first: reader, all: tops };
 
     /// Further files to read as part of this one, relative to it; `*` matches any part of a file
-    /// name. The names of listeners and pools must be unique across all files. An included file
-    /// cannot include others, and must not be empty, so that a half-written file never removes
+    /// name. The names of listeners and pools must be unique across all files, but any file can add
+    /// routes to a listener. These follow the listener's own, in the order of the patterns and then of
+    /// the file names. An included file cannot include others, and must not be empty, so that a half-written file never removes
     /// routes.
     include: List = one_or_list(&ValueKind::Text { what: "a file name pattern", max: MAX_PATH_BYTES }, MAX_ENTRIES).privileged();
     /// Expand [environment variables](../guides/environment-variables.md) also in values that are
@@ -83,10 +86,15 @@ section! {
         print |config, out| out.put_table(TOP.workers.definition, false, |out| config.workers.print(out));
     let () = cx.is_alone.set(!tops.iter().any(|top| top.has(TOP.cluster) || top.has(TOP.sync)));
     let () = cx.has_sources.set(tops.iter().any(|top| top.has(TOP.docker) || top.has(TOP.kubernetes)));
-    let pools = reader.named(TOP.pool, |named| Pool::read(&named.reader, named.name(PoolName::new)));
+    let (listeners, additions) = reader.tables(TOP.listener).into_iter().partition::<Vec<_>, _>(defines_listener);
+    let sites = Expansion::new(&reader.tables(TOP.site), &listeners);
+    let pools = reader.tables(TOP.pool).into_iter().chain(sites.pools.iter().map(|pool| pool.open(cx)));
+    let pools = read_named(TOP.pool, pools, |named| Pool::read(&named.reader, named.name(PoolName::new)));
+    let listeners = listeners.into_iter().chain(sites.listeners.iter().map(|listener| listener.open(cx))).collect::<Vec<_>>();
+    let mut added = added_routes(cx, &sites, &additions, &listeners);
     let mut redirects = Vec::new();
-    let listeners = reader.named(TOP.listener, |named| {
-        let listener = listener::read(named);
+    let listeners = read_named(TOP.listener, listeners, |named| {
+        let listener = listener::read(named, added.remove(named.name).unwrap_or_default());
         redirects.extend(listener::https_redirect::expand(named, listener.as_ref()));
         listener
     });
@@ -107,6 +115,7 @@ section! {
     pub kubernetes: Option<Arc<Kubernetes>> = one().privileged();
     listener: NamedTables<ListenerKeys> = named().required();
     pool: NamedTables<PoolKeys> = named();
+    site: NamedTables<SiteKeys> = named();
     issuer: NamedTables<IssuerKeys> = named();
     vrrp: NamedTables<VrrpKeys> = named();
     pub cluster: Option<Arc<Cluster>> = one(),
@@ -210,26 +219,77 @@ impl<'r, 'a> Files<'r, 'a> {
         self.setting(key).table_or_defaults(key)
     }
 
-    /// The named tables of one kind. A name that is used twice is reported.
+    /// The named tables of one kind, in the order of the files.
+    fn tables<T: Table>(&self, key: Key<TopKeys, NamedTables<T>>) -> Vec<NamedTable<'a, T>> {
+        self.all.iter().flat_map(|top| top.named(key)).collect()
+    }
+
     fn named<T: Table, V>(
         &self,
         key: Key<TopKeys, NamedTables<T>>,
-        mut read: impl FnMut(&NamedTable<'a, T>) -> Option<V>,
+        read: impl FnMut(&NamedTable<'a, T>) -> Option<V>,
     ) -> Vec<NamedSection<'a, V>> {
-        let mut seen: HashMap<&str, Position> = HashMap::new();
-        let mut all = Vec::new();
-        for table in self.all.iter().flat_map(|top| top.named(key)) {
-            if let Some(other) = seen.insert(table.name, table.position.clone()) {
-                let message = format!("the {} {:?} is defined twice", key.name(), table.name);
-                let advice = "names must be unique across all files";
-                let diagnostic = PendingDiagnostic::new(&table.position, message);
-                self.first.cx.add(diagnostic.with_advice(advice).with_related(&other));
-            }
-            let value = read(&table);
-            all.push(NamedSection { name: table.name, position: table.position, value });
-        }
-        all
+        read_named(key, self.tables(key), read)
     }
+}
+
+/// A name that is used twice is reported.
+fn read_named<'a, T: Table, V>(
+    key: Key<TopKeys, NamedTables<T>>,
+    tables: impl IntoIterator<Item = NamedTable<'a, T>>,
+    mut read: impl FnMut(&NamedTable<'a, T>) -> Option<V>,
+) -> Vec<NamedSection<'a, V>> {
+    let mut seen: HashMap<&str, Position> = HashMap::new();
+    let mut all = Vec::new();
+    for table in tables {
+        if let Some(other) = seen.insert(table.name, table.position.clone()) {
+            let message = format!("the {} {:?} is defined twice", key.name(), table.name);
+            let advice = "names must be unique across all files";
+            let diagnostic = PendingDiagnostic::new(&table.position, message);
+            table.reader.cx.add(diagnostic.with_advice(advice).with_related(&other));
+        }
+        let value = read(&table);
+        all.push(NamedSection { name: table.name, position: table.position, value });
+    }
+    all
+}
+
+fn defines_listener(named: &NamedTable<'_, ListenerKeys>) -> bool {
+    !named.reader.table.is_some_and(listener::has_only_routes)
+}
+
+/// The routes from outside the tables of listeners, by their listener's name.
+fn added_routes<'a>(
+    cx: &'a ReadContext<'a>,
+    sites: &'a Expansion,
+    additions: &[NamedTable<'a, ListenerKeys>],
+    listeners: &[NamedTable<'a, ListenerKeys>],
+) -> HashMap<&'a str, AddedRoutes<'a>> {
+    let mut added: HashMap<_, _> =
+        listeners.iter().map(|listener| (listener.name, AddedRoutes::default())).collect();
+
+    for route in &sites.routes {
+        added.entry(route.name.as_str()).or_default().of_sites.push(route.open(cx).reader);
+    }
+
+    for NamedTable { name, position, reader } in additions {
+        match added.get_mut(name) {
+            Some(routes) => routes.of_files.extend(reader.tables(listener::LISTENER.route)),
+            None if cx.is_incomplete.get() => {}
+            None => {
+                let advice = format!(
+                    "add [listener.{name}] with `bind` and `protocol`, or correct the name"
+                );
+                cx.problem(
+                    position,
+                    format!("there is no listener {name:?} for these routes"),
+                    Some(advice),
+                );
+            }
+        }
+    }
+
+    added
 }
 
 fn valid_values<V>(all: Vec<NamedSection<'_, V>>) -> Vec<Arc<V>> {
@@ -299,7 +359,8 @@ pub(crate) fn check_listener_pool(
 
 /// Ensures that each top-level key and small table is set in only one file.
 fn check_set_once(cx: &ReadContext<'_>, tops: &[TopReader<'_>]) {
-    let by_name = [TOP.listener.name(), TOP.pool.name(), TOP.vrrp.name(), TOP.issuer.name()];
+    let by_name =
+        [TOP.listener.name(), TOP.pool.name(), TOP.site.name(), TOP.vrrp.name(), TOP.issuer.name()];
     for key in Key::all().filter(|key| !by_name.contains(&key.name())) {
         let mut files = tops.iter().filter(|top| top.has(key));
         let Some(first) = files.next() else { continue };

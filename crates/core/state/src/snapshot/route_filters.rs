@@ -67,6 +67,8 @@ pub struct FilterInput<'a> {
     pub previous: Option<&'a RouteFilters>,
     /// For a route: the filters of [`FilterScope::Listener`], whose state all routes may share.
     pub of_listener: Option<&'a RouteFilters>,
+    /// For a route of a site: the filters of the site's main route, whose limits it shares.
+    pub of_site: Option<&'a RouteFilters>,
     /// The verifier of the tokens that the whole listener requires.
     pub listener_tokens: Option<&'a Arc<TokenVerifier>>,
     /// The identity headers of all routes of the listener.

@@ -142,6 +142,7 @@ mod tests {
             action,
             policies: Policies::default(),
             origin: None,
+            site: None,
         })
     }
 

@@ -35,6 +35,7 @@ impl RoutingState {
             scope: FilterScope::Listener,
             previous: old.and_then(|old| old.default.as_deref()),
             of_listener: None,
+            of_site: None,
             listener_tokens: tokens.as_ref(),
             now,
             key_sets,
@@ -48,7 +49,7 @@ impl RoutingState {
         let unrouted = compile(FilterInput { scope: FilterScope::Unrouted, previous, ..input });
         let no_policies = Policies::default();
         let before = LazyCell::new(|| old.map(filters_by_label).unwrap_or_default());
-        let of_route = |route: &Arc<Route>| {
+        let of_route = |route: &Route, of_site: Option<&RouteFilters>| {
             if let Some(routes) = &unchanged
                 && let Some(index) = routes.index_of(route)
             {
@@ -62,10 +63,11 @@ impl RoutingState {
                 scope: FilterScope::Route(route),
                 previous: before.get(&*route.label).copied(),
                 of_listener: default.as_deref(),
+                of_site,
                 ..input
             })
         };
-        let filters = config.routes().iter().map(of_route).collect();
+        let filters = compile_routes(config.routes(), of_route).into();
         let stats = (config.http().is_some() && !config.routes().is_empty()).then(|| {
             RouteStats::new(config.routes(), self.workers, old.and_then(|old| old.stats.as_deref()))
         });
@@ -93,6 +95,23 @@ impl RoutingState {
             tokens,
         }
     }
+}
+
+/// `compile` gets a route, and the filters of its site's main route, which comes before it.
+fn compile_routes(
+    routes: &[Arc<Route>],
+    compile: impl Fn(&Route, Option<&RouteFilters>) -> Option<Arc<RouteFilters>>,
+) -> Vec<Option<Arc<RouteFilters>>> {
+    let mut filters: Vec<Option<Arc<RouteFilters>>> = Vec::with_capacity(routes.len());
+    let mut main_routes = HashMap::new();
+
+    for (index, route) in routes.iter().enumerate() {
+        let main = route.site.as_ref().map(|site| *main_routes.entry(&site.name).or_insert(index));
+        let of_site = main.and_then(|main| filters.get(main)?.as_deref());
+        filters.push(compile(route, of_site));
+    }
+
+    filters
 }
 
 fn filters_by_label(listener: &CompiledListener) -> HashMap<&str, &RouteFilters> {

@@ -30,7 +30,8 @@ impl<'o> UnchangedRoutes<'o> {
     pub(super) fn index_of(&self, route: &Route) -> Option<usize> {
         let index = *self.indices.get(&*route.label)?;
         let old = &*self.old.config.routes()[index];
-        (std::ptr::eq(old, route) || old.policies == route.policies).then_some(index)
+        (std::ptr::eq(old, route) || (old.policies == route.policies && old.site == route.site))
+            .then_some(index)
     }
 }
 

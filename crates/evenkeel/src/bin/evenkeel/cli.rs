@@ -409,6 +409,9 @@ pub(crate) struct Check {
     /// Print the JSON schema of configuration files instead, for completion in editors
     #[arg(long, conflicts_with_all = ["file", "config"])]
     schema: bool,
+    /// Print the listeners, routes and pools that sites and included files expand to
+    #[arg(long, conflicts_with = "schema")]
+    pub(crate) expand: bool,
     /// Also give hints from the traffic of the running balancer
     #[arg(long, conflicts_with = "schema")]
     pub(crate) live: bool,

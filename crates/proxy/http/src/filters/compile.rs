@@ -1,6 +1,6 @@
 //! What filters are compiled from.
 
-use evenkeel_config::{HttpService, Policies};
+use evenkeel_config::{AccessControl, HttpService, Policies, SiteMembership};
 use evenkeel_http_filters::{HeaderRules, Template, Variable};
 use evenkeel_state::{FilterExports, FilterInput, FilterScope, RouteFilters};
 
@@ -70,6 +70,18 @@ impl<'a> CompileContext<'a> {
     /// For a route: the filter of the listener itself.
     pub(super) fn of_listener<F: Filter>(&self) -> Option<&'a F> {
         FilterChain::within(self.input.of_listener?)?.find()
+    }
+
+    /// For a route of a site: what it shares, and the filter of the site's main route.
+    pub(super) fn of_site<F: Filter>(&self) -> Option<(&'a SiteMembership, &'a F)> {
+        let FilterScope::Route(route) = self.input.scope else { return None };
+        route.site.as_deref().zip(FilterChain::within(self.input.of_site?)?.find())
+    }
+
+    /// The guards that the route has of its own, without those of its site.
+    pub(super) fn own_access_control(&self) -> Option<&'a AccessControl> {
+        let FilterScope::Route(route) = self.input.scope else { return None };
+        Some(&route.own_policies().access_control)
     }
 
     /// A filter that comes earlier in this chain.

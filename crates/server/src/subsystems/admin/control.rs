@@ -1,6 +1,6 @@
 //! The operations that the admin API can perform on the balancer.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;
@@ -10,11 +10,8 @@ use evenkeel_admin::{
     ProcessInfo, ReloadMode, RouteLocator, SavedEdit,
 };
 use evenkeel_admin_api::{Connection, Explain, Explanation, OldProcess, Plan};
-use evenkeel_config::edit::{EditError, RouteChange, RouteKeys, SavedRoute};
-use evenkeel_config::limits::MAX_FILE_BYTES;
+use evenkeel_config::edit::{RouteChange, RouteKeys};
 use evenkeel_config::{Change, Check, Config, Hints, effective_config};
-use evenkeel_config_tools::edit;
-use evenkeel_disk::{FileAccess, ReplaceOptions, replace_file};
 use evenkeel_types::Reason;
 
 use crate::balancer::Balancer;
@@ -22,10 +19,10 @@ use crate::config::check::unwritable;
 use crate::config::edit_route::{self, EditedConfig};
 use crate::config::file_watcher::run_in_background;
 use crate::config::impact::effects;
-use crate::config::loader::{FileSource, load_for_edit, read_regular, reload_text};
-use crate::config::paths;
+use crate::config::loader::reload_text;
 use crate::config::reload_error::ReloadError;
 use crate::config::rollback;
+use crate::config::save::save;
 use crate::explain::explain_with;
 use crate::process::seed::seed;
 use crate::upgrade::spawn::replace_process;
@@ -204,9 +201,10 @@ impl ProcessControl for BalancerControl {
             let path = path.clone();
             let running = self.balancer.registry.snapshot().running_config();
             let saved = run_in_background(move || save(&path, &edit, &running)).await;
-            let saved = saved.unwrap_or_else(|| Err("no thread could be started".to_owned()));
+            let saved =
+                saved.ok_or_else(|| save_failed("no thread could be started".to_owned()))?;
             // Earlier changes may still be unsaved.
-            if let Some(file) = saved.map_err(save_failed)? {
+            if let Some(file) = saved.map_err(|error| save_failed(error.to_string()))? {
                 let saved = effective_config(&self.balancer.registry.snapshot().config, &file);
                 self.balancer.file_state().set_saved(Arc::new(saved));
             }
@@ -307,75 +305,4 @@ fn plan(changes: &[Change], hints: &Hints) -> Plan {
         hints: hints.lines(),
         ..Plan::default()
     }
-}
-
-/// Writes the change to the file that defines the pool or listener: the main one or an included
-/// one. Returns the configuration that the files then have, unless it is invalid.
-fn save(path: &Path, change: &SavedEdit, running: &Arc<Config>) -> Result<Option<Config>, String> {
-    let main = read_regular(path, MAX_FILE_BYTES)
-        .map_err(|error| format!("{}: {error}", path.display()))?;
-    let (before, mut files) = load_for_edit(&main, path, running);
-    let route = match change {
-        SavedEdit::Route { place, .. } => {
-            edit_route::find_in_file(&before.map_err(|error| error.to_string())?, &main, place)
-                .map_err(|error| format!("{}: {error}", path.display()))?
-        }
-        _ => SavedRoute::default(),
-    };
-    files.insert(0, path.to_owned());
-    for file in &files {
-        let text = read_regular(file, MAX_FILE_BYTES)
-            .map_err(|error| format!("{}: {error}", file.display()))?;
-        match edited(&text, change, &route) {
-            Ok(text) if file == path => {
-                // Checked first, so that no change makes the file invalid.
-                let after =
-                    load_for_edit(&text, path, running).0.map_err(|error| error.to_string())?;
-                return replace(file, &text).map(|()| Some(after));
-            }
-            Ok(text) => {
-                return replace(file, &text).map(|()| load_for_edit(&main, path, running).0.ok());
-            }
-            Err(EditError::NoPool(_) | EditError::NoListener(_)) => {}
-            Err(error) => return Err(format!("{}: {error}", file.display())),
-        }
-    }
-    let what = if matches!(change, SavedEdit::Route { .. }) { "listener" } else { "pool" };
-    Err(format!("neither {} nor an included file has this {what}", path.display()))
-}
-
-/// Applies the change to the text.
-fn edited(text: &str, change: &SavedEdit, route: &SavedRoute) -> Result<String, EditError> {
-    let source = &FileSource::here();
-    match change {
-        SavedEdit::Add { pool, target } => edit::add_target(source, text, pool.as_str(), target),
-        SavedEdit::Remove { pool, address } => {
-            edit::remove_target(source, text, pool.as_str(), address)
-        }
-        SavedEdit::Set { pool, address, edit } => {
-            edit::set_target(source, text, pool.as_str(), address, *edit)
-        }
-        SavedEdit::Route { place, keys: Some(keys) } => edit::set_route(
-            text,
-            &place.listener,
-            route.at,
-            &route.keys_to_write(text, &place.listener, keys),
-        ),
-        SavedEdit::Route { place, keys: None } => match route.at {
-            Some(at) => edit::remove_route(text, &place.listener, at),
-            // It was never saved.
-            None => Ok(text.to_owned()),
-        },
-    }
-}
-
-/// Replaces a file's content, following symbolic links.
-fn replace(file: &Path, text: &str) -> Result<(), String> {
-    let permissions = std::fs::metadata(file).map(|there| there.permissions());
-    let written = permissions.and_then(|permissions| {
-        let access = FileAccess::Exactly(permissions);
-        let options = ReplaceOptions { access, ..ReplaceOptions::default() };
-        replace_file(&paths::resolve_path(file)?, text, &options)
-    });
-    written.map_err(|error| format!("{}: {error}", file.display()))
 }

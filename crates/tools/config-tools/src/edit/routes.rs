@@ -1,9 +1,9 @@
 //! Changes one route of a listener in a configuration's text.
 
-use evenkeel_config::edit::{EditError, RouteKeys};
+use evenkeel_config::edit::{EditError, RouteKeys, SiteTable};
 use toml_edit::{ArrayOfTables, InlineTable, Item, Table, TableLike, Value};
 
-use super::{document, push, remove};
+use super::{document, named_table, push, remove, site_table};
 
 /// Writes a route: over the one at this place, or after all others. Comments, and values that stay
 /// the same, are kept.
@@ -16,26 +16,7 @@ pub fn set_route(
     at: Option<usize>,
     keys: &RouteKeys,
 ) -> Result<String, EditError> {
-    edit(text, listener, |routes| match routes {
-        RouteList::Tables(tables) => match at.and_then(|at| tables.get_mut(at)) {
-            Some(table) => write(table, keys),
-            None => {
-                let mut table = Table::new();
-                write(&mut table, keys);
-                tables.push(table);
-            }
-        },
-        RouteList::Array(array) => {
-            match at.and_then(|at| array.get_mut(at)).and_then(Value::as_inline_table_mut) {
-                Some(table) => write(table, keys),
-                None => {
-                    let mut table = InlineTable::new();
-                    write(&mut table, keys);
-                    push(array, Value::InlineTable(table));
-                }
-            }
-        }
-    })
+    edit(text, "listener", listener, |routes| routes.set(at, keys))
 }
 
 /// Removes the route at this place, with the comments above it.
@@ -43,13 +24,36 @@ pub fn set_route(
 /// # Errors
 /// Like [`set_route`].
 pub fn remove_route(text: &str, listener: &str, at: usize) -> Result<String, EditError> {
-    edit(text, listener, |routes| match routes {
-        RouteList::Tables(tables) if at < tables.len() => {
-            tables.remove(at);
-        }
-        RouteList::Array(array) if at < array.len() => remove(array, at),
-        _ => {}
-    })
+    edit(text, "listener", listener, |routes| routes.remove(at))
+}
+
+/// Like [`set_route`], for a site or one of its routes.
+///
+/// # Errors
+/// The text is not TOML, or has no such site.
+pub fn set_site_route(
+    text: &str,
+    table: &SiteTable,
+    keys: &RouteKeys,
+) -> Result<String, EditError> {
+    if table.route.is_some() {
+        return edit(text, "site", &table.header, |routes| routes.set(table.route, keys));
+    }
+
+    let mut document = document(text)?;
+    let site =
+        site_table(&mut document, table).ok_or_else(|| EditError::NoRoute(table.header.clone()))?;
+    write(site, keys);
+    Ok(document.to_string())
+}
+
+/// Like [`remove_route`], for a route of a site.
+///
+/// # Errors
+/// Like [`set_site_route`]. The main route cannot be removed.
+pub fn remove_site_route(text: &str, table: &SiteTable) -> Result<String, EditError> {
+    let at = table.route.ok_or_else(|| EditError::PartOfSite("this route".to_owned()))?;
+    edit(text, "site", &table.header, |routes| routes.remove(at))
 }
 
 /// The two ways to write routes.
@@ -59,18 +63,51 @@ enum RouteList<'d> {
     Tables(&'d mut ArrayOfTables),
 }
 
+impl RouteList<'_> {
+    fn set(self, at: Option<usize>, keys: &RouteKeys) {
+        match self {
+            Self::Tables(tables) => match at.and_then(|at| tables.get_mut(at)) {
+                Some(table) => write(table, keys),
+                None => {
+                    let mut table = Table::new();
+                    write(&mut table, keys);
+                    tables.push(table);
+                }
+            },
+            Self::Array(array) => {
+                match at.and_then(|at| array.get_mut(at)).and_then(Value::as_inline_table_mut) {
+                    Some(table) => write(table, keys),
+                    None => {
+                        let mut table = InlineTable::new();
+                        write(&mut table, keys);
+                        push(array, Value::InlineTable(table));
+                    }
+                }
+            }
+        }
+    }
+
+    fn remove(self, at: usize) {
+        match self {
+            Self::Tables(tables) if at < tables.len() => {
+                tables.remove(at);
+            }
+            Self::Array(array) if at < array.len() => remove(array, at),
+            _ => {}
+        }
+    }
+}
+
+/// Changes the routes in the table `[kind.name]`.
 fn edit(
     text: &str,
-    listener: &str,
+    kind: &str,
+    name: &str,
     change: impl FnOnce(RouteList<'_>),
 ) -> Result<String, EditError> {
     let mut document = document(text)?;
-    let table: &mut dyn TableLike = document
-        .get_mut("listener")
-        .and_then(Item::as_table_like_mut)
-        .and_then(|listeners| listeners.get_mut(listener))
-        .and_then(Item::as_table_like_mut)
-        .ok_or_else(|| EditError::NoListener(listener.to_owned()))?;
+    let table = named_table(&mut document, kind, name)
+        .ok_or_else(|| EditError::NoListener(name.to_owned()))?;
     let key = "route";
     if !table.contains_key(key) {
         // An inline table turns it into a list.
@@ -86,12 +123,14 @@ fn edit(
             tables.is_empty()
         }
         _ => {
-            return Err(EditError::Syntax(format!(
-                "`{key}` of listener {listener:?} is not a list"
-            )));
+            return Err(EditError::Syntax(format!("`{key}` of {kind} {name:?} is not a list")));
         }
     };
-    if is_empty {
+
+    // A table that has only added routes must not turn into an incomplete listener.
+    if is_empty && table.len() == 1 {
+        table.insert(key, toml_edit::value(toml_edit::Array::new()));
+    } else if is_empty {
         table.remove(key);
     }
     Ok(document.to_string())

@@ -26,6 +26,7 @@ section! {
     pub struct AutomaticTls;
 
     /// Host names, wildcards and IP addresses. Without this key, the hosts of the listener's routes.
+    /// Those of its sites are always included.
     pub names: Option<Vec<CertificateName>> = one_or_list(&ValueKind::CustomSyntax { what: "a name such as \"example.com\" or \"*.example.com\"" }, MAX_CERTIFICATES);
     /// The issuers to try, in this order; `local` is the built-in CA for development. Without this
     /// key, every `[issuer.NAME]`, and `local` for private names that none of them certifies.
@@ -68,10 +69,9 @@ section! {
 impl AutomaticTls {
     /// The names that need a certificate regardless of demand. `listener` is the one with this table.
     pub fn fixed_names(&self, listener: &Listener) -> Vec<CertificateName> {
-        if let Some(names) = &self.names {
-            return names.clone();
-        }
-        let hosts = listener.routes().iter().filter_map(|route| route.when.host.as_ref());
+        let routes =
+            listener.routes().iter().filter(|route| self.names.is_none() || route.is_site());
+        let hosts = routes.filter_map(|route| route.when.host.as_ref());
         let hosts = hosts.flat_map(HostPattern::entries);
         let names = hosts.filter_map(|host| CertificateName::new(&host.to_string()));
         let is_on_demand = |name: &CertificateName| {
@@ -79,8 +79,18 @@ impl AutomaticTls {
             name.is_wildcard()
                 && patterns.map(String::as_str).any(|one| [ANY_NAME, name.as_str()].contains(&one))
         };
-        let mut seen = BTreeSet::new();
-        names.filter(|name| !is_on_demand(name) && seen.insert(name.clone())).collect()
+
+        let mut all = self.names.clone().unwrap_or_default();
+        let listed: BTreeSet<_> = all.iter().cloned().collect();
+        let mut seen = listed.clone();
+        for name in names {
+            let is_covered = CertificateName::wildcard_of(name.as_str())
+                .is_some_and(|wildcard| listed.contains(&*wildcard));
+            if !is_covered && !is_on_demand(&name) && seen.insert(name.clone()) {
+                all.push(name);
+            }
+        }
+        all
     }
 
     /// The issuers to try for a name, of `all` that are configured.
@@ -193,6 +203,8 @@ fn check_listener(
     });
     for (text, name) in names.iter().map(|name| (name.as_str(), name.clone())).chain(examples) {
         let Some(advice) = automatic.missing_issuer(&name, issuers) else { continue };
+        let site_hosts = cx.site_hosts.borrow();
+        let position = site_hosts.get(text).unwrap_or(position);
         let message = format!("no issuer can certify {text}");
         // The host of a route may have a certificate file instead.
         if automatic.names.is_none() && listener.tls.iter().any(|tls| !tls.locations.is_empty()) {

@@ -2,6 +2,7 @@
 
 use evenkeel_types::BindAddr;
 
+use super::added_routes::AddedRoutes;
 use super::tls::{TLS, TlsKeys};
 use super::{LISTENER, ListenerKeys};
 use crate::schema::prelude::*;
@@ -46,7 +47,7 @@ pub(crate) fn expand(
     let own_cx = ReadContext::new(&EmptySource);
     let own_reader = Reader::open(&own_cx, &table, position.clone(), String::new());
     let own = NamedTable { name: &name, position: position.clone(), reader: own_reader };
-    let listener = Listener::read(&own.reader, &own);
+    let listener = Listener::read(&own.reader, &own, AddedRoutes::default());
     own_cx.take_problems().into_iter().for_each(|problem| cx.add(problem));
     for mut bind in own_cx.binds.take() {
         bind.position = Some(position.clone());

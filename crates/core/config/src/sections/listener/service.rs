@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use evenkeel_types::PoolName;
 
+use super::added_routes::AddedRoutes;
 use super::dns::{self, DnsService};
 use super::dsr::{self, DsrService};
 use super::http::HttpSettings;
@@ -109,11 +110,15 @@ const HTTP_ONLY: &[Key<ListenerKeys, ()>] = &[
 ];
 
 /// Reads the keys of a protocol, and rejects those of the others.
-pub(super) fn read(protocol: Option<Protocol>, named: &NamedListener<'_>) -> Option<Service> {
+pub(super) fn read<'a>(
+    protocol: Option<Protocol>,
+    named: &NamedListener<'a>,
+    added: AddedRoutes<'a>,
+) -> Option<Service> {
     let reader = &named.reader;
     let Some(protocol) = protocol else {
         // The protocol is invalid; report the other problems too.
-        http(reader);
+        http(reader, added);
         return None;
     };
     for (key, own) in
@@ -123,6 +128,19 @@ pub(super) fn read(protocol: Option<Protocol>, named: &NamedListener<'_>) -> Opt
             only_for(reader, key, own);
         }
     }
+
+    let has_routes = reader.has(LISTENER.route) || added.first().is_some();
+    if let Some(route) = added.first()
+        && !matches!(protocol, Protocol::Http | Protocol::Tcp)
+    {
+        let message = format!(
+            "the listener {:?} has protocol = {:?}, and so no routes",
+            named.name,
+            protocol.as_str()
+        );
+        reader.cx.problem(&route.position, message, None);
+    }
+
     let udp_and_tunnel = [LISTENER.udp.untyped(), LISTENER.tunnel.untyped()];
     match protocol {
         Protocol::Dns => dns::read(reader).map(|dns| Service::Dns(dns.into())),
@@ -133,12 +151,12 @@ pub(super) fn read(protocol: Option<Protocol>, named: &NamedListener<'_>) -> Opt
         }
         Protocol::Tcp => {
             reject_unused_keys(reader, protocol, &udp_and_tunnel);
-            if !reader.has(LISTENER.route) && !reader.cx.has_sources.get() {
+            if !has_routes && !reader.cx.has_sources.get() {
                 missing_pool(named, "a TCP listener needs a `pool`");
             }
             Some(Service::Tcp(TcpService {
                 pool: reader.get(LISTENER.pool),
-                routes: routes::read(&reader.tables(LISTENER.route), protocol, None),
+                routes: routes::read(&added.with(reader.tables(LISTENER.route)), protocol, None),
                 idle_timeout: reader.get(LISTENER.idle_timeout),
             }))
         }
@@ -156,10 +174,10 @@ pub(super) fn read(protocol: Option<Protocol>, named: &NamedListener<'_>) -> Opt
         }
         Protocol::Http => {
             reject_unused_keys(reader, protocol, &udp_and_tunnel);
-            if !reader.has(LISTENER.route) && !reader.cx.has_sources.get() {
+            if !has_routes && !reader.cx.has_sources.get() {
                 missing_pool(named, "this listener has neither a `pool` nor routes");
             }
-            http(reader).map(|http| Service::Http(http.into()))
+            http(reader, added).map(|http| Service::Http(http.into()))
         }
     }
 }
@@ -184,7 +202,7 @@ fn udp(named: &NamedListener<'_>) -> Option<UdpService> {
     )
 }
 
-fn http(reader: &ListenerReader<'_>) -> Option<HttpService> {
+fn http<'a>(reader: &ListenerReader<'a>, added: AddedRoutes<'a>) -> Option<HttpService> {
     let jwt = reader.table(LISTENER.jwt).and_then(|table| Jwt::read(&table, None)).map(Arc::new);
     let (request, response) = headers::read(&reader.table_or_defaults(LISTENER.headers), None);
     let limit = reader.table(LISTENER.rate_limit);
@@ -193,7 +211,11 @@ fn http(reader: &ListenerReader<'_>) -> Option<HttpService> {
     let trusts = trusts_forwarded(reader.has(LISTENER.agent), reader.has(LISTENER.bind));
     Some(HttpService {
         pool: reader.get(LISTENER.pool),
-        routes: routes::read(&reader.tables(LISTENER.route), Protocol::Http, jwt.as_ref()),
+        routes: routes::read(
+            &added.with(reader.tables(LISTENER.route)),
+            Protocol::Http,
+            jwt.as_ref(),
+        ),
         rate_limit: limit.and_then(|limit| RateLimit::read(&limit, reader.has(LISTENER.jwt))),
         policies: Policies {
             request,

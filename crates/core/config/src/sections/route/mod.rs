@@ -11,4 +11,5 @@ pub(crate) mod reader;
 pub(crate) mod request_timeouts;
 pub(crate) mod routes;
 pub(crate) mod shadowing;
+pub(crate) mod site_members;
 pub(crate) mod subrequest_pools;

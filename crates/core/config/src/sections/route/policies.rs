@@ -45,6 +45,12 @@ section! {
     /// What logs, metrics and `evenkeel route` call the route; without it, its conditions stand for
     /// it. Each name can be used once in a listener.
     name: RouteName = form("a name such as \"checkout\"");
+    /// Makes it a route of the [site](../guides/sites.md) with this name, whose hosts, guards and
+    /// settings it inherits. They are those of the earlier route whose `name` and `site` are both this
+    /// name. Routes within `[site."HOST"]` do not need this key.
+    site: RouteName = form("the name of a site, such as \"example.com\"");
+    /// The guards of its site that do not apply to this route.
+    skip_guards: Vec<SiteGuard> = one_or_list(&ValueKind::Keyword { words: keywords::<SiteGuard>, later: &[] }, MAX_ENTRIES);
     when: SubTable<WhenKeys> = one();
     /// Routes with an order are tried first, the lowest number before the others, however specific
     /// they are.
@@ -135,6 +141,21 @@ section! {
         external: reader.get(ROUTE.external),
         mirror: reader.get(ROUTE.mirror),
     };
+}
+
+keyword_enum! {
+    /// A key of a site that protects all its routes.
+    pub(crate) enum SiteGuard {
+        Allow = "allow",
+        Deny = "deny",
+        BasicAuth = "basic_auth",
+        Jwt = "jwt",
+        ForwardAuth = "forward_auth",
+        External = "external",
+        Filters = "filters",
+        RateLimit = "rate_limit",
+        MaxRequests = "max_requests",
+    }
 }
 
 impl Policies {

@@ -12,6 +12,7 @@ use super::conditions::{self, WhenReader};
 use super::identity_headers::IdentityHeaders;
 use super::policies::{Policies, ROUTE, RouteKeys};
 use super::routes::Route;
+use super::site_members::{self, Inheritance, Sites};
 use super::{action, shadowing};
 use crate::Protocol;
 use crate::diagnostics::problem::Position;
@@ -32,11 +33,14 @@ pub(crate) fn read(
     let mut positions = Vec::new();
     for reader in readers {
         if let Some(route) = read_route(reader, &mut earlier, protocol, jwt, None) {
-            routes.push(Arc::new(route));
+            let route = Arc::new(route);
+            earlier.sites.add(&route);
+            routes.push(route);
             positions.push(reader.key_position(ROUTE.when));
         }
     }
     if let Some(first) = readers.first() {
+        site_members::check_outside_routes(first.cx, &routes, &positions);
         shadowing::hint(first.cx, &routes, &positions);
         let identity = IdentityHeaders::new(&routes, jwt, None).all;
         for (route, position) in routes.iter().zip(&positions) {
@@ -57,6 +61,7 @@ pub(crate) fn read(
 #[derive(Default)]
 pub(crate) struct EarlierRoutes {
     names: RouteNames,
+    sites: Sites,
     conditions: HashMap<String, Position>,
 }
 
@@ -78,7 +83,14 @@ pub(crate) fn read_route(
             "use the condition `path` instead; HTTP routes do not depend on the HTTP version";
         table.conflict(WHEN.alpn, "`alpn` is only for protocol = \"tcp\"", advice);
     }
-    let when = conditions::read(&table);
+
+    let role = earlier.sites.role(reader, name.as_ref())?;
+    let site = role.inheritance();
+    let mut when = conditions::read(&table);
+    if let Some(site) = site {
+        site.restrict(&mut when, reader);
+    }
+
     // With the same conditions, the same route always wins, so the other is never reached.
     let is_sure = reader.cx.count() == problems;
     if is_sure
@@ -101,8 +113,13 @@ pub(crate) fn read_route(
     let when =
         RouteConditions { order: reader.get(ROUTE.order), rank: reader.get(ROUTE.rank), ..when };
     let regex = when.path.as_ref().and_then(PathPattern::regex);
+    let jwt = site.and_then(Inheritance::jwt).or(jwt);
     let policies = Policies::read(reader, regex, jwt).unwrap_or_default();
-    let action = action.or_else(|| read_action(reader, regex))?;
+    let action = match site {
+        Some(site) if !site_members::has_action(reader) => site.main.action.clone(),
+        _ => action.or_else(|| read_action(reader, regex))?,
+    };
+
     if let Some(files) = &policies.files {
         if !action.serves_path() {
             let message = "`files` cannot be combined with `respond` or `redirect`";
@@ -117,7 +134,8 @@ pub(crate) fn read_route(
         }
     }
     let label = conditions::label(name.as_ref(), &when);
-    Some(Route { name, label, when, action, policies, origin: None })
+    let route = Route { name, label, when, action, policies, origin: None, site: None };
+    Some(role.apply(route, reader))
 }
 
 /// Rejects conditions and actions that exist only for HTTP requests, not for connections.

@@ -7,8 +7,9 @@ use evenkeel_types::{PoolName, RouteName};
 
 use super::action::{Action, REDIRECT, RESPOND};
 use super::conditions;
-use super::policies::{Policies, ROUTE};
+use super::policies::{Policies, ROUTE, SiteGuard};
 use super::policy::errors::Page;
+use super::policy::rate_limit::RateLimit;
 use crate::origin::Origin;
 use crate::schema::prelude::*;
 
@@ -29,6 +30,25 @@ pub struct Route {
     pub policies: Policies,
     /// The contributed object that it comes from; `None`: the file or the admin API.
     pub origin: Option<Origin>,
+    /// Set if it belongs to a site. The fields above include what it inherits.
+    pub site: Option<Arc<SiteMembership>>,
+}
+
+/// What a route has of its own, and what it shares with its site. Only its own keys are printed and
+/// saved, so that it follows later changes to the site.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SiteMembership {
+    /// The name of the site, and of its main route.
+    pub name: RouteName,
+    /// The site's limit, whose budgets all its routes share. `None` in the main route, which has it
+    /// as its own.
+    pub rate_limit: Option<RateLimit>,
+    /// The same for `max_requests`.
+    pub max_requests: Option<u32>,
+    pub(super) own: Policies,
+    pub(super) skipped: Vec<SiteGuard>,
+    pub(super) inherits_hosts: bool,
+    pub(super) inherits_action: bool,
 }
 
 impl Route {
@@ -36,6 +56,16 @@ impl Route {
     pub const NONE: &str = "default";
     /// The stats label for all routes beyond the maximum number that have stats of their own.
     pub const OTHER: &str = "other";
+
+    /// Whether it is the main route of a site, from which the others inherit.
+    pub fn is_site(&self) -> bool {
+        self.site.as_ref().is_some_and(|site| self.name.as_ref() == Some(&site.name))
+    }
+
+    /// Its policies without those of its site.
+    pub fn own_policies(&self) -> &Policies {
+        self.site.as_ref().map_or(&self.policies, |site| &site.own)
+    }
 
     /// The `file` of its `respond`.
     pub fn respond_file(&self) -> Option<&Page> {
@@ -47,7 +77,18 @@ impl Route {
         let mut out = TableEntries::new(&["listener", listener, "route"]).always_written();
         out.is_entry = true;
         out.maybe_text(ROUTE.name, self.name.as_ref());
-        let conditions = conditions::to_value(&self.when);
+
+        if let Some(site) = &self.site {
+            out.text(ROUTE.site, &site.name);
+            out.put(ROUTE.skip_guards, &site.skipped);
+        }
+
+        let conditions = match &self.site {
+            Some(site) if site.inherits_hosts => {
+                conditions::to_value(&RouteConditions { host: None, ..self.when.clone() })
+            }
+            _ => conditions::to_value(&self.when),
+        };
         let is_empty = conditions == Value::Table(Vec::new());
         out.push(ROUTE.when, conditions, is_empty);
         out.put(ROUTE.order, &self.when.order);
@@ -55,6 +96,7 @@ impl Route {
             out.put(ROUTE.rank, &self.when.rank);
         }
         match &self.action {
+            _ if self.site.as_ref().is_some_and(|site| site.inherits_action) => {}
             Action::Files => {}
             Action::Reject(reason) => {
                 let mut respond = TableEntries::inline();
@@ -96,7 +138,7 @@ impl Route {
             }
         }
         let policies_at = out.entries.len();
-        self.policies.print(&mut out);
+        self.own_policies().print(&mut out);
         out.entries[policies_at..].sort_by_key(|entry| {
             PRINTED_FIRST.iter().position(|name| *name == entry.key.name).unwrap_or(usize::MAX)
         });

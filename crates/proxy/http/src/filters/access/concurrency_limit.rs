@@ -1,10 +1,10 @@
-//! `max_requests`: limits the requests in progress on a route, over all workers.
+//! `max_requests`: limits the requests in progress on a route or site, over all workers.
 
 use std::any::Any;
 use std::sync::Arc;
 
 use evenkeel_http1::Head;
-use evenkeel_state::ConcurrencyLimit;
+use evenkeel_state::{ConcurrencyLimit, ConcurrencyPermit};
 use evenkeel_types::Reason;
 
 use crate::filters::{
@@ -12,20 +12,34 @@ use crate::filters::{
 };
 
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
-    let max = ctx.policies()?.access_control.max_requests?;
-    let permits = ctx.previous::<MaxRequests>().map(|old| Arc::clone(&old.permits));
+    let max = ctx.own_access_control()?.max_requests?;
+    let permits = ctx.previous::<RouteLimit>().map(|old| Arc::clone(&old.permits));
     let permits = permits.unwrap_or_default();
     ctx.exports.concurrency_limit = Some(Arc::clone(&permits));
-    Some(Box::new(MaxRequests { max, permits }))
+    Some(Box::new(RouteLimit { max, permits }))
+}
+
+/// Counts a route's requests towards the limit of its site, too.
+pub(in crate::filters) fn compile_of_site(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
+    let (site, main) = ctx.of_site::<RouteLimit>()?;
+    Some(Box::new(SiteLimit { max: site.max_requests?, permits: Arc::clone(&main.permits) }))
+}
+
+// Filters and their state are found by type, so the two limits need different ones.
+type RouteLimit = MaxRequests<false>;
+type SiteLimit = MaxRequests<true>;
+
+struct HeldPermit<const IS_SITE: bool> {
+    _permit: ConcurrencyPermit,
 }
 
 #[derive(Debug)]
-struct MaxRequests {
+struct MaxRequests<const IS_SITE: bool> {
     max: u32,
     permits: Arc<ConcurrencyLimit>,
 }
 
-impl Filter for MaxRequests {
+impl<const IS_SITE: bool> Filter for MaxRequests<IS_SITE> {
     fn phases(&self) -> &'static [Phase] {
         &[Phase::RequestHead]
     }
@@ -39,7 +53,7 @@ impl Filter for MaxRequests {
         // A dry run takes no permit: even holding one briefly could get a real request rejected.
         if !ctx.parse_ctx.is_dry_run {
             let permit = self.permits.try_acquire(self.max).ok_or(Reason::RouteFull)?;
-            state.insert(ctx.parse_ctx.worker_state, permit);
+            state.insert(ctx.parse_ctx.worker_state, HeldPermit::<IS_SITE> { _permit: permit });
         } else if self.permits.in_use() >= self.max {
             return Err(Reason::RouteFull.into());
         }

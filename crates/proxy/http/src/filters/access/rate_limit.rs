@@ -14,20 +14,34 @@ use crate::filters::{
 
 /// The names of the limits, in response headers and in an upgrade.
 const LISTENER: &str = "listener";
+const SITE: &str = "site";
 const ROUTE: &str = "route";
 
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
-    let of_route = ctx.policies()?.access_control.rate_limit.clone();
-    let limits = match ctx.input.scope {
-        FilterScope::Route(_) => [
-            ctx.of_listener::<RateLimits>().and_then(|limits| limits.find(LISTENER)).map(
-                |shared| Limit { stage: Stage::of(shared.limiter.by(), ctx), ..shared.clone() },
-            ),
-            of_route.map(|config| Limit::new(ROUTE, &config, ctx)),
-        ],
-        _ => [ctx.http.rate_limit.as_ref().map(|config| Limit::new(LISTENER, config, ctx)), None],
-    };
-    let limits: Vec<Limit> = limits.into_iter().flatten().collect();
+    let mut limits = Vec::new();
+
+    match ctx.input.scope {
+        FilterScope::Unrouted => {}
+        FilterScope::Listener => {
+            limits.extend(
+                ctx.http.rate_limit.as_ref().map(|config| Limit::new(LISTENER, config, ctx)),
+            );
+        }
+        FilterScope::Route(_) => {
+            let of_listener = ctx.of_listener::<RateLimits>().and_then(|all| all.find(LISTENER));
+            limits.extend(of_listener.map(|limit| limit.shared(LISTENER, ctx)));
+
+            if let Some((site, all)) = ctx.of_site::<RateLimits>()
+                && site.rate_limit.is_some()
+            {
+                limits.extend(all.find(ROUTE).map(|limit| limit.shared(SITE, ctx)));
+            }
+
+            let own = ctx.own_access_control()?.rate_limit.as_ref();
+            limits.extend(own.map(|config| Limit::new(ROUTE, config, ctx)));
+        }
+    }
+
     (!limits.is_empty()).then(|| Box::new(RateLimits(limits)) as _)
 }
 
@@ -100,6 +114,11 @@ impl Limit {
             ExportedRateLimit { kind: scope, is_configured: true, limiter: limiter.clone() };
         ctx.exports.rate_limits.push(export);
         Self { stage: Stage::of(&config.key, ctx), scope, limiter }
+    }
+
+    /// The same budgets, for another route.
+    fn shared(&self, scope: &'static str, ctx: &CompileContext<'_>) -> Self {
+        Self { stage: Stage::of(self.limiter.by(), ctx), scope, limiter: self.limiter.clone() }
     }
 
     fn charge(

@@ -34,6 +34,19 @@ section! {
 }
 
 impl RouteTimeouts {
+    /// These timeouts, with unset ones taken from `outer`.
+    pub(crate) fn within(&self, outer: &Self) -> Self {
+        Self {
+            body: self.body.or(outer.body),
+            response: self.response.or(outer.response),
+            stream_idle: self.stream_idle.or(outer.stream_idle),
+            total: self.total.or(outer.total),
+            max_grpc: self.max_grpc.or(outer.max_grpc),
+            write: self.write.or(outer.write),
+            send: self.send.or(outer.send),
+        }
+    }
+
     /// Whether the route leaves all of them to the listener.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()

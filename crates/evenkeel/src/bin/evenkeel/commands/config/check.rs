@@ -23,6 +23,10 @@ pub(crate) fn run(global: &GlobalArgs, check: &Check) -> Result<Exit, CliError> 
             if check.live {
                 print_live_hints(global, &config)?;
             }
+            if check.expand {
+                return output::print(&evenkeel_config::to_toml(&config));
+            }
+
             let name =
                 if file == Path::new("-") { "<stdin>".into() } else { file.to_string_lossy() };
             output::print(&format!("{name}: ok, {}\n", summary(&config)))

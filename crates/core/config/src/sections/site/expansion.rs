@@ -1,0 +1,324 @@
+//! Rewrites sites as the tables of routes, pools and listeners.
+
+use std::collections::{HashMap, HashSet};
+
+use super::address::{Port, SiteAddress, host_text};
+use super::listeners::{KnownListener, SiteListeners};
+use super::{Generated, SITE, SiteKeys, names};
+use crate::diagnostics::problem::Position;
+use crate::schema::prelude::*;
+use crate::sections::listener::ListenerKeys;
+use crate::sections::pool::pools::{POOL, PoolKeys};
+use crate::sections::route::policies::{ROUTE, RouteKeys};
+use crate::sections::route::site_members::ACTION_KEYS;
+use crate::{CertificateName, tree};
+
+/// The keys of a route that a site does not take: it gets all requests that its routes leave.
+const CONDITION_KEYS: [&str; 3] = [ROUTE.when.name(), ROUTE.order.name(), ROUTE.rank.name()];
+
+/// What all sites stand for.
+#[derive(Default)]
+pub(in crate::sections) struct Expansion {
+    pub(in crate::sections) listeners: Vec<Generated>,
+    pub(in crate::sections) routes: Vec<Generated>,
+    pub(in crate::sections) pools: Vec<Generated>,
+}
+
+/// A site with its own keys checked.
+struct Site<'s> {
+    reader: &'s Reader<'s, SiteKeys>,
+    name: String,
+    host: CertificateName,
+    aliases: Vec<CertificateName>,
+    redirect_from: Vec<CertificateName>,
+    listener: KnownListener,
+    port: Port,
+}
+
+impl Expansion {
+    pub(in crate::sections) fn new(
+        sites: &[NamedTable<'_, SiteKeys>],
+        listeners: &[NamedTable<'_, ListenerKeys>],
+    ) -> Self {
+        let mut listeners = SiteListeners::new(listeners);
+        let mut sites: Vec<_> =
+            sites.iter().filter_map(|site| Site::read(site, &mut listeners)).collect();
+        let mut taken = Taken::default();
+        sites.retain(|site| taken.claim(site));
+
+        let mut expansion = Self::default();
+        for site in &sites {
+            expansion.add_site(site);
+        }
+        expansion.add_https_redirects(&sites, &mut listeners);
+
+        Self { listeners: listeners.added, ..expansion }
+    }
+
+    fn add_site(&mut self, site: &Site<'_>) {
+        let Some(written) = site.reader.table else { return };
+        let routes = site.reader.tables(SITE.route);
+
+        let mut main = main_route(&site.name, [&site.host].into_iter().chain(&site.aliases));
+        let has_action =
+            has_pool_keys(written) || ACTION_KEYS.iter().any(|key| written.contains_key(key));
+        if !has_action {
+            main.set("respond.status", 404);
+        }
+
+        // A misspelt key, which may have been meant as the action, has its own problem.
+        let is_understood =
+            written.members().iter().all(|key| SiteKeys::SECTION.key(&key.name).is_some());
+        if !has_action && !site.reader.has_entries(SITE.route) && is_understood {
+            let advice =
+                "add `targets`, `files.root`, `redirect.to`, `respond.status` or a `route`";
+            site.reader.cx.problem(
+                &site.reader.position,
+                "this site serves nothing",
+                Some(advice.into()),
+            );
+        }
+        self.add_route(site, &site.name, main, site.reader);
+
+        for (route, name) in routes.iter().zip(names::of_routes(&site.name, written)) {
+            let member = tree::Table::new().with("name", &name).with("site", &site.name);
+            self.add_route(site, &name, member, route);
+        }
+
+        if !site.redirect_from.is_empty() {
+            // It counts as a site, so that its hosts get certificates.
+            let route = main_route(&names::of_redirect(&site.name), &site.redirect_from);
+            let origin = format!("{{scheme}}://{}{}", host_text(&site.host), site.port.suffix());
+            self.routes.push(Generated::new(
+                &site.listener.name,
+                redirecting(route, &origin),
+                site.reader,
+            ));
+        }
+    }
+
+    /// Adds the route that `written` describes, with these further keys, and its pool if it has one.
+    fn add_route<T: Table>(
+        &mut self,
+        site: &Site<'_>,
+        name: &str,
+        mut keys: tree::Table,
+        written: &Reader<'_, T>,
+    ) {
+        let Some(table) = written.table else { return };
+        reject(written, ROUTE.site.name(), "a route belongs to the site in which it is written");
+
+        if has_pool_keys(table) && check_pool_keys(written) {
+            let mut pool = Generated::new(name, tree::Table::new(), written);
+            pool.table = pool.table.with_members(table, is_pool_key);
+            self.pools.push(pool);
+            keys.set("pool", name);
+        } else if has_pool_keys(table) && !ACTION_KEYS.iter().any(|key| table.contains_key(key)) {
+            // The problem has been reported, and the missing action is no second one.
+            keys.set("respond.status", 404);
+        }
+
+        let mut route = Generated::new(&site.listener.name, keys, written);
+        route.table = route.table.with_members(table, |key| RouteKeys::SECTION.key(key).is_some());
+        self.routes.push(route);
+    }
+
+    fn add_https_redirects(&mut self, sites: &[Site<'_>], listeners: &mut SiteListeners) {
+        let plain_sites = sites.iter().filter(|site| site.port == Port::HTTP);
+        let mut on_http: HashSet<_> = plain_sites.flat_map(Site::hosts).collect();
+
+        // If a host has sites on several ports, the redirect leads to the usual one.
+        let mut sites: Vec<_> = sites.iter().filter(|site| site.needs_https_redirect()).collect();
+        sites.sort_by_key(|site| site.port != Port::HTTPS);
+        let Some(first) = sites.first() else { return };
+        let Some(listener) = listeners.by_port(Port::HTTP, first.reader) else { return };
+
+        // One route serves any number of sites, unless the listener has other uses.
+        let has_shared_route = listener.is_added
+            && first.port == Port::HTTPS
+            && !on_http.iter().any(|host| host.is_wildcard());
+        if has_shared_route {
+            let route = redirecting(tree::Table::new().with("name", "to_https"), "https://{host}");
+            self.routes.push(Generated::new(&listener.name, route, first.reader));
+        }
+
+        for site in sites {
+            let hosts: Vec<_> =
+                site.hosts().filter(|host| on_http.insert(host)).map(host_text).collect();
+            if hosts.is_empty() || (has_shared_route && site.port == Port::HTTPS) {
+                continue;
+            }
+
+            let route = tree::Table::new()
+                .with("name", names::of_https_redirect(&site.name))
+                .with("when.host", hosts);
+            let route = redirecting(route, &format!("https://{{host}}{}", site.port.suffix()));
+            self.routes.push(Generated::new(&listener.name, route, site.reader));
+        }
+    }
+}
+
+impl<'s> Site<'s> {
+    fn read(site: &'s NamedTable<'s, SiteKeys>, listeners: &mut SiteListeners) -> Option<Self> {
+        let reader = &site.reader;
+        let report =
+            |error: ValueError| reader.cx.problem(&site.position, error.message, error.advice);
+        let SiteAddress { host, port } = SiteAddress::parse(site.name).map_err(report).ok()?;
+
+        for key in CONDITION_KEYS {
+            reject(
+                reader,
+                key,
+                "a site gets all requests for its hosts; write this in one of its routes",
+            );
+        }
+        if host.is_wildcard() {
+            reject(reader, SITE.redirect_from.name(), "a redirect cannot lead to a wildcard");
+        }
+        if port.is_some() {
+            reject(
+                reader,
+                SITE.listener.name(),
+                "the listener decides on the scheme and the port, so write only the host",
+            );
+        }
+
+        let (listener, port) = if reader.has(SITE.listener) {
+            let listener = listeners.by_name(reader.text(SITE.listener)?, reader)?;
+            let port = listener.port();
+            (listener, port)
+        } else {
+            let port = port.unwrap_or(Port::HTTPS);
+            (listeners.by_port(port, reader)?, port)
+        };
+
+        Some(Self {
+            reader,
+            name: names::of_site(site.name, reader.table?)?,
+            host,
+            aliases: reader.get(SITE.aliases),
+            redirect_from: reader.get(SITE.redirect_from),
+            listener,
+            port,
+        })
+    }
+
+    fn hosts(&self) -> impl Iterator<Item = &CertificateName> {
+        [&self.host].into_iter().chain(&self.aliases).chain(&self.redirect_from)
+    }
+
+    /// A public name on another port needs port 80 for its certificate. A local one does not, and may
+    /// have that other port because the process cannot bind a low one.
+    fn needs_https_redirect(&self) -> bool {
+        let is_left_to_listener = self.reader.has(SITE.listener) || self.listener.has_redirect;
+        let needs_port_80 =
+            self.port == Port::HTTPS || !self.hosts().all(CertificateName::is_local);
+
+        self.port.has_tls && needs_port_80 && !is_left_to_listener
+    }
+}
+
+/// The names of the sites so far, and their hosts on each listener.
+#[derive(Default)]
+struct Taken {
+    names: HashMap<String, Position>,
+    hosts: HashMap<(String, CertificateName), Position>,
+}
+
+impl Taken {
+    /// Returns `false`, and reports it, if an earlier site has one of its hosts or its name.
+    fn claim(&mut self, site: &Site<'_>) -> bool {
+        let Reader { cx, position, .. } = site.reader;
+        let report = |message: String, advice: &str, other: Position| {
+            cx.add(
+                PendingDiagnostic::new(position, message).with_advice(advice).with_related(&other),
+            );
+        };
+
+        for host in site.hosts() {
+            let key = (site.listener.name.clone(), host.clone());
+            if let Some(other) = self.hosts.insert(key, position.clone()) {
+                report(format!("the host {host} is named twice"), "keep it in one place", other);
+                return false;
+            }
+
+            if site.port.has_tls {
+                cx.site_hosts.borrow_mut().insert(host.to_string(), position.clone());
+            }
+        }
+
+        let Some(other) = self.names.insert(site.name.clone(), position.clone()) else {
+            return true;
+        };
+        report(
+            format!("two sites are called {:?}", site.name),
+            "give one of them another `name`",
+            other,
+        );
+        false
+    }
+}
+
+fn main_route<'h>(name: &str, hosts: impl IntoIterator<Item = &'h CertificateName>) -> tree::Table {
+    let hosts: Vec<_> = hosts.into_iter().map(host_text).collect();
+    tree::Table::new().with("name", name).with("site", name).with("when.host", hosts)
+}
+
+fn redirecting(route: tree::Table, origin: &str) -> tree::Table {
+    route.with("redirect.to", format!("{origin}{{path}}{{query}}")).with("redirect.status", 308)
+}
+
+fn is_pool_key(key: &str) -> bool {
+    PoolKeys::SECTION.key(key).is_some()
+}
+
+fn has_pool_keys(table: &tree::Table) -> bool {
+    table.members().iter().any(|key| is_pool_key(&key.name))
+}
+
+/// Whether the keys of a pool make one here. Reports why not.
+fn check_pool_keys<T: Table>(written: &Reader<'_, T>) -> bool {
+    let Some(table) = written.table else { return false };
+    let problems = written.cx.count();
+
+    // It is easily taken for the site's own TLS.
+    let tls = table.get(POOL.tls.name()).map(|tls| &tls.data);
+    let has_certificates = tls
+        .and_then(tree::Data::as_table)
+        .is_some_and(|tls| tls.contains_key("certificates") || tls.contains_key("automatic"));
+    if has_certificates || tls.and_then(tree::Data::as_bool) == Some(false) {
+        let advice = "it is about the connections to targets; write [site.\"http://HOST\"] for plain HTTP, and your own certificates in a listener on the site's port";
+        reject(written, POOL.tls.name(), advice);
+        return false;
+    }
+
+    if table.contains_key(POOL.targets.name()) || table.contains_key(POOL.discover.name()) {
+        for action in
+            [ROUTE.pool.name(), ROUTE.split.name(), ROUTE.respond.name(), ROUTE.redirect.name()]
+        {
+            reject(
+                written,
+                action,
+                "these requests go to `targets` or `discover`; keep one of them",
+            );
+        }
+    } else {
+        for key in table.members().iter().filter(|key| is_pool_key(&key.name)) {
+            reject(
+                written,
+                &key.name,
+                "it is a key of a pool, and needs `targets` or `discover` beside it",
+            );
+        }
+    }
+
+    written.cx.count() == problems
+}
+
+/// Reports a key if it is set.
+fn reject<T: Table>(written: &Reader<'_, T>, name: &str, advice: &str) {
+    let Some(key) = T::SECTION.key(name).map(Key::<T, ()>::new) else { return };
+    if written.has(key) {
+        written.conflict(key, format!("`{name}` cannot be used here"), advice);
+    }
+}

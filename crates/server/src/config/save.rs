@@ -1,0 +1,225 @@
+//! Writes a change to the file that has its pool, route or site: the main one or an included one.
+
+use std::collections::HashSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use evenkeel_admin::{RouteLocator, SavedEdit};
+use evenkeel_config::edit::{
+    EditError, ListenerTable, RouteKeys, SavedRoute, SiteTable, find_route,
+};
+use evenkeel_config::limits::MAX_FILE_BYTES;
+use evenkeel_config::{Config, expands_all, parse_tree};
+use evenkeel_config_tools::edit;
+use evenkeel_disk::{FileAccess, ReplaceOptions, replace_file};
+
+use crate::config::loader::{FileSource, LoadError, load_for_edit, read_regular};
+use crate::config::paths;
+
+/// Why a change was not saved.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SaveError {
+    #[error("{}: {cause}", file.display())]
+    Read { file: PathBuf, cause: String },
+    #[error("{}: {source}", file.display())]
+    Write { file: PathBuf, source: io::Error },
+    #[error("{}: {source}", file.display())]
+    Edit { file: PathBuf, source: EditError },
+    #[error("neither {} nor an included file has this pool", .0.display())]
+    NoPool(PathBuf),
+    #[error(transparent)]
+    Invalid(#[from] LoadError),
+}
+
+/// Returns the configuration that the files then have, unless they were invalid before.
+pub(crate) fn save(
+    path: &Path,
+    change: &SavedEdit,
+    running: &Arc<Config>,
+) -> Result<Option<Config>, SaveError> {
+    let mut files = vec![File::read(path.to_owned())?];
+    let (before, included) = load_for_edit(&files[0].text, path, running);
+    let was_valid = before.is_ok();
+
+    // Several patterns may match one file.
+    let real_path = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let mut seen = HashSet::from([real_path(path)]);
+    for file in included {
+        if seen.insert(real_path(&file)) {
+            files.push(File::read(file)?);
+        }
+    }
+
+    let source = &FileSource::here();
+    let (file, text) = match change {
+        SavedEdit::Add { pool, target } => {
+            edit_pool(&files, |text| edit::add_target(source, text, pool.as_str(), target))
+        }
+        SavedEdit::Remove { pool, address } => {
+            edit_pool(&files, |text| edit::remove_target(source, text, pool.as_str(), address))
+        }
+        SavedEdit::Set { pool, address, edit } => {
+            edit_pool(&files, |text| edit::set_target(source, text, pool.as_str(), address, *edit))
+        }
+        SavedEdit::Route { place, keys } => edit_route(&files, &before?, place, keys.as_ref()),
+    }?;
+
+    // No change may make the configuration invalid.
+    if file.path == path {
+        let after = load_for_edit(&text, path, running).0?;
+        file.replace(&text)?;
+        return Ok(Some(after));
+    }
+
+    // An included file can be checked only in its place.
+    file.replace(&text)?;
+    match load_for_edit(&files[0].text, path, running).0 {
+        Err(error) if was_valid => {
+            file.replace(&file.text)?;
+            Err(error.into())
+        }
+        after => Ok(after.ok()),
+    }
+}
+
+struct File {
+    path: PathBuf,
+    text: String,
+}
+
+/// A file, and its new text.
+type Edited<'f> = Result<(&'f File, String), SaveError>;
+
+impl File {
+    fn read(path: PathBuf) -> Result<Self, SaveError> {
+        match read_regular(&path, MAX_FILE_BYTES) {
+            Ok(text) => Ok(Self { path, text }),
+            Err(cause) => Err(SaveError::Read { file: path, cause }),
+        }
+    }
+
+    fn edited(&self, text: Result<String, EditError>) -> Edited<'_> {
+        Ok((self, text.map_err(|source| self.error(source))?))
+    }
+
+    fn error(&self, source: EditError) -> SaveError {
+        SaveError::Edit { file: self.path.clone(), source }
+    }
+
+    /// Replaces its content, following symbolic links.
+    fn replace(&self, text: &str) -> Result<(), SaveError> {
+        let written = std::fs::metadata(&self.path).and_then(|metadata| {
+            let access = FileAccess::Exactly(metadata.permissions());
+            let options = ReplaceOptions { access, ..ReplaceOptions::default() };
+            replace_file(&paths::resolve_path(&self.path)?, text, &options)
+        });
+        written.map_err(|source| SaveError::Write { file: self.path.clone(), source })
+    }
+}
+
+fn edit_pool(files: &[File], change: impl Fn(&str) -> Result<String, EditError>) -> Edited<'_> {
+    for file in files {
+        match change(&file.text) {
+            Err(EditError::NoPool(_)) => {}
+            text => return file.edited(text),
+        }
+    }
+
+    Err(SaveError::NoPool(files[0].path.clone()))
+}
+
+/// `config` is that of the files. Without `keys`, the route is removed.
+fn edit_route<'f>(
+    files: &'f [File],
+    config: &Config,
+    place: &RouteLocator,
+    keys: Option<&RouteKeys>,
+) -> Edited<'f> {
+    let RouteLocator { listener, route } = place;
+    let main = &files[0];
+    let found = find_route(config, listener, route).map_err(|error| main.error(error))?;
+    let saved = SavedRoute {
+        at: None,
+        loaded: found.map(|(_, route)| RouteKeys::of(route)).unwrap_or_default(),
+        expands_all: parse_tree(&main.text, "").is_ok_and(|main| expands_all(&main)),
+    };
+
+    // The routes of sites come first, then the listener's own, then those of other files.
+    let mut tables: Vec<_> = files
+        .iter()
+        .filter_map(|file| Some((file, ListenerTable::find(&file.text, listener)?)))
+        .collect();
+    tables.sort_by_key(|(_, table)| table.has_only_routes);
+
+    let Some((index, _)) = found else {
+        // A route that is removed was never saved.
+        let Some(keys) = keys else { return main.edited(Ok(main.text.clone())) };
+        return add_route(files, tables.last().map(|(file, _)| *file), &saved, listener, keys);
+    };
+
+    let mut first = config.listener(listener).map_or(0, |listener| listener.routes().len());
+    for (file, table) in tables.into_iter().rev() {
+        first = first.saturating_sub(table.routes);
+        let Some(at) = index.checked_sub(first) else { continue };
+
+        let saved = SavedRoute { at: Some(at), ..saved };
+        return file.edited(match keys {
+            Some(keys) => set_route(&file.text, &saved, listener, keys),
+            None => edit::remove_route(&file.text, listener, at),
+        });
+    }
+
+    for file in files {
+        let Some(table) = SiteTable::find(&file.text, route) else { continue };
+        return file.edited(match keys {
+            Some(keys) => set_site_route(&file.text, &saved, &table, keys),
+            None => edit::remove_site_route(&file.text, &table),
+        });
+    }
+
+    Err(main.error(EditError::Generated(route.clone())))
+}
+
+/// Writes a route into its site, or else into `last`, the last file with the listener's routes.
+fn add_route<'f>(
+    files: &'f [File],
+    last: Option<&'f File>,
+    saved: &SavedRoute,
+    listener: &str,
+    keys: &RouteKeys,
+) -> Edited<'f> {
+    for file in files {
+        if let Some(table) = keys.site().and_then(|site| SiteTable::for_new_route(&file.text, site))
+        {
+            return file.edited(set_site_route(&file.text, saved, &table, keys));
+        }
+    }
+
+    if let Some(file) = last {
+        return file.edited(set_route(&file.text, saved, listener, keys));
+    }
+
+    // The listener was added for a site.
+    let main = &files[0];
+    let text = format!("{}\n[listener.{listener:?}]\n", main.text);
+    main.edited(set_route(&text, saved, listener, keys))
+}
+
+fn set_route(
+    text: &str,
+    saved: &SavedRoute,
+    listener: &str,
+    keys: &RouteKeys,
+) -> Result<String, EditError> {
+    edit::set_route(text, listener, saved.at, &saved.keys_to_write(text, listener, keys))
+}
+
+fn set_site_route(
+    text: &str,
+    saved: &SavedRoute,
+    table: &SiteTable,
+    keys: &RouteKeys,
+) -> Result<String, EditError> {
+    edit::set_site_route(text, table, &saved.site_keys_to_write(text, table, keys)?)
+}
