@@ -18,14 +18,15 @@
 //! # Ok::<(), std::io::Error>(())
 //! ```
 
-use std::fmt;
-use std::io::{self, Write as _};
+mod brotli_encoder;
 
-use brotli::CompressorWriter;
-use brotli::enc::{BrotliEncoderInitParams, BrotliEncoderParams};
+use std::{fmt, io};
+
 use evenkeel_types::{CompressionLevel, ContentCoding};
 use flate2::{Compress, Compression, FlushCompress};
 use zstd::stream::raw::{CParameter, Encoder, InBuffer, Operation, OutBuffer};
+
+use self::brotli_encoder::BrotliEncoder;
 
 /// By [`CompressionLevel`]. Higher levels, here and for the other codings, save a few percent of the
 /// bytes for several times the CPU time. Larger windows gain little on typical responses.
@@ -33,12 +34,7 @@ const GZIP_LEVELS: [u32; 3] = [1, 4, 7];
 /// 32 KiB, the maximum.
 const GZIP_WINDOW_BITS: u8 = 15;
 const BROTLI_QUALITIES: [i32; 3] = [1, 4, 5];
-/// 256 KiB.
-const BROTLI_WINDOW_BITS: i32 = 18;
 const ZSTD_LEVELS: [i32; 3] = [1, 3, 7];
-/// How much input Brotli may buffer before we flush it. By default it buffers half a megabyte, for
-/// which it needs another three.
-const BROTLI_MAX_BUFFERED_BYTES: usize = 32 << 10;
 /// 128 KiB.
 const ZSTD_WINDOW_BITS: u32 = 17;
 /// By default, the tables of this level are made for a larger window, and take 768 KiB instead
@@ -88,15 +84,7 @@ impl Compressor {
             Backend::Gzip(gzip) => deflate(gzip, body, FlushCompress::None, out),
             Backend::Brotli(encoder, quality) => {
                 let brotli = encoder.get_or_insert_with(|| BrotliEncoder::new(*quality));
-                for piece in body.chunks(BROTLI_MAX_BUFFERED_BYTES) {
-                    brotli.encoder.write_all(piece)?;
-                    brotli.buffered += piece.len();
-                    if brotli.buffered >= BROTLI_MAX_BUFFERED_BYTES {
-                        brotli.flush()?;
-                    }
-                }
-                out.append(brotli.encoder.get_mut());
-                Ok(())
+                brotli.write(body, out)
             }
             Backend::Zstd(zstd) => {
                 let mut body = InBuffer::around(body);
@@ -117,9 +105,7 @@ impl Compressor {
             Backend::Gzip(gzip) => deflate(gzip, b"", FlushCompress::Sync, out),
             Backend::Brotli(encoder, quality) => {
                 let brotli = encoder.get_or_insert_with(|| BrotliEncoder::new(*quality));
-                brotli.flush()?;
-                out.append(brotli.encoder.get_mut());
-                Ok(())
+                brotli.flush(out)
             }
             Backend::Zstd(zstd) => {
                 while with_zstd_output(out, |room| zstd.flush(room))? > 0 {}
@@ -136,14 +122,7 @@ impl Compressor {
         match &mut self.0 {
             Backend::Gzip(gzip) => deflate(gzip, b"", FlushCompress::Finish, out),
             Backend::Brotli(encoder, quality) => {
-                out.append(
-                    &mut encoder
-                        .take()
-                        .unwrap_or_else(|| BrotliEncoder::new(*quality))
-                        .encoder
-                        .into_inner(),
-                );
-                Ok(())
+                encoder.take().unwrap_or_else(|| BrotliEncoder::new(*quality)).finish(out)
             }
             Backend::Zstd(zstd) => {
                 while with_zstd_output(out, |room| zstd.finish(room, true))? > 0 {}
@@ -173,29 +152,6 @@ impl fmt::Debug for Compressor {
             Backend::Brotli(..) => "Compressor(br)",
             Backend::Zstd(_) => "Compressor(zstd)",
         })
-    }
-}
-
-/// An encoder for one body, because it cannot be reset.
-struct BrotliEncoder {
-    // Boxed, because it is large.
-    encoder: Box<CompressorWriter<Vec<u8>>>,
-    /// Input bytes since the last flush.
-    buffered: usize,
-}
-
-impl BrotliEncoder {
-    fn new(quality: i32) -> Self {
-        let lgwin = BROTLI_WINDOW_BITS;
-        let params = BrotliEncoderParams { quality, lgwin, ..BrotliEncoderInitParams() };
-        let encoder =
-            Box::new(CompressorWriter::with_params(Vec::new(), OUTPUT_GROWTH_BYTES, &params));
-        Self { encoder, buffered: 0 }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.buffered = 0;
-        self.encoder.flush()
     }
 }
 
@@ -313,6 +269,38 @@ mod tests {
             compressor.finish(&mut out).unwrap();
             assert!(out.len() * 4 < body.len(), "{coding}: {} of {}", out.len(), body.len());
             assert_eq!(read(*coding, &out), body.as_bytes());
+        }
+    }
+
+    #[test]
+    fn smallest_is_no_larger_than_balanced_for_long_texts() {
+        let vocabulary =
+            "lorem ipsum dolor sit amet consectetur adipiscing elit sed do eiusmod tempor ";
+        let vocabulary: Vec<_> = vocabulary.split_inclusive(' ').collect();
+        let mut random = evenkeel_types::SplitMix64::new(1);
+        let words: String = (0..50_000).map(|_| vocabulary[random.below(12) as usize]).collect();
+
+        let line =
+            |_| format!("10.0.0.{} GET /a/{:x} 200\n", random.below(255), random.below(1 << 32));
+        let log: String = (0..10_000).map(line).collect();
+        let repeated = log[..100_000].repeat(3);
+
+        for (name, text) in [("words", words), ("log", log), ("repeated", repeated)] {
+            for &coding in ContentCoding::ALL {
+                let length = |level| {
+                    let mut compressor = Compressor::new(coding, level).unwrap();
+                    let mut out = Vec::new();
+                    compressor.write(text.as_bytes(), &mut out).unwrap();
+                    compressor.finish(&mut out).unwrap();
+
+                    assert_eq!(read(coding, &out), text.as_bytes());
+                    out.len()
+                };
+
+                let smallest = length(CompressionLevel::Smallest);
+                let balanced = length(CompressionLevel::Balanced);
+                assert!(smallest <= balanced, "{coding}, {name}: {smallest} > {balanced}");
+            }
         }
     }
 }
