@@ -365,7 +365,9 @@ impl Reason {
     pub const fn is_error(self) -> bool {
         let number = self as usize;
         self.is_failure()
-            || number >= Self::BadRequestLine as usize && number < Self::ListenerFull as usize
+            || number >= Self::BadRequestLine as usize
+                && number < Self::ListenerFull as usize
+                && !self.is_normal()
     }
 
     /// Whether the proxy temporarily ran out of a resource, which must not count against the
@@ -430,6 +432,13 @@ mod tests {
         ];
         for other in others.into_iter().chain([Reason::ProbeSucceeded, Reason::BadConfig]) {
             assert!(!other.is_failure(), "{other}");
+        }
+    }
+
+    #[test]
+    fn no_normal_ending_is_an_error() {
+        for reason in Reason::ALL.iter().filter(|reason| reason.is_normal()) {
+            assert!(!reason.is_error(), "{reason}");
         }
     }
 }
