@@ -46,6 +46,9 @@ pub(crate) struct ParsedFiles {
     pub(crate) public_keys: FileCache<Arc<VerifyingKeys>>,
     pub(crate) key_sets: FileCache<Arc<VerifyingKeys>>,
     pub(crate) authorities: FileCache<Arc<TrustStore>>,
+    pub(crate) pages: FileCache<Arc<[u8]>>,
+    /// The same, decoded as text.
+    pub(crate) error_pages: FileCache<Arc<[u8]>>,
 }
 
 /// Where a pool's name is used.

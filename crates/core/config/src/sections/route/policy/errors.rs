@@ -52,8 +52,9 @@ impl Page {
     pub(crate) fn read(item: &Item<'_>) -> Option<Self> {
         let name = item.plain()?;
         let report = |cause| item.problem(format!("{name:?} cannot be read: {cause}"), None);
-        let content = item.cx.source.page_file(name).map_err(report).ok()?;
-        Some(Self { name: name.into(), content: content.into() })
+        let read = || item.cx.source.page_file(name).map(Arc::from).map_err(report).ok();
+        let content = item.cx.parsed.pages.get_or_read(&[name], read)?;
+        Some(Self { name: name.into(), content })
     }
 }
 
@@ -76,6 +77,55 @@ fn error_page(key: &str, item: &Item<'_>) -> Option<(String, Page)> {
     }
     let Page { name, content } = Page::read(item)?;
     let report = |error| item.problem(format!("{name:?} cannot be read: {error}"), None);
-    let content = decode_text(&content).map_err(report).ok()?.as_bytes().into();
+    let decode = || {
+        let text = decode_text(&content).map_err(report).ok()?;
+        let is_unchanged = text.as_bytes() == &*content;
+        Some(if is_unchanged { Arc::clone(&content) } else { text.as_bytes().into() })
+    };
+
+    let content = item.cx.parsed.error_pages.get_or_read(&[&name], decode)?;
     Some((key.to_owned(), Page { name, content }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{EmptySource, Files, Source, load};
+
+    /// Has this text in every file.
+    struct Pages(&'static str);
+
+    impl Source for Pages {
+        fn include(&self, pattern: &str) -> Result<Files<'_>, String> {
+            EmptySource.include(pattern)
+        }
+        fn env(&self, _: &str) -> Option<String> {
+            None
+        }
+        fn secret_file(&self, _: &str) -> Result<String, String> {
+            Ok(self.0.into())
+        }
+        fn page_file(&self, _: &str) -> Result<Vec<u8>, String> {
+            Ok(self.0.into())
+        }
+    }
+
+    #[test]
+    fn a_page_is_held_once_for_all_routes_and_statuses() {
+        let text = "[listener.web]\nbind = ':80'\nprotocol = 'http'\nroute = [
+            { when.path = '/a', respond.status = 200, errors.pages = { 404 = 'e', 5xx = './e' } },
+            { when.path = '/b', respond.status = 200, errors.pages.404 = 'e' }]";
+
+        for page in ["sorry", "\u{feff}sorry"] {
+            let config = load(text, "x.toml", &Pages(page)).unwrap();
+            let routes = config.listener("web").unwrap().routes();
+            let content = |route: usize, status| {
+                &routes[route].policies.errors.on().unwrap().find(status, None).unwrap().content
+            };
+
+            assert_eq!(&**content(0, 404), b"sorry");
+            assert!(Arc::ptr_eq(content(0, 404), content(0, 503)));
+            assert!(Arc::ptr_eq(content(0, 404), content(1, 404)));
+        }
+    }
 }
