@@ -76,7 +76,7 @@ impl Mapping<'_> {
         let is = |known: &[u8]| own.eq_ignore_ascii_case(name(known));
         let port =
             host.get(own.len() + 1..).map_or(Some(default_port), |port| text(port).parse().ok());
-        let ip = text(own).trim_matches(['[', ']']).parse::<IpAddr>().ok();
+        let ip = ip_address(own);
         let is_known_name = is(self.client_host)
             || !self.dial_name.is_empty() && is(self.dial_name.trim_end_matches('.').as_bytes())
             || is(b"localhost")
@@ -152,12 +152,20 @@ impl Mapping<'_> {
     /// the attribute, the cookie is for the client's host.
     fn is_internal_domain(self, domain: &[u8]) -> bool {
         let domain = domain.strip_prefix(b".").unwrap_or(domain);
-        let covers = |host| {
-            let host = name(host);
-            let (before, end) = host.split_at(host.len().saturating_sub(domain.len()));
-            end.eq_ignore_ascii_case(domain) && matches!(before, [] | [.., b'.'])
-        };
-        covers(self.target_host) && !covers(self.client_host)
+        if domain.is_empty() || is_in_domain(self.client_host, domain) {
+            return false;
+        }
+
+        // Some applications copy a whole authority, with its brackets and port.
+        let bare = name(domain);
+        let is_own_address = ip_address(domain).or_else(|| ip_address(bare)).is_some_and(|ip| {
+            let is_dialled = self.dial_addresses.iter().any(|address| address.ip() == ip);
+            is_dialled || ip.is_loopback() || ip.is_unspecified()
+        });
+
+        let names =
+            [self.target_host, self.dial_name.trim_end_matches('.').as_bytes(), b"localhost"];
+        is_own_address || names.iter().any(|host| is_in_domain(host, bare))
     }
 }
 
@@ -215,6 +223,16 @@ fn below<'p>(path: &'p [u8], prefix: &[u8]) -> Option<&'p [u8]> {
 /// A host without its port.
 fn name(host: &[u8]) -> &[u8] {
     str::from_utf8(host).map_or(host, |host| without_port(host).as_bytes())
+}
+
+fn ip_address(name: &[u8]) -> Option<IpAddr> {
+    str::from_utf8(name).ok()?.trim_matches(['[', ']']).parse().ok()
+}
+
+fn is_in_domain(host: &[u8], domain: &[u8]) -> bool {
+    let host = name(host);
+    let (before, end) = host.split_at(host.len().saturating_sub(domain.len()));
+    end.eq_ignore_ascii_case(domain) && matches!(before, [] | [.., b'.'])
 }
 
 fn is_same_host(one: &[u8], other: &[u8]) -> bool {
@@ -339,5 +357,23 @@ mod tests {
         ] {
             assert_eq!(mapped(cookie, |cookie| mapping.cookie(cookie, b"ek-app")), expected);
         }
+    }
+
+    #[test]
+    fn a_cookie_domain_by_which_we_reach_the_target_is_removed() {
+        let addresses = ["10.0.0.3:80", "[fd00::3]:80"].map(|address| address.parse().unwrap());
+        let dialled = Mapping { dial_name: "shop.svc.", dial_addresses: &addresses, ..SHOP };
+        let is_removed = |mapping: Mapping<'_>, domain: &str| {
+            mapped(&format!("a=1; Domain={domain}"), |cookie| mapping.cookie(cookie, b"")) == "a=1"
+        };
+
+        let own = "10.0.0.3 10.0.0.3:80 fd00::3 [fd00::3]:80 shop.svc .svc localhost 127.0.0.1";
+        for domain in own.split(' ') {
+            assert!(is_removed(dialled, domain), "{domain}");
+        }
+        for domain in ["10.0.0.4", "example", "other.svc", ""] {
+            assert!(!is_removed(dialled, domain), "{domain}");
+        }
+        assert!(!is_removed(Mapping { client_host: b"10.0.0.3:8443", ..dialled }, "10.0.0.3"));
     }
 }
