@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path};
 
 use evenkeel_net::{allow_descriptor, files};
-use rustix::fs::{Mode, OFlags, open, openat, readlinkat};
+use rustix::fs::{Dir, FileType, Mode, OFlags, open, openat, readlinkat};
 use rustix::io::Errno;
 
 /// Without `NONBLOCK`, opening a named pipe would wait for a writer.
@@ -90,6 +90,32 @@ impl Folder {
             rest = after;
         }
     }
+}
+
+/// A name in a folder, which may be `.` or `..`.
+#[derive(Debug)]
+pub struct FolderEntry {
+    /// In the bytes of the file system.
+    pub name: Box<[u8]>,
+    /// It is known to be a pipe, a socket or a device. Opening those can have side effects.
+    pub is_special: bool,
+}
+
+/// The entries of a folder from [`Folder::open_beneath`], in no particular order.
+///
+/// # Errors
+/// Like [`Folder::open_beneath`].
+pub fn read_folder(folder: File) -> io::Result<impl Iterator<Item = io::Result<FolderEntry>>> {
+    let entries = Dir::new(folder).map_err(classify)?;
+
+    Ok(entries.map(|entry| {
+        let entry = entry.map_err(classify)?;
+        let is_special = !matches!(
+            entry.file_type(),
+            FileType::RegularFile | FileType::Directory | FileType::Symlink | FileType::Unknown
+        );
+        Ok(FolderEntry { name: entry.file_name().to_bytes().into(), is_special })
+    }))
 }
 
 fn classify(error: Errno) -> io::Error {

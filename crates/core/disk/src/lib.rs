@@ -11,7 +11,7 @@ mod reader;
 mod replace;
 mod threads;
 
-pub use folder::Folder;
+pub use folder::{Folder, FolderEntry, read_folder};
 pub use private::{PrivatePath, is_private, mark_private};
 pub use reader::{FileReader, SendFile, SharedFile};
 pub use replace::{FileAccess, ReplaceOptions, replace_file};

@@ -13,12 +13,47 @@ pub struct HeaderRules {
     pub add: Vec<(Box<str>, Template)>,
     /// These are removed.
     pub remove: Vec<Box<str>>,
+    /// For responses: further rules, which apply after those above and in this order.
+    pub by_status: Vec<StatusRules>,
+}
+
+/// Rules for the responses with certain statuses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StatusRules {
+    /// The first and the last status of each range.
+    pub statuses: Vec<(u16, u16)>,
+    /// These have no `by_status` of their own.
+    pub rules: HeaderRules,
+}
+
+impl StatusRules {
+    /// Whether they apply to a response.
+    pub fn covers(&self, status: u16) -> bool {
+        self.statuses.iter().any(|&(first, last)| (first..=last).contains(&status))
+    }
+
+    /// Rules that run after the unconditional ones of `inner`, with the result of running before them.
+    fn overridden_by(&self, inner: &HeaderRules) -> Self {
+        let mut rules = self.rules.clone();
+        rules.set.retain(|(name, _)| !inner.drops_from_response(name));
+        rules.add.retain(|(name, _)| !inner.drops_from_response(name));
+
+        let values = inner.set.iter().chain(&inner.add);
+        let lost: Vec<_> =
+            values.filter(|(name, _)| rules.drops_from_response(name)).cloned().collect();
+        rules.add.extend(lost);
+
+        Self { statuses: self.statuses.clone(), rules }
+    }
 }
 
 impl HeaderRules {
     /// Whether nothing changes.
     pub fn is_empty(&self) -> bool {
-        self.set.is_empty() && self.add.is_empty() && self.remove.is_empty()
+        self.set.is_empty()
+            && self.add.is_empty()
+            && self.remove.is_empty()
+            && self.by_status.is_empty()
     }
 
     /// These rules after those of `outer`, which give no value to a field that these set or remove.
@@ -32,10 +67,13 @@ impl HeaderRules {
                 .cloned()
                 .collect()
         };
+        let inherited = outer.by_status.iter().map(|rules| rules.overridden_by(self));
+
         Self {
             set: joined(&outer.set, &self.set),
             add: joined(&outer.add, &self.add),
             remove: [&outer.remove[..], &self.remove].concat(),
+            by_status: inherited.chain(self.by_status.iter().cloned()).collect(),
         }
     }
 
@@ -43,6 +81,11 @@ impl HeaderRules {
     #[inline]
     pub fn drops(&self, is_it: impl Fn(&str) -> bool) -> bool {
         self.remove.iter().any(|name| is_it(name)) || self.set.iter().any(|(name, _)| is_it(name))
+    }
+
+    /// Whether the unconditional rules remove or replace this field of a response.
+    pub fn drops_from_response(&self, name: &str) -> bool {
+        self.drops(|pattern| Self::matches(pattern, FieldName::new(name.as_bytes())))
     }
 
     /// Adds the fields that are set and added. A field whose value comes out empty is left out.
@@ -172,6 +215,7 @@ mod tests {
             set: pairs(set),
             add: pairs(add),
             remove: remove.iter().map(|name| (*name).into()).collect(),
+            by_status: Vec::new(),
         }
     }
 

@@ -61,3 +61,10 @@ pub(super) fn request(proxy: &Evenkeel, line: &str, fields: &[&str]) -> Response
 pub(super) fn get(proxy: &Evenkeel, path: &str) -> Response {
     request(proxy, &format!("GET {path}"), &[])
 }
+
+/// The links in a listing.
+pub(super) fn links(response: &Response) -> Vec<String> {
+    assert_eq!(response.status, 200);
+    let page = response.text();
+    page.split("href=\"").skip(1).map(|rest| rest.split('"').next().unwrap().to_owned()).collect()
+}

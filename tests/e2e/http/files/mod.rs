@@ -1,7 +1,9 @@
 //! Static files.
 
 mod downloads;
+mod headers;
 mod helpers;
+mod listings;
 mod paths;
 mod responses;
 mod routes;

@@ -5,7 +5,7 @@ use std::os::unix::net::UnixListener;
 
 use evenkeel_testkit::command;
 
-use super::helpers::{Site, get};
+use super::helpers::{Site, get, links};
 use crate::support::start;
 
 const HOSTILE_PATHS: &str = r"
@@ -49,8 +49,10 @@ fn no_path_leaves_the_root_or_reaches_a_hidden_file() {
     let _socket = UnixListener::bind(site.path("socket")).unwrap();
     let paths =
         format!("{} /{} {}", site.0.expand(HOSTILE_PATHS), "x".repeat(300), "/a".repeat(3_000));
-    for form in ["canonical", "as-received"] {
-        let config = site.config("").listener(format!("http.path = '{form}'"));
+    site.write("../shared/ok", "ok");
+    let lenient = site.0.expand("files.allow_links_to = '{dir}/shared'\nfiles.extensions = 'gz'");
+    for (form, keys) in [("canonical", ""), ("as-received", ""), ("as-received", &lenient)] {
+        let config = site.config(keys).listener(format!("http.path = '{form}'"));
         let proxy = start(
             config.route("path = '/static/**'", site.keys("rewrite.strip_prefix = '/static'")),
         );
@@ -131,4 +133,87 @@ fn no_spelling_bypasses_the_guard_of_another_route() {
         let status = get(&proxy, path).status;
         assert!([400, 403, 404].contains(&status), "{path}: {status}");
     }
+}
+
+#[test]
+fn extensions_come_after_the_name_and_before_the_folder() {
+    let site = Site::with(&[
+        "about.html",
+        "about/index.html",
+        "a",
+        "a.html",
+        "v1.2.htm",
+        "x/.html",
+        ".well-known.html",
+    ]);
+    let proxy = site.serve("files.extensions = ['html', 'htm']");
+
+    for (path, name) in [
+        ("/about?a", "about.html"),
+        ("/about/", "about/index.html"),
+        ("/a", "a"),
+        ("/v1.2", "v1.2.htm"),
+    ] {
+        assert_eq!(get(&proxy, path).text(), name);
+    }
+    assert_eq!(get(&proxy, "/about").header("content-type"), Some("text/html; charset=utf-8"));
+
+    for path in ["/v1.2/", "/x/", "/.well-known"] {
+        assert_eq!(get(&proxy, path).status, 404, "{path}");
+    }
+}
+
+#[test]
+fn an_extension_or_index_does_not_bypass_the_guard_of_its_file() {
+    let site = Site::with(&[
+        "@pay.html",
+        "r/pay.html",
+        "ü.html",
+        "draft.html",
+        "@x/index.html",
+        "open.html",
+    ]);
+    let mut config = site.config("files.extensions = 'html'");
+    for path in ["/@pay.html", r"~/r/pay\.html", "/ü.html", "/@x/index.html"] {
+        config = config.route(format!("path = '{path}'"), site.keys("allow = []"));
+    }
+    let proxy = start(config.route("path = '/draft.html'", "respond.status = 404"));
+
+    assert_eq!(get(&proxy, "/open").status, 200);
+    for path in
+        "/@pay /%40pay //@pay /r/pay //r//pay /r/%70ay /%c3%bc /draft /@x/ /%40x/ //@x//".split(' ')
+    {
+        assert_eq!(get(&proxy, path).status_and_reason(), (403, "file-forbidden"), "{path}");
+    }
+}
+
+#[test]
+fn links_lead_only_into_the_allowed_folders() {
+    let site =
+        Site::with(&["../storage/a.png", "../storage/.env", "../storage-old/a.png", "../secret"]);
+    site.write("../storage/more.toml", "grace = '1s'");
+    for (link, to) in [
+        ("absolute", "{dir}/storage"),
+        ("relative", "../storage"),
+        ("one.png", "../storage/a.png"),
+        ("old", "../storage-old"),
+        ("../storage/out", "../secret"),
+        ("../current", "storage"),
+    ] {
+        symlink(site.0.expand(to), site.path(link)).unwrap();
+    }
+    let proxy = site.serve("");
+    assert_eq!(get(&proxy, "/absolute/a.png").status, 404);
+
+    let config =
+        site.config(&site.0.expand("files.allow_links_to = '{dir}/current'\nfiles.listing = true"));
+    proxy.reload(config.top_level(site.0.expand("include = '{dir}/storage/more.toml'")));
+
+    for path in ["/absolute/a.png", "/relative/a.png", "/one.png"] {
+        assert_eq!(get(&proxy, path).text(), "../storage/a.png");
+    }
+    for path in ["/old/a.png", "/old/", "/absolute/out", "/absolute/.env", "/absolute/more.toml"] {
+        assert_eq!(get(&proxy, path).status, 404, "{path}");
+    }
+    assert_eq!(links(&get(&proxy, "/absolute/")), ["../", "a.png"]);
 }

@@ -12,6 +12,11 @@ fn media_types_follow_the_extension() {
         ("a.wasm", "application/wasm"),
         ("a.svg", "image/svg+xml"),
         ("a.webmanifest", "application/manifest+json"),
+        ("a.ts", "video/mp2t"),
+        ("a.m3u8", "application/vnd.apple.mpegurl"),
+        ("a.M4A", "audio/mp4"),
+        ("a.woff", "font/woff"),
+        ("a.rpm", "application/x-rpm"),
         ("a.tar.gz", "application/gzip"),
         ("a", "application/octet-stream"),
     ];
@@ -25,6 +30,48 @@ fn media_types_follow_the_extension() {
     }
     let response = request(&proxy, "DELETE /a", &[]);
     assert_eq!((response.status, response.header("allow")), (405, Some("GET, HEAD")));
+}
+
+#[test]
+fn a_file_keeps_the_encoding_that_it_declares() {
+    let site = Site::with(&[]);
+    let proxy = site.serve("");
+    let large = format!("<meta charset=gbk>{}", " ".repeat(40_000));
+
+    for (name, content, expected) in [
+        ("a.html", "<meta name=a><META CHARSET = 'Shift_JIS'>", "text/html"),
+        (
+            "b.html",
+            "<meta http-equiv=content-type content='text/html; charset=koi8-r'>",
+            "text/html",
+        ),
+        ("c.html", &large, "text/html"),
+        (
+            "d.html",
+            "<!-- <meta charset=gbk> --><meta charset=\"UTF-8\"/>",
+            "text/html; charset=utf-8",
+        ),
+        ("e.html", "<meta name=a><script charset=gbk>", "text/html; charset=utf-8"),
+        ("a.xml", "<?xml version='1.0' encoding='ISO-8859-1'?>", "text/xml"),
+        ("a.css", "@charset \"iso-8859-1\";", "text/css"),
+        ("a.txt", "<meta charset=gbk>", "text/plain; charset=utf-8"),
+    ] {
+        site.write(name, content);
+        let response = get(&proxy, &format!("/{name}"));
+        assert_eq!(response.header("content-type"), Some(expected), "{name}");
+        assert_eq!(response.text(), content);
+    }
+}
+
+#[test]
+fn types_and_the_encoding_can_be_set() {
+    let site = Site::with(&["a.ts", "a.png"]);
+    for (charset, expected) in [("koi8-r", "text/plain; charset=koi8-r"), ("none", "text/plain")] {
+        let proxy = site
+            .serve(&format!("files.extra_types.ts = 'text/plain'\nfiles.charset = '{charset}'"));
+        assert_eq!(get(&proxy, "/a.ts").header("content-type"), Some(expected));
+        assert_eq!(get(&proxy, "/a.png").header("content-type"), Some("image/png"));
+    }
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Files together with pools, guards and the command line.
 
-use evenkeel_testkit::{Config, Origin};
+use evenkeel_testkit::{Config, Origin, WAIT_TIMEOUT, wait_until};
 
 use super::helpers::{Site, get, request};
+use crate::process::helpers::run_cli_on;
 use crate::support::{run_in, start};
 
 #[test]
@@ -19,15 +20,24 @@ fn the_pool_gets_what_is_not_a_file() {
 }
 
 #[test]
-fn the_fallback_replaces_pages_but_not_scripts_or_hidden_files() {
-    let site = Site::with(&["index.html"]);
+fn the_fallback_replaces_any_page_but_no_script() {
+    let site = Site::with(&["index.html", ".env", "a/b", ".git/index.html"]);
     let proxy = site.serve("files.fallback = '/index.html'");
-    for path in ["/users/1", "/users/j.doe", "/users/"] {
+    for path in [
+        "/users/1",
+        "/users/j.doe",
+        "/users/",
+        "/a%2Fb",
+        "/a%5Cb",
+        "/tree/.github/x",
+        "/.env",
+        "/.git/",
+    ] {
         let response = get(&proxy, path);
-        assert_eq!((response.status, &*response.text()), (200, "index.html"));
+        assert_eq!((response.status, &*response.text()), (200, "index.html"), "{path}");
     }
     assert_eq!(request(&proxy, "GET /old.js", &["sec-fetch-dest: script"]).status, 404);
-    assert_eq!(get(&proxy, "/.env").status, 404);
+    assert_eq!(request(&proxy, "GET /.vite/a.js", &["sec-fetch-dest: script"]).status, 404);
 }
 
 #[test]
@@ -56,6 +66,13 @@ fn the_one_liner_check_and_explain_name_the_folder() {
     assert!(!is_ok && text.contains("cannot serve files from \"pubic\""), "{text}");
     for (keys, is_valid, message) in [
         ("files.root = 'later'", true, "cannot be opened"),
+        ("files = { root = 'public', extensions = '.html' }", false, "not an extension"),
+        ("files = { root = 'public', charset = 'a; b' }", false, "not an encoding"),
+        (
+            "files = { root = 'public', allow_links_to = 'public/index.html' }",
+            false,
+            "not a folder",
+        ),
         ("files.root = ''", false, "empty"),
         ("files.root = 'public/index.html'", false, "it is not a folder"),
         ("files = { root = 'public', fallback = '../x' }", false, "cannot be served"),
@@ -67,4 +84,14 @@ fn the_one_liner_check_and_explain_name_the_folder() {
         let (is_ok, text) = run("check");
         assert!(is_ok == is_valid && text.contains(message), "{keys}: {text}");
     }
+}
+
+#[test]
+fn served_files_and_redirects_are_no_errors() {
+    let site = Site::with(&["docs/index.html"]);
+    let proxy = start(site.config("").route("path = '/old'", "redirect.to = '/docs/'"));
+    assert_eq!(["/docs/", "/docs", "/old"].map(|path| get(&proxy, path).status), [200, 301, 307]);
+
+    wait_until("the count", WAIT_TIMEOUT, || proxy.admin.requests_ended("route-response") == 3);
+    assert_eq!(run_cli_on(&proxy, &["status", "errors"]).expect_success(), "no errors\n");
 }

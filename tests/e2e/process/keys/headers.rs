@@ -51,6 +51,18 @@ impl Backends {
             "headers.response.remove" => {
                 seen("'x-origin'", |world| world.get("/r").header("x-origin").is_none())
             }
+            _ if key.starts_with("headers.response.by_status.") => {
+                let rule = |status: u16| {
+                    with(&format!(
+                        "headers.response.by_status = [{{ status = '{status}', set.x-a = '1', add.x-b = '2', remove = 'x-origin' }}]"
+                    ))
+                };
+                from(rule(404), rule(200), |world| {
+                    let response = world.get("/r");
+                    ["x-a", "x-b", "x-origin"].map(|name| response.header(name))
+                        == [Some("1"), Some("2"), None]
+                })
+            }
             "security_headers" => seen("true", |world| {
                 world.get("/r").header("x-content-type-options") == Some("nosniff")
             }),

@@ -1,6 +1,11 @@
 //! The keys for what browsers get: static files, error pages and the redirect below a prefix.
 
-use super::{Backends, CERTIFICATES, KeyCase};
+use std::fs;
+use std::os::unix::fs::symlink;
+
+use evenkeel_testkit::TempDir;
+
+use super::{Backends, CERTIFICATES, KeyCase, from};
 
 const ADD_SLASH: &str = "route.rewrite_response.add_slash";
 
@@ -19,6 +24,9 @@ impl Backends {
                 "pool = 'app'\nrewrite.strip_prefix = '/r'\nrewrite_response.add_slash = true",
             );
             return self.observable(after, |world| world.get("/r").status == 308);
+        }
+        if let Some(case) = self.file_lookup(key) {
+            return case;
         }
         if key.contains("type") {
             let types = if key.ends_with("default_type") {
@@ -48,5 +56,33 @@ impl Backends {
                 .text()
                 .contains("CERTIFICATE")
         })
+    }
+
+    /// The keys that decide what is served for a path, and as which type.
+    fn file_lookup(&self, key: &str) -> Option<KeyCase> {
+        let key = key.strip_prefix("route.files.")?;
+        let (value, path, media_type) = match key {
+            "extensions" => ("'txt'", "/r/a", "text/plain"),
+            "listing" => ("true", "/r/", "text/html"),
+            "charset" => ("'gbk'", "/r/a.txt", "text/plain; charset=gbk"),
+            "extra_types" => ("{ txt = 'a/b' }", "/r/a.txt", "a/b"),
+            "allow_links_to" => ("'{dir}'", "/r/link.txt", "text/plain"),
+            _ => return None,
+        };
+
+        let root = TempDir::new();
+        fs::create_dir(root.path().join("r")).unwrap();
+        root.write("r/a.txt", "a");
+        symlink(root.path().join("r/a.txt"), root.path().join("r/link.txt")).unwrap();
+
+        let with = |line: &str| {
+            self.base()
+                .route("path = '/r/**'", root.expand(&format!("files.root = '{{dir}}'\n{line}")))
+        };
+        Some(from(with(""), with(&format!("files.{key} = {value}")), move |world| {
+            // The folder must last as long as the case.
+            let _root = &root;
+            world.get(path).header("content-type").is_some_and(|own| own.starts_with(media_type))
+        }))
     }
 }

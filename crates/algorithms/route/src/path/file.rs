@@ -10,16 +10,21 @@ pub fn write_file_path(target: &str, out: &mut Vec<u8>) -> bool {
     for segment in path.split_inclusive('/').filter(|segment| *segment != "/") {
         let begin = out.len();
         out.extend(percent_decode_str(segment.trim_end_matches('/')));
-        let name = &out[begin..];
-        // Routes have read an encoded separator as part of a name.
-        if name.iter().any(|byte| matches!(byte, b'/' | b'\\') || byte.is_ascii_control())
-            || name.starts_with(b".") && name != b".well-known"
-        {
+        if !is_served_name(&out[begin..]) {
             return false;
         }
         out.extend(segment.ends_with('/').then_some(b'/'));
     }
     true
+}
+
+/// Whether a request can name a file or folder that is called this.
+pub fn is_served_name(name: &[u8]) -> bool {
+    // Routes have read an encoded separator as part of a name.
+    let is_invalid =
+        name.iter().any(|byte| matches!(byte, b'/' | b'\\') || byte.is_ascii_control());
+    let is_hidden = name.starts_with(b".") && name != b".well-known";
+    !is_invalid && !is_hidden
 }
 
 #[cfg(test)]

@@ -92,12 +92,19 @@ impl RouteTable {
         if others.into_iter().any(is_bypassed) { Err(Reason::BadTarget) } else { Ok(taken) }
     }
 
-    /// The route that the request would take with another path, unless that route also matches the
-    /// request's own path. In that case, the route of the request is an exception to it.
-    pub fn find_for_other_path(&self, request: &impl Request, path: &str) -> Option<usize> {
-        let found = self.find(&VariantRequest::new(request, path))?;
-        let pattern = self.routes[found].path.as_ref()?;
-        (!pattern.matches(request.path())).then_some(found)
+    /// Whether the request would meet a guard if it had this canonical path, in any of its readings.
+    /// `is_guard` gets the index of a route.
+    pub fn is_guarded_at(
+        &self,
+        request: &impl Request,
+        path: &str,
+        is_guard: impl Fn(usize) -> bool,
+    ) -> bool {
+        let request = VariantRequest::new(request, path);
+        match self.route(&request, |bypass| bypass.other.is_some_and(&is_guard)) {
+            Ok(route) => route.is_some_and(&is_guard),
+            Err(_) => true,
+        }
     }
 
     /// Tries regular expressions on the decoded `path`, for which their classes may be written.

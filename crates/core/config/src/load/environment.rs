@@ -114,7 +114,7 @@ impl Pass<'_> {
             Data::Table(table) => self.visit_table(table, scope),
             Data::Array(entries) if matches!(scope.kind, ValueKind::Tables(_)) => {
                 for entry in entries {
-                    let groups = &groups_in(entry);
+                    let groups = &[scope.groups, &groups_in(entry)].concat();
                     self.visit(entry, Scope { groups, ..scope });
                 }
             }

@@ -224,6 +224,10 @@ fn around(path: &str, line: &str) -> String {
     let pool = "[pool.app]\ntargets = []\n";
     let route = "[[listener.web.route]]\n";
     match path {
+        "listener.NAME.route.headers.response.by_status" => {
+            let entry = "[[listener.web.headers.response.by_status]]\n";
+            format!("{whole}{entry}{}{line}{pool}", field("status", "status = \"200\"\n"))
+        }
         "" if is("listener") => format!("{line}{pool}"),
         "" if is("pool") => format!("{line}{whole}"),
         "site.\"HOST\"" => format!("[site.localhost]\ntargets = []\n{line}"),

@@ -4,11 +4,14 @@ use evenkeel_http1::Head;
 use evenkeel_types::Reason;
 
 use super::{Exchange, Served};
+use crate::files::body::Content;
 use crate::files::cache::{FileCache, LookupResult};
 use crate::files::conditions::Selection;
-use crate::files::lookup::Role;
+use crate::files::listing::Listing;
+use crate::files::listing_page;
+use crate::files::lookup::{Found, FoundFile, Role};
 use crate::filters::{FileRequest, Phase};
-use crate::sources::file::{write_file, write_folder_redirect};
+use crate::sources::file::{write_file, write_folder_redirect, write_listing};
 
 impl Exchange<'_> {
     /// Declines if there is no such file.
@@ -22,29 +25,57 @@ impl Exchange<'_> {
             Err(reason) => return Served::Done(self.reject(reason).await),
         };
 
-        let head = &self.request.outgoing;
-        Served::Done(match (found.role, &request.folder_url) {
-            (Role::Fallback, _) if is_subresource(head) => return Served::Declined,
-            (Role::Index(_), Some(url)) => {
-                self.send_local_response(301, |out, options| {
-                    write_folder_redirect(out, url, options);
-                })
-                .await
-            }
-            (role, _) if request.guarded.contains(&role) => {
-                self.reject(Reason::FileForbidden).await
-            }
-            _ => {
-                let variant @ (file, _) = found.negotiate(head);
-                let selection = Selection::of(head, file.validators.as_ref(), file.length);
-                let has_filters = self.chain().is_some_and(|chain| chain.has(Phase::ResponseBody));
+        let is_folder = match &*found {
+            Found::File(file) => matches!(file.role, Role::Index(_)),
+            Found::Listing(_) | Found::Folder => true,
+        };
+        if is_folder && let Some(url) = &request.folder_url {
+            let next = self
+                .send_local_response(301, |out, options| write_folder_redirect(out, url, options))
+                .await;
+            return Served::Done(next);
+        }
 
-                self.send_local_response(selection.status(), |out, options| {
-                    write_file(out, variant, selection, has_filters, options);
-                })
-                .await
-            }
-        })
+        match &*found {
+            Found::File(file) => self.send_found_file(file, &request).await,
+            Found::Listing(listing) => Box::pin(self.send_listing(listing, &request)).await,
+            Found::Folder => Served::Declined,
+        }
+    }
+
+    async fn send_found_file(
+        &mut self,
+        found: &FoundFile<Content>,
+        request: &FileRequest,
+    ) -> Served {
+        let head = &self.request.outgoing;
+        if found.role == Role::Fallback && is_subresource(head) {
+            return Served::Declined;
+        }
+        if request.guarded.contains(&found.role) {
+            return Served::Done(self.reject(Reason::FileForbidden).await);
+        }
+
+        let variant @ (file, _) = found.negotiate(head);
+        let selection = Selection::of(head, file.validators.as_ref(), file.length);
+        let has_filters = self.chain().is_some_and(|chain| chain.has(Phase::ResponseBody));
+
+        Served::Done(
+            self.send_local_response(selection.status(), |out, options| {
+                write_file(out, variant, selection, has_filters, options);
+            })
+            .await,
+        )
+    }
+
+    async fn send_listing(&mut self, listing: &Listing, request: &FileRequest) -> Served {
+        let route = self.request.route_match.route(self.view);
+        let (Some(folder), Some(route)) = (&request.folder, route) else { return Served::Declined };
+
+        let page = listing_page::render(listing, folder, self.view, route).await;
+        Served::Done(
+            self.send_local_response(200, |out, options| write_listing(out, page, options)).await,
+        )
     }
 
     async fn find_file(&self, request: &FileRequest) -> LookupResult {

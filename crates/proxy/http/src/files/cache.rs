@@ -20,15 +20,16 @@ use evenkeel_net::rt;
 use evenkeel_types::Reason;
 
 use super::body::Content;
-use super::lookup::{self, FoundFile};
+use super::lookup::{self, Found, FoundFile};
 use crate::type_map::PerWorker;
 
 /// How many requests within one tick make a path frequent.
 const FREQUENT_REQUESTS: u32 = 16;
-/// How many paths are counted. Each frequent one holds up to four descriptors or small files.
+/// How many paths are counted. Each frequent one holds up to four descriptors or small files,
+/// or one listing.
 const MAX_PATHS: usize = 512;
 
-pub(crate) type LookupResult = Result<Rc<FoundFile<Content>>, Reason>;
+pub(crate) type LookupResult = Result<Rc<Found<Content>>, Reason>;
 
 /// The key of an entry is the number of a route, followed by the path.
 #[derive(Debug, Default)]
@@ -70,10 +71,12 @@ impl FileCache {
         let task = disk::spawn(move || lookup::find(&config, &path));
 
         let result = match rt::timeout(timeout, task).await.ok_or(Reason::FileFailed)? {
-            Ok(FoundFile { role, variants }) => {
+            Ok(Found::File(FoundFile { role, variants })) => {
                 let variants = variants.into_iter().map(|(variant, bytes)| (variant, bytes.into()));
-                Ok(Rc::new(FoundFile { role, variants: variants.collect() }))
+                Ok(Rc::new(Found::File(FoundFile { role, variants: variants.collect() })))
             }
+            Ok(Found::Listing(listing)) => Ok(Rc::new(Found::Listing(listing))),
+            Ok(Found::Folder) => Ok(Rc::new(Found::Folder)),
             Err(error) => Err(match error.kind() {
                 ErrorKind::NotFound => Reason::FileMissing,
                 ErrorKind::PermissionDenied => Reason::FileForbidden,

@@ -1,31 +1,46 @@
 //! Finds the file for a path, with its precompressed siblings. This blocks, and runs on a disk
 //! thread.
 //!
-//! It tries the named file, the folder's index files and the fallback, in that order. Only a missing
-//! file leads to the next one, so that a fallback does not hide wrong permissions. All variants are
-//! opened at once, because the result is cached for clients with different `Accept-Encoding`.
+//! It tries the named file, that name with each extension, the folder's index files, its listing and
+//! the fallback, in that order. Only a missing file leads to the next one, so that a fallback does
+//! not hide wrong permissions. All variants are opened at once, because the result is cached for
+//! clients with different `Accept-Encoding`.
 
 use std::ffi::OsStr;
 use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind, Read as _};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use evenkeel_config::StaticFiles;
-use evenkeel_disk::{Folder, is_private};
 use evenkeel_http_filters::AcceptedEncoding;
 use evenkeel_http1::Head;
 use evenkeel_types::ContentCoding;
 
 use super::conditions::Validators;
+use super::listing::Listing;
+use super::media_type::{DECLARATION_BYTES, may_declare_charset, media_type, with_charset};
+use super::root::Root;
+
+/// Stands for any path under which no file is served, so that only the fallback is tried.
+pub(crate) const UNSERVED_PATH: &[u8] = b"\0";
 
 /// Files up to this size are read at once, and sent with their head.
 const MAX_SMALL_FILE_BYTES: u64 = 32 << 10;
 /// In order of preference: at their highest levels, Brotli compresses web pages best.
 const SIBLINGS: [(ContentCoding, &str); 3] =
     [(ContentCoding::Brotli, "br"), (ContentCoding::Zstd, "zst"), (ContentCoding::Gzip, "gz")];
+
+/// What a path leads to.
+#[derive(Debug)]
+pub(crate) enum Found<C> {
+    File(FoundFile<C>),
+    Listing(Listing),
+    /// A folder that would be listed if the path ended with a slash.
+    Folder,
+}
 
 /// A file with its precompressed siblings. `C` holds the bytes of each.
 #[derive(Debug)]
@@ -39,6 +54,8 @@ pub(crate) struct FoundFile<C> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
     Named,
+    /// With its position in `files.extensions`.
+    Extension(usize),
     /// With its position in `files.index`.
     Index(usize),
     Fallback,
@@ -73,34 +90,81 @@ impl<C> FoundFile<C> {
     }
 }
 
-/// `path` is from [`write_file_path`](evenkeel_route::write_file_path). The root is opened each time,
-/// so that a deployment can replace it.
-pub(super) fn find(config: &StaticFiles, path: &[u8]) -> io::Result<FoundFile<Opened>> {
-    let root = Folder::open(&config.folder)?;
-    let is_folder = matches!(path, [] | [.., b'/']);
-    let path = Path::new(OsStr::from_bytes(path));
+/// `path` is from [`write_file_path`](evenkeel_route::write_file_path), or [`UNSERVED_PATH`]. The root
+/// is opened each time, so that a deployment can replace it.
+pub(super) fn find(config: &StaticFiles, path: &[u8]) -> io::Result<Found<Opened>> {
+    let root = Root::new(config)?;
 
-    let named = (!is_folder).then(|| (Role::Named, path.to_owned()));
-    let indexes =
-        config.index.iter().enumerate().map(|(at, name)| (Role::Index(at), path.join(&**name)));
-    let fallback =
-        config.fallback.iter().map(|file| (Role::Fallback, file.trim_start_matches('/').into()));
-
-    for (role, path) in named.into_iter().chain(indexes).chain(fallback) {
-        match open_variants(&root, &path, config) {
+    for candidate in candidates(config, path) {
+        match candidate.open(&root, config) {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
-            variants => return Ok(FoundFile { role, variants: variants? }),
+            result => return result,
         }
     }
     Err(ErrorKind::NotFound.into())
 }
 
+/// What may satisfy a request, with its path in the root.
+enum Candidate<'p> {
+    File(Role, PathBuf),
+    Folder { path: &'p Path, has_slash: bool },
+}
+
+/// In the order in which they are tried.
+fn candidates<'p>(config: &StaticFiles, path: &'p [u8]) -> Vec<Candidate<'p>> {
+    let fallback = config.fallback.as_ref().map(|file| file.trim_start_matches('/'));
+    let fallback = fallback.map(|file| Candidate::File(Role::Fallback, file.into()));
+    if path == UNSERVED_PATH {
+        return fallback.into_iter().collect();
+    }
+
+    let has_slash = matches!(path, [] | [.., b'/']);
+    let path = Path::new(OsStr::from_bytes(path));
+    let mut all = Vec::new();
+
+    if !has_slash {
+        all.push(Candidate::File(Role::Named, path.to_owned()));
+
+        // With an extension, `.well-known` would be a hidden name.
+        let extensions = config.extensions.iter().filter(|_| !path.ends_with(".well-known"));
+        for (at, extension) in extensions.enumerate() {
+            all.push(Candidate::File(Role::Extension(at), path.with_added_extension(extension)));
+        }
+    }
+
+    for (at, name) in config.index.iter().enumerate() {
+        all.push(Candidate::File(Role::Index(at), path.join(&**name)));
+    }
+    all.extend(config.listing.then_some(Candidate::Folder { path, has_slash }));
+    all.extend(fallback);
+    all
+}
+
+impl Candidate<'_> {
+    fn open(self, root: &Root<'_>, config: &StaticFiles) -> io::Result<Found<Opened>> {
+        match self {
+            Self::File(role, path) => {
+                let variants = open_variants(root, &path, config)?;
+                Ok(Found::File(FoundFile { role, variants }))
+            }
+            Self::Folder { path, has_slash } => {
+                let (folder, _) = root.open(path, Metadata::is_dir)?;
+                if !has_slash {
+                    return Ok(Found::Folder);
+                }
+                Listing::read(root, path, folder).map(Found::Listing)
+            }
+        }
+    }
+}
+
 fn open_variants(
-    root: &Folder,
+    root: &Root<'_>,
     path: &Path,
     config: &StaticFiles,
 ) -> io::Result<Vec<(Representation, Opened)>> {
-    let (file, metadata) = open_public(root, path, config)?;
+    let (file, metadata) = root.open(path, Metadata::is_file)?;
+    let mut fields = type_fields(config, path, &file)?;
     let modified = metadata.mtime();
     let mut files = vec![(None, file, metadata)];
 
@@ -108,14 +172,13 @@ fn open_variants(
     for &(coding, extension) in siblings {
         // An older sibling is left over from an earlier version of the file.
         if let Ok((file, metadata)) =
-            open_public(root, &path.with_added_extension(extension), config)
+            root.open(&path.with_added_extension(extension), Metadata::is_file)
             && metadata.mtime() >= modified
         {
             files.push((Some(coding), file, metadata));
         }
     }
 
-    let mut fields = type_fields(config, path);
     if files.len() > 1 {
         fields.add("vary", "accept-encoding");
     }
@@ -126,38 +189,12 @@ fn open_variants(
         .collect()
 }
 
-/// Opens a regular file that is not one of our own secrets.
-fn open_public(root: &Folder, path: &Path, config: &StaticFiles) -> io::Result<(File, Metadata)> {
-    let file = root.open_beneath(path)?;
-    let metadata = file.metadata()?;
-    if !metadata.is_file() || is_private(&config.folder, path, &file, &metadata)? {
-        return Err(ErrorKind::NotFound.into());
-    }
-    Ok((file, metadata))
-}
-
-/// The `Content-Type` of a file with this name.
-pub(crate) fn content_type(path: &Path) -> String {
-    with_charset(mime_guess::from_path(path).first_raw().unwrap_or("application/octet-stream"))
-}
-
-fn with_charset(media_type: &str) -> String {
-    let is_bare_text = media_type.starts_with("text/") && !media_type.contains(';');
-    let charset = if is_bare_text { "; charset=utf-8" } else { "" };
-    [media_type, charset].concat()
-}
-
-/// The fields that follow from a file's name.
-fn type_fields(config: &StaticFiles, path: &Path) -> Head {
-    let extension = path.extension().unwrap_or_default();
-    let media_type = match &config.types {
-        Some(types) => types
-            .iter()
-            .find(|(own, _)| extension.eq_ignore_ascii_case(own))
-            .map(|(_, kind)| &**kind),
-        None => mime_guess::from_path(path).first_raw(),
-    };
-    let content_type = with_charset(media_type.unwrap_or(&config.default_type));
+/// The fields that follow from a file's type.
+fn type_fields(config: &StaticFiles, path: &Path, file: &File) -> io::Result<Head> {
+    let media_type = media_type(config, path);
+    let mut beginning = [0; DECLARATION_BYTES];
+    let length = if may_declare_charset(media_type) { file.read_at(&mut beginning, 0)? } else { 0 };
+    let content_type = with_charset(media_type, &config.charset, &beginning[..length]);
 
     let mut fields = Head::default();
     fields.add("content-type", &content_type);
@@ -165,7 +202,7 @@ fn type_fields(config: &StaticFiles, path: &Path) -> Head {
         // Otherwise browsers guess a lifetime, and keep a page whose scripts have been replaced.
         fields.add("cache-control", "no-cache");
     }
-    fields
+    Ok(fields)
 }
 
 fn read(

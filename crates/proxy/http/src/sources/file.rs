@@ -8,7 +8,8 @@ use super::local::{
 };
 use crate::files::body::Content;
 use crate::files::conditions::Selection;
-use crate::files::lookup::{Representation, content_type};
+use crate::files::lookup::Representation;
+use crate::files::media_type::content_type;
 
 /// Writes the response with the selected part of a file. `has_body_filters`: the route has filters
 /// for response bodies, which see only streams.
@@ -55,6 +56,17 @@ pub(crate) fn write_file(
     }
 }
 
+/// Writes the response with the listing of a folder.
+pub(crate) fn write_listing(out: &mut LocalResponse, page: String, options: ResponseOptions<'_>) {
+    out.head.start_response(200, reason_phrase(200).as_bytes());
+    out.head.add("content-type", "text/html; charset=utf-8");
+    out.head.add("cache-control", "no-cache");
+
+    let length = page.len() as u64;
+    let content = Content::Small(page.into_bytes().into());
+    finish_with_stream(out, content.body(0..length), Some(length), options);
+}
+
 /// Redirects from a folder's name to the same with a slash.
 pub(crate) fn write_folder_redirect(
     out: &mut LocalResponse,
@@ -74,6 +86,6 @@ pub(crate) fn write_page(
     options: ResponseOptions<'_>,
 ) {
     out.head.start_response(status, reason_phrase(status).as_bytes());
-    out.head.add("content-type", content_type((*page.name).as_ref()));
+    out.head.add("content-type", content_type((*page.name).as_ref(), &page.content));
     finish_with_body(out, &page.content, options);
 }

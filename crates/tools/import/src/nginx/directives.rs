@@ -66,7 +66,7 @@ pub(super) const REMARKS: &[NoteRule] = &[
     (Closed, "satisfy any", "clients need both an allowed address and a password"),
     (Required, SCRIPTS, "targets must speak HTTP; put a web server in front of this one"),
     (Missing, "fastcgi_*, uwsgi_*, scgi_*", "Evenkeel runs no scripts"),
-    (Missing, "autoindex*", "folders are never listed"),
+    (Missing, "autoindex*", "to list folders, set `files.listing`"),
     (Unneeded, "ssl", "it is a part of `listen` now"),
     (Missing, "include", "no file matches; if there are some where nginx runs, import there"),
     (Missing, "stub_status", "see `/metrics` of the admin API"),

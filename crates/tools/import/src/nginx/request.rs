@@ -69,7 +69,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
                 match caches {
                     true => line.note(
                         LineStatus::Required,
-                        "errors get this header too, and would be cached",
+                        "errors get this header too, and would be cached; move it to `by_status`",
                     ),
                     false => line.note(LineStatus::Changed, "the header is added to errors, too"),
                 }

@@ -12,6 +12,7 @@ use crate::filters::{
     CompileContext, Filter, FilterChain, FilterState, Flow, Phase, RequestContext, ResponseInfo,
     Stop,
 };
+use crate::message::html::push_escaped;
 use crate::message::request_context::prefers_html;
 use crate::sources::source::{GeneratedResponse, Source};
 
@@ -135,17 +136,6 @@ impl Filter for ErrorPagesFilter {
     fn response_head(&self, head: &mut Head, response: ResponseInfo<'_>, _: &FilterState) {
         if response.target.is_some() && self.find(head.status(), None).is_some() {
             head.add("vary", "accept");
-        }
-    }
-}
-
-/// Escapes all that could end a text, an attribute with or without quotes, or a script's string.
-fn push_escaped(out: &mut String, value: &str) {
-    for character in value.chars() {
-        if "&<>\"'`\\={}".contains(character) {
-            out.extend(["&#", &u32::from(character).to_string(), ";"]);
-        } else {
-            out.push(character);
         }
     }
 }

@@ -9,7 +9,8 @@ use evenkeel_http1::{Head, Method};
 use evenkeel_net::Pooled;
 use evenkeel_route::{canonical_text, write_file_path};
 
-use crate::files::lookup::Role;
+use crate::files::guards::{FolderRequest, is_guarded_substitute};
+use crate::files::lookup::{Role, UNSERVED_PATH};
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Phase, RequestContext, Stop,
 };
@@ -26,10 +27,17 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
     // After a rewrite, the URL of the fallback is unknown.
     let fallback = config.fallback.iter().filter(|_| policies.rewrite.keeps_path());
     let substitutes = indexes.chain(fallback.map(|file| (Role::Fallback, file)));
+    let mut substitutes: Vec<_> =
+        substitutes.filter_map(|(role, name)| Some((role, url(name)?))).collect();
+
+    for (at, extension) in config.extensions.iter().enumerate() {
+        substitutes
+            .extend(url(extension).map(|url| (Role::Extension(at), url.replacen('/', ".", 1))));
+    }
 
     Some(Box::new(Files {
         config: Arc::clone(config),
-        substitutes: substitutes.filter_map(|(role, name)| Some((role, url(name)?))).collect(),
+        substitutes,
         number: NEXT_NUMBER.fetch_add(1, Relaxed),
         replaces_path: policies.rewrite.regex.is_some(),
     }))
@@ -44,6 +52,8 @@ pub(crate) struct FileRequest {
     pub(crate) folder_url: Option<Pooled<Vec<u8>>>,
     /// The files that must not be served in its place, because their own URLs have further guards.
     pub(crate) guarded: Vec<Role>,
+    /// Set if the response may be a listing.
+    pub(crate) folder: Option<Box<FolderRequest>>,
 }
 
 impl FileRequest {
@@ -64,35 +74,48 @@ struct Files {
     /// Unique, so that a cached file is not served for another route or after a reload.
     number: u64,
     replaces_path: bool,
-    /// The index files and the fallback, each with a slash and its escaped name.
+    /// The files that may stand in for the named one, each with the end of its URL.
     substitutes: Vec<(Role, String)>,
 }
 
 impl Files {
     /// See [`FileRequest::guarded`].
-    fn guarded_substitutes(&self, ctx: &RequestContext<'_>) -> Vec<Role> {
-        let RequestContext { parse_ctx, request, target, .. } = *ctx;
-        let view = parse_ctx.view;
-        let input = RouteInput { view, request, target, client: ctx.client_ip(), random: 0 };
-
+    fn guarded_substitutes(&self, ctx: &RequestContext<'_>, input: &RouteInput<'_>) -> Vec<Role> {
         let mut guarded = Vec::new();
-        for (role, name) in &self.substitutes {
-            let folder =
-                if *role == Role::Fallback { Some("") } else { target.path.strip_suffix('/') };
-            let Some(folder) = folder else { continue };
-            let mut url = parse_ctx.buffers.byte_vec();
-            url.extend_from_slice(folder.as_bytes());
-            url.extend_from_slice(name.as_bytes());
+        let Some(taken) = ctx.route_match.route(input.view) else { return guarded };
 
-            if let Some(other) =
-                view.table.find_for_other_path(&input, &String::from_utf8_lossy(&url))
-                && let Some(taken) = ctx.route_match.route(view)
-                && view.config.is_stricter(&view.config.routes()[other], taken)
+        for (role, end) in &self.substitutes {
+            let beginning = match (role, ctx.target.path.strip_suffix('/')) {
+                (Role::Fallback, _) => "",
+                (Role::Index(_), Some(folder)) => folder,
+                (Role::Extension(_), _) => ctx.target.path.trim_end_matches('/'),
+                _ => continue,
+            };
+            let mut url = ctx.parse_ctx.buffers.byte_vec();
+            url.extend_from_slice(beginning.as_bytes());
+            url.extend_from_slice(end.as_bytes());
+
+            if url.starts_with(b"/")
+                && is_guarded_substitute(input, taken, *role, &String::from_utf8_lossy(&url))
             {
                 guarded.push(*role);
             }
         }
         guarded
+    }
+
+    /// See [`FileRequest::key`]. `None` if nothing can be served for this request target.
+    fn key(&self, ctx: &RequestContext<'_>, target: &str) -> Option<Pooled<Vec<u8>>> {
+        let mut key = ctx.parse_ctx.buffers.byte_vec();
+        key.extend_from_slice(&self.number.to_le_bytes());
+        if write_file_path(target, &mut key) {
+            return Some(key);
+        }
+
+        // The URLs of a single-page app need not be valid as file names.
+        key.truncate(size_of::<u64>());
+        key.extend_from_slice(UNSERVED_PATH);
+        self.config.fallback.is_some().then_some(key)
     }
 }
 
@@ -110,9 +133,7 @@ impl Filter for Files {
         let RequestContext { parse_ctx, request, target, .. } = ctx;
         let is_read =
             matches!(request.method, Method::Get | Method::Head) && request.upgrade.is_none();
-        let mut key = parse_ctx.buffers.byte_vec();
-        key.extend_from_slice(&self.number.to_le_bytes());
-        if is_read && write_file_path(head.target(), &mut key) {
+        if is_read && let Some(key) = self.key(ctx, head.target()) {
             let folder_url = (!self.replaces_path && !target.path.ends_with('/')).then(|| {
                 let mut url = parse_ctx.buffers.byte_vec();
                 // Browsers read `//name` as a host.
@@ -123,18 +144,36 @@ impl Filter for Files {
                     .for_each(|part| url.extend_from_slice(part.as_bytes()));
                 url
             });
-            let guarded = self.guarded_substitutes(ctx);
-            state.insert(parse_ctx.worker_state, FileRequest { key, folder_url, guarded });
+
+            let view = parse_ctx.view;
+            let input = RouteInput { view, request, target, client: ctx.client_ip(), random: 0 };
+            let guarded = self.guarded_substitutes(ctx, &input);
+            let may_list = self.config.listing && target.path.ends_with('/');
+            let folder = may_list.then(|| Box::new(FolderRequest::new(&input)));
+
+            state.insert(parse_ctx.worker_state, FileRequest { key, folder_url, guarded, folder });
         }
         Ok(Flow::Continue)
     }
 
     fn explain(&self, _: &RequestContext<'_>, state: &FilterState, out: &mut Explanation) {
         let Some(FileRequest { key, .. }) = state.get() else { return };
-        let path = self.config.folder.join(&*String::from_utf8_lossy(&key[size_of::<u64>()..]));
-        let fallback = self.config.fallback.as_ref().map(|file| format!(", or else {file}"));
-        let text =
-            format!("serves {} if it exists{}", path.display(), fallback.unwrap_or_default());
-        out.effects.push(("files", text));
+        let StaticFiles { folder, extensions, listing, fallback, .. } = &*self.config;
+        let path = &key[size_of::<u64>()..];
+
+        let mut choices = Vec::new();
+        if path != UNSERVED_PATH {
+            let file = folder.join(&*String::from_utf8_lossy(path));
+            choices.push(format!("{} if it exists", file.display()));
+
+            if matches!(path, [] | [.., b'/']) {
+                choices.extend(listing.then(|| "its listing if it has no index file".to_owned()));
+            } else {
+                choices.extend(extensions.iter().map(|end| format!("{}.{end}", file.display())));
+            }
+        }
+        choices.extend(fallback.as_deref().map(str::to_owned));
+
+        out.effects.push(("files", format!("serves {}", choices.join(", or else "))));
     }
 }

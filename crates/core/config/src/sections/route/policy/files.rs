@@ -5,6 +5,9 @@ use std::path::PathBuf;
 use crate::schema::prelude::*;
 
 const FILE_NAME: ValueKind = ValueKind::CustomSyntax { what: "a file name such as \"index.html\"" };
+const EXTENSION: ValueKind = ValueKind::CustomSyntax { what: "an extension such as \"html\"" };
+const FOLDER: ValueKind =
+    ValueKind::CustomSyntax { what: "a folder such as \"storage/app/public\"" };
 
 section! {
     /// Responds to `GET` and `HEAD` with files from a folder. If the route also has a `pool` or a
@@ -14,11 +17,20 @@ section! {
     pub struct StaticFiles, read(reader);
 
     /// The folder, relative to the configuration file. The request's whole path, after `rewrite`,
-    /// is looked up in it. No symbolic link leads out of it, and names that begin with a dot are not
+    /// is looked up in it. Names that begin with a dot are not
     /// served, except `.well-known`. Neither are Evenkeel's own configuration, secrets and state.
     pub root?: String = text("a folder such as \"public\"", MAX_PATH_BYTES).required().privileged();
-    /// The files that stand for their folder; the first that exists is served. Folders are never
-    /// listed.
+    /// The folders that symbolic links may lead into, relative to the configuration file. Any other
+    /// link must be relative and stay in `root`.
+    pub allow_links_to: Vec<String> = one_or_list(&FOLDER, 8).privileged(),
+        read reader.entries(FILES.allow_links_to).iter().filter_map(Item::plain).map(str::to_owned).collect::<Vec<_>>();
+    /// Tried in this order if a path names no file: with `"html"`, `/about` serves `about.html`.
+    pub extensions: Vec<String> = one_or_list(&EXTENSION, 8).privileged(),
+        parse extension;
+    /// List the content of a folder that has no `index` file.
+    /// Why this default: A listing reveals files to which nothing links.
+    pub listing: bool = flag(false).privileged();
+    /// The files that stand for their folder; the first that exists is served.
     /// Why this default: Site generators and bundlers write this file.
     pub index: Vec<Box<str>> = one_or_list(&FILE_NAME, 8).or_texts(&["index.html"]).privileged(),
         parse file_name,
@@ -34,20 +46,35 @@ section! {
     /// The media types by extension, such as `{ png = "image/png" }`, instead of the built-in table.
     /// With `{}`, every file has `default_type`.
     pub types: Option<Vec<(String, String)>> = map(),
-        read reader.has(FILES.types).then(|| types(reader)),
+        read reader.has(FILES.types).then(|| types(reader.map(FILES.types))),
         print |files, out| print_types(files.types.as_deref(), out);
+    /// Media types that add to the table or override it, such as `{ ts = "text/plain" }`.
+    pub extra_types: Vec<(String, String)> = map(),
+        read self::types(reader.map(FILES.extra_types)),
+        print |files, out| out.pairs(FILES.extra_types, &files.extra_types);
     /// The media type of files with any other extension.
     /// Why this default: Browsers save such a file, and do not run it.
     pub default_type: String = text("a media type such as \"text/plain\"", 255).or_text("application/octet-stream"),
         parse media_type;
+    /// The encoding that is declared for `text/*`, or `"none"`. It is left out if the media type has
+    /// parameters, or if an HTML, XML or CSS file declares another one itself.
+    /// Why this default: Most text is UTF-8, which browsers do not assume.
+    pub charset: String = text("an encoding such as \"iso-8859-1\"", 40).or_text("utf-8"),
+        parse charset;
 
-    let folder = root.as_ref().and_then(|root| folder(reader, root));
+    let folder = root.as_ref().and_then(|root| folder(reader, &reader.item(FILES.root)?, root));
     /// The path by which the process opens `root`.
     pub folder: PathBuf => folder?;
+    let link_folders = allow_links_to.iter().filter_map(|name| link_folder(reader, name)).collect();
+    /// The same for `allow_links_to`.
+    pub link_folders: Vec<PathBuf> => link_folders;
 }
 
-fn folder(reader: &Reader<'_, FilesKeys>, root: &str) -> Option<PathBuf> {
-    let item = reader.item(FILES.root)?;
+fn link_folder(reader: &Reader<'_, FilesKeys>, name: &str) -> Option<PathBuf> {
+    folder(reader, &reader.item(FILES.allow_links_to)?, name)
+}
+
+fn folder(reader: &Reader<'_, FilesKeys>, item: &Item<'_>, root: &str) -> Option<PathBuf> {
     let report = |cause| item.problem(format!("cannot serve files from {root:?}: {cause}"), None);
     let folder = reader.cx.source.served_folder(root).map_err(report).ok()?;
     // A deployment may create it later, and it may be inside of `privileges.chroot`.
@@ -64,16 +91,30 @@ fn folder(reader: &Reader<'_, FilesKeys>, root: &str) -> Option<PathBuf> {
     Some(folder.path)
 }
 
-fn types(reader: &Reader<'_, FilesKeys>) -> Vec<(String, String)> {
+fn types(entries: Vec<(&str, Item<'_>)>) -> Vec<(String, String)> {
     let mut types = Vec::new();
-    for (extension, item) in reader.map(FILES.types) {
-        if extension.is_empty() || extension.contains(['.', '/']) {
-            let advice = "write what follows the last dot, such as \"png\"";
-            item.problem(format!("{extension:?} is not an extension"), Some(advice.into()));
-        }
-        types.extend(item.read(media_type).map(|kind| (extension.to_owned(), kind)));
+    for (name, item) in entries {
+        let name = extension(name).map_err(|error| item.report(error)).ok();
+        types.extend(name.zip(item.read(media_type)));
     }
     types
+}
+
+fn extension(text: &str) -> Result<String, ValueError> {
+    if text.is_empty() || text.contains(['.', '/', '\\']) || text.contains(char::is_control) {
+        let advice = "write what follows the last dot, such as \"html\"";
+        return Err(ValueError::new(format!("{text:?} is not an extension"), advice));
+    }
+    Ok(text.to_owned())
+}
+
+fn charset(text: &str) -> Result<String, ValueError> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    if text.is_empty() || !text.bytes().all(is_allowed) {
+        let advice = "write one such as \"iso-8859-1\", or \"none\"";
+        return Err(ValueError::new(format!("{text:?} is not an encoding"), advice));
+    }
+    Ok(text.to_ascii_lowercase())
 }
 
 /// Unlike other maps, an empty one is printed, since it differs from none.

@@ -1,9 +1,15 @@
 //! `headers`: rules for the header fields of requests and responses.
 
-use evenkeel_http_filters::{HeaderRules, Template};
+use evenkeel_http_filters::{HeaderRules, StatusRules, Template};
 use evenkeel_types::Regex;
 
 use crate::schema::prelude::*;
+use crate::values::units::{statuses, statuses_text};
+
+/// The values of all of them are computed for each request.
+const MAX_STATUS_RULES: usize = 16;
+/// An error that is cached for less than this is not worth a hint.
+const LONG_LIFETIME_SECONDS: u64 = 3_600;
 
 pub(super) const HEADER: ValueKind =
     ValueKind::CustomSyntax { what: "a header name such as \"server\"" };
@@ -44,6 +50,22 @@ table! {
     add: Map = map();
     /// These fields are removed; `x-debug-*` stands for all that begin like this.
     remove: List = one_or_list(&HEADER, MAX_ENTRIES);
+    by_status: TableArray<StatusHeadersKeys> = many();
+}
+
+table! {
+    /// Changes only the responses with certain statuses. All entries that match apply, in their order
+    /// and after the other response rules. There may be 16.
+    STATUS_HEADERS: StatusHeadersKeys = "listener.NAME.route.headers.response.by_status";
+
+    /// The statuses that the client gets, from a target or from Evenkeel.
+    status: Text = form("statuses such as \"404\" or \"200-299,304\"").required();
+    /// These fields get this value, whatever the target or an earlier rule has given them.
+    set: Map = map();
+    /// These fields are added, even if there are others of the same name.
+    add: Map = map();
+    /// These fields are removed; `x-debug-*` stands for all that begin like this.
+    remove: List = one_or_list(&HEADER, MAX_ENTRIES);
 }
 
 /// The header rules for requests and for responses.
@@ -55,12 +77,7 @@ pub(crate) fn read(
     let response = reader.table_or_defaults(HEADERS.response);
     (
         rules(&request, [REQUEST_HEADERS.set, REQUEST_HEADERS.add], REQUEST_HEADERS.remove, regex),
-        rules(
-            &response,
-            [RESPONSE_HEADERS.set, RESPONSE_HEADERS.add],
-            RESPONSE_HEADERS.remove,
-            regex,
-        ),
+        response_rules(&response, regex),
     )
 }
 
@@ -75,13 +92,84 @@ pub(crate) fn print<T, V>(
         for (key, rules) in
             [(HEADERS.request.definition, request), (HEADERS.response.definition, response)]
         {
-            out.put_table(key, false, |out| {
-                out.pairs(REQUEST_HEADERS.set, &rules.set);
-                out.pairs(REQUEST_HEADERS.add, &rules.add);
-                out.texts(REQUEST_HEADERS.remove, &rules.remove);
-            });
+            out.put_table(key, false, |out| print_rules(rules, out));
         }
     });
+}
+
+fn print_rules(rules: &HeaderRules, out: &mut TableEntries) {
+    out.pairs(REQUEST_HEADERS.set, &rules.set);
+    out.pairs(REQUEST_HEADERS.add, &rules.add);
+    out.texts(REQUEST_HEADERS.remove, &rules.remove);
+
+    if !rules.by_status.is_empty() {
+        let entries = Value::tables(&rules.by_status, |entry, out| {
+            out.text(STATUS_HEADERS.status, &statuses_text(&entry.statuses));
+            print_rules(&entry.rules, out);
+        });
+        out.push(RESPONSE_HEADERS.by_status, entries, false);
+    }
+}
+
+fn response_rules(reader: &Reader<'_, ResponseHeadersKeys>, regex: Option<&Regex>) -> HeaderRules {
+    let keys = [RESPONSE_HEADERS.set, RESPONSE_HEADERS.add];
+    let mut all = rules(reader, keys, RESPONSE_HEADERS.remove, regex);
+
+    let entries = reader.tables(RESPONSE_HEADERS.by_status);
+    if entries.len() > MAX_STATUS_RULES {
+        let message = format!("`by_status` has {} entries", entries.len());
+        let advice = format!("it can have at most {MAX_STATUS_RULES}");
+        reader.conflict(RESPONSE_HEADERS.by_status, message, advice);
+    }
+    all.by_status = entries.iter().filter_map(|entry| status_rules(entry, regex)).collect();
+
+    hint_at_cached_errors(reader, &all);
+    all
+}
+
+fn status_rules(
+    reader: &Reader<'_, StatusHeadersKeys>,
+    regex: Option<&Regex>,
+) -> Option<StatusRules> {
+    let rules =
+        rules(reader, [STATUS_HEADERS.set, STATUS_HEADERS.add], STATUS_HEADERS.remove, regex);
+    let statuses = reader.required(STATUS_HEADERS.status)?.read(statuses)?;
+    Some(StatusRules { statuses, rules })
+}
+
+/// With an explicit lifetime, caches keep a response of any status (RFC 9111 §3).
+fn hint_at_cached_errors(reader: &Reader<'_, ResponseHeadersKeys>, all: &HeaderRules) {
+    for (key, values) in [(RESPONSE_HEADERS.set, &all.set), (RESPONSE_HEADERS.add, &all.add)] {
+        for (name, _) in values.iter().filter(|(name, value)| has_long_lifetime(name, value)) {
+            let is_replaced = |status| {
+                let mut entries = all.by_status.iter().filter(|entry| entry.covers(status));
+                entries.any(|entry| entry.rules.drops_from_response(name))
+            };
+
+            if let Some(status) = [404, 429, 503].into_iter().find(|status| !is_replaced(*status)) {
+                reader.cx.hint(
+                    &reader.key_position(key),
+                    format!("errors such as {status} get this `{name}` too, so caches keep them"),
+                    format!(
+                        "move it to by_status = [{{ status = \"200-299,304\", set.{name} = … }}]"
+                    ),
+                );
+            }
+        }
+    }
+}
+
+fn has_long_lifetime(name: &str, value: &Template) -> bool {
+    // CDNs read fields of their own, such as `CDN-Cache-Control` (RFC 9213).
+    if !name.ends_with("cache-control") && name != "surrogate-control" {
+        return false;
+    }
+
+    let value = value.as_str().to_ascii_lowercase();
+    value.split(',').filter_map(|part| part.trim().split_once('=')).any(|(directive, seconds)| {
+        matches!(directive, "max-age" | "s-maxage")
+            && seconds.parse().is_ok_and(|seconds: u64| seconds >= LONG_LIFETIME_SECONDS)
+    })
 }
 
 fn rules<T: Table>(
@@ -99,6 +187,7 @@ fn rules<T: Table>(
         set: values(reader, set, regex, name),
         add: values(reader, add, regex, name),
         remove: names.collect(),
+        by_status: Vec::new(),
     }
 }
 

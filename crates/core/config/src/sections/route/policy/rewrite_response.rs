@@ -16,7 +16,7 @@ section! {
     /// those in WebDAV's `Destination` and `If` the other way.
     /// Why this default: A redirect would otherwise leave the prefix, or name an internal host.
     pub location: bool = flag(true);
-    /// Map the `Path` of cookies, and remove a `Domain` that only the target's host is in.
+    /// Map the `Path` of cookies, and remove a `Domain` that names only the target.
     /// Why this default: Browsers would otherwise reject the cookies, or send them to other routes.
     pub cookies: bool = flag(true);
     /// Send the stripped prefix in `X-Forwarded-Prefix`. Paths in responses that begin with it are

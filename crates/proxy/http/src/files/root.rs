@@ -1,0 +1,60 @@
+//! Opens what a route may serve, and nothing else. This blocks, and runs on a disk thread.
+
+use std::fs::{File, Metadata};
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use evenkeel_config::StaticFiles;
+use evenkeel_disk::{Folder, is_private};
+
+/// The open `files.root`.
+pub(super) struct Root<'c> {
+    config: &'c StaticFiles,
+    folder: Folder,
+}
+
+impl<'c> Root<'c> {
+    pub(super) fn new(config: &'c StaticFiles) -> io::Result<Self> {
+        Ok(Self { config, folder: Folder::open(&config.folder)? })
+    }
+
+    /// Opens a path that is of the wanted kind, and not one of our own secrets. All else is missing.
+    pub(super) fn open(
+        &self,
+        path: &Path,
+        is_wanted: fn(&Metadata) -> bool,
+    ) -> io::Result<(File, Metadata)> {
+        let file = match self.folder.open_beneath(or_current(path)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => self.open_linked(path)?,
+            file => file?,
+        };
+
+        let metadata = file.metadata()?;
+        if !is_wanted(&metadata) || is_private(&self.config.folder, path, &file, &metadata)? {
+            return Err(ErrorKind::NotFound.into());
+        }
+        Ok((file, metadata))
+    }
+
+    /// Opens a path whose links lead into a folder of `allow_links_to`.
+    fn open_linked(&self, path: &Path) -> io::Result<File> {
+        if self.config.link_folders.is_empty() {
+            return Err(ErrorKind::NotFound.into());
+        }
+
+        // The cause of an error may be in a folder about which clients must learn nothing.
+        let real = self.config.folder.join(path).canonicalize().map_err(|_| ErrorKind::NotFound)?;
+
+        for allowed in self.config.link_folders.iter().flat_map(|folder| folder.canonicalize()) {
+            if let Ok(rest) = real.strip_prefix(&allowed) {
+                // This stays in the folder even if a link has changed meanwhile.
+                return Folder::open(&allowed)?.open_beneath(or_current(rest));
+            }
+        }
+        Err(ErrorKind::NotFound.into())
+    }
+}
+
+fn or_current(path: &Path) -> &Path {
+    if path.as_os_str().is_empty() { Path::new(".") } else { path }
+}
