@@ -105,3 +105,29 @@ fn a_public_name_needs_accepted_terms() {
     dir.write("evenkeel.toml", &config);
     assert!(run_in(dir.path(), &["check"]).0);
 }
+
+#[test]
+fn names_of_home_networks_get_a_second_root_only_if_the_first_excludes_them() {
+    let released =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/compat/v0.3.0/peers/certificates/local/_root.json");
+    let hosts = ["a.test", "nas.home.arpa", "nas.lan", "nas.local"];
+    for has_old_root in [false, true] {
+        let state = TempDir::new();
+        let folder = state.path().join("certificates/local");
+        if has_old_root {
+            fs::create_dir_all(&folder).unwrap();
+            fs::copy(released, folder.join("_root.json")).unwrap();
+        }
+
+        let proxy = start(site(&state, &format!("names = {hosts:?}")));
+        wait_state(&proxy, "nas.lan", "valid");
+        let (_, roots) = run_in(proxy.dir(), &["certificate", "root", "-c", "evenkeel.toml"]);
+        assert_eq!(roots.matches("BEGIN").count(), 1 + usize::from(has_old_root));
+
+        let first = TlsClient::trusting_pem(&fs::read_to_string(folder.join("root.pem")).unwrap());
+        visit(&proxy, &first, "a.test").unwrap();
+        for host in hosts {
+            visit(&proxy, &TlsClient::trusting_pem(&roots), host).unwrap();
+        }
+    }
+}

@@ -1,6 +1,8 @@
 //! Real challenges: Pebble validates them on ports 80 and 443 of a network namespace, where Knot
 //! serves `example.com`.
 
+mod issuers;
+
 use std::collections::HashSet;
 use std::fs;
 use std::net::SocketAddr;
@@ -106,7 +108,7 @@ fn with_pebble(options: &Options, test: impl FnOnce(&World) + Send) {
             "listenAddress": "127.0.0.1:14000", "managementListenAddress": "127.0.0.1:15000",
             "certificate": "{dir}/server.pem", "privateKey": "{dir}/server.key",
             "httpPort": 80, "tlsPort": 443, "certificateValidityPeriod": options.lifetime_s,
-            "externalAccountBindingRequired": options.requires_eab, "externalAccountMACKeys": { "k1": KEY },
+            "externalAccountBindingRequired": options.requires_eab, "externalAccountMACKeys": { "k1": KEY, "k2": KEY },
         }});
         let mut pebble = command("pebble");
         pebble.args(["-strict", "-dnsserver", options.name_server, "-config"]).arg(dir.write("pebble.json", &config.to_string()));

@@ -59,7 +59,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ),
     (
         "acme",
-        "data-encoding hickory-proto http http-body-util httpdate instant-acme rcgen rustix serde serde_json time tokio",
+        "aws-lc-rs data-encoding hickory-proto http http-body-util httpdate instant-acme ipnet rcgen rustix serde serde_json time tokio",
     ),
     ("discovery", "hickory-resolver serde_json tokio"),
     ("http-client", "http-body-util hyper hyper-util tokio"),

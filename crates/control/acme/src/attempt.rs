@@ -16,9 +16,11 @@ use tracing::debug;
 
 use crate::client::account::IssuerClient;
 use crate::client::order::OrderContext;
+use crate::client::transport::Transport;
 use crate::clock::unix_time;
 use crate::error::{Cause, OrderError};
 use crate::local;
+use crate::method::Method;
 use crate::peers::{Claim, SharedRecords, share};
 use crate::schedule::{FailureKind, HOUR, MINUTE};
 use crate::storage::files::blocking;
@@ -40,12 +42,12 @@ pub(crate) struct Attempt<'a> {
     pub(crate) shared: &'a SharedRecords,
     /// Set once a peer has sent the certificate.
     pub(crate) is_superseded: &'a AtomicBool,
-    pub(crate) has_plain_http: bool,
+    pub(crate) methods: Vec<Method<'a>>,
     /// Order even if nothing can be stored, because expiry would be worse.
     pub(crate) is_overdue: bool,
 }
 
-impl Attempt<'_> {
+impl<'a> Attempt<'a> {
     pub(crate) async fn run(mut self) -> Result<Issued, OrderError> {
         self.issuer.check_pause(unix_time())?;
         // Nothing is ordered that could not be stored.
@@ -60,6 +62,16 @@ impl Attempt<'_> {
             return Ok(Issued::new(certificate, None, unix_time()));
         };
 
+        match self.order_with_account(transport).await {
+            Err(error) if error.cause == Cause::OutdatedBinding => {
+                self.order_with_account(transport).await
+            }
+            result => result,
+        }
+    }
+
+    async fn order_with_account(&mut self, transport: &Transport) -> Result<Issued, OrderError> {
+        let name = self.records.name.clone();
         let account = &self.issuer.account(transport).await?;
         let cx = OrderContext {
             account,
@@ -75,16 +87,14 @@ impl Attempt<'_> {
                 let issued = Issued::new(certificate, Some(account.id().to_owned()), unix_time());
                 Ok(Issued { owner: self.issuer.peers.own_name(), ..issued })
             }
-            Err(error) => {
-                self.issuer.close_account(account, &error).await;
-                Err(error)
-            }
+            Err(error) => Err(self.issuer.close_account(account, error).await),
         }
     }
 
     async fn order(&mut self, cx: &OrderContext<'_>) -> Result<Certificate, OrderError> {
         let mut messages = Vec::new();
-        for kind in self.challenge_kinds(cx) {
+        for Method { kind, transport } in self.sorted_methods() {
+            let cx = &OrderContext { transport, ..*cx };
             let mut result = self.try_challenge(cx, kind).await;
             // It has failed while nothing answered its challenge, which says nothing about the kind.
             if matches!(result, Ok(None)) && self.may_validate() {
@@ -115,15 +125,18 @@ impl Attempt<'_> {
     }
 
     /// First that of the stored order, which the CA may be validating, then the last that has worked.
-    fn challenge_kinds(&mut self, cx: &OrderContext<'_>) -> Vec<ChallengeKind> {
-        let mut kinds = cx.transport.issuer.challenges_for(cx.name, self.has_plain_http);
+    fn sorted_methods(&mut self) -> Vec<Method<'a>> {
+        let mut methods = self.methods.clone();
         let of_issuer = self.issuer.last_challenge().map(ChallengeKind::as_str);
         let record = self.record();
         let stored = record.order.as_ref().map(|order| order.challenge.as_str());
         let last = record.challenge.as_deref().or(of_issuer);
 
-        kinds.sort_by_key(|kind| (Some(kind.as_str()) != stored, Some(kind.as_str()) != last));
-        kinds
+        methods.sort_by_key(|method| {
+            let kind = Some(method.kind.as_str());
+            (kind != stored, kind != last)
+        });
+        methods
     }
 
     fn remember_challenge(&mut self, kind: ChallengeKind) {

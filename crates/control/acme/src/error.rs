@@ -24,6 +24,10 @@ pub(crate) struct OrderError {
 pub(crate) enum Cause {
     /// A new account must be registered.
     UnknownAccount,
+    /// The account is closed, or may not do this.
+    Unauthorized,
+    /// The same, but `eab` has changed since it was registered.
+    OutdatedBinding,
     /// The CA has lost the object, or its database replica does not have it yet.
     NotFound,
     /// The challenge could not be published, so the CA was not asked to validate.
@@ -88,6 +92,9 @@ impl From<&Problem> for OrderError {
                 (Rejected, "the CA does not certify this name")
             }
             "externalAccountRequired" => (Rejected, "the CA requires `eab`"),
+            "unauthorized" => {
+                (Rejected, "the CA has closed our account, or does not allow it this request")
+            }
             "invalidContact" | "unsupportedContact" => (Rejected, "the CA rejects `email`"),
             "invalidProfile" => (Rejected, "the CA rejects `profile`"),
             "accountDoesNotExist" => (Unavailable, "the CA does not know our account"),
@@ -101,6 +108,7 @@ impl From<&Problem> for OrderError {
 
         let cause = match name {
             "accountDoesNotExist" => Cause::UnknownAccount,
+            "unauthorized" | "externalAccountRequired" => Cause::Unauthorized,
             _ if is_missing => Cause::NotFound,
             _ => Cause::Other,
         };

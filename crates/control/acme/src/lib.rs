@@ -19,6 +19,7 @@ mod diagnose;
 mod error;
 mod local;
 mod manager;
+mod method;
 mod network;
 mod peers;
 mod renewal;
@@ -30,7 +31,7 @@ mod storage;
 mod wanted;
 
 pub use diagnose::diagnose;
-pub use local::local_root;
+pub use local::{local_root, stored_local_roots};
 pub use manager::Manager;
 pub use storage::files::{StateDirs, StorageError};
 pub use storage::owner::transfer_storage;

@@ -1,7 +1,10 @@
-//! The issuer `local`: a CA for development.
+//! The issuer `local`: a CA for development and private networks.
 //!
 //! Its root has name constraints, so a stolen key cannot impersonate a public site to a machine
 //! that trusts it.
+//!
+//! Clients hold a copy of those constraints, so they cannot be widened. A root with fewer domains
+//! than [`LOCAL_DOMAINS`] keeps certifying its own, and a second root is added for the others.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,12 +18,15 @@ use rcgen::{
 };
 use serde::{Deserialize, Serialize};
 use time::{Duration, OffsetDateTime};
+use tracing::warn;
 
 use crate::clock::unix_time;
 use crate::error::OrderError;
 use crate::schedule::{DAY, HOUR};
 use crate::storage::files::{self, StorageError};
 
+const FIRST_ROOT: &str = "root";
+const SECOND_ROOT: &str = "root-2";
 const ROOT_LIFETIME: i64 = 3650 * DAY;
 const LIFETIME: i64 = 90 * DAY;
 
@@ -30,6 +36,9 @@ struct Root {
     certificate: String,
     key: String,
     not_after: i64,
+    /// Its name constraints.
+    #[serde(default = "domains_of_0_3")]
+    domains: Vec<String>,
 }
 
 /// The PEM file with the root certificate in this storage folder. The CA is created if it does not
@@ -38,12 +47,18 @@ struct Root {
 /// # Errors
 /// If the folder cannot be read or written.
 pub fn local_root(storage: &Path) -> Result<PathBuf, StorageError> {
-    Root::open(storage).map(|_| root_path(storage))
+    Root::open(storage, FIRST_ROOT).map(|_| root_path(storage, FIRST_ROOT))
+}
+
+/// The PEM files of all roots that this storage folder has.
+pub fn stored_local_roots(storage: &Path) -> Vec<PathBuf> {
+    let paths = [FIRST_ROOT, SECOND_ROOT].map(|stem| root_path(storage, stem));
+    paths.into_iter().filter(|path| path.exists()).collect()
 }
 
 /// Issues a certificate. Blocks on the disk.
 pub(crate) fn issue(storage: &Path, name: &CertificateName) -> Result<Certificate, OrderError> {
-    let root = Root::open(storage)?;
+    let root = Root::for_name(storage, name)?;
     let issuer = Issuer::new(root_params(&root.common_name), KeyPair::from_pem(&root.key)?);
     let mut params = CertificateParams::new([name.to_string()])?;
     params.distinguished_name = DistinguishedName::new();
@@ -59,11 +74,23 @@ pub(crate) fn issue(storage: &Path, name: &CertificateName) -> Result<Certificat
 }
 
 impl Root {
-    fn open(storage: &Path) -> Result<Self, StorageError> {
+    fn for_name(storage: &Path, name: &CertificateName) -> Result<Self, StorageError> {
+        let first = Self::open(storage, FIRST_ROOT)?;
+        if name.ip().is_some() || first.domains.iter().any(|domain| name.is_within(domain)) {
+            return Ok(first);
+        }
+
+        if !root_path(storage, SECOND_ROOT).exists() {
+            warn!("{name} needs a second local root; run `evenkeel certificate trust` again");
+        }
+        Self::open(storage, SECOND_ROOT)
+    }
+
+    fn open(storage: &Path, stem: &str) -> Result<Self, StorageError> {
         let lock = files::lock_file(storage, "_root")?;
         let _ = lock.lock();
-        let pem = root_path(storage);
-        let path = pem.with_file_name("_root.json");
+        let pem = root_path(storage, stem);
+        let path = pem.with_file_name(format!("_{stem}.json"));
         let root = match files::read::<Self>(&path)? {
             Some(root) if unix_time() + LIFETIME < root.not_after => root,
             _ => {
@@ -87,12 +114,18 @@ impl Root {
         let params = root_params(&common_name);
         let certificate = params.self_signed(&key)?.pem();
         let not_after = params.not_after.unix_timestamp();
-        Ok(Self { common_name, certificate, key: key.serialize_pem(), not_after })
+        let domains = LOCAL_DOMAINS.map(str::to_owned).into();
+        Ok(Self { common_name, certificate, key: key.serialize_pem(), not_after, domains })
     }
 }
 
-fn root_path(storage: &Path) -> PathBuf {
-    storage.join("local/root.pem")
+/// Version 0.3 did not store them.
+fn domains_of_0_3() -> Vec<String> {
+    ["localhost", "test", "internal"].map(str::to_owned).into()
+}
+
+fn root_path(storage: &Path, stem: &str) -> PathBuf {
+    storage.join(format!("local/{stem}.pem"))
 }
 
 fn root_params(common_name: &str) -> CertificateParams {

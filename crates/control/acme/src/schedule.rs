@@ -35,7 +35,7 @@ pub(crate) enum FailureKind {
     Unavailable,
     /// The CA does not issue the certificate.
     Rejected,
-    /// No challenge has succeeded, so another CA would fail too.
+    /// No challenge has succeeded, so another CA would fail with the same ones.
     Validation,
 }
 
@@ -70,6 +70,17 @@ pub(crate) struct ValidationBudget {
 pub(crate) struct Renewal {
     pub(crate) renew_at: i64,
     pub(crate) lifetime: Lifetime,
+}
+
+/// An issuer of a name.
+pub(crate) struct Candidate<'c, M> {
+    pub(crate) failure: Option<&'c Failure>,
+    /// When its limit on failed validations allows another.
+    pub(crate) validation_at: i64,
+    /// How it validates; empty if it does not.
+    pub(crate) methods: Vec<M>,
+    /// It has issued the certificate in use.
+    pub(crate) is_current: bool,
 }
 
 /// The next attempt, with the index of its issuer.
@@ -192,20 +203,29 @@ pub(crate) fn backoff(
     wait - below(wait / 4, random)
 }
 
-/// `failures` has one entry per issuer, in order of preference.
-pub(crate) fn next_attempt<'f>(
+/// `candidates` are in order of preference. Each is considered only if all before it have failed.
+pub(crate) fn next_attempt<'c, M: PartialEq>(
     renewal: Option<Renewal>,
-    failures: impl IntoIterator<Item = Option<&'f Failure>>,
+    candidates: impl IntoIterator<Item = Candidate<'c, M>>,
 ) -> NextAttempt {
-    let mut earliest = renewal.map_or(0, |renewal| renewal.renew_at);
     let mut next = NextAttempt { at: i64::MAX, issuer: 0 };
-    for (issuer, failure) in failures.into_iter().enumerate() {
-        next =
-            next.min(NextAttempt { at: earliest.max(failure.map_or(0, Failure::next_at)), issuer });
-        if failure.is_none_or(|failure| failure.kind == FailureKind::Validation) {
-            break;
+    let mut failed_methods = Vec::new();
+    for (issuer, candidate) in candidates.into_iter().enumerate() {
+        let Candidate { failure, validation_at, methods, is_current } = candidate;
+        if !methods.is_empty() && methods.iter().all(|method| failed_methods.contains(method)) {
+            continue;
         }
-        earliest = renewal.map_or(0, Renewal::overdue_at);
+
+        // Where the preferred CA can never connect, waiting for it would make every renewal overdue.
+        let is_usual = issuer == 0 || is_current && !failed_methods.is_empty();
+        let due = renewal.map_or(0, |one| if is_usual { one.renew_at } else { one.overdue_at() });
+        let at = due.max(validation_at).max(failure.map_or(0, Failure::next_at));
+        next = next.min(NextAttempt { at, issuer });
+
+        let Some(failure) = failure else { break };
+        if failure.kind == FailureKind::Validation {
+            failed_methods.extend(methods);
+        }
     }
     next
 }
@@ -232,6 +252,23 @@ mod tests {
         }
     }
 
+    fn with_http(failure: Option<&Failure>) -> Candidate<'_, &str> {
+        Candidate { failure, validation_at: 0, methods: vec!["http-01"], is_current: false }
+    }
+
+    #[test]
+    fn a_failed_validation_leads_to_the_next_issuer_with_another_method_or_none() {
+        let failed = failure(FailureKind::Validation, 1, 50);
+        for methods in [vec!["http-01", "dns-01"], Vec::new()] {
+            let all = [
+                with_http(Some(&failed)),
+                with_http(None),
+                Candidate { methods, ..with_http(None) },
+            ];
+            assert_eq!(next_attempt(None, all), NextAttempt { at: 0, issuer: 2 });
+        }
+    }
+
     #[test]
     fn renewal_follows_the_lifetime_instead_of_a_fixed_threshold() {
         for (length, renew_at) in [(90 * DAY, 60 * DAY), (6 * DAY, 3 * DAY), (120, 60), (1, 1)] {
@@ -250,7 +287,7 @@ mod tests {
 
     #[test]
     fn a_first_certificate_fails_over_at_once_unless_validation_has_failed() {
-        let next = |kind| next_attempt(None, [Some(&failure(kind, 1, 50)), None]);
+        let next = |kind| next_attempt(None, [Some(&failure(kind, 1, 50)), None].map(with_http));
         assert_eq!(next(FailureKind::Unavailable), NextAttempt { at: 0, issuer: 1 });
         assert_eq!(next(FailureKind::Rejected), NextAttempt { at: 0, issuer: 1 });
         assert_eq!(next(FailureKind::Validation), NextAttempt { at: 50, issuer: 0 });
@@ -264,7 +301,7 @@ mod tests {
             let renewal = Renewal { renew_at: lifetime.renew_at(), lifetime };
             let mut last: Option<Failure> = None;
             let spare = loop {
-                let next = next_attempt(Some(renewal), [last.as_ref(), None]);
+                let next = next_attempt(Some(renewal), [last.as_ref(), None].map(with_http));
                 if next.issuer == 1 {
                     break next.at;
                 }

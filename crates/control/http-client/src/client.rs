@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use crate::connection::{Connection, RESPONSE_TIMEOUT, Response};
 use crate::error::Error;
+use crate::tunnel::Tunnel;
 
 /// How long a connection may take.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -66,6 +67,21 @@ impl Client {
     /// Like [`get`](Self::get).
     pub async fn request(
         &self,
+        request: Builder,
+        headers: &[(&str, &str)],
+        body: Bytes,
+        wait: Duration,
+    ) -> Result<Response, Error> {
+        self.request_through(None, request, headers, body, wait).await
+    }
+
+    /// Like [`request`](Self::request). With a tunnel, `destination` is that of the proxy.
+    ///
+    /// # Errors
+    /// Like [`get`](Self::get).
+    pub async fn request_through(
+        &self,
+        tunnel: Option<&Tunnel>,
         mut request: Builder,
         headers: &[(&str, &str)],
         body: Bytes,
@@ -86,13 +102,17 @@ impl Client {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
         let request = request.body(body)?;
-        let exchange = async { self.connect().await?.send(request).await };
+        let exchange = async { self.connect(tunnel).await?.send(request).await };
         let response = timeout(CONNECT_TIMEOUT + RESPONSE_TIMEOUT + wait, exchange).await;
         response.unwrap_or(Err(Error::Timeout))
     }
 
-    async fn connect(&self) -> Result<Connection, Error> {
-        let socket = connect(&self.destination).await.map_err(Error::Dial)?;
+    async fn connect(&self, tunnel: Option<&Tunnel>) -> Result<Connection, Error> {
+        let mut socket = connect(&self.destination).await.map_err(Error::Dial)?;
+        if let Some(tunnel) = tunnel {
+            tunnel.open(&mut socket).await?;
+        }
+
         match &self.tls {
             None => Connection::new(socket).await,
             Some(tls) => {

@@ -3,6 +3,8 @@
 use evenkeel_net::DialError;
 use hyper::StatusCode;
 
+use crate::tunnel::TunnelError;
+
 /// Why a request has failed. Each text is a phrase that follows the name of the server.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -18,6 +20,9 @@ pub enum Error {
     /// Connecting or the TLS handshake has failed.
     #[error("{}", describe(.0))]
     Dial(DialError),
+    /// A proxy has opened no tunnel to the server.
+    #[error(transparent)]
+    Tunnel(#[from] TunnelError),
     /// The path or a header is not valid in HTTP.
     #[error("the request failed: {0}")]
     InvalidRequest(#[from] hyper::http::Error),

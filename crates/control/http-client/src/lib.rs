@@ -9,9 +9,11 @@
 mod client;
 mod connection;
 mod error;
+mod tunnel;
 
 pub use client::{CONNECT_TIMEOUT, Client, percent_encode};
 pub use connection::{Connection, Response};
 pub use error::Error;
 pub use hyper::body::Bytes;
 pub use hyper::{Method, Request, StatusCode, Uri, header};
+pub use tunnel::{Tunnel, TunnelError};

@@ -42,6 +42,7 @@ impl Backends {
         let (before, after) = match key {
             "directory" => (String::new(), "directory = 'https://127.0.0.1:1/'".into()),
             "ca" => (String::new(), format!("ca = '{CERTIFICATES}/ca.crt'")),
+            "names" => (String::new(), "names = 'a.example'".into()),
             "email" => (String::new(), "email = 'a@a.test'".into()),
             "profile" => (String::new(), "profile = 'a'".into()),
             "challenges" => (String::new(), "challenges = 'http-01'".into()),

@@ -6,11 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use data_encoding::BASE64;
 use evenkeel_config::{ChallengeKind, IssuerChoice};
-use instant_acme::{Account, ExternalAccountKey, Key, NewAccount};
+use instant_acme::{Account, Key};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
-use tracing::{info, warn};
+use tracing::warn;
 
+use super::registration::{Registration, binding, contact};
 use super::transport::Transport;
 use crate::error::{Cause, OrderError};
 use crate::network::Network;
@@ -44,8 +45,10 @@ pub(crate) struct IssuerClient {
 #[derive(Default)]
 struct AccountState {
     open: Option<Account>,
-    /// The key of the account that was last opened.
-    key: String,
+    /// The account that was last opened, with the thumbprint of its key.
+    last: Option<(String, StoredAccount)>,
+    /// The next account must be one of the configured `eab`.
+    needs_binding: bool,
     /// The keys of accounts that the CA does not know.
     unknown: Vec<String>,
     /// The last failure to open it, and when that has ended.
@@ -95,10 +98,14 @@ impl IssuerClient {
         if let Some((_, error)) = state.failed.as_ref().filter(|(at, _)| requested < *at) {
             return Err(error.clone());
         }
-        let opened = self.open_account(transport, &state.unknown).await.map(|(account, key)| {
-            state.key = key;
+
+        let opened = self.open_account(transport, &state).await.map(|(account, stored)| {
+            state.last = Some((account.key_thumbprint().to_owned(), stored));
             account
         });
+
+        // If the CA rejects the new `eab`, the old account may still work for other names.
+        state.needs_binding &= opened.as_ref().is_err_and(OrderError::is_transient);
         state.open = opened.as_ref().ok().cloned();
         state.failed = opened.as_ref().err().map(|error| (Instant::now(), error.clone()));
         opened
@@ -122,14 +129,28 @@ impl IssuerClient {
     }
 
     /// Makes the next attempt fetch the directory again, whose URLs may have changed.
-    pub(crate) async fn close_account(&self, account: &Account, error: &OrderError) {
+    /// Returns the error, with [`Cause::OutdatedBinding`] if another account may succeed at once.
+    pub(crate) async fn close_account(&self, account: &Account, error: OrderError) -> OrderError {
         let mut state = self.account.lock().await;
-        let was_last =
-            state.open.take().is_none_or(|open| open.key_thumbprint() == account.key_thumbprint());
-        if error.cause == Cause::UnknownAccount && was_last && !state.unknown.contains(&state.key) {
-            let key = state.key.clone();
-            state.unknown.push(key);
+        state.open = None;
+
+        let Some((thumbprint, last)) = state.last.clone() else { return error };
+        let is_replaced = thumbprint != account.key_thumbprint();
+        if error.cause == Cause::UnknownAccount
+            && !is_replaced
+            && !state.unknown.contains(&last.key)
+        {
+            state.unknown.push(last.key);
         }
+
+        // A working account is kept when `eab` changes, and a closed one until it changes.
+        let configured = self.transport.as_ref().and_then(|own| binding(&own.issuer));
+        let is_outdated = configured.is_some() && (is_replaced || configured != last.binding);
+        if error.cause == Cause::Unauthorized && is_outdated {
+            state.needs_binding = true;
+            return error.with_cause(Cause::OutdatedBinding);
+        }
+        error
     }
 
     /// The budget that `count` validations need. One more is left for a peer that was cut off
@@ -146,8 +167,8 @@ impl IssuerClient {
     async fn open_account(
         &self,
         transport: &Transport,
-        unknown: &[String],
-    ) -> Result<(Account, String), OrderError> {
+        state: &AccountState,
+    ) -> Result<(Account, StoredAccount), OrderError> {
         let path = account_path(&self.root, &self.folder);
         let read = || {
             let path = path.clone();
@@ -155,7 +176,9 @@ impl IssuerClient {
         };
         let is_usable = |stored: &StoredAccount| {
             let der = BASE64.decode(stored.key.as_bytes()).unwrap_or_default();
-            Key::from_pkcs8_der(der.as_slice().into()).is_ok() && !unknown.contains(&stored.key)
+            Key::from_pkcs8_der(der.as_slice().into()).is_ok()
+                && !state.unknown.contains(&stored.key)
+                && (!state.needs_binding || stored.binding == binding(&transport.issuer))
         };
 
         // Before the lock, which another node with the same folder may need to finish.
@@ -170,14 +193,17 @@ impl IssuerClient {
         let own = read().await?.filter(is_usable);
         let known =
             own.clone().or_else(|| self.peers.accounts(&self.folder).into_iter().find(is_usable));
-        let (account, stored) = if let Some(stored) = known {
-            retry(|| self.resume_account(transport, stored.clone())).await?
+
+        let registration = Registration::beside(&path);
+        let stored = if let Some(stored) = known {
+            stored
         } else {
             if let Err(error) = lock {
                 return Err(error.into());
             }
-            retry(|| create_account(transport)).await?
+            registration.run(transport, is_usable).await?
         };
+        let (account, stored) = retry(|| self.resume_account(transport, stored.clone())).await?;
 
         if own.as_ref() != Some(&stored) {
             let copy = stored.clone();
@@ -185,11 +211,13 @@ impl IssuerClient {
                 .await
                 .or_else(|error| if own.is_some() { Ok(()) } else { Err(error) })?;
         }
+        registration.remove().await;
+
         self.peers.set_account(&self.folder, Some(stored.clone()));
         if let Some(claim) = claim {
             claim.replicate_account(stored.clone()).await;
         }
-        Ok((account, stored.key))
+        Ok((account, stored))
     }
 
     async fn resume_account(
@@ -204,7 +232,7 @@ impl IssuerClient {
             .from_parts(stored.url.clone(), der.into(), transport.directory_uri()?.to_string())
             .await?;
         if stored.email != issuer.email {
-            let contact = contact(transport);
+            let contact = contact(issuer);
             match account
                 .update_contacts(contact.as_deref().as_slice())
                 .await
@@ -218,28 +246,4 @@ impl IssuerClient {
         }
         Ok((account, stored))
     }
-}
-
-fn contact(transport: &Transport) -> Option<String> {
-    transport.issuer.email.as_ref().map(|email| format!("mailto:{email}"))
-}
-
-async fn create_account(transport: &Transport) -> Result<(Account, StoredAccount), OrderError> {
-    let (issuer, contact) = (&transport.issuer, contact(transport));
-    let binding = issuer.eab.as_ref().map(|eab| {
-        ExternalAccountKey::new(eab.id.clone(), &eab.key.decode_base64().unwrap_or_default())
-    });
-    let contact = contact.as_deref();
-    let new = NewAccount {
-        contact: contact.as_slice(),
-        terms_of_service_agreed: issuer.accept_terms,
-        only_return_existing: false,
-    };
-    let builder = Account::builder_with_http(Box::new(transport.clone()));
-    let (account, credentials) =
-        builder.create(&new, transport.directory_uri()?.to_string(), binding.as_ref()).await?;
-    info!("issuer {}: registered the account {}", issuer.name, account.id());
-    let key = BASE64.encode(credentials.private_key().secret_pkcs8_der());
-    let stored = StoredAccount { url: account.id().to_owned(), key, email: issuer.email.clone() };
-    Ok((account, stored))
 }

@@ -1,5 +1,7 @@
 //! The ACME client (RFC 8555), on `instant-acme`.
 
 pub(crate) mod account;
+mod jws;
 pub(crate) mod order;
+mod registration;
 pub(crate) mod transport;

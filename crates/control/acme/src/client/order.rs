@@ -38,6 +38,7 @@ const VALIDATION_TIMEOUT: Duration = Duration::from_secs(600);
 const STEP_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// What the steps share.
+#[derive(Clone, Copy)]
 pub(crate) struct OrderContext<'c> {
     pub(crate) account: &'c Account,
     pub(crate) transport: &'c Transport,

@@ -44,8 +44,14 @@ pub(crate) struct Transport {
 impl Transport {
     /// Fetches and checks the directory.
     pub(crate) async fn check_directory(&self) -> Result<(), OrderError> {
+        self.directory().await.map(drop)
+    }
+
+    /// The URLs for requests that the library does not make.
+    pub(super) async fn directory(&self) -> Result<serde_json::Value, OrderError> {
         let request = Request::get(self.directory_uri()?).body(BodyWrapper::default());
-        self.send(request.map_err(Error::from)?).await.map(drop)
+        let response = self.send(request.map_err(Error::from)?).await?;
+        Ok(serde_json::from_slice(response.body()).map_err(Error::from)?)
     }
 
     /// The library panics if this fails.
@@ -54,10 +60,10 @@ impl Transport {
         parsed.map_err(|_| OrderError::new(FailureKind::Rejected, "`directory` is not a valid URL"))
     }
 
-    async fn send(
+    pub(super) async fn send(
         &self,
         request: Request<BodyWrapper<Bytes>>,
-    ) -> Result<Response<Full<Bytes>>, OrderError> {
+    ) -> Result<Response<Bytes>, OrderError> {
         let (head, body) = request.into_parts();
         let Ok(body) = body.collect().await;
         let uri = &head.uri;
@@ -90,7 +96,7 @@ impl Transport {
             None => headers.remove(RETRY_AFTER),
         };
 
-        let mut response = Response::new(Full::new(body));
+        let mut response = Response::new(body);
         // Some CAs give a nonce with 204, which the library rejects.
         *response.status_mut() =
             if status == StatusCode::NO_CONTENT { StatusCode::OK } else { status };
@@ -109,7 +115,7 @@ impl HttpClient for Transport {
             transport
                 .send(request)
                 .await
-                .map(Into::into)
+                .map(|response| response.map(Full::new).into())
                 .map_err(|error| Error::Other(error.into()))
         })
     }

@@ -4,6 +4,7 @@
 mod ask_service;
 pub(crate) mod dns_lookup;
 mod dns_update;
+mod proxy;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use http::{Request, Response};
 pub(crate) use self::ask_service::{Answer, AskError};
 pub(crate) use self::dns_lookup::TxtRecord;
 pub(crate) use self::dns_update::Action;
+use self::proxy::{Proxy, ProxySettings};
 use crate::error::OrderError;
 use crate::schedule::FailureKind;
 
@@ -61,12 +63,25 @@ pub(crate) trait Network: Send + Sync {
 pub(crate) struct SystemNetwork {
     registry: Arc<Registry>,
     names: NameResolver,
+    proxies: ProxySettings,
 }
 
 impl SystemNetwork {
     pub(crate) fn shared(registry: &Arc<Registry>) -> Arc<dyn Network> {
         let names = NameResolver::standalone(Arc::clone(registry));
-        Arc::new(Self { registry: Arc::clone(registry), names })
+        Arc::new(Self {
+            registry: Arc::clone(registry),
+            names,
+            proxies: ProxySettings::from_environment(),
+        })
+    }
+
+    fn proxy_for(&self, url: &ServiceUrl) -> Result<Option<Proxy>, OrderError> {
+        if url.tls.is_none() {
+            return Ok(None);
+        }
+        let chosen = self.proxies.proxy_for(&url.address);
+        chosen.map_err(|error| OrderError::new(FailureKind::Unavailable, error.to_string()))
     }
 }
 
@@ -77,13 +92,22 @@ impl Network for SystemNetwork {
         request: Request<Bytes>,
     ) -> Reply<'r, Response<Bytes>> {
         Box::pin(async move {
+            let proxy = self.proxy_for(url)?;
             let failed = |error| {
-                let message = format!("the CA at {}: {error}", url.address);
+                let way =
+                    proxy.as_ref().map(|proxy| format!(", through the proxy {}", proxy.address));
+                let message =
+                    format!("the CA at {}{}: {error}", url.address, way.unwrap_or_default());
                 OrderError::new(FailureKind::Unavailable, message)
             };
-            let (head, body) = request.into_parts();
+
+            // Behind a proxy, this machine may be unable to resolve the CA's name.
+            let next_hop = proxy.as_ref().map_or(&url.address, |proxy| &proxy.address);
             let mut client =
-                RemoteService::of(url, self.names.clone()).client().await.map_err(failed)?;
+                RemoteService::at(next_hop, self.names.clone()).client().await.map_err(failed)?;
+            client.tls = url.tls_connector();
+
+            let (head, body) = request.into_parts();
             // CAs compare the signed URL with `Host`, so a default port must not be added.
             client.host = head.uri.authority().map(ToString::to_string).unwrap_or_default();
 
@@ -93,7 +117,9 @@ impl Network for SystemNetwork {
                 request = request.header(CONTENT_TYPE, content_type);
                 wait = SLOW_RESPONSE_ALLOWANCE;
             }
-            let mut received = client.request(request, &[], body, wait).await.map_err(failed)?;
+            let tunnel = proxy.as_ref().map(|proxy| &proxy.tunnel);
+            let mut received =
+                client.request_through(tunnel, request, &[], body, wait).await.map_err(failed)?;
 
             let mut response = Response::new(Bytes::new());
             *response.status_mut() = received.status;

@@ -18,12 +18,14 @@ mod steps;
 
 use std::sync::Arc;
 
+use evenkeel_config::CertificateName;
 use evenkeel_state::{AutomaticStatus, RateLimiter, Registry};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 use crate::client::account::IssuerClient;
 use crate::clock::{time_until, unix_time};
+use crate::method::{Method, methods_at};
 use crate::network::{AskError, Network};
 use crate::peers::{SharedRecords, share};
 use crate::schedule::MINUTE;
@@ -117,6 +119,10 @@ impl Assignment {
 
     fn has_same_issuers(&self, other: &Self) -> bool {
         self.issuers.iter().map(Arc::as_ptr).eq(other.issuers.iter().map(Arc::as_ptr))
+    }
+
+    fn methods(&self, issuer: &IssuerClient, name: &CertificateName) -> Vec<Method<'_>> {
+        methods_at(&issuer.folder, &self.issuers, name, self.has_plain_http)
     }
 
     /// Whether a peer's record is from one of the configured CAs.

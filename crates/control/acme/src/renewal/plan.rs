@@ -6,7 +6,8 @@ use evenkeel_state::AutomaticStatus;
 
 use super::{AdmissionError, RenewalTask, Step};
 use crate::client::account::IssuerClient;
-use crate::schedule::{self, Failure, Lifetime, NextAttempt, Renewal};
+use crate::method::Method;
+use crate::schedule::{self, Candidate, Failure, Lifetime, NextAttempt, Renewal};
 use crate::storage::records::Issued;
 use crate::wanted::Demand;
 
@@ -59,21 +60,10 @@ impl RenewalTask {
             return None;
         }
 
-        let renewal = self.renewal();
-        let failures = self.assignment.issuers.iter().map(|issuer| {
-            let last = self.records.get(&issuer.folder)?.failure.as_ref()?;
-            // `Retry-After` still holds after another issuer has succeeded.
-            let applies = self.failure(issuer).is_some()
-                || last.retry_after > renewal.map(|one| one.renew_at);
-            (applies && last.is_plausible(now)).then_some(last)
-        });
-        let mut next = schedule::next_attempt(renewal, failures);
+        let candidates = (0..self.assignment.issuers.len()).map(|index| self.candidate(index, now));
+        let mut next = schedule::next_attempt(self.renewal(), candidates);
 
         next.at = next.at.max(self.covered_until());
-        let issuer = &self.assignment.issuers[next.issuer];
-        if let Some(record) = self.records.get(&issuer.folder) {
-            next.at = next.at.max(record.validations_at(issuer.validations_needed(1), now));
-        }
         if let Some(postponed) = &self.postponed {
             next.at = next.at.max(postponed.until);
         }
@@ -105,7 +95,12 @@ impl RenewalTask {
         if next.is_some() && !is_covered {
             overdue_at = served.map(|issued| issued.renewal().overdue_at());
             errors.extend(self.postponed.as_ref().map(|postponed| postponed.cause.to_string()));
-            for issuer in issuers {
+            for (index, issuer) in issuers.iter().enumerate() {
+                // Issuers with the same directory share their failure.
+                if issuers[..index].iter().any(|earlier| earlier.folder == issuer.folder) {
+                    continue;
+                }
+
                 let Some(failure) = self.failure(issuer) else { continue };
                 failures = failures.saturating_add(failure.count);
                 errors.push(match issuers.len() {
@@ -128,6 +123,26 @@ impl RenewalTask {
             is_unsaved: self.is_unsaved(),
             is_fallback: wanted.demand == Demand::Retained || wanted.cover.wildcard.is_some(),
             is_dormant: is_covered && !self.has_valid(now),
+        }
+    }
+
+    fn candidate(&self, index: usize, now: i64) -> Candidate<'_, Method<'_>> {
+        let issuer = &self.assignment.issuers[index];
+        let record = self.records.get(&issuer.folder);
+
+        let failure = record.and_then(|record| record.failure.as_ref()).filter(|last| {
+            // `Retry-After` still holds after another issuer has succeeded.
+            let applies = self.failure(issuer).is_some()
+                || last.retry_after > self.renewal().map(|one| one.renew_at);
+            applies && last.is_plausible(now)
+        });
+
+        Candidate {
+            failure,
+            validation_at: record
+                .map_or(0, |one| one.validations_at(issuer.validations_needed(1), now)),
+            methods: self.assignment.methods(issuer, &self.records.name),
+            is_current: self.current().is_some_and(|(current, _)| current == index),
         }
     }
 

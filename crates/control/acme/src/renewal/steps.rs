@@ -199,7 +199,7 @@ impl RenewalTask {
         let attempt = Attempt {
             issuer,
             is_overdue: self.renewal().is_some_and(|renewal| renewal.overdue_at() <= unix_time()),
-            has_plain_http: self.assignment.has_plain_http,
+            methods: self.assignment.methods(issuer, &self.records.name),
             records: &mut self.records,
             challenges: &self.registry.automatic_certificates().challenges,
             claim,
@@ -253,12 +253,7 @@ impl RenewalTask {
         let of_kind = if is_outage { outages } else { count.saturating_sub(outages) };
         let mut retry_at = now + schedule::backoff(kind, of_kind, lifetime, random());
 
-        let challenges = issuer.transport.as_ref().map_or(0, |transport| {
-            transport
-                .issuer
-                .challenges_for(&self.records.name, self.assignment.has_plain_http)
-                .len()
-        });
+        let challenges = self.assignment.methods(issuer, &self.records.name).len();
         let record = self.records.entry(&issuer.folder);
         if kind == FailureKind::Validation {
             // The next attempt must be able to try every challenge.

@@ -28,6 +28,10 @@ pub(super) struct Ca {
     pub(super) skew: i64,
     /// The key thumbprints; `None` for an account that the CA has lost.
     pub(super) accounts: Vec<Option<String>>,
+    /// The accounts below this index are deactivated.
+    pub(super) closed_accounts: usize,
+    /// The ids of external accounts, each of which can be used once.
+    pub(super) bindings: Vec<Value>,
     pub(super) orders: Vec<Order>,
     /// The orders whose validation has just been requested.
     pub(super) requested: Vec<usize>,
@@ -44,7 +48,7 @@ pub(super) struct Order {
     /// The challenge that was requested.
     pub(super) kind: Option<&'static str>,
     pub(super) key_authorization: String,
-    account: usize,
+    pub(super) account: usize,
     is_seen: bool,
     replaces: Value,
     error: Option<Value>,
@@ -58,6 +62,8 @@ impl Ca {
             lifetime: 90 * DAY,
             skew: 0,
             accounts: Vec::new(),
+            closed_accounts: 0,
+            bindings: Vec::new(),
             orders: Vec::new(),
             requested: Vec::new(),
             violations: Vec::new(),
@@ -75,7 +81,7 @@ impl Ca {
         match path[0] {
             "directory" => return directory(),
             "nonce" => return response(200, &""),
-            "account" => return self.register(&header["jwk"]),
+            "account" => return self.register(&header["jwk"], &payload["externalAccountBinding"]),
             "renewal-info" => return self.renewal_info(path[1]),
             _ => {}
         }
@@ -84,6 +90,9 @@ impl Ca {
             header["kid"].as_str().unwrap().rsplit('/').next().unwrap().parse().unwrap();
         if self.accounts[account].is_none() {
             return rejection(400, "accountDoesNotExist");
+        }
+        if account < self.closed_accounts {
+            return rejection(403, "unauthorized");
         }
         if path[0] == "new-order" {
             return self.create(account, &payload);
@@ -133,11 +142,23 @@ impl Ca {
         }
     }
 
-    fn register(&mut self, key: &Value) -> Response<Bytes> {
-        self.charge("new accounts".into(), 10, 3 * HOUR);
+    fn register(&mut self, key: &Value, binding: &Value) -> Response<Bytes> {
         let canonical =
             format!(r#"{{"crv":"P-256","kty":"EC","x":{},"y":{}}}"#, key["x"], key["y"]);
-        self.accounts.push(Some(digest(&canonical)));
+        let thumbprint = Some(digest(&canonical));
+        if let Some(known) = self.accounts.iter().position(|one| *one == thumbprint) {
+            return located(&json!({ "status": "valid" }), "account", known);
+        }
+
+        if let Ok(header) = serde_json::from_slice::<Value>(&decode(&binding["protected"])) {
+            if self.bindings.contains(&header["kid"]) {
+                return rejection(403, "unauthorized");
+            }
+            self.bindings.push(header["kid"].clone());
+        }
+
+        self.charge("new accounts".into(), 10, 3 * HOUR);
+        self.accounts.push(thumbprint);
         located(&json!({ "status": "valid" }), "account", self.accounts.len() - 1)
     }
 

@@ -5,6 +5,7 @@
 
 mod ca;
 mod faults;
+mod issuers;
 mod network;
 mod scenarios;
 mod search;

@@ -28,6 +28,8 @@ pub(super) struct Internet {
     pub(super) faults: Vec<Injection>,
     /// The result of every validation.
     pub(super) validation_error: Option<&'static str>,
+    /// The CA cannot connect to any node.
+    pub(super) has_firewall: bool,
     /// How many of the next DNS updates fail.
     pub(super) dns_failures: u64,
     /// All names are aliases for this record, and the provider keeps only one value.
@@ -72,6 +74,7 @@ impl Internet {
             ca: Ca::new(),
             faults: Vec::new(),
             validation_error: None,
+            has_firewall: false,
             dns_failures: 0,
             txt_record: None,
             reachable: BTreeMap::new(),
@@ -125,7 +128,14 @@ impl Internet {
             _ => node.is_some_and(|node| node.challenges.tls(&order.name).is_some()),
         };
 
-        let error = if is_proved { self.validation_error } else { Some("unauthorized") };
+        let is_blocked = self.has_firewall && order.kind != Some("dns-01");
+        let error = if is_blocked {
+            Some("connection")
+        } else if is_proved {
+            self.validation_error
+        } else {
+            Some("unauthorized")
+        };
         self.ca.finish_validation(id, error);
     }
 }

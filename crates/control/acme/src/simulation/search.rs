@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use super::faults::{Fault, Injection, REJECTIONS, STEPS, TRANSIENT, VALIDATION_ERRORS};
 use super::network::Call;
-use super::world::{FILE, FILE_HOST, ON_DEMAND, World, names, pass, simulate, suspend};
+use super::world::{
+    DNS, FILE, FILE_HOST, ON_DEMAND, World, issuer, names, pass, simulate, suspend,
+};
 use crate::clock::{random, unix_time};
 use crate::schedule::{DAY, HOUR, MINUTE};
 
@@ -31,6 +33,7 @@ enum Event {
     Inject(Injection),
     FailValidations(&'static str),
     FailDns,
+    Firewall,
     LoseAccounts,
     Repair,
 }
@@ -55,6 +58,9 @@ fn run(seed: u64) -> Vec<Call> {
         let lifetime = pick(&[160 * HOUR, 45 * DAY, 90 * DAY]);
         let file_expiry = unix_time() + 30 * DAY;
         world.internet().ca.lifetime = lifetime;
+        if let Some(path) = pick(&[None, Some(""), Some("/spare")]) {
+            world.issuers = issuer("ca", "", "") + &issuer("spare", path, DNS);
+        }
         for _ in 0..nodes {
             world.add_node(&keys(pick(&NAME_LISTS))).await;
         }
@@ -108,7 +114,7 @@ impl Event {
     fn draw(lifetime: i64) -> Self {
         let inject =
             |fault| Self::Inject(Injection { step: pick(&STEPS), fault, count: pick(&[1, 2, 6]) });
-        match random() % 26 {
+        match random() % 27 {
             0..3 => Self::Configure(pick(&NAME_LISTS)),
             3 => Self::Reload,
             4..6 => Self::Restart,
@@ -122,6 +128,7 @@ impl Event {
             21 => Self::FailValidations(pick(&VALIDATION_ERRORS)),
             22 => Self::FailDns,
             23 => Self::LoseAccounts,
+            24 => Self::Firewall,
             _ => Self::Repair,
         }
     }
@@ -141,12 +148,14 @@ impl Event {
             Self::Inject(injection) => world.internet().faults.push(injection),
             Self::FailValidations(error) => world.internet().validation_error = Some(error),
             Self::FailDns => world.internet().dns_failures = u64::MAX,
+            Self::Firewall => world.internet().has_firewall = true,
             Self::LoseAccounts => world.internet().ca.accounts.fill(None),
             Self::Repair => {
                 let mut internet = world.internet();
                 internet.faults.clear();
                 internet.validation_error = None;
                 internet.dns_failures = 0;
+                internet.has_firewall = false;
             }
         }
     }

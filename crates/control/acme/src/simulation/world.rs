@@ -24,9 +24,12 @@ pub(super) const ON_DEMAND: &str = "tls.automatic.on_demand = \
 /// A certificate for [`FILE_HOST`], with 30 of its 90 days left at the start.
 pub(super) const FILE: &str = "tls.certificates = 'file.pem'";
 pub(super) const FILE_HOST: &str = "file.shops.example";
+pub(super) const DNS: &str = "dns.command = 'hook'";
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(9);
 
 pub(super) struct World {
+    /// The issuers of every configuration from now on.
+    pub(super) issuers: String,
     internet: Arc<Mutex<Internet>>,
     nodes: Vec<Node>,
     /// The two nodes of each connection, and the tasks that carry its messages.
@@ -59,6 +62,7 @@ pub(super) fn simulate<T>(seed: u64, test: impl AsyncFnOnce(&mut World) -> T) ->
     runtime.unwrap().block_on(async {
         source::reset(seed);
         let mut world = World {
+            issuers: issuer("ca", "", DNS),
             internet: Arc::new(Mutex::new(Internet::new())),
             nodes: Vec::new(),
             links: Vec::new(),
@@ -69,6 +73,11 @@ pub(super) fn simulate<T>(seed: u64, test: impl AsyncFnOnce(&mut World) -> T) ->
         assert_eq!(world.internet().ca.violations, [""; 0], "limits exceeded with seed {seed}");
         result
     })
+}
+
+/// Each `path` is another CA to the nodes, so they register another account there.
+pub(super) fn issuer(name: &str, path: &str, keys: &str) -> String {
+    format!("[issuer.{name}]\ndirectory = '{BASE}/directory{path}'\naccept_terms = true\n{keys}\n")
 }
 
 pub(super) fn names(names: &[&str]) -> String {
@@ -218,8 +227,8 @@ impl World {
 
     fn config(&self, node: usize) -> Config {
         let text = format!(
-            "issuer.ca = {{ directory = '{BASE}/directory', accept_terms = true, dns.command = 'hook' }}
-            pool.app.targets = []
+            "pool.app.targets = []
+            {}
             [listener.secure]
             bind = ':443'
             protocol = 'http'
@@ -229,7 +238,7 @@ impl World {
             bind = ':80'
             protocol = 'http'
             pool = 'app'",
-            self.nodes[node].keys
+            self.issuers, self.nodes[node].keys
         );
         load(&text, "simulation", &self.file).unwrap()
     }
@@ -278,7 +287,7 @@ impl Source for CertificateFile {
     }
 
     fn secret_file(&self, _: &str) -> Result<String, String> {
-        Err("there are no secrets".into())
+        Ok("c2VjcmV0".into())
     }
 
     fn certificate_file(&self, path: &str) -> Result<Option<Vec<u8>>, String> {

@@ -135,6 +135,12 @@ pub(crate) fn write(path: &Path, content: &impl Serialize) -> Result<(), Storage
     write().map_err(StorageError::at(path))
 }
 
+/// Removes a file and its backup, as far as possible.
+pub(crate) fn remove(path: &Path) {
+    let _ = fs::remove_file(path);
+    let _ = fs::remove_file(path.with_added_extension("bak"));
+}
+
 /// Replaces one file durably, with mode 0600.
 pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
     create_parent(path)?;

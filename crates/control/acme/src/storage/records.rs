@@ -70,6 +70,9 @@ pub(crate) struct StoredAccount {
     /// PKCS#8, in Base64.
     pub(crate) key: String,
     pub(crate) email: Option<String>,
+    /// A digest of the `eab` with which it was registered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) binding: Option<String>,
 }
 
 /// The records of one name at all CAs, including those that are no longer configured.

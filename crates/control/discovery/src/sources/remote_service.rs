@@ -110,7 +110,7 @@ impl RemoteService {
     }
 
     /// A server without a URL.
-    pub(super) fn at(address: &TargetAddr, names: NameResolver) -> Self {
+    pub fn at(address: &TargetAddr, names: NameResolver) -> Self {
         Self { address: address.clone(), endpoint: None, names }
     }
 

@@ -20,6 +20,8 @@ const PUBLIC_DIRECTORIES: [(&str, &str); 3] = [
     ("letsencrypt-staging", "https://acme-staging-v02.api.letsencrypt.org/directory"),
     ("zerossl", "https://acme.zerossl.com/v2/DV90"),
 ];
+/// The domains of further public CAs, whose directories are written as URLs.
+const PUBLIC_DOMAINS: [&str; 4] = ["letsencrypt.org", "zerossl.com", "pki.goog", "ssl.com"];
 
 section! {
     /// An ACME certificate authority (RFC 8555), for listeners with `tls.automatic`. See
@@ -40,6 +42,9 @@ section! {
     /// Agree to the CA's terms of service. Must be `true`.
     pub accept_terms: bool = inherited_flag().required(),
         read reader.item(ISSUER.accept_terms).and_then(|item| item.flag()).unwrap_or(false);
+    /// Reserves these names for this issuer, which then certifies no others. `*.example.com` stands
+    /// for all names below that domain, at any depth. Among issuers, the closest match wins.
+    pub names: Vec<CertificateName> = one_or_list(&ValueKind::CustomSyntax { what: "a name such as \"example.com\" or \"*.example.com\"" }, MAX_CERTIFICATES);
     /// The contact address of the account.
     pub email: Option<String> = text("an address such as \"ops@example.com\"", 254);
     /// One of the CA's certificate profiles. Without this key, the CA chooses, except that an IP
@@ -144,11 +149,29 @@ impl IssuerChoice {
         }
     }
 
+    /// How closely its `names` match: 0 without that key, and `None` if they exclude the name.
+    pub(crate) fn specificity(&self, name: &CertificateName) -> Option<usize> {
+        let patterns = match self {
+            Self::Acme(issuer) if !issuer.names.is_empty() => &issuer.names,
+            _ => return Some(0),
+        };
+
+        let rank = |pattern: &CertificateName| {
+            if pattern == name {
+                return Some(usize::MAX);
+            }
+            let domain = pattern.base();
+            let is_below = name.is_within(domain) && name.as_str() != domain;
+            (pattern.is_wildcard() && is_below).then_some(domain.len())
+        };
+        patterns.iter().filter_map(rank).max()
+    }
+
     /// Why it cannot certify this name, if that is certain.
     pub(crate) fn limitation(&self, name: &CertificateName) -> Option<&'static str> {
         match self {
             Self::Local => (!name.is_local()).then_some(
-                "`local` is limited to localhost, .test, .internal and private addresses",
+                "`local` is limited to private addresses and names, such as localhost, .test, .internal and .lan",
             ),
             Self::Acme(issuer) if issuer.is_public() && name.is_local() => {
                 Some("a public CA certifies no private name or address; use the issuer \"local\"")
@@ -165,7 +188,9 @@ impl IssuerChoice {
 impl Issuer {
     /// Whether it is a known CA that validates from the internet.
     pub fn is_public(&self) -> bool {
-        self.public_name().is_some()
+        let TargetAddr::Name { host, .. } = &self.directory.address else { return false };
+        CertificateName::new(host)
+            .is_some_and(|host| PUBLIC_DOMAINS.iter().any(|domain| host.is_within(domain)))
     }
 
     /// The profile to request for a name.

@@ -10,7 +10,8 @@ use ipnet::IpNet;
 use crate::diagnostics::value_error::ValueError;
 
 /// The domains that the issuer `local` may certify. No public CA does.
-pub const LOCAL_DOMAINS: [&str; 3] = ["localhost", "test", "internal"];
+pub const LOCAL_DOMAINS: [&str; 9] =
+    ["localhost", "test", "internal", "home.arpa", "lan", "local", "localdomain", "home", "corp"];
 
 /// The networks that the issuer `local` may certify.
 pub const LOCAL_NETWORKS: [IpNet; 6] = [
@@ -86,8 +87,13 @@ impl CertificateName {
     pub fn is_local(&self) -> bool {
         match self.ip() {
             Some(ip) => LOCAL_NETWORKS.iter().any(|network| network.contains(&ip)),
-            None => self.0.rsplit('.').next().is_some_and(|top| LOCAL_DOMAINS.contains(&top)),
+            None => LOCAL_DOMAINS.iter().any(|domain| self.is_within(domain)),
         }
+    }
+
+    /// Whether it is this domain, or at any depth below it.
+    pub fn is_within(&self, domain: &str) -> bool {
+        self.0.strip_suffix(domain).is_some_and(|front| front.is_empty() || front.ends_with('.'))
     }
 
     /// The wildcard that is valid for a host.
@@ -117,6 +123,8 @@ mod tests {
         for (text, canonical, is_local) in [
             ("Example.COM.", "example.com", false),
             ("*.a.test", "*.a.test", true),
+            ("NAS.home.arpa.", "nas.home.arpa", true),
+            ("myhome.arpa", "myhome.arpa", false),
             ("contest", "contest", false),
             ("[::ffff:10.0.0.1]", "10.0.0.1", true),
             ("2001:DB8:0::1", "2001:db8::1", false),

@@ -95,15 +95,30 @@ impl AutomaticTls {
 
     /// The issuers to try for a name, of `all` that are configured.
     pub fn issuers_for(&self, name: &CertificateName, all: &[Arc<Issuer>]) -> Vec<IssuerChoice> {
-        let mut able = self.candidates(all);
+        let mut able = self.candidates(name, all);
+        let is_public =
+            |one: &IssuerChoice| matches!(one, IssuerChoice::Acme(ca) if ca.is_public());
+        let is_reserved = able.iter().any(|issuer| issuer.specificity(name) > Some(0));
+        let may_use_local = !is_reserved && (self.issuers.is_empty() || able.iter().all(is_public));
+
         able.retain(|issuer| issuer.limitation(name).is_none());
-        if able.is_empty() && self.issuers.is_empty() && name.is_local() {
+        if able.is_empty() && may_use_local && name.is_local() {
             able.push(IssuerChoice::Local);
         }
         able
     }
 
-    fn candidates(&self, all: &[Arc<Issuer>]) -> Vec<IssuerChoice> {
+    /// The listed issuers whose `names` match best. The others are no fallback, since a public CA
+    /// would publish a name that is meant for a private one.
+    fn candidates(&self, name: &CertificateName, all: &[Arc<Issuer>]) -> Vec<IssuerChoice> {
+        let mut listed = self.listed(all);
+        let best = listed.iter().filter_map(|issuer| issuer.specificity(name)).max().unwrap_or(0);
+
+        listed.retain(|issuer| issuer.specificity(name) == Some(best));
+        listed
+    }
+
+    fn listed(&self, all: &[Arc<Issuer>]) -> Vec<IssuerChoice> {
         let configured = all.iter().cloned().map(IssuerChoice::Acme);
         if self.issuers.is_empty() {
             return configured.collect();
@@ -118,8 +133,12 @@ impl AutomaticTls {
     fn missing_issuer(&self, name: &CertificateName, all: &[Arc<Issuer>]) -> Option<&'static str> {
         self.issuers_for(name, all).is_empty().then(|| {
             let limitation =
-                self.candidates(all).first().and_then(|issuer| issuer.limitation(name));
-            limitation.unwrap_or("add [issuer.letsencrypt] with accept_terms = true")
+                self.candidates(name, all).first().and_then(|issuer| issuer.limitation(name));
+            limitation.unwrap_or(if all.is_empty() {
+                "add [issuer.letsencrypt] with accept_terms = true"
+            } else {
+                "add it to `names` of an issuer, or add an issuer without `names`"
+            })
         })
     }
 }
@@ -227,4 +246,80 @@ fn path(text: &str) -> Result<String, ValueError> {
         return Ok(text.to_owned());
     }
     Err(ValueError::new(format!("{text:?} is not a path"), "write one such as \"/allow\""))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Files, Source, load};
+
+    const ISSUERS: &str = "
+        issuer.public.accept_terms = true
+        issuer.google = { accept_terms = true, directory = 'https://dv.acme-v02.api.pki.goog/directory' }
+        issuer.corp = { accept_terms = true, directory = 'http://127.0.0.1:1/', names = ['*.in.example', '*.office.lan'] }
+        issuer.shop = { accept_terms = true, names = ['shop.in.example', '*.shop.in.example'] }";
+
+    /// Has only the system's authorities.
+    struct TrustSource;
+
+    impl Source for TrustSource {
+        fn include(&self, _: &str) -> Result<Files<'_>, String> {
+            Err("there are no other files".into())
+        }
+
+        fn env(&self, _: &str) -> Option<String> {
+            None
+        }
+
+        fn secret_file(&self, _: &str) -> Result<String, String> {
+            Err("there are no secrets".into())
+        }
+
+        fn authorities(&self, _: Option<&str>) -> Result<String, String> {
+            Ok(include_str!("../../../tests/golden/tls/ca.pem").into())
+        }
+    }
+
+    /// The issuers of a site, or the problem.
+    fn chosen(keys: &str, host: &str) -> String {
+        let text = format!("{keys}\nsite.'{host}'.respond.status = 200");
+        let config = match load(&text, "x", &TrustSource) {
+            Ok(config) => config,
+            Err(problems) => return problems.to_string(),
+        };
+
+        let automatic = config.listeners.iter().find_map(|one| one.automatic_tls()).unwrap();
+        let issuers =
+            automatic.issuers_for(&super::CertificateName::new(host).unwrap(), &config.issuers);
+        Vec::from_iter(issuers.iter().map(super::IssuerChoice::name)).join(" ")
+    }
+
+    #[test]
+    fn a_name_gets_only_the_issuers_that_match_it_best() {
+        for (host, expected) in [
+            ("in.example", "public google"),
+            ("a.login.example", "public google"),
+            ("a.b.in.example", "corp"),
+            ("a.office.lan", "corp"),
+            ("shop.in.example", "shop"),
+            ("a.shop.in.example", "shop"),
+        ] {
+            assert_eq!(chosen(ISSUERS, host), expected, "{host}");
+        }
+
+        assert!(chosen(ISSUERS, "*.office.lan").contains("a wildcard needs the challenge dns-01"));
+        let narrow = "issuer.a = { accept_terms = true, names = 'a.example' }";
+        assert!(chosen(narrow, "b.example").contains("add it to `names`"));
+    }
+
+    #[test]
+    fn private_names_go_to_local_and_need_no_accepted_terms() {
+        let listed = format!(
+            "{ISSUERS}\nlistener.web = {{ bind = ':443', protocol = 'http', tls.automatic.issuers = 'public' }}"
+        );
+        for keys in ["", ISSUERS, &listed] {
+            for host in ["nas.home.arpa", "*.nas.lan", "nas.local"] {
+                assert_eq!(chosen(keys, host), "local", "{host}");
+            }
+        }
+    }
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use evenkeel_config::Config;
 use evenkeel_net::process::is_root;
-use evenkeel_server::{certificate_folder, check, local_root};
+use evenkeel_server::{certificate_folder, check, local_root, stored_local_roots};
 use evenkeel_tls::sha256;
 use evenkeel_types::decode_text;
 
@@ -39,13 +39,21 @@ pub(crate) fn run(command: &CertificateCommand) -> Result<Exit, CliError> {
         Ok(loaded) => loaded.map(|(config, _)| config).unwrap_or_default(),
         Err(error) => return output::config_error(error),
     };
-    let file = root_file(args, &config)?;
+
+    for file in root_files(args, &config)? {
+        apply(command, &file)?;
+    }
+    Ok(Exit::Ok)
+}
+
+fn apply(command: &CertificateCommand, file: &Path) -> Result<Exit, CliError> {
+    use CertificateCommand::{Root, Trust, Untrust};
     let unreadable =
         |cause: String| CliError::failed(format!("cannot read {}: {cause}", file.display()));
-    let bytes = fs::read(&file).map_err(|error| unreadable(error.to_string()))?;
+    let bytes = fs::read(file).map_err(|error| unreadable(error.to_string()))?;
     let pem = decode_text(&bytes).map_err(|error| unreadable(error.to_string()))?;
     let root =
-        RootFile { name: format!("evenkeel-local-{:.8}", sha256(pem.as_bytes())), path: &file };
+        RootFile { name: format!("evenkeel-local-{:.8}", sha256(pem.as_bytes())), path: file };
     match command {
         Root(_) => output::print(&pem),
         Trust(_) => root.set_trust(true),
@@ -53,10 +61,10 @@ pub(crate) fn run(command: &CertificateCommand) -> Result<Exit, CliError> {
     }
 }
 
-fn root_file(args: &LocalCaArgs, config: &Config) -> Result<PathBuf, CliError> {
+fn root_files(args: &LocalCaArgs, config: &Config) -> Result<Vec<PathBuf>, CliError> {
     let folder = certificate_folder(config, args.config.as_deref());
-    let existing = folder.join("local/root.pem");
-    if existing.exists() {
+    let existing = stored_local_roots(&folder);
+    if !existing.is_empty() {
         return Ok(existing);
     }
     // Files that root creates would be unreadable for a balancer that runs as another user.
@@ -65,6 +73,7 @@ fn root_file(args: &LocalCaArgs, config: &Config) -> Result<PathBuf, CliError> {
         return Err(CliError::failed(format!("{} has no local CA; {advice}", folder.display())));
     }
     local_root(&folder)
+        .map(|file| vec![file])
         .map_err(|error| CliError::failed(format!("cannot create the local CA: {error}")))
 }
 
