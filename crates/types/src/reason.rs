@@ -178,7 +178,7 @@ reasons! {
     ConnectForbidden "connect-forbidden" [503] "A firewall rule of this machine, or the permissions of a unix socket, forbid the connection.";
     SourceForbidden "source-forbidden" [503] "The process may not connect from its clients' addresses: it lacks the capability CAP_NET_ADMIN.";
     SourceNotLocal "source-not-local" [503] "The pool's source is not an address of this machine.";
-    CertificateMissing "certificate-missing" [500] "The automatic certificate for the requested name has not been issued.";
+    CertificateMissing "certificate-missing" [500, api = 409] "The automatic certificate for the requested name has not been issued.";
     NotResolved "not-resolved" [503] "The target's name has no address.";
     TlsVerifyFailed "tls-verify-failed" [502] "The target's certificate could not be verified.";
     TlsHandshakeFailed "tls-handshake-failed" [502] "The target does not support TLS as the pool is configured for it, or rejects the pool's certificate.";
@@ -275,7 +275,7 @@ reasons! {
     Resolved "resolved" [500] "The target's name has an address again, or a name server confirms its addresses again.";
     CertificateRenewed "certificate-renewed" [500] "A certificate file has a new certificate, which is now in use.";
     CertificateIssued "certificate-issued" [500] "An automatic certificate was issued, and is now in use.";
-    CertificateOrderFailed "certificate-order-failed" [500] "An automatic certificate could not be obtained; another attempt follows.";
+    CertificateOrderFailed "certificate-order-failed" [500, api = 502] "An automatic certificate could not be obtained; another attempt follows.";
     CertificateBroken "certificate-broken" [500] "A certificate file cannot be used; its last valid content stays in use.";
     CertificateExpires "certificate-expires" [500] "A certificate in use expires soon, or has expired.";
     KeysRenewed "keys-renewed" [500] "The keys for verifying tokens were loaded, and are in use.";
@@ -305,6 +305,7 @@ reasons! {
     BadContentType "bad-content-type" [415, api = 415] "The body has the wrong content type.";
     WrongMethod "wrong-method" [405, api = 405] "The path exists, but does not support this method.";
     Starting "starting" [503, api = 503] "The process is not ready yet.";
+    RevocationFailed "revocation-failed" [500, api = 502] "The CA has not confirmed the revocation of a certificate.";
 }
 
 impl Reason {

@@ -1,6 +1,7 @@
 //! Real challenges: Pebble validates them on ports 80 and 443 of a network namespace, where Knot
 //! serves `example.com`.
 
+mod commands;
 mod issuers;
 
 use std::collections::HashSet;

@@ -28,6 +28,8 @@ pub(crate) enum Cause {
     Unauthorized,
     /// The same, but `eab` has changed since it was registered.
     OutdatedBinding,
+    /// An earlier revocation has succeeded.
+    AlreadyRevoked,
     /// The CA has lost the object, or its database replica does not have it yet.
     NotFound,
     /// The challenge could not be published, so the CA was not asked to validate.
@@ -109,6 +111,7 @@ impl From<&Problem> for OrderError {
         let cause = match name {
             "accountDoesNotExist" => Cause::UnknownAccount,
             "unauthorized" | "externalAccountRequired" => Cause::Unauthorized,
+            "alreadyRevoked" => Cause::AlreadyRevoked,
             _ if is_missing => Cause::NotFound,
             _ => Cause::Other,
         };

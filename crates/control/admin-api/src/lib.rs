@@ -7,6 +7,7 @@
 //! Does not know: HTTP, how state is kept, or the form of a configuration file.
 
 mod ban;
+mod certificate;
 mod change;
 mod cluster;
 mod connections;
@@ -25,6 +26,7 @@ mod status;
 mod target;
 
 pub use ban::{Ban, NewBan};
+pub use certificate::{ExportedCertificate, RevocationReason, Revoked};
 pub use change::{Duty, EditPool, EditTarget, Effect, EffectKind, NewTarget, Plan, Revision};
 pub use cluster::{Agent, Endpoint, Link, Moved, NODE_HEADER, Node, NodeState, Uplinks};
 pub use connections::{Client, Closed, Connection};

@@ -52,6 +52,19 @@ impl Caller {
         })
     }
 
+    /// Rejects a caller that could not read the private keys of the process anyway.
+    pub(crate) async fn check_key_access(
+        self,
+        control: &dyn ProcessControl,
+    ) -> Result<(), ApiRejection> {
+        self.check(None, control).await.map_err(|denial| {
+            let message = format!(
+                "the use of a private key needs the admin token, root or the user of the process; {denial}"
+            );
+            ApiRejection::new(Reason::Forbidden, message)
+        })
+    }
+
     /// Rejects a caller that `admin.group` does not admit to changes.
     pub(crate) async fn check_group(
         self,

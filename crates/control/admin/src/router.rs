@@ -18,8 +18,8 @@ use crate::audit::AuditLog;
 use crate::control::{ApiRejection, ProcessControl};
 use crate::extract::EmptyQuery;
 use crate::handlers::{
-    bans, cluster, configuration, events, explain, health, history, listing, log, pool_changes,
-    revisions, routes, slow_requests, target_changes, targets, traffic, vrrp,
+    bans, certificates, cluster, configuration, events, explain, health, history, listing, log,
+    pool_changes, revisions, routes, slow_requests, target_changes, targets, traffic, vrrp,
 };
 use crate::middleware::authorize;
 use crate::stats::history::TrafficHistory;
@@ -112,6 +112,9 @@ api_routes! {
     "/api/v1/listeners/{listener}/routes" => get(routes::list), post(routes::add);
     "/api/v1/listeners/{listener}/routes/{route}" => get(routes::show), put(routes::put), patch(routes::patch), delete(routes::remove);
     "/api/v1/certificates" => get(listing::certificates);
+    "/api/v1/certificates/{certificate}/renew" => post(certificates::renew);
+    "/api/v1/certificates/{certificate}/revoke" => post(certificates::revoke);
+    "/api/v1/certificates/{certificate}/export" => post(certificates::export);
     "/api/v1/pools" => get(listing::pools);
     "/api/v1/pools/{pool}" => get(listing::pool), patch(pool_changes::edit);
     "/api/v1/pools/{pool}/affinity" => delete(pool_changes::end_affinity);

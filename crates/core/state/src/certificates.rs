@@ -6,6 +6,7 @@
 
 pub(crate) mod automatic;
 pub(crate) mod challenges;
+pub(crate) mod commands;
 pub(crate) mod contributed;
 
 use std::collections::HashMap;

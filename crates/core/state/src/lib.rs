@@ -64,6 +64,9 @@ pub use certificates::automatic::{
     OrderCounts,
 };
 pub use certificates::challenges::{ChallengeGuard, ChallengeResponse, Challenges};
+pub use certificates::commands::{
+    CertificateAction, CertificateCommand, CertificateCommandError, CertificateCommands,
+};
 pub use certificates::{CertificateRenewal, CertificateStore, ListenerCertificates};
 pub use clock::{unix_time, uptime};
 pub use cluster::nodes::{

@@ -179,8 +179,18 @@ impl Certificate {
 
     /// The chain and the private key, as one file for [`Certificate::read`]. It is a secret.
     pub fn reveal_pem(&self) -> String {
+        self.chain_pem() + &self.reveal_key_pem()
+    }
+
+    /// The chain in PEM format, leaf first.
+    pub fn chain_pem(&self) -> String {
+        blocks("CERTIFICATE", &self.key.cert)
+    }
+
+    /// The private key in PEM format.
+    pub fn reveal_key_pem(&self) -> String {
         // The reader takes the key's format from its content, not from the label.
-        blocks("CERTIFICATE", &self.key.cert) + &blocks("PRIVATE KEY", &[&self.key_der.0])
+        blocks("PRIVATE KEY", &[&self.key_der.0])
     }
 
     /// What rustls needs to present it.

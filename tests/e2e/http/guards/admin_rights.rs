@@ -87,3 +87,31 @@ fn a_request_through_a_listener_is_not_taken_for_the_user_of_the_process() {
         assert_eq!(proxy.admin.request("PUT", &path, FILES).status, 201);
     }
 }
+
+#[test]
+fn another_user_needs_the_token_to_export_or_revoke_a_certificate() {
+    need!("curl");
+    if !evenkeel_net::process::is_root() {
+        skip!("it needs root");
+    }
+    let group = command("id").args(["-gn", &NOBODY.to_string()]).output().unwrap().stdout;
+    let as_member = format!("group = '{}'", String::from_utf8_lossy(&group).trim());
+
+    // `local` cannot revoke, so a caller that is admitted gets 400.
+    for (keys, expected) in [
+        ("", [200, 403, 403]),
+        (&as_member, [200, 403, 403]),
+        ("group = 'root'", [403, 403, 403]),
+        ("token.env = 'TOKEN'", [200, 200, 400]),
+    ] {
+        let config = config("unix:{dir}/admin.sock", keys)
+            .top_level("state_dir = '{dir}/state'")
+            .listener("tls.automatic.names = 'a.test'");
+        let proxy = launch(config).env("TOKEN", "secret").admin_token("secret").start();
+        std::fs::set_permissions(proxy.dir(), PermissionsExt::from_mode(0o755)).unwrap();
+
+        let request =
+            |action| as_nobody(&proxy, "POST", &format!("certificates/a.test/{action}"), "");
+        assert_eq!(["renew", "export", "revoke"].map(request), expected, "{keys}");
+    }
+}

@@ -1,7 +1,7 @@
 //! Requests that carry their public key instead of an account's URL (RFC 8555 §6.2).
 //!
 //! `instant-acme` can add a contact or an external account binding only to a key that it has just
-//! generated, and drops that key if the request fails.
+//! generated, and drops that key if the request fails. It cannot sign with a certificate's key.
 
 use aws_lc_rs::hmac;
 use aws_lc_rs::rand::SystemRandom;

@@ -4,4 +4,5 @@ pub(crate) mod account;
 mod jws;
 pub(crate) mod order;
 mod registration;
+pub(crate) mod revocation;
 pub(crate) mod transport;

@@ -30,7 +30,7 @@ use super::handle::{Claim, Command, MAX_NAMES, Peers, SETTLE_TIME, lock};
 use super::link::{Link, LinkEvent, Transfer};
 use super::message::{Body, Message};
 use crate::clock::unix_time;
-use crate::storage::records::{Record, StoredAccount, merge_replica};
+use crate::storage::records::{Record, Revision, StoredAccount, merge_replica};
 
 /// How long the challenge of a lost peer is still answered.
 const CHALLENGE_TTL: Duration = Duration::from_secs(600);
@@ -240,7 +240,9 @@ impl Running<'_> {
         match body {
             Body::Signal(signal) => self.handle_signal(link, &key, &signal, &names),
             Body::List => self.offer_all(link),
-            Body::Offer { name, obtained_at } => self.handle_offer(link, name, obtained_at),
+            Body::Offer { name, obtained_at, is_revoked } => {
+                self.handle_offer(link, name, Revision { obtained_at, is_revoked });
+            }
             Body::Fetch => {
                 for name in names {
                     if self.is_managed(&name) {
@@ -284,10 +286,10 @@ impl Running<'_> {
         self.flush_claims(names);
     }
 
-    fn handle_offer(&mut self, link: LinkId, name: String, obtained_at: i64) {
+    fn handle_offer(&mut self, link: LinkId, name: String, offered: Revision) {
         if !self.is_managed(&name) {
             self.report_unmanaged(&name, &[]);
-        } else if self.newest_valid(&name) < Some(obtained_at) {
+        } else if self.newest_valid(&name) < Some(offered) {
             self.defer(link, Transfer::Fetch(name));
         }
     }
@@ -391,8 +393,12 @@ impl Running<'_> {
                 self.send_message(link, &Message { key, names: vec![name], body: Body::Fetch });
             }
             Transfer::Offer(name) => {
-                if let Some(obtained_at) = self.newest_valid(&name) {
-                    self.send(link, key_of(&name), Body::Offer { name: name.clone(), obtained_at });
+                if let Some(Revision { obtained_at, is_revoked }) = self.newest_valid(&name) {
+                    self.send(
+                        link,
+                        key_of(&name),
+                        Body::Offer { name: name.clone(), obtained_at, is_revoked },
+                    );
                 }
             }
         }
@@ -427,12 +433,12 @@ impl Running<'_> {
         lock(&self.peers.names).contains_key(name) || lock(&self.peers.accounts).contains_key(name)
     }
 
-    /// When the newest valid certificate of a name was obtained.
-    fn newest_valid(&self, name: &str) -> Option<i64> {
+    /// The newest certificate of a name that has not expired.
+    fn newest_valid(&self, name: &str) -> Option<Revision> {
         let now = unix_time();
         let names = lock(&self.peers.names);
         let records = names.get(name)?.borrow();
-        records.iter().filter_map(|record| Some(record.valid(now)?.obtained_at)).max()
+        records.iter().filter_map(|record| Some(record.valid(now)?.revision())).max()
     }
 }
 

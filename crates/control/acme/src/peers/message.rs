@@ -28,6 +28,8 @@ pub(super) enum Body {
     Offer {
         name: String,
         obtained_at: i64,
+        #[serde(default)]
+        is_revoked: bool,
     },
     /// Requests an `Offer` for every name, because the sender's `on_demand` has changed.
     List,

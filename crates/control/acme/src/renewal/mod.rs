@@ -11,8 +11,10 @@
 //!
 //! The state is not stored. In each round, `plan` derives it from the records, the assignment and
 //! the wall clock, so a restart, a suspend or a peer's record needs no transition of its own.
-//! `steps` does the I/O. The best certificate is served in every state.
+//! `steps` does the I/O, and `commands` what an operator requests between steps.
+//! The best certificate is served in every state.
 
+mod commands;
 mod plan;
 mod steps;
 
@@ -30,7 +32,7 @@ use crate::network::{AskError, Network};
 use crate::peers::{SharedRecords, share};
 use crate::schedule::MINUTE;
 use crate::storage::files::StorageError;
-use crate::storage::records::{Record, Records, merge_replica};
+use crate::storage::records::{Issued, Record, Records, Revision, merge_replica};
 use crate::wanted::{Demand, Wanted};
 
 /// Timers stand still during a suspend, and the wall clock may be set.
@@ -54,7 +56,7 @@ pub(crate) struct Assignment {
 
 pub(crate) struct RenewalTask {
     pub(crate) status: watch::Sender<AutomaticStatus>,
-    /// Notified by a handshake that finds the renewal due.
+    /// Notified by a handshake that finds the renewal due, and for a command.
     pub(crate) wake: Arc<Notify>,
     registry: Arc<Registry>,
     network: Arc<dyn Network>,
@@ -63,8 +65,10 @@ pub(crate) struct RenewalTask {
     shared: SharedRecords,
     /// Notified when a peer has sent a newer record.
     replicas: watch::Receiver<Vec<Record>>,
-    /// When the certificate that was last offered to peers was obtained.
-    offered: Option<i64>,
+    /// The certificate that was last offered to peers.
+    offered: Option<Revision>,
+    /// The certificate whose renewal an operator has requested.
+    forced: Option<Revision>,
     /// The last attempt of this node has failed, so others should go first.
     has_failed: bool,
     /// When the `ask` service has allowed a handshake's request.
@@ -152,6 +156,7 @@ impl RenewalTask {
             shared,
             replicas,
             offered: None,
+            forced: None,
             has_failed: false,
             requested_at,
             expired_at: None,
@@ -197,6 +202,13 @@ impl RenewalTask {
             self.publish(now);
             if self.is_finished(now) {
                 return;
+            }
+
+            if let Some(command) =
+                self.registry.automatic_certificates().commands.take(&self.records.name)
+            {
+                Box::pin(self.handle_command(command)).await;
+                continue;
             }
 
             match self.next_step(now) {
@@ -247,7 +259,7 @@ impl RenewalTask {
 
         share(&self.shared, &self.records);
 
-        let newest = self.records.issued().map(|issued| issued.obtained_at).max();
+        let newest = self.records.issued().map(Issued::revision).max();
         if newest != self.offered {
             self.offered = newest;
             self.assignment.issuers[0].peers.offer(&self.records.name);
@@ -261,14 +273,18 @@ impl RenewalTask {
 
         self.postponed = None;
         if new.repairs != self.assignment.repairs || !new.has_same_issuers(&self.assignment) {
-            let failures = self.records.all.iter_mut().filter_map(|record| record.failure.as_mut());
-            failures.for_each(|failure| failure.retry_at = 0);
+            self.end_backoff();
         }
 
         self.assignment = new;
         if self.assignment.issuers[0].root != self.records.root {
             self.move_storage();
         }
+    }
+
+    fn end_backoff(&mut self) {
+        let failures = self.records.all.iter_mut().filter_map(|record| record.failure.as_mut());
+        failures.for_each(|failure| failure.retry_at = 0);
     }
 
     fn move_storage(&mut self) {

@@ -35,12 +35,14 @@ impl RenewalTask {
         self.records.issued().any(|one| now < one.certificate.not_after())
     }
 
+    /// `None` after a revocation too, so that the replacement is as urgent as a first certificate.
     pub(super) fn renewal(&self) -> Option<Renewal> {
-        self.current().map(|(_, issued)| issued.renewal())
+        let (_, issued) = self.current()?;
+        issued.revoked_at.is_none().then(|| issued.renewal())
     }
 
     pub(super) fn lifetime(&self) -> Option<Lifetime> {
-        self.renewal().map(|renewal| renewal.lifetime)
+        self.current().map(|(_, issued)| issued.renewal().lifetime)
     }
 
     /// An issuer's failure, unless it is older than the current certificate.
@@ -89,11 +91,16 @@ impl RenewalTask {
         let is_covered = now < self.covered_until();
 
         let mut errors = Vec::from_iter(self.save_error.as_ref().map(ToString::to_string));
+        let is_revoked = served.is_some_and(|issued| issued.revoked_at.is_some());
+        if is_revoked {
+            errors.push("the certificate is revoked".to_owned());
+        }
+
         let mut failures = 0_u32;
         let mut overdue_at = None;
         // A certificate that is not needed has no problems with its renewal.
         if next.is_some() && !is_covered {
-            overdue_at = served.map(|issued| issued.renewal().overdue_at());
+            overdue_at = served.map(Issued::overdue_at);
             errors.extend(self.postponed.as_ref().map(|postponed| postponed.cause.to_string()));
             for (index, issuer) in issuers.iter().enumerate() {
                 // Issuers with the same directory share their failure.
@@ -120,6 +127,7 @@ impl RenewalTask {
             overdue_at,
             failures,
             error: (!errors.is_empty()).then(|| errors.join("; ")),
+            is_revoked,
             is_unsaved: self.is_unsaved(),
             is_fallback: wanted.demand == Demand::Retained || wanted.cover.wildcard.is_some(),
             is_dormant: is_covered && !self.has_valid(now),
@@ -147,7 +155,7 @@ impl RenewalTask {
     }
 
     /// Until when a file or a wildcard makes an order unnecessary.
-    fn covered_until(&self) -> i64 {
+    pub(super) fn covered_until(&self) -> i64 {
         let cover = &self.assignment.wanted.cover;
         let by_file = cover.file_until.unwrap_or(0);
         let Some(wildcard) = &cover.wildcard else { return by_file };
@@ -164,9 +172,9 @@ impl RenewalTask {
     }
 
     fn next_renewal_info(&self, now: i64) -> Option<NextAttempt> {
-        let (issuer, issued) = self.current()?;
+        let (issuer, _) = self.current()?;
         let is_acme = self.assignment.issuers[issuer].transport.is_some();
-        let is_before_renewal = self.renewal_info_at.max(now) < issued.renewal().renew_at;
+        let is_before_renewal = self.renewal_info_at.max(now) < self.renewal()?.renew_at;
         (is_acme && is_before_renewal).then_some(NextAttempt { at: self.renewal_info_at, issuer })
     }
 

@@ -111,7 +111,8 @@ impl RenewalTask {
         let Some(renewal) = self.renewal() else { return Ok(()) };
         let latest = renewal.overdue_at().min(renewal.renew_at + MAX_MINORITY_WAIT);
         let left = latest - unix_time();
-        if left <= 0 || issuer.transport.is_none() || issuer.peers.has_majority() {
+        let is_forced = self.forced == self.current().map(|(_, issued)| issued.revision());
+        if left <= 0 || is_forced || issuer.transport.is_none() || issuer.peers.has_majority() {
             return Ok(());
         }
         Err(postpone(left.min(renewal.lifetime.at_most(MINUTE)), AdmissionError::Minority))
@@ -198,7 +199,9 @@ impl RenewalTask {
         let is_superseded = AtomicBool::new(false);
         let attempt = Attempt {
             issuer,
-            is_overdue: self.renewal().is_some_and(|renewal| renewal.overdue_at() <= unix_time()),
+            is_overdue: self
+                .current()
+                .is_some_and(|(_, issued)| issued.overdue_at() <= unix_time()),
             methods: self.assignment.methods(issuer, &self.records.name),
             records: &mut self.records,
             challenges: &self.registry.automatic_certificates().challenges,
@@ -276,7 +279,7 @@ impl RenewalTask {
         }
     }
 
-    async fn save_certificates(&mut self) {
+    pub(super) async fn save_certificates(&mut self) {
         while let Some(record) = self.records.all.iter().find(|record| record.is_unsaved) {
             let folder = record.folder.clone();
             if let Err(error) = self.records.save(&folder).await.map_err(SaveError) {

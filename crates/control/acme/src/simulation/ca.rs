@@ -11,7 +11,7 @@ use rcgen::{CertificateParams, PublicKeyData, SignatureAlgorithm};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use x509_parser::prelude::{FromDer, X509CertificationRequest};
+use x509_parser::prelude::{FromDer, X509Certificate, X509CertificationRequest};
 
 use super::faults::{problem, rejection, response};
 use crate::clock::unix_time;
@@ -49,6 +49,7 @@ pub(super) struct Order {
     pub(super) kind: Option<&'static str>,
     pub(super) key_authorization: String,
     pub(super) account: usize,
+    pub(super) is_revoked: bool,
     is_seen: bool,
     replaces: Value,
     error: Option<Value>,
@@ -82,6 +83,7 @@ impl Ca {
             "directory" => return directory(),
             "nonce" => return response(200, &""),
             "account" => return self.register(&header["jwk"], &payload["externalAccountBinding"]),
+            "revoke" if header["kid"].is_null() => return self.revoke(&payload),
             "renewal-info" => return self.renewal_info(path[1]),
             _ => {}
         }
@@ -93,6 +95,9 @@ impl Ca {
         }
         if account < self.closed_accounts {
             return rejection(403, "unauthorized");
+        }
+        if path[0] == "revoke" {
+            return self.revoke(&payload);
         }
         if path[0] == "new-order" {
             return self.create(account, &payload);
@@ -248,9 +253,20 @@ impl Ca {
         self.order(id)
     }
 
+    fn revoke(&mut self, payload: &Value) -> Response<Bytes> {
+        let der = decode(&payload["certificate"]);
+        let (_, certificate) = X509Certificate::from_der(&der).unwrap();
+
+        let order = &mut self.orders[order_of(certificate.raw_serial())];
+        if std::mem::replace(&mut order.is_revoked, true) {
+            return rejection(400, "alreadyRevoked");
+        }
+        response(200, &"")
+    }
+
     fn renewal_info(&self, identifier: &str) -> Response<Bytes> {
         let serial = decode(&identifier.split_once('.').unwrap().1.into());
-        let id = serial.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte)) - 1;
+        let id = order_of(&serial);
         let [start, end] = [60, 66].map(|percent| {
             date(self.orders[id].issued_at + self.lifetime * percent / 100)
                 .format(&Rfc3339)
@@ -269,11 +285,16 @@ pub(super) fn date(seconds: i64) -> OffsetDateTime {
     OffsetDateTime::from_unix_timestamp(seconds).unwrap()
 }
 
+fn order_of(serial: &[u8]) -> usize {
+    serial.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte)) - 1
+}
+
 fn directory() -> Response<Bytes> {
     let body = json!({
         "newNonce": format!("{BASE}/nonce"),
         "newAccount": format!("{BASE}/account"),
         "newOrder": format!("{BASE}/new-order"),
+        "revokeCert": format!("{BASE}/revoke"),
         "renewalInfo": format!("{BASE}/renewal-info"),
     });
     response(200, &body)

@@ -4,6 +4,7 @@
 //! In every test, the CA fails the run if a limit of Let's Encrypt is exceeded.
 
 mod ca;
+mod commands;
 mod faults;
 mod issuers;
 mod network;

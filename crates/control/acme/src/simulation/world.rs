@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use evenkeel_config::{CertificateName, Config, Files, Source, load};
 use evenkeel_peer_channel::{Peer, PeerChannel, PeerStream, Route};
-use evenkeel_state::Registry;
+use evenkeel_state::{AutomaticCertificates, Registry};
 use evenkeel_testkit::{TempDir, TestCa};
 use evenkeel_tls::Certificate;
 use tokio::sync::{Notify, mpsc};
@@ -219,6 +219,10 @@ impl World {
 
         let chosen = timeout(HANDSHAKE_TIMEOUT, choose).await.ok().flatten();
         chosen.is_some_and(|one| unix_time() < one.not_after())
+    }
+
+    pub(super) fn index(&self, node: usize) -> &AutomaticCertificates {
+        self.process(node).registry.automatic_certificates()
     }
 
     fn process(&self, node: usize) -> &Process {

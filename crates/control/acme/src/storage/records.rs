@@ -17,6 +17,8 @@ use crate::schedule::{Failure, Lifetime, MINUTE, Renewal, ValidationBudget};
 
 /// Leaves room for suffixes within the 255 bytes of a file name.
 const MAX_STEM_BYTES: usize = 200;
+/// Enough for one order, after a revocation.
+const REPLACEMENT_TIME: i64 = 10 * MINUTE;
 
 /// One name at one CA.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -51,6 +53,15 @@ pub(crate) struct Issued {
     pub(crate) renew_at: i64,
     /// The CA's renewal window, from which `renew_at` was drawn.
     pub(crate) window: Option<Range<i64>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) revoked_at: Option<i64>,
+}
+
+/// Orders the states of a name's certificate. A revoked one is newer than the same one before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Revision {
+    pub(crate) obtained_at: i64,
+    pub(crate) is_revoked: bool,
 }
 
 /// Stored before the CA issues anything, so that a later process can fetch the certificate.
@@ -105,12 +116,9 @@ impl Record {
         self.issued.as_ref().map(|issued| issued.renewal().lifetime)
     }
 
-    /// When its certificate was obtained, and when an attempt has last failed.
-    fn progress(&self) -> (Option<i64>, Option<i64>) {
-        (
-            self.issued.as_ref().map(|one| one.obtained_at),
-            self.failure.as_ref().map(|one| one.failed_at),
-        )
+    /// The state of its certificate, and when an attempt has last failed.
+    fn progress(&self) -> (Option<Revision>, Option<i64>) {
+        (self.issued.as_ref().map(Issued::revision), self.failure.as_ref().map(|one| one.failed_at))
     }
 
     pub(crate) fn order_time(&self) -> Option<i64> {
@@ -148,7 +156,18 @@ impl Issued {
             obtained_at: now,
             renew_at,
             window: None,
+            revoked_at: None,
         }
+    }
+
+    pub(crate) fn revision(&self) -> Revision {
+        Revision { obtained_at: self.obtained_at, is_revoked: self.revoked_at.is_some() }
+    }
+
+    /// When a missing replacement becomes an alert.
+    pub(crate) fn overdue_at(&self) -> i64 {
+        let usual = self.renewal().overdue_at();
+        self.revoked_at.map_or(usual, |at| usual.min(at.saturating_add(REPLACEMENT_TIME)))
     }
 
     pub(crate) fn renewal(&self) -> Renewal {

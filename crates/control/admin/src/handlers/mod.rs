@@ -1,6 +1,7 @@
 //! One function per path and method.
 
 pub(crate) mod bans;
+pub(crate) mod certificates;
 pub(crate) mod cluster;
 pub(crate) mod configuration;
 pub(crate) mod events;

@@ -86,6 +86,7 @@ pub(super) fn describe_ids(document: &mut Value) {
                     form.example
                 }
                 "pool" => "app",
+                "certificate" => "example.com",
                 "target" => "10.0.0.1:8080",
                 "listener" => "web",
                 "route" => "buy",

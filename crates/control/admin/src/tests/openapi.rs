@@ -10,6 +10,7 @@ pub(super) fn operations() -> Vec<(String, String)> {
     for (path, methods) in description["paths"].as_object().unwrap() {
         let path = path
             .replace("{pool}", "app")
+            .replace("{certificate}", "example.com")
             .replace("{target}", "10.0.0.1:80")
             .replace("{id}", "0-77");
         let path = path.replace("{listener}", "web").replace("{route}", "path=%2Fdb%2F**");
@@ -39,7 +40,7 @@ fn description_matches_the_committed_file() {
 fn documented_and_served_operations_match() {
     let test_api = TestApi::new();
     let described = operations();
-    assert_eq!(described.len(), 60, "{described:?}");
+    assert_eq!(described.len(), 63, "{described:?}");
     for (method, path) in &described {
         let path =
             if path.ends_with("/events") { format!("{path}?follow=0") } else { path.clone() };

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use evenkeel_admin_api::{self as api, ProblemKind};
-use evenkeel_config::{Cipher, Tls};
+use evenkeel_config::{CertificateName, Cipher, Tls};
 use evenkeel_state::{
-    AutomaticStatus, HandshakeCounters, ListenerView, Registry, Snapshot, unix_time, uptime,
+    AutomaticEntry, AutomaticStatus, HandshakeCounters, ListenerView, Registry, Snapshot,
+    unix_time, uptime,
 };
 use evenkeel_tls::Certificate;
 use evenkeel_types::Reason;
@@ -92,38 +93,46 @@ pub(crate) fn list_all(registry: &Registry) -> Vec<api::Certificate> {
     let now = unix_time();
     let mut all = list(&registry.snapshot());
     for (name, entry) in registry.automatic_certificates().list() {
-        let status = entry.status.borrow().clone();
-        let state = match renewal_problem(&status, now) {
-            Some(ProblemKind::CertificateMissing) => "missing",
-            Some(ProblemKind::RenewalOverdue) => "overdue",
-            Some(_) => "failing",
-            None if status.is_ordering => "ordering",
-            None if status.next_attempt.is_none() => "unused",
-            None => "valid",
-        };
-        let renewal = api::CertificateRenewal {
-            issuer: status.issuer,
-            owner: status.owner,
-            state: state.to_owned(),
-            on_demand: status.is_on_demand,
-            next_attempt: status.next_attempt.map(time),
-            next_attempt_in_s: status.next_attempt.map(|at| u64::try_from(at - now).unwrap_or(0)),
-            failures: status.failures,
-        };
-        all.push(api::Certificate {
-            names: vec![name.to_string()],
-            listeners: entry.listeners.iter().map(ToString::to_string).collect(),
-            automatic: Some(renewal),
-            ..certificate(
-                &format!("automatic:{name}"),
-                status.certificate.as_deref(),
-                status.error,
-                now,
-            )
-        });
+        all.push(automatic(&name, &entry, now));
     }
     all.sort_by_key(|one| (one.fault.is_none(), one.days_left));
     all
+}
+
+pub(crate) fn automatic(
+    name: &CertificateName,
+    entry: &AutomaticEntry,
+    now: i64,
+) -> api::Certificate {
+    let status = entry.status.borrow().clone();
+    let state = match renewal_problem(&status, now) {
+        Some(ProblemKind::CertificateMissing) => "missing",
+        Some(ProblemKind::RenewalOverdue) => "overdue",
+        Some(_) => "failing",
+        None if status.is_ordering => "ordering",
+        None if status.next_attempt.is_none() => "unused",
+        None => "valid",
+    };
+    let renewal = api::CertificateRenewal {
+        issuer: status.issuer,
+        owner: status.owner,
+        state: state.to_owned(),
+        on_demand: status.is_on_demand,
+        next_attempt: status.next_attempt.map(time),
+        next_attempt_in_s: status.next_attempt.map(|at| u64::try_from(at - now).unwrap_or(0)),
+        failures: status.failures,
+    };
+    api::Certificate {
+        names: vec![name.to_string()],
+        listeners: entry.listeners.iter().map(ToString::to_string).collect(),
+        automatic: Some(renewal),
+        ..certificate(
+            &format!("automatic:{name}"),
+            status.certificate.as_deref(),
+            status.error,
+            now,
+        )
+    }
 }
 
 /// What is wrong with an automatic certificate, if anything.

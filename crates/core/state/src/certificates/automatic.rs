@@ -13,6 +13,9 @@ use evenkeel_types::ListenerName;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::challenges::Challenges;
+use super::commands::{
+    CertificateAction, CertificateCommand, CertificateCommandError, CertificateCommands,
+};
 
 const MAX_PENDING_REQUESTS: usize = 1024;
 
@@ -21,6 +24,8 @@ const MAX_PENDING_REQUESTS: usize = 1024;
 pub struct AutomaticCertificates {
     /// The pending challenges.
     pub challenges: Challenges,
+    /// The pending commands.
+    pub commands: CertificateCommands,
     index: RwLock<Index>,
     /// The generation of the snapshot whose names are in the index.
     generation: watch::Sender<u64>,
@@ -71,6 +76,8 @@ pub struct AutomaticStatus {
     pub failures: u32,
     /// Why the last attempts have failed.
     pub error: Option<String>,
+    /// The certificate was revoked, and serves only until it is replaced.
+    pub is_revoked: bool,
     /// The certificate exists only in memory.
     pub is_unsaved: bool,
     /// Another entry for the same host is preferred. Such a wildcard serves only hosts that have
@@ -119,12 +126,21 @@ impl AutomaticStatus {
     }
 }
 
+impl AutomaticEntry {
+    /// Waits until it has another certificate than `old`, or no order is due any more.
+    pub async fn wait_for_order(&mut self, old: Option<&Arc<Certificate>>) {
+        let is_over =
+            |status: &AutomaticStatus| !status.is_ordering || status.certificate.as_ref() != old;
+        let _ = self.status.wait_for(is_over).await;
+    }
+}
+
 impl AutomaticMatch {
     /// The best certificate. It may have expired, which tells a client more than an alert does.
     pub fn certificate(&self, now: i64) -> Option<Arc<Certificate>> {
         let ranked = self.0.iter().flatten().filter_map(|status| {
             let status = status.borrow();
-            let rank = (status.valid(now).is_some(), !status.is_fallback);
+            let rank = (status.valid(now).is_some(), !status.is_revoked, !status.is_fallback);
             Some((rank, status.certificate.clone()?))
         });
         // Among equals, this takes the last: the host's own.
@@ -168,6 +184,7 @@ impl Default for AutomaticCertificates {
         let (requests, received) = mpsc::channel(MAX_PENDING_REQUESTS);
         Self {
             challenges: Challenges::default(),
+            commands: CertificateCommands::default(),
             index: RwLock::default(),
             generation: watch::Sender::new(0),
             requests,
@@ -191,7 +208,9 @@ impl AutomaticCertificates {
         };
 
         let own = get(host);
-        let is_best = |status: &AutomaticStatus| !status.is_fallback && status.valid(now).is_some();
+        let is_best = |status: &AutomaticStatus| {
+            !status.is_fallback && !status.is_revoked && status.valid(now).is_some()
+        };
         if own.as_ref().is_some_and(|own| is_best(&own.borrow())) {
             return Some(AutomaticMatch([None, own]));
         }
@@ -205,6 +224,44 @@ impl AutomaticCertificates {
     /// The state of a managed name.
     pub fn status(&self, name: &CertificateName) -> Option<AutomaticStatus> {
         self.read().entries.get(name).map(|entry| entry.status.borrow().clone())
+    }
+
+    /// The entry of exactly this name.
+    pub fn entry(&self, name: &CertificateName) -> Option<AutomaticEntry> {
+        self.read().entries.get(name).cloned()
+    }
+
+    /// The best certificate for a name on any listener, unless it has expired or was revoked.
+    pub fn usable(&self, name: &CertificateName, now: i64) -> Option<Arc<Certificate>> {
+        let index = self.read();
+        let get = |name: &str| {
+            let status = &index.entries.get(name)?.status;
+            let is_revoked = status.borrow().is_revoked;
+            (!is_revoked).then(|| status.clone())
+        };
+
+        let wildcard = CertificateName::wildcard_of(name.as_str()).and_then(|name| get(&name));
+        let best = AutomaticMatch([wildcard, get(name.as_str())]).certificate(now)?;
+        (now < best.not_after()).then_some(best)
+    }
+
+    /// Has the task of a name act on its present certificate. Does not wait for the new order.
+    ///
+    /// # Errors
+    /// See [`CertificateCommandError`].
+    pub async fn command(
+        &self,
+        name: &CertificateName,
+        action: CertificateAction,
+    ) -> Result<(), CertificateCommandError> {
+        let running = self.entry(name).filter(|entry| entry.status.has_changed().is_ok());
+        let entry = running.ok_or(CertificateCommandError::Stopped)?;
+        let AutomaticStatus { certificate, issuer, .. } = entry.status.borrow().clone();
+
+        let (reply, result) = oneshot::channel();
+        self.commands.add(name, CertificateCommand { action, certificate, issuer, reply })?;
+        entry.wake.notify_one();
+        result.await.unwrap_or(Err(CertificateCommandError::Stopped))
     }
 
     /// The name for clients that request none, or an unknown one.
@@ -242,6 +299,7 @@ impl AutomaticCertificates {
     /// Removes a name.
     pub fn remove(&self, name: &CertificateName) {
         self.write().entries.remove(name);
+        drop(self.commands.take(name));
     }
 
     /// Sets the results of [`AutomaticCertificates::default_name`].

@@ -34,7 +34,9 @@ use evenkeel_types::{
 use crate::api_access::{AdminToken, ApiUrl};
 use crate::output::CliError;
 pub(crate) use ban::BanCommand;
-pub(crate) use certificate::{AcmeArgs, CertificateCommand, LocalCaArgs};
+pub(crate) use certificate::{
+    AcmeArgs, CertificateCommand, ExportArgs, LocalCaArgs, LocalCaCommand,
+};
 pub(crate) use cluster::{AgentArgs, AgentCommand, ConnectArgs, ForwardArgs, NodeCommand};
 pub(crate) use config_changes::{PlanArgs, ReloadArgs, ReplayArgs, RollbackArgs};
 pub(crate) use explain::ExplainArgs;
@@ -151,7 +153,7 @@ pub(crate) enum CliCommand {
     /// Translate a configuration of pen, HAProxy or nginx, and list what could not be translated
     #[command(after_help = import::EXAMPLES)]
     Import(ImportArgs),
-    /// Trust or print the root certificate of the local CA
+    /// Renew, revoke or export a certificate, or trust the local CA
     #[command(subcommand, after_help = certificate::EXAMPLES)]
     Certificate(CertificateCommand),
     /// Print what this machine still needs to run a configuration file, with the root commands
@@ -239,6 +241,7 @@ const API_SUBCOMMANDS: &[&str] = &[
     "pool",
     "maintenance",
     "ban",
+    "certificate",
     "route",
     "connection",
     "log",
@@ -266,6 +269,11 @@ impl CliCommand {
                 | Self::Pool(_)
                 | Self::Maintenance(_)
                 | Self::Ban(_)
+                | Self::Certificate(
+                    CertificateCommand::Renew { .. }
+                        | CertificateCommand::Revoke { .. }
+                        | CertificateCommand::Export(_)
+                )
                 | Self::Route(_)
                 | Self::Connection(_)
                 | Self::Log(_)

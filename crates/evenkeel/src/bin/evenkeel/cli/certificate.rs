@@ -3,8 +3,16 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use evenkeel_admin_api::RevocationReason;
 
 pub(super) const EXAMPLES: &str = "\
+Examples:
+  evenkeel certificate renew example.com
+  evenkeel certificate revoke example.com --reason key-compromise
+  evenkeel certificate export mail.example.com --cert mail.crt --key mail.key
+  evenkeel certificate trust";
+
+const LOCAL_CA_EXAMPLES: &str = "\
 Examples:
   evenkeel certificate trust
   evenkeel certificate root -c evenkeel.toml
@@ -12,14 +20,50 @@ Examples:
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertificateCommand {
-    /// Install the root certificate for this machine and your browsers; uses sudo
+    /// Order a new automatic certificate now, and wait for it
     #[command(after_help = EXAMPLES)]
+    Renew {
+        /// The host, wildcard or address
+        name: String,
+    },
+    /// Revoke an automatic certificate at its CA, and replace it
+    #[command(after_help = EXAMPLES)]
+    Revoke {
+        /// The host, wildcard or address
+        name: String,
+        /// What the CA publishes: key-compromise, superseded or cessation-of-operation
+        #[arg(long, default_value = "unspecified")]
+        reason: RevocationReason,
+    },
+    /// Print an automatic certificate's private key and chain, or write them to files
+    #[command(after_help = EXAMPLES)]
+    Export(ExportArgs),
+    #[command(flatten)]
+    LocalCa(LocalCaCommand),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ExportArgs {
+    /// The host, wildcard or address
+    pub(crate) name: String,
+    /// Write to this file, unless it is up to date
+    #[arg(long, value_name = "FILE")]
+    pub(crate) cert: Option<PathBuf>,
+    /// Write the private key to this file [default: that of --cert]
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    pub(crate) key: Option<PathBuf>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum LocalCaCommand {
+    /// Install the local CA's root for this machine and your browsers; uses sudo
+    #[command(after_help = LOCAL_CA_EXAMPLES)]
     Trust(LocalCaArgs),
     /// Remove it again
-    #[command(after_help = EXAMPLES)]
+    #[command(after_help = LOCAL_CA_EXAMPLES)]
     Untrust(LocalCaArgs),
     /// Print it in PEM format
-    #[command(after_help = EXAMPLES)]
+    #[command(after_help = LOCAL_CA_EXAMPLES)]
     Root(LocalCaArgs),
 }
 

@@ -7,7 +7,7 @@ use crate::table::TableStyle;
 /// The headings, and the commands below each.
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Serve", &["run", "http", "tcp", "udp", "files"]),
-    ("Try it out", &["demo", "origin", "certificate"]),
+    ("Try it out", &["demo", "origin"]),
     ("Prepare a configuration", &["check", "explain", "replay", "import", "doctor"]),
     ("Inspect a running balancer", &["status", "health", "top", "log"]),
     (
@@ -22,6 +22,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
             "maintenance",
             "ban",
             "route",
+            "certificate",
             "connection",
             "upgrade",
         ],
