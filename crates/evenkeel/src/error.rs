@@ -55,6 +55,7 @@ impl Error {
                 ErrorKind::Bind
             }
             StartError::PidFile { .. }
+            | StartError::Deployments(_)
             | StartError::Log(_)
             | StartError::Privileges(_)
             | StartError::Source(_) => ErrorKind::Config,

@@ -63,6 +63,14 @@ pub(crate) struct Balancer {
     pub(crate) peers: Arc<PeerChannel>,
 }
 
+/// Where a configuration comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ConfigSource {
+    File,
+    Edit,
+    Revision,
+}
+
 fn peer_channel(registry: &Registry) -> Arc<PeerChannel> {
     let snapshot = registry.snapshot();
     let cluster = snapshot.config.cluster.as_ref();
@@ -119,7 +127,7 @@ impl Balancer {
     /// Blocks other changes until the returned guard is dropped.
     ///
     /// # Errors
-    /// The balancer is stopping, or may yet have to undo a reload.
+    /// The balancer is stopping, may yet have to undo a reload, or has a deployment in progress.
     pub(crate) async fn lock_changes(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, String> {
         let guard = self.registry.lock_changes().await;
         if self.revisions().unconfirmed.is_some() {
@@ -127,6 +135,13 @@ impl Balancer {
                 "the configuration is waiting for confirmation; confirm it or roll it back first"
                     .to_owned(),
             );
+        }
+        for (name, pool) in &self.registry.snapshot().pools {
+            if pool.targets.iter().any(|target| target.is_staged()) {
+                return Err(format!(
+                    "a deployment of pool {name} is in progress; wait for it or cancel it"
+                ));
+            }
         }
         if self.is_stopping() { Err(ReloadError::Draining.to_string()) } else { Ok(guard) }
     }
@@ -166,7 +181,7 @@ impl Balancer {
         let applied = match self.load().await {
             Ok((config, hints)) => {
                 hints.list.iter().for_each(|hint| warn!("{hint}"));
-                self.apply_from(config, true).await.map(|changes| (changes, hints))
+                self.apply_from(config, ConfigSource::File).await.map(|changes| (changes, hints))
             }
             Err(rejected) => Err(rejected),
         };
@@ -185,13 +200,21 @@ impl Balancer {
         self: &Arc<Self>,
         config: Config,
     ) -> Result<Vec<Change>, ReloadError> {
-        self.apply_from(config, false).await
+        self.apply_from(config, ConfigSource::Edit).await
+    }
+
+    /// Like [`Balancer::apply`], for an earlier configuration.
+    pub(crate) async fn roll_back(
+        self: &Arc<Self>,
+        config: Config,
+    ) -> Result<Vec<Change>, ReloadError> {
+        self.apply_from(config, ConfigSource::Revision).await
     }
 
     async fn apply_from(
         self: &Arc<Self>,
         config: Config,
-        is_from_file: bool,
+        source: ConfigSource,
     ) -> Result<Vec<Change>, ReloadError> {
         hide_own_files(&config, self.file.as_deref());
         let logs =
@@ -199,9 +222,12 @@ impl Balancer {
         debug!("reload: opening new sockets");
         let publish = |config| {
             let before = Arc::clone(&self.registry.snapshot().base);
-            let changes = self.registry.apply(config);
+            let changes = match source {
+                ConfigSource::Revision => self.registry.roll_back(config),
+                ConfigSource::File | ConfigSource::Edit => self.registry.apply(config),
+            };
             debug!(changes = changes.len(), "reload: snapshot published");
-            if is_from_file {
+            if source == ConfigSource::File {
                 // Before the next await, so that the API never reports the reload as an unsaved
                 // change.
                 *self.file_state() = FileState::new(Arc::clone(&self.registry.snapshot().base));

@@ -169,6 +169,7 @@ reasons! {
     NoTarget "no-target" [503] "The pool has no available target.";
     BreakerOpen "breaker-open" [503] "The circuit breakers of all available targets are open.";
     Maintenance "maintenance" [503] "The pool is closed for maintenance.";
+    Paused "paused" [503] "The pool was paused for longer than a request may wait.";
     QueueFull "queue-full" [503] "All targets are at their limits, and the queue is full.";
     QueueTimeout "queue-timeout" [503] "No target became free within queue_timeout.";
     ConnectRefused "connect-refused" [503] "The target refused the connection.";
@@ -268,6 +269,14 @@ reasons! {
     Added "added" [500] "The target was added.";
     Removed "removed" [500] "The target was removed.";
     Delisted "delisted" [500] "The configuration or the discovery source no longer lists the target: it finishes its work in flight, and gets no new work.";
+    Staged "staged" [500] "The target belongs to a deployment in progress: it gets no traffic yet, or only that of a canary.";
+    Deployed "deployed" [500] "A deployment has replaced the targets of the pool.";
+    DeploymentUnhealthy "deployment-unhealthy" [500] "The new targets of a deployment were not healthy in time, or did not stay so.";
+    DeploymentCancelled "deployment-cancelled" [500] "A deployment was ended before it switched.";
+    DeploymentEnded "deployment-ended" [500] "The configured targets of the pool have changed, and replace the deployed ones.";
+    CanaryErrors "canary-errors" [500] "The new targets of a deployment had more errors than the old ones.";
+    CanarySlow "canary-slow" [500] "The new targets of a deployment were slower than the old ones.";
+    CanaryTooFewRequests "canary-too-few-requests" [500] "The new targets of a deployment got too few requests for a comparison.";
     Enabled "enabled" [500] "An operator enabled the target.";
     Disabled "disabled" [500] "An operator disabled the target.";
     Drained "drained" [500] "An operator is draining the target: it gets no new work.";
@@ -298,6 +307,8 @@ reasons! {
     Unauthorized "unauthorized" [401, api = 401] "The admin token is missing or wrong.";
     Forbidden "forbidden" [403, api = 403] "The request comes from another web origin, or from a user who may not make this change.";
     Conflict "conflict" [409, api = 412] "The configuration has changed since it was read.";
+    DeploymentRunning "deployment-running" [409, api = 409] "Another deployment of the pool is in progress.";
+    DeploymentNotStored "deployment-not-stored" [500] "A deployment cannot be written to the state folder, so nothing was changed.";
     UpgradeFailed "upgrade-failed" [500] "The new process failed to start serving, so this one keeps serving.";
     SaveFailed "save-failed" [500] "The change is in effect, but could not be written to the file.";
     NotConfirmed "not-confirmed" [500, api = 409] "The configuration was not confirmed in time.";

@@ -8,6 +8,7 @@ mod health;
 mod helpers;
 
 mod changes_under_load;
+mod deploy;
 mod discovery;
 mod drain;
 mod drain_completion;

@@ -61,6 +61,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
         "acme",
         "aws-lc-rs data-encoding hickory-proto http http-body-util httpdate instant-acme ipnet rcgen rustix serde serde_json time tokio",
     ),
+    ("deploy", "serde_json tokio"),
     ("discovery", "hickory-resolver serde_json tokio"),
     ("http-client", "http-body-util hyper hyper-util tokio"),
     ("agent", "data-encoding"),

@@ -2,7 +2,8 @@
 //!
 //! Owns: health state from consecutive probe results with flap damping, ejection based on real
 //! traffic with backoff, circuit breakers, the limits that keep ejection from emptying a pool,
-//! probe jitter, the retry budget, and the order in which recently failed addresses are dialed.
+//! probe jitter, the retry budget, the test of a canary, and the order in which recently failed
+//! addresses are dialed.
 //!
 //! Does not know: probes, sockets, HTTP, addresses, weights, clocks or randomness. `now` is the
 //! monotonic time since an arbitrary start, random bits are arguments, and a target is whatever key
@@ -25,6 +26,7 @@
 //! ```
 
 mod adaptive_concurrency;
+mod canary;
 mod failed_addrs;
 mod jitter;
 mod passive;
@@ -41,6 +43,7 @@ mod state;
 mod target;
 
 pub use adaptive_concurrency::AdaptiveLimit;
+pub use canary::BadShare;
 pub use failed_addrs::FailedAddrs;
 pub use jitter::{MAX_FIRST_PROBE_DELAY, first_probe_delay, probe_delay, retry_delay};
 pub use passive::timeouts::{Activity, Timeout, TimeoutCause};

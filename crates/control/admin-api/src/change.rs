@@ -3,6 +3,8 @@
 //! If a field is present, it must have a value: null is rejected, unless it has a meaning of its
 //! own. Silently treating an empty field as "not set" can cause an outage.
 
+pub(crate) mod deployment;
+
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::keywords::keyword_enum;
@@ -110,6 +112,9 @@ pub struct Plan {
     /// other effect.
     #[serde(default)]
     pub hints: Vec<String>,
+    /// Pools that clients are sent to although no target is available, and deployments that end.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// What clients would notice of the changes; only in a dry run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub effects: Vec<Effect>,

@@ -28,6 +28,8 @@ keyword_enum! {
         Config "config",
         /// A contributed route, pool or certificate that was rejected.
         Contribution "contribution",
+        /// A deployment.
+        Deployment "deployment",
     }
 }
 
@@ -43,7 +45,7 @@ pub struct Event {
     pub kind: EventKind,
     /// The named reason.
     pub reason: String,
-    /// The pool of the target or the discovery source.
+    /// The pool of the target, the discovery source or the deployment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub pool: Option<String>,

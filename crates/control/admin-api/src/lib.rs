@@ -27,6 +27,10 @@ mod target;
 
 pub use ban::{Ban, NewBan};
 pub use certificate::{ExportedCertificate, RevocationReason, Revoked};
+pub use change::deployment::{
+    Deployment, DeploymentState, EditDeployment, FailedProbe, NewCanary, NewDeployment, PausePool,
+    ResumePool, Resumed,
+};
 pub use change::{Duty, EditPool, EditTarget, Effect, EffectKind, NewTarget, Plan, Revision};
 pub use cluster::{Agent, Endpoint, Link, Moved, NODE_HEADER, Node, NodeState, Uplinks};
 pub use connections::{Client, Closed, Connection};

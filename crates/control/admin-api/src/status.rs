@@ -321,6 +321,12 @@ pub struct Pool {
     /// Whether it is in maintenance.
     #[serde(default)]
     pub maintenance: bool,
+    /// Whether it holds new requests until it is resumed.
+    #[serde(default)]
+    pub paused: bool,
+    /// Whether its targets are those of a deployment instead of the configured ones.
+    #[serde(default)]
+    pub deployed: bool,
     /// Configured targets, without the emergency target.
     pub targets: usize,
     /// Available targets, without those that are failing.

@@ -6,7 +6,10 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::time::{Duration, SystemTime};
 
-use evenkeel_admin_api::{Connection, Explain, Explanation, OldProcess, Plan};
+use evenkeel_admin_api::{
+    Connection, Deployment, EditDeployment, Explain, Explanation, NewDeployment, OldProcess, Plan,
+    Resumed,
+};
 use evenkeel_config::edit::{RouteChange, RouteKeys, TargetEdit};
 use evenkeel_state::ConnectionId;
 use evenkeel_types::{PoolName, Reason, TargetAddr};
@@ -76,6 +79,16 @@ pub trait ProcessControl: Send + Sync + 'static {
     /// comments.
     fn save(&self, edit: SavedEdit) -> ControlFuture<'_, ()>;
 
+    /// Acts on the deployment of a pool, and returns its state.
+    fn deployment<'c>(
+        &'c self,
+        pool: &'c str,
+        command: DeploymentCommand,
+    ) -> ControlFuture<'c, Deployment>;
+
+    /// Ends the pause of a pool once a target is healthy, or else after the timeout.
+    fn resume<'c>(&'c self, pool: &'c str, timeout_ms: Option<u32>) -> ControlFuture<'c, Resumed>;
+
     /// Explains how a request would currently be handled.
     ///
     /// # Errors
@@ -118,6 +131,19 @@ pub trait ProcessControl: Send + Sync + 'static {
     ) -> ControlFuture<'c, usize> {
         Box::pin(async { Ok(0) })
     }
+}
+
+/// What can be done with the deployment of a pool.
+#[derive(Debug, Clone)]
+pub enum DeploymentCommand {
+    /// Begin one.
+    Start(NewDeployment),
+    /// Only return its state.
+    Show,
+    /// Keep one with `hold` alive, or let it continue.
+    Proceed(EditDeployment),
+    /// End the one with this ID, or any.
+    Cancel(Option<String>),
 }
 
 /// Selects client connections, in terms that all processes share.

@@ -33,8 +33,8 @@ mod views;
 pub use access::AdminAccess;
 pub use audit::{AuditEntry, AuditLog};
 pub use control::{
-    ApiRejection, ConnectionSelector, ControlFuture, ExplainError, FileStatus, ProcessControl,
-    ProcessInfo, ReloadMode, RouteLocator, SavedEdit,
+    ApiRejection, ConnectionSelector, ControlFuture, DeploymentCommand, ExplainError, FileStatus,
+    ProcessControl, ProcessInfo, ReloadMode, RouteLocator, SavedEdit,
 };
 pub use router::AdminApi;
 pub use server::accept::{AdminSocket, serve, serve_until};

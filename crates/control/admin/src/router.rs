@@ -17,6 +17,7 @@ use crate::app::AppState;
 use crate::audit::AuditLog;
 use crate::control::{ApiRejection, ProcessControl};
 use crate::extract::EmptyQuery;
+use crate::handlers::pool_changes::deployments;
 use crate::handlers::{
     bans, certificates, cluster, configuration, events, explain, health, history, listing, log,
     pool_changes, revisions, routes, slow_requests, target_changes, targets, traffic, vrrp,
@@ -118,6 +119,9 @@ api_routes! {
     "/api/v1/pools" => get(listing::pools);
     "/api/v1/pools/{pool}" => get(listing::pool), patch(pool_changes::edit);
     "/api/v1/pools/{pool}/affinity" => delete(pool_changes::end_affinity);
+    "/api/v1/pools/{pool}/deployment" => get(deployments::show), post(deployments::start), patch(deployments::edit), delete(deployments::cancel);
+    "/api/v1/pools/{pool}/pause" => post(deployments::pause);
+    "/api/v1/pools/{pool}/resume" => post(deployments::resume);
     "/api/v1/pools/{pool}/targets" => get(targets::pool_targets), post(target_changes::add);
     "/api/v1/pools/{pool}/targets/{target}" => get(listing::target), patch(target_changes::edit), delete(target_changes::remove);
     "/api/v1/pools/{pool}/targets/{target}/drain" => post(target_changes::drain);

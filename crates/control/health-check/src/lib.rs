@@ -12,6 +12,7 @@ mod active;
 mod checks;
 mod error;
 mod maintenance;
+mod on_demand;
 mod passive;
 mod run;
 mod scheduler;
@@ -28,6 +29,7 @@ use evenkeel_types::SplitMix64;
 
 pub use active::MAX_PROBES;
 pub use checks::exec::{ProgramError, run_program};
+pub use on_demand::{ProbeFailure, probe_now};
 pub use passive::SAMPLE_INTERVAL;
 pub use scheduler::RECOVERY_INTERVAL;
 

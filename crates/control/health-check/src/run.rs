@@ -273,7 +273,7 @@ async fn check(
         Check::Http(check) if is_http2 => {
             let scheme = if call.tls.is_some() { "https" } else { "http" };
             let response = Http2Probe::send_request(transport, scheme, &call.host, check).await?;
-            http::check_response(response, check, spec.form, None).await
+            http::check_response(response, check, spec.form, None, spec.transcript.clone()).await
         }
         Check::Http(check) => {
             let response = Http1Probe::send_request(transport, &call.host, check).await?;
@@ -282,7 +282,9 @@ async fn check(
                 None => ResponseDefect::Silent,
             };
             let is_suspect = !spec.is_agent() && !spec.live.has_responded();
-            http::check_response(response, check, spec.form, is_suspect.then_some(silence)).await
+            let if_silent = is_suspect.then_some(silence);
+            http::check_response(response, check, spec.form, if_silent, spec.transcript.clone())
+                .await
         }
         Check::Redis { login, role } => {
             let result = redis::check(&mut transport, login, *role).await;

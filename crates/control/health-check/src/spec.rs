@@ -9,7 +9,7 @@ use evenkeel_state::{Pool, Target, TargetLive, TargetStatus};
 use evenkeel_tls::TlsConnector;
 use evenkeel_types::{Destination, DialAddr, PoolName, Reason, TargetAddr, TargetId};
 
-use crate::checks::http::ResponseRules;
+use crate::checks::http::{ResponseRules, Transcript};
 use crate::checks::starttls::StartTls;
 use crate::error::ProbeError;
 
@@ -27,6 +27,8 @@ pub(crate) struct TargetProbeSpec {
     pub(crate) health: HealthCheck,
     /// The parsing rules for HTTP responses.
     pub(crate) form: ResponseRules,
+    /// Where to describe an HTTP response that fails the probe, if that is wanted.
+    pub(crate) transcript: Option<Transcript>,
     /// The destination of each check in `health`.
     pub(crate) destinations: Vec<CheckDestination>,
 }
@@ -58,14 +60,23 @@ impl TargetProbeSpec {
     /// How to probe this target; `None` if it is not to be probed.
     pub(crate) fn of(pool: &Pool, target: &Target) -> Option<Self> {
         let health = pool.config.health.as_ref()?;
-        let is_unresolved = target.resolved().is_empty()
-            && matches!(target.destination.addr(), DialAddr::Addresses(_));
         // Probes continue during maintenance, so that health is known when it ends.
         let is_past = matches!(target.status(), TargetStatus::Disabled | TargetStatus::Leaving)
             && !target.is_in_maintenance();
-        if target.emergency || is_past || is_unresolved {
+        if target.emergency || is_past {
             return None;
         }
+        Self::with_checks(pool, target, health)
+    }
+
+    /// How to run these checks against a target; `None` if its name has no address.
+    pub(crate) fn with_checks(pool: &Pool, target: &Target, health: &HealthCheck) -> Option<Self> {
+        if target.resolved().is_empty()
+            && matches!(target.destination.addr(), DialAddr::Addresses(_))
+        {
+            return None;
+        }
+
         let call = |probe: &ProbeSpec| CheckDestination {
             destination: target
                 .destination
@@ -94,6 +105,7 @@ impl TargetProbeSpec {
                 },
                 lenient: pool.config.lenient,
             },
+            transcript: None,
             destinations: health.probes.iter().map(call).collect(),
         })
     }

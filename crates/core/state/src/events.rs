@@ -57,6 +57,13 @@ pub enum EventKind {
         /// Why its targets are not up to date.
         error: Option<String>,
     },
+    /// A deployment has switched, was rejected, or no longer applies.
+    Deployment {
+        /// The pool.
+        pool: PoolName,
+        /// What happened and why, in one sentence.
+        what: String,
+    },
     /// Something has happened to a node of the cluster.
     Node {
         /// Its name or, if that is not known, its address.

@@ -94,6 +94,7 @@ pub use events::{Event, EventKind, Events};
 pub use flight_recorder::{FlightRecorder, RecorderEntry};
 pub use pools::affinity_cookies::AffinityCookies;
 pub use pools::affinity_table::{AffinityTables, ClientAffinity, flow_affinity_key};
+pub use pools::deployed::{DeployedPools, DeployedTargets};
 pub use pools::pool::{Observation, Pool, PoolAdminState, PoolEdit, PoolLive, TargetReport};
 pub use pools::target::{StaleAddresses, Target, TargetLive, TargetOrigin, TargetStatus};
 pub use registry::{Registry, ServiceTargets};
@@ -107,6 +108,7 @@ pub use snapshot::route_filters::{
     ExportedRateLimit, FilterCompiler, FilterExports, FilterInput, FilterScope, RouteFilters,
 };
 pub use snapshot::route_plan::{EndpointPools, RouteAction, RoutePlan};
+pub use snapshot::used_pools::used_pools;
 pub use snapshot::view::{ListenerLive, ListenerView, Snapshot, SnapshotHolder};
 pub use stats::dsr_counters::DsrCounters;
 pub use stats::process_stats::ProcessStats;

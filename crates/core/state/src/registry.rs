@@ -33,6 +33,7 @@ use crate::connections::Connections;
 use crate::events::{EventKind, Events};
 use crate::flight_recorder::FlightRecorder;
 use crate::pools::affinity_cookies::random_key;
+use crate::pools::deployed::{DeployedPools, DeployedTargets};
 use crate::pools::pool::{Observation, PoolEdit, TargetReport};
 use crate::pools::target::StaleAddresses;
 use crate::snapshot::route_filters::FilterCompiler;
@@ -220,10 +221,17 @@ impl Registry {
     /// Applies a whole configuration in one swap, and returns what changed. Targets that stay keep
     /// their counters, health states and admin states.
     pub fn apply(&self, config: Config) -> Vec<Change> {
+        self.apply_and_report(Command::Apply(Arc::new(config)))
+    }
+
+    /// Like [`Registry::apply`] for an earlier configuration, which gets its deployed targets back.
+    pub fn roll_back(&self, config: Config) -> Vec<Change> {
+        self.apply_and_report(Command::RollBack(Arc::new(config)))
+    }
+
+    fn apply_and_report(&self, command: Command<'_>) -> Vec<Change> {
         // Only commands about a single target can fail.
-        let effects = self
-            .change(Command::Apply(Arc::new(config)), ChangeOrigin::Operator)
-            .unwrap_or_default();
+        let effects = self.change(command, ChangeOrigin::Operator).unwrap_or_default();
         let lines = effects.changes.iter().map(ToString::to_string).collect();
         self.events.emit(EventKind::Config { lines, applied: true }, Reason::Finished);
         effects.changes
@@ -305,6 +313,25 @@ impl Registry {
         edit: TargetEdit,
     ) -> Result<(), RegistryError> {
         self.change(Command::Edit { pool, address, edit }, ChangeOrigin::Operator).map(drop)
+    }
+
+    /// Sets the new targets of a pool's deployment, which get `canary_percent` of its new clients.
+    /// Those that were staged before are removed once they have drained.
+    pub fn stage(&self, pool: &str, targets: Vec<evenkeel_config::Target>, canary_percent: u8) {
+        let _ =
+            self.change(Command::Stage { pool, targets, canary_percent }, ChangeOrigin::Operator);
+    }
+
+    /// Replaces the targets of a pool in one swap. The old ones are removed once they have drained.
+    pub fn switch(&self, pool: &PoolName, deployed: DeployedTargets) {
+        let _ = self.change(Command::Switch { pool, deployed }, ChangeOrigin::Operator);
+    }
+
+    /// Continues the deployments of an earlier process, for the pools that they still apply to.
+    pub fn resume_deployments(&self, pools: DeployedPools) {
+        if !pools.is_empty() {
+            let _ = self.change(Command::ResumeDeployments(pools), ChangeOrigin::Operator);
+        }
     }
 
     /// Changes the admin state of a pool. Leases that are held continue.

@@ -18,6 +18,7 @@ mod apply;
 mod build;
 mod compile;
 mod contributions;
+mod deployments;
 mod events;
 mod failback;
 mod inheritance;
@@ -53,6 +54,7 @@ use crate::clock::unix_time;
 use crate::events::EventKind;
 use crate::pools::affinity_cookies::AffinityCookies;
 use crate::pools::affinity_table::AffinityTables;
+use crate::pools::deployed::{DeployedPools, DeployedTargets};
 use crate::pools::pool::{Pool, PoolAdminState, PoolEdit, PoolLive, TargetReport};
 use crate::pools::target::{StaleAddresses, TargetLive};
 use crate::snapshot::route_filters::{FilterCompiler, RouteFilters};
@@ -76,6 +78,16 @@ pub(crate) enum Command<'c> {
     /// Applies a base configuration, except for what needs a restart. Unchanged objects keep their
     /// counters, health states and admin states.
     Apply(Arc<Config>),
+    /// Like `Apply`, but the deployments that have ended since this configuration return with it.
+    RollBack(Arc<Config>),
+    /// Like `Apply`, for a configuration that includes the deployed targets.
+    Mirror(Arc<Config>),
+    /// These are the new targets of a pool's deployment, and their share of new clients.
+    Stage { pool: &'c str, targets: Vec<evenkeel_config::Target>, canary_percent: u8 },
+    /// Completes a deployment.
+    Switch { pool: &'c PoolName, deployed: DeployedTargets },
+    /// An earlier process had these deployments.
+    ResumeDeployments(DeployedPools),
     /// Replaces the objects of a source, or removes the source.
     Contribute { source: &'c str, objects: Option<Contribution> },
     /// Applies certificate files that have changed on disk.
@@ -197,7 +209,8 @@ pub(crate) struct RoutingState {
     /// The configuration from the file and the admin API.
     base: Arc<Config>,
     contributed: contributions::ContributedObjects,
-    /// Both together.
+    deployments: deployments::Deployments,
+    /// All three together.
     config: Arc<Config>,
     pools: HashMap<PoolName, PoolState>,
     listeners: HashMap<ListenerName, Arc<ListenerLive>>,
@@ -248,6 +261,9 @@ struct PoolState {
     built: Option<Arc<Pool>>,
     /// The targets from its discovery source.
     discovered: membership::DiscoveredTargets,
+    /// The share of new clients that its staged targets get.
+    canary_percent: u8,
+    is_deployed: bool,
     /// Which target it uses, if only one primary may be used.
     primary: primary::PrimarySelection,
     /// Since when it has no agents, if they are its targets.
@@ -294,6 +310,7 @@ impl RoutingState {
             workers,
             base: Arc::clone(&config),
             contributed: contributions::ContributedObjects::default(),
+            deployments: deployments::Deployments::default(),
             config: Arc::clone(&config),
             pools: HashMap::new(),
             listeners: HashMap::new(),
@@ -367,11 +384,20 @@ impl RoutingState {
         let is_tick = matches!(command, Command::Tick);
         let mut leaving = None;
         match command {
-            Command::Apply(config) => {
-                let running = self.certificates.with_files(&self.base);
-                effects.changes = evenkeel_config::diff(&running, &config);
-                self.apply(evenkeel_config::effective_config(&running, &config), now);
+            Command::Apply(config) => effects.changes = self.replace_config(&config, now),
+            Command::RollBack(config) => {
+                self.deployments.restore_ended(&config);
+                effects.changes = self.replace_config(&config, now);
             }
+            Command::Mirror(config) => {
+                self.deployments.current = Arc::default();
+                self.replace_config(&config, now);
+            }
+            Command::Stage { pool, targets, canary_percent } => {
+                self.stage(pool, targets, canary_percent, now);
+            }
+            Command::Switch { pool, deployed } => self.switch(pool, deployed, now),
+            Command::ResumeDeployments(pools) => self.resume_deployments(pools, now),
             Command::Contribute { source, objects } => self.contribute(source, objects, now),
             Command::Renew(files) => self.is_changed |= self.certificates.renew(files, unix_time()),
             Command::Add { pool, target } => self.add(pool, target, now)?,
@@ -427,6 +453,13 @@ impl RoutingState {
                 self.pools.values().filter_map(due).chain(effects.due).chain(leaving).min();
         }
         Ok(effects)
+    }
+
+    fn replace_config(&mut self, config: &Config, now: Duration) -> Vec<Change> {
+        let running = self.certificates.with_files(&self.base);
+        let changes = evenkeel_config::diff(&running, config);
+        self.apply(evenkeel_config::effective_config(&running, config), now);
+        changes
     }
 
     fn publish(&mut self, effects: &mut CommandEffects, now: Duration) {
@@ -529,7 +562,8 @@ impl RoutingState {
         origin.map_or(Ok(()), |origin| Err(RegistryError::Contributed(origin)))
     }
 
-    /// Changes a pool as if its configuration had been edited.
+    /// Changes the targets of a pool: the deployed ones, or else as if its configuration had been
+    /// edited.
     fn edit_pool(
         &mut self,
         pool: &str,
@@ -539,7 +573,17 @@ impl RoutingState {
         self.reject_if_contributed(pool)?;
         let mut next = Config::clone(&self.base);
         let found = next.pools.iter_mut().find(|p| p.name.as_str() == pool);
-        edit(Arc::make_mut(found.ok_or_else(|| RegistryError::NoPool(pool.to_owned()))?))?;
+        let found = found.ok_or_else(|| RegistryError::NoPool(pool.to_owned()))?;
+
+        if let Some(deployed) = Arc::make_mut(&mut self.deployments.current).get_mut(pool) {
+            let mut edited = evenkeel_config::Pool::clone(found);
+            edited.targets.clone_from(&deployed.targets);
+            edit(&mut edited)?;
+            deployed.targets = edited.targets;
+        } else {
+            edit(Arc::make_mut(found))?;
+        }
+
         self.apply(next, now);
         Ok(())
     }

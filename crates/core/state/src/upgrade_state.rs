@@ -55,6 +55,9 @@ impl Snapshot {
             records.extend(own.draining.then(|| format!("pool\n{}\ndraining", pool.name())));
             records.extend(own.ends_affinity.then(|| format!("pool\n{}\ndrained", pool.name())));
             records.extend(own.maintenance.then(|| format!("pool\n{}\nmaintenance", pool.name())));
+            if own.pause_s > 0 {
+                records.push(format!("pool\n{}\npaused\n{}", pool.name(), own.pause_s));
+            }
             if pool.targets.is_empty() && !pool.awaits_agents && own.is_enabled() {
                 continue;
             }
@@ -159,6 +162,9 @@ impl Registry {
                 }
                 ["pool", name, "maintenance"] => {
                     pool_edits.entry(name).or_default().maintenance = Some(true);
+                }
+                ["pool", name, "paused", seconds] => {
+                    pool_edits.entry(name).or_default().pause_s = seconds.parse().ok();
                 }
                 ["pool", name, "drained"] => drained_pools.push(*name),
                 ["endpoint", name] => endpoints.extend(PoolName::endpoint(name)),

@@ -21,6 +21,10 @@ impl FileState {
         Self { rejection: None, saved, compared: None }
     }
 
+    pub(crate) fn saved(&self) -> Arc<Config> {
+        Arc::clone(&self.saved)
+    }
+
     /// A reload was rejected with these problems.
     pub(crate) fn reject(&mut self, problems: &[String]) {
         let first = problems.first().and_then(|problem| problem.lines().next()).unwrap_or_default();

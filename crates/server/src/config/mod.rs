@@ -15,4 +15,5 @@ pub(crate) mod revisions;
 pub(crate) mod rollback;
 pub(crate) mod save;
 pub(crate) mod served_files;
+pub(crate) mod warnings;
 pub(crate) mod watch;

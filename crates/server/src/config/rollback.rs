@@ -80,7 +80,7 @@ async fn roll_back_at(balancer: Arc<Balancer>, mut deadline: Instant) {
         let before =
             balancer.revisions().unconfirmed.as_ref().map(|waiting| Config::clone(&waiting.before));
         let Some(before) = before else { return };
-        let applied = balancer.apply(before).await;
+        let applied = balancer.roll_back(before).await;
         let report = |outcome: String| {
             balancer.registry.report_rejected(vec![outcome], Reason::NotConfirmed);
         };

@@ -16,6 +16,33 @@ pub fn certificate_folder(config: &Config, file: Option<&Path>) -> PathBuf {
     state_dirs(config, file).certificates(config)
 }
 
+/// The file for the deployed targets of a configuration in this file.
+pub(crate) fn deployments_file(config: &Config, file: Option<&Path>) -> Option<PathBuf> {
+    let folder = certificate_folder(config, file).with_file_name("deployments");
+    if config.state_dir.is_some() || provided().is_some() {
+        return Some(folder.join("pools.json"));
+    }
+
+    // All balancers of a user share the default folder, and are told apart by their files. The file
+    // itself may be a link that changes with each version.
+    let file = std::path::absolute(file?).ok()?;
+    let place = file.parent()?.canonicalize().ok()?.join(file.file_name()?);
+    let hash = evenkeel_balance::hash_bytes(place.as_os_str().as_encoded_bytes());
+    Some(folder.join(format!("{hash:016x}.json")))
+}
+
+/// Gives the folder of deployments to the user that the process is about to become. If this fails, the
+/// first deployment reports it.
+pub(crate) fn prepare_deployments_for(user: u32, config: &Config, file: Option<&Path>) {
+    let path = deployments_file(config, file);
+    if let Some(folder) = path.as_deref().and_then(Path::parent)
+        && config.admin.is_some()
+        && std::fs::create_dir_all(folder).is_ok()
+    {
+        let _ = transfer_storage(folder, user);
+    }
+}
+
 pub(crate) fn state_dirs(config: &Config, file: Option<&Path>) -> StateDirs {
     let variable =
         |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());

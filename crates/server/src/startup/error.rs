@@ -27,6 +27,9 @@ pub enum StartError {
     /// The cluster cannot be joined; says why, and what to do.
     #[error("cluster: {0}")]
     Cluster(#[source] evenkeel_cluster::JoinError),
+    /// The stored deployments cannot be read.
+    #[error(transparent)]
+    Deployments(evenkeel_deploy::StorageError),
     /// The pid file cannot be written.
     #[error("cannot write the pid file {}: {}", path.display(), with_advice(source))]
     PidFile {

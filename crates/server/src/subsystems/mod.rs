@@ -4,6 +4,7 @@ mod acme;
 mod admin;
 mod affinity_sync;
 mod cluster;
+mod deployments;
 mod discovery;
 mod docker;
 #[cfg(not(portable))]
@@ -78,13 +79,14 @@ pub(crate) async fn create(
     let acme = acme::Acme::load(balancer).await;
     // Like the certificates, it subscribes to the peer channel before any peer connects.
     let sharing = evenkeel_shared_limits::run(registry(), Arc::clone(&balancer.peers));
-    // These three learn the targets, so that the first client finds them.
+    let to_workers = router.clone();
+    let dialer = WorkerDialer::new(move |request| to_workers.send_dial_request(request));
+    // These four learn the targets, so that the first client finds them.
+    let deployer = deployments::restore(balancer, dialer.clone())?;
     let discovery = discovery::Discovery::start(balancer, with.preserved).await;
-    let cluster =
-        cluster::join(balancer, router.clone(), handover.is_some(), with.shutdown).await?;
+    let cluster = cluster::join(balancer, router, handover.is_some(), with.shutdown).await?;
     let takeover = takeover::begin(balancer, handover, workers.clone(), with.features).await?;
-    let dialer = WorkerDialer::new(move |request| router.send_dial_request(request));
-    let admin = admin::Admin::new(own(), with.admin);
+    let admin = admin::Admin::new(own(), Arc::clone(&deployer), with.admin);
     let api = admin.api();
     Ok(vec![
         Box::new(Capabilities),
@@ -112,6 +114,7 @@ pub(crate) async fn create(
         Box::new(takeover),
         // After the takeover, so that challenges reach this process.
         Box::new(acme),
+        finite_task("stored deployments", deployer.store_changes()),
         task("watchdog", watchdog::watch(own(), workers, manager, options.signals)),
         Box::new(admin),
         Box::new(telemetry::Telemetry::new(own(), api)),

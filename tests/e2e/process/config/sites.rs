@@ -29,8 +29,10 @@ fn start_with_files() -> (Evenkeel, TempDir) {
     dir.write("shop.toml", SITE);
 
     let include = dir.expand("include = ['{dir}/*.toml', '{dir}/a.toml']");
-    let config =
-        Config::http().top_level(include).route("path = '/own'", "name = 'own'\npool = 'app'");
+    let config = Config::http()
+        .target("127.0.0.1:9")
+        .top_level(include)
+        .route("path = '/own'", "name = 'own'\npool = 'app'");
     (start(config), dir)
 }
 

@@ -1,5 +1,7 @@
 //! Draining a pool, and its maintenance mode.
 
+pub(crate) mod deployments;
+
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -32,7 +34,7 @@ pub(crate) async fn edit(
     if edit == EditPool::default() {
         return Err(bad_input("the body changes nothing; set draining or maintenance"));
     }
-    let edit = PoolEdit { draining: edit.draining, maintenance: edit.maintenance };
+    let edit = PoolEdit { draining: edit.draining, maintenance: edit.maintenance, pause_s: None };
     let result = app
         .pool(&name)
         .and_then(|_| app.registry.edit_pool(&name, edit).map_err(ApiRejection::from));

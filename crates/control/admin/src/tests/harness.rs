@@ -95,6 +95,18 @@ impl FakeProcess {
 }
 
 impl ProcessControl for FakeProcess {
+    fn deployment(
+        &self,
+        _: &str,
+        _: crate::DeploymentCommand,
+    ) -> ControlFuture<'_, evenkeel_admin_api::Deployment> {
+        Box::pin(async { Err(ApiRejection::not_found("no deployment")) })
+    }
+
+    fn resume(&self, _: &str, _: Option<u32>) -> ControlFuture<'_, evenkeel_admin_api::Resumed> {
+        Box::pin(async { Ok(evenkeel_admin_api::Resumed { released: 0, probes: Vec::new() }) })
+    }
+
     fn reload(&self, how: ReloadMode) -> ControlFuture<'_, Plan> {
         Box::pin(async move {
             let text = self.state().file_text.clone();

@@ -40,7 +40,7 @@ fn description_matches_the_committed_file() {
 fn documented_and_served_operations_match() {
     let test_api = TestApi::new();
     let described = operations();
-    assert_eq!(described.len(), 63, "{described:?}");
+    assert_eq!(described.len(), 69, "{described:?}");
     for (method, path) in &described {
         let path =
             if path.ends_with("/events") { format!("{path}?follow=0") } else { path.clone() };

@@ -46,8 +46,11 @@ pub(crate) fn state(status: TargetStatus) -> api::TargetState {
 pub(crate) fn target(pool: &Pool, target: &Target, history: &TrafficHistory) -> api::Target {
     let totals = target.live.totals();
     let status = target.status();
-    let reason =
-        if target.is_in_maintenance() { Some(Reason::Maintenance) } else { status.reason() };
+    let reason = if target.is_in_maintenance() {
+        Some(Reason::Maintenance)
+    } else {
+        status.reason().or(target.is_staged().then_some(Reason::Staged))
+    };
     api::Target {
         pool: pool.name().to_string(),
         address: target.address.to_string(),
@@ -123,6 +126,8 @@ pub(crate) fn pool(pool: &Pool, history: &TrafficHistory) -> api::Pool {
         algorithm: config.algorithm_name().to_owned(),
         draining: pool.admin_state.draining,
         maintenance: pool.admin_state.maintenance,
+        paused: pool.admin_state.pause_s > 0,
+        deployed: pool.is_deployed,
         targets: pool.targets.iter().filter(|target| !target.emergency).count(),
         available: available(pool),
         standby: members().filter(|target| target.status().is_standby()).count(),
@@ -150,8 +155,9 @@ pub(crate) fn pool(pool: &Pool, history: &TrafficHistory) -> api::Pool {
 
 /// How many targets are available, without those that are failing.
 pub(crate) fn available(pool: &Pool) -> usize {
-    let failing =
-        pool.targets.iter().filter(|target| matches!(target.status(), TargetStatus::Failing(_)));
+    let failing = pool.targets.iter().filter(|target| {
+        !target.is_staged() && matches!(target.status(), TargetStatus::Failing(_))
+    });
     pool.available().saturating_sub(failing.count())
 }
 
@@ -394,6 +400,11 @@ pub(crate) fn event(event: &Event) -> api::Event {
             view.kind = api::EventKind::Discovery;
             view.pool = Some(pool.to_string());
             view.lines.extend(error.clone());
+        }
+        EventKind::Deployment { pool, what } => {
+            view.kind = api::EventKind::Deployment;
+            view.pool = Some(pool.to_string());
+            view.lines.push(what.clone());
         }
         EventKind::Keys { source, error } => {
             view.kind = api::EventKind::Keys;

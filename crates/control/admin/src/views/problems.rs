@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use evenkeel_admin_api::Severity::{Critical, Notice, Warning};
 use evenkeel_admin_api::{Problem, ProblemKind, Severity};
-use evenkeel_config::{Action, Config, DiscoverySource};
+use evenkeel_config::{Action, DiscoverySource};
 use evenkeel_state::{
     AutomaticCertificates, NodeDirectory, NodeState, Pool, RouterRole, Snapshot, Target,
-    TargetStatus, unix_time,
+    TargetStatus, unix_time, used_pools,
 };
 use evenkeel_telemetry::humanize;
 use evenkeel_types::{PoolName, Reason};
@@ -80,7 +80,12 @@ impl Problems {
             let message = format!("Pool {name} is {state}");
             return self.add(severity, ProblemKind::PoolUnavailable, Some(name), &message);
         }
-        let members = || pool.targets.iter().filter(|target| !target.emergency);
+        if pool.admin_state.pause_s > 0 {
+            let message = format!("Pool {name} is paused, and holds requests until `pool resume`");
+            return self.add(Warning, ProblemKind::PoolUnavailable, Some(name), &message);
+        }
+        let members =
+            || pool.targets.iter().filter(|target| !target.emergency && !target.is_staged());
         let unhealthy: Vec<&Target> =
             members().map(|target| &**target).filter(|one| convert::is_unhealthy(one)).collect();
         // A pool for any endpoint has no targets of its own.
@@ -307,47 +312,4 @@ pub(crate) fn missing_endpoints(snapshot: &Snapshot) -> BTreeSet<PoolName> {
         pool.endpoint_pool(endpoint.as_str()).ok().filter(|_| is_needed)
     });
     named.filter(|name| !snapshot.pools.contains_key(name)).collect()
-}
-
-/// The pools that clients depend on. Mirrors and the pools of a split with a share of 0 are not
-/// among them.
-fn used_pools(config: &Config) -> HashSet<&PoolName> {
-    let mut used = HashSet::new();
-    if config
-        .listeners
-        .iter()
-        .filter_map(|listener| listener.tunnel())
-        .any(|tunnel| tunnel.forwards)
-    {
-        // Clients of `forward` get the first pool that names their endpoint.
-        let mut endpoints = HashSet::new();
-        for pool in &config.pools {
-            if let Some(discover) = &pool.discover
-                && let DiscoverySource::Agents(endpoint) = &discover.discovery_source
-                && endpoints.insert(endpoint)
-            {
-                used.insert(&pool.name);
-            }
-        }
-    }
-    for listener in &config.listeners {
-        used.extend(listener.pool());
-        used.extend(listener.dns().into_iter().flat_map(|dns| &dns.names).map(|name| &name.pool));
-        for route in listener.routes() {
-            match &route.action {
-                Action::Split { shares, .. } => {
-                    used.extend(
-                        shares.iter().filter(|(_, share)| *share > 0).map(|(pool, _)| pool),
-                    );
-                }
-                action => used.extend(action.pools()),
-            }
-        }
-        let of_routes = listener.routes().iter().map(|route| &route.policies);
-        for policies in of_routes.chain(listener.http().map(|http| &http.policies)) {
-            used.extend(policies.subrequests.forward_auth.iter().map(|auth| &auth.pool));
-            used.extend(policies.subrequests.external.iter().map(|filter| &filter.pool));
-        }
-    }
-    used
 }

@@ -1,5 +1,8 @@
 //! The HTTP probe: one request over one connection, parsed by the same rules as real traffic.
 
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
 use evenkeel_config::HttpCheck;
 use evenkeel_http1::{
     ChunkDecoder, ChunkLimits, Framing, HeadLimits, HeadRules, HeaderScratch, Method,
@@ -18,6 +21,26 @@ const MAX_BODY_BYTES: usize = 64 << 10;
 /// The maximum size of chunk extensions.
 const MAX_CHUNK_EXT_BYTES: usize = 256;
 pub(crate) const PROBE_USER_AGENT: &str = concat!("evenkeel-probe/", env!("CARGO_PKG_VERSION"));
+
+/// How much of a response a [`Transcript`] keeps: the head, and the message of an error page.
+const MAX_TRANSCRIPT_BYTES: usize = 4 << 10;
+const ERROR_BODY_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The beginning of the response to a probe, to show why it failed.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Transcript(Arc<Mutex<Vec<u8>>>);
+
+impl Transcript {
+    pub(crate) fn take(&self) -> Vec<u8> {
+        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn append(&self, bytes: &[u8]) {
+        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let room = MAX_TRANSCRIPT_BYTES - kept.len();
+        kept.extend(bytes.iter().take(room));
+    }
+}
 
 /// The stream that a probe uses.
 pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin {}
@@ -73,8 +96,9 @@ pub(crate) async fn check_response(
     check: &HttpCheck,
     rules: ResponseRules,
     if_silent: Option<ResponseDefect>,
+    transcript: Option<Transcript>,
 ) -> Result<(), ProbeError> {
-    let mut response = ResponseReader { source, bytes: Vec::new(), defect: None };
+    let mut response = ResponseReader { source, bytes: Vec::new(), defect: None, transcript };
     let method = Method::from_bytes(check.method.as_bytes());
     let head = response.head(method, rules).await;
     let (status, framing) = head.map_err(|reason| {
@@ -88,6 +112,10 @@ pub(crate) async fn check_response(
         ProbeError::of_response(reason, defect)
     })?;
     if !check.status.iter().any(|(from, to)| (*from..=*to).contains(&status)) {
+        // The body, which often says why, may come in a later packet.
+        if response.transcript.is_some() && response.bytes.is_empty() && framing != Framing::None {
+            let _ = tokio::time::timeout(ERROR_BODY_TIMEOUT, response.read_more()).await;
+        }
         return Err(Reason::ProbeStatus.into());
     }
     let body = response.read(BodyMatcher::new(check), framing, rules).await;
@@ -177,12 +205,18 @@ struct ResponseReader<S> {
     bytes: Vec<u8>,
     /// Why the body was rejected.
     defect: Option<ResponseDefect>,
+    transcript: Option<Transcript>,
 }
 
 impl<S: ResponseBody> ResponseReader<S> {
     /// Reads more. Returns whether anything arrived.
     async fn read_more(&mut self) -> Result<bool, Reason> {
-        Ok(self.source.read(&mut self.bytes).await? > 0)
+        let known = self.bytes.len();
+        let length = self.source.read(&mut self.bytes).await?;
+        if let Some(transcript) = &self.transcript {
+            transcript.append(&self.bytes[known..]);
+        }
+        Ok(length > 0)
     }
 
     /// Returns the status and body framing of the final response.

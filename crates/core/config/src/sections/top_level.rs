@@ -72,9 +72,9 @@ section! {
     /// A file that contains the process id while the process runs. A relative path starts at the
     /// working directory.
     pub pid_file: Option<PathBuf> = text("a file name", MAX_PATH_BYTES).privileged();
-    /// A folder for what should survive a restart: automatic certificates, and the last known
-    /// targets of pools with `discover`. Without this key, the folder that systemd provides
-    /// (`StateDirectory=`). If there is none, no targets are stored, and certificates go to a
+    /// A folder for what should survive a restart: automatic certificates, deployments, and the last
+    /// known targets of pools with `discover`. Without this key, the folder that systemd provides
+    /// (`StateDirectory=`). If there is none, no discovered targets are stored, and the rest goes to a
     /// [default folder](../guides/automatic-https.md#storage).
     pub state_dir: Option<PathBuf> = text("a folder such as \"/var/lib/evenkeel\"", MAX_PATH_BYTES).privileged();
     pub admin: Option<Admin> = one().privileged(),

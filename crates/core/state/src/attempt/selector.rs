@@ -30,6 +30,9 @@ pub struct TargetSelector {
     /// Why the last attempt failed. The client gets this reason rather than "no target left".
     last_failure: Option<Reason>,
     queued: Duration,
+    /// The time that a pause of the pool has allowed it in the queue. It still applies afterwards,
+    /// when all held requests compete for the targets.
+    pause_s: u16,
     bound_target: Option<TargetId>,
     affinity_addr: Option<IpAddr>,
     /// The target whose failed attempt the next lease retries.
@@ -53,6 +56,7 @@ impl TargetSelector {
             tried: TriedTargets::default(),
             last_failure: None,
             queued: Duration::ZERO,
+            pause_s: 0,
             bound_target: None,
             affinity_addr: client.ip(),
             repeats: None,
@@ -284,8 +288,17 @@ impl TargetSelector {
         let context = self.selection_context(worker, begun);
         let min_timeout =
             if self.pool.awaits_agents { AGENT_RECONNECT_TIMEOUT } else { Duration::ZERO };
-        let timeout =
-            self.pool.config.limits.queue_timeout.max(min_timeout).saturating_sub(self.queued);
+
+        let admin_state = self.pool.admin_state;
+        self.pause_s = self.pause_s.max(admin_state.pause_s);
+        let pause = Duration::from_secs(self.pause_s.into());
+        let (limit, if_late) = if admin_state.holds_requests() {
+            (pause, Reason::Paused)
+        } else {
+            (self.pool.config.limits.queue_timeout.max(min_timeout) + pause, Reason::QueueTimeout)
+        };
+
+        let timeout = limit.saturating_sub(self.queued);
         let mut next = pin!(entry.next(&context, &self.tried));
         let mut sleep = pin!(sleep(timeout));
         let waited = poll_fn(|cx| {
@@ -297,7 +310,7 @@ impl TargetSelector {
             if gone(cx).is_ready() {
                 return Poll::Ready(Ok(WaitOutcome::ClientGone));
             }
-            sleep.as_mut().poll(cx).map(|()| Err(Reason::QueueTimeout))
+            sleep.as_mut().poll(cx).map(|()| Err(if_late))
         })
         .await;
         self.queued += begun.elapsed();

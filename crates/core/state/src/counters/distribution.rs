@@ -97,6 +97,12 @@ impl Distribution {
         found.map_or(0, |(bucket, _)| lower_limit_us(bucket))
     }
 
+    /// How many latencies do not exceed this one, at the precision of a bucket.
+    pub fn count_up_to(&self, us: u64) -> u64 {
+        let within = self.buckets().take_while(|(bucket, _)| *bucket <= bucket_of(us));
+        within.map(|(_, count)| count).sum()
+    }
+
     fn buckets(&self) -> impl Iterator<Item = (usize, u64)> {
         self.groups.iter().flat_map(|(number, counts)| (number * STEPS..).zip(*counts))
     }

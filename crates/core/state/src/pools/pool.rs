@@ -57,12 +57,19 @@ pub struct PoolAdminState {
     pub maintenance: bool,
     /// The drain is complete, so not even clients with affinity are served.
     pub ends_affinity: bool,
+    /// The pool is paused, and each request may wait this long for it to resume; 0 if it is not.
+    pub pause_s: u16,
 }
 
 impl PoolAdminState {
     /// Whether the pool takes new clients.
     pub fn is_enabled(self) -> bool {
-        self == Self::default()
+        !self.draining && !self.maintenance && !self.ends_affinity
+    }
+
+    /// Whether new work waits in the queue, whatever the targets could take.
+    pub(crate) fn holds_requests(self) -> bool {
+        self.pause_s > 0 && !self.maintenance
     }
 
     /// The admin state that it imposes on the pool's targets.
@@ -82,6 +89,15 @@ pub struct PoolEdit {
     pub draining: Option<bool>,
     /// See [`PoolAdminState::maintenance`].
     pub maintenance: Option<bool>,
+    /// See [`PoolAdminState::pause_s`].
+    pub pause_s: Option<u16>,
+}
+
+/// The staged targets of a pool, while they get a share of its new clients.
+#[derive(Debug)]
+pub(crate) struct Canary {
+    pub(crate) table: Table,
+    pub(crate) percent: u8,
 }
 
 /// A pool. Never changes within a snapshot.
@@ -95,6 +111,8 @@ pub struct Pool {
     pub admin_state: PoolAdminState,
     /// The part that was set for this pool itself.
     pub(crate) own_admin_state: PoolAdminState,
+    /// Whether the targets in `config` are those of a deployment.
+    pub is_deployed: bool,
     /// Every member in the order of the configuration; the emergency target, if any, comes last.
     pub targets: Vec<Arc<Target>>,
     /// The same members in the same order, reduced to what every request needs.
@@ -113,6 +131,7 @@ pub struct Pool {
     pub reads_requests: bool,
     /// For clients that are known by a header.
     pub(crate) header_hash_table: Option<Table>,
+    pub(crate) canary: Option<Box<Canary>>,
     /// Increases each time the pool is built.
     pub(crate) version: u64,
     /// Requests that find no target should wait: the last agent has just disconnected and should be
@@ -128,7 +147,7 @@ pub struct Pool {
     pub closes_on_down: bool,
     /// The number of consecutive failures from which they are reported to the control plane.
     pub(crate) streak_limit: u32,
-    /// Whether leases are limited over all targets; see [`Pool::limit`].
+    /// Whether leases are limited over all targets, by [`Pool::limit`] or a pause.
     pub(crate) is_limited: bool,
     /// Whether anything depends on response latency.
     pub(crate) tracks_latency: bool,
@@ -219,8 +238,11 @@ impl FailOpen {
         if !config.fail_open {
             return Self::Never;
         }
-        let members =
-            || targets.iter().filter(|target| target.weight.as_u16() > 0 && !target.emergency);
+        let members = || {
+            targets.iter().filter(|target| {
+                target.weight.as_u16() > 0 && !target.emergency && !target.is_staged()
+            })
+        };
         let serving = || members().filter(|target| target.tier(Self::Last) == Some(0));
         let Some(priority) = serving().map(|target| target.priority).min() else {
             return Self::Last;
@@ -244,7 +266,7 @@ impl Target {
     /// Which tier of its pool it is in; `None`: it may not be chosen.
     pub(crate) fn tier(&self, fail_open: FailOpen) -> Option<usize> {
         match self.status() {
-            _ if self.is_held_back => None,
+            _ if self.is_held_back || self.is_staged() => None,
             TargetStatus::Available | TargetStatus::Unknown | TargetStatus::Failing(_)
                 if self.has_no_address() =>
             {
@@ -349,7 +371,10 @@ impl Pool {
         let members = self.targets.iter().enumerate();
         members
             .filter(move |(_, target)| {
-                !target.emergency && !target.is_held_back && may_serve(target)
+                !target.emergency
+                    && !target.is_held_back
+                    && !target.is_staged()
+                    && may_serve(target)
             })
             .map(|(index, _)| TargetIndex(index as u32))
     }

@@ -110,6 +110,8 @@ pub enum TargetOrigin {
     Config,
     /// The pool's discovery source.
     Discovery,
+    /// A deployment in progress.
+    Staged,
     /// It is no longer listed anywhere.
     Delisted,
 }
@@ -162,7 +164,8 @@ pub struct Target {
     pub(crate) is_proved: bool,
     /// Its pool's probes check the replication role.
     pub(crate) needs_role: bool,
-    /// It gets no traffic, because its pool uses another target as the primary.
+    /// It gets no traffic, because its pool uses another target as the primary, or it is staged and
+    /// no canary.
     pub is_held_back: bool,
     /// Clients with affinity go elsewhere too: its drain is complete, or it is an unneeded backup.
     pub(crate) ends_affinity: bool,
@@ -181,6 +184,11 @@ impl Target {
     /// socket or an unresolved name.
     pub fn resolved(&self) -> &[SocketAddr] {
         self.destination.addresses()
+    }
+
+    /// Whether it belongs to a deployment that has yet to switch.
+    pub fn is_staged(&self) -> bool {
+        self.listing == TargetOrigin::Staged
     }
 
     /// Whether it is a name without addresses.

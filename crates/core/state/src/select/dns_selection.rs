@@ -189,6 +189,7 @@ impl DnsPools {
     ) -> Option<impl Iterator<Item = SocketAddr>> {
         let failed = self.pools[name].targets.iter().filter(|target| {
             matches!(target.status(), TargetStatus::Down(_) | TargetStatus::Open(_))
+                && !target.is_staged()
                 && target.weight != Weight::ZERO
         });
         let seen = |target: &Arc<Target>| target.live.last_available.load(Relaxed);

@@ -11,10 +11,9 @@ use evenkeel_balance::{
 };
 use evenkeel_config::AffinitySource;
 use evenkeel_http1::Fields;
-use evenkeel_types::{ClientAddr, TargetId, Weight, WorkerId};
+use evenkeel_types::{ClientAddr, SplitMix64, TargetId, Weight, WorkerId};
 
-use crate::pools::pool::Pool;
-use crate::pools::pool::TargetSlot;
+use crate::pools::pool::{Canary, Pool, TargetSlot};
 use crate::pools::target::{Target, TargetStatus};
 
 /// The inputs to target selection.
@@ -322,6 +321,12 @@ impl Pool {
         let table = self.header_hash_table.as_ref()?;
         let pick_context =
             PickContext { sequence: 0, hash: hash_ip(number), random: context.random };
+        if let Some(canary) = &self.canary
+            && let Some(slot) = self.select_canary::<TAKES>(canary, pick_context, context, tried)
+        {
+            return Some(slot);
+        }
+
         let slot = pick(
             table,
             &PoolLoads { pool: self, tried, now: context.now, is_upgrade: context.is_upgrade },
@@ -364,6 +369,12 @@ impl Pool {
         tried: &TriedTargets,
     ) -> Result<TargetIndex, SelectError> {
         let pick_context = self.pick_context::<TAKES>(context, tried);
+        if let Some(canary) = &self.canary
+            && let Some(slot) = self.select_canary::<TAKES>(canary, pick_context, context, tried)
+        {
+            return Ok(slot);
+        }
+
         for (index, tier) in self.tiers.iter().enumerate() {
             if tier.is_empty() {
                 continue;
@@ -384,6 +395,28 @@ impl Pool {
             }
         }
         Err(if self.awaits_agents { SelectError::Saturated } else { SelectError::NoTarget })
+    }
+
+    /// A staged target, if the client falls into the canary's share. Retries go to the old targets.
+    #[cold]
+    fn select_canary<const TAKES: bool>(
+        &self,
+        canary: &Canary,
+        pick_context: PickContext,
+        context: &SelectionContext,
+        tried: &TriedTargets,
+    ) -> Option<TargetIndex> {
+        // Where a hash keeps a client on one target, it also keeps it on one version. The bits are
+        // mixed, because the algorithm uses them too.
+        let key = if pick_context.hash == 0 { context.random } else { pick_context.hash };
+        if !tried.is_empty() || SplitMix64::new(key).below(100) >= u64::from(canary.percent) {
+            return None;
+        }
+
+        let loads =
+            PoolLoads { pool: self, tried, now: context.now, is_upgrade: context.is_upgrade };
+        let slot = pick(&canary.table, &loads, pick_context)?;
+        self.try_reserve::<TAKES>(slot).then_some(slot)
     }
 
     /// Whether this tier has an untried target, which must then be at its limit. Half-open targets
@@ -446,7 +479,8 @@ impl Pool {
                 self.live.shared.has_room(limited.load(Relaxed), max)
             }
         };
-        !self.is_limited || self.limit().is_none_or(is_below)
+        !self.is_limited
+            || (!self.admin_state.holds_requests() && self.limit().is_none_or(is_below))
     }
 
     pub(crate) fn release_pool_permit(&self) {

@@ -2,4 +2,5 @@
 
 pub(crate) mod route_filters;
 pub(crate) mod route_plan;
+pub(crate) mod used_pools;
 pub(crate) mod view;

@@ -20,6 +20,7 @@ use crate::access::jwt::KeySet;
 use crate::certificates::{CertificateStore, ListenerCertificates};
 use crate::counters::ListenerCounters;
 use crate::pools::affinity_table::AffinityTables;
+use crate::pools::deployed::{DeployedPools, substitute};
 use crate::pools::pool::Pool;
 use crate::select::dns_selection::DnsPools;
 use crate::snapshot::route_filters::{ExportedRateLimit, RouteFilters};
@@ -31,10 +32,12 @@ use crate::stats::route_stats::RouteStats;
 pub struct Snapshot {
     /// Increases with each swap.
     pub generation: u64,
-    /// The configuration behind it, runtime changes and contributions included.
+    /// The configuration behind it, runtime changes, deployments and contributions included.
     pub config: Arc<Config>,
-    /// The same without contributions: what is printed, edited and kept as a revision.
+    /// The same without the last two: what is printed, edited and kept as a revision.
     pub base: Arc<Config>,
+    /// The targets that deployments have put in place of those in `base`.
+    pub deployed: Arc<DeployedPools>,
     /// The contributed objects that are rejected.
     pub rejected: Arc<[Rejection]>,
     /// All listeners.
@@ -54,6 +57,13 @@ impl Snapshot {
     /// content of the certificate files in use, which the new one keeps for files that are broken.
     pub fn running_config(&self) -> Arc<Config> {
         Arc::new(self.certificates.with_files(&self.base))
+    }
+
+    /// A base configuration with the deployed targets that it would keep.
+    pub fn with_deployed(&self, base: &Config) -> Config {
+        let mut config = base.clone();
+        substitute(&self.deployed, &mut config);
+        config
     }
 
     /// All pools, including the removed ones that still have work.
@@ -81,6 +91,7 @@ impl Snapshot {
         Self {
             generation: 0,
             base: Arc::clone(&config),
+            deployed: Arc::default(),
             rejected: Arc::default(),
             config,
             listeners: HashMap::new(),

@@ -294,7 +294,7 @@ mod tests {
     #[test]
     fn maintenance_covers_new_endpoints_and_outlasts_agents() {
         let set = |state: &mut RoutingState, pool, is_on| {
-            let edit = crate::PoolEdit { draining: None, maintenance: Some(is_on) };
+            let edit = crate::PoolEdit { draining: None, maintenance: Some(is_on), pause_s: None };
             state.handle(Command::EditPool { pool, edit }, ChangeOrigin::Operator, SECOND).unwrap();
         };
         let mut state = store(ALL);

@@ -115,6 +115,8 @@ impl RoutingState {
             built: None,
             discovered: DiscoveredTargets::default(),
             primary: PrimarySelection::default(),
+            canary_percent: 0,
+            is_deployed: false,
             vacancy: Vacancy::No,
             needs_refresh: false,
             is_removed: false,

@@ -18,7 +18,7 @@ use evenkeel_types::{AgentId, Destination, DialAddr, IdMap, PoolName, Reason, Ta
 
 use super::agents::{Vacancy, headroom_of, uses_headroom};
 use super::{CompiledListener, PoolState, RoutingState, TargetState};
-use crate::pools::pool::{FailOpen, Pool, PoolAdminState, TIERS, TargetSlot};
+use crate::pools::pool::{Canary, FailOpen, Pool, PoolAdminState, TIERS, TargetSlot};
 use crate::pools::target::{StaleAddresses, Target, TargetOrigin, TargetStatus};
 use crate::select::dns_selection::DnsPools;
 use crate::select::split::PoolSplit;
@@ -53,24 +53,18 @@ impl RoutingState {
         let mut removed_pools = HashMap::new();
         let admin_states = self.pool_admin_states();
         for (name, state) in &mut self.pools {
+            let is_deployed = self.deployments.current.contains_key(name);
+            state.needs_refresh |=
+                std::mem::replace(&mut state.is_deployed, is_deployed) != is_deployed;
             let built = match (state.built.take(), std::mem::take(&mut state.needs_refresh)) {
                 (Some(built), false) => built,
-                // Keep the version, so that queued requests keep their position: a new version
-                // would wake them all.
-                (Some(built), true) => Arc::new(build_pool(
-                    state,
-                    admin_states.effective(name),
-                    location,
-                    &self.headroom,
-                    built.version,
-                )),
-                (None, _) => Arc::new(build_pool(
-                    state,
-                    admin_states.effective(name),
-                    location,
-                    &self.headroom,
-                    generation,
-                )),
+                (before, _) => {
+                    // A refresh keeps the version, so that queued requests keep their position: a new
+                    // version would wake them all.
+                    let version = before.map_or(generation, |built| built.version);
+                    let admin_state = admin_states.effective(name);
+                    Arc::new(build_pool(state, admin_state, location, &self.headroom, version))
+                }
             };
             state.built = Some(Arc::clone(&built));
             let list = if state.is_removed { &mut removed_pools } else { &mut pools };
@@ -109,6 +103,7 @@ impl RoutingState {
             generation,
             config: Arc::clone(&self.config),
             base: Arc::clone(&self.base),
+            deployed: Arc::clone(&self.deployments.current),
             rejected: Arc::clone(&self.contributed.rejected),
             listeners,
             pools,
@@ -218,6 +213,67 @@ fn build_pool(
     headroom: &HashMap<AgentId, u8>,
     version: u64,
 ) -> Pool {
+    let mut targets = build_targets(state, location);
+    let several_primaries = state.primary.select(&state.config, &mut targets);
+    state.fail_back(&mut targets);
+    // After the selection, so that the pool returns to service with the same primary.
+    for target in targets.iter_mut().filter_map(Arc::get_mut) {
+        target.pool_admin_state = admin_state.for_targets();
+        target.ends_affinity |= admin_state.ends_affinity;
+    }
+    let weights = weights_of(state, &targets, uses_headroom(&state.config).then_some(headroom));
+    let fail_open = FailOpen::of(&state.config, &targets);
+    let tenths: Vec<u8> = targets.iter().map(|target| state.slow_start.tenths(target.id)).collect();
+    let tiers = build_tiers(&state.config, fail_open, &targets, &weights, &tenths);
+    let is_about_to_serve = tiers.iter().all(Table::is_empty)
+        && targets
+            .iter()
+            .any(|target| target.awaits_probe() && target.status() == TargetStatus::Unknown);
+    let by = state.config.affinity.as_ref().map(|affinity| &affinity.by);
+    let header_hash_table = matches!(by, Some(AffinitySource::Header(_))).then(|| {
+        let weights = weights_of(state, &targets, None);
+        let candidates = candidates(&targets, &weights, |target| target.tier(fail_open) == Some(0));
+        build(Algorithm::Rendezvous, &candidates)
+    });
+    let canary = build_canary(state, &targets);
+    let slots = (0..).map(TargetIndex).zip(&targets).map(|(slot, target)| (target.id, slot));
+    Pool {
+        number: state.number,
+        config: Arc::clone(&state.config),
+        admin_state,
+        is_deployed: state.is_deployed,
+        own_admin_state: state.admin_state,
+        slots: if state.config.affinity.is_some() { slots.collect() } else { IdMap::default() },
+        target_slots: targets.iter().map(|target| TargetSlot::of(target)).collect(),
+        weights: weights.into(),
+        targets,
+        live: Arc::clone(&state.live),
+        clients: state.clients.clone(),
+        cookies: state.cookies.clone(),
+        reads_requests: !matches!(by, None | Some(AffinitySource::ClientIp)),
+        header_hash_table,
+        canary,
+        version,
+        awaits_agents: admin_state.is_enabled()
+            && (is_about_to_serve || matches!(state.vacancy, Vacancy::Awaiting(_))),
+        tiers,
+        fail_open,
+        several_primaries,
+        closes_on_down: (state.config.health.as_ref())
+            .is_some_and(|health| health.close_on_down || health.close_on_failback),
+        streak_limit: streak_limit(&state.config),
+        is_limited: state.config.has_limit() || admin_state.holds_requests(),
+        tracks_latency: state.config.chooses_by_latency()
+            || state.config.breaker.is_some()
+            || state.config.uses_latency(),
+    }
+}
+
+/// The members of a pool, and then its emergency target.
+fn build_targets(
+    state: &PoolState,
+    location: impl Fn(&TargetAddr) -> TargetLocation,
+) -> Vec<Arc<Target>> {
     let listed = state.discovered.merged_with(&state.config);
     let mut targets: Vec<Arc<Target>> = Vec::with_capacity(listed.len() + 1);
     for (config, listing) in listed {
@@ -248,56 +304,22 @@ fn build_pool(
             None,
         )));
     }
-    let several_primaries = state.primary.select(&state.config, &mut targets);
-    state.fail_back(&mut targets);
-    // After the selection, so that the pool returns to service with the same primary.
-    for target in targets.iter_mut().filter_map(Arc::get_mut) {
-        target.pool_admin_state = admin_state.for_targets();
-        target.ends_affinity |= admin_state.ends_affinity;
+    targets
+}
+
+fn build_canary(state: &PoolState, targets: &[Arc<Target>]) -> Option<Box<Canary>> {
+    if state.canary_percent == 0 {
+        return None;
     }
-    let weights = weights_of(state, &targets, uses_headroom(&state.config).then_some(headroom));
-    let fail_open = FailOpen::of(&state.config, &targets);
-    let tenths: Vec<u8> = targets.iter().map(|target| state.slow_start.tenths(target.id)).collect();
-    let tiers = build_tiers(&state.config, fail_open, &targets, &weights, &tenths);
-    let is_about_to_serve = tiers.iter().all(Table::is_empty)
-        && targets
-            .iter()
-            .any(|target| target.awaits_probe() && target.status() == TargetStatus::Unknown);
-    let by = state.config.affinity.as_ref().map(|affinity| &affinity.by);
-    let header_hash_table = matches!(by, Some(AffinitySource::Header(_))).then(|| {
-        let weights = weights_of(state, &targets, None);
-        let candidates = candidates(&targets, &weights, |target| target.tier(fail_open) == Some(0));
-        build(Algorithm::Rendezvous, &candidates)
-    });
-    let slots = (0..).map(TargetIndex).zip(&targets).map(|(slot, target)| (target.id, slot));
-    Pool {
-        number: state.number,
-        config: Arc::clone(&state.config),
-        admin_state,
-        own_admin_state: state.admin_state,
-        slots: if state.config.affinity.is_some() { slots.collect() } else { IdMap::default() },
-        target_slots: targets.iter().map(|target| TargetSlot::of(target)).collect(),
-        weights: weights.into(),
-        targets,
-        live: Arc::clone(&state.live),
-        clients: state.clients.clone(),
-        cookies: state.cookies.clone(),
-        reads_requests: !matches!(by, None | Some(AffinitySource::ClientIp)),
-        header_hash_table,
-        version,
-        awaits_agents: admin_state.is_enabled()
-            && (is_about_to_serve || matches!(state.vacancy, Vacancy::Awaiting(_))),
-        tiers,
-        fail_open,
-        several_primaries,
-        closes_on_down: (state.config.health.as_ref())
-            .is_some_and(|health| health.close_on_down || health.close_on_failback),
-        streak_limit: streak_limit(&state.config),
-        is_limited: state.config.has_limit(),
-        tracks_latency: state.config.chooses_by_latency()
-            || state.config.breaker.is_some()
-            || state.config.uses_latency(),
-    }
+
+    let serves = |target: &Target| {
+        target.is_staged()
+            && target.serves_remembered()
+            && target.status() != TargetStatus::Draining
+    };
+    let candidates = candidates(targets, &weights_of(state, targets, None), serves);
+    let table = build(state.config.algorithm, &candidates);
+    Some(Box::new(Canary { table, percent: state.canary_percent }))
 }
 
 /// The weights of targets, as slow start reduces them, and `headroom` if that counts.
@@ -382,7 +404,7 @@ fn build_target(
             .health
             .as_ref()
             .is_some_and(|health| health.role() != ReplicationRole::Any),
-        is_held_back: false,
+        is_held_back: listing == Some(TargetOrigin::Staged) && pool.canary_percent == 0,
         ends_affinity: member.ends_affinity,
         times_down: member.live.down_signal.counted(),
         health,

@@ -54,8 +54,9 @@ impl RoutingState {
     fn merge(&mut self, mut loaded: Vec<Arc<TlsFiles>>) -> Config {
         let now = unix_time();
         let contributed = &mut self.contributed;
-        let Merged { config, certificates, tls_files, mut rejected } =
+        let Merged { mut config, certificates, tls_files, mut rejected } =
             contributed.sources.merge(&self.base);
+        self.deployments.apply(&self.base, &mut config);
         loaded.extend(tls_files);
         let certificates =
             contributed.certificates.check(certificates, &config, &mut rejected, now);

@@ -12,7 +12,10 @@ impl PoolState {
     /// a backup keeps the work that it gets while the others are full.
     pub(super) fn fail_back(&mut self, targets: &mut [Arc<Target>]) {
         let serving = targets.iter().filter(|target| {
-            target.status() == TargetStatus::Available && !target.emergency && !target.is_held_back
+            target.status() == TargetStatus::Available
+                && !target.emergency
+                && !target.is_held_back
+                && !target.is_staged()
         });
         let best = serving.map(|target| target.priority).min();
         let before = std::mem::replace(&mut self.serving_priority, best);

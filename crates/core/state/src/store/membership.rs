@@ -1,5 +1,5 @@
-//! The membership of a pool: configured targets, discovered targets, and delisted targets that are
-//! still draining.
+//! The membership of a pool: configured, discovered and staged targets, and delisted targets that
+//! are still draining.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -18,11 +18,13 @@ const FIRST_DRAIN_CHECK_DELAY: Duration = Duration::from_millis(50);
 /// The pause doubles each time, up to this: some connections last for days.
 const MAX_DRAIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The targets from a pool's discovery source.
+/// The targets that a pool has beside the configured ones.
 #[derive(Debug, Default)]
 pub(super) struct DiscoveredTargets {
     /// The last list that was applied.
     pub(super) listed: Vec<Target>,
+    /// The new targets of a deployment in progress.
+    pub(super) staged: Vec<Target>,
     /// No longer listed or configured, but possibly still serving requests.
     leaving: Vec<Target>,
     /// When to check those again, and the current interval.
@@ -35,15 +37,26 @@ impl DiscoveredTargets {
     pub(super) fn merged_with<'t>(&'t self, config: &'t Pool) -> Vec<(&'t Target, TargetOrigin)> {
         let mut all: Vec<_> =
             config.targets.iter().map(|target| (target, TargetOrigin::Config)).collect();
-        if !self.listed.is_empty() || !self.leaving.is_empty() {
+        if !self.listed.is_empty() || !self.staged.is_empty() || !self.leaving.is_empty() {
             let mut seen: HashSet<&TargetAddr> =
                 all.iter().map(|(target, _)| &target.address).collect();
             seen.extend(&config.emergency);
             let listed = self.listed.iter().map(|target| (target, TargetOrigin::Discovery));
             let leaving = self.leaving.iter().map(|target| (target, TargetOrigin::Delisted));
-            all.extend(listed.chain(leaving).filter(|(target, _)| seen.insert(&target.address)));
+            let staged = self.staged.iter().map(|target| (target, TargetOrigin::Staged));
+            let others = listed.chain(staged).chain(leaving);
+            all.extend(others.filter(|(target, _)| seen.insert(&target.address)));
         }
         all
+    }
+
+    /// Lets targets finish their work, unless they are among `staying` or staged.
+    pub(super) fn delist(&mut self, targets: Vec<Target>, staying: &[Target], now: Duration) {
+        let staying: HashSet<_> =
+            staying.iter().chain(&self.staged).map(|target| &target.address).collect();
+        self.leaving.extend(targets);
+        self.leaving.retain(|target| !staying.contains(&target.address));
+        self.next_check = (now + FIRST_DRAIN_CHECK_DELAY, FIRST_DRAIN_CHECK_DELAY);
     }
 
     pub(super) fn lists(&self, address: &TargetAddr) -> bool {
@@ -135,7 +148,7 @@ impl RoutingState {
     }
 
     /// Brings a pool's members in line with what is listed now.
-    fn sync_members(&mut self, state: &mut PoolState, now: Duration) {
+    pub(super) fn sync_members(&mut self, state: &mut PoolState, now: Duration) {
         let config = Arc::clone(&state.config);
         self.apply_members(state, &config, now);
         state.set_member_tls(&config, false);
@@ -173,7 +186,7 @@ impl PoolState {
             self.members.insert(address.clone(), member);
             before.push(Target::new(address));
         }
-        let DiscoveredTargets { listed, leaving, next_check } = &mut self.discovered;
+        let DiscoveredTargets { listed, leaving, next_check, .. } = &mut self.discovered;
         let staying: HashSet<_> =
             next.targets.iter().chain(&*listed).map(|target| &target.address).collect();
         leaving.retain(|target| !staying.contains(&target.address));

@@ -7,7 +7,7 @@ use evenkeel_types::{PoolName, TargetAddr};
 use super::{RegistryError, RoutingState};
 use crate::pools::pool::{PoolAdminState, PoolEdit};
 
-/// The pools that are draining or in maintenance.
+/// The pools that are draining, paused or in maintenance.
 pub(super) struct PoolAdminStates(Vec<(PoolName, PoolAdminState)>);
 
 impl PoolAdminStates {
@@ -17,6 +17,7 @@ impl PoolAdminStates {
         for (_, state) in self.0.iter().filter(|(name, _)| covers(name, pool)) {
             combined.draining |= state.draining;
             combined.maintenance |= state.maintenance;
+            combined.pause_s = combined.pause_s.max(state.pause_s);
             combined.ends_affinity |= state.ends_affinity;
         }
         combined
@@ -25,7 +26,8 @@ impl PoolAdminStates {
 
 impl RoutingState {
     pub(super) fn pool_admin_states(&self) -> PoolAdminStates {
-        let set = self.pools.iter().filter(|(_, state)| !state.admin_state.is_enabled());
+        let set =
+            self.pools.iter().filter(|(_, state)| state.admin_state != PoolAdminState::default());
         PoolAdminStates(set.map(|(name, state)| (name.clone(), state.admin_state)).collect())
     }
 
@@ -61,6 +63,7 @@ impl RoutingState {
         state.admin_state = PoolAdminState {
             draining: edit.draining.unwrap_or(state.admin_state.draining),
             maintenance: edit.maintenance.unwrap_or(state.admin_state.maintenance),
+            pause_s: edit.pause_s.unwrap_or(state.admin_state.pause_s),
             ends_affinity: state.admin_state.ends_affinity && edit.draining != Some(false),
         };
         let edited = state.config.name.clone();

@@ -69,6 +69,7 @@ impl PrimarySelection {
     fn is_candidate(&self, target: &Target) -> bool {
         use TargetStatus::{Disabled, Down, Draining, Leaving};
         !matches!(target.status(), Disabled | Down(_) | Draining | Leaving)
+            && !target.is_staged()
             && !target.emergency
             && !target.has_no_address()
             && self.failed_probes.get(&target.id) != Some(&Reason::ProbeWrongRole)
@@ -79,6 +80,7 @@ impl PrimarySelection {
     fn is_primary(&self, target: &Target) -> bool {
         use TargetStatus::{Disabled, Leaving, Unresolved};
         !matches!(target.status(), Disabled | Leaving | Unresolved)
+            && !target.is_staged()
             && !target.emergency
             && !matches!(target.health, HealthState::Unknown | HealthState::Down { .. })
             && !self.failed_probes.contains_key(&target.id)

@@ -1,5 +1,6 @@
 //! Records of the last results from name servers, discovery sources and the issuers of tokens. They
-//! stay in use until these respond to the new process.
+//! stay in use until these respond to the new process. Deployed targets are among the records
+//! too, since their names must be resolved before the new process serves.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,12 +8,15 @@ use std::sync::Arc;
 use evenkeel_config::{DiscoverySource, JwksLocation, Pool, targets_of_json, targets_to_json};
 use evenkeel_types::{PoolName, TargetAddr};
 
+use crate::pools::deployed::{DeployedPools, DeployedTargets};
 use crate::registry::Registry;
 
 /// Followed by a host name and its addresses.
 const ADDRESSES: &str = "addresses";
 /// Followed by the pool, its source, and the targets in JSON.
 const DISCOVERED: &str = "discovered";
+/// Followed by the pool, and its configured and deployed targets in JSON.
+const DEPLOYED: &str = "deployed";
 /// Followed by the URL, and the key set in JSON.
 const KEYS: &str = "keys";
 
@@ -36,6 +40,11 @@ impl Registry {
                 }
             }
         }
+        for (pool, deployed) in &*snapshot.deployed {
+            let configured = targets_to_json(&deployed.configured, &[]);
+            let targets = targets_to_json(&deployed.targets, &[]);
+            records.insert(format!("{DEPLOYED}\n{pool}\n{configured}\n{targets}"));
+        }
         for set in &snapshot.key_sets {
             if let (JwksLocation::Url(endpoint), Some(keys)) = (&set.source.location, set.keys())
                 && let Some(Ok(json)) = keys.json().map(str::from_utf8)
@@ -50,6 +59,7 @@ impl Registry {
     /// from another source than they have here.
     pub fn inherit_lookups(&self, records: &[String]) -> Vec<PoolName> {
         let mut changed_sources = Vec::new();
+        let mut deployed = DeployedPools::new();
         for record in records {
             match record.splitn(3, '\n').collect::<Vec<_>>()[..] {
                 [ADDRESSES, host, addresses] => {
@@ -59,10 +69,12 @@ impl Registry {
                 [DISCOVERED, pool, rest] => {
                     changed_sources.extend(self.inherit_targets(pool, rest));
                 }
+                [DEPLOYED, pool, lists] => deployed.extend(parse_deployed(pool, lists)),
                 [KEYS, url, json] => self.inherit_keys(url, json),
                 _ => {}
             }
         }
+        self.resume_deployments(deployed);
         self.flush();
         changed_sources
     }
@@ -87,6 +99,13 @@ impl Registry {
             }
         }
     }
+}
+
+fn parse_deployed(pool: &str, lists: &str) -> Option<(PoolName, DeployedTargets)> {
+    let (configured, targets) = lists.split_once('\n')?;
+    let configured = targets_of_json(configured.as_bytes()).ok()?;
+    let targets = targets_of_json(targets.as_bytes()).ok()?;
+    Some((pool.parse().ok()?, DeployedTargets { configured, targets }))
 }
 
 /// Identifies a pool's discovery source; `None` if it has none, or its targets are agents.

@@ -13,8 +13,8 @@ use crate::pools::target::TargetOrigin;
 use crate::registry::Registry;
 use crate::store::{ChangeOrigin, Command};
 
-/// Followed by a pool, its [`transport`], its admin state, and whether it is in maintenance. The
-/// records up to the next one belong to that pool.
+/// Followed by a pool, its [`transport`], its admin state, whether it is in maintenance, and the
+/// seconds of its pause. The records up to the next one belong to that pool.
 const POOL: &str = "pool";
 /// Followed by the address, weight, priority and limit of a configured target.
 const TARGET: &str = "target";
@@ -30,6 +30,7 @@ struct MirroredPool<'r> {
     transport: &'r str,
     state: &'r str,
     maintenance: bool,
+    pause_s: u16,
     targets: Vec<Target>,
     states: HashMap<TargetAddr, &'r str>,
 }
@@ -40,11 +41,12 @@ impl Registry {
         let mut records = Vec::new();
         for pool in self.snapshot().pools.values().filter(|pool| pool.version > generation) {
             records.push(format!(
-                "{POOL}\n{}\n{}\n{}\n{}",
+                "{POOL}\n{}\n{}\n{}\n{}\n{}",
                 pool.name(),
                 transport(&pool.config),
                 pool_state(pool),
-                pool.own_admin_state.maintenance
+                pool.own_admin_state.maintenance,
+                pool.own_admin_state.pause_s
             ));
             for Target { address, weight, priority, max_connections, health_port, .. } in
                 &pool.config.targets
@@ -70,7 +72,8 @@ impl Registry {
     pub fn mirror_changes(&self, records: &[String]) {
         let pools = records.chunk_by(|_, next| next.split('\n').next() != Some(POOL));
         let mirrored: HashMap<_, _> = pools.filter_map(parse).collect();
-        let mut config = Config::clone(&self.snapshot().running_config());
+        let snapshot = self.snapshot();
+        let mut config = snapshot.with_deployed(&snapshot.running_config());
         let mut has_changed = false;
         for pool in &mut config.pools {
             if let Some(new) = mirrored.get(pool.name.as_str())
@@ -91,18 +94,27 @@ impl Registry {
         }
     }
 
-    /// Like [`Registry::apply`], but without the event, which the serving process has logged.
+    /// Like [`Registry::apply`], but without the event, which the serving process has logged. The
+    /// configuration includes the deployed targets.
     pub fn mirror_config(&self, config: Config) {
         // Only commands about a single target can fail.
-        let _ = self.change(Command::Apply(Arc::new(config)), ChangeOrigin::Operator);
+        let _ = self.change(Command::Mirror(Arc::new(config)), ChangeOrigin::Operator);
     }
 
     /// The changes fail only for a target that has just gone.
     fn mirror_states(&self, pool: &Pool, new: &MirroredPool<'_>) {
         let name = pool.name().as_str();
-        if (new.state, new.maintenance) != (pool_state(pool), pool.own_admin_state.maintenance) {
+        let own = pool.own_admin_state;
+        if (new.state, new.maintenance, new.pause_s)
+            != (pool_state(pool), own.maintenance, own.pause_s)
+        {
             let draining = Some(new.state != ENABLED);
-            let _ = self.edit_pool(name, PoolEdit { draining, maintenance: Some(new.maintenance) });
+            let edit = PoolEdit {
+                draining,
+                maintenance: Some(new.maintenance),
+                pause_s: Some(new.pause_s),
+            };
+            let _ = self.edit_pool(name, edit);
             if new.state == DRAINED {
                 let _ = self.end_affinity(name, None);
             }
@@ -131,10 +143,20 @@ impl Registry {
 
 fn parse(records: &[String]) -> Option<(&str, MirroredPool<'_>)> {
     let mut records = records.iter().map(|record| record.split('\n').collect::<Vec<_>>());
-    let [POOL, name, transport, state, maintenance, ..] = records.next()?[..] else { return None };
+    let first = records.next()?;
+    let [POOL, name, transport, state, maintenance, ref later @ ..] = first[..] else {
+        return None;
+    };
+    let pause_s = later.first().and_then(|seconds| seconds.parse().ok()).unwrap_or(0);
     let maintenance = maintenance.parse().ok()?;
-    let mut pool =
-        MirroredPool { transport, state, maintenance, targets: Vec::new(), states: HashMap::new() };
+    let mut pool = MirroredPool {
+        transport,
+        state,
+        maintenance,
+        pause_s,
+        targets: Vec::new(),
+        states: HashMap::new(),
+    };
     for record in records {
         match record[..] {
             [TARGET, address, weight, priority, max, port, ..] => pool.targets.push(Target {

@@ -184,7 +184,8 @@ fn export_pool(pool: &Pool, records: &mut Vec<String>) {
         }
     };
     // No permit helps a request that waits for an agent.
-    let waiting = if pool.awaits_agents { 0 } else { pool.live.waiting() };
+    let is_blocked = pool.awaits_agents || pool.admin_state.holds_requests();
+    let waiting = if is_blocked { 0 } else { pool.live.waiting() };
     let mut total = 0;
     for target in &pool.targets {
         let live = &target.live;

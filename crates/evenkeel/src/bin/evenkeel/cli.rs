@@ -5,6 +5,7 @@ mod ban;
 mod certificate;
 mod cluster;
 mod config_changes;
+mod deploy;
 mod examples;
 mod explain;
 mod groups;
@@ -39,6 +40,7 @@ pub(crate) use certificate::{
 };
 pub(crate) use cluster::{AgentArgs, AgentCommand, ConnectArgs, ForwardArgs, NodeCommand};
 pub(crate) use config_changes::{PlanArgs, ReloadArgs, ReplayArgs, RollbackArgs};
+pub(crate) use deploy::DeployArgs;
 pub(crate) use explain::ExplainArgs;
 pub(crate) use import::ImportArgs;
 pub(crate) use log::LogArgs;
@@ -78,7 +80,7 @@ pub(crate) struct GlobalArgs {
     /// Address of the admin API: http://HOST:PORT or unix:/path [env: EVENKEEL_ADMIN] [default:
     /// http://127.0.0.1:9900]
     #[arg(long, visible_alias = "admin-url", value_name = "URL", global = true)]
-    pub(crate) api: Option<ApiUrl>,
+    pub(crate) api: Vec<ApiUrl>,
     /// Token for the admin API; unlike this option, the variable is not visible in the process list
     /// [env: EVENKEEL_ADMIN_TOKEN]
     #[arg(long, value_name = "TOKEN", global = true)]
@@ -100,7 +102,10 @@ impl GlobalArgs {
     /// # Errors
     /// If an option for the admin API is given to a subcommand that does not use it.
     pub(crate) fn check(&self, subcommand: &CliCommand) -> Result<(), CliError> {
-        if subcommand.calls_api() || (self.api.is_none() && self.token.is_none()) {
+        if self.api.len() > 1 && !matches!(subcommand, CliCommand::Deploy(_)) {
+            return Err(CliError::usage("only `deploy` takes --api several times"));
+        }
+        if subcommand.calls_api() || (self.api.is_empty() && self.token.is_none()) {
             return Ok(());
         }
         if self.token.is_some()
@@ -110,7 +115,7 @@ impl GlobalArgs {
                 "--token is for the admin API; an agent takes its token from EVENKEEL_AGENT_TOKEN",
             ));
         }
-        let option = if self.api.is_some() { "--api" } else { "--token" };
+        let option = if self.api.is_empty() { "--token" } else { "--api" };
         Err(CliError::usage(format!(
             "{option} is for subcommands that call a running evenkeel; when serving, [admin] in \
              the configuration (or --admin) sets the address of the API"
@@ -190,10 +195,13 @@ pub(crate) enum CliCommand {
     /// Monitor and control the running process in the terminal
     #[command(after_help = examples::TOP)]
     Top,
+    /// Switch a pool or site to new targets once they are healthy, and drain the old ones
+    #[command(after_help = deploy::EXAMPLES)]
+    Deploy(DeployArgs),
     /// Change the targets of a pool at run time
     #[command(subcommand, after_help = examples::TARGET, subcommand_value_name = "CHANGE", subcommand_help_heading = "Changes")]
     Target(Target),
-    /// Drain a whole pool, or use it again
+    /// Drain or pause a whole pool, or use it again
     #[command(subcommand, after_help = pool::POOL_EXAMPLES)]
     Pool(PoolCommand),
     /// Close a pool for maintenance, or open it again
@@ -237,6 +245,7 @@ const API_SUBCOMMANDS: &[&str] = &[
     "status",
     "health",
     "top",
+    "deploy",
     "target",
     "pool",
     "maintenance",
@@ -265,6 +274,7 @@ impl CliCommand {
                 | Self::Status(_)
                 | Self::Health
                 | Self::Top
+                | Self::Deploy(_)
                 | Self::Target(_)
                 | Self::Pool(_)
                 | Self::Maintenance(_)

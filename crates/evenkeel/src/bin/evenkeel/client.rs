@@ -63,10 +63,15 @@ impl ApiClient {
     /// # Errors
     /// If the address or token in the environment is invalid.
     pub(crate) fn new(global: &GlobalArgs) -> Result<Self, CliError> {
-        let url = match &global.api {
+        let url = match global.api.first() {
             Some(url) => url.clone(),
             None => ApiUrl::from_environment().map_err(CliError::usage)?,
         };
+        Self::at(url, global)
+    }
+
+    /// Like [`ApiClient::new`], for this address.
+    pub(crate) fn at(url: ApiUrl, global: &GlobalArgs) -> Result<Self, CliError> {
         let token = global.token.clone().or_else(AdminToken::from_environment);
         if token.as_ref().is_some_and(|token| token.bearer().is_none()) {
             return Err(CliError::usage(

@@ -66,7 +66,7 @@ impl FakeApi {
     /// The global options as if given by `--api` and `--token`.
     pub(crate) fn global(&self, token: Option<&str>) -> GlobalArgs {
         let token: Option<AdminToken> = token.map(|token| token.parse().unwrap());
-        GlobalArgs { api: Some(self.url()), token, color: ColorChoice::Never }
+        GlobalArgs { api: vec![self.url()], token, color: ColorChoice::Never }
     }
 
     /// The requests so far.

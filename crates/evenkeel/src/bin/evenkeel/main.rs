@@ -75,6 +75,7 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
         CliCommand::Status(status) => commands::status::run(&global, &status),
         CliCommand::Health => commands::health::run(&global),
         CliCommand::Top => commands::top::run(&global),
+        CliCommand::Deploy(args) => commands::pool::deploy::run(&global, &args),
         CliCommand::Target(target) => commands::target::run(&global, &target),
         CliCommand::Pool(command) => commands::pool::run(&global, &command),
         CliCommand::Ban(command) => commands::ban::run(&global, &command),

@@ -152,8 +152,12 @@ pub(crate) fn pools(pools: &[Pool], table_style: TableStyle) -> String {
     ];
     let style = |pool: &Pool| if pool.available == 0 && pool.targets > 0 { BAD } else { PLAIN };
     let mut table = render(table_style, columns, pools, style);
-    for pool in pools.iter().filter(|pool| pool.draining || pool.maintenance) {
+    for pool in pools.iter().filter(|pool| pool.draining || pool.maintenance || pool.paused) {
         table.push_str(&table_style.wrapped(&pool_state(pool)));
+    }
+    for pool in pools.iter().filter(|pool| pool.deployed) {
+        let note = format!("pool {} has deployed targets instead of those in the file", pool.name);
+        table.push_str(&table_style.wrapped(&note));
     }
     table
 }
@@ -164,6 +168,7 @@ pub(crate) fn pool_state(pool: &Pool) -> String {
         (true, true) => "in maintenance and draining",
         (true, false) => "in maintenance",
         (false, true) => "draining",
+        (false, false) if pool.paused => "paused",
         (false, false) => "enabled",
     };
     format!("pool {} is {state}", pool.name)

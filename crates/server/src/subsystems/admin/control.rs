@@ -6,12 +6,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;
 
 use evenkeel_admin::{
-    ApiRejection, ConnectionSelector, ControlFuture, ExplainError, FileStatus, ProcessControl,
-    ProcessInfo, ReloadMode, RouteLocator, SavedEdit,
+    ApiRejection, ConnectionSelector, ControlFuture, DeploymentCommand, ExplainError, FileStatus,
+    ProcessControl, ProcessInfo, ReloadMode, RouteLocator, SavedEdit,
 };
-use evenkeel_admin_api::{Connection, Explain, Explanation, OldProcess, Plan};
+use evenkeel_admin_api::{Connection, Deployment, Explain, Explanation, OldProcess, Plan, Resumed};
 use evenkeel_config::edit::{RouteChange, RouteKeys};
 use evenkeel_config::{Change, Check, Config, Hints, effective_config};
+use evenkeel_deploy::{DeployError, Deployer};
+use evenkeel_state::Snapshot;
 use evenkeel_types::Reason;
 
 use crate::balancer::Balancer;
@@ -23,6 +25,7 @@ use crate::config::loader::reload_text;
 use crate::config::reload_error::ReloadError;
 use crate::config::rollback;
 use crate::config::save::save;
+use crate::config::warnings;
 use crate::explain::explain_with;
 use crate::process::seed::seed;
 use crate::upgrade::spawn::replace_process;
@@ -30,6 +33,7 @@ use crate::upgrade::spawn::replace_process;
 #[derive(Debug)]
 pub(super) struct BalancerControl {
     pub(super) balancer: Arc<Balancer>,
+    pub(super) deployer: Arc<Deployer>,
 }
 
 impl BalancerControl {
@@ -45,20 +49,27 @@ impl BalancerControl {
             return Err(ApiRejection::from(ReloadError::File(lines.join("; "))));
         }
         Ok(Plan {
-            effects: effects(&now, config),
+            effects: effects(&now, &now.with_deployed(config)),
+            warnings: warnings::of_plan(&now, config),
             ..plan(&evenkeel_config::diff(&now.running_config(), config), hints)
         })
     }
 
     /// What applying a configuration has changed.
-    fn applied_plan(&self, changes: &[Change], hints: &Hints) -> Plan {
-        Plan { rollback_in_s: self.balancer.revisions().rollback_in_s(), ..plan(changes, hints) }
+    async fn applied_plan(&self, before: &Snapshot, changes: &[Change], hints: &Hints) -> Plan {
+        let warnings = warnings::of_change(before, &self.balancer.registry).await;
+        Plan {
+            warnings,
+            rollback_in_s: self.balancer.revisions().rollback_in_s(),
+            ..plan(changes, hints)
+        }
     }
 }
 
 impl ProcessControl for BalancerControl {
     fn reload(&self, how: ReloadMode) -> ControlFuture<'_, Plan> {
         Box::pin(async move {
+            let before = self.balancer.registry.snapshot();
             let (changes, hints) = match how {
                 ReloadMode::Now => self.balancer.reload().await?,
                 ReloadMode::DryRun => {
@@ -77,7 +88,7 @@ impl ProcessControl for BalancerControl {
                     })??
                 }
             };
-            Ok(self.applied_plan(&changes, &hints))
+            Ok(self.applied_plan(&before, &changes, &hints).await)
         })
     }
 
@@ -107,11 +118,12 @@ impl ProcessControl for BalancerControl {
             if dry_run {
                 return self.dry_run(&config, &Hints::default()).await;
             }
-            let changes = self.balancer.apply(config).await?;
+            let before = self.balancer.registry.snapshot();
+            let changes = self.balancer.roll_back(config).await?;
             self.balancer
                 .revisions()
                 .returned_to(&self.balancer.registry.snapshot().running_config());
-            Ok(self.applied_plan(&changes, &Hints::default()))
+            Ok(self.applied_plan(&before, &changes, &Hints::default()).await)
         })
     }
 
@@ -156,8 +168,9 @@ impl ProcessControl for BalancerControl {
             if let Some(message) = only_in_file {
                 return Err(ApiRejection::new(Reason::BadConfig, message));
             }
+            let before = self.balancer.registry.snapshot();
             let changes = self.balancer.apply(config).await?;
-            Ok(self.applied_plan(&changes, &hints))
+            Ok(self.applied_plan(&before, &changes, &hints).await)
         })
     }
 
@@ -173,8 +186,12 @@ impl ProcessControl for BalancerControl {
             let edited =
                 run_in_background(move || edit_route::edit(&now, &path, &place, change)).await;
             let EditedConfig { config, keys, hints } = edited.ok_or_else(no_thread)??;
+            let before = self.balancer.registry.snapshot();
             let changes = self.balancer.apply(config).await.map_err(ApiRejection::from)?;
-            Ok((Plan { hints, ..self.applied_plan(&changes, &Hints::default()) }, keys))
+            Ok((
+                Plan { hints, ..self.applied_plan(&before, &changes, &Hints::default()).await },
+                keys,
+            ))
         })
     }
 
@@ -186,6 +203,15 @@ impl ProcessControl for BalancerControl {
 
     fn save(&self, edit: SavedEdit) -> ControlFuture<'_, ()> {
         Box::pin(async move {
+            // Writing them to the file would end the deployment.
+            if let SavedEdit::Add { pool, .. }
+            | SavedEdit::Remove { pool, .. }
+            | SavedEdit::Set { pool, .. } = &edit
+                && self.balancer.registry.snapshot().deployed.contains_key(pool)
+            {
+                return self.deployer.store().await.map_err(|error| deploy_rejection(&error));
+            }
+
             let Some(path) = &self.balancer.file else {
                 return Err(ApiRejection::new(
                     Reason::SaveFailed,
@@ -209,6 +235,33 @@ impl ProcessControl for BalancerControl {
                 self.balancer.file_state().set_saved(Arc::new(saved));
             }
             Ok(())
+        })
+    }
+
+    fn deployment<'c>(
+        &'c self,
+        pool: &'c str,
+        command: DeploymentCommand,
+    ) -> ControlFuture<'c, Deployment> {
+        Box::pin(async move {
+            let result = match command {
+                DeploymentCommand::Start(new) => self.deployer.start(pool, &new).await,
+                DeploymentCommand::Show => self.deployer.show(pool),
+                DeploymentCommand::Proceed(edit) => self.deployer.proceed(pool, &edit),
+                DeploymentCommand::Cancel(id) => self.deployer.cancel(pool, id.as_deref()).await,
+            };
+            result.map_err(|error| deploy_rejection(&error))
+        })
+    }
+
+    fn resume<'c>(&'c self, pool: &'c str, timeout_ms: Option<u32>) -> ControlFuture<'c, Resumed> {
+        let deployer = Arc::clone(&self.deployer);
+        let pool = pool.to_owned();
+        // In a task, so that the pool does not stay paused if the caller goes away.
+        let task = tokio::spawn(async move { deployer.resume(&pool, timeout_ms).await });
+        Box::pin(async {
+            let result = task.await.unwrap_or(Err(DeployError::Stopping));
+            result.map_err(|error| deploy_rejection(&error))
         })
     }
 
@@ -268,6 +321,14 @@ impl ProcessControl for BalancerControl {
             draining,
             ready: !draining && self.balancer.registry.awaited_source().is_none(),
         }
+    }
+}
+
+fn deploy_rejection(error: &DeployError) -> ApiRejection {
+    let rejection = ApiRejection::new(error.reason(), error.to_string());
+    match error {
+        DeployError::Invalid { at, .. } => rejection.at(*at),
+        _ => rejection,
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use evenkeel_admin::{AdminAccess, AdminApi, AuditLog};
+use evenkeel_deploy::Deployer;
 use evenkeel_net::{BoundSocket, Transport};
 use evenkeel_state::Registry;
 use tokio::sync::oneshot;
@@ -29,6 +30,7 @@ pub(super) type SharedApi = Arc<OnceLock<AdminApi>>;
 
 pub(super) struct Admin {
     balancer: Arc<Balancer>,
+    deployer: Arc<Deployer>,
     socket: Option<AdminSocket>,
     /// It is needed even without a socket, because it also collects the metrics for export.
     api: SharedApi,
@@ -37,8 +39,12 @@ pub(super) struct Admin {
 }
 
 impl Admin {
-    pub(super) fn new(balancer: Arc<Balancer>, socket: Option<AdminSocket>) -> Self {
-        Self { balancer, socket, api: Arc::default(), serving: None }
+    pub(super) fn new(
+        balancer: Arc<Balancer>,
+        deployer: Arc<Deployer>,
+        socket: Option<AdminSocket>,
+    ) -> Self {
+        Self { balancer, deployer, socket, api: Arc::default(), serving: None }
     }
 
     fn serve(&mut self, api: AdminApi, socket: BoundSocket) {
@@ -62,7 +68,10 @@ impl Subsystem for Admin {
                 admin.map(|admin| (admin.token, admin.open_metrics)).unwrap_or_default();
             let access = AdminAccess::new(token, is_open);
             tasks.spawn("admin token", follow_token(Arc::clone(&registry), access.clone()));
-            let control = Arc::new(BalancerControl { balancer: Arc::clone(balancer) });
+            let control = Arc::new(BalancerControl {
+                balancer: Arc::clone(balancer),
+                deployer: Arc::clone(&self.deployer),
+            });
             let audit = Arc::clone(&balancer.logs) as Arc<dyn AuditLog>;
             let api =
                 self.api.get_or_init(|| AdminApi::new(registry, control, access, audit)).clone();

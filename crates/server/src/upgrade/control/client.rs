@@ -345,7 +345,7 @@ impl Peer {
         }
 
         // Ten thousand routes take a while to print.
-        let printed = Arc::clone(&config);
+        let printed = registry.snapshot().with_deployed(&config);
         let Ok(text) = spawn_blocking(move || to_toml(&printed)).await else { return Ok(()) };
         let mut records = registry.export_lookups();
         records.insert(0, text);

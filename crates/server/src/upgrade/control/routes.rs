@@ -52,7 +52,8 @@ enum FollowError {
 fn apply(balancer: &Balancer, records: &[String]) -> Result<HashSet<ListenerName>, FollowError> {
     let (text, lookups) = records.split_first().ok_or(FollowError::Internal)?;
     let file = balancer.file.as_deref();
-    let running = balancer.registry.snapshot().running_config();
+    let snapshot = balancer.registry.snapshot();
+    let running = Arc::new(snapshot.with_deployed(&snapshot.running_config()));
 
     // Even the same text is loaded, since a password file or a secret may have changed.
     let path = file.unwrap_or(Path::new("")).with_file_name("<serving>");

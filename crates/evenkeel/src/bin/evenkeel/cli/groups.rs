@@ -13,6 +13,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     (
         "Change a running balancer",
         &[
+            "deploy",
             "plan",
             "reload",
             "confirm",

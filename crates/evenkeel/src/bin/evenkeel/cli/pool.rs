@@ -11,8 +11,10 @@ pub(super) const POOL_EXAMPLES: &str = "\
 Examples:
   evenkeel pool drain app --wait --timeout 30s --then close
   evenkeel pool enable app
+  evenkeel pool pause app --max-wait 1m
+  evenkeel pool resume app
 
-A drain lasts until `pool enable` or a restart. Targets keep their own states.";
+A restart ends a drain or a pause. Targets keep their own states.";
 
 pub(super) const MAINTENANCE_EXAMPLES: &str = "\
 Examples:
@@ -44,6 +46,27 @@ pub(crate) enum PoolCommand {
     /// Use a drained pool again
     #[command(after_help = POOL_EXAMPLES)]
     Enable(PoolArgs),
+    /// Hold new requests and connections, so that the only server can restart
+    #[command(after_help = POOL_EXAMPLES)]
+    Pause {
+        #[command(flatten)]
+        place: PoolArgs,
+        /// How long each may be held before it is rejected [default: 30s]
+        #[arg(long, value_name = "TIME", value_parser = values::milliseconds)]
+        max_wait: Option<u32>,
+        /// How long to wait for the work in flight
+        #[arg(long, value_name = "TIME", default_value = "5s", value_parser = values::duration)]
+        drain_timeout: Duration,
+    },
+    /// Pass on what was held, as soon as a target is healthy
+    #[command(after_help = POOL_EXAMPLES)]
+    Resume {
+        #[command(flatten)]
+        place: PoolArgs,
+        /// Resume after this time even if none is [default: 30s]
+        #[arg(long, value_name = "TIME", value_parser = values::milliseconds)]
+        timeout: Option<u32>,
+    },
 }
 
 #[derive(Debug, Subcommand)]

@@ -291,7 +291,7 @@ fn invalid_changes_are_rejected_before_anything_is_sent() {
 fn global_options_stand_anywhere_but_not_where_they_would_be_ignored() {
     for line in ["--api http://h:1 --token t status", "status --admin-url http://h:1 --token t"] {
         let cli = parsed(line).unwrap();
-        assert_eq!(cli.global.api.as_ref().unwrap().to_string(), "http://h:1");
+        assert_eq!(cli.global.api[0].to_string(), "http://h:1");
         assert!(cli.global.token.is_some());
         cli.global.check(&cli.subcommand).unwrap();
     }

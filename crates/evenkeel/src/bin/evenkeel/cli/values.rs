@@ -244,6 +244,11 @@ pub(crate) fn selects_target(word: &str, target: &evenkeel_admin_api::Target) ->
 const HEALTHY: &str = "healthy";
 const UNHEALTHY: &str = "unhealthy";
 
+/// A [`duration`] for the API. The longest one fits.
+pub(super) fn milliseconds(text: &str) -> Result<u32, String> {
+    duration(text).map(|time| u32::try_from(time.as_millis()).unwrap_or(u32::MAX))
+}
+
 /// A time as in a configuration; a number without a unit is in seconds.
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
     let is_bare = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());

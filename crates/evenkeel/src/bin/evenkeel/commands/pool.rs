@@ -1,5 +1,8 @@
 //! `evenkeel pool` and `evenkeel maintenance`: change the admin state of a whole pool.
 
+pub(crate) mod deploy;
+mod pause;
+
 use std::io::IsTerminal;
 
 use evenkeel_admin_api::{EditPool, Pool, pool_path};
@@ -12,10 +15,19 @@ use crate::exit::Exit;
 use crate::output::{self, CliError};
 use crate::table::pool_state;
 
-/// Begins or ends a drain, and prints the result.
+/// Begins or ends a drain or a pause, and prints the result.
 pub(crate) fn run(global: &GlobalArgs, command: &PoolCommand) -> Result<Exit, CliError> {
     let client = &mut ApiClient::new(global)?;
-    let (PoolCommand::Drain { place, .. } | PoolCommand::Enable(place)) = command;
+    let place = match command {
+        PoolCommand::Drain { place, .. } | PoolCommand::Enable(place) => place,
+        PoolCommand::Pause { place, max_wait, drain_timeout } => {
+            return pause::pause(client, &place.pool, *max_wait, *drain_timeout);
+        }
+        PoolCommand::Resume { place, timeout } => {
+            return pause::resume(client, &place.pool, *timeout);
+        }
+    };
+
     let draining = Some(matches!(command, PoolCommand::Drain { .. }));
     let state = edit(client, &place.pool, EditPool { draining, maintenance: None })?;
     output::print(&match command {

@@ -224,7 +224,7 @@ fn move_one(from: &DemoNode) -> Option<String> {
 
 fn client(api: &str) -> Result<ApiClient, CliError> {
     ApiClient::new(&GlobalArgs {
-        api: Some(api.parse().map_err(cannot_start)?),
+        api: vec![api.parse().map_err(cannot_start)?],
         token: None,
         color: clap::ColorChoice::Never,
     })

@@ -175,6 +175,8 @@ fn an_empty_table_is_its_headings() {
 #[test]
 fn pools_and_listeners_show_what_is_not_there_as_a_dash() {
     let pool = Pool {
+        paused: false,
+        deployed: false,
         name: "app".into(),
         algorithm: "round-robin".into(),
         draining: false,

@@ -171,6 +171,22 @@ table! {
 }
 
 impl HealthCheck {
+    /// One check with this timeout, for probes that no configuration asks for.
+    pub fn single(check: Check, timeout: Duration) -> Self {
+        Self {
+            probes: vec![ProbeSpec { check, port: None, tls: true, own_tls: None }],
+            interval: timeout,
+            fast_interval: None,
+            down_interval: None,
+            timeout,
+            rise: 1,
+            fall: 1,
+            multi_primary: false,
+            close_on_down: false,
+            close_on_failback: false,
+        }
+    }
+
     /// The role that targets must have.
     pub fn role(&self) -> ReplicationRole {
         let mut roles = self.probes.iter().map(|probe| match &probe.check {

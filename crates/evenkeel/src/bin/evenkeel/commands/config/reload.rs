@@ -48,9 +48,10 @@ pub(crate) fn render(plan: &Plan) -> String {
     lines.iter().map(|line| format!("{line}\n")).collect()
 }
 
-/// Writes the hints to standard error.
+/// Writes the hints and warnings to standard error.
 pub(crate) fn print_hints(plan: &Plan) {
     plan.hints.iter().for_each(|hint| output::eprint(&format!("hint: {}\n", sanitize(hint))));
+    plan.warnings.iter().for_each(|warning| output::warning(&sanitize(warning)));
 }
 
 #[cfg(test)]

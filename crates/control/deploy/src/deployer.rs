@@ -1,0 +1,257 @@
+//! Starts, shows and cancels the deployments of a process, and keeps their results stored.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use evenkeel_admin_api::{Deployment, DeploymentState, EditDeployment, NewDeployment, Resumed};
+use evenkeel_health_check::{MAX_PROBES, RECOVERY_INTERVAL};
+use evenkeel_net::WorkerDialer;
+use evenkeel_state::{DeployedPools, PoolEdit, Registry, TargetOrigin, TargetStatus};
+use evenkeel_types::{PoolName, Reason};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tracing::error;
+
+use crate::context::{Context, Host};
+use crate::error::DeployError;
+use crate::readiness::{self, Readiness};
+use crate::request::{DEFAULT_TIMEOUT_MS, Request, has_address};
+use crate::rollout::{POLL_INTERVAL, Progress, Rollout};
+use crate::storage::{self, StorageError};
+
+/// The deployments of a process.
+pub struct Deployer {
+    context: Arc<Context>,
+    /// What the file had at the start.
+    restored: Arc<DeployedPools>,
+    /// The latest deployment of each pool.
+    latest: Mutex<HashMap<PoolName, watch::Sender<Progress>>>,
+}
+
+impl Deployer {
+    /// Applies the stored deployments. This blocks, so call it before the process serves.
+    ///
+    /// # Errors
+    /// If they cannot be read. The configured targets may be an old version, or gone.
+    pub fn restore(
+        registry: Arc<Registry>,
+        dialer: WorkerDialer,
+        host: Arc<dyn Host>,
+    ) -> Result<Self, StorageError> {
+        let stored = host.storage_path().map(|path| storage::read(&path)).transpose()?;
+        let stored = stored.unwrap_or_default();
+        registry.resume_deployments(stored.clone());
+
+        let context = Arc::new(Context { registry, dialer, host });
+        Ok(Self { context, restored: Arc::new(stored), latest: Mutex::default() })
+    }
+
+    /// Stores what reloads and edits do to deployed targets, until dropped.
+    pub async fn store_changes(self: Arc<Self>) {
+        let Context { registry, host, .. } = &*self.context;
+        let mut changes = registry.subscribe();
+        let mut stored = Arc::clone(&self.restored);
+        let mut path = host.storage_path();
+
+        loop {
+            let has_moved = !stored.is_empty() && host.storage_path() != path;
+            if has_moved || registry.snapshot().deployed != stored {
+                let _alone = registry.lock_changes().await;
+                let current = Arc::clone(&registry.snapshot().deployed);
+                match self.context.store(Arc::clone(&current)).await {
+                    // The file belongs to the new process of an upgrade.
+                    Err(DeployError::Stopping) => return,
+                    Err(error) => error!("{error}"),
+                    Ok(()) => {}
+                }
+
+                for pool in stored.keys().filter(|pool| !current.contains_key(*pool)) {
+                    let what = "its configured targets have changed, and replace the deployed ones";
+                    self.context.report(pool, Reason::DeploymentEnded, what);
+                }
+                stored = current;
+                path = host.storage_path();
+            }
+
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Stores the deployed targets now. The caller must hold the change lock.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub async fn store(&self) -> Result<(), DeployError> {
+        self.context.store(Arc::clone(&self.context.registry.snapshot().deployed)).await
+    }
+
+    /// Begins a deployment, which continues in the background.
+    ///
+    /// # Errors
+    /// If it is invalid, could not be stored, or the pool has one in progress.
+    pub async fn start(&self, name: &str, new: &NewDeployment) -> Result<Deployment, DeployError> {
+        let _alone = self.context.registry.lock_changes().await;
+        let snapshot = self.context.registry.snapshot();
+        let pool = self.context.pool(name)?;
+        let request = Request::new(new, &pool.config, &snapshot.config)?;
+        if let Ok(other) = self.show(name)
+            && other.state.is_in_progress()
+        {
+            return Err(DeployError::InProgress(other.targets.join(", ")));
+        }
+
+        // A read-only folder must show now, and not when other nodes have switched.
+        self.store().await?;
+
+        // Targets that still drain are included, so that repeating an interrupted command completes it.
+        let old = pool
+            .targets
+            .iter()
+            .filter(|old| !old.emergency && !has_address(&request.targets, &old.address));
+        let view = Deployment {
+            id: format!("{:016x}", RandomState::new().hash_one(())),
+            state: DeploymentState::Waiting,
+            reason: None,
+            message: format!("0 of {} healthy", request.targets.len()),
+            targets: request.targets.iter().map(|target| target.address.to_string()).collect(),
+            old_targets: old.map(|target| target.address.to_string()).collect(),
+            probes: Vec::new(),
+        };
+        let progress = watch::Sender::new(Progress {
+            view: view.clone(),
+            released: DeploymentState::Waiting,
+            last_contact: Instant::now(),
+            is_cancelled: false,
+        });
+
+        let mut latest = self.latest();
+        latest.retain(|pool, _| snapshot.pools.contains_key(pool));
+        latest.insert(pool.name().clone(), progress.clone());
+
+        let context = Arc::clone(&self.context);
+        tokio::spawn(Rollout { context, pool: Arc::clone(&pool.config), request, progress }.run());
+        Ok(view)
+    }
+
+    /// The latest deployment of a pool.
+    ///
+    /// # Errors
+    /// If it has had none.
+    pub fn show(&self, pool: &str) -> Result<Deployment, DeployError> {
+        let mut view = self.find(pool, None)?.borrow().view.clone();
+
+        let snapshot = self.context.registry.snapshot();
+        let mut members = snapshot.listed_pool(pool).into_iter().flat_map(|pool| &pool.targets);
+        if view.state == DeploymentState::Draining
+            && !members.any(|target| target.listing == TargetOrigin::Delisted)
+        {
+            view.state = DeploymentState::Done;
+        }
+        Ok(view)
+    }
+
+    /// Records that the client of a deployment with `hold` is still there, and how far it may go.
+    ///
+    /// # Errors
+    /// If it is not the pool's latest deployment.
+    pub fn proceed(&self, pool: &str, edit: &EditDeployment) -> Result<Deployment, DeployError> {
+        if !matches!(edit.proceed, None | Some(DeploymentState::Ready | DeploymentState::Passed)) {
+            return Err(DeployError::invalid(
+                "proceed",
+                "a deployment stops only in `ready` and `passed`",
+            ));
+        }
+
+        self.find(pool, Some(&edit.id))?.send_modify(|progress| {
+            progress.last_contact = Instant::now();
+            progress.released = edit.proceed.unwrap_or(progress.released);
+        });
+        self.show(pool)
+    }
+
+    /// Ends a deployment unless it has switched, and returns its result.
+    ///
+    /// # Errors
+    /// If the pool has had none, or its latest has another `id`.
+    pub async fn cancel(&self, pool: &str, id: Option<&str>) -> Result<Deployment, DeployError> {
+        let progress = self.find(pool, id)?;
+        progress.send_modify(|progress| progress.is_cancelled = true);
+
+        // It cannot fail while this function has a sender.
+        let _ = progress.subscribe().wait_for(|now| !now.view.state.is_in_progress()).await;
+        self.show(pool)
+    }
+
+    /// Ends the pause of a pool as soon as one of its targets is healthy, or else after the timeout.
+    ///
+    /// # Errors
+    /// If there is no such pool, or another process has taken over meanwhile.
+    pub async fn resume(
+        &self,
+        name: &str,
+        timeout_ms: Option<u32>,
+    ) -> Result<Resumed, DeployError> {
+        let Context { registry, host, .. } = &*self.context;
+        let pool = self.context.pool(name)?;
+        let timeout = Duration::from_millis(timeout_ms.unwrap_or(DEFAULT_TIMEOUT_MS).into());
+        let deadline = Instant::now() + timeout;
+
+        let usable = pool.targets.iter().filter(|target| {
+            use TargetStatus::{Disabled, Draining, Leaving};
+            !target.emergency
+                && !target.is_staged()
+                && !matches!(target.status(), Disabled | Draining | Leaving)
+        });
+        let addresses: Vec<_> =
+            usable.take(MAX_PROBES).map(|target| target.address.clone()).collect();
+        let count = addresses.len();
+        let checks = readiness::checks(&pool.config, &registry.snapshot().config, None);
+        let readiness = Readiness::start(&self.context, pool.name(), addresses, &checks);
+
+        let mut probes = Vec::new();
+        while count > 0 && Instant::now() < deadline && !host.is_stopping() {
+            sleep(POLL_INTERVAL).await;
+            probes = readiness.failures();
+            if probes.len() < count {
+                probes.clear();
+                break;
+            }
+        }
+
+        // They hold requests too, and only their own probes tell them that the server is back.
+        if let Some(health) = &pool.config.health
+            && host.has_old_processes()
+        {
+            sleep(RECOVERY_INTERVAL * (u32::from(health.rise) + 1)).await;
+        }
+
+        let _alone = registry.lock_changes().await;
+        if host.is_stopping() {
+            return Err(DeployError::Stopping);
+        }
+        let released = pool.live.waiting_in_all();
+        let edit = PoolEdit { pause_s: Some(0), ..PoolEdit::default() };
+        registry.edit_pool(name, edit).map_err(|_| DeployError::NoPool(name.to_owned()))?;
+        Ok(Resumed { released, probes })
+    }
+
+    fn find(&self, pool: &str, id: Option<&str>) -> Result<watch::Sender<Progress>, DeployError> {
+        let latest = self.latest().get(pool).cloned();
+        let same = latest.filter(|progress| id.is_none_or(|id| progress.borrow().view.id == id));
+        same.ok_or(DeployError::NoDeployment)
+    }
+
+    fn latest(&self) -> MutexGuard<'_, HashMap<PoolName, watch::Sender<Progress>>> {
+        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl std::fmt::Debug for Deployer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Deployer")
+    }
+}

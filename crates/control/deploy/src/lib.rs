@@ -1,0 +1,21 @@
+//! Replaces the targets of a pool without losing a request.
+//!
+//! Owns: the steps of a deployment, when new targets count as healthy, the comparison of a canary
+//! with the old targets, the stored result, and resuming a paused pool once its server is back.
+//!
+//! Does not know: HTTP paths and rights (that is `evenkeel-admin`), how targets are selected, how
+//! probes work, or other nodes. A client that deploys to several nodes uses `hold` on each.
+
+mod comparison;
+mod context;
+mod deployer;
+mod error;
+mod readiness;
+mod request;
+mod rollout;
+mod storage;
+
+pub use context::Host;
+pub use deployer::Deployer;
+pub use error::DeployError;
+pub use storage::StorageError;

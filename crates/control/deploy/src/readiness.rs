@@ -1,0 +1,167 @@
+//! Probes targets until they can take traffic.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_admin_api::FailedProbe;
+use evenkeel_config::{Check, Config, HealthCheck, HttpCheck, Listener, Protocol};
+use evenkeel_health::{HealthState, Outcome};
+use evenkeel_health_check::{ProbeFailure, probe_now};
+use evenkeel_state::{Pool, Target};
+use evenkeel_types::{PoolName, Reason, TargetAddr};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::context::Context;
+
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// Once a target is ready, probes only have to notice that this changes.
+const READY_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// For the checks that a pool does not configure. A first request may have to compile templates.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What the targets of a pool must pass: its own probes and a request for `path` or, without either,
+/// what suits its listeners. Empty if nothing does.
+pub(crate) fn checks(
+    pool: &evenkeel_config::Pool,
+    config: &Config,
+    path: Option<&str>,
+) -> Vec<HealthCheck> {
+    let mut checks: Vec<_> = pool.health.iter().cloned().collect();
+    checks.extend(path.map(|path| http_check(path, 399)));
+    if !checks.is_empty() {
+        return checks;
+    }
+
+    let uses_pool = |listener: &&Arc<Listener>| {
+        let of_routes = listener.routes().iter().flat_map(|route| route.action.pools());
+        of_routes.chain(listener.pool()).any(|name| *name == pool.name)
+    };
+    match config.listeners.iter().find(uses_pool).map(|listener| listener.protocol()) {
+        // An open port proves little: Docker accepts connections before its container does. But a
+        // server need not have a page at `/`.
+        Some(Protocol::Http) => vec![http_check("/", 499)],
+        Some(Protocol::Udp) => Vec::new(),
+        _ => vec![HealthCheck::single(Check::Tcp, PROBE_TIMEOUT)],
+    }
+}
+
+fn http_check(path: &str, max_status: u16) -> HealthCheck {
+    let check = HttpCheck {
+        method: "GET".into(),
+        path: path.into(),
+        host: None,
+        headers: Vec::new(),
+        status: vec![(200, max_status)],
+        body: None,
+        regex: None,
+    };
+    HealthCheck::single(Check::Http(check), PROBE_TIMEOUT)
+}
+
+/// The targets that are not ready, each with its last failure.
+type Unready = BTreeMap<TargetAddr, ProbeFailure>;
+
+/// Probes some targets of a pool until dropped.
+pub(crate) struct Readiness {
+    unready: watch::Receiver<Unready>,
+    _probes: JoinSet<()>,
+}
+
+impl Readiness {
+    pub(crate) fn start(
+        context: &Arc<Context>,
+        pool: &PoolName,
+        addresses: Vec<TargetAddr>,
+        checks: &[HealthCheck],
+    ) -> Self {
+        let unfinished = ProbeFailure {
+            probe: "the first one, which has no response yet".to_owned(),
+            reason: Reason::ProbeTimeout,
+            response: Vec::new(),
+        };
+        let all = addresses.iter().map(|address| (address.clone(), unfinished.clone()));
+        let (results, unready) = watch::channel(all.collect());
+
+        let mut probes = JoinSet::new();
+        for address in addresses {
+            let prober = Prober {
+                context: Arc::clone(context),
+                pool: pool.clone(),
+                address,
+                checks: checks.to_vec(),
+            };
+            probes.spawn(prober.run(results.clone()));
+        }
+        Self { unready, _probes: probes }
+    }
+
+    /// One for each target that is not ready.
+    pub(crate) fn failures(&self) -> Vec<FailedProbe> {
+        let view = |(address, failure): (&TargetAddr, &ProbeFailure)| FailedProbe {
+            target: address.to_string(),
+            probe: failure.probe.clone(),
+            reason: failure.reason.to_string(),
+            response: failure.response.clone(),
+        };
+        self.unready.borrow().iter().map(view).collect()
+    }
+}
+
+struct Prober {
+    context: Arc<Context>,
+    pool: PoolName,
+    address: TargetAddr,
+    checks: Vec<HealthCheck>,
+}
+
+impl Prober {
+    async fn run(self, results: watch::Sender<Unready>) {
+        while let Some((pool, target)) = self.find() {
+            let mut interval = PROBE_INTERVAL;
+            match self.probe(&pool, &target).await {
+                Err(failure) => {
+                    results.send_modify(|all| _ = all.insert(self.address.clone(), failure));
+                }
+                Ok(()) if self.report_success(&pool, &target) => {
+                    results.send_modify(|all| _ = all.remove(&self.address));
+                    interval = READY_PROBE_INTERVAL;
+                }
+                Ok(()) => {}
+            }
+            sleep(interval).await;
+        }
+    }
+
+    async fn probe(&self, pool: &Pool, target: &Target) -> Result<(), ProbeFailure> {
+        for health in &self.checks {
+            probe_now(pool, target, health, &self.context.dialer).await?;
+        }
+        Ok(())
+    }
+
+    /// Counts the probe towards `rise`, and ends an ejection, which was for the server that had the
+    /// address before. Returns whether the pool now takes the target to be healthy too.
+    fn report_success(&self, pool: &Pool, target: &Target) -> bool {
+        let mut outcomes = Vec::new();
+        if pool.config.health.is_some() {
+            outcomes.push((target.id, Outcome::ProbeOk));
+        }
+        if matches!(target.health, HealthState::Ejected { .. }) {
+            outcomes.push((target.id, Outcome::Reconnected));
+        }
+        self.context.registry.handle(self.pool.as_str(), &outcomes);
+
+        self.find().is_some_and(|(_, target)| {
+            !matches!(target.health, HealthState::Down { .. } | HealthState::Open { .. })
+        })
+    }
+
+    fn find(&self) -> Option<(Arc<Pool>, Arc<Target>)> {
+        let pool = self.context.pool(self.pool.as_str()).ok()?;
+        let target = Arc::clone(pool.targets.iter().find(|one| one.address == self.address)?);
+        Some((pool, target))
+    }
+}

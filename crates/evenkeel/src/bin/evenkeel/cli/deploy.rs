@@ -1,0 +1,52 @@
+//! The arguments of `evenkeel deploy`.
+
+use std::time::Duration;
+
+use clap::Args;
+use evenkeel_types::{PoolName, TargetAddr};
+
+use super::values;
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  evenkeel deploy app.example.com 127.0.0.1:3001
+  evenkeel deploy app 10.0.0.3:8080 10.0.0.4:8080 --canary 10% --for 5m
+  evenkeel deploy app 10.0.0.3:8080 --api http://lb1:9900 --api http://lb2:9900
+
+With exit code 0, the old targets may be stopped. With several --api, none switches unless all are
+ready. The result lasts until the pool's targets in the file change.";
+
+#[derive(Debug, Args)]
+pub(crate) struct DeployArgs {
+    /// Name of the pool, or host of the site
+    pub(crate) pool: PoolName,
+    /// The new targets, which replace all others
+    #[arg(value_name = "ADDRESS", required_unless_present = "cancel", value_parser = values::target)]
+    pub(crate) targets: Vec<TargetAddr>,
+    /// How long they may take to become healthy [default: 30s]
+    #[arg(long, value_name = "TIME", value_parser = values::milliseconds)]
+    pub(crate) timeout: Option<u32>,
+    /// A path that must respond with 2xx or 3xx, in addition to the pool's probes
+    #[arg(long, value_name = "PATH")]
+    pub(crate) health: Option<String>,
+    /// How long the old targets may take to finish; then their connections are closed
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = values::duration)]
+    pub(crate) drain_timeout: Duration,
+    /// First send them this share, such as 10%, and roll back if they do worse than the old ones
+    #[arg(long, value_name = "SHARE", value_parser = percent)]
+    pub(crate) canary: Option<u8>,
+    /// How long the canary lasts
+    #[arg(long = "for", value_name = "TIME", default_value = "5m", requires = "canary", value_parser = values::milliseconds)]
+    pub(crate) duration: u32,
+    /// Roll back if the canary gets fewer requests [default: 100]
+    #[arg(long, value_name = "COUNT", requires = "canary")]
+    pub(crate) min_requests: Option<u32>,
+    /// End the deployment in progress instead
+    #[arg(long, conflicts_with_all = ["targets", "canary", "health", "timeout"])]
+    pub(crate) cancel: bool,
+}
+
+fn percent(text: &str) -> Result<u8, String> {
+    let number = text.strip_suffix('%').unwrap_or(text).parse().ok();
+    number.filter(|percent| (1..=50).contains(percent)).ok_or_else(|| "write 1% to 50%".to_owned())
+}

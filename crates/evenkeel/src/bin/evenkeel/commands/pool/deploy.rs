@@ -1,0 +1,298 @@
+//! `evenkeel deploy`: takes one or more balancers through a deployment, in step.
+//!
+//! Each balancer probes and compares by itself, but holds before it moves traffic. This command lets
+//! them proceed when all have come that far. So nothing switches once the command has gone.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use evenkeel_admin_api::{
+    Deployment, DeploymentState, EditDeployment, FailedProbe, NewCanary, NewDeployment, Target,
+    pool_path, targets_path,
+};
+use evenkeel_types::Reason;
+use signal_hook::consts::{SIGINT, SIGTERM};
+
+use crate::cli::{DeployArgs, GlobalArgs};
+use crate::client::{ApiClient, ChangeRequest};
+use crate::commands::connection::close_served;
+use crate::exit::Exit;
+use crate::output::{self, CliError, sanitize};
+
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How often the progress within one step is printed.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// How long closed connections may take to end.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns [`Exit::Ok`] when the old targets may be stopped.
+pub(crate) fn run(global: &GlobalArgs, args: &DeployArgs) -> Result<Exit, CliError> {
+    let mut nodes = nodes(global, args.pool.as_str())?;
+    if args.cancel {
+        let results: Vec<_> = nodes.iter_mut().map(Node::cancel_any).collect();
+        return results.into_iter().collect::<Result<(), _>>().map(|()| Exit::Ok);
+    }
+
+    let is_interrupted = Arc::new(AtomicBool::new(false));
+    for signal in [SIGINT, SIGTERM] {
+        // Without a handler, or after a second signal, the balancers notice that the command has gone.
+        let _ =
+            signal_hook::flag::register_conditional_default(signal, Arc::clone(&is_interrupted));
+        let _ = signal_hook::flag::register(signal, Arc::clone(&is_interrupted));
+    }
+
+    if let Err(error) = switch(&mut nodes, args, &is_interrupted) {
+        let results: String = nodes.iter_mut().filter_map(Node::abort).collect();
+        return Err(CliError { message: error.message + &results, ..error });
+    }
+
+    let deadline = Instant::now() + args.drain_timeout;
+    let mut old = Vec::new();
+    for node in &mut nodes {
+        old.extend(node.drain(deadline, &is_interrupted).map_err(|error| {
+            let rest = "the new targets serve, but the old ones may still be in use";
+            CliError::failed(format!("{}{}\n{rest}", node.prefix, error.message))
+        })?);
+    }
+
+    old.sort();
+    old.dedup();
+    let rest =
+        if old.is_empty() { String::new() } else { format!("; {} may be stopped", old.join(", ")) };
+    output::print(&format!("deployed {}{}\n", args.pool, sanitize(&rest)))
+}
+
+/// Each probe and its response, with a line break before each line.
+pub(super) fn probe_lines(probes: &[FailedProbe]) -> String {
+    let mut text = String::new();
+    for FailedProbe { target, probe, reason, response } in probes {
+        let meaning = reason.parse().map(Reason::meaning).unwrap_or_default();
+        let lines = [format!("{target}: {reason}. {meaning}"), format!("  last probe: {probe}")];
+        for line in lines.into_iter().chain(response.iter().map(|line| format!("  < {line}"))) {
+            let _ = write!(text, "\n  {}", sanitize(&line));
+        }
+    }
+    text
+}
+
+fn nodes<'p>(global: &GlobalArgs, pool: &'p str) -> Result<Vec<Node<'p>>, CliError> {
+    // The parser drops those before the subcommand if there are some after it.
+    let is_api = |word: &std::ffi::OsString| {
+        matches!(word.to_string_lossy().split('=').next(), Some("--api" | "--admin-url"))
+    };
+    if std::env::args_os().filter(is_api).count() > global.api.len() {
+        return Err(CliError::usage("write every --api after `deploy`"));
+    }
+
+    let node = |client, prefix| Node { client, prefix, pool, deployment: None, reported: None };
+    if global.api.len() < 2 {
+        return Ok(vec![node(ApiClient::new(global)?, String::new())]);
+    }
+    global
+        .api
+        .iter()
+        .map(|url| Ok(node(ApiClient::at(url.clone(), global)?, format!("{url}: "))))
+        .collect()
+}
+
+fn switch(
+    nodes: &mut [Node<'_>],
+    args: &DeployArgs,
+    is_interrupted: &AtomicBool,
+) -> Result<(), CliError> {
+    let canary = args.canary.map(|percent| NewCanary {
+        percent,
+        duration_ms: args.duration,
+        min_requests: args.min_requests,
+    });
+    let new = NewDeployment {
+        targets: args.targets.iter().map(ToString::to_string).collect(),
+        timeout_ms: args.timeout,
+        health: args.health.clone(),
+        canary,
+        hold: true,
+    };
+    for node in &mut *nodes {
+        node.send(ChangeRequest::post(&node.path()).with_json(&new))?;
+    }
+
+    let last_hold =
+        if args.canary.is_some() { DeploymentState::Passed } else { DeploymentState::Ready };
+    let mut released = None;
+    // The states are ordered, so the least is that of the slowest node.
+    while let Some(state) =
+        nodes.iter().filter_map(Node::state).min().filter(|state| state.is_in_progress())
+    {
+        // After the last hold, cancelling could stop only some of the nodes.
+        if released != Some(last_hold) && is_interrupted.load(Relaxed) {
+            return Err(CliError::failed("interrupted"));
+        }
+
+        let is_holding = matches!(state, DeploymentState::Ready | DeploymentState::Passed);
+        let proceed = (is_holding && released < Some(state)).then_some(state);
+        if proceed.is_some() {
+            released = proceed;
+        } else {
+            thread::sleep(POLL_INTERVAL);
+        }
+
+        for node in &mut *nodes {
+            node.poll(proceed)?;
+        }
+    }
+    Ok(())
+}
+
+/// One balancer.
+struct Node<'p> {
+    client: ApiClient,
+    /// Begins its lines, if there are several.
+    prefix: String,
+    pool: &'p str,
+    deployment: Option<Deployment>,
+    /// The step that was last printed, and when.
+    reported: Option<(&'static str, Instant)>,
+}
+
+impl Node<'_> {
+    fn path(&self) -> String {
+        format!("{}/deployment", pool_path(self.pool))
+    }
+
+    fn state(&self) -> Option<DeploymentState> {
+        Some(self.deployment.as_ref()?.state)
+    }
+
+    fn poll(&mut self, proceed: Option<DeploymentState>) -> Result<(), CliError> {
+        match &self.deployment {
+            Some(Deployment { id, state, .. }) if state.is_in_progress() => {
+                let edit = EditDeployment { id: id.clone(), proceed };
+                self.send(ChangeRequest::patch(&self.path()).with_json(&edit))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Sends a request about the deployment, and prints its progress. Fails if the deployment has.
+    fn send(&mut self, request: ChangeRequest<'_>) -> Result<(), CliError> {
+        let now: Deployment = self.client.submit(request).map_err(|error| self.error(&error))?;
+        self.deployment = Some(now.clone());
+
+        let Deployment { state, message, reason, probes, .. } = now;
+        match state {
+            DeploymentState::Failed => {
+                let headline = sanitize(&format!("{message} ({})", reason.unwrap_or_default()));
+                return Err(self.error(&(headline + &probe_lines(&probes))));
+            }
+            DeploymentState::Draining | DeploymentState::Done => self.report("switch", &message),
+            _ => {
+                let why =
+                    probes.first().map(|probe| format!("; {}: {}", probe.target, probe.reason));
+                self.report(
+                    state.as_str(),
+                    &format!("{state}: {message}{}", why.unwrap_or_default()),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Cancels this command's deployment, and returns a line about what serves.
+    fn abort(&mut self) -> Option<String> {
+        let mut state = self.state();
+        if state?.is_in_progress() {
+            let path = format!("{}?id={}", self.path(), self.deployment.as_ref()?.id);
+            let result = self.client.submit::<Deployment>(ChangeRequest::delete(&path));
+            state = result.ok().map(|deployment| deployment.state);
+        }
+
+        let what = match state {
+            Some(DeploymentState::Failed) => "the targets are unchanged",
+            Some(_) => "the new targets serve; repeat the command to complete the deployment",
+            None => "the result is unknown; see `evenkeel status targets`",
+        };
+        Some(format!("\n{}{what}", self.prefix))
+    }
+
+    fn cancel_any(&mut self) -> Result<(), CliError> {
+        let result = self.client.submit::<Deployment>(ChangeRequest::delete(&self.path()));
+        let Deployment { state, message, .. } = result.map_err(|error| self.error(&error))?;
+        if state != DeploymentState::Failed {
+            return Err(self.error(&format!("it has already {}", sanitize(&message))));
+        }
+
+        self.report("cancel", &message);
+        Ok(())
+    }
+
+    /// Waits until the old targets have no work, and returns them. This reads the pool rather than
+    /// the deployment, which an upgrade or a later deployment would replace.
+    fn drain(
+        &mut self,
+        deadline: Instant,
+        is_interrupted: &AtomicBool,
+    ) -> Result<Vec<String>, CliError> {
+        let old =
+            self.deployment.take().map(|deployment| deployment.old_targets).unwrap_or_default();
+        let mut closed_at: Option<Instant> = None;
+
+        while !is_interrupted.load(Relaxed) {
+            let mut left: Vec<Target> = self.client.read_or_default(&targets_path(self.pool))?;
+            left.retain(|target| old.contains(&target.address));
+            if left.is_empty() {
+                return Ok(old);
+            }
+            if let Some(back) =
+                left.iter().find(|one| one.reason.as_deref() != Some(Reason::Delisted.as_str()))
+            {
+                return Err(CliError::failed(format!(
+                    "{} was added again",
+                    sanitize(&back.address)
+                )));
+            }
+
+            left.retain(|target| target.in_flight > 0);
+            let in_flight: u64 = left.iter().map(|target| target.in_flight).sum();
+            self.report("drain", &format!("draining: {in_flight} in flight"));
+            if closed_at.is_some_and(|time| time.elapsed() >= CLOSE_TIMEOUT) {
+                return Err(CliError::failed(format!("{in_flight} still in flight")));
+            }
+
+            if closed_at.is_none() && Instant::now() >= deadline {
+                closed_at = Some(Instant::now());
+                for target in left {
+                    // It fails if the target has just finished. Otherwise, the timeout reports it.
+                    if let Ok(closed) =
+                        close_served(&mut self.client, Some(self.pool), Some(&target.address))
+                    {
+                        output::warning(&format!(
+                            "{}{} after --drain-timeout",
+                            self.prefix,
+                            closed.trim_end()
+                        ));
+                    }
+                }
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+        Err(CliError::failed("interrupted"))
+    }
+
+    fn report(&mut self, step: &'static str, line: &str) {
+        if self
+            .reported
+            .is_none_or(|(last, time)| last != step || time.elapsed() >= REPORT_INTERVAL)
+        {
+            self.reported = Some((step, Instant::now()));
+            // The deployment continues even if its output is no longer read.
+            let _ = output::print(&format!("{}{}\n", self.prefix, sanitize(line)));
+        }
+    }
+
+    fn error(&self, cause: &dyn std::fmt::Display) -> CliError {
+        CliError::failed(format!("{}{cause}", self.prefix))
+    }
+}

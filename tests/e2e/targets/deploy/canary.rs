@@ -1,0 +1,71 @@
+//! `deploy --canary`.
+
+use super::*;
+
+#[test]
+fn failing_slow_and_dying_versions_are_rolled_back() {
+    let old = Origin::start("old");
+    let proxy = start(config(&old).pool(HEALTH).pool("passive = false"));
+    let _load = load(&proxy);
+
+    for (status, delay_ms, time, why) in [
+        (500, 0, "1h", "failed, against 0 of"),
+        (404, 0, "1h", "got a 4xx response"),
+        (200, 1_000, "10s", "(canary-slow)"),
+    ] {
+        let new = Origin::start("new");
+        new.set(|o| o.status = status);
+        new.set(|o| o.delay_head = Duration::from_millis(delay_ms));
+        assert_fails(
+            &proxy,
+            format!("deploy app {new} --canary 20% --for {time}"),
+            &["rolled back", why],
+        );
+        assert!((0..30).all(|_| serving(&proxy) == "old"));
+    }
+
+    let mut new = Origin::start("new");
+    let deploy = spawn_until(&proxy, format!("deploy app {new} --canary 20% --for 1h"), "canary");
+    new.kill();
+    assert!((0..30).all(|_| serving(&proxy) == "old"), "retries go to the old targets");
+    assert_eq!(deploy.wait_exit(WAIT_TIMEOUT).code(), Some(1));
+}
+
+#[test]
+fn a_canary_gets_its_share_and_keeps_its_clients_until_it_ends() {
+    let [old, new] = ["old", "new"].map(Origin::start);
+    let proxy = start(config(&old).pool(HEALTH).pool("affinity.by = 'header:x-user'"));
+    let _deploy = spawn_until(&proxy, format!("deploy app {new} --canary 10% --for 1h"), "canary");
+    let mut client = Client::connect(proxy.web());
+
+    let share = (0..1_000).filter(|_| client.get("/").origin() == "new").count();
+    assert!((45..170).contains(&share), "{share}");
+
+    let mut users_of_new = || -> Vec<u32> {
+        let gets_new = |user: &u32| {
+            client.send(format!("GET / HTTP/1.1\r\nhost: a\r\nx-user: {user}\r\n\r\n"));
+            client.response("GET").origin() == "new"
+        };
+        (0..200).filter(gets_new).collect()
+    };
+    let users = users_of_new();
+    assert!((5..50).contains(&users.len()) && users_of_new() == users, "{users:?}");
+
+    run(&proxy, "deploy app --cancel");
+    assert!(users_of_new().is_empty());
+}
+
+#[test]
+fn a_good_version_is_promoted_only_with_enough_requests() {
+    let [old, new] = ["old", "new"].map(Origin::start);
+    old.set(|o| o.delay_head = Duration::from_millis(100));
+    let proxy = start(config(&old).pool(HEALTH));
+    let line = format!("deploy app {new} --canary 50%");
+    assert_fails(&proxy, format!("{line} --for 1s"), &["too few requests to compare: 0 in 1s"]);
+
+    let load = load(&proxy);
+    let output = run(&proxy, format!("{line} --for 4s --min-requests 5"));
+    assert!(output.contains(&format!("switched to {new} (new: ")), "{output}");
+    assert_eq!(serving(&proxy), "new");
+    reconcile(&load.stop(), &[old.journal(), new.journal()]).assert_all_succeeded("a canary");
+}
