@@ -1,11 +1,14 @@
-//! The limits of agents that are configured on the command line.
+//! The limits and the output of agents that are configured on the command line.
 
 use std::path::Path;
 
-use evenkeel_testkit::{Client, Config, Origin, WAIT_TIMEOUT, wait_until};
+use evenkeel_testkit::{
+    ChildProcess, Client, Config, Origin, TempDir, WAIT_TIMEOUT, command, need, reserve_port,
+    wait_until,
+};
 
 use crate::agents::helpers::{agent_count, listener, port, spawn};
-use crate::support::{run_in, start};
+use crate::support::{binary, run_in, start};
 
 #[test]
 fn agent_leaves_timeouts_to_the_balancer_unless_options_set_them() {
@@ -33,4 +36,56 @@ fn agent_passes_a_head_that_the_balancer_allows() {
     let mut client = Client::connect(balancer.web());
     client.send(format!("GET / HTTP/1.1\r\nhost: a\r\ncookie: {}\r\n\r\n", "c".repeat(20_000)));
     assert_eq!(client.response("GET").status, 200);
+}
+
+#[test]
+fn agent_prints_the_urls_that_lead_to_it() {
+    let origin = Origin::start("a");
+    let reserved = reserve_port();
+    let web = reserved.addr();
+    let config = Config::http()
+        .bind([web])
+        .pool("discover.agents = '*'")
+        .route("host = 'other.example.com'", "pool = 'app'\nendpoint = 'other'")
+        .route("host = 'post.example.com', method = 'POST'", "pool = 'app'\nendpoint = 'shop'")
+        .route("host = 'example.com', path = '/buy/**'", "pool = 'app'\nendpoint = 'shop'")
+        .route("host = '*.example.net'", "pool = 'app'");
+    let balancer = start(config.append(listener("")));
+
+    let agent = spawn(&format!("agent http shop {origin} --connect {}", port(&balancer)));
+    assert!(agent.wait_stderr("x-piko-endpoint", WAIT_TIMEOUT).is_some(), "{}", agent.stderr());
+    let log = agent.stderr();
+    let urls: Vec<_> = log.lines().filter_map(|line| line.split("reachable at ").nth(1)).collect();
+    let expected = [
+        format!("http://example.com:{}/buy/", web.port()),
+        format!("http://shop.example.net:{}/", web.port()),
+        format!("http://{web}/ with the header x-piko-endpoint: shop"),
+    ];
+    assert_eq!(urls, expected);
+}
+
+#[test]
+fn agent_prints_its_requests_on_a_terminal() {
+    need!("script");
+    let origin = Origin::start("a");
+    let reserved = reserve_port();
+    let web = reserved.addr().port();
+    let config = Config::http().bind([format!("0.0.0.0:{web}")]).pool("discover.agents = 'shop'");
+    let balancer = start(config.append(listener("")));
+
+    let dir = TempDir::new();
+    let file = dir.write("screen", "");
+    let line = format!("'{}' agent http shop {origin} --connect {}", binary(), port(&balancer));
+    let mut terminal = command("script");
+    // An agent survives the hangup of its terminal, so the shell ends it.
+    let line = format!("trap 'kill -9 $!' HUP TERM; {line} & wait");
+    terminal.args(["-qefc", &line]).arg(&file).env("SHELL", "/bin/sh");
+    let _terminal = ChildProcess::spawn(terminal).unwrap();
+    let wait_for = |text: &str| {
+        wait_until(text, WAIT_TIMEOUT, || std::fs::read_to_string(&file).unwrap().contains(text));
+    };
+    wait_for(&format!("endpoint shop is reachable at http://127.0.0.1:{web}/"));
+
+    assert_eq!(Client::connect(reserved.addr()).get("/cart?key=secret").status, 200);
+    wait_for("/cart  from 127.0.0.1");
 }

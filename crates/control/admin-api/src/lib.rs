@@ -23,6 +23,7 @@ mod problem;
 mod route;
 mod slow_requests;
 mod status;
+mod tail;
 mod target;
 
 pub use ban::{Ban, NewBan};
@@ -55,4 +56,5 @@ pub use status::{
     Certificate, CertificateRenewal, Discovery, Health, Listener, ListenerTls, OldProcess, Pool,
     Status, TokenKeys, Upgrade, VirtualRouter,
 };
+pub use tail::{EndedRequest, TailMessage};
 pub use target::{Latency, Target, TargetOrder, TargetState};

@@ -38,3 +38,4 @@ pub use control::{
 };
 pub use router::AdminApi;
 pub use server::accept::{AdminSocket, serve, serve_until};
+pub use views::tail::take_tail_messages;

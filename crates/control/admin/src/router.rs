@@ -131,6 +131,7 @@ api_routes! {
     "/api/v1/connections/{id}" => delete(traffic::close);
     "/api/v1/bans" => get(bans::list), post(bans::add), delete(bans::remove);
     "/api/v1/slow" => get(slow_requests::slow);
+    "/api/v1/tail" => get(events::tail::tail);
     "/api/v1/explain" => post(explain::explain);
     "/api/v1/vrrp" => get(vrrp::list);
     "/api/v1/vrrp/{name}/give-up" => post(vrrp::give_up);

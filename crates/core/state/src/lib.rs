@@ -4,7 +4,7 @@
 //! Owns: the [`Registry`] (the only writer of routing state), the [`Snapshot`] it publishes in one
 //! swap, the [`CertificateStore`], the per-worker counters, the [`Lease`] that counts one use of a
 //! target and reports its outcome, the queue, the affinity tables, the list of open connections,
-//! the flight recorder, and the stream of events.
+//! the flight recorder, the watchers of requests, and the stream of events.
 //!
 //! Does not know: sockets, HTTP, probes, the admin API's wire form, or how a configuration was
 //! written.
@@ -21,7 +21,7 @@
 //! level 4  select
 //! level 3  pools  events
 //! level 2  access  certificates  cluster  connections  stats
-//! level 1  atomic  clock  counters  status
+//! level 1  atomic  clock  counters  status  tail
 //! ```
 //!
 //! Up to `snapshot`, the modules are the state itself. `store` and `registry` change it, and those
@@ -45,6 +45,7 @@ mod snapshot;
 mod stats;
 mod status;
 mod store;
+mod tail;
 #[cfg(test)]
 mod tests;
 mod upgrade_state;
@@ -119,5 +120,9 @@ pub use stats::route_stats::RouteStats;
 pub use status::discovery_status::{DiscoveryState, DiscoveryStatus};
 pub use status::error_detail::ErrorDetail;
 pub use store::RegistryError;
+pub use tail::filter::{TailCandidate, TailFilter};
+pub use tail::record::TailRecord;
+pub use tail::text::RedactedText;
+pub use tail::{RequestTail, TailSubscription};
 pub use upgrade_state::{SharingStage, Usage};
 pub use worker::{CachedView, MEMORY_FULL_PERCENT, PoolRef, Worker};

@@ -43,6 +43,7 @@ use crate::status::error_detail::ErrorDetail;
 use crate::store::{
     ChangeOrigin, Command, CommandEffects, MemberStates, RegistryError, RoutingState, error_event,
 };
+use crate::tail::RequestTail;
 use evenkeel_telemetry::SpanQueue;
 use evenkeel_telemetry::otlp::MetricHistory;
 
@@ -63,6 +64,7 @@ pub struct Registry {
     spans: Arc<SpanQueue>,
     metric_history: std::sync::Mutex<MetricHistory>,
     recorder: Arc<FlightRecorder>,
+    tail: Arc<RequestTail>,
     automatic_certificates: Arc<AutomaticCertificates>,
     bans: Arc<Bans>,
     sharing: Arc<Sharing>,
@@ -108,6 +110,7 @@ impl Registry {
             spans: Arc::new(SpanQueue::new()),
             metric_history: std::sync::Mutex::default(),
             recorder: Arc::new(FlightRecorder::new()),
+            tail: Arc::default(),
             automatic_certificates: Arc::default(),
             bans: Arc::new(Bans::new(RandomState::new().hash_one(()), Clock { uptime, unix_time })),
             sharing: Arc::new(Sharing::new(workers)),
@@ -200,6 +203,11 @@ impl Registry {
     /// The certificates that are obtained from CAs.
     pub fn automatic_certificates(&self) -> &Arc<AutomaticCertificates> {
         &self.automatic_certificates
+    }
+
+    /// The watchers of requests.
+    pub fn tail(&self) -> &Arc<RequestTail> {
+        &self.tail
     }
 
     /// The flight recorder.

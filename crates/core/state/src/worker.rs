@@ -25,6 +25,7 @@ use crate::pools::pool::Pool;
 use crate::registry::Registry;
 use crate::select::selection::SelectionContext;
 use crate::snapshot::view::{ListenerView, SnapshotHolder};
+use crate::tail::RequestTail;
 use evenkeel_telemetry::SpanBatch;
 use evenkeel_telemetry::access_log::LogBatch;
 
@@ -91,6 +92,8 @@ pub struct Worker {
     pub spans: SpanBatch,
     /// The flight recorder of all workers.
     pub recorder: Arc<FlightRecorder>,
+    /// The watchers of requests.
+    pub tail: Arc<RequestTail>,
     /// The certificates that are obtained from CAs, and their challenges.
     pub automatic_certificates: Arc<AutomaticCertificates>,
     /// Who is banned.
@@ -138,6 +141,7 @@ impl Worker {
             log,
             spans: SpanBatch::new(Arc::clone(registry.spans())),
             recorder: Arc::clone(registry.recorder()),
+            tail: Arc::clone(registry.tail()),
             automatic_certificates: Arc::clone(registry.automatic_certificates()),
             bans: Arc::clone(registry.bans()),
             sharing: Arc::clone(registry.sharing()),

@@ -65,7 +65,7 @@ pub(crate) struct RequestStats {
     waited: Duration,
     /// A target may have read some of the request.
     may_be_read: bool,
-    last_target: Option<TargetId>,
+    pub(crate) last_target: Option<TargetId>,
     /// The target whose response is being replaced by that of another source.
     replaced: Option<Arc<Target>>,
     failed_attempts: Vec<FailedAttempt>,

@@ -13,6 +13,7 @@ use evenkeel_types::{HandoverRecord, Reason};
 
 use crate::filters::FilterChain;
 use crate::telemetry::log_line::LogLine;
+use crate::telemetry::tail;
 use crate::worker_context::WorkerContext;
 
 const OFFSET_IN: &str = "request.offset_in";
@@ -171,7 +172,10 @@ impl Drop for ResumedRequest {
         if reason == Reason::HandedOver {
             return self.admitted.set_moved();
         }
-        self.log_line().write(&self.admitted.client_info(), reason);
+        let line = self.log_line();
+        let client_info = self.admitted.client_info();
+        line.write(&client_info, reason);
+        tail::report(&line, &client_info, reason);
         self.admitted.counters().request_ends.count(reason);
         self.admitted.count_bytes(self.client.received(), self.client.sent());
     }

@@ -2,3 +2,4 @@
 
 pub(crate) mod dropped;
 pub(crate) mod events;
+pub(crate) mod requests;

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use evenkeel_admin_api::TailMessage;
 use evenkeel_config::LogFilter;
 
 use crate::config::contributions::KubernetesClient;
@@ -44,6 +45,8 @@ pub struct Options {
     /// Makes this process's allocator return the calling thread's unused memory to the system.
     /// Every thread of the balancer calls it after a peak. Without it, the allocator decides.
     pub release_memory: Option<fn()>,
+    /// Called with the HTTP requests that have ended, on a thread of its own, so it may block.
+    pub on_requests: Option<fn(&[TailMessage])>,
 }
 
 impl Options {
@@ -65,6 +68,7 @@ impl Options {
             awaited_sources: Vec::new(),
             kubernetes: None,
             release_memory: None,
+            on_requests: None,
         }
     }
 }

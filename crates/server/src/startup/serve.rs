@@ -158,6 +158,9 @@ async fn assemble(
     let registry =
         Arc::new(Registry::with_filters(count, config, seed, key, evenkeel_http::compile_filters));
     crate::config::contributions::accept(&registry, &options.awaited_sources);
+    if let Some(on_requests) = options.on_requests {
+        crate::log::requests::watch(&registry, on_requests).map_err(StartError::Control)?;
+    }
     let tickets = inherited.ticket_keys.take().map(SessionTickets::from).unwrap_or_default();
     let heartbeats: Vec<Arc<Heartbeat>> = (0..count).map(|_| Arc::default()).collect();
     let identity = AgentIdentity::new(options.file.as_deref(), registry.own_key().clone());

@@ -1,6 +1,7 @@
 //! Listeners whose clients come through another balancer, to which this process connects as an
 //! agent.
 
+use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use evenkeel_agent::{
-    AgentRuntime, AgentToken, HttpProxy, RemoteEndpoint, ResumeTable, TunnelSupervisor,
+    AgentRuntime, AgentToken, EndpointUrl, HttpProxy, RemoteEndpoint, ResumeTable, TunnelSupervisor,
 };
 use evenkeel_config::{Agent, SecretSource, ServiceUrl};
 use evenkeel_net::{BufferPool, Drain, DrainSignal, Stream, rt};
@@ -181,6 +182,8 @@ impl AgentListeners {
             agent: Arc::clone(agent),
             log_limiter: Arc::clone(&self.id.log_limiter),
             leaves,
+            // One worker logs for all.
+            logs_urls: Cell::new(worker == 0 && view.config.http().is_some()),
         };
         let remote = Rc::new(remote(agent));
         if let Some(SecretSource::File(path)) = &agent.to.token_from {
@@ -215,6 +218,8 @@ struct AgentListener {
     agent: Arc<Agent>,
     log_limiter: Arc<Mutex<TunnelLogLimiter>>,
     leaves: DrainSignal,
+    /// Whether it has yet to log how clients reach the endpoint.
+    logs_urls: Cell<bool>,
 }
 
 impl AgentListener {
@@ -353,6 +358,23 @@ impl AgentRuntime for TunnelHandler {
 
     fn report_tunnel(&self, node: Option<&NodeName>) {
         self.agent_listener.log_tunnel_event("opened", node, "");
+    }
+
+    fn report_urls(&self, urls: &[EndpointUrl]) {
+        let AgentListener { agent, logs_urls, .. } = &*self.agent_listener;
+        if !logs_urls.replace(false) {
+            return;
+        }
+
+        let endpoint = &agent.endpoint;
+        if urls.is_empty() {
+            info!("endpoint {endpoint} is registered, but the balancer names no URL for it");
+        }
+        for EndpointUrl { url, needs_header } in urls {
+            let header =
+                needs_header.then(|| format!(" with the header x-piko-endpoint: {endpoint}"));
+            info!("endpoint {endpoint} is reachable at {url}{}", header.unwrap_or_default());
+        }
     }
 
     fn report_loss(&self, node: Option<&NodeName>, cause: &str) {

@@ -16,7 +16,7 @@ use evenkeel_net::{
 use evenkeel_tunnel_io::Framing;
 use evenkeel_tunnel_transport::websocket;
 use evenkeel_tunnel_transport::{
-    FEATURES_HEADER, FORWARD_PATH, HALF_CLOSE_FEATURE, HANDSHAKE_LIMITS, NODE_HEADER,
+    EndpointUrl, FEATURES_HEADER, FORWARD_PATH, HALF_CLOSE_FEATURE, HANDSHAKE_LIMITS, NODE_HEADER,
     RAW_UPGRADE_PROTOCOL, RENEW_FEATURE, TENANT_HEADER, has_feature,
 };
 use evenkeel_types::{Destination, DialAddr, NodeName, Reason, TargetAddr, is_unsafe_char};
@@ -44,6 +44,8 @@ pub(crate) struct UpgradedConnection {
     pub(crate) node: Option<NodeName>,
     /// The server supports token renewal.
     pub(crate) renews: bool,
+    /// Where clients reach the endpoint.
+    pub(crate) urls: Vec<EndpointUrl>,
 }
 
 /// A request for an upgrade.
@@ -143,6 +145,7 @@ impl Handshake<'_> {
                     .map(|name| NodeName::new(&String::from_utf8_lossy(name))),
                 has_feature(head.fields.find(FEATURES_HEADER), RENEW_FEATURE.as_bytes()),
                 has_feature(head.fields.find(FEATURES_HEADER), HALF_CLOSE_FEATURE),
+                endpoint_urls(head),
             )),
             101 => Err(UpgradeError::MaybeUnsupported(
                 "the response belongs to another handshake".to_owned(),
@@ -165,14 +168,14 @@ impl Handshake<'_> {
             UpgradeError::Fatal("there was no response to the handshake in time".to_owned())
         })?;
         // In TLS 1.3, a client learns only now that its certificate was rejected.
-        let (named, renews, half_closes) = response.map_err(|what| {
+        let (named, renews, half_closes, urls) = response.map_err(|what| {
             connection.tls_error().map_or(UpgradeError::MaybeUnsupported(what), UpgradeError::Fatal)
         })??;
         let framing = key.map_or_else(Framing::none, |_| Framing::client(random()));
         let framing = framing.with_half_close(half_closes);
         let is_clustered = named.is_some();
         let node = named.and_then(Result::ok);
-        Ok(UpgradedConnection { connection, framing, received, is_clustered, node, renews })
+        Ok(UpgradedConnection { connection, framing, received, is_clustered, node, renews, urls })
     }
 
     fn request(&self, prefix: &str, key: Option<&[u8]>) -> Vec<u8> {
@@ -229,6 +232,11 @@ impl Handshake<'_> {
             .await
             .map_err(|error| describe_dial_error(&error))
     }
+}
+
+fn endpoint_urls(head: &ResponseHead<'_>) -> Vec<EndpointUrl> {
+    let values = head.fields.find_all(EndpointUrl::HEADER);
+    values.filter_map(EndpointUrl::parse).take(EndpointUrl::MAX_COUNT).collect()
 }
 
 fn port_of(address: &TargetAddr) -> Option<u16> {

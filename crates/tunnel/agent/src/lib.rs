@@ -18,6 +18,7 @@ mod token;
 mod uplink;
 mod watchdog;
 
+pub use evenkeel_tunnel_transport::EndpointUrl;
 pub use forward::{dial, forward_connections, forward_datagrams};
 pub use handshake::UpgradeError;
 pub use remote::{HttpProxy, RemoteEndpoint};

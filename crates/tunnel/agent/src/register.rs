@@ -8,8 +8,8 @@ use evenkeel_mux::{GoAwayCode, MuxLimits, Role};
 use evenkeel_net::{BufferPool, Stream, rt};
 use evenkeel_tunnel_io::{Liveness, Tunnel};
 use evenkeel_tunnel_transport::{
-    AGENT_HEADER, AGENT_PATH, CLUSTER_FEATURE, FEATURES_HEADER, NAME_HEADER, NODE_HEADER,
-    RENEW_FEATURE, WEIGHT_HEADER,
+    AGENT_HEADER, AGENT_PATH, CLUSTER_FEATURE, EndpointUrl, FEATURES_HEADER, NAME_HEADER,
+    NODE_HEADER, RENEW_FEATURE, WEIGHT_HEADER,
 };
 use evenkeel_types::{AgentId, NodeName, Reason, TargetAddr};
 
@@ -96,6 +96,11 @@ impl RegisteredTunnel {
     /// The name of that node.
     pub(crate) fn node(&self) -> Option<&NodeName> {
         self.upgraded.node.as_ref()
+    }
+
+    /// Where clients reach the endpoint. They are taken, since an open tunnel has no use for them.
+    pub(crate) fn take_urls(&mut self) -> Vec<EndpointUrl> {
+        std::mem::take(&mut self.upgraded.urls)
     }
 
     /// Whether the other side takes a new token in this tunnel. Piko does not.

@@ -12,7 +12,7 @@ use evenkeel_net::stream::preamble::{receive, receive_line, send};
 use evenkeel_net::{BufferPool, Stream};
 use evenkeel_tunnel_io::resumable::{STREAM_TAG, StreamHeader};
 use evenkeel_tunnel_io::{Liveness, Tunnel};
-use evenkeel_tunnel_transport::Command;
+use evenkeel_tunnel_transport::{Command, EndpointUrl};
 use evenkeel_types::{AgentId, NodeName, Reason, TargetAddr};
 use tracing::debug;
 
@@ -49,6 +49,8 @@ pub trait AgentRuntime: 'static {
     fn report_error(&self, error: Option<&str>);
     /// Reports a new tunnel, and to which node of a cluster it leads.
     fn report_tunnel(&self, _node: Option<&NodeName>) {}
+    /// Reports where clients reach the endpoint, according to the balancer of a new tunnel.
+    fn report_urls(&self, _urls: &[EndpointUrl]) {}
     /// Reports why the tunnel in use has ended, unless one of its ends had planned that.
     fn report_loss(&self, _node: Option<&NodeName>, _cause: &str) {}
     /// Reports why a new token was rejected, or that it was accepted. Only needed if the token is
@@ -240,10 +242,11 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
         self.runtime.report_loss(node, cause);
     }
 
-    fn run(self: &Rc<Self>, registered: RegisteredTunnel) -> ActiveTunnel {
+    fn run(self: &Rc<Self>, mut registered: RegisteredTunnel) -> ActiveTunnel {
         self.tunnel_opened.notify_waiters();
         let node = registered.node().cloned();
         self.runtime.report_tunnel(node.as_ref());
+        self.runtime.report_urls(&registered.take_urls());
         let (end, ended) = mpsc::channel(1);
         let (move_command, moves) = mpsc::channel(1);
         let supervisor = Rc::clone(self);

@@ -13,13 +13,14 @@ use evenkeel_tls::sha256;
 use evenkeel_tunnel_io::Framing;
 use evenkeel_tunnel_transport::websocket;
 use evenkeel_tunnel_transport::{
-    AGENT_HEADER, AGENT_PATH, CLUSTER_FEATURE, FEATURES_HEADER, FORWARD_PATH, HALF_CLOSE_FEATURE,
-    HANDSHAKE_LIMITS, NAME_HEADER, NODE_HEADER, RAW_UPGRADE_PROTOCOL, RENEW_FEATURE, WEIGHT_HEADER,
-    has_feature,
+    AGENT_HEADER, AGENT_PATH, CLUSTER_FEATURE, EndpointUrl, FEATURES_HEADER, FORWARD_PATH,
+    HALF_CLOSE_FEATURE, HANDSHAKE_LIMITS, NAME_HEADER, NODE_HEADER, RAW_UPGRADE_PROTOCOL,
+    RENEW_FEATURE, WEIGHT_HEADER, has_feature,
 };
 use evenkeel_types::{AgentId, NodeName, PoolName, Reason, TargetName, Weight};
 
 use crate::authorize::{Credentials, Permission, authorize, refresh_keys, with_latest_keys};
+use crate::endpoint_urls::UrlSearch;
 use crate::local_agents::LocalAgents;
 use crate::rejection::Rejection;
 use crate::rejection_log::describe_agent;
@@ -44,6 +45,8 @@ pub(crate) struct AcceptedHandshake {
     pub(crate) renews: bool,
     /// The client half-closes with a message.
     half_closes: bool,
+    /// Where clients reach the endpoint.
+    urls: Vec<EndpointUrl>,
     pub(crate) credentials: Credentials,
     pub(crate) permission: Permission,
     /// The `Sec-WebSocket-Accept` value; `None` for a tunnel without WebSocket framing.
@@ -70,6 +73,9 @@ impl AcceptedHandshake {
         }
         if self.half_closes {
             write_field(&mut out, FEATURES_HEADER, HALF_CLOSE_FEATURE);
+        }
+        for url in &self.urls {
+            write_field(&mut out, EndpointUrl::HEADER, url.to_string().as_bytes());
         }
         end_head(&mut out);
         out
@@ -183,7 +189,8 @@ fn check_request(
     };
     let endpoint = PoolName::endpoint(endpoint)
         .map_err(|error| bad(&format!("the name of the endpoint is invalid: {error}")))?;
-    let pool = pool_of(&local_agents.registry().snapshot(), &endpoint)?
+    let snapshot = local_agents.registry().snapshot();
+    let pool = pool_of(&snapshot, &endpoint)?
         .filter(|pool| pool.awaits_agents || !pool.targets.is_empty());
     if !is_agent && pool.is_none() {
         return Err(Rejection::new(Reason::NoTarget, "no available upstreams").with_status(502));
@@ -199,7 +206,11 @@ fn check_request(
     let renews = has_feature(features, RENEW_FEATURE.as_bytes());
     let agent = claimed.map(|claimed| derive_agent_id(claimed, &endpoint, node.is_some()));
     let forward = pool.filter(|_| !is_agent);
+    let peer = open.live.client;
+    let search =
+        UrlSearch { snapshot: &snapshot, endpoint: &endpoint, host: request.host_name(), peer };
     Ok(AcceptedHandshake {
+        urls: agent.map(|_| search.urls()).unwrap_or_default(),
         endpoint,
         forward,
         agent,

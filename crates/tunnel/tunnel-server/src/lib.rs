@@ -20,6 +20,7 @@ mod admission;
 mod authorize;
 mod connection;
 mod dial;
+mod endpoint_urls;
 mod handshake;
 mod link;
 mod local_agents;

@@ -8,11 +8,13 @@
 mod command;
 mod datagram;
 mod datagram_control;
+mod endpoint_url;
 pub mod websocket;
 
 pub use command::Command;
 pub use datagram::{Datagram, FlowAddrs};
 pub use datagram_control::{DatagramControl, SessionOffer};
+pub use endpoint_url::EndpointUrl;
 
 use evenkeel_http1::HeadLimits;
 

@@ -11,4 +11,5 @@ pub(crate) mod progress;
 pub(crate) mod replay;
 pub(crate) mod shadowing;
 pub(crate) mod status_views;
+pub(crate) mod tail;
 pub(crate) mod target_names;

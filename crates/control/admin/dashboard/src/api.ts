@@ -71,6 +71,19 @@ export async function read<T>(path: string, signal?: AbortSignal): Promise<T> {
   return response.json();
 }
 
+/** The data of a response's server-sent events, in batches as they arrive. */
+export async function* eventData<T>(response: Response): AsyncGenerator<T[]> {
+  const reader = response.body!.pipeThrough(new TextDecoderStream()).getReader();
+  let partial = "";
+  for (;;) {
+    const { value, done } = await reader.read();
+    if (done) return;
+    const lines = (partial + value).split("\n");
+    partial = lines.pop()!;
+    yield lines.filter((line) => line.startsWith("data: ")).map((line) => JSON.parse(line.slice(6)));
+  }
+}
+
 /** A name or an address as one segment of a path. */
 export function segment(text: string): string {
   const encoded = encodeURIComponent(text).replaceAll("%3A", ":");

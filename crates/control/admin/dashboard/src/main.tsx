@@ -18,11 +18,13 @@ import { Login } from "./views/login";
 import { OverviewPage } from "./views/overview";
 import { PoolPage } from "./views/pool";
 import { SlowPage } from "./views/slow";
+import { TailPage } from "./views/tail";
 import { Reasons } from "./status";
 
 const VIEWS = [
   ["", "Overview"], ["listeners", "Listeners"], ["routes", "Routes"], ["pools", "Pools"], ["agents", "Agents"], ["cluster", "Cluster"],
-  ["connections", "Connections"], ["slow", "Slow requests"], ["events", "Events"], ["explain", "Explain"], ["configuration", "Configuration"],
+  ["connections", "Connections"], ["tail", "Live"], ["slow", "Slow requests"],
+  ["events", "Events"], ["explain", "Explain"], ["configuration", "Configuration"],
 ] as const;
 
 function Page() {
@@ -64,6 +66,7 @@ function Page() {
         {view === "connections" && <ConnectionsPage />}
         {view === "agents" && <AgentsPage />}
         {view === "cluster" && <ClusterPage events={events} />}
+        {view === "tail" && <TailPage />}
         {view === "slow" && <SlowPage />}
         {view === "explain" && <ExplainPage overview={overview} />}
         {view === "configuration" && <ConfigurationPage overview={overview} events={events} />}

@@ -1,6 +1,6 @@
 // Keeps what the page shows up to date.
 import { useCallback, useEffect, useRef, useState } from "preact/hooks";
-import { ApiError, send } from "./api";
+import { ApiError, eventData, send } from "./api";
 import type { Change, History, Traffic } from "./types";
 
 const SECOND = 1000;
@@ -118,15 +118,8 @@ async function follow(signal: AbortSignal, emit: (batch: Change[], isRestart: bo
     try {
       const headers: Record<string, string> = last ? { "last-event-id": String(last) } : {};
       const response = await send({ method: "GET", path: "events" }, { signal, headers });
-      const reader = response.body!.pipeThrough(new TextDecoderStream()).getReader();
-      let text = "";
-      for (;;) {
-        const { value, done } = await reader.read();
-        if (done) break;
-        const parts = (text + value).split("\n\n");
-        text = parts.pop()!;
-        const lines = parts.flatMap((part) => part.split("\n")).filter((line) => line.startsWith("data: {\"sequence\""));
-        const batch: Change[] = lines.map((line) => JSON.parse(line.slice(6)));
+      for await (const messages of eventData<Change | { lost: number }>(response)) {
+        const batch = messages.filter((message) => "sequence" in message);
         if (batch.length === 0) continue;
         // A process that was started anew counts from 1.
         emit(batch, batch[0]!.sequence <= last);

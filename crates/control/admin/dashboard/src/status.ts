@@ -42,6 +42,7 @@ export const SEVERITY_TONES: Record<Problem["severity"], Tone> = { critical: "ba
 /** The tone of a pool's worst problem. */
 export function poolTone({ problems, states }: Overview, pool: Pool): Tone {
   const worst = problems.find(({ kind, subject }) => subject === pool.name && POOL_PROBLEMS.has(kind));
+  if (pool.paused) return "warn";
   return worst ? SEVERITY_TONES[worst.severity] : pool.available === 0 || !states[pool.name]?.up ? "idle" : "good";
 }
 
@@ -88,6 +89,8 @@ export function summary({ status, recent, problems, states, pools, targets }: Ov
       recent.errors ? `${percent(recent.errors, recent.requests)} failed.` : "none failed."}`;
   if (status.draining) return { tone: "warn", title: "The balancer is stopping", more: "It is draining its open connections." };
   const [worst] = problems;
+  const paused = pools.find((pool) => pool.paused);
+  if (paused && worst?.severity !== "critical") return { tone: "warn", title: `Pool ${paused.name} is paused`, more: traffic };
   if (recent.errors > 0 && (!worst || worst.severity === "notice")) return { tone: "bad", title: "Some requests are failing", more: traffic };
   if (worst) return { tone: SEVERITY_TONES[worst.severity], title: worst.message, more: traffic };
   if (total === 0) return { tone: "idle", title: "There are no targets", more: traffic };
@@ -116,6 +119,8 @@ export function describeEvent(event: Change): string {
       return `Certificate ${event.file}`;
     case "discovery":
       return `Discovery for pool ${event.pool}`;
+    case "deployment":
+      return `Deployment to pool ${event.pool}`;
     case "router":
       return `Virtual router ${event.router} is ${event.role}`;
     case "node":
@@ -136,9 +141,13 @@ export function describeEvent(event: Change): string {
   }
 }
 
+/** Any other reason means that a deployment has failed. */
+const DEPLOYMENT_TONES: Record<string, Tone> = { "deployed": "good", "deployment-ended": "idle", "deployment-cancelled": "warn" };
+
 export function eventTone(event: Change): Tone {
   if (event.kind === "target") return event.to ? tone(event.to) : "idle";
   if (event.kind === "config") return event.adopted ? "good" : "bad";
+  if (event.kind === "deployment") return DEPLOYMENT_TONES[event.reason] ?? "bad";
   if (event.kind === "node" || event.kind === "move") return "idle";
   return event.lines?.length ? "bad" : "good";
 }

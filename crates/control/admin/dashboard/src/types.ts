@@ -69,6 +69,8 @@ export interface Pool {
   targets: number;
   available: number;
   last_resort: number;
+  paused: boolean;
+  deployed: boolean;
   emergency: string | null;
   in_flight: number;
   waiting: number;
@@ -260,4 +262,22 @@ export interface Agent {
   streams: number;
   client: string | null;
   age_s: number | null;
+}
+
+export interface EndedRequest {
+  time: string;
+  client: string;
+  method: string | null;
+  host: string | null;
+  path: string | null;
+  route: string | null;
+  pool: string | null;
+  target: string | null;
+  attempts: number;
+  status: number | null;
+  reason: string;
+  queue_us: number;
+  connect_us: number;
+  first_byte_us: number | null;
+  total_us: number;
 }

@@ -1,6 +1,6 @@
 // Uses the dashboard of a real balancer in a real browser: node test/browser.mjs PATH/TO/evenkeel [FOLDER FOR SCREENSHOTS]
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -9,6 +9,7 @@ import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
 import { chromium } from "playwright-core";
 
 const [program, pictures] = process.argv.slice(2);
@@ -47,6 +48,7 @@ async function origin(name, at = "127.0.0.1:0") {
 
 async function balancer(admin, web, targets) {
   writeFileSync(file, `
+state_dir = "${folder}/state"
 [admin]
 bind = "${admin}"
 token = { env = "TOKEN" }
@@ -241,6 +243,56 @@ async function lookAtRequests({ page, web, see, open, press, agree }) {
   await closed;
 }
 
+async function watchRequests({ page, web, see, open, press }) {
+  const rows = page.getByRole("region", { name: "Latest requests" }).getByRole("row");
+  const get = async (path) => (await fetch(`http://${web}/${path}`)).text();
+  await open("Live");
+  await rows.filter({ hasText: "route shop · pool app" }).first().waitFor();
+
+  await page.getByLabel("Status").fill("bad");
+  await press("Filter");
+  await see("is not a status");
+  await page.getByLabel("Status").fill("400,5xx");
+  await press("Filter");
+  await see("Watching.");
+
+  await get("shop/pay?status=500&key=secret");
+  const markup = "/<img/src=x/onerror=alert(1)>";
+  connect(Number(web.split(":")[1]), "127.0.0.1").on("error", () => {}).resume().write(`GET ${markup} HTTP/1.1\r\nhost: <i>\r\n\r\n`);
+  await rows.filter({ hasText: /500GET \/shop\/pay/ }).waitFor();
+  await rows.filter({ hasText: markup }).waitFor();
+  assert.equal(await rows.locator("img, i").count(), 0);
+  assert.ok(!(await page.content()).includes("secret"));
+  await checkAccess(page, "live requests");
+  await picture(page, "tail");
+
+  const closed = page.waitForEvent("requestfailed", (request) => request.url().includes("/tail"));
+  await press("Pause");
+  await closed;
+  await get("unseen?status=500");
+  await press("Resume");
+  await see("Watching. Requests during an interruption");
+  await get("later?status=500");
+  await rows.nth(1).getByText("GET /later").waitFor();
+  assert.equal(await rows.count(), 4);
+}
+
+async function deployAndPause({ page, admin, see, open }) {
+  const run = (...args) => promisify(execFile)(program, [...args, "--api", `http://${admin}`, "--token", TOKEN]);
+  await run("deploy", "next", (await origin("new")).at);
+  await open("Events");
+  await page.locator(".events .good", { hasText: "Deployment to pool next" }).waitFor();
+
+  await run("pool", "pause", "next");
+  await open("Pools");
+  await see("paused, deployed");
+  await page.getByRole("link", { name: "next" }).click();
+  await see("targets from a deployment");
+  await see("This pool is paused");
+  await run("pool", "resume", "next");
+  await page.getByText("This pool is paused").waitFor({ state: "detached" });
+}
+
 async function changeConfiguration({ page, admin, see, open, press, dialog, agree }) {
   const algorithm = async () => (await api(admin, "GET", "pools/app")).algorithm;
   await open("Configuration");
@@ -402,17 +454,22 @@ async function story(browser) {
   await drainLastTarget(scene);
   await changeTargets(scene);
   await lookAtRequests(scene);
+  await watchRequests(scene);
   await changeConfiguration(scene);
+  await deployAndPause(scene);
   await comeFromElsewhere(context, admin);
   await moveAgent(context);
   await lookAtManyListeners(context);
 
   // It survives a restart of the balancer.
+  await scene.open("Live");
+  await see("Watching.");
   running.child.removeAllListeners("exit");
   running.child.kill("SIGKILL");
   await see("The balancer does not respond.");
   running = await balancer(admin, web, [red.at, green.at]);
   await page.getByText("The balancer does not respond.").waitFor({ state: "detached" });
+  await see("Watching. Requests during an interruption");
 
   // With ten thousand targets, the page holds only what is in view.
   const many = Array.from({ length: 10_000 }, (_, n) => `10.${n >> 16}.${(n >> 8) & 255}.${n & 255}:80`);
@@ -434,7 +491,7 @@ async function story(browser) {
   // Dark, and on a phone.
   await page.emulateMedia({ colorScheme: "dark" });
   await page.setViewportSize({ width: 375, height: 740 });
-  for (const path of ["", "listeners/web", "routes", "pools/app", "cluster", "explain", "connections", "configuration"]) {
+  for (const path of ["", "listeners/web", "routes", "pools/app", "cluster", "explain", "connections", "tail", "configuration"]) {
     await page.goto(`http://${admin}/#/${path}`);
     await page.locator(`nav a[href="#/${path.split("/")[0]}"][aria-current]`).waitFor();
     const excess = await page.evaluate("document.documentElement.scrollWidth - innerWidth");

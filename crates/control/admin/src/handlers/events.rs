@@ -1,5 +1,7 @@
 //! The stream of events, as server-sent events (WHATWG HTML §9.2) or as one list.
 
+pub(crate) mod tail;
+
 use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::sync::Arc;

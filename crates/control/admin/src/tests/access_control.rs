@@ -4,14 +4,13 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use super::harness::{CONFIG, TestApi};
-use super::openapi::operations;
+use super::openapi::{finite, operations};
 
 const TOKEN: &str = "correct-horse-battery-staple";
 
 /// Calls a path with a request that can do no harm.
 fn probe(test_api: &TestApi, method: &str, path: &str, headers: &[(&str, &str)]) -> (u16, String) {
-    // The stream has no end, but the list has.
-    let path = if path.ends_with("/events") { format!("{path}?follow=0") } else { path.to_owned() };
+    let path = finite(path);
     let response = test_api.call(method, &path, headers, b"");
     (response.status, format!("{}\n{}", response.head, response.body))
 }

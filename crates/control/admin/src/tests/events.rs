@@ -237,3 +237,29 @@ fn data_plane_signal_has_the_same_reason_everywhere() {
     let page = test_api.get("/metrics").body;
     assert!(page.contains(&series), "{page}");
 }
+
+#[test]
+fn request_streams_are_limited_and_end_with_their_readers() {
+    let test_api = TestApi::new();
+    let open: Vec<_> = (0..16).map(|_| Subscriber::new(&test_api, "/api/v1/tail", &[])).collect();
+    assert_eq!(test_api.get("/api/v1/tail").rejection().reason, "overloaded");
+
+    drop(open);
+    let is_unwatched = (0..1000).any(|_| {
+        std::thread::sleep(std::time::Duration::from_millis(10));
+        !test_api.registry.tail().is_watched()
+    });
+    assert!(is_unwatched);
+}
+
+#[test]
+fn a_request_stream_ends_when_its_token_is_replaced() {
+    let test_api = TestApi::with(super::harness::CONFIG, Some("old"));
+    let headers = [("authorization", "Bearer old"), ("connection", "close")];
+    let mut stream = Subscriber::new(&test_api, "/api/v1/tail", &headers);
+    assert!(test_api.registry.tail().is_watched());
+
+    test_api.access.set(Some(evenkeel_config::Secret("new".to_owned())), false);
+    assert_eq!(stream.next(), None);
+    assert!(!test_api.registry.tail().is_watched());
+}

@@ -23,6 +23,15 @@ pub(super) fn operations() -> Vec<(String, String)> {
     found
 }
 
+/// Adds a query with which a stream has an end.
+pub(super) fn finite(path: &str) -> String {
+    match path {
+        "/api/v1/events" => format!("{path}?follow=0"),
+        "/api/v1/tail" => format!("{path}?limit=0"),
+        _ => path.to_owned(),
+    }
+}
+
 #[test]
 fn description_matches_the_committed_file() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/openapi.json");
@@ -40,10 +49,9 @@ fn description_matches_the_committed_file() {
 fn documented_and_served_operations_match() {
     let test_api = TestApi::new();
     let described = operations();
-    assert_eq!(described.len(), 69, "{described:?}");
+    assert_eq!(described.len(), 70, "{described:?}");
     for (method, path) in &described {
-        let path =
-            if path.ends_with("/events") { format!("{path}?follow=0") } else { path.clone() };
+        let path = finite(path);
         let response = test_api.call(method, &path, &[], b"");
         let is_missing =
             response.status == 404 && response.rejection().at.as_deref() == Some("path");

@@ -5,3 +5,4 @@ pub(crate) mod cluster;
 pub(crate) mod convert;
 pub(crate) mod overview;
 pub(crate) mod problems;
+pub(crate) mod tail;

@@ -14,6 +14,7 @@ mod log;
 #[cfg(test)]
 mod manual_tests;
 mod pool;
+mod tail;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -45,6 +46,7 @@ pub(crate) use explain::ExplainArgs;
 pub(crate) use import::ImportArgs;
 pub(crate) use log::LogArgs;
 pub(crate) use pool::{MaintenanceCommand, PoolCommand};
+pub(crate) use tail::TailArgs;
 pub(crate) use values::{
     AdminBind, ConnectionLimit, HealthArg, TargetRef, TlsFiles, selects_target, target_states,
     target_words,
@@ -195,6 +197,9 @@ pub(crate) enum CliCommand {
     /// Monitor and control the running process in the terminal
     #[command(after_help = examples::TOP)]
     Top,
+    /// Print the HTTP requests of the running process as they end
+    #[command(after_help = tail::EXAMPLES)]
+    Tail(TailArgs),
     /// Switch a pool or site to new targets once they are healthy, and drain the old ones
     #[command(after_help = deploy::EXAMPLES)]
     Deploy(DeployArgs),
@@ -245,6 +250,7 @@ const API_SUBCOMMANDS: &[&str] = &[
     "status",
     "health",
     "top",
+    "tail",
     "deploy",
     "target",
     "pool",
@@ -274,6 +280,7 @@ impl CliCommand {
                 | Self::Status(_)
                 | Self::Health
                 | Self::Top
+                | Self::Tail(_)
                 | Self::Deploy(_)
                 | Self::Target(_)
                 | Self::Pool(_)

@@ -4,6 +4,7 @@
 //! call takes longer than its [`Timeouts`], whatever the server does.
 
 mod error;
+mod event_stream;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +21,7 @@ use serde::de::DeserializeOwned;
 use tokio::runtime::Runtime;
 
 pub(crate) use error::ApiError;
+pub(crate) use event_stream::EventStream;
 
 use crate::api_access::{AdminToken, ApiUrl};
 use crate::cli::GlobalArgs;

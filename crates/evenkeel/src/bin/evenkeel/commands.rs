@@ -17,6 +17,7 @@ pub(crate) mod origin;
 pub(crate) mod pool;
 pub(crate) mod route;
 pub(crate) mod status;
+pub(crate) mod tail;
 pub(crate) mod target;
 pub(crate) mod top;
 pub(crate) mod upgrade;

@@ -18,6 +18,7 @@ mod exit;
 mod fake_api;
 mod output;
 mod progress;
+mod request_lines;
 mod self_signed;
 mod serve;
 mod slow_requests;
@@ -75,6 +76,7 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
         CliCommand::Status(status) => commands::status::run(&global, &status),
         CliCommand::Health => commands::health::run(&global),
         CliCommand::Top => commands::top::run(&global),
+        CliCommand::Tail(args) => commands::tail::run(&global, &args),
         CliCommand::Deploy(args) => commands::pool::deploy::run(&global, &args),
         CliCommand::Target(target) => commands::target::run(&global, &target),
         CliCommand::Pool(command) => commands::pool::run(&global, &command),

@@ -9,9 +9,9 @@ use evenkeel_types::is_unsafe_char;
 use crate::color;
 use crate::exit::Exit;
 
-const RED: &str = "\x1b[1;31m";
-const YELLOW: &str = "\x1b[1;33m";
-const PLAIN: &str = "\x1b[0m";
+pub(crate) const RED: &str = "\x1b[1;31m";
+pub(crate) const YELLOW: &str = "\x1b[1;33m";
+pub(crate) const PLAIN: &str = "\x1b[0m";
 
 /// Why a subcommand failed: the message and the exit code. Never includes a token.
 #[derive(Debug, Clone, PartialEq, Eq)]

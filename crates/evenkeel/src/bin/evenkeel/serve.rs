@@ -3,12 +3,14 @@
 
 use std::path::PathBuf;
 
+use evenkeel_admin_api::TailMessage;
 use evenkeel_config::{LogFilter, LogFormat};
 use evenkeel_server::{Config, Options, ShutdownOutcome, load_file_to_run};
 
 use crate::color;
 use crate::exit::Exit;
 use crate::output::{self, CliError};
+use crate::request_lines::{self, LineFormat};
 
 /// Replaces `log.level`, also for the commands that have no configuration file.
 const LOG_VARIABLE: &str = "EVENKEEL_LOG";
@@ -32,6 +34,13 @@ pub(crate) fn run_file(path: PathBuf) -> Result<Exit, CliError> {
 /// Serves a configuration without a file until a signal stops it.
 pub(crate) fn run_config(config: Config) -> Result<Exit, CliError> {
     run(config, Options::whole_process(None))
+}
+
+/// Like [`run_config`], and prints each HTTP request.
+pub(crate) fn run_printing_requests(config: Config) -> Result<Exit, CliError> {
+    // A terminal that has gone away is no reason to stop serving.
+    let print = |messages: &[TailMessage]| drop(request_lines::print(messages, LineFormat::Brief));
+    run(config, Options { on_requests: Some(print), ..Options::whole_process(None) })
 }
 
 /// Like [`run_config`], but the admin API takes another port if its own is in use.

@@ -22,7 +22,7 @@ use crate::message::malformed::MalformedHead;
 use crate::message::request::{ConnectionAuth, Request};
 use crate::message::request_context::{ParseContext, Reread};
 use crate::sources::local::{self, LocalResponse, ResponseOptions};
-use crate::telemetry::access_log;
+use crate::telemetry::{access_log, tail};
 use crate::transport::Transport;
 use crate::worker_context::WorkerContext;
 
@@ -342,7 +342,6 @@ impl Connection {
         let mut progress = ParseProgress::new();
         self.client.response_started = false;
         let shared = Rc::clone(&self.shared);
-        let log_fields = self.admitted.worker.log.fields();
         let tls = self.admitted.tls_info.clone();
         let worker = Rc::clone(&self.admitted.worker);
         let mut reread = Reread::default();
@@ -367,7 +366,8 @@ impl Connection {
                 is_stream: self.client.is_stream(),
                 is_http3: self.client.version() == ClientVersion::Http3,
                 is_dry_run: false,
-                log_fields,
+                // In each round, since a watcher may have come while the connection was idle.
+                log_fields: tail::wanted_fields(&worker),
                 reread: std::mem::take(&mut reread),
             };
             if self.client.has_bytes() {

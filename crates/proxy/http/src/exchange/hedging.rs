@@ -39,7 +39,7 @@ impl Exchange<'_> {
             pending: PendingResponse { mut target, mut recv_buffer, mut response },
         } = second;
         self.admitted.live.set_target(Some(lease.id()));
-        if self.admitted.worker.log.is_on() {
+        if self.request.logged.is_some() {
             self.stats.target = Some(Arc::clone(lease.target()));
         }
         self.stats.attempts += 1;

@@ -9,9 +9,10 @@ use crate::downstream::client::Downstream;
 use crate::exchange::Exchange;
 use crate::message::malformed::MalformedHead;
 use crate::message::request::{LoggedRequest, header_name};
+use crate::sources::source::Source;
 use crate::telemetry::log_line::{LogLine, LoggedTarget, Timings};
-use crate::telemetry::span;
 use crate::telemetry::trace::TraceIdHex;
+use crate::telemetry::{span, tail};
 
 /// Counts and logs a request however it ends, also when an operator closes the connection. After a
 /// panic, the error response that the client gets is counted instead.
@@ -26,6 +27,9 @@ impl Drop for Exchange<'_> {
         if reason != Reason::HandedOver {
             if self.admitted.worker.log.is_on() {
                 self.with_log_line(|line| line.write(&self.admitted.client_info(), reason));
+            }
+            if self.admitted.worker.tail.is_watched() {
+                report_to_watchers(self, reason);
             }
             self.admitted.counters().request_ends.count(reason);
             if self.view.offences.is_some() && reason.status() < 500 {
@@ -56,6 +60,36 @@ fn count_for_route(exchange: &Exchange<'_>) {
         stats.status,
         latency.as_micros() as u64,
     );
+}
+
+/// Reports an exchange to the watchers of `evenkeel tail`.
+#[cold]
+#[inline(never)]
+fn report_to_watchers(exchange: &Exchange<'_>, reason: Reason) {
+    let Exchange { request, stats, view, admitted, .. } = exchange;
+    let client_info = admitted.client_info();
+    if request.logged.is_some() {
+        return exchange.with_log_line(|line| tail::report(line, &client_info, reason));
+    }
+
+    // It began before the first watcher, so only the head for the target is left of its text.
+    let head = MalformedHead::of(request.outgoing.as_bytes());
+    let pool = match request.last_source(view) {
+        Source::Pool(pool) => stats.last_target.and_then(|_| admitted.worker.pool(pool.name())),
+        _ => None,
+    };
+    let target = pool.as_ref().and_then(|pool| pool.target(stats.last_target?));
+    exchange.with_log_line(|line| {
+        let completed = LogLine {
+            method: head.map(|head| head.method),
+            host: head.and_then(|head| head.field("host")),
+            path: head.map(|head| head.target),
+            pool: pool.as_ref().map(|pool| pool.name().as_str()),
+            target: target.map(|target| LoggedTarget::Address(&target.address)),
+            ..*line
+        };
+        tail::report(&completed, &client_info, reason);
+    });
 }
 
 impl Exchange<'_> {
@@ -104,7 +138,7 @@ pub(crate) fn log_rejection(
     reason: Reason,
 ) {
     client_info.count_response(reason.status());
-    if !client_info.worker.log.is_on() {
+    if !client_info.worker.log.is_on() && !client_info.worker.tail.is_watched() {
         return;
     }
     let malformed = MalformedHead::of(client.buffer.filled());
@@ -124,4 +158,5 @@ pub(crate) fn log_rejection(
         ..LogLine::default()
     };
     line.write(client_info, reason);
+    tail::report(&line, client_info, reason);
 }

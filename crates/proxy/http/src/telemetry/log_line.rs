@@ -49,7 +49,7 @@ pub(crate) enum LoggedTarget<'a> {
 }
 
 /// The attempts of a request, and how long its phases took.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Timings {
     pub(crate) attempts: u32,
     pub(crate) reused: bool,
@@ -120,7 +120,7 @@ impl<'a> LogLine<'a> {
     }
 
     /// The HTTP version in the form that web servers log.
-    fn version(&self) -> &'static str {
+    pub(super) fn version(&self) -> &'static str {
         match self.client_version {
             ClientVersion::Http1 if self.is_http10 => "HTTP/1.0",
             ClientVersion::Http1 => "HTTP/1.1",

@@ -3,4 +3,5 @@
 pub(crate) mod access_log;
 pub(crate) mod log_line;
 pub(crate) mod span;
+pub(crate) mod tail;
 pub(crate) mod trace;

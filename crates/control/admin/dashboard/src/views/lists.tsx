@@ -42,7 +42,11 @@ export function PoolsPage({ overview }: { overview: Overview }) {
     {
       name: "Targets up",
       key: ({ available, targets }) => available - targets,
-      cell: (pool) => <span class={`state ${poolTone(overview, pool)}`}>{pool.available} of {pool.targets}</span>,
+      cell: (pool) => (
+        <span class={`state ${poolTone(overview, pool)}`}>
+          {pool.available} of {pool.targets}{pool.paused && ", paused"}{pool.deployed && ", deployed"}
+        </span>
+      ),
     },
     { name: "Algorithm", cell: ({ algorithm }) => algorithm, isExtra: true },
     { name: "Waiting", key: ({ waiting }) => waiting, cell: ({ waiting }) => short(waiting), isNumber: true, isExtra: true },

@@ -2,7 +2,7 @@
 import { useMemo, useRef, useState } from "preact/hooks";
 import { segment } from "../api";
 import { add } from "../actions";
-import { latency, percent, short } from "../format";
+import { count, latency, percent, short } from "../format";
 import { usePolled } from "../polling";
 import { Charts } from "../parts/charts";
 import { Confirm } from "../parts/confirm";
@@ -35,7 +35,7 @@ export function PoolPage({ name, overview, events }: Props) {
     setAdding(false);
     targets.refresh();
   };
-  const facts = [pool.algorithm, pool.check ? `checked by ${pool.check}` : "not checked", pool.discovery?.source];
+  const facts = [pool.algorithm, pool.check ? `checked by ${pool.check}` : "not checked", pool.discovery?.source, pool.deployed && "targets from a deployment"];
   return (
     <>
       <header class="title">
@@ -45,6 +45,9 @@ export function PoolPage({ name, overview, events }: Props) {
         </div>
         <button class="main" onClick={() => setAdding(true)}>Add a target</button>
       </header>
+      {pool.paused && (
+        <p class="problem">This pool is paused, and holds {count(pool.waiting, "request")}. To continue: <code>evenkeel pool resume {name}</code></p>
+      )}
       {pool.discovery?.fault && <p class="problem">{pool.discovery.fault}</p>}
       <Charts of={`pool=${segment(name)}`} events={own} uptime={overview.status.uptime_s} />
       <section class="card" aria-labelledby="targets">

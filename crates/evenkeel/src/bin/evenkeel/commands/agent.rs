@@ -1,5 +1,6 @@
 //! `evenkeel agent`: be an agent, or move or drain one.
 
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use evenkeel_admin_api::{Moved, Node, NodeState, PREFIX};
@@ -99,7 +100,13 @@ fn serve_line(protocol: Protocol, line: &AgentArgs) -> Result<Exit, CliError> {
         line.name.as_ref(),
         limits(protocol, line)?,
     )?;
-    if line.print_config { output::print(&to_toml(&config)) } else { serve::run_config(config) }
+    if line.print_config {
+        output::print(&to_toml(&config))
+    } else if protocol == Protocol::Http && std::io::stdout().is_terminal() {
+        serve::run_printing_requests(config)
+    } else {
+        serve::run_config(config)
+    }
 }
 
 /// Further keys for the listener and for its pool.

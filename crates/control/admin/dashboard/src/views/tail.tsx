@@ -1,0 +1,85 @@
+// Requests as they end, like `evenkeel tail`.
+import { useState } from "preact/hooks";
+import { clock, count, latency } from "../format";
+import { Problem } from "../parts/confirm";
+import { type Column, Table } from "../parts/table";
+import type { Tone } from "../status";
+import { MAX_ROWS, type Row, useTail } from "../tail";
+
+export function TailPage() {
+  const [query, setQuery] = useState("");
+  const [isPaused, setPaused] = useState(false);
+  const { rows, missed, isOpen, hasGap, error } = useTail(query, isPaused);
+  const submit = (event: Event) => {
+    event.preventDefault();
+    const filters = new URLSearchParams();
+    new FormData(event.currentTarget as HTMLFormElement).forEach((value, name) => {
+      const text = String(value).trim();
+      if (text) filters.set(name, text);
+    });
+    setQuery(filters.toString());
+    setPaused(false);
+  };
+  return (
+    <>
+      <header class="title">
+        <div><h1>Live requests</h1><p>The last {MAX_ROWS} HTTP requests, the newest first, without queries and headers.</p></div>
+        <button onClick={() => setPaused(!isPaused)}>{isPaused ? "Resume" : "Pause"}</button>
+      </header>
+      <form class="card tail-filters" onSubmit={submit}>
+        <label>Host <input name="host" placeholder="*.example.com" /></label>
+        <label>Path <input name="path" placeholder="/api/**" /></label>
+        <label>Status <input name="status" placeholder="404,5xx" /></label>
+        <label>Client <input name="client" placeholder="10.0.0.0/8" /></label>
+        <label>At least (ms) <input name="min_duration_ms" type="number" min="0" /></label>
+        <button class="main">Filter</button>
+      </form>
+      {error && <Problem error={error} />}
+      <section class="card tail">
+        <p role="status">
+          {isPaused ? "Paused." : isOpen ? "Watching." : "Not connected."}
+          {hasGap && " Requests during an interruption are not shown."}
+        </p>
+        {missed > 0 && <p class="bad">Missed {count(missed, "request")}; narrow the filter.</p>}
+        <Table label="Latest requests" rows={rows} columns={COLUMNS} id={({ id }) => id} nothing="No matching request has ended yet." />
+      </section>
+    </>
+  );
+}
+
+function statusTone(status: number | null): Tone {
+  return status === null ? "idle" : status >= 500 ? "bad" : status >= 400 ? "warn" : "good";
+}
+
+function twoLines(first: string, rest: (string | false | null)[]) {
+  const second = rest.filter(Boolean).join(" · ");
+  return <div class="who" title={`${first}\n${second}`}><span>{first}</span><small>{second}</small></div>;
+}
+
+function phase(name: string, time: (row: Row) => number | null): Column<Row> {
+  return { name, cell: (row) => latency(time(row) ?? 0), isNumber: true, isExtra: true };
+}
+
+const COLUMNS: Column<Row>[] = [
+  { name: "Time", cell: ({ time }) => clock(time), isExtra: true },
+  {
+    name: "Status",
+    cell: ({ status, reason }) => (
+      <div class="who">
+        <span class={`state ${statusTone(status)}`}>{status ?? "none"}</span>
+        {reason !== "finished" && <small>{reason}</small>}
+      </div>
+    ),
+  },
+  { name: "Request", cell: ({ method, path, host, client }) => twoLines(`${method ?? "–"} ${path ?? ""}`, [host, `from ${client.replace(/:0$/, "")}`]) },
+  {
+    name: "Target",
+    cell: ({ target, route, pool, attempts }) =>
+      twoLines(target ?? "–", [route && `route ${route}`, pool && `pool ${pool}`, attempts > 1 && `${attempts} attempts`]),
+    isExtra: true,
+  },
+  phase("Queue", ({ queue_us }) => queue_us),
+  phase("Connect", ({ connect_us }) => connect_us),
+  phase("First byte", ({ first_byte_us }) => first_byte_us),
+  { ...phase("Total", ({ total_us }) => total_us), isExtra: false },
+];
