@@ -134,6 +134,7 @@ tests:
       - { series: 'evenkeel_problems{instance="a", kind="router-fault"}', values: '1x10' }
       - { series: 'evenkeel_problems{instance="a", kind="keys-failing"}', values: '1x10' }
       - { series: 'evenkeel_problems{instance="a", kind="node-degraded"}', values: '1x10' }
+      - { series: 'evenkeel_problems{instance="a", kind="node-differs"}', values: '1x10' }
       - { series: 'evenkeel_problems{instance="a", kind="unsaved-changes"}', values: '1x10' }
       - { series: 'evenkeel_problems{instance="a", kind="node-down"}', values: '1x10' }
     alert_rule_test:
@@ -147,6 +148,8 @@ tests:
             exp_annotations: { summary: "a reports keys-failing; see `evenkeel status`." }
           - exp_labels: { severity: warning, instance: a, kind: node-degraded }
             exp_annotations: { summary: "a reports node-degraded; see `evenkeel status`." }
+          - exp_labels: { severity: warning, instance: a, kind: node-differs }
+            exp_annotations: { summary: "a reports node-differs; see `evenkeel status`." }
 
   - name: 6 % of the responses of all targets
     interval: 1m

@@ -11,6 +11,7 @@ use evenkeel_admin::ConnectionSelector;
 
 use evenkeel_config::contribution::Rejection;
 use evenkeel_config::{Change, Config, Hints, effective_config};
+use evenkeel_drift::DriftMonitor;
 use evenkeel_net::SessionTickets;
 use evenkeel_peer_channel::{Peer, PeerChannel};
 use evenkeel_state::Registry;
@@ -61,6 +62,7 @@ pub(crate) struct Balancer {
     pub(crate) upgrade: UpgradeProgress,
     pub(crate) old_processes: Arc<OldProcesses>,
     pub(crate) peers: Arc<PeerChannel>,
+    pub(crate) drift: Arc<DriftMonitor>,
 }
 
 /// Where a configuration comes from.
@@ -99,6 +101,7 @@ impl Balancer {
             file_state: Mutex::new(FileState::new(Arc::clone(&registry.snapshot().base))),
             upgrade: UpgradeProgress::default(),
             peers: peer_channel(&registry),
+            drift: Arc::default(),
             old_processes: Arc::new(OldProcesses::new(Arc::clone(&registry))),
             registry,
             file,

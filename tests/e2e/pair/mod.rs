@@ -3,6 +3,7 @@
 
 mod affinity_sync;
 mod bans_and_limits;
+mod drift;
 pub(crate) mod helpers;
 mod package;
 mod privileges;

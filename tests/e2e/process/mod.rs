@@ -1,5 +1,5 @@
 //! End to end: what happens to the process. The real binary, real sockets, one topic per file.
-mod cli;
+pub(crate) mod cli;
 mod config;
 pub(crate) mod helpers;
 mod lifecycle;

@@ -62,6 +62,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
         "aws-lc-rs data-encoding hickory-proto http http-body-util httpdate instant-acme ipnet rcgen rustix serde serde_json time tokio",
     ),
     ("deploy", "serde_json tokio"),
+    ("drift", "aws-lc-rs serde serde_json tokio toml_edit"),
     ("discovery", "hickory-resolver serde_json tokio"),
     ("http-client", "http-body-util hyper hyper-util tokio"),
     ("agent", "data-encoding"),

@@ -32,6 +32,8 @@ keyword_enum! {
         RouterFault "router-fault",
         /// The last reload of the configuration file was rejected.
         ReloadRejected "reload-rejected",
+        /// Another node has other routes or guards than this one.
+        NodeDiffers "node-differs",
         /// A certificate in use has expired.
         CertificateExpired "certificate-expired",
         /// A name has no valid automatic certificate, and ordering one has failed.

@@ -1,6 +1,7 @@
 //! The interface between the API and the process that hosts it, and the error type for rejected
 //! requests.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -103,6 +104,11 @@ pub trait ProcessControl: Send + Sync + 'static {
 
     /// How the running configuration relates to the file.
     fn file_status(&self) -> FileStatus;
+
+    /// For each other node that can be compared, the listeners and routes in which it differs.
+    fn node_differences(&self) -> BTreeMap<String, Vec<String>> {
+        BTreeMap::new()
+    }
 
     /// Whether another process has taken over, so that a change made here would be lost.
     fn is_replaced(&self) -> bool {

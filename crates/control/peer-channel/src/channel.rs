@@ -31,6 +31,8 @@ pub enum Topic {
     Limits = 2,
     /// Bans.
     Bans = 3,
+    /// Digests of routes and guards.
+    Drift = 4,
 }
 
 /// How two nodes have found each other.

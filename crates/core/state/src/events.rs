@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::SystemTime;
 
-use evenkeel_types::{AgentId, PoolName, Reason, RouterName, TargetAddr};
+use evenkeel_types::{AgentId, PoolName, Reason, RouterName, TargetAddr, TargetName};
 use tokio::sync::broadcast;
 
 use crate::cluster::vrrp::RouterRole;
@@ -36,6 +36,8 @@ pub enum EventKind {
         pool: PoolName,
         /// Its address.
         target: TargetAddr,
+        /// Its name, if it has one.
+        name: Option<TargetName>,
         /// Its previous status; `None` for a new target.
         from: Option<&'static str>,
         /// Its new status; `None` for a removed target.
@@ -75,6 +77,8 @@ pub enum EventKind {
     Move {
         /// The agent that owns the tunnel.
         agent: AgentId,
+        /// The name of that agent, if it has one.
+        name: Option<TargetName>,
         /// The destination node.
         node: String,
         /// Why it was to move, and what became of it and its streams.

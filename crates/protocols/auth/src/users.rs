@@ -69,6 +69,11 @@ impl Users {
         self.hashes.iter().filter(move |(_, hash)| is_weak(hash)).map(|(name, _)| &**name)
     }
 
+    /// Each name with the hash of its password, in alphabetical order.
+    pub fn entries(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.hashes.iter().map(|(name, hash)| (&**name, &**hash))
+    }
+
     /// Whether there are no users.
     pub fn is_empty(&self) -> bool {
         self.hashes.is_empty()

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use evenkeel_state::{Event, EventKind, Registry, Snapshot};
-use evenkeel_types::Reason;
+use evenkeel_types::{Reason, TargetName};
 use tokio::sync::broadcast::error::RecvError;
 use tracing::{error, info, warn};
 
@@ -93,7 +93,7 @@ fn log_certificate(file: &dyn Display, error: Option<&str>, reason: Reason) {
 fn log_event(event: &Event) {
     let reason = event.reason;
     match &event.kind {
-        EventKind::Target { pool, target, from, to, error } => {
+        EventKind::Target { pool, target, name, from, to, error } => {
             let has_error = error.is_some();
             let why = error.as_ref().map_or(String::new(), |error| format!(": {}", error.what));
             let from = from.unwrap_or("absent");
@@ -105,7 +105,8 @@ fn log_event(event: &Event) {
                 true => format!("stays {to}"),
                 false => format!("{from} → {to}"),
             };
-            let message = format!("pool {pool}: target {target} {change} ({reason}){why}");
+            let title = title(name.as_ref(), target);
+            let message = format!("pool {pool}: target {title} {change} ({reason}){why}");
             log_if!(is_warning, warn else info, %pool, %target, from, to, %reason, "{message}");
         }
         EventKind::Certificate { file, error } => {
@@ -132,8 +133,8 @@ fn log_event(event: &Event) {
             let message = format!("node {node}: {what} ({reason})");
             log_if!(is_routine(reason), info else warn, %node, %reason, "{message}");
         }
-        EventKind::Move { agent, what, .. } => {
-            let message = format!("agent {agent}: {what} ({reason})");
+        EventKind::Move { agent, name, what, .. } => {
+            let message = format!("agent {}: {what} ({reason})", title(name.as_ref(), agent));
             log_if!(is_routine(reason), info else warn, %agent, %reason, "{message}");
         }
         EventKind::Router { name, from, to, error } => {
@@ -153,6 +154,11 @@ fn log_event(event: &Event) {
             error!(%reason, "{}", rejection_message(reason, lines));
         }
     }
+}
+
+/// A target or agent by its name, if it has one, and its address or ID.
+fn title(name: Option<&TargetName>, address: &dyn Display) -> String {
+    name.map_or_else(|| address.to_string(), |name| format!("{name} ({address})"))
 }
 
 /// Whether a node or agent has changed in the course of normal operation.

@@ -7,6 +7,7 @@ mod cluster;
 mod deployments;
 mod discovery;
 mod docker;
+mod drift;
 #[cfg(not(portable))]
 mod dsr;
 mod listeners;
@@ -77,8 +78,9 @@ pub(crate) async fn create(
     let sources = kubernetes.into_iter().chain(docker);
     contributions::wait_for(&balancer.registry, sources, handover.is_some()).await?;
     let acme = acme::Acme::load(balancer).await;
-    // Like the certificates, it subscribes to the peer channel before any peer connects.
+    // Like the certificates, these subscribe to the peer channel before any peer connects.
     let sharing = evenkeel_shared_limits::run(registry(), Arc::clone(&balancer.peers));
+    let drift = drift::compare(own());
     let to_workers = router.clone();
     let dialer = WorkerDialer::new(move |request| to_workers.send_dial_request(request));
     // These four learn the targets, so that the first client finds them.
@@ -101,6 +103,7 @@ pub(crate) async fn create(
         task("memory trimming", with.trimmer.watch()),
         Box::new(cluster),
         task("shared limits and bans", sharing),
+        finite_task("configuration drift", drift),
         task("health checks", evenkeel_health_check::run(registry(), seed(), dialer)),
         Box::new(discovery),
         // Drains before the listeners, so that new clients go to another machine.

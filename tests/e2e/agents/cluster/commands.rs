@@ -11,6 +11,7 @@ use super::helpers::{
     wait_state,
 };
 use crate::agents::helpers::spawn;
+use crate::process::cli::demo::PORTS;
 use crate::support::{launch, start};
 
 #[test]
@@ -187,6 +188,7 @@ fn cluster_commands_fail_on_a_standalone_process() {
 
 #[test]
 fn the_demo_moves_agents_and_no_request_fails() {
+    let _alone = PORTS.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let demo = spawn("demo cluster");
     let line = demo
         .wait_stdout("moved from", LONG_TIMEOUT)
@@ -200,6 +202,9 @@ fn the_demo_moves_agents_and_no_request_fails() {
     for hint in ["node3 is process", "status nodes", "--watch", "kill -9", "add a node"] {
         assert!(output.contains(hint), "{hint}: {output}");
     }
+
+    let line = demo.wait_stdout("open download", LONG_TIMEOUT).unwrap_or_default();
+    assert!(line.contains(" requests, 0 failed"), "{}", demo.stdout());
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::process::helpers::run_cli;
 use crate::support::binary;
 
 /// Held by the test whose demo may take the usual ports.
-static PORTS: Mutex<()> = Mutex::new(());
+pub(crate) static PORTS: Mutex<()> = Mutex::new(());
 
 /// The first `http://ADDRESS` in a line.
 fn address(line: &str) -> SocketAddr {
@@ -39,11 +39,12 @@ fn demo_serves_and_suggests_working_commands() {
         api.targets("colors").iter().all(|target| target.state == TargetState::Up)
     });
     let mut client = Client::connect(web);
-    let mut seen: Vec<String> = (0..6).map(|_| client.get("/").text().trim().to_owned()).collect();
-    assert_eq!(seen[..3], seen[3..], "the origins take turns");
-    seen.truncate(3);
-    seen.sort();
-    assert_eq!(seen, ["hello from blue", "hello from green", "hello from red"]);
+    assert_eq!(api.pool("colors").algorithm, "auto");
+    for expected in ["hello from blue", "hello from green", "hello from red"] {
+        wait_until(expected, WAIT_TIMEOUT, || {
+            (0..6).filter(|_| Client::connect(web).get("/").text().trim() == expected).count() > 0
+        });
+    }
     for word in ["status targets", "target drain", "/metrics", "kill ", "Ctrl-C"] {
         assert!(
             demo.wait_stdout(word, WAIT_TIMEOUT).is_some(),
@@ -83,7 +84,8 @@ fn demo_serves_and_suggests_working_commands() {
         let greeting = client.get("/").text();
         assert!(greeting.starts_with("hello from") && !greeting.contains(name), "{greeting}");
     }
-    assert!(demo.wait_stderr("→ down", WAIT_TIMEOUT).is_some(), "{}", demo.stderr());
+    let down = demo.wait_stderr("→ down", WAIT_TIMEOUT).unwrap_or_default();
+    assert!(down.contains(&format!("target {name} (127.0.0.1:")), "{}", demo.stderr());
     // It stays away for ten seconds.
     assert!(
         demo.wait_stdout(&format!("{name} is running again"), 3 * WAIT_TIMEOUT).is_some(),
@@ -101,6 +103,30 @@ fn demo_serves_and_suggests_working_commands() {
     assert!(demo.wait_stdout("That was the demo", WAIT_TIMEOUT).is_some(), "{}", demo.stdout());
     let all = demo.stdout() + &demo.stderr();
     assert!(!all.contains('{'), "JSON among the text:\n{all}");
+}
+
+#[test]
+fn demo_has_a_bad_release_that_is_rolled_back() {
+    let _alone = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut command = Command::new(binary());
+    let state = evenkeel_testkit::TempDir::new();
+    command.env("XDG_STATE_HOME", state.path()).arg("demo");
+    let demo = ChildProcess::spawn(command).unwrap();
+    let admin = address(&demo.wait_stderr("admin API:", WAIT_TIMEOUT).unwrap());
+
+    let hint = demo.wait_stdout("deploy colors", WAIT_TIMEOUT).unwrap();
+    let mut command = Command::new(binary());
+    command.args(hint.split_whitespace().skip(1)).env("EVENKEEL_ADMIN", admin.to_string());
+    let output = command.output().unwrap();
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && message.contains("canary-errors"), "{output:?}");
+
+    let web = address(&demo.wait_stdout("curl http://", WAIT_TIMEOUT).unwrap());
+    let mut client = Client::connect(web);
+    for _ in 0..50 {
+        let greeting = client.get("/").text();
+        assert!(greeting.starts_with("hello from") && !greeting.contains("purple"), "{greeting}");
+    }
 }
 
 #[test]

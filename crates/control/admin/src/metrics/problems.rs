@@ -36,4 +36,15 @@ pub(super) fn collect(sink: &mut dyn MetricSink, app: &AppState, snapshot: &Snap
     {
         sink.sample(&[("pool", name.as_str())], true);
     }
+
+    let mut nodes = app.control.node_differences();
+    // Like the other metrics of a cluster's nodes, this one includes the node itself.
+    if let Some(directory) = app.registry.nodes().directory() {
+        nodes.entry(directory.own.name.to_string()).or_default();
+    }
+    let help = "Listeners and routes in which the node has differed from this one for 30 seconds.";
+    sink.family("evenkeel_node_config_differences", MetricType::Gauge, help);
+    for (node, differences) in &nodes {
+        sink.sample(&[("node", node.as_str())], differences.len());
+    }
 }

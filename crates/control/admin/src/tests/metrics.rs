@@ -177,6 +177,7 @@ fn no_transition_is_lost_silently() {
         let kind = EventKind::Target {
             pool: evenkeel_types::PoolName::new(&pool).unwrap(),
             target: target.parse().unwrap(),
+            name: None,
             from: Some("up"),
             to: Some("down"),
             error: None,

@@ -373,6 +373,7 @@ pub(crate) fn event(event: &Event) -> api::Event {
         reason: event.reason.as_str().to_owned(),
         pool: None,
         target: None,
+        target_name: None,
         from: None,
         to: None,
         file: None,
@@ -383,10 +384,11 @@ pub(crate) fn event(event: &Event) -> api::Event {
         lines: Vec::new(),
     };
     match &event.kind {
-        EventKind::Target { pool, target, from, to, error } => {
+        EventKind::Target { pool, target, name, from, to, error } => {
             view.kind = api::EventKind::Target;
             view.pool = Some(pool.to_string());
             view.target = Some(target.to_string());
+            view.target_name = name.as_ref().map(ToString::to_string);
             view.from = from.and_then(|word| word.parse().ok());
             view.to = to.and_then(|word| word.parse().ok());
             view.lines.extend(error.as_ref().map(|error| error.what.clone()));
@@ -424,10 +426,11 @@ pub(crate) fn event(event: &Event) -> api::Event {
             (view.kind, view.node, view.lines) =
                 (api::EventKind::Node, Some(node.clone()), vec![what.clone()]);
         }
-        EventKind::Move { agent, node, what } => {
+        EventKind::Move { agent, name, node, what } => {
             (view.kind, view.node, view.lines) =
                 (api::EventKind::Move, Some(node.clone()), vec![what.clone()]);
             view.target = Some(format!("agent:{agent}"));
+            view.target_name = name.as_ref().map(ToString::to_string);
         }
         EventKind::Router { name, from: _, to, error } => {
             view.kind = api::EventKind::Router;

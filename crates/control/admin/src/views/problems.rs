@@ -40,6 +40,9 @@ impl AppState {
         if let Some(directory) = self.registry.nodes().directory() {
             found.nodes(&directory);
         }
+        for (node, differences) in self.control.node_differences() {
+            found.drift(&node, &differences);
+        }
         for (name, router) in self.registry.routers().list().iter() {
             let status = router.status();
             if let Some(error) = &status.error {
@@ -116,6 +119,20 @@ impl Problems {
             }
         };
         self.add(Warning, ProblemKind::TargetsDown, Some(name), &message);
+    }
+
+    fn drift(&mut self, node: &str, differences: &[String]) {
+        const MAX_LISTED: usize = 3;
+        let list = match differences.len() {
+            0 => return,
+            1..=MAX_LISTED => differences.join(", "),
+            all => {
+                format!("{} and {} more", differences[..MAX_LISTED].join(", "), all - MAX_LISTED)
+            }
+        };
+
+        let message = format!("Node {node} differs from this one in {list}");
+        self.add(Warning, ProblemKind::NodeDiffers, Some(node), &message);
     }
 
     fn primaries(&mut self, pool: &Pool) {

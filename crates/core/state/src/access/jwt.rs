@@ -187,7 +187,7 @@ impl KeySet {
     }
 
     /// The keys in use.
-    pub(crate) fn keys(&self) -> Option<Arc<VerifyingKeys>> {
+    pub fn keys(&self) -> Option<Arc<VerifyingKeys>> {
         self.current.load().as_ref().map(|version| Arc::clone(&version.keys))
     }
 

@@ -155,8 +155,9 @@ fn target_event(
         _ => None,
     };
     let pool = pool.name().clone();
+    let name = target.name.clone();
     let target = target.address.clone();
-    (EventKind::Target { pool, target, from, to, error }, reason)
+    (EventKind::Target { pool, target, name, from, to, error }, reason)
 }
 
 /// Describes a failing target: its error, if one is known, followed by why it is not ejected.
@@ -196,9 +197,17 @@ pub(crate) fn error_event(
     let reason = error.reason;
     let as_before = Some(target.status().as_str());
     let pool = pool.clone();
+    let name = target.name.clone();
     let target = target.address.clone();
     Some((
-        EventKind::Target { pool, target, from: as_before, to: as_before, error: Some(error) },
+        EventKind::Target {
+            pool,
+            target,
+            name,
+            from: as_before,
+            to: as_before,
+            error: Some(error),
+        },
         reason,
     ))
 }

@@ -154,6 +154,7 @@ fn event(before: &Pool, pool: &Pool) -> Option<PendingEvent> {
     let kind = EventKind::Target {
         pool: pool.name().clone(),
         target: target.address.clone(),
+        name: target.name.clone(),
         from: Some(status.as_str()),
         to: Some(status.as_str()),
         error,

@@ -53,6 +53,8 @@ pub(crate) fn run(demo: &Demo) -> Result<Exit, CliError> {
     let started =
         NAMES.map(|name| DemoServer::start(name, any).map_err(|error| failed(name, error)));
     let servers = started.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let release = DemoServer::start(server::BAD_RELEASE, any)
+        .map_err(|error| failed(server::BAD_RELEASE, error))?;
     let mut claims = PortClaims::default();
     let addrs = DemoAddresses {
         web: claims.free_or_any(WEB_PORT),
@@ -73,7 +75,7 @@ pub(crate) fn run(demo: &Demo) -> Result<Exit, CliError> {
         ));
         traffic::start(addrs.web);
     }
-    print_hints(&program, &addrs, &servers);
+    print_hints(&program, &addrs, &servers, &release);
     for server in servers {
         std::thread::spawn(|| server.supervise());
     }
@@ -111,7 +113,8 @@ fn config(addrs: &DemoAddresses, state_dir: &Path, servers: &[DemoServer]) -> St
          [listener.web]\nbind = \"{web}\"\nprotocol = \"http\"\npool = \"colors\"\n\
          [listener.secure]\nbind = \"{secure}\"\nprotocol = \"http\"\npool = \"colors\"\n\
          tls.automatic.names = [\"localhost\", \"127.0.0.1\"]\nhttp3 = true\n\
-         [pool.colors]\ntargets = [{}]\n[pool.colors.health]\ncheck = \"http\"\npath = \"/healthz\"\ninterval = \"1s\"\n",
+         [pool.colors]\nalgorithm = \"auto\"\ntargets = [{}]\n\
+         [pool.colors.health]\ncheck = \"http\"\npath = \"/healthz\"\ninterval = \"1s\"\n",
         targets.join(", ")
     )
 }
@@ -153,7 +156,7 @@ fn other_port(wanted: u16, got: SocketAddr) -> Option<String> {
     (wanted != got.port()).then(|| format!("Port {wanted} is in use, so this is {}.", got.port()))
 }
 
-fn print_hints(program: &str, addrs: &DemoAddresses, servers: &[DemoServer]) {
+fn print_hints(program: &str, addrs: &DemoAddresses, servers: &[DemoServer], release: &DemoServer) {
     let DemoAddresses { web, secure, admin } = addrs;
     let names: Vec<String> =
         servers.iter().map(|server| format!("{} on {}", server.name, server.at)).collect();
@@ -178,6 +181,8 @@ Try, in another terminal:
   {program} status targets{api} --watch
   {program} target drain colors {}{api}
   curl http://{admin}/metrics
+Deploy a bad release, which passes its health check, and watch it being rolled back:
+  {program} deploy colors {} --canary 25% --for 1m{api}
 Stop with Ctrl-C.
 ",
         commented(&format!("curl http://{web}/"), "repeat it: different servers respond"),
@@ -187,13 +192,14 @@ Stop with Ctrl-C.
         ),
         commented(
             &format!("curl http://{}{}", second.at, server::SLOW_PATH),
-            &format!("{} slows down: watch the latency", second.name)
+            &format!("{} slows down: watch it get less traffic", second.name)
         ),
         commented(
             &format!("kill {}", first.process.id()),
             &format!("{} dies: watch the others take over", first.name)
         ),
-        last.name
+        last.name,
+        release.at
     ));
 }
 

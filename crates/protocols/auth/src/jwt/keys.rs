@@ -33,6 +33,8 @@ struct Key {
     /// The algorithm that its issuer has chosen for it.
     only: Option<Algorithm>,
     key: VerifyingKey,
+    /// The SHA-256 of the secret or the public key.
+    digest: digest::Digest,
 }
 
 /// Why keys cannot be used, in an operator's terms. Contains no secret.
@@ -138,6 +140,15 @@ impl VerifyingKeys {
         Ok(Self { json: Some(json.into()), ..Self::new(json, keys)? })
     }
 
+    /// Identifies each key with its algorithm and name, however its file is formatted.
+    pub fn fingerprints(&self) -> impl Iterator<Item = Vec<u8>> {
+        self.keys.iter().map(|key| {
+            let algorithm = key.only.map_or("", Algorithm::as_str);
+            let id = key.id.as_deref().unwrap_or_default();
+            [key.digest.as_ref(), algorithm.as_bytes(), b" ", id.as_bytes()].concat()
+        })
+    }
+
     /// What [`VerifyingKeys::jwks`] has read; `None` for keys from another source.
     pub fn json(&self) -> Option<&[u8]> {
         self.json.as_deref()
@@ -215,12 +226,12 @@ fn wrapped_spellings(lines: &[&str]) -> Vec<String> {
 impl Key {
     fn secret(secret: &[u8]) -> Result<Self, KeySetError> {
         let key = VerifyingKey::secret(secret).ok_or(KeySetError::ShortSecret)?;
-        Ok(Self { id: None, only: None, key })
+        Ok(Self { id: None, only: None, key, digest: digest::digest(&digest::SHA256, secret) })
     }
 
     fn public(bytes: &[u8]) -> Result<Self, KeySetError> {
         let key = VerifyingKey::public(bytes).ok_or(KeySetError::UnsupportedKey)?;
-        Ok(Self { id: None, only: None, key })
+        Ok(Self { id: None, only: None, key, digest: digest::digest(&digest::SHA256, bytes) })
     }
 
     /// A key of a key set. The error says why it cannot be used.

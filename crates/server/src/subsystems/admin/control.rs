@@ -1,5 +1,6 @@
 //! The operations that the admin API can perform on the balancer.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -271,6 +272,10 @@ impl ProcessControl for BalancerControl {
 
     fn bound_addrs(&self) -> Vec<(String, Vec<String>)> {
         self.balancer.addresses().into_iter().collect()
+    }
+
+    fn node_differences(&self) -> BTreeMap<String, Vec<String>> {
+        self.balancer.drift.differences()
     }
 
     fn file_status(&self) -> FileStatus {

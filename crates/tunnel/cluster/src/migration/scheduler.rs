@@ -393,7 +393,7 @@ impl MigrationScheduler {
                 false => force_reconnect(&registry, &tunnel).await,
             };
             tunnel.is_leaving.store(moved.is_ok(), Relaxed);
-            let end = report_move(&registry, agent, &destination.name, cause, &moved);
+            let end = report_move(&registry, &tunnel, &destination.name, cause, &moved);
             if let Some(outcome) = outcome {
                 let _ = outcome.send(moved);
             }
@@ -443,14 +443,18 @@ fn policy(settings: &Rebalance) -> RebalancePolicy {
 /// Counts a move, emits its event, and returns how it ended.
 fn report_move(
     registry: &Registry,
-    agent: AgentId,
+    tunnel: &TunnelLive,
     planned: &NodeName,
     cause: MoveCause,
     moved: &Result<(NodeName, RetiredStreams), ErrorDetail>,
 ) -> Reason {
+    let agent = tunnel.agent;
     let why = cause.as_str();
     let node = moved.as_ref().map_or(planned, |(node, _)| node);
     let (end, what) = match moved {
+        Ok((_, RetiredStreams { finished: 0, switched: 0 })) => {
+            (Reason::Moved, format!("moved to {node} {why}; streams: none were open"))
+        }
         Ok((_, RetiredStreams { finished, switched })) => (
             Reason::Moved,
             format!("moved to {node} {why}; streams: {finished} finished, {switched} switched"),
@@ -460,7 +464,8 @@ fn report_move(
     registry.nodes().count_move(end);
     // Rejections are how destination nodes limit their load, and do not affect the agent.
     if end != Reason::LandingRefused || !agent.is_movable() {
-        registry.events().emit(EventKind::Move { agent, node: node.to_string(), what }, end);
+        let name = tunnel.name.clone();
+        registry.events().emit(EventKind::Move { agent, name, node: node.to_string(), what }, end);
     }
     end
 }

@@ -27,11 +27,11 @@ function Nodes({ nodes }: { nodes: ClusterNode[] }) {
   const agents = [...usePolled<Agent[]>("agents").data ?? []].sort((a, b) => title(a).localeCompare(title(b), undefined, { numeric: true }));
   return (
     <div class="placement">
-      {nodes.map(({ name, state }) => {
+      {nodes.map(({ name, state, tunnels }) => {
         const own = agents.filter((agent) => agent.nodes.includes(name));
         return (
           <div key={name}>
-            <p><b>{name}</b> <span class={`state ${nodeTone(state)}`}>{state}</span> <small>{count(own.length, "agent")}</small></p>
+            <p><b>{name}</b> <span class={`state ${nodeTone(state)}`}>{state}</span> <small>{count(tunnels, "tunnel")}</small></p>
             <ul aria-label={`Agents on ${name}`}>
               {own.map((agent) => (
                 <li key={`${agent.endpoint} ${agent.id}`} title={`${agent.id} serves ${agent.endpoint} on ${agent.nodes.join(", ")}`}>{title(agent)}</li>

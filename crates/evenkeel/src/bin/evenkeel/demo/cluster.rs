@@ -15,6 +15,7 @@ use std::time::Duration;
 use evenkeel_admin_api::{Agent, Listener, Moved, Node, PREFIX};
 use evenkeel_server::load_text;
 
+use super::server::DOWNLOAD_PATH;
 use super::traffic::send_request;
 use super::{
     ADMIN_PORT, DemoServer, LOOPBACK, NAMES, PortClaims, WEB_PORT, commented, print_line, quoted,
@@ -26,6 +27,8 @@ use crate::output::CliError;
 use crate::serve;
 
 const AGENTS: usize = 12;
+/// About one for each tunnel.
+const DOWNLOADS: usize = 2 * AGENTS;
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 const MOVE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -66,10 +69,12 @@ pub(super) fn run(has_traffic: bool) -> Result<Exit, CliError> {
         }
     }
     print_hints(&first, &last);
-    let for_load = Arc::clone(&demo);
     let for_input = Arc::clone(&demo);
     if has_traffic {
-        thread::spawn(move || for_load.generate_load());
+        demo.start_client("POST", "/", 0);
+        for number in 0..DOWNLOADS {
+            demo.start_client("GET", DOWNLOAD_PATH, number);
+        }
     }
     thread::spawn(move || {
         io::stdin()
@@ -179,12 +184,18 @@ impl ClusterDemo {
         Ok((process, api.ok_or_else(|| io::Error::other(last))?))
     }
 
+    fn start_client(self: &Arc<Self>, method: &'static str, path: &'static str, first_node: usize) {
+        let demo = Arc::clone(self);
+        thread::spawn(move || demo.generate_load(method, path, first_node));
+    }
+
     /// Sends requests to each node in turn. Like a load balancer in front, it does not count dead
     /// nodes.
-    fn generate_load(&self) {
+    fn generate_load(&self, method: &str, path: &str, first_node: usize) {
         loop {
-            for member in self.members() {
-                let succeeded = send_request("POST", &member.web).unwrap_or(false);
+            let members = self.members();
+            for member in members.iter().cycle().skip(first_node).take(members.len()) {
+                let succeeded = send_request(method, path, &member.web).unwrap_or(false);
                 thread::sleep(REQUEST_INTERVAL);
                 if succeeded || TcpStream::connect(&member.web).is_ok() {
                     self.requests.fetch_add(1, Relaxed);
@@ -212,14 +223,20 @@ fn agents(first: &DemoNode, servers: &[DemoServer]) -> String {
     text
 }
 
-/// Moves the agent that has been at a node longest, and returns a description of the move.
+/// Moves the agent that has been at a node longest, preferably a busy one, and describes the move.
 fn move_one(from: &DemoNode) -> Option<String> {
     let mut client = client(&from.api).ok()?;
     let agents: Vec<Agent> = client.read(&format!("{PREFIX}/agents")).ok()?;
-    let Agent { id, name, .. } = agents.into_iter().max_by_key(|agent| agent.age_s)?;
+    let Agent { id, name, .. } =
+        agents.into_iter().max_by_key(|agent| (agent.streams > 0, agent.age_s))?;
     let path = format!("{PREFIX}/agents/{id}/move");
-    let Moved { node, .. } = client.submit(ChangeRequest::post(&path)).ok()?;
-    Some(format!("; agent {} moved from {} to {node}", name.unwrap_or(id), from.name))
+    let Moved { node, switched, .. } = client.submit(ChangeRequest::post(&path)).ok()?;
+    let streams = match switched {
+        0 => String::new(),
+        1 => " with 1 open download".to_owned(),
+        _ => format!(" with {switched} open downloads"),
+    };
+    Some(format!("; agent {} moved from {} to {node}{streams}", name.unwrap_or(id), from.name))
 }
 
 fn client(api: &str) -> Result<ApiClient, CliError> {
@@ -237,7 +254,7 @@ fn cannot_start(error: impl std::fmt::Display) -> CliError {
 fn print_hints(first: &DemoNode, last: &DemoNode) {
     let program = quoted(std::env::args().next().unwrap_or_else(|| "evenkeel".to_owned()));
     print_line(&format!(
-        "{AGENTS} agents have connected to {}, which spreads them over the cluster.",
+        "{AGENTS} agents have connected to {}, which spreads their tunnels, two each, over the cluster.",
         first.name
     ));
     print_line(&format!("Watch them move, in a browser:\n  {}/", first.api));

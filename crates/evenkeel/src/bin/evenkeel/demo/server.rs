@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -14,6 +15,16 @@ const SLOW_PERIOD: Duration = Duration::from_secs(20);
 /// Plain to see in the charts, and too short to fail a probe.
 const SLOW_DELAY: Duration = Duration::from_millis(250);
 
+/// The server with this name passes its health check, but fails some of the other requests.
+pub(super) const BAD_RELEASE: &str = "purple";
+const REQUESTS_PER_FAILURE: u64 = 3;
+
+/// The response for this path arrives in pieces, so that a moving agent has streams to take along.
+pub(super) const DOWNLOAD_PATH: &str = "/download";
+const DOWNLOAD_PIECES: usize = 40;
+const PIECE_INTERVAL: Duration = Duration::from_millis(500);
+
+static REQUESTS: AtomicU64 = AtomicU64::new(0);
 static SLOW_SINCE: Mutex<Option<Instant>> = Mutex::new(None);
 
 /// Prints its address on standard output, then responds to every request with its name until
@@ -61,13 +72,33 @@ fn serve(client: TcpStream, name: &str) -> Option<()> {
             }
         }
         std::io::copy(&mut reader.by_ref().take(length as u64), &mut std::io::sink()).ok()?;
-        let body = respond(name, first.split(' ').nth(1)?);
-        let head = format!(
-            "HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\ncontent-length: {}\r\n\r\n",
-            body.len()
-        );
-        out.write_all((head + &body).as_bytes()).ok()?;
+        write_response(&mut out, name, first.split(' ').nth(1)?).ok()?;
     }
+}
+
+fn write_response(out: &mut TcpStream, name: &str, path: &str) -> std::io::Result<()> {
+    let head = |status: &str, length: usize| {
+        format!("HTTP/1.1 {status}\r\ncontent-type: text/plain\r\ncontent-length: {length}\r\n\r\n")
+    };
+
+    let may_fail = name == BAD_RELEASE && path != "/healthz";
+    if may_fail && REQUESTS.fetch_add(1, Relaxed).is_multiple_of(REQUESTS_PER_FAILURE) {
+        let body = format!("{name} has a bug\n");
+        return out.write_all((head("500 Internal Server Error", body.len()) + &body).as_bytes());
+    }
+
+    let body = respond(name, path);
+    if path != DOWNLOAD_PATH {
+        return out.write_all((head("200 OK", body.len()) + &body).as_bytes());
+    }
+
+    // The greeting comes last, and so shows that the download is complete.
+    out.write_all(head("200 OK", DOWNLOAD_PIECES + body.len()).as_bytes())?;
+    for _ in 0..DOWNLOAD_PIECES {
+        out.write_all(b".")?;
+        std::thread::sleep(PIECE_INTERVAL);
+    }
+    out.write_all(body.as_bytes())
 }
 
 /// Returns the body for a path, after a delay if the server is slow.

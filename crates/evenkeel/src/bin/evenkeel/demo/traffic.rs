@@ -18,7 +18,7 @@ pub(super) fn start(web: SocketAddr) {
             loop {
                 let started = Instant::now();
                 // The balancer counts and shows failures.
-                let _ = send_request("GET", web);
+                let _ = send_request("GET", "/", web);
                 thread::sleep((spacing * CLIENTS).saturating_sub(started.elapsed()));
             }
         });
@@ -26,9 +26,13 @@ pub(super) fn start(web: SocketAddr) {
 }
 
 /// Returns whether one of the demo's servers has responded.
-pub(super) fn send_request(method: &str, address: impl ToSocketAddrs) -> io::Result<bool> {
+pub(super) fn send_request(
+    method: &str,
+    path: &str,
+    address: impl ToSocketAddrs,
+) -> io::Result<bool> {
     let request = format!(
-        "{method} / HTTP/1.1\r\nhost: demo\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
+        "{method} {path} HTTP/1.1\r\nhost: demo\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
     );
     let mut stream = TcpStream::connect(address)?;
     let mut response = String::new();

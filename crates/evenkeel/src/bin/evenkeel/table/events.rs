@@ -31,7 +31,7 @@ pub(crate) fn events(events: &[Event], table_style: TableStyle) -> String {
 fn headline(event: &Event) -> String {
     // RFC 3339 up to the seconds has 19 characters.
     let time = event.time.get(..19).unwrap_or(&event.time);
-    let names = [&event.target, &event.file, &event.router, &event.node];
+    let names = [&event.target_name, &event.target, &event.file, &event.router, &event.node];
     let name: String = names.into_iter().flatten().map(|name| format!(" {name}")).collect();
     let pool = event.pool.as_ref().map(|pool| format!(" in {pool}")).unwrap_or_default();
     let change = match (event.from, event.to, &event.role) {
