@@ -111,10 +111,12 @@ export function summary({ status, recent, problems, states, pools, targets }: Ov
 
 /** An event as a sentence without its reason. */
 export function describeEvent(event: Change): string {
+  const target = event.target_name ?? event.target;
+
   switch (event.kind) {
     case "target":
-      if (!event.to) return `${event.target} left ${event.pool}`;
-      return event.from ? `${event.target} in ${event.pool}: ${event.from} → ${event.to}` : `${event.target} joined ${event.pool}`;
+      if (!event.to) return `${target} left ${event.pool}`;
+      return event.from ? `${target} in ${event.pool}: ${event.from} → ${event.to}` : `${target} joined ${event.pool}`;
     case "certificate":
       return `Certificate ${event.file}`;
     case "discovery":
@@ -126,7 +128,7 @@ export function describeEvent(event: Change): string {
     case "node":
       return `Node ${event.node}`;
     case "move":
-      return `Move of ${event.target} to ${event.node}`;
+      return `Move of ${target} to ${event.node}`;
     case "keys":
       return `Keys for tokens from ${event.file}`;
     case "contribution":

@@ -132,6 +132,7 @@ export interface Change {
   reason: string;
   pool?: string;
   target?: string;
+  target_name?: string;
   from?: State;
   to?: State;
   file?: string;

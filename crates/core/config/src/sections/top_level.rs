@@ -285,6 +285,9 @@ fn added_routes<'a>(
                     format!("there is no listener {name:?} for these routes"),
                     Some(advice),
                 );
+
+                // Their own problems are reported with this one.
+                route::reader::read(&reader.tables(listener::LISTENER.route), Protocol::Http, None);
             }
         }
     }

@@ -1,12 +1,13 @@
 //! Identity headers: those in which guards tell targets who the client is. A target cannot know
-//! which route a request took, so a client must not send them on any route to the same pool.
+//! which route a request took, so a client must not send them on any route to the same pool,
+//! or of the same site.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use evenkeel_http_filters::HeaderRules;
 use evenkeel_http1::FieldName;
-use evenkeel_types::PoolName;
+use evenkeel_types::{PoolName, RouteName};
 
 use super::policies::Policies;
 use super::policy::jwt::Jwt;
@@ -60,9 +61,13 @@ impl IdentityHeaders {
         let common: BTreeSet<&str> = no_policies.identity_headers(jwt).collect();
         let mut all = common.clone();
         let mut by_pool = HashMap::<&PoolName, BTreeSet<&str>>::new();
+        let mut by_site = HashMap::<&RouteName, BTreeSet<&str>>::new();
         for route in routes {
             for name in route.policies.identity_headers(jwt) {
                 all.insert(name);
+                if let Some(site) = &route.site {
+                    by_site.entry(&site.name).or_default().insert(name);
+                }
                 for pool in route.action.pools() {
                     by_pool.entry(pool).or_default().insert(name);
                 }
@@ -71,15 +76,18 @@ impl IdentityHeaders {
         if all.is_empty() {
             return Self::default();
         }
-        let removed = |pools: Vec<&PoolName>| {
+        let removed = |pools: Vec<&PoolName>, site: Option<&RouteName>| {
             let shared = if pools.is_empty() { &all } else { &common };
             let of_pools = pools.iter().filter_map(|pool| by_pool.get(*pool)).flatten();
-            of_pools.chain(shared).collect()
+            let of_site = site.and_then(|site| by_site.get(site)).into_iter().flatten();
+            of_pools.chain(of_site).chain(shared).collect()
         };
-        let of_route = |route: &Arc<Route>| removed(route.action.pools().collect());
+        let of_route = |route: &Arc<Route>| {
+            removed(route.action.pools().collect(), route.site.as_ref().map(|site| &site.name))
+        };
         Self {
             of_routes: routes.iter().map(of_route).collect(),
-            of_default: removed(pool.into_iter().collect()),
+            of_default: removed(pool.into_iter().collect(), None),
             all: Arc::new(all.iter().collect()),
         }
     }

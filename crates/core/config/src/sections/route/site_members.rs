@@ -242,7 +242,18 @@ pub(super) fn check_outside_routes(
     }
 
     for (route, position) in routes.iter().zip(positions) {
-        for main in hosts(route).filter_map(|host| sites.get(&host)) {
+        let by_host = hosts(route).filter_map(|host| {
+            // A site below a wildcard site is independent of it.
+            let of_wildcard = || wildcards(&host).find_map(|wildcard| sites.get(&wildcard));
+            sites.get(&host).or_else(|| route.site.is_none().then(of_wildcard)?).copied()
+        });
+
+        let overtaken = if route.when.order.is_some() { routes } else { &[] };
+        let by_order = overtaken.iter().filter(|main| {
+            main.is_site() && route.when.outranks(&main.when) && matches_a_host(route, main)
+        });
+
+        for main in by_host.chain(by_order) {
             let is_member = route.site.as_ref().map(|site| &site.name) == main.name.as_ref();
             let mut skipped = main.guards_skipped_by(route);
             // A site without an action responds with 404, which protects nothing.
@@ -267,6 +278,16 @@ pub(super) fn check_outside_routes(
 
 fn hosts(route: &Route) -> impl Iterator<Item = String> {
     route.when.host.iter().flat_map(HostPattern::entries).map(ToString::to_string)
+}
+
+/// The wildcard hosts that include `host`, the most specific first.
+fn wildcards(host: &str) -> impl Iterator<Item = String> {
+    host.match_indices('.').map(|(dot, _)| format!("*{}", &host[dot..]))
+}
+
+fn matches_a_host(route: &Route, main: &Route) -> bool {
+    let Some(pattern) = &route.when.host else { return true };
+    hosts(main).any(|host| pattern.matches(&host.replace('*', "a")))
 }
 
 fn without(mut policies: Policies, skipped: &[SiteGuard]) -> Policies {

@@ -1,5 +1,5 @@
 use crate::load::tests::CertificateSource;
-use crate::{Config, conditions_text, load, to_toml};
+use crate::{Config, IdentityHeaders, conditions_text, load, to_toml};
 
 const ISSUER: &str = "issuer.letsencrypt.accept_terms = true\n";
 
@@ -115,6 +115,51 @@ fn a_route_can_only_narrow_the_networks_of_its_site() {
         clients.map(|ip| if access.admits(ip.parse().ok()) { "y" } else { "-" }).concat()
     });
     assert_eq!(Vec::from_iter(admitted), ["yyy---y", "y-y----", "-------", "yyyyy-y"]);
+}
+
+#[test]
+fn no_outside_route_takes_requests_from_a_guarded_site() {
+    let sites = "
+        site.'http://*.a.test' = { targets = [], allow = [] }
+        site.'http://open.a.test'.targets = []
+        site.'http://www.b.test' = { targets = [], allow = [] }";
+
+    for (keys, is_rejected) in [
+        ("when.host = 'x.a.test'", true),
+        ("when.host = '*.x.a.test'", true),
+        ("when.path = '/a'\norder = 1", true),
+        ("when.host = '*.b.test'\norder = 1", true),
+        ("when.host = '*.b.test'", false),
+        ("when.path = '/a'", false),
+        ("when.host = 'c.test'\norder = 1", false),
+        ("when = { host = 'open.a.test', path = '/a' }", false),
+    ] {
+        let text = format!("{sites}\n[[listener.http.route]]\npool = 'open.a.test'\n{keys}");
+        match load(&text, "x", &CertificateSource) {
+            Ok(_) => assert!(!is_rejected, "{keys}"),
+            Err(problems) => {
+                let lacks_guard = problems.to_string().contains("without its `allow`");
+                assert!(is_rejected && lacks_guard, "{keys}\n{problems}");
+            }
+        }
+    }
+}
+
+#[test]
+fn identity_headers_are_removed_on_all_routes_of_their_site() {
+    let config = good(
+        "
+        [site.'a.localhost']
+        targets = []
+        forward_auth = { pool = 'b.localhost', copy_headers = ['x-user'] }
+        route = [{ when.path = '/open', targets = [], skip_guards = 'forward_auth' }]
+        [site.'b.localhost']
+        targets = []",
+    );
+
+    let headers = IdentityHeaders::new(config.listeners[0].routes(), None, None);
+    let is_removed = [0, 1, 2].map(|index| headers.of_route(Some(index)).has("x-user"));
+    assert_eq!(is_removed, [true, true, false]);
 }
 
 #[test]
