@@ -4,6 +4,7 @@
 //! these scenarios do not produce.
 
 use std::fs;
+use std::time::Duration;
 
 use evenkeel_testkit::{
     Client, Config, Evenkeel, Launcher, Origin, TempDir, WAIT_TIMEOUT, reserve_port, skip,
@@ -74,14 +75,20 @@ fn output_about_files_is_kept() {
 #[test]
 fn output_about_a_process_is_kept() {
     let closed = reserve_port();
+    // `status slow` omits requests that take less than a millisecond.
+    let slow = Origin::start("slow");
+    slow.set(|behaviour| behaviour.delay_head = Duration::from_millis(5));
     let tables = format!(
         "[listener.failing]\nbind = '127.0.0.1:0'\nprotocol = 'http'\npool = 'failing'\n\
          [pool.failing]\ntargets = [{{ address = '{closed}', name = 'closed' }}]\n\
+         [listener.slow]\nbind = '127.0.0.1:0'\nprotocol = 'http'\npool = 'slow'\n\
+         [pool.slow]\ntargets = ['{slow}']\n\
          [pool.file]\ndiscover.file = '{{files}}/targets.toml'\n{AUTOMATIC_HTTPS}"
     );
     let traffic = Traffic::run("json", &tables);
     let proxy = &traffic.proxy;
     assert!(Client::connect(proxy.listener_addr("failing")).get("/").status >= 500);
+    assert_eq!(Client::connect(proxy.listener_addr("slow")).get("/").status, 200);
     let mut open = Client::connect(proxy.listener_addr("tcp"));
     assert_eq!(open.get("/").status, 200);
     let ban = r#"{"network": "192.0.2.1", "listener": "web", "expires_in_s": 3600}"#;

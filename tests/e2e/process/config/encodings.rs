@@ -103,8 +103,9 @@ health.key = "key.pem" # [pool.NAME.health]: key
 "#;
 
 /// Keys that name something that is written, or that only a running process reads.
-const OTHER_KEYS: [&str; 11] = [
+const OTHER_KEYS: [&str; 12] = [
     // These are sent as they are.
+    "files = { … } in [[listener.NAME.route]]: allow_links_to",
     "files = { … } in [[listener.NAME.route]]: index",
     "files = { … } in [[listener.NAME.route]]: root",
     "respond = { … } in [[listener.NAME.route]]: file",

@@ -17,6 +17,8 @@ use super::files::StorageError;
 
 /// The folders of CAs, and their files.
 const DEPTH: u32 = 2;
+/// What the state folder holds, sorted.
+const STATE_FOLDERS: [&str; 2] = ["certificates", "deployments"];
 
 /// Makes `user` the owner of a storage folder and its content, and lets it reach the folder.
 ///
@@ -65,15 +67,21 @@ fn transfer(parent: &dyn AsFd, name: &Path, user: u32, depth: u32) -> io::Result
     if opened.st_uid == user { Ok(()) } else { fchown(&file, Some(user), None) }
 }
 
-/// Returns whether the folder has only one entry.
+/// Returns whether the folder holds nothing but our state.
 fn allow_search(folder: &File, user: u32) -> io::Result<bool> {
-    // With `.` and `..`.
-    let has_one_entry = Dir::read_from(folder)?.take(4).count() == 3;
+    let mut names = Vec::new();
+    for entry in Dir::read_from(folder)? {
+        names.push(entry?.file_name().to_string_lossy().into_owned());
+    }
+    names.retain(|name| name != "." && name != "..");
+    names.sort();
+
+    let has_only_state = names.len() == 1 || names == STATE_FOLDERS;
     let metadata = folder.metadata()?;
-    if has_one_entry && metadata.uid() != user && metadata.mode() & 0o777 == 0o700 {
+    if has_only_state && metadata.uid() != user && metadata.mode() & 0o777 == 0o700 {
         fchmod(folder, Mode::from_raw_mode(0o711))?;
     }
-    Ok(has_one_entry)
+    Ok(has_only_state)
 }
 
 fn open(parent: &dyn AsFd, name: &Path) -> io::Result<File> {
