@@ -19,6 +19,9 @@ use crate::counters::ListenerCounters;
 use crate::snapshot::view::{ListenerLive, ListenerView};
 use crate::worker::{CachedView, ListenerRef, Worker};
 
+/// The released name that log filters select, which differs from this module's path.
+const LOG_MODULE: &str = "evenkeel_state::admission::connection";
+
 /// A permit under a listener's limit on connections or UDP flows. Dropping it releases the permit
 /// and counts the close reason exactly once, whether the task finished, was closed by an operator,
 /// or panicked.
@@ -286,7 +289,7 @@ impl AcceptedConnection {
             proxy_header_info.map(Arc::new),
             &view.config.name,
         );
-        debug!(listener = %view.config.name, %client, connection = %live.id(), "connection accepted");
+        debug!(target: LOG_MODULE, listener = %view.config.name, %client, connection = %live.id(), "connection accepted");
         Ok(AdmittedConnection {
             worker,
             view,
@@ -302,7 +305,7 @@ impl Drop for AdmittedConnection {
         if let Accounting::Connection(permit @ ListenerPermit { has_moved: false, .. }) =
             &self.accounting
         {
-            debug!(connection = %self.live.id(), reason = %permit.reason(), "connection closed");
+            debug!(target: LOG_MODULE, connection = %self.live.id(), reason = %permit.reason(), "connection closed");
             // Other offences were counted with their requests.
             if self.view.config.http().is_none()
                 || permit.reason().status() >= 500

@@ -29,6 +29,9 @@ use crate::select::selection::{Selection, release_permit};
 use crate::status::error_detail::ErrorDetail;
 use crate::worker::{PoolRef, Worker};
 
+/// The released name that log filters select, which differs from this module's path.
+const LOG_MODULE: &str = "evenkeel_state::select::lease";
+
 /// With how many other targets a timeout is compared, which bounds its cost in a large pool.
 const MAX_COMPARED_TARGETS: usize = 64;
 
@@ -65,6 +68,7 @@ impl Lease {
         flags.set(Flag::TrialRunning, is_trial);
 
         debug!(
+            target: LOG_MODULE,
             pool = %pool.name(),
             target = %pool.targets[choice.slot.0 as usize].address,
             by = ?choice.by,
@@ -285,7 +289,7 @@ impl Lease {
         let others = self.pool.available_slots().filter(|slot| *slot != self.slot);
         let activities = others.map(|slot| self.pool.target_slots[slot.0 as usize].live.activity());
         let cause = timeout.cause(activities.take(MAX_COMPARED_TARGETS));
-        debug!(pool = %self.pool.name(), target = %self.target().address, ?cause, "attempt timed out");
+        debug!(target: LOG_MODULE, pool = %self.pool.name(), target = %self.target().address, ?cause, "attempt timed out");
         match cause {
             TimeoutCause::HangingTarget => self.record_failure(streak, Reason::RequestTimeout),
             TimeoutCause::SlowTarget => {
@@ -323,7 +327,7 @@ impl Lease {
     }
 
     fn record_failure(&self, streak: &AtomicU32, reason: Reason) {
-        debug!(pool = %self.pool.name(), target = %self.target().address, %reason, "attempt failed");
+        debug!(target: LOG_MODULE, pool = %self.pool.name(), target = %self.target().address, %reason, "attempt failed");
         self.counters().failures.add(1);
         // Running out of our own file descriptors or ports says nothing about the target, and
         // neither does a failed link to its node.
