@@ -56,6 +56,7 @@ impl Origin {
         let mut server = None;
         match work.origin {
             OriginKind::Nginx => process = Some(nginx(bench_env, work, address)?),
+            OriginKind::Php => process = Some(php_fpm(bench_env, work, address)?),
             OriginKind::Iperf => {
                 let words =
                     ["--server", "--bind", "127.0.0.1", "--port", &address.port().to_string()];
@@ -105,6 +106,19 @@ impl Origin {
     pub(crate) fn count(&self) -> (u64, u64) {
         (self.counter.requests.load(Ordering::Relaxed), self.counter.bytes.load(Ordering::Relaxed))
     }
+}
+
+fn php_fpm(bench_env: &BenchEnv, work: &Workload, address: SocketAddr) -> Result<Process> {
+    bench_env.write("index.php", &format!("<?php echo str_repeat('x', {});", work.body))?;
+
+    let config = format!(
+        "error_log = /dev/stderr\n[www]\nlisten = {address}\npm = static\npm.max_children = 4\n"
+    );
+    let config = bench_env.write("php-fpm.conf", &config)?;
+    bench_env.start_on_load_cores(
+        "php-fpm",
+        ["--nodaemonize", "--allow-to-run-as-root", "-n", "-y", &config],
+    )
 }
 
 fn nginx(bench_env: &BenchEnv, work: &Workload, address: SocketAddr) -> Result<Process> {

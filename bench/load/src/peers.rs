@@ -165,7 +165,7 @@ impl Peer {
             // Its built-in compressor has only one level.
             "haproxy" if work.compress.as_ref().is_some_and(|level| level != "fastest") => false,
             "nginx" => !(work.tcp || work.udp) || self.stream_module.is_some(),
-            "haproxy" => !work.udp && !work.files,
+            "haproxy" => !work.udp && !work.files && work.origin != OriginKind::Php,
             _ => true,
         }
     }

@@ -182,6 +182,8 @@ pub(crate) enum OriginKind {
     Nginx,
     /// Built in: reads and counts every body, and can delay its responses.
     Counting,
+    /// php-fpm, with a script that prints the body.
+    Php,
     /// `iperf3 -s`.
     Iperf,
     /// Our own: counts datagrams, and returns them unless they go one way.

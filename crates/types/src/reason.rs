@@ -220,6 +220,8 @@ reasons! {
     TargetDown "target-down" [502] "Probes marked the target as down, and its pool has `health.close_on_down`.";
     Failback "failback" [502] "A preferred target has returned, and the pool has `health.close_on_failback`.";
     WriteTimeout "write-timeout" [504] "The receiver accepted no data for too long.";
+    BufferFailed "buffer-failed" [507] "The body cannot be buffered: the disk is full or not writable, or `buffers.max_bytes` is used up.";
+    BadInternalRedirect "bad-internal-redirect" [502] "The target's X-Accel-Redirect is not a path of an internal route.";
     FileFailed "file-failed" [500] "Reading the file failed or timed out, or it shrank while it was sent.";
     Overloaded "overloaded" [503, api = 503] "The process has run out of memory, descriptors or another shared resource.";
     Internal "internal" [500] "A bug in Evenkeel. It aborted this request, but the process continues.";

@@ -12,6 +12,7 @@ mod identity;
 mod import;
 mod import_guards;
 mod otel_collector;
+pub(crate) mod php;
 mod recipes;
 mod top;
 mod vrrp;

@@ -15,6 +15,7 @@
 
 pub mod config;
 pub mod conversation;
+pub mod fastcgi;
 pub mod fields;
 pub mod gossip;
 pub mod http2;

@@ -14,6 +14,7 @@ use evenkeel_types::Reason;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
+use crate::checks::fastcgi::FastCgiProbe;
 use crate::checks::http::{self, Http1Probe, Transport};
 use crate::checks::http2::Http2Probe;
 use crate::checks::line_protocol::close;
@@ -269,6 +270,10 @@ async fn check(
             let head_bytes = spec.form.limits.head_bytes;
             let probe = grpc::GrpcCheck { service, authority: &call.host, is_secure, head_bytes };
             grpc::check(transport, probe).await.map_err(ProbeError::from)
+        }
+        Check::Http(check) if spec.protocol.is_cgi() => {
+            let response = FastCgiProbe::run(transport, &call.host, check).await?;
+            http::check_response(response, check, spec.form, None, spec.transcript.clone()).await
         }
         Check::Http(check) if is_http2 => {
             let scheme = if call.tls.is_some() { "https" } else { "http" };

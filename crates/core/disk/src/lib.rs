@@ -1,7 +1,7 @@
 //! Access to files, above all for workers, which must never wait for a disk.
 //!
 //! Owns: the disk threads, opening files below a folder, reading and sending them, the list of
-//! files that are never served, and replacing a file atomically.
+//! files that are never served, queues that spill to a file, and replacing a file atomically.
 //!
 //! Does not know: HTTP, what a file contains, or which system calls a platform has (`evenkeel-net`).
 
@@ -9,10 +9,12 @@ mod folder;
 mod private;
 mod reader;
 mod replace;
+mod spool;
 mod threads;
 
 pub use folder::{Folder, FolderEntry, read_folder};
 pub use private::{PrivatePath, is_private, mark_private};
 pub use reader::{FileReader, SendFile, SharedFile};
 pub use replace::{FileAccess, ReplaceOptions, replace_file};
+pub use spool::{Spool, SpoolLimits};
 pub use threads::{DiskTask, spawn};

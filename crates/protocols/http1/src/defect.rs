@@ -37,6 +37,8 @@ pub enum ResponseDefect {
     StrictChunk,
     /// An HTTP/2 response is malformed.
     Http2Message,
+    /// It is no FastCGI response, or its CGI head is unusable.
+    FastCgi,
     /// It has the error for which a request is rejected with this reason.
     Syntax(Reason),
 }
@@ -138,6 +140,9 @@ impl ResponseDefect {
             Self::StrictChunk => {
                 "its response has a malformed chunk; `lenient = true` for the pool accepts padded \
                  chunk sizes and bare line feeds"
+            }
+            Self::FastCgi => {
+                "it does not speak FastCGI, or the script's head is missing, exceeds `max_head_bytes` or has an invalid Status"
             }
             Self::Http2Message => {
                 "its HTTP/2 response is malformed, for example by a field name in upper case, a \

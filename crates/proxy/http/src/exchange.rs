@@ -16,7 +16,7 @@ use evenkeel_state::{
 use evenkeel_types::{Reason, TargetId};
 
 use self::timeouts::head_timeout;
-use crate::body::framing::FramingMode;
+use crate::body::framing::{BodyDecoder, FramingMode};
 use crate::body::transfer::Transfer;
 use crate::downstream::client::Downstream;
 use crate::message::request::{ConnectionAuth, Request, request_limits};
@@ -66,7 +66,7 @@ pub(crate) struct RequestStats {
     /// A target may have read some of the request.
     may_be_read: bool,
     pub(crate) last_target: Option<TargetId>,
-    /// The target whose response is being replaced by that of another source.
+    /// The target whose response is being replaced by that of another source, or was buffered.
     replaced: Option<Arc<Target>>,
     failed_attempts: Vec<FailedAttempt>,
 }
@@ -216,10 +216,21 @@ impl Exchange<'_> {
         selector: &mut TargetSelector,
         lease: &Lease,
     ) -> Option<ConnectionNext> {
+        let mut cgi_params = None;
+        if lease.pool().config.protocol.is_cgi() {
+            match self.cgi_params() {
+                Ok(params) => cgi_params = Some(params),
+                Err(reason) => return Some(self.reject(reason).await),
+            }
+        }
+
         let mut fresh = false;
         loop {
             self.set_total_deadline();
-            let mut target = match self.connect(lease, fresh).await {
+            let mut target = match self
+                .connect(lease, fresh, cgi_params.as_deref().map(Vec::as_slice))
+                .await
+            {
                 Ok(Some(target)) => target,
                 Ok(None) => return Some(self.handle_client_abort().await),
                 Err(reason) => {
@@ -248,7 +259,12 @@ impl Exchange<'_> {
 
     /// The connection reserved for this client, if there is one to this target; otherwise an idle
     /// or a new one. `None`: the client is gone.
-    async fn connect(&mut self, lease: &Lease, fresh: bool) -> Result<Option<Upstream>, Reason> {
+    async fn connect(
+        &mut self,
+        lease: &Lease,
+        fresh: bool,
+        cgi_params: Option<&[u8]>,
+    ) -> Result<Option<Upstream>, Reason> {
         self.shared.server_names.assign(lease, &self.request.outgoing);
         let reuse_check = self.reuse_check(lease);
 
@@ -269,8 +285,14 @@ impl Exchange<'_> {
             has_body: request.framing != Framing::None || request.body.is_some() || request.upgrade,
         };
         let client = lease.destination().forwards_client_addr().then_some(self.admitted);
-        let connector =
-            Connector { shared: self.shared, lease, head: &request.outgoing, client, options };
+        let connector = Connector {
+            shared: self.shared,
+            lease,
+            head: &request.outgoing,
+            cgi_params,
+            client,
+            options,
+        };
         if let Some(upstream) = connector.try_get() {
             return Ok(Some(upstream));
         }
@@ -290,6 +312,7 @@ impl Exchange<'_> {
             Framing::Length(length) if length > lease.pool().config.retry.body_bytes.into() => {
                 ReuseCheck::RecentlyUsed
             }
+            _ if self.client.extras.spooled().is_some() => ReuseCheck::RecentlyUsed,
             framing if framing.has_body() || !self.request.method.is_idempotent() => {
                 ReuseCheck::Kernel
             }
@@ -306,7 +329,10 @@ impl Exchange<'_> {
     fn start_upload(&mut self, lease: &Lease, target: &Upstream) -> Transfer {
         let allowed = self.request.filter_state.max_body_bytes.unwrap_or(u64::MAX);
         let limits = request_limits(&self.view.http.settings);
-        let rest = self.client.transport.decoder(self.request.framing, &limits, false);
+        let rest = match self.client.extras.spooled() {
+            None => self.client.transport.decoder(self.request.framing, &limits, false),
+            Some(spooled) => BodyDecoder::of_frames(Framing::Length(spooled.length), limits),
+        };
         let filters = std::mem::take(&mut self.request.body_filters);
         let message = self.request.message();
         let mut upload =
@@ -419,7 +445,7 @@ impl Exchange<'_> {
 
     /// Restores the request for a retry after a failed attempt, unless part of its body is lost.
     fn restore_request(&mut self, upload: Transfer) {
-        let filters = upload.rewind(&mut self.client.buffer);
+        let filters = upload.rewind(self.client.source().buffer);
         self.request.is_replayable = filters.is_some();
         self.request.body_filters = filters.unwrap_or_default();
     }
@@ -544,10 +570,13 @@ impl Exchange<'_> {
     }
 }
 
+mod buffering;
+mod cgi_params;
 mod files;
 mod filtering;
 mod flight_recorder;
 mod hedging;
+mod internal_redirect;
 mod outcome;
 mod respond;
 mod serve;

@@ -30,8 +30,11 @@ pub use self::filter::RouteRequirement;
 pub(crate) use self::filter::{
     Explanation, Filter, Flow, Phase, RequestBodyPlan, ResponseBodyPlan, ResponseInfo, SentRequest,
 };
-pub(crate) use self::request_body::RequestBody;
+pub(crate) use self::request_body::{ReadError, RequestBody};
+pub(crate) use self::services::buffer::buffering;
+pub(crate) use self::services::cgi::CgiRequest;
 pub(crate) use self::services::files::FileRequest;
+pub(crate) use self::services::internal_redirect::RedirectingResponse;
 pub(crate) use self::state::{FilterState, Stop};
 pub(crate) use self::suspended::{Interrupt, Resumed, SuspendedRequest};
 pub(crate) use self::trailers::TrailerRules;
@@ -66,6 +69,9 @@ const FILTERS: &[Compile] = &[
     services::library::compile,
     services::mirror::compile,
     services::files::compile,
+    services::cgi::compile,
+    services::buffer::compile,
+    services::internal_redirect::compile,
 ];
 
 const _: () = assert!(FILTERS.len() <= FilterChain::MAX_FILTERS);

@@ -26,6 +26,7 @@ mod filters;
 mod fixture;
 mod h2_io;
 mod h2_log;
+mod log_budget;
 mod message;
 mod piko;
 mod proxy;

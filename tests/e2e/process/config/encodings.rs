@@ -103,7 +103,7 @@ health.key = "key.pem" # [pool.NAME.health]: key
 "#;
 
 /// Keys that name something that is written, or that only a running process reads.
-const OTHER_KEYS: [&str; 12] = [
+const OTHER_KEYS: [&str; 14] = [
     // These are sent as they are.
     "files = { … } in [[listener.NAME.route]]: allow_links_to",
     "files = { … } in [[listener.NAME.route]]: index",
@@ -111,6 +111,8 @@ const OTHER_KEYS: [&str; 12] = [
     "respond = { … } in [[listener.NAME.route]]: file",
     "Top-level keys: pid_file",
     "Top-level keys: state_dir",
+    "fastcgi = { … } in [[listener.NAME.route]]: root",
+    "[buffers]: folder",
     "[admin]: audit_log",
     "[privileges]: chroot",
     "[access_log]: path",

@@ -30,6 +30,13 @@ impl KeySuite {
         {
             // A site.
             Some(suite!("http/guards/sites.rs"))
+        } else if key.starts_with("buffers.")
+            || ["php", "fastcgi", "buffer", "accel_redirect", "internal"]
+                .iter()
+                .any(|name| key.contains(&format!(".route.{name}")))
+        {
+            // php-fpm.
+            Some(suite!("real/php/keys.rs"))
         } else if key.starts_with("docker.") {
             // A daemon.
             Some(suite!("targets/discovery/docker/labels.rs"))

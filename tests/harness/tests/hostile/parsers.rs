@@ -104,6 +104,15 @@ fn mutated_proxy_headers() {
     mutations::check_mutations(&all, 6, ROUNDS, parsers::proxy_header);
 }
 
+#[test]
+fn mutated_fastcgi_responses() {
+    let all: [&[u8]; 2] = [
+        b"\x01\x06\0\x01\0\x15\x03\0Status: 404\r\nA: b\n\nno...\x01\x03\0\x01\0\x08\0\0\0\0\0\0\0\0\0\0",
+        b"\x01\x07\0\x01\0\x03\0\0bad\x01\x06\0\x01\0\x0e\0\0Location: /\n\r\n\x01\x06\0\x01\0\0\0\0",
+    ];
+    mutations::check_mutations(&all, 7, ROUNDS, evenkeel_test_harness::fastcgi::response);
+}
+
 proptest! {
     #[test]
     fn random_bytes(bytes in prop::collection::vec(any::<u8>(), 0..300)) {

@@ -57,7 +57,17 @@ pub fn program(name: &str) -> Option<PathBuf> {
     let folders = env::split_paths(&path)
         .chain(["/usr/sbin".into(), "/sbin".into()])
         .chain(postgres_folders());
-    folders.map(|folder| folder.join(name)).find(|path| is_program(path))
+    let found = folders.map(|folder| folder.join(name)).find(|path| is_program(path));
+    found.or_else(|| with_version(name))
+}
+
+/// Debian calls php-fpm `/usr/sbin/php-fpm8.2`.
+fn with_version(name: &str) -> Option<PathBuf> {
+    let mut paths = std::fs::read_dir("/usr/sbin").ok()?.flatten().map(|entry| entry.path());
+    let prefix = format!("/usr/sbin/{name}");
+    paths.find(|path| {
+        path.to_string_lossy().strip_prefix(&prefix).is_some_and(|rest| rest.parse::<f32>().is_ok())
+    })
 }
 
 /// The first of these programs that cannot be run here. Panics if it was installed for this run.

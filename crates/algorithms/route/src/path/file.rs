@@ -1,5 +1,7 @@
 //! The file path for a request target.
 
+use std::borrow::Cow;
+
 use percent_encoding::percent_decode_str;
 
 /// Appends the decoded path of `target`, relative to the root. For a folder, it is empty or ends
@@ -16,6 +18,20 @@ pub fn write_file_path(target: &str, out: &mut Vec<u8>) -> bool {
         out.extend(segment.ends_with('/').then_some(b'/'));
     }
     true
+}
+
+/// Splits a path after its first segment that names a PHP script. The rest is empty or begins with a
+/// slash.
+pub fn split_at_script(path: &str) -> Option<(&str, &str)> {
+    let mut end = 0;
+    for segment in path.split('/') {
+        end += segment.len();
+        if Cow::from(percent_decode_str(segment)).ends_with(b".php") {
+            return Some(path.split_at(end));
+        }
+        end += 1;
+    }
+    None
 }
 
 /// Whether a request can name a file or folder that is called this.

@@ -92,6 +92,19 @@ impl RouteTable {
         if others.into_iter().any(is_bypassed) { Err(Reason::BadTarget) } else { Ok(taken) }
     }
 
+    /// Like [`route`](Self::route), if the request had this canonical path.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn route_at(
+        &self,
+        request: &impl Request,
+        path: &str,
+        is_bypass: impl Fn(PathBypass) -> bool,
+    ) -> Result<Option<usize>, Reason> {
+        self.route(&VariantRequest::new(request, path), is_bypass)
+    }
+
     /// Whether the request would meet a guard if it had this canonical path, in any of its readings.
     /// `is_guard` gets the index of a route.
     pub fn is_guarded_at(

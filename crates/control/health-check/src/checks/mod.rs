@@ -3,6 +3,7 @@
 pub(crate) mod custom;
 pub(crate) mod datagram;
 pub(crate) mod exec;
+pub(crate) mod fastcgi;
 pub(crate) mod grpc;
 pub(crate) mod http;
 pub(crate) mod http2;

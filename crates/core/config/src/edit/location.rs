@@ -7,6 +7,7 @@ use super::routes::RouteKeys;
 use crate::schema::definition::Table as _;
 use crate::sections::listener::{LISTENER, has_only_routes};
 use crate::sections::pool::pools::PoolKeys;
+use crate::sections::route::php::is_address;
 use crate::sections::route::policies::{self, ROUTE};
 use crate::sections::site::names;
 use crate::sections::top_level::TOP;
@@ -48,10 +49,15 @@ impl SiteTable {
         let loaded = loaded.json();
 
         let is_pool_key = |key: &str| PoolKeys::SECTION.key(key).is_some();
-        let keeps_pool = written.keys().any(|key| is_pool_key(key))
+        let php = written.get(ROUTE.php.name());
+        let php_address = php.filter(|php| php.as_str().is_some_and(is_address));
+        let keeps_pool = (php_address.is_some() || written.keys().any(|key| is_pool_key(key)))
             && keys.get(ROUTE.pool.name()) == loaded.get(ROUTE.pool.name());
         if keeps_pool {
             keys.remove(ROUTE.pool.name());
+            if let (Some(address), Some(php)) = (php_address, keys.get_mut(ROUTE.php.name())) {
+                php.clone_from(address);
+            }
         }
 
         // These keys follow from the table's header and place.

@@ -322,6 +322,7 @@ fn drop_other_actions(keys: &mut Map<String, Json>, change: &Map<String, Json>) 
     for fixed in [ROUTE.respond.name(), ROUTE.redirect.name()] {
         if is_set(&&fixed) {
             keys.remove(ROUTE.files.name());
+            keys.remove(ROUTE.php.name());
         } else if is_set(&&ROUTE.files.name()) {
             keys.remove(fixed);
         }

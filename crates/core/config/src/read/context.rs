@@ -22,6 +22,8 @@ pub(crate) struct ReadContext<'s> {
     pub(crate) is_incomplete: Cell<bool>,
     /// Routes and certificates may be contributed later, so a listener needs none yet.
     pub(crate) has_sources: Cell<bool>,
+    /// Some route has `php`.
+    pub(crate) has_php: Cell<bool>,
     /// The file has neither `[cluster]` nor `[sync]`.
     pub(crate) is_alone: Cell<bool>,
     /// The content of the files of the TLS listeners so far.
@@ -87,6 +89,7 @@ impl<'s> ReadContext<'s> {
             source,
             is_incomplete,
             has_sources: Cell::new(false),
+            has_php: Cell::default(),
             is_alone: Cell::default(),
             tls_files,
             parsed: ParsedFiles::default(),

@@ -29,6 +29,7 @@ use super::{pool, route};
 use crate::diagnostics::problem::Position;
 use crate::schema::field::ReadField;
 use crate::schema::prelude::*;
+use crate::sections::process::buffers::BufferStorage;
 use crate::tree;
 use crate::{Action, Pool, Protocol, Route, TlsFiles};
 
@@ -87,8 +88,10 @@ section! {
     let () = cx.is_alone.set(!tops.iter().any(|top| top.has(TOP.cluster) || top.has(TOP.sync)));
     let () = cx.has_sources.set(tops.iter().any(|top| top.has(TOP.docker) || top.has(TOP.kubernetes)));
     let (listeners, additions) = reader.tables(TOP.listener).into_iter().partition::<Vec<_>, _>(defines_listener);
-    let sites = Expansion::new(&reader.tables(TOP.site), &listeners);
-    let pools = reader.tables(TOP.pool).into_iter().chain(sites.pools.iter().map(|pool| pool.open(cx)));
+    let mut sites = Expansion::new(&reader.tables(TOP.site), &listeners);
+    let pools = reader.tables(TOP.pool);
+    let () = sites.add_php_pools(listeners.iter().chain(&additions), &pools);
+    let pools = pools.into_iter().chain(sites.pools.iter().map(|pool| pool.open(cx)));
     let pools = read_named(TOP.pool, pools, |named| Pool::read(&named.reader, named.name(PoolName::new)));
     let listeners = listeners.into_iter().chain(sites.listeners.iter().map(|listener| listener.open(cx))).collect::<Vec<_>>();
     let mut added = added_routes(cx, &sites, &additions, &listeners);
@@ -107,6 +110,7 @@ section! {
     pub privileges: Option<Privileges> = one().privileged();
     pub sync: Option<Arc<AffinitySyncConfig>> = one();
     pub resolver: Resolver = one();
+    pub buffers: BufferStorage = one();
     pub access_log: Option<AccessLog> = switch(false);
     pub log: Log = one();
     pub tracing: Option<Arc<Tracing>> = one();
@@ -335,6 +339,11 @@ pub(crate) fn check_route_pool(
     pool: &Pool,
 ) {
     check_listener_pool(cx, position, protocol, pool);
+    if pool::protocol_compat::needs_fastcgi(route)
+        && route.action.pools().any(|name| *name == pool.name)
+    {
+        pool::protocol_compat::check_fastcgi(cx, position, pool);
+    }
     if route.policies.subrequests.pools().any(|name| *name == pool.name) {
         route::subrequest_pools::check_pool(cx, position, pool);
     }

@@ -27,9 +27,14 @@ impl AdmittedConnection {
         }
     }
 
+    /// The address that the client has connected to, if a proxy has passed it on to `local`.
+    pub fn original_destination(&self, local: Option<SocketAddr>) -> Option<SocketAddr> {
+        self.live.proxy_header_info.as_ref().and_then(|header| header.to).or(local)
+    }
+
     fn original_client(&self, local: Option<SocketAddr>) -> OriginalClient {
         let proxy_header_info = self.live.proxy_header_info.as_deref();
-        let to = proxy_header_info.and_then(|proxy_header_info| proxy_header_info.to).or(local);
+        let to = self.original_destination(local);
         let addrs = match self.live.client {
             ClientAddr::Ip(client) => {
                 Some((client, to.unwrap_or((Ipv4Addr::UNSPECIFIED, 0).into())))

@@ -548,6 +548,18 @@ fn reset_streak(streak: &AtomicU32) {
 
 impl Drop for Lease {
     fn drop(&mut self) {
+        self.end();
+    }
+}
+
+impl Lease {
+    /// Gives it back before it is dropped, because the client no longer needs the target.
+    #[inline]
+    pub fn end(&self) {
+        if self.flags.set(Flag::Ended, true) {
+            return;
+        }
+
         if !matches!(self.stage.get(), Stage::Waiting) {
             self.leave_stage();
         }

@@ -7,5 +7,6 @@ pub(crate) mod filter_chain;
 pub(crate) mod framing;
 pub(crate) mod reader;
 pub(crate) mod replay;
+pub(crate) mod spool;
 pub(crate) mod transfer;
 pub(crate) mod writer;

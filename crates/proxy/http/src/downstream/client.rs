@@ -10,10 +10,12 @@ use evenkeel_net::rt::{self, Deadline, Instant};
 use evenkeel_net::{Buffer, BufferPool, Stream};
 use evenkeel_types::Reason;
 
-use crate::body::endpoints::{BodySource, FrameSource, Message};
+use crate::body::endpoints::{BodyInput, BodySource, FrameSource, Message};
 use crate::body::filter::Frame;
+use crate::body::spool::SpooledRequest;
 use crate::body::transfer::Transfer;
 use crate::downstream::client_stream::{ClientStream, ClientVersion};
+use crate::downstream::request_extras::RequestExtras;
 use crate::transport::{FrameStream, Transport};
 
 /// The client's connection, or its stream of a shared one.
@@ -23,9 +25,7 @@ pub(crate) struct Downstream {
     /// Received, but not yet consumed.
     pub(crate) buffer: Buffer,
     pub(crate) deadline: Deadline,
-    /// The client's own deadline for its request, if it has sent one. Boxed, because every idle
-    /// connection pays for its size, and few requests have one.
-    pub(crate) client_deadline: Option<Box<Instant>>,
+    pub(crate) extras: RequestExtras,
     /// [`Downstream::disconnected`] also ends with `deadline`, which is set to the total timeout.
     pub(crate) has_total_deadline: bool,
     /// The client has half-closed: it sends nothing more.
@@ -61,7 +61,7 @@ impl Downstream {
             transport,
             buffer,
             deadline,
-            client_deadline: None,
+            extras: RequestExtras::default(),
             has_total_deadline: false,
             half_closed: false,
             abort_on_close,
@@ -99,7 +99,12 @@ impl Downstream {
     /// Where the request's body comes from.
     #[inline]
     pub(crate) fn source(&mut self) -> BodySource<'_> {
-        self.transport.source(&mut self.buffer)
+        match self.extras.spooled_mut() {
+            None => self.transport.source(&mut self.buffer),
+            Some(SpooledRequest { body, buffer, .. }) => {
+                BodySource { input: BodyInput::Frames(body), buffer }
+            }
+        }
     }
 
     /// Whether there are received bytes that have not been consumed.
@@ -170,20 +175,20 @@ impl Downstream {
     #[inline]
     pub(crate) fn set_deadline(&mut self, now: Instant, timeout: Duration) {
         let left = self
-            .client_deadline
-            .as_deref()
+            .extras
+            .deadline()
             .map_or(timeout, |until| timeout.min(until.saturating_duration_since(now)));
         self.deadline.set_from(now, left);
     }
 
     /// Whether the client's own deadline has passed.
     pub(crate) fn is_past_deadline(&self) -> bool {
-        self.client_deadline.as_deref().is_some_and(|until| Instant::now() >= *until)
+        self.extras.deadline().is_some_and(|until| Instant::now() >= *until)
     }
 
     /// Whether the client's own deadline has passed by its clock, which started before ours.
     pub(crate) fn is_near_deadline(&self) -> bool {
-        let until = self.client_deadline.as_deref();
+        let until = self.extras.deadline();
         until.is_some_and(|until| Instant::now() + DEADLINE_TOLERANCE >= *until)
     }
 
@@ -192,7 +197,7 @@ impl Downstream {
     pub(crate) async fn disconnected(&mut self) {
         let is_set = self.has_total_deadline;
         let is_gone = poll_fn(|cx| {
-            let until = self.client_deadline.as_deref();
+            let until = self.extras.deadline();
             if poll_client_deadline(&mut self.deadline, until, is_set, cx).is_ready()
                 || self.is_gone(cx, false)
             {
@@ -205,11 +210,11 @@ impl Downstream {
         if is_gone.await {
             return;
         }
-        let Self { transport, deadline, client_deadline, .. } = self;
+        let Self { transport, deadline, extras, .. } = self;
         let Some(stream) = transport.http1() else { return };
         rt::either(
             stream.broken(),
-            poll_fn(|cx| poll_client_deadline(deadline, client_deadline.as_deref(), is_set, cx)),
+            poll_fn(|cx| poll_client_deadline(deadline, extras.deadline(), is_set, cx)),
         )
         .await;
     }
@@ -255,6 +260,20 @@ impl Downstream {
         // Boxed: rarely needed, so it must not enlarge the state of every request.
         let mut transfer = Box::new(Transfer::of_head(head, buffers));
         self.send(&mut transfer, Message { head, body: &[] }, timeout).await
+    }
+
+    /// Asks for a body that the proxy reads itself.
+    pub(crate) async fn send_continue(
+        &mut self,
+        buffers: &BufferPool,
+        timeout: Duration,
+    ) -> Result<(), Reason> {
+        let mut head = Head::default();
+        head.start_response(100, b"Continue");
+
+        let sent = self.send_head(&head, buffers, timeout).await;
+        self.response_started = false;
+        sent
     }
 
     /// Half-closes an HTTP/1 connection, and for a while reads and drops what the client still

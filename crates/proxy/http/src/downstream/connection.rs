@@ -15,6 +15,7 @@ use evenkeel_types::{ClientAddr, Reason};
 use crate::body::transfer::Transfer;
 use crate::downstream::client::Downstream;
 use crate::downstream::client_stream::{ClientStream, ClientVersion};
+use crate::downstream::request_extras::RequestExtras;
 use crate::downstream::unix_host::replace_socket_path;
 use crate::exchange::{ConnectionNext, Exchange, PinnedUpstream, RequestStats};
 use crate::message::grpc::GrpcFormat;
@@ -297,8 +298,8 @@ impl Connection {
         request.keep_alive &= !self.admitted.view.is_superseded();
         let started = Instant::now();
         self.client.has_total_deadline = false;
-        self.client.client_deadline =
-            request.grpc.and_then(|call| started.checked_add(call.timeout?).map(Box::new));
+        self.client.extras =
+            RequestExtras::new(request.grpc.and_then(|call| started.checked_add(call.timeout?)));
         self.admitted.counters().requests.add(1);
         self.admitted.live.requests.add(1);
         // Closing would break a handshake that authenticates the connection.
@@ -366,6 +367,7 @@ impl Connection {
                 is_stream: self.client.is_stream(),
                 is_http3: self.client.version() == ClientVersion::Http3,
                 is_dry_run: false,
+                is_internal: false,
                 // In each round, since a watcher may have come while the connection was idle.
                 log_fields: tail::wanted_fields(&worker),
                 reread: std::mem::take(&mut reread),

@@ -1,6 +1,8 @@
 //! Responds with a [static file](crate::files), if the route has one for the request.
 
-use evenkeel_http1::Head;
+use std::os::unix::ffi::OsStrExt;
+
+use evenkeel_http1::{Head, Method};
 use evenkeel_types::Reason;
 
 use super::{Exchange, Served};
@@ -10,11 +12,11 @@ use crate::files::conditions::Selection;
 use crate::files::listing::Listing;
 use crate::files::listing_page;
 use crate::files::lookup::{Found, FoundFile, Role};
-use crate::filters::{FileRequest, Phase};
+use crate::filters::{CgiRequest, FileRequest, Phase};
 use crate::sources::file::{write_file, write_folder_redirect, write_listing};
 
 impl Exchange<'_> {
-    /// Declines if there is no such file.
+    /// Declines if there is no such file, or it is a script, which the pool then runs.
     pub(super) async fn serve_file(&mut self) -> Served {
         let Some(request) = FileRequest::take(&mut self.request.filter_state) else {
             return Served::Declined;
@@ -27,6 +29,7 @@ impl Exchange<'_> {
 
         let is_folder = match &*found {
             Found::File(file) => matches!(file.role, Role::Index(_)),
+            Found::Script(role, _) => *role == Role::IndexScript,
             Found::Listing(_) | Found::Folder => true,
         };
         if is_folder && let Some(url) = &request.folder_url {
@@ -37,6 +40,19 @@ impl Exchange<'_> {
         }
 
         match &*found {
+            Found::Script(role, _) if request.guarded.contains(role) => {
+                Served::Done(self.reject(Reason::FileForbidden).await)
+            }
+            Found::Script(_, path) => {
+                let mut script = self.shared.buffers.byte_vec();
+                script.push(b'/');
+                script.extend_from_slice(path.as_os_str().as_bytes());
+                CgiRequest::set_script(&mut self.request.filter_state, script);
+                Served::Declined
+            }
+            _ if !matches!(self.request.method, Method::Get | Method::Head) => {
+                Served::Done(self.reject(Reason::FileMethodRefused).await)
+            }
             Found::File(file) => self.send_found_file(file, &request).await,
             Found::Listing(listing) => Box::pin(self.send_listing(listing, &request)).await,
             Found::Folder => Served::Declined,
@@ -85,10 +101,13 @@ impl Exchange<'_> {
             return Err(Reason::Overloaded);
         }
 
+        let front_script = route.policies.php.as_ref().and(route.policies.front_script());
         let cache = self.shared.state.get::<FileCache>();
         match cache.get(&request.key) {
             Some(cached) => cached,
-            None => cache.load(config, &request.key, self.timeouts().response()).await,
+            None => {
+                cache.load(config, front_script, &request.key, self.timeouts().response()).await
+            }
         }
     }
 }

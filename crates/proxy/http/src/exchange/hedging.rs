@@ -26,6 +26,7 @@ impl Exchange<'_> {
         // A hedged request would bypass the filters of its body.
         let is_filtered = self.request.body_filters.reads_data();
         let is_plain = self.request.framing == Framing::None
+            && self.client.extras.spooled().is_none()
             && !self.request.upgrade
             && !self.is_pinned()
             && !is_filtered;

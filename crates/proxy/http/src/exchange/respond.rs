@@ -31,10 +31,16 @@ impl Exchange<'_> {
     ) -> ConnectionNext {
         if let Some(chain) = self.chain()
             && let ResponseBody::Pool(pool) = source
-            && self.stats.replaced.is_none()
-            && let Some(other) = chain.replacement(&response.head, &mut self.request.filter_state)
         {
-            return Box::pin(self.replace(response, pool, other)).await;
+            if self.stats.replaced.is_none()
+                && let Some(other) =
+                    chain.replacement(&response.head, &mut self.request.filter_state)
+            {
+                return Box::pin(self.replace(response, pool, other)).await;
+            }
+            if let Some(max_bytes) = self.response_buffer_limit(chain, response, pool) {
+                return Box::pin(self.deliver_buffered(response, pool, max_bytes)).await;
+            }
         }
 
         self.stats.status = response.status;
@@ -203,7 +209,7 @@ impl Exchange<'_> {
             ResponseBody::Stream(&**stream, buffers.buffer())
         } else {
             // The response may report that the client's deadline has passed.
-            self.client.client_deadline = None;
+            self.client.extras.clear_deadline();
             ResponseBody::Whole(&body, buffers.buffer())
         };
         self.deliver(&mut response, &mut source, begun).await

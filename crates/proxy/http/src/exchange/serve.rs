@@ -18,6 +18,9 @@ use crate::sources::{file, local};
 impl Exchange<'_> {
     pub(super) async fn serve(&mut self, source: Source<'_>) -> Served {
         Served::Done(match source {
+            Source::Pool(pool) if let Some(max_bytes) = self.request_buffer_limit(pool) => {
+                Box::pin(self.forward_buffered(pool, max_bytes)).await
+            }
             Source::Pool(pool) => self.forward(pool).await,
             Source::Files => return self.serve_file().await,
             Source::Fixed(status, text) => self.serve_text(status, text).await,
@@ -46,6 +49,7 @@ impl Exchange<'_> {
                 })
                 .await
             }
+            Source::Internal(_) => return Served::Declined,
             Source::Error(reason) => self.reject(reason).await,
         })
     }
@@ -61,6 +65,12 @@ impl Exchange<'_> {
         if pool.is_request_sent() {
             // Nothing of the body is left to read, so the client can keep its connection.
             self.request.framing = Framing::None;
+        }
+
+        if let Source::Internal(head) = source {
+            let next = self.redirect_internally(&head, response, pool).await;
+            self.stats.reason.take_if(|reason| *reason == Reason::RouteResponse);
+            return next;
         }
 
         let next = match self.serve(source).await {

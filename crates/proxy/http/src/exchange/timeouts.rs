@@ -96,7 +96,7 @@ impl<'a> Exchange<'a> {
 
     /// Updates the timeout in the request head to what is left of it, if the client has sent one.
     pub(super) fn update_grpc_timeout(&mut self) {
-        if let Some(until) = &self.client.client_deadline {
+        if let Some(until) = self.client.extras.deadline() {
             write_remaining_timeout(
                 &mut self.request.outgoing,
                 until.saturating_duration_since(Instant::now()),

@@ -63,12 +63,14 @@ impl FileCache {
     pub(crate) async fn load(
         &self,
         config: &Arc<StaticFiles>,
+        front_script: Option<&str>,
         key: &[u8],
         timeout: Duration,
     ) -> LookupResult {
         let config = Arc::clone(config);
         let path = key[size_of::<u64>()..].to_vec();
-        let task = disk::spawn(move || lookup::find(&config, &path));
+        let front_script = front_script.map(str::to_owned);
+        let task = disk::spawn(move || lookup::find(&config, front_script.as_deref(), &path));
 
         let result = match rt::timeout(timeout, task).await.ok_or(Reason::FileFailed)? {
             Ok(Found::File(FoundFile { role, variants })) => {
@@ -76,6 +78,7 @@ impl FileCache {
                 Ok(Rc::new(Found::File(FoundFile { role, variants: variants.collect() })))
             }
             Ok(Found::Listing(listing)) => Ok(Rc::new(Found::Listing(listing))),
+            Ok(Found::Script(role, path)) => Ok(Rc::new(Found::Script(role, path))),
             Ok(Found::Folder) => Ok(Rc::new(Found::Folder)),
             Err(error) => Err(match error.kind() {
                 ErrorKind::NotFound => Reason::FileMissing,

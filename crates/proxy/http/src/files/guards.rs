@@ -23,7 +23,8 @@ pub(crate) fn is_guarded_substitute(
         // If it also matches the request's own path, `taken` is an exception to it.
         let is_overruled = other.when.path.as_ref().is_none_or(|path| path.matches(input.path()));
         // A 404 for an index file commonly only removes a duplicate URL.
-        let is_blocked = matches!(role, Role::Extension(_)) && rejects_all(other);
+        let is_blocked =
+            matches!(role, Role::Extension(_) | Role::IndexScript) && rejects_all(other);
 
         !is_overruled && (is_blocked || view.config.is_stricter(other, taken))
     })

@@ -5,6 +5,9 @@
 //! the fallback, in that order. Only a missing file leads to the next one, so that a fallback does
 //! not hide wrong permissions. All variants are opened at once, because the result is cached for
 //! clients with different `Accept-Encoding`.
+//!
+//! With `php`, `index.php` is the first index file, and the front script is the fallback. A path that
+//! names a script leads to that or to nothing.
 
 use std::ffi::OsStr;
 use std::fs::{File, Metadata};
@@ -27,6 +30,8 @@ use super::root::Root;
 /// Stands for any path under which no file is served, so that only the fallback is tried.
 pub(crate) const UNSERVED_PATH: &[u8] = b"\0";
 
+pub(crate) const INDEX_SCRIPT: &str = "index.php";
+
 /// Files up to this size are read at once, and sent with their head.
 const MAX_SMALL_FILE_BYTES: u64 = 32 << 10;
 /// In order of preference: at their highest levels, Brotli compresses web pages best.
@@ -40,6 +45,8 @@ pub(crate) enum Found<C> {
     Listing(Listing),
     /// A folder that would be listed if the path ended with a slash.
     Folder,
+    /// A PHP script, with its path in the root.
+    Script(Role, PathBuf),
 }
 
 /// A file with its precompressed siblings. `C` holds the bytes of each.
@@ -58,6 +65,8 @@ pub(crate) enum Role {
     Extension(usize),
     /// With its position in `files.index`.
     Index(usize),
+    /// The folder's [`INDEX_SCRIPT`].
+    IndexScript,
     Fallback,
 }
 
@@ -91,11 +100,15 @@ impl<C> FoundFile<C> {
 }
 
 /// `path` is from [`write_file_path`](evenkeel_route::write_file_path), or [`UNSERVED_PATH`]. The root
-/// is opened each time, so that a deployment can replace it.
-pub(super) fn find(config: &StaticFiles, path: &[u8]) -> io::Result<Found<Opened>> {
+/// is opened each time, so that a deployment can replace it. `front_script` is set with `php`.
+pub(super) fn find(
+    config: &StaticFiles,
+    front_script: Option<&str>,
+    path: &[u8],
+) -> io::Result<Found<Opened>> {
     let root = Root::new(config)?;
 
-    for candidate in candidates(config, path) {
+    for candidate in candidates(config, front_script, path) {
         match candidate.open(&root, config) {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             result => return result,
@@ -107,13 +120,24 @@ pub(super) fn find(config: &StaticFiles, path: &[u8]) -> io::Result<Found<Opened
 /// What may satisfy a request, with its path in the root.
 enum Candidate<'p> {
     File(Role, PathBuf),
+    Script(Role, PathBuf),
     Folder { path: &'p Path, has_slash: bool },
 }
 
 /// In the order in which they are tried.
-fn candidates<'p>(config: &StaticFiles, path: &'p [u8]) -> Vec<Candidate<'p>> {
+fn candidates<'p>(
+    config: &StaticFiles,
+    front_script: Option<&str>,
+    path: &'p [u8],
+) -> Vec<Candidate<'p>> {
     let fallback = config.fallback.as_ref().map(|file| file.trim_start_matches('/'));
     let fallback = fallback.map(|file| Candidate::File(Role::Fallback, file.into()));
+    let front_script = front_script.map(|script| Path::new(script.trim_start_matches('/')));
+    let fallback =
+        front_script.map(|script| Candidate::Script(Role::Fallback, script.into())).or(fallback);
+    if front_script.is_some() && path.ends_with(b".php") {
+        return vec![Candidate::Script(Role::Named, OsStr::from_bytes(path).into())];
+    }
     if path == UNSERVED_PATH {
         return fallback.into_iter().collect();
     }
@@ -132,6 +156,11 @@ fn candidates<'p>(config: &StaticFiles, path: &'p [u8]) -> Vec<Candidate<'p>> {
         }
     }
 
+    if let Some(front_script) = front_script {
+        let script = path.join(INDEX_SCRIPT);
+        let role = if script == front_script { Role::Fallback } else { Role::IndexScript };
+        all.push(Candidate::Script(role, script));
+    }
     for (at, name) in config.index.iter().enumerate() {
         all.push(Candidate::File(Role::Index(at), path.join(&**name)));
     }
@@ -146,6 +175,10 @@ impl Candidate<'_> {
             Self::File(role, path) => {
                 let variants = open_variants(root, &path, config)?;
                 Ok(Found::File(FoundFile { role, variants }))
+            }
+            Self::Script(role, path) => {
+                root.open_any(&path, Metadata::is_file)?;
+                Ok(Found::Script(role, path))
             }
             Self::Folder { path, has_slash } => {
                 let (folder, _) = root.open(path, Metadata::is_dir)?;

@@ -7,6 +7,8 @@ use std::path::Path;
 use evenkeel_config::StaticFiles;
 use evenkeel_disk::{Folder, is_private};
 
+use super::php_source::is_php_source;
+
 /// The open `files.root`.
 pub(super) struct Root<'c> {
     config: &'c StaticFiles,
@@ -18,8 +20,21 @@ impl<'c> Root<'c> {
         Ok(Self { config, folder: Folder::open(&config.folder)? })
     }
 
-    /// Opens a path that is of the wanted kind, and not one of our own secrets. All else is missing.
+    /// Like [`Self::open_any`], for a file whose content may be sent.
     pub(super) fn open(
+        &self,
+        path: &Path,
+        is_wanted: fn(&Metadata) -> bool,
+    ) -> io::Result<(File, Metadata)> {
+        let (file, metadata) = self.open_any(path, is_wanted)?;
+        if self.config.hides_scripts && metadata.is_file() && is_php_source(path, &file)? {
+            return Err(ErrorKind::NotFound.into());
+        }
+        Ok((file, metadata))
+    }
+
+    /// Opens a path that is of the wanted kind, and not one of our own secrets. All else is missing.
+    pub(super) fn open_any(
         &self,
         path: &Path,
         is_wanted: fn(&Metadata) -> bool,

@@ -115,6 +115,8 @@ pub(crate) enum Phase {
     RequestHead,
     StoppedRequest,
     Rejection,
+    /// Has no method: the exchange buffers bodies as the filter says.
+    Buffering,
     RequestBody,
     RequestTrailers,
     RequestSent,

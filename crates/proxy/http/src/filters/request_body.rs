@@ -149,11 +149,7 @@ impl RequestBody<'_> {
     async fn send_continue(&mut self) -> Result<(), ReadError> {
         if std::mem::take(self.expects_continue) {
             self.has_continued = true;
-            let mut head = Head::default();
-            head.start_response(100, b"Continue");
-            let sent =
-                self.client.send_head(&head, self.buffers, self.settings.write_timeout).await;
-            self.client.response_started = false;
+            let sent = self.client.send_continue(self.buffers, self.settings.write_timeout).await;
             sent.map_err(ReadError::Close)?;
         }
         Ok(())

@@ -46,6 +46,7 @@ fn request(registry: &Registry, path: &str) -> Request {
         is_stream: false,
         is_http3: false,
         is_dry_run: false,
+        is_internal: false,
         log_fields: None,
         reread: Reread::default(),
     };

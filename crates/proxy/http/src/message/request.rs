@@ -182,7 +182,7 @@ impl ParseContext<'_> {
         } else {
             let random =
                 if self.view.table.has_random() { random_number(self.worker.random()) } else { 0 };
-            routing::match_route(self.view, &request, &target, client_ip, self.tls, random)
+            routing::match_route(self, &request, &target, client_ip, random)
         };
         self.hide_identity_headers(&mut request, after_routing, route_match);
         let trace = Trace::of(self, &request);

@@ -26,6 +26,8 @@ pub(crate) struct ParseContext<'r> {
     pub(crate) is_http3: bool,
     /// The request is only being explained: it consumes no limits and starts no checks.
     pub(crate) is_dry_run: bool,
+    /// The request follows an `X-Accel-Redirect`.
+    pub(crate) is_internal: bool,
     /// Which headers [`Request::logged`] keeps besides the request line; `None`: no text at all.
     pub(crate) log_fields: Option<LogFields>,
     pub(crate) reread: Reread,

@@ -1,7 +1,7 @@
 //! A response from a target of a pool, and what its delivery says about that target.
 
 use std::io;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use evenkeel_http1::{Framing, Head};
@@ -51,7 +51,7 @@ impl<'s> PoolSource<'s> {
     }
 
     #[inline]
-    pub(super) fn decoder(&self, framing: Framing) -> BodyDecoder {
+    pub(crate) fn decoder(&self, framing: Framing) -> BodyDecoder {
         let lenient = self.lease.pool().config.lenient;
         self.target.transport.decoder(framing, &response_limits(self.lease), lenient)
     }
@@ -111,6 +111,18 @@ impl<'s> PoolSource<'s> {
         self.lease.finished();
         self.target.reusable =
             self.is_request_sent() && self.target.can_reuse_after(response, self.recv_buffer);
+    }
+
+    /// Frees the target for other requests while the client still gets its response.
+    pub(crate) fn release(&self) {
+        self.lease.end();
+
+        // A worker of php-fpm waits for our close. If that cannot be sent at once, the drop sends it.
+        let transport = &self.target.transport;
+        let is_own = transport.http1().is_some() || self.lease.pool().config.protocol.is_cgi();
+        if is_own && !self.target.reusable {
+            let _ = transport.connection().poll_finish(&mut Context::from_waker(Waker::noop()));
+        }
     }
 
     /// Reads a body that the client does not get.

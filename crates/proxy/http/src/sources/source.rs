@@ -26,6 +26,8 @@ pub(crate) enum Source<'v> {
     Options,
     /// A response that a filter has made.
     Generated(Box<GeneratedResponse>),
+    /// The internal route that this request matches. It can only replace the response of a target.
+    Internal(Box<Head>),
     /// The error response for this reason.
     Error(Reason),
 }

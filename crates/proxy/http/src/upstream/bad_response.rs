@@ -21,6 +21,9 @@ pub(crate) fn record_head_error(
 ) -> Option<Arc<ErrorDetail>> {
     let defect = match reason {
         Reason::BadResponse | Reason::AnswerHeadTooLarge | Reason::AnswerTooManyHeaders => {
+            if lease.pool().config.protocol.is_cgi() && unparsed.is_empty() {
+                return Some(lease.set_response_error(reason, ResponseDefect::FastCgi));
+            }
             target.defect.unwrap_or_else(|| head_defect(unparsed, context))
         }
         Reason::TargetClosedEarly | Reason::TargetReset => {
@@ -46,7 +49,10 @@ pub(crate) fn record_body_error(
         Some(ResponseDefect::Syntax(cause)) => {
             ResponseDefect::of_body(cause, lease.pool().config.lenient)
         }
-        // Only an HTTP/2 stream reports this from a read.
+        // Only streams report this from a read.
+        _ if reason == Reason::BadResponse && lease.pool().config.protocol.is_cgi() => {
+            ResponseDefect::FastCgi
+        }
         _ if reason == Reason::BadResponse => ResponseDefect::Http2Message,
         _ => return None,
     };

@@ -4,6 +4,7 @@
 //! functions: `try_get` returns what is available at once, and `open` waits. They yield a connection
 //! that carries HTTP/1, or a [`TargetStream`](super::target_stream::TargetStream).
 
+mod fastcgi;
 mod http1;
 mod http2;
 
@@ -39,6 +40,8 @@ pub(crate) struct Connector<'c> {
     pub(crate) lease: &'c Lease,
     /// The head for the target.
     pub(crate) head: &'c Head,
+    /// What it gets instead of the head, if the protocol [is CGI](PoolProtocol::is_cgi).
+    pub(crate) cgi_params: Option<&'c [u8]>,
     /// Set if connections identify their client to the target, so that they can serve no other.
     pub(crate) client: Option<&'c AdmittedConnection>,
     pub(crate) options: ConnectOptions,
@@ -52,6 +55,7 @@ impl Connector<'_> {
             PoolProtocol::Http1 => http1::try_get(self),
             PoolProtocol::Http2 => http2::try_get(self),
             PoolProtocol::Auto => http1::try_get(self).or_else(|| http2::try_get(self)),
+            PoolProtocol::FastCgi => None,
         }
     }
 
@@ -65,6 +69,7 @@ impl Connector<'_> {
             PoolProtocol::Http1 => http1::open(self, to).await,
             // Boxed, so that it does not enlarge the future of every request.
             PoolProtocol::Http2 | PoolProtocol::Auto => Box::pin(http2::open(self, to)).await,
+            PoolProtocol::FastCgi => Box::pin(fastcgi::open(self, to)).await,
         }
     }
 

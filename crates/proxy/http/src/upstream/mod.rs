@@ -4,6 +4,7 @@ pub(crate) mod attempt;
 pub(crate) mod bad_response;
 pub(crate) mod connect;
 pub(crate) mod connection;
+pub(crate) mod fastcgi;
 pub(crate) mod fetch;
 pub(crate) mod h2;
 pub(crate) mod hedge;

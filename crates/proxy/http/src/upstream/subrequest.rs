@@ -250,7 +250,8 @@ impl WorkerContext {
             has_body: true,
             ..ConnectOptions::default()
         };
-        let connector = Connector { shared: self, lease, head, client: None, options };
+        let connector =
+            Connector { shared: self, lease, head, cgi_params: None, client: None, options };
         match connector.try_get() {
             Some(upstream) => Ok(upstream),
             None => connector.open(lease.destination()).await,

@@ -68,7 +68,8 @@ section! {
     pub emergency: Option<TargetAddr> = form(ADDRESS),
         read read_emergency(reader, &targets, &mut schemes);
     /// The protocol for targets of HTTP listeners. `http2` works with and without TLS. `auto` lets
-    /// the target choose between HTTP/2 and HTTP/1.1, and requires TLS.
+    /// the target choose between HTTP/2 and HTTP/1.1, and requires TLS. `fastcgi` is for
+    /// [php-fpm and the like](../guides/php.md).
     /// Why this default: Every server supports it, and it is fastest when each request has its own
     /// connection.
     pub protocol: PoolProtocol = word().or_text("http1").later(&[("https", HTTPS)]);
@@ -142,6 +143,9 @@ section! {
     let () = hint_of_mysql(reader, &targets, health.as_ref());
     let () = if discover.as_ref().is_some_and(|it| matches!(it.discovery_source, DiscoverySource::Agents(_))) {
         check_agents(reader, health.as_ref());
+    };
+    let () = if retry.hedge && protocol.is_cgi() {
+        reader.conflict(POOL.retry, "FastCGI requests cannot be hedged", "remove `hedge`");
     };
     let () = if fail_open_below_percent > 0 && !fail_open {
         let message = "`fail_open_below_percent` has no effect without `fail_open`";

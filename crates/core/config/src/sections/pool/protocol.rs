@@ -12,6 +12,8 @@ keyword_enum! {
         Http2 = "http2",
         /// The target chooses, by ALPN.
         Auto = "auto",
+        /// FastCGI, with a connection for each request.
+        FastCgi = "fastcgi",
     }
 }
 
@@ -22,7 +24,7 @@ impl PoolProtocol {
     pub const fn allows_http1(self) -> bool {
         match self {
             Self::Http1 | Self::Auto => true,
-            Self::Http2 => false,
+            Self::Http2 | Self::FastCgi => false,
         }
     }
 
@@ -30,7 +32,16 @@ impl PoolProtocol {
     pub const fn allows_http2(self) -> bool {
         match self {
             Self::Http2 | Self::Auto => true,
-            Self::Http1 => false,
+            Self::Http1 | Self::FastCgi => false,
+        }
+    }
+
+    /// Whether a target gets a request as CGI parameters (RFC 3875). They describe the client's
+    /// connection, and include the length of the body.
+    pub const fn is_cgi(self) -> bool {
+        match self {
+            Self::FastCgi => true,
+            Self::Http1 | Self::Http2 | Self::Auto => false,
         }
     }
 
@@ -52,7 +63,7 @@ impl PoolProtocol {
     /// The ALPN names to offer.
     pub(crate) const fn offered(self) -> &'static [&'static str] {
         match self {
-            Self::Http1 => &[],
+            Self::Http1 | Self::FastCgi => &[],
             Self::Http2 => &["h2"],
             Self::Auto => &["h2", "http/1.1"],
         }

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use crate::diagnostics::problem::Position;
 use crate::read::{NamedSection, ReadContext};
 use crate::sections::pool::loops::pools_of;
-use crate::{Listener, Pool, Service};
+use crate::{Listener, Pool, Route, Service};
 
 pub(crate) fn check(
     cx: &ReadContext<'_>,
@@ -15,6 +15,8 @@ pub(crate) fn check(
     listeners: &[NamedSection<'_, Listener>],
 ) {
     let listeners = listeners.iter().filter_map(|listener| listener.value.as_ref());
+    let routes = listeners.clone().flat_map(Listener::routes).filter(|route| needs_fastcgi(route));
+    let script_pools: HashSet<_> = routes.flat_map(|route| route.action.pools()).collect();
     let (http, tcp): (Vec<_>, Vec<_>) =
         listeners.partition(|listener| matches!(listener.service, Service::Http(_)));
     let relayed: HashSet<&str> = tcp.into_iter().flat_map(pools_of).collect();
@@ -25,9 +27,28 @@ pub(crate) fn check(
         if relayed.contains(named.name) {
             check_relayed(cx, &named.position, pool);
         }
+        if script_pools.contains(&pool.name) {
+            check_fastcgi(cx, &named.position, pool);
+        }
         if http_pools.contains(named.name) {
             check_http(cx, &named.position, pool);
         }
+    }
+}
+
+/// Whether a route has keys that mean nothing to a target that speaks HTTP.
+pub(crate) fn needs_fastcgi(route: &Route) -> bool {
+    route.policies.php.is_some() || route.policies.fastcgi.is_some()
+}
+
+/// Checks the pool of such a route.
+pub(crate) fn check_fastcgi(cx: &ReadContext<'_>, position: &Position, pool: &Pool) {
+    if !pool.protocol.is_cgi() {
+        let message = format!(
+            "a route with `php` or `fastcgi` leads to the pool {:?}, which speaks HTTP",
+            pool.name.as_str()
+        );
+        cx.problem(position, message, Some("add protocol = \"fastcgi\" to the pool".into()));
     }
 }
 

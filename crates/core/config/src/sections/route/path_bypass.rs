@@ -1,6 +1,6 @@
 //! Decides whether the spelling of a path bypasses another route's access control or destination.
 
-use evenkeel_route::{PathBypass, Request, RequestPath, RouteTable};
+use evenkeel_route::{PathBypass, Request, RequestPath, RouteTable, split_at_script};
 use evenkeel_types::Reason;
 
 use crate::{AccessList, Action, Listener, Policies, Route};
@@ -22,7 +22,12 @@ impl Listener {
         if !path.is_unresolved()
             && let Ok(found) = table.route(request, is_bypass)
         {
-            return Ok(found);
+            return match found {
+                Some(index) if self.routes()[index].policies.php.is_some() => {
+                    self.route_of_script(table, request, index).map(Some)
+                }
+                _ => Ok(found),
+            };
         }
 
         let found = table.route_unresolved(request, path, is_bypass)?;
@@ -32,6 +37,59 @@ impl Listener {
             return Err(Reason::BadTarget);
         }
         Ok(found)
+    }
+
+    /// A script runs whatever follows its name, so `/admin.php/x` takes the route of `/admin.php`. And
+    /// to most frameworks, `/index.php/admin` is `/admin`, so it meets the guards of that path.
+    #[inline(never)]
+    fn route_of_script(
+        &self,
+        table: &RouteTable,
+        request: &impl Request,
+        mut taken: usize,
+    ) -> Result<usize, Reason> {
+        let Some((script, rest)) =
+            split_at_script(request.path()).filter(|(_, rest)| !rest.is_empty())
+        else {
+            return Ok(taken);
+        };
+        let routes = self.routes();
+        let front_script = routes[taken].policies.front_script().unwrap_or_default();
+        let page = script.strip_suffix(front_script).map(|folder| format!("{folder}{rest}"));
+
+        let bypasses = |taken, other| {
+            self.is_bypassed_by(PathBypass {
+                taken: Some(taken),
+                other: Some(other),
+                is_fallback: false,
+                is_more_specific: false,
+            })
+        };
+        for path in [Some(script), page.as_deref()].into_iter().flatten() {
+            let Some(other) =
+                table.route_at(request, path, |bypass| self.is_bypassed_by(bypass))?
+            else {
+                continue;
+            };
+            let Route { when, policies, action, .. } = &*routes[other];
+
+            // If it matches the whole path too, `taken` is an exception to it.
+            let is_overruled = when.path.as_ref().is_none_or(|own| own.matches(request.path()));
+            let is_other_application =
+                path != script && policies.php.is_none() && action.serves_path();
+            if is_overruled || is_other_application {
+                continue;
+            }
+
+            match (bypasses(taken, other), bypasses(other, taken)) {
+                // No route has the guards of both.
+                (true, true) => return Err(Reason::BadTarget),
+                (true, false) => taken = other,
+                (false, false) if path == script && policies.php.is_some() => taken = other,
+                (false, _) => {}
+            }
+        }
+        Ok(taken)
     }
 
     /// Whether the route `other` denies access that `taken` grants. Limits do not count, and neither
@@ -93,6 +151,7 @@ impl Listener {
         let other = &other.policies;
         !has_same_action
             || other.files != taken.files
+            || other.fastcgi != taken.fastcgi
             || other.rewrite != taken.rewrite
             || (!other.request.is_empty() && other.request != taken.request)
     }
@@ -104,6 +163,7 @@ impl Listener {
             (access_control.basic_auth.as_ref(), access_control.tokens(self.jwt()))
         });
         (wanted != (None, None) && wanted != shown)
+            || (other.internal && !taken.internal)
             || (other.access_control.access != AccessList::default()
                 && other.access_control.access != taken.access_control.access)
             || adds(
@@ -119,6 +179,7 @@ impl Listener {
 fn reads_path(policies: &Policies) -> bool {
     let services = &policies.subrequests;
     !policies.rewrite.keeps_path()
+        || policies.php.is_some()
         || services.forward_auth.is_some()
         || services.external.is_some()
         || !policies.filters.is_empty()

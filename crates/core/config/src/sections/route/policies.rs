@@ -7,7 +7,9 @@ use evenkeel_http_filters::{Compression, Cors, HeaderRules, Rewrite};
 use evenkeel_types::{PoolName, Regex, RouteName};
 
 use super::action::{RedirectKeys, RespondKeys};
+use super::buffer::Buffering;
 use super::conditions::WhenKeys;
+use super::php::{FastCgi, PHP, Php};
 use super::policy::errors::ErrorPages;
 use super::policy::files::StaticFiles;
 use super::policy::rewrite_response::ResponseRewrite;
@@ -73,7 +75,22 @@ section! {
     split_by: ClientKey = form("\"client-ip\", \"header:NAME\" or \"cookie:NAME\"");
     respond: SubTable<RespondKeys> = one();
     redirect: SubTable<RedirectKeys> = one();
+    /// Runs the [PHP](../guides/php.md) scripts in `files.root` on the php-fpm at this address, or in
+    /// this pool. `true`: in the route's `pool` or `split`, or on its site's `targets`.
+    /// Why this default: Running files must be asked for.
+    pub php: Option<Php> = flag_or(&PHP).privileged(),
+        read reader.item(ROUTE.php).and_then(|item| Php::read(&item)),
+        print |policies, out| policies.php.iter().for_each(|php| out.push(ROUTE.php, php.value(), false));
     pub files: Option<Arc<StaticFiles>> = one();
+    pub fastcgi: Option<Arc<FastCgi>> = one().privileged(),
+        read reader.table(ROUTE.fastcgi).and_then(|table| FastCgi::read(&table, regex)).map(Arc::new);
+    pub buffer: InheritedSetting<Arc<Buffering>> = inherited_switch();
+    /// If a target's response has `X-Accel-Redirect`, respond with what an `internal` route has under
+    /// that path instead. It is off unless the route's site sets it.
+    pub accel_redirect: Option<bool> = inherited_flag();
+    /// Only `X-Accel-Redirect` leads here. Clients that match the route get 404.
+    /// Why this default: Most routes are for clients.
+    pub internal: bool = flag(false);
     pub rewrite: Rewrite = one(),
         read rewrite::read(&reader.table_or_defaults(ROUTE.rewrite), regex),
         print |policies, out| out.put_table(ROUTE.rewrite.definition, false, |out| rewrite::print(&policies.rewrite, out));
@@ -159,6 +176,12 @@ keyword_enum! {
 }
 
 impl Policies {
+    /// The path in the document root of the script that gets the requests for which there is no file.
+    pub fn front_script(&self) -> Option<&str> {
+        let written = self.fastcgi.as_ref().and_then(|fastcgi| fastcgi.script.as_deref());
+        written.or(self.php.as_ref().map(|_| "/index.php"))
+    }
+
     /// These policies, with unset ones inherited from the listener.
     #[must_use]
     pub fn within(&self, listener: &Self) -> Self {

@@ -10,6 +10,7 @@ use super::action::Action;
 use super::conditions::WHEN;
 use super::conditions::{self, WhenReader};
 use super::identity_headers::IdentityHeaders;
+use super::php::Php;
 use super::policies::{Policies, ROUTE, RouteKeys};
 use super::routes::Route;
 use super::site_members::{self, Inheritance, Sites};
@@ -117,6 +118,7 @@ pub(crate) fn read_route(
     let policies = Policies::read(reader, regex, jwt).unwrap_or_default();
     let action = match site {
         Some(site) if !site_members::has_action(reader) => site.main.action.clone(),
+        _ if let Some(pool) = policies.php.as_ref().and_then(Php::pool) => php_action(reader, pool),
         _ => action.or_else(|| read_action(reader, regex))?,
     };
 
@@ -135,7 +137,40 @@ pub(crate) fn read_route(
     }
     let label = conditions::label(name.as_ref(), &when);
     let route = Route { name, label, when, action, policies, origin: None, site: None };
-    Some(role.apply(route, reader))
+    let route = role.apply(route, reader);
+    if route.policies.php.is_some() && reader.has(ROUTE.php) && reader.cx.count() == problems {
+        check_php(&route, reader);
+    }
+    Some(route)
+}
+
+fn php_action(reader: &RouteReader<'_>, pool: PoolName) -> Action {
+    let others = [
+        ROUTE.pool.untyped(),
+        ROUTE.endpoint.untyped(),
+        ROUTE.split.untyped(),
+        ROUTE.respond.untyped(),
+        ROUTE.redirect.untyped(),
+    ];
+    if let Some(other) = others.into_iter().find(|key| reader.has(*key)) {
+        let message = format!("a route can only have one action, not php and {}", other.name());
+        reader.conflict(other, message, "keep one of them, or write php = true beside a pool");
+    }
+    Action::Pool(pool)
+}
+
+fn check_php(route: &Route, reader: &RouteReader<'_>) {
+    if route.policies.files.is_none() {
+        let advice =
+            "add it; if the files are only at the target, use `pool` and `fastcgi.script` instead";
+        reader.conflict(ROUTE.php, "`php` needs `files.root`, to know which scripts exist", advice);
+    } else if route.action.pools().next().is_none() {
+        reader.conflict(
+            ROUTE.php,
+            "no pool runs these scripts",
+            "write the address of php-fpm instead of true",
+        );
+    }
 }
 
 /// Rejects conditions and actions that exist only for HTTP requests, not for connections.

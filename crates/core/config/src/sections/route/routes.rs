@@ -97,6 +97,7 @@ impl Route {
         }
         match &self.action {
             _ if self.site.as_ref().is_some_and(|site| site.inherits_action) => {}
+            _ if self.policies.php.as_ref().is_some_and(|php| php.pool().is_some()) => {}
             Action::Files => {}
             Action::Reject(reason) => {
                 let mut respond = TableEntries::inline();

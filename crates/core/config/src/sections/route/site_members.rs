@@ -195,9 +195,18 @@ impl Inheritance {
         fill(&mut all.subrequests.forward_auth, site.subrequests.forward_auth.as_ref());
         fill(&mut all.subrequests.external, site.subrequests.external.as_ref());
 
+        all.internal |= site.internal;
+        all.buffer = own.buffer.or(&site.buffer).clone();
+        if own.php.is_some() {
+            fill(&mut all.files, site.files.as_ref());
+        }
+
         // These describe how the site's own action is served.
         if !has_action(reader) {
             all.files.clone_from(&site.files);
+            all.php.clone_from(&site.php);
+            all.accel_redirect = own.accel_redirect.or(site.accel_redirect);
+            fill(&mut all.fastcgi, site.fastcgi.as_ref());
             fill(&mut all.subrequests.mirror, site.subrequests.mirror.as_ref());
 
             if !reader.has(ROUTE.rewrite) {
@@ -216,7 +225,7 @@ pub(super) fn has_action(reader: &RouteReader<'_>) -> bool {
 }
 
 /// The keys that make or modify an action.
-pub(crate) const ACTION_KEYS: [&str; 7] = [
+pub(crate) const ACTION_KEYS: [&str; 8] = [
     ROUTE.pool.name(),
     ROUTE.endpoint.name(),
     ROUTE.split.name(),
@@ -224,6 +233,7 @@ pub(crate) const ACTION_KEYS: [&str; 7] = [
     ROUTE.respond.name(),
     ROUTE.redirect.name(),
     ROUTE.files.name(),
+    ROUTE.php.name(),
 ];
 
 /// Rejects routes that serve a host of a site from outside it, and lack its guards. `positions` has

@@ -32,6 +32,17 @@ pub(crate) fn check(
 
 /// Checks a pool that receives subrequests.
 pub(crate) fn check_pool(cx: &ReadContext<'_>, position: &Position, pool: &Pool) {
+    if pool.protocol.is_cgi() {
+        let message = format!(
+            "the pool {:?} speaks FastCGI, so it cannot receive subrequests",
+            pool.name.as_str()
+        );
+        cx.problem(
+            position,
+            message,
+            Some("serve its script on a listener of its own, and ask that".into()),
+        );
+    }
     if pool.exposes_client_addr() {
         let message = format!(
             "the pool {:?} passes the client address per connection, so it cannot receive subrequests",

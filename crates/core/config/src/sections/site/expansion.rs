@@ -7,11 +7,12 @@ use super::listeners::{KnownListener, SiteListeners};
 use super::{Generated, SITE, SiteKeys, names};
 use crate::diagnostics::problem::Position;
 use crate::schema::prelude::*;
-use crate::sections::listener::ListenerKeys;
+use crate::sections::listener::{LISTENER, ListenerKeys};
 use crate::sections::pool::pools::{POOL, PoolKeys};
+use crate::sections::route::php;
 use crate::sections::route::policies::{ROUTE, RouteKeys};
 use crate::sections::route::site_members::ACTION_KEYS;
-use crate::{CertificateName, tree};
+use crate::{CertificateName, PoolProtocol, tree};
 
 /// The keys of a route that a site does not take: it gets all requests that its routes leave.
 const CONDITION_KEYS: [&str; 3] = [ROUTE.when.name(), ROUTE.order.name(), ROUTE.rank.name()];
@@ -53,6 +54,29 @@ impl Expansion {
         expansion.add_https_redirects(&sites, &mut listeners);
 
         Self { listeners: listeners.added, ..expansion }
+    }
+
+    /// Adds a pool for each address in the `php` of these listeners' routes. A printed configuration
+    /// has them among its `pools` already.
+    pub(in crate::sections) fn add_php_pools<'l>(
+        &mut self,
+        listeners: impl Iterator<Item = &'l NamedTable<'l, ListenerKeys>>,
+        pools: &[NamedTable<'_, PoolKeys>],
+    ) {
+        let mut known: HashSet<_> = pools.iter().map(|pool| pool.name.to_owned()).collect();
+        for NamedTable { reader, .. } in listeners {
+            let routes =
+                reader.table.and_then(|table| table.get(LISTENER.route.name())?.data.as_array());
+            let routes = routes.into_iter().flatten().filter_map(|route| route.data.as_table());
+
+            for route in routes.filter(|route| has_php(route)) {
+                reader.cx.has_php.set(true);
+                let Some(name) = php_address(route).map(php::pool_name) else { continue };
+                if known.insert(name.clone()) {
+                    self.pools.push(Generated::new(&name, implied_pool_keys(route), reader));
+                }
+            }
+        }
     }
 
     fn add_site(&mut self, site: &Site<'_>) {
@@ -108,8 +132,16 @@ impl Expansion {
         let Some(table) = written.table else { return };
         reject(written, ROUTE.site.name(), "a route belongs to the site in which it is written");
 
+        if has_php(table) {
+            written.cx.has_php.set(true);
+        }
+        let has_php_address = php_address(table).is_some();
+        if has_php_address {
+            keys.set("php", true);
+        }
+
         if has_pool_keys(table) && check_pool_keys(written) {
-            let mut pool = Generated::new(name, tree::Table::new(), written);
+            let mut pool = Generated::new(name, implied_pool_keys(table), written);
             pool.table = pool.table.with_members(table, is_pool_key);
             self.pools.push(pool);
             keys.set("pool", name);
@@ -119,7 +151,9 @@ impl Expansion {
         }
 
         let mut route = Generated::new(&site.listener.name, keys, written);
-        route.table = route.table.with_members(table, |key| RouteKeys::SECTION.key(key).is_some());
+        route.table = route.table.with_members(table, |key| {
+            RouteKeys::SECTION.key(key).is_some() && !(has_php_address && key == ROUTE.php.name())
+        });
         self.routes.push(route);
     }
 
@@ -273,7 +307,27 @@ fn is_pool_key(key: &str) -> bool {
 }
 
 fn has_pool_keys(table: &tree::Table) -> bool {
-    table.members().iter().any(|key| is_pool_key(&key.name))
+    php_address(table).is_some() || table.members().iter().any(|key| is_pool_key(&key.name))
+}
+
+fn has_php(route: &tree::Table) -> bool {
+    route.get(ROUTE.php.name()).is_some_and(|php| php.data.as_bool() != Some(false))
+}
+
+fn php_address(route: &tree::Table) -> Option<&str> {
+    route.get(ROUTE.php.name())?.data.as_str().filter(|text| php::is_address(text))
+}
+
+/// What `php` says about the route's own pool.
+fn implied_pool_keys(route: &tree::Table) -> tree::Table {
+    let mut keys = tree::Table::new();
+    if has_php(route) && !route.contains_key(POOL.protocol.name()) {
+        keys.set(POOL.protocol.name(), PoolProtocol::FastCgi.as_str());
+    }
+    if let Some(address) = php_address(route) {
+        keys.set(POOL.targets.name(), vec![address.to_owned()]);
+    }
+    keys
 }
 
 /// Whether the keys of a pool make one here. Reports why not.
@@ -292,7 +346,17 @@ fn check_pool_keys<T: Table>(written: &Reader<'_, T>) -> bool {
         return false;
     }
 
-    if table.contains_key(POOL.targets.name()) || table.contains_key(POOL.discover.name()) {
+    if php_address(table).is_some() {
+        for key in
+            [POOL.targets.name(), POOL.discover.name(), ROUTE.pool.name(), ROUTE.split.name()]
+        {
+            reject(
+                written,
+                key,
+                "`php` has an address already; keep one of them, or write php = true",
+            );
+        }
+    } else if table.contains_key(POOL.targets.name()) || table.contains_key(POOL.discover.name()) {
         for action in
             [ROUTE.pool.name(), ROUTE.split.name(), ROUTE.respond.name(), ROUTE.redirect.name()]
         {

@@ -17,6 +17,8 @@ pub(super) enum Flag {
     Exempt,
     /// See [`Lease::excuse_failures`](super::Lease::excuse_failures).
     ExcusesFailures,
+    /// See [`Lease::end`](super::Lease::end).
+    Ended,
 }
 
 #[derive(Debug, Default)]

@@ -155,6 +155,11 @@ impl Filter for BasicAuth {
     }
 }
 
+/// The user whom a request names.
+pub(in crate::filters) fn user_of(ctx: &RequestContext<'_>) -> Option<String> {
+    split(&decode(ctx).ok()?).map(|(name, _)| name.to_owned())
+}
+
 /// The request's credentials, `NAME:PASSWORD`.
 fn decode(ctx: &RequestContext<'_>) -> Result<Vec<u8>, Reason> {
     let encoded = credentials::authorization(ctx, "basic").ok_or(Reason::CredentialsMissing)?;

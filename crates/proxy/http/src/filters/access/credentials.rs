@@ -47,7 +47,7 @@ impl Schemes {
 }
 
 /// The tokens that a route accepts.
-pub(super) fn token_config<'c>(ctx: &'c CompileContext<'_>) -> Option<&'c Arc<Jwt>> {
+pub(in crate::filters) fn token_config<'c>(ctx: &'c CompileContext<'_>) -> Option<&'c Arc<Jwt>> {
     ctx.policies()?.access_control.tokens(ctx.input.listener.jwt())
 }
 

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use evenkeel_config::StaticFiles;
 use evenkeel_http1::{Head, Method};
 use evenkeel_net::Pooled;
-use evenkeel_route::{canonical_text, write_file_path};
+use evenkeel_route::{canonical_text, split_at_script, write_file_path};
 
 use crate::files::guards::{FolderRequest, is_guarded_substitute};
-use crate::files::lookup::{Role, UNSERVED_PATH};
+use crate::files::lookup::{INDEX_SCRIPT, Role, UNSERVED_PATH};
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Phase, RequestContext, Stop,
 };
@@ -35,7 +35,16 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
             .extend(url(extension).map(|url| (Role::Extension(at), url.replacen('/', ".", 1))));
     }
 
+    let runs_php = policies.php.is_some();
+    if runs_php {
+        substitutes.extend(url(INDEX_SCRIPT).map(|url| (Role::IndexScript, url)));
+    }
+    if runs_php && policies.rewrite.keeps_path() {
+        substitutes.extend(policies.front_script().and_then(url).map(|url| (Role::Fallback, url)));
+    }
+
     Some(Box::new(Files {
+        runs_php,
         config: Arc::clone(config),
         substitutes,
         number: NEXT_NUMBER.fetch_add(1, Relaxed),
@@ -74,6 +83,7 @@ struct Files {
     /// Unique, so that a cached file is not served for another route or after a reload.
     number: u64,
     replaces_path: bool,
+    runs_php: bool,
     /// The files that may stand in for the named one, each with the end of its URL.
     substitutes: Vec<(Role, String)>,
 }
@@ -87,7 +97,7 @@ impl Files {
         for (role, end) in &self.substitutes {
             let beginning = match (role, ctx.target.path.strip_suffix('/')) {
                 (Role::Fallback, _) => "",
-                (Role::Index(_), Some(folder)) => folder,
+                (Role::Index(_) | Role::IndexScript, Some(folder)) => folder,
                 (Role::Extension(_), _) => ctx.target.path.trim_end_matches('/'),
                 _ => continue,
             };
@@ -108,6 +118,11 @@ impl Files {
     fn key(&self, ctx: &RequestContext<'_>, target: &str) -> Option<Pooled<Vec<u8>>> {
         let mut key = ctx.parse_ctx.buffers.byte_vec();
         key.extend_from_slice(&self.number.to_le_bytes());
+        if self.runs_php
+            && let Some((script, _)) = split_at_script(target.split('?').next()?)
+        {
+            return write_file_path(script, &mut key).then_some(key);
+        }
         if write_file_path(target, &mut key) {
             return Some(key);
         }
@@ -115,7 +130,7 @@ impl Files {
         // The URLs of a single-page app need not be valid as file names.
         key.truncate(size_of::<u64>());
         key.extend_from_slice(UNSERVED_PATH);
-        self.config.fallback.is_some().then_some(key)
+        (self.config.fallback.is_some() || self.runs_php).then_some(key)
     }
 }
 
@@ -133,7 +148,9 @@ impl Filter for Files {
         let RequestContext { parse_ctx, request, target, .. } = ctx;
         let is_read =
             matches!(request.method, Method::Get | Method::Head) && request.upgrade.is_none();
-        if is_read && let Some(key) = self.key(ctx, head.target()) {
+        if (is_read || self.runs_php)
+            && let Some(key) = self.key(ctx, head.target())
+        {
             let folder_url = (!self.replaces_path && !target.path.ends_with('/')).then(|| {
                 let mut url = parse_ctx.buffers.byte_vec();
                 // Browsers read `//name` as a host.
@@ -160,6 +177,10 @@ impl Filter for Files {
         let Some(FileRequest { key, .. }) = state.get() else { return };
         let StaticFiles { folder, extensions, listing, fallback, .. } = &*self.config;
         let path = &key[size_of::<u64>()..];
+
+        if self.runs_php && (path == UNSERVED_PATH || path.ends_with(b".php")) {
+            return;
+        }
 
         let mut choices = Vec::new();
         if path != UNSERVED_PATH {

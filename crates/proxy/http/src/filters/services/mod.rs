@@ -1,8 +1,11 @@
 //! Filters that involve other services, or the embedding application.
 
+pub(super) mod buffer;
+pub(super) mod cgi;
 pub(super) mod external;
 pub(super) mod files;
 pub(super) mod forward_auth;
+pub(super) mod internal_redirect;
 pub(super) mod library;
 pub(super) mod mirror;
 mod subrequest;

@@ -90,6 +90,7 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
         is_stream: false,
         is_http3: false,
         is_dry_run: true,
+        is_internal: false,
         log_fields: None,
         reread: Reread::default(),
     };
@@ -148,6 +149,7 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
             file.map_or(missing, |(_, text)| ExplainedAction::File(text.clone()))
         }
         Source::Options => ExplainedAction::LocalResponse(204, None),
+        Source::Internal(_) => ExplainedAction::Reject(Reason::BadInternalRedirect),
         Source::Error(reason) => ExplainedAction::Reject(reason),
     };
     Ok(RequestExplanation {

@@ -9,18 +9,18 @@ use evenkeel_state::{ListenerView, RouteAction, SplitDraw, TlsInfo, Worker};
 use evenkeel_types::Reason;
 
 use crate::filters::{self, RequestContext};
-use crate::message::request_context::{RequestTarget, RouteMatch};
+use crate::message::request_context::{ParseContext, RequestTarget, RouteMatch};
 use crate::message::route_input::RouteInput;
 use crate::piko;
 
 pub(super) fn match_route(
-    view: &ListenerView,
+    parse_ctx: &ParseContext<'_>,
     request: &RequestHead<'_>,
     target: &RequestTarget<'_>,
     client: Option<IpAddr>,
-    tls: Option<&TlsInfo>,
     random: u32,
 ) -> RouteMatch {
+    let ParseContext { view, tls, is_internal, .. } = *parse_ctx;
     if tls.is_some_and(|tls| is_misdirected(view, request, tls)) {
         return RouteMatch::Reject(Reason::Misdirected);
     }
@@ -38,11 +38,16 @@ pub(super) fn match_route(
         Ok(found) => RouteMatch::of(found, view),
         Err(reason) => RouteMatch::Reject(reason),
     };
-    if request.method == Method::Options {
+    let found = if request.method == Method::Options {
         filters::route_options_request(view, request, &input, own)
     } else {
         own
+    };
+
+    if !is_internal && found.route(view).is_some_and(|route| route.policies.internal) {
+        return RouteMatch::Reject(Reason::NoRoute);
     }
+    found
 }
 
 /// The index of the pool for a request, if its route has several. `draw` is set to its place in a

@@ -6,7 +6,7 @@ use evenkeel_state::{EndpointPools, ListenerView, RouteAction};
 use evenkeel_types::Reason;
 
 use super::Request;
-use crate::filters::{FileRequest, Stop};
+use crate::filters::{CgiRequest, FileRequest, Stop};
 use crate::message::request_context::RouteMatch;
 use crate::sources::source::Source;
 
@@ -17,6 +17,11 @@ impl Request {
     pub(crate) fn next_source<'v>(&self, view: &'v ListenerView) -> Source<'v> {
         if FileRequest::is_in(&self.filter_state) && self.filter_state.stop.is_none() {
             return Source::Files;
+        }
+        if self.filter_state.stop.is_none()
+            && CgiRequest::of(&self.filter_state).is_some_and(|request| request.script.is_none())
+        {
+            return Source::Error(Reason::FileMissing);
         }
         self.last_source(view)
     }

@@ -61,6 +61,7 @@ fn read(request: &str) -> Result<Request, Reason> {
             is_stream: false,
             is_http3: false,
             is_dry_run: false,
+            is_internal: false,
             log_fields: None,
             reread: crate::message::request_context::Reread::default(),
         };

@@ -45,6 +45,7 @@ fn outcome(reused: bool, body: Framing, then: NextEvent) -> (Result<u16, Attempt
             shared: &scene.shared,
             lease: &lease,
             head: &Head::default(),
+            cgi_params: None,
             client: None,
             options: ConnectOptions::default(),
         };

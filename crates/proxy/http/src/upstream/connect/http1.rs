@@ -32,18 +32,18 @@ pub(super) async fn open(connector: &Connector<'_>, to: &Destination) -> Result<
         dial_with_tls(&*shared.dial, to, tls.as_deref(), &shared.buffers).await
     };
 
-    record_dial(dialled, lease)
+    record_dial(dialled, lease).map(|stream| Upstream::new(stream, lease))
 }
 
 /// Counts a new connection or its failure for the target.
 pub(super) fn record_dial(
     dialled: Result<Stream, DialError>,
     lease: &Lease,
-) -> Result<Upstream, Reason> {
+) -> Result<Stream, Reason> {
     match dialled {
         Ok(stream) => {
             lease.counters().connects.add(1);
-            Ok(Upstream::new(stream, lease))
+            Ok(stream)
         }
         Err(error) => {
             lease.counters().connect_errors.add(1);

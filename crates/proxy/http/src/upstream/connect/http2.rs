@@ -31,7 +31,7 @@ pub(super) async fn open(connector: &Connector<'_>, to: &Destination) -> Result<
     // Offer only HTTP/1.1 in ALPN: given both, most targets would choose HTTP/2.
     let tls = lease.tls_connector().map(|tls| tls.with_alpn("http/1.1"));
     let dialled = dial_with_tls(&*shared.dial, to, tls.as_ref(), &shared.buffers).await;
-    let upstream = http1::record_dial(dialled, lease);
+    let upstream = http1::record_dial(dialled, lease).map(|stream| Upstream::new(stream, lease));
 
     let is_rejected = matches!(upstream, Err(Reason::TlsHandshakeFailed));
     if is_rejected && !options.websocket && client.is_none() {

@@ -68,6 +68,8 @@ section! {
     let link_folders = allow_links_to.iter().filter_map(|name| link_folder(reader, name)).collect();
     /// The same for `allow_links_to`.
     pub link_folders: Vec<PathBuf> => link_folders;
+    /// The configuration runs PHP, perhaps from this folder, so no PHP source is served.
+    pub hides_scripts: bool => reader.cx.has_php.get();
 }
 
 fn link_folder(reader: &Reader<'_, FilesKeys>, name: &str) -> Option<PathBuf> {
@@ -81,11 +83,14 @@ fn folder(reader: &Reader<'_, FilesKeys>, item: &Item<'_>, root: &str) -> Option
     if let Some(cause) = folder.problem {
         let message = format!("the folder {:?} cannot be opened: {cause}", folder.path);
         reader.cx.hint(&item.position, message, "no file is served until it can");
-    } else if let Some(script) = reader.cx.source.php_script(&folder.path) {
+    } else if !reader.cx.has_php.get()
+        && let Some(script) = reader.cx.source.php_script(&folder.path)
+    {
         let message = format!(
             "PHP scripts such as {script:?} are sent as source, with any passwords in them"
         );
-        let advice = r"serve a folder without them, or give '~(?i).*\.php' a route of its own";
+        let advice =
+            r"add `php`, serve a folder without them, or give '~(?i).*\.php' a route of its own";
         reader.cx.hint(&item.position, message, advice);
     }
     Some(folder.path)
@@ -146,7 +151,7 @@ fn file_name(name: &str) -> Result<Box<str>, ValueError> {
     file_path(name)
 }
 
-fn file_path(path: &str) -> Result<Box<str>, ValueError> {
+pub(crate) fn file_path(path: &str) -> Result<Box<str>, ValueError> {
     let mut names = path.strip_prefix('/').unwrap_or(path).split('/');
     if names.any(|name| name.is_empty() || name.starts_with('.')) {
         let advice = "name a file in `root`, such as \"index.html\"; no name may begin with a dot";

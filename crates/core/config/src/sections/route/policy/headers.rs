@@ -192,9 +192,9 @@ fn rules<T: Table>(
 }
 
 /// Names with their templates.
-pub(super) fn values<T: Table>(
+pub(crate) fn values<T: Table, V>(
     reader: &Reader<'_, T>,
-    key: Key<T, Map>,
+    key: Key<T, V>,
     regex: Option<&Regex>,
     name: fn(&Item<'_>, &str) -> Option<Box<str>>,
 ) -> Vec<(Box<str>, Template)> {

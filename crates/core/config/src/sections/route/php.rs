@@ -1,0 +1,117 @@
+//! `php` and `fastcgi`: which scripts a route runs, and where.
+
+use evenkeel_http_filters::Template;
+use evenkeel_types::{PoolName, Regex, TargetAddr};
+
+use super::policy::{files, headers};
+use crate::schema::prelude::*;
+use crate::tree::Data;
+
+pub(super) const PHP: ValueKind = ValueKind::CustomSyntax {
+    what: "an address such as \"unix:/run/php/php-fpm.sock\", or the name of a pool",
+};
+
+section! {
+    /// The parameters for a pool with `protocol = "fastcgi"`. See [PHP](../guides/php.md).
+    FASTCGI: FastCgiKeys = "listener.NAME.route.fastcgi", alone root;
+    pub struct FastCgi, read(reader, regex: Option<&Regex>);
+
+    /// The absolute path of the document root as the target sees it, for example in its container.
+    /// Without this key, `files.root`.
+    pub root: Option<String> = text("a folder such as \"/var/www/html\"", MAX_PATH_BYTES).privileged(),
+        parse absolute_folder;
+    /// The script that gets the requests for which there is no file. Without this key, `/index.php`
+    /// with `php`; otherwise no script is named, and `PATH_INFO` has the whole path.
+    pub script: Option<Box<str>> = text("a path such as \"/app.php\"", MAX_PATH_BYTES),
+        parse script_path;
+    /// Parameters that are added, or replace the usual ones. Values may contain the variables of
+    /// `headers`.
+    pub params: Vec<(Box<str>, Template)> = map(),
+        read headers::values(reader, FASTCGI.params, regex, param_name),
+        print |fastcgi, out| out.pairs(FASTCGI.params, &fastcgi.params);
+}
+
+/// Which pool runs the scripts of a route.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Php {
+    /// That of the route's `pool` or `split`.
+    OwnPool,
+    /// The one with this name.
+    Pool(PoolName),
+    /// One that is added for this address.
+    Address(Box<str>),
+}
+
+impl Php {
+    pub(super) fn read(item: &Item<'_>) -> Option<Self> {
+        let php = match item.value {
+            Data::Boolean(is_on) => is_on.then_some(Self::OwnPool),
+            _ => item.read(Self::parse),
+        }?;
+
+        item.cx.has_php.set(true);
+        if let Some(pool) = php.pool() {
+            item.cx.refer_to_pool(pool.as_str(), &item.position);
+        }
+        Some(php)
+    }
+
+    fn parse(text: &str) -> Result<Self, ValueError> {
+        if is_address(text) {
+            return Ok(Self::Address(text.into()));
+        }
+        let advice = "write \"unix:/path\", \"HOST:PORT\", or the name of a pool";
+        let invalid =
+            |_| ValueError::new(format!("{text:?} is neither an address nor a pool"), advice);
+        PoolName::new(text).map(Self::Pool).map_err(invalid)
+    }
+
+    /// The pool that it names.
+    pub(super) fn pool(&self) -> Option<PoolName> {
+        match self {
+            Self::OwnPool => None,
+            Self::Pool(name) => Some(name.clone()),
+            Self::Address(address) => PoolName::new(&pool_name(address)).ok(),
+        }
+    }
+
+    pub(super) fn value(&self) -> Value {
+        match self {
+            Self::OwnPool => Value::Plain("true".to_owned()),
+            Self::Pool(name) => Value::Text(name.to_string()),
+            Self::Address(address) => Value::Text(address.to_string()),
+        }
+    }
+}
+
+/// Whether this value of `php` needs a pool to be added.
+pub(crate) fn is_address(text: &str) -> bool {
+    text.parse::<TargetAddr>().is_ok()
+}
+
+/// The name of the pool for an address, outside of sites.
+pub(crate) fn pool_name(address: &str) -> String {
+    format!("php-{:012x}", evenkeel_balance::hash_bytes(address.as_bytes()) >> 16)
+}
+
+fn absolute_folder(text: &str) -> Result<String, ValueError> {
+    if !text.starts_with('/') {
+        return Err(ValueError::new(format!("{text:?} is not absolute"), "begin it with /"));
+    }
+    Ok(text.to_owned())
+}
+
+fn script_path(text: &str) -> Result<Box<str>, ValueError> {
+    Ok(format!("/{}", files::file_path(text)?.trim_start_matches('/')).into())
+}
+
+fn param_name(item: &Item<'_>, name: &str) -> Option<Box<str>> {
+    if name.is_empty()
+        || name == "CONTENT_LENGTH"
+        || !name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'=')
+    {
+        item.problem(format!("the parameter {name:?} cannot be set"), None);
+        return None;
+    }
+    Some(name.into())
+}

@@ -1,0 +1,78 @@
+//! Continues an exchange with the request that `X-Accel-Redirect` stands for.
+
+use evenkeel_http1::{Head, ParseProgress};
+use evenkeel_types::Reason;
+
+use super::{ConnectionNext, Exchange};
+use crate::downstream::client_stream::ClientVersion;
+use crate::filters::{FilterState, RedirectingResponse};
+use crate::message::request::Request;
+use crate::message::request_context::{ParseContext, Reread};
+use crate::message::response::Response;
+use crate::sources::pool::PoolSource;
+
+impl Exchange<'_> {
+    /// Routes and filters `head` like a client's request, and serves it instead of `response`.
+    pub(super) async fn redirect_internally(
+        &mut self,
+        head: &Head,
+        response: &Response,
+        pool: &mut PoolSource<'_>,
+    ) -> ConnectionNext {
+        // The download may take hours, and must occupy neither the target nor a permit of the first route.
+        pool.discard(&self.request.outgoing, response).await;
+        pool.release();
+        self.request.filter_state = FilterState::default();
+        self.client.extras.set_spooled(None);
+
+        let Some(mut request) = self.read_internal(head).await else {
+            return self.reject(Reason::BadInternalRedirect).await;
+        };
+        RedirectingResponse(Head::clone(&response.head))
+            .keep(&mut request.filter_state, &self.shared.state);
+
+        let first = &mut *self.request;
+        *first = Request {
+            version: first.version,
+            keep_alive: first.keep_alive && !first.upgrade && !first.framing.has_body(),
+            trace: first.trace,
+            logged: first.logged.take(),
+            ..request
+        };
+        Box::pin(self.run()).await
+    }
+
+    /// `None` unless it is valid, and matches an internal route.
+    async fn read_internal(&self, head: &Head) -> Option<Request> {
+        let parse_ctx = ParseContext {
+            worker: &self.admitted.worker,
+            view: self.view,
+            client: self.admitted.live.client,
+            tls: self.admitted.tls_info.as_deref(),
+            buffers: &self.shared.buffers,
+            worker_state: &self.shared.state,
+            is_stream: self.client.is_stream(),
+            is_http3: self.client.version() == ClientVersion::Http3,
+            is_dry_run: false,
+            is_internal: true,
+            log_fields: None,
+            reread: Reread::default(),
+        };
+        let mut buffer = self.shared.buffers.buffer();
+        buffer.append(head.as_bytes());
+        let mut read = || {
+            parse_ctx
+                .read(&mut buffer, &mut ParseProgress::new(), &mut self.shared.scratch.borrow_mut())
+                .ok()
+        };
+
+        let mut request = read()?;
+        if request.is_none() {
+            parse_ctx.reread.wait().await;
+            request = read()?;
+        }
+        request.filter(|request| {
+            request.route_match.route(self.view).is_some_and(|route| route.policies.internal)
+        })
+    }
+}

@@ -1,0 +1,141 @@
+//! `php` and `fastcgi`: keeps what a script must know of the request as the client sent it.
+
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use evenkeel_config::FastCgi;
+use evenkeel_fastcgi::Params;
+use evenkeel_http1::Head;
+use evenkeel_net::Pooled;
+use evenkeel_route::split_at_script;
+use percent_encoding::percent_decode_str;
+
+use crate::filters::access::{basic_auth, credentials};
+use crate::filters::{
+    CompileContext, Explanation, Filter, FilterState, Flow, Phase, RequestContext, Stop,
+};
+
+pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
+    let policies = ctx.policies()?;
+    if policies.php.is_none() && policies.fastcgi.is_none() {
+        return None;
+    }
+
+    let at_target = policies.fastcgi.as_ref().and_then(|fastcgi| fastcgi.root.as_ref());
+    let here = policies.files.as_ref().and_then(|files| std::path::absolute(&files.folder).ok());
+    let root = at_target.map(PathBuf::from).or(here).unwrap_or_default();
+    let root = root.as_os_str().as_bytes();
+
+    Some(Box::new(Cgi {
+        config: policies.fastcgi.clone(),
+        root: root.strip_suffix(b"/").unwrap_or(root).into(),
+        front_script: policies.front_script().unwrap_or_default().into(),
+        is_php: policies.php.is_some(),
+        // With a token, a request passes whatever user it names.
+        verifies_user: policies.access_control.basic_auth.is_some()
+            && credentials::token_config(ctx).is_none(),
+    }))
+}
+
+/// What the parameters of a request need besides its head.
+#[derive(Debug)]
+pub(crate) struct CgiRequest {
+    /// The configured parameters, encoded.
+    pub(crate) own_params: Pooled<Vec<u8>>,
+    /// Path and query before any `rewrite`.
+    pub(crate) uri: Pooled<Vec<u8>>,
+    /// How much of `uri` a `rewrite` has stripped. Links that a script makes need that part.
+    pub(crate) prefix_length: usize,
+    pub(crate) root: Arc<[u8]>,
+    /// The script's path in the root, from its slash on. With `php`, the lookup of files sets it.
+    pub(crate) script: Option<Pooled<Vec<u8>>>,
+    pub(crate) path_info: Pooled<Vec<u8>>,
+    /// The user whom `basic_auth` has verified.
+    pub(crate) user: Option<String>,
+}
+
+impl CgiRequest {
+    pub(crate) fn of(state: &FilterState) -> Option<&Self> {
+        state.get()
+    }
+
+    pub(crate) fn set_script(state: &mut FilterState, script: Pooled<Vec<u8>>) {
+        if let Some(request) = state.get_mut::<Self>() {
+            request.script = Some(script);
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Cgi {
+    config: Option<Arc<FastCgi>>,
+    root: Arc<[u8]>,
+    front_script: Box<str>,
+    is_php: bool,
+    verifies_user: bool,
+}
+
+impl Filter for Cgi {
+    fn phases(&self) -> &'static [Phase] {
+        &[Phase::RequestHead]
+    }
+
+    fn request_head(
+        &self,
+        ctx: &RequestContext<'_>,
+        head: &mut Head,
+        state: &mut FilterState,
+    ) -> Result<Flow, Stop> {
+        let [mut own_params, mut uri, mut path_info, mut value] =
+            [(); 4].map(|()| ctx.parse_ctx.buffers.byte_vec());
+
+        let mut params = Params::new(&mut own_params);
+        for (name, template) in self.config.iter().flat_map(|config| &config.params) {
+            template.write(&ctx.with_head(head), &mut value);
+            params.add(&**name, &*value);
+            value.clear();
+        }
+
+        let own_path = ctx.target.path.forwarded();
+        uri.extend_from_slice(own_path.as_bytes());
+        if let Some(query) = ctx.target.query {
+            uri.push(b'?');
+            uri.extend_from_slice(query.as_bytes());
+        }
+
+        let path = head.target().split('?').next().unwrap_or_default();
+        let mut script = None;
+        if self.is_php {
+            path_info.extend(percent_decode_str(split_at_script(path).unwrap_or_default().1));
+        } else {
+            path_info.extend(percent_decode_str(path));
+            script.insert(value).extend_from_slice(self.front_script.as_bytes());
+        }
+
+        let request = CgiRequest {
+            own_params,
+            uri,
+            prefix_length: own_path.strip_suffix(path).map_or(0, str::len),
+            root: Arc::clone(&self.root),
+            script,
+            path_info,
+            user: if self.verifies_user { basic_auth::user_of(ctx) } else { None },
+        };
+        state.insert(ctx.parse_ctx.worker_state, request);
+        Ok(Flow::Continue)
+    }
+
+    fn explain(&self, _: &RequestContext<'_>, _: &FilterState, out: &mut Explanation) {
+        let root = String::from_utf8_lossy(&self.root);
+        let front_script = &self.front_script;
+        let path = out.head.target().split('?').next().unwrap_or_default();
+
+        let effect = match split_at_script(path) {
+            _ if !self.is_php => ("fastcgi", format!("runs {root}{front_script}")),
+            Some((script, _)) => ("php", format!("runs {root}{script} if it exists")),
+            None => ("php", format!("runs the folder's index.php, or else {root}{front_script}")),
+        };
+        out.effects.push(effect);
+    }
+}

@@ -1,0 +1,68 @@
+//! `X-Accel-Redirect`.
+
+use evenkeel_testkit::{WAIT_TIMEOUT, need, wait_until};
+
+use super::*;
+
+pub(super) const DOWNLOAD: &str =
+    "<?php header('X-Accel-Redirect: ' . $_GET['to']); header('Content-Type: a/b');
+    header('Content-Disposition: attachment'); setcookie('c', '1'); echo 'own';";
+
+fn downloads(php: &PhpFpm) -> Evenkeel {
+    php.write("get.php", DOWNLOAD);
+    php.write("../store/private/ä b.bin", "0123456789");
+    php.serve(
+        "accel_redirect = true\nroute = [\n\
+         { when.path = '/private/**', internal = true, files.root = '{dir}/store' },\n\
+         { when.path = '/staff/**', internal = true, files.root = '{dir}/store', allow = ['192.0.2.1'] }]",
+    )
+}
+
+#[test]
+fn a_target_names_a_file_that_is_served_with_ranges() {
+    need!("php-fpm");
+    let php = PhpFpm::start();
+    let proxy = downloads(&php);
+    let url = "/get.php?to=/private/%C3%A4+b.bin";
+
+    let part = get_with(&proxy, url, "Range: bytes=2-4\r\n");
+    assert_eq!((part.status, &*part.text()), (206, "234"));
+    let fields = ["content-type", "content-disposition", "set-cookie", "x-accel-redirect"]
+        .map(|name| part.header(name));
+    assert_eq!(fields, [Some("a/b"), Some("attachment"), Some("c=1"), None]);
+
+    let mut client = send(&proxy, &format!("POST {url}"), "Content-Length: 1\r\n", b"x");
+    assert_eq!(client.response("POST").text(), "0123456789");
+
+    php.write("../store/private/large", vec![0; 30_000_000]);
+    let unread = send(&proxy, "GET /get.php?to=/private/large", "", b"");
+    wait_until("the download to begin", WAIT_TIMEOUT, || unread.is_readable());
+    assert_eq!(get(&proxy, "/").status, 200);
+}
+
+#[test]
+fn only_a_target_reaches_an_internal_route_and_only_that() {
+    need!("php-fpm");
+    let php = PhpFpm::start();
+    let proxy = downloads(&php);
+
+    for prefix in ["/private", "//private", "/%70rivate", "/x/../private"] {
+        let response = get_with(
+            &proxy,
+            &format!("{prefix}/%C3%A4%20b.bin"),
+            "X-Accel-Redirect: /private/\r\n",
+        );
+        assert!(matches!(response.status, 400 | 404), "{prefix}");
+    }
+    for to in ["/admin.php", "/private/../admin.php", "http://a.test/private/a", "@named"] {
+        assert_eq!(
+            get(&proxy, &format!("/get.php?to={to}")).status_and_reason(),
+            (502, "bad-internal-redirect"),
+            "{to}"
+        );
+    }
+    assert_eq!(get(&proxy, "/get.php?to=/staff/a").status, 403);
+
+    let missing = get(&proxy, "/get.php?to=/private/missing");
+    assert_eq!((missing.status, missing.header("content-disposition")), (404, None));
+}
