@@ -27,7 +27,7 @@ const POST: &[u8] = &[0x83, 0x86, 0x84, 0x01, 1, b'b'];
 pub(crate) const STATUS_200: u8 = 0x88;
 
 pub(crate) struct Frame {
-    stream: u32,
+    pub(crate) stream: u32,
     pub(crate) payload: Vec<u8>,
 }
 
@@ -46,6 +46,25 @@ pub(crate) fn unfinished_post(stream: u32) -> Vec<u8> {
     frame(HEADERS, END_HEADERS, stream, POST)
 }
 
+/// Opens a WebSocket (RFC 8441).
+pub(crate) fn websocket(stream: u32, path: &str) -> Vec<u8> {
+    let mut block = Vec::new();
+    for (name, value) in [
+        (":method", "CONNECT"),
+        (":protocol", "websocket"),
+        (":scheme", "http"),
+        (":authority", "a"),
+        (":path", path),
+        ("sec-websocket-version", "13"),
+    ] {
+        block.extend(
+            [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()]
+                .concat(),
+        );
+    }
+    frame(HEADERS, END_HEADERS, stream, block)
+}
+
 fn settings() -> Vec<u8> {
     [frame(SETTINGS, 0, 0, ""), frame(SETTINGS, ACK, 0, "")].concat()
 }
@@ -59,6 +78,17 @@ pub(crate) fn connect(proxy: &Evenkeel) -> Client {
 /// Reads up to the next frame of this kind. Fails on a GOAWAY or a reset before it.
 #[track_caller]
 pub(crate) fn expect(client: &mut Client, kind: u8) -> Frame {
+    expect_without(client, kind, &[GOAWAY, RST_STREAM])
+}
+
+/// Like [`expect`], but skips a GOAWAY.
+#[track_caller]
+pub(crate) fn expect_while_draining(client: &mut Client, kind: u8) -> Frame {
+    expect_without(client, kind, &[RST_STREAM])
+}
+
+#[track_caller]
+fn expect_without(client: &mut Client, kind: u8, unexpected: &[u8]) -> Frame {
     loop {
         let head = client.reader().bytes(9).unwrap();
         assert!(!head.starts_with(b"HTTP/"), "an HTTP/1 response");
@@ -68,7 +98,7 @@ pub(crate) fn expect(client: &mut Client, kind: u8) -> Frame {
             let stream = u32::from_be_bytes(head[5..].try_into().unwrap());
             return Frame { stream, payload };
         }
-        assert!(![GOAWAY, RST_STREAM].contains(&head[3]), "frame {head:?} {payload:?}");
+        assert!(!unexpected.contains(&head[3]), "frame {head:?} {payload:?}");
     }
 }
 

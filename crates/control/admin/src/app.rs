@@ -102,6 +102,31 @@ impl AppState {
         })
     }
 
+    /// The name of the pool that a pool's name, or a site's name or address, stands for. Any other
+    /// text is returned as it is.
+    pub(crate) fn resolve_site(&self, text: String) -> ApiResult<String> {
+        let snapshot = self.registry.snapshot();
+        if snapshot.pools.contains_key(text.as_str()) {
+            return Ok(text);
+        }
+        let Some(pools) = evenkeel_state::pools_of_site(&snapshot.config, &text) else {
+            return Ok(text);
+        };
+
+        let names: Vec<_> = pools.iter().map(|pool| pool.as_str()).collect();
+        let message = match names[..] {
+            [only] => return Ok(only.to_owned()),
+            // A removed pool can still be drained.
+            _ if snapshot.listed_pool(&text).is_some() => return Ok(text),
+            [] => format!("the site {text:?} has no pool"),
+            _ => format!(
+                "{text:?} has several pools; name one of them: {}",
+                summarize_names(names.iter().copied())
+            ),
+        };
+        Err(ApiRejection::not_found(message).at("pool"))
+    }
+
     /// The listener with this name, in its current state.
     pub(crate) fn listener(&self, name: &str) -> ApiResult<Arc<ListenerView>> {
         let snapshot = self.registry.snapshot();

@@ -8,7 +8,9 @@ use std::time::Duration;
 use evenkeel_admin_api::{Deployment, DeploymentState, EditDeployment, NewDeployment, Resumed};
 use evenkeel_health_check::{MAX_PROBES, RECOVERY_INTERVAL};
 use evenkeel_net::WorkerDialer;
-use evenkeel_state::{DeployedPools, PoolEdit, Registry, TargetOrigin, TargetStatus};
+use evenkeel_state::{
+    DeployedPools, PoolEdit, PoolIdentity, Registry, TargetOrigin, TargetStatus, follow_renames,
+};
 use evenkeel_types::{PoolName, Reason};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -20,6 +22,7 @@ use crate::readiness::{self, Readiness};
 use crate::request::{DEFAULT_TIMEOUT_MS, Request, has_address};
 use crate::rollout::{POLL_INTERVAL, Progress, Rollout};
 use crate::storage::{self, StorageError};
+use crate::warnings;
 
 /// The deployments of a process.
 pub struct Deployer {
@@ -67,9 +70,12 @@ impl Deployer {
                     Ok(()) => {}
                 }
 
-                for pool in stored.keys().filter(|pool| !current.contains_key(*pool)) {
-                    let what = "its configured targets have changed, and replace the deployed ones";
-                    self.context.report(pool, Reason::DeploymentEnded, what);
+                let continued = follow_renames(&stored, &registry.snapshot().base);
+                for pool in stored.keys() {
+                    if !continued.get(pool).is_some_and(|name| current.contains_key(name)) {
+                        let what = "it is gone, or its changed `targets` replace the deployed ones";
+                        self.context.report(pool, Reason::DeploymentEnded, what);
+                    }
                 }
                 stored = current;
                 path = host.storage_path();
@@ -120,6 +126,7 @@ impl Deployer {
             targets: request.targets.iter().map(|target| target.address.to_string()).collect(),
             old_targets: old.map(|target| target.address.to_string()).collect(),
             probes: Vec::new(),
+            warnings: warnings::of_pool(&snapshot, name),
         };
         let progress = watch::Sender::new(Progress {
             view: view.clone(),
@@ -133,7 +140,9 @@ impl Deployer {
         latest.insert(pool.name().clone(), progress.clone());
 
         let context = Arc::clone(&self.context);
-        tokio::spawn(Rollout { context, pool: Arc::clone(&pool.config), request, progress }.run());
+        let identity = PoolIdentity::of(&snapshot.config, &pool.config);
+        let pool = Arc::clone(&pool.config);
+        tokio::spawn(Rollout { context, pool, identity, request, progress }.run());
         Ok(view)
     }
 
@@ -145,6 +154,8 @@ impl Deployer {
         let mut view = self.find(pool, None)?.borrow().view.clone();
 
         let snapshot = self.context.registry.snapshot();
+        view.warnings = warnings::of_pool(&snapshot, pool);
+
         let mut members = snapshot.listed_pool(pool).into_iter().flat_map(|pool| &pool.targets);
         if view.state == DeploymentState::Draining
             && !members.any(|target| target.listing == TargetOrigin::Delisted)

@@ -12,8 +12,10 @@ mod deployer;
 mod error;
 mod readiness;
 mod request;
+mod rollback;
 mod rollout;
 mod storage;
+mod warnings;
 
 pub use context::Host;
 pub use deployer::Deployer;

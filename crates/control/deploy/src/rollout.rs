@@ -9,14 +9,15 @@
 //! process leaves the pool as it was. The switch writes the result before it applies it: after a crash
 //! in between, the new targets serve, and they were healthy.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_admin_api::{Deployment, DeploymentState};
 use evenkeel_config::duration_text;
 use evenkeel_health::HealthState;
-use evenkeel_state::{DeployedTargets, Pool};
-use evenkeel_types::Reason;
+use evenkeel_state::{DeployedTargets, Pool, PoolIdentity};
+use evenkeel_types::{Reason, TargetId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -24,6 +25,7 @@ use crate::comparison::Comparison;
 use crate::context::Context;
 use crate::readiness::Readiness;
 use crate::request::{Canary, Request, has_address};
+use crate::rollback;
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const COMPARE_INTERVAL: Duration = Duration::from_millis(250);
@@ -57,6 +59,7 @@ pub(crate) struct Rollout {
     pub(crate) context: Arc<Context>,
     /// As it was at the beginning.
     pub(crate) pool: Arc<evenkeel_config::Pool>,
+    pub(crate) identity: PoolIdentity,
     pub(crate) request: Request,
     pub(crate) progress: watch::Sender<Progress>,
 }
@@ -64,6 +67,9 @@ pub(crate) struct Rollout {
 impl Rollout {
     pub(crate) async fn run(self) {
         let targets = self.progress.borrow().view.targets.join(", ");
+        self.stage(0);
+        let staged = self.staged_targets();
+
         let (state, reason, message) = match self.steps().await {
             Ok(figures) => {
                 let figures = figures.map(|text| format!(" ({text})")).unwrap_or_default();
@@ -84,11 +90,23 @@ impl Rollout {
         self.context.report(&self.pool.name, reason, &message);
         self.progress.send_modify(|progress| progress.view.reason = Some(reason.to_string()));
         self.show(state, message);
+
+        if let Some(canary) = self.request.canary
+            && state == DeploymentState::Failed
+        {
+            let pool = self.pool.name.as_str();
+            rollback::drain(&self.context.registry, pool, staged, canary.drain_timeout).await;
+        }
+    }
+
+    fn staged_targets(&self) -> HashSet<TargetId> {
+        let pool = self.context.pool(self.pool.name.as_str());
+        let members = pool.iter().flat_map(|pool| &pool.targets);
+        members.filter(|target| target.is_staged()).map(|target| target.id).collect()
     }
 
     /// Returns the figures of the canary, if there was one.
     async fn steps(&self) -> Result<Option<String>, Failure> {
-        self.stage(0);
         self.wait_until_healthy().await?;
 
         let mut figures = None;
@@ -134,9 +152,12 @@ impl Rollout {
         let members = self.current_pool()?.targets.clone();
         let at_start: Vec<_> = members.iter().map(|target| target.live.totals()).collect();
         let begun = Instant::now();
+        let mut checked = self.check_route(None)?;
         self.stage(canary.percent);
 
         loop {
+            checked = self.check_route(Some(checked))?;
+
             let mut comparison = Comparison::default();
             for (target, before) in members.iter().zip(&at_start) {
                 let side =
@@ -174,13 +195,16 @@ impl Rollout {
         let registry = &self.context.registry;
         let _alone = registry.lock_changes().await;
         check_health(&*self.current_pool()?)?;
+        self.check_route(None)?;
 
         // A pool that was added through the API is not in the file.
         let snapshot = registry.snapshot();
         let saved = self.context.host.saved_config();
-        let mut pools = saved.pools.iter().chain(&snapshot.base.pools);
-        let configured = pools.find(|pool| pool.name == self.pool.name).unwrap_or(&self.pool);
+        let name = self.pool.name.as_str();
+        let config = if saved.pool(name).is_some() { &saved } else { &snapshot.base };
+        let configured = config.pool(name).unwrap_or(&self.pool);
         let deployed = DeployedTargets {
+            identity: PoolIdentity::of(config, configured),
             configured: configured.targets.clone(),
             targets: self.request.targets.clone(),
         };
@@ -193,6 +217,19 @@ impl Rollout {
 
         registry.switch(&self.pool.name, deployed);
         Ok(())
+    }
+
+    /// Fails if the pool's name has passed to another route of its site. Returns the generation of
+    /// the snapshot, which need not be checked again.
+    fn check_route(&self, checked: Option<u64>) -> Result<u64, Failure> {
+        let snapshot = self.context.registry.snapshot();
+        if checked != Some(snapshot.generation) {
+            let pool = self.current_pool()?;
+            if !PoolIdentity::of(&snapshot.config, &pool.config).is_same(&self.identity) {
+                return Err(Failure::cancelled("the pool's route was changed meanwhile"));
+            }
+        }
+        Ok(snapshot.generation)
     }
 
     fn stage(&self, canary_percent: u8) {
@@ -217,7 +254,7 @@ impl Rollout {
             {
                 Ok(pool)
             }
-            _ => Err(Failure::cancelled("the pool's targets were changed meanwhile")),
+            _ => Err(Failure::cancelled("the pool's targets or name were changed meanwhile")),
         }
     }
 

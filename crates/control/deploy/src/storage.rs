@@ -1,7 +1,8 @@
 //! The file that lets deployed targets survive a restart. Its functions block.
 //!
 //! ```json
-//! {"version": 1, "pools": {"app": {"configured": {"targets": []}, "deployed": {"targets": []}}}}
+//! {"version": 1, "pools": {"app":
+//!   {"identity": "1f 2e", "configured": {"targets": []}, "deployed": {"targets": []}}}}
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -9,7 +10,7 @@ use std::{fs, io};
 
 use evenkeel_config::{Target, targets_of_json, targets_to_json};
 use evenkeel_disk::{ReplaceOptions, replace_file};
-use evenkeel_state::{DeployedPools, DeployedTargets};
+use evenkeel_state::{DeployedPools, DeployedTargets, PoolIdentity};
 use evenkeel_telemetry::humanize::cause;
 use evenkeel_types::decode_text;
 use serde_json::{Map, Value, json};
@@ -57,8 +58,11 @@ fn print(pools: &DeployedPools) -> io::Result<String> {
 
     let mut entries = Map::new();
     for (name, pool) in pools {
-        let entry =
-            json!({ "configured": list(&pool.configured)?, "deployed": list(&pool.targets)? });
+        let entry = json!({
+            "identity": pool.identity.to_string(),
+            "configured": list(&pool.configured)?,
+            "deployed": list(&pool.targets)?,
+        });
         entries.insert(name.to_string(), entry);
     }
     Ok(format!("{:#}\n", json!({ "version": VERSION, "pools": entries })))
@@ -75,7 +79,9 @@ fn parse(bytes: &[u8]) -> io::Result<DeployedPools> {
 
     let mut pools = DeployedPools::new();
     for (name, entry) in entries {
+        let identity = entry["identity"].as_str().and_then(PoolIdentity::parse);
         let deployed = DeployedTargets {
+            identity: identity.ok_or_else(|| io::Error::other("a pool has no valid `identity`"))?,
             configured: parse_targets(&entry["configured"])?,
             targets: parse_targets(&entry["deployed"])?,
         };
@@ -97,6 +103,7 @@ mod tests {
     use super::*;
 
     const VERSION_1: &str = r#"{"version": 1, "pools": {"a.example": {"configured": {"targets": []},
+        "identity": "1f 2e 3d",
         "deployed": {"targets": [{"address": "unix:/a", "weight": 2, "priority": 1, "max_connections": 7}]}}}}"#;
 
     #[test]
@@ -109,9 +116,14 @@ mod tests {
         );
         assert_eq!(parse(print(&pools).unwrap().as_bytes()).unwrap(), pools);
 
-        for (from, to) in
-            [(": 1,", ": 2,"), ("pools", "x"), ("deployed", "x"), ("unix:/a", ""), ("}}}}", "")]
-        {
+        for (from, to) in [
+            (": 1,", ": 2,"),
+            ("pools", "x"),
+            ("3d", "x"),
+            ("deployed", "x"),
+            ("unix:/a", ""),
+            ("}}}}", ""),
+        ] {
             parse(VERSION_1.replacen(from, to, 1).as_bytes()).expect_err(from);
         }
     }

@@ -82,7 +82,7 @@ impl TargetProbeSpec {
                 .destination
                 .for_probe(target.health_port.or(probe.port.map(NonZeroU16::get)), health.timeout),
             tls: tls_connector(target, probe, pool.config.protocol),
-            host: host(&target.address, &probe.check),
+            host: host(pool, &target.address, &probe.check),
             starttls: probe
                 .own_tls
                 .as_ref()
@@ -179,12 +179,14 @@ fn tls_connector(
     }
 }
 
-fn host(address: &TargetAddr, check: &Check) -> Arc<str> {
+fn host(pool: &Pool, address: &TargetAddr, check: &Check) -> Arc<str> {
     match check {
         Check::Http(HttpCheck { host: Some(host), .. }) | Check::Grpc { host: Some(host), .. } => {
             Arc::clone(host)
         }
         // The path of a unix socket cannot be a Host (RFC 9112 §3.2).
-        _ => address.authority().map_or_else(|| Arc::from("localhost"), Arc::from),
+        _ => pool.site_host.clone().unwrap_or_else(|| {
+            address.authority().map_or_else(|| Arc::from("localhost"), Arc::from)
+        }),
     }
 }

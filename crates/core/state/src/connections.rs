@@ -4,6 +4,7 @@
 
 mod flows;
 pub(crate) mod proxy_header;
+mod streams;
 
 use std::fmt;
 use std::str::FromStr;
@@ -19,6 +20,7 @@ use crate::connections::proxy_header::ProxyHeaderInfo;
 use crate::counters::{ByteMeter, Counter};
 
 pub use flows::{FlowCommand, FlowReport, FlowRequest, FlowTables};
+pub use streams::StreamList;
 
 /// Identifies a client connection: worker, then a count. Never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -134,6 +136,8 @@ const UPGRADE_ID_GAP: u64 = 1_000_000;
 
 /// Flag: the target no longer serves the connection. Target ids never get this large.
 const IDLE: u32 = 1 << 31;
+/// Flag: the [`StreamList`] has recorded which stream the target serves.
+const CLAIMED: u32 = 1 << 30;
 
 /// A connection as the status view shows it.
 #[derive(Debug, Clone)]
@@ -159,11 +163,13 @@ pub struct ConnectionView {
 }
 
 type ConnectionTable = Mutex<IdMap<u64, Arc<ConnectionState>>>;
+type StreamTable = Mutex<IdMap<u64, Vec<streams::StreamEntry>>>;
 
 /// All connections, by worker.
 #[derive(Debug)]
 pub struct Connections {
     workers: Box<[CachePadded<ConnectionTable>]>,
+    streams: Box<[CachePadded<StreamTable>]>,
     count: AtomicU64,
     begun: Instant,
     /// The flows of datagrams, which the other methods do not know.
@@ -174,6 +180,7 @@ impl Connections {
     pub(crate) fn new(workers: usize) -> Self {
         Self {
             workers: (0..workers).map(|_| CachePadded::default()).collect(),
+            streams: (0..workers).map(|_| CachePadded::default()).collect(),
             count: AtomicU64::new(0),
             begun: Instant::now(),
             flows: FlowTables::default(),
@@ -334,7 +341,7 @@ impl Drop for ConnectionGuard {
 
 fn view(state: &ConnectionState, begun: Instant) -> ConnectionView {
     let target = state.target.load(Relaxed);
-    let last_target = Some(TargetId(target & !IDLE)).filter(|id| id.0 != 0);
+    let last_target = Some(TargetId(target & !(IDLE | CLAIMED))).filter(|id| id.0 != 0);
     ConnectionView {
         id: state.id(),
         client: state.client,
@@ -349,7 +356,7 @@ fn view(state: &ConnectionState, begun: Instant) -> ConnectionView {
 }
 
 /// An insertion or removal completes or has not begun, so a poisoned table is still usable.
-fn lock(table: &ConnectionTable) -> std::sync::MutexGuard<'_, IdMap<u64, Arc<ConnectionState>>> {
+fn lock<T>(table: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     table.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

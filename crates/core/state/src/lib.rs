@@ -85,7 +85,7 @@ pub use connections::proxy_header::{ProxyHeaderInfo, generate_unique_id};
 pub use connections::{
     ConnectionGuard, ConnectionId, ConnectionState, ConnectionView, Connections,
 };
-pub use connections::{FlowCommand, FlowReport, FlowRequest, FlowTables};
+pub use connections::{FlowCommand, FlowReport, FlowRequest, FlowTables, StreamList};
 pub use counters::{
     BUCKET_LIMITS_US, ByteMeter, Counter, Distribution, HandshakeCounters, Histogram,
     ListenerCounters, ReasonCounters, TargetCounters, TargetTotals,
@@ -95,8 +95,10 @@ pub use events::{Event, EventKind, Events};
 pub use flight_recorder::{FlightRecorder, RecorderEntry};
 pub use pools::affinity_cookies::AffinityCookies;
 pub use pools::affinity_table::{AffinityTables, ClientAffinity, flow_affinity_key};
-pub use pools::deployed::{DeployedPools, DeployedTargets};
+pub use pools::deployed::{DeployedPools, DeployedTargets, follow_renames};
+pub use pools::identity::PoolIdentity;
 pub use pools::pool::{Observation, Pool, PoolAdminState, PoolEdit, PoolLive, TargetReport};
+pub use pools::sites::pools_of_site;
 pub use pools::target::{StaleAddresses, Target, TargetLive, TargetOrigin, TargetStatus};
 pub use registry::{Registry, ServiceTargets};
 pub use select::dns_selection::{AddressFamily, DnsPools};

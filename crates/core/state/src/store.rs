@@ -264,6 +264,7 @@ struct PoolState {
     /// The share of new clients that its staged targets get.
     canary_percent: u8,
     is_deployed: bool,
+    site_host: Option<Arc<str>>,
     /// Which target it uses, if only one primary may be used.
     primary: primary::PrimarySelection,
     /// Since when it has no agents, if they are its targets.
@@ -397,7 +398,7 @@ impl RoutingState {
                 self.stage(pool, targets, canary_percent, now);
             }
             Command::Switch { pool, deployed } => self.switch(pool, deployed, now),
-            Command::ResumeDeployments(pools) => self.resume_deployments(pools, now),
+            Command::ResumeDeployments(pools) => self.resume_deployments(&pools, now),
             Command::Contribute { source, objects } => self.contribute(source, objects, now),
             Command::Renew(files) => self.is_changed |= self.certificates.renew(files, unix_time()),
             Command::Add { pool, target } => self.add(pool, target, now)?,

@@ -52,6 +52,12 @@ pub fn cause(error: &io::Error) -> String {
         _ => error.to_string(),
     };
     let text = text.split(" (os error").next().unwrap_or_default();
+
+    // An abbreviation such as "EOF" or "I/O" keeps its case.
+    if text.chars().take_while(|c| *c != ' ').skip(1).any(|c| c.is_ascii_uppercase()) {
+        return text.to_owned();
+    }
+
     let mut letters = text.chars();
     let first = letters.next().map(|c| c.to_ascii_lowercase());
     first.into_iter().chain(letters).collect()
@@ -111,5 +117,8 @@ mod tests {
         assert_eq!(of(libc::ENOENT), "no such file");
         assert_eq!(of(libc::ENETUNREACH), "network is unreachable");
         assert_eq!(cause(&io::Error::other("Odd")), "odd");
+        for text in ["EOF while parsing", "I/O error"] {
+            assert_eq!(cause(&io::Error::other(text)), text);
+        }
     }
 }

@@ -4,7 +4,9 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use evenkeel_config::Config;
-use evenkeel_state::{Pool, Registry, Snapshot, Target, TargetOrigin, TargetStatus, used_pools};
+use evenkeel_state::{
+    Pool, Registry, Snapshot, Target, TargetOrigin, TargetStatus, follow_renames, used_pools,
+};
 use evenkeel_types::PoolName;
 
 /// New targets are probed within 100 ms, and a closed port fails at once.
@@ -36,15 +38,7 @@ fn awaits_first_probe(pool: &Pool) -> bool {
 }
 
 fn warnings(before: &Snapshot, now: &Snapshot, new: &Config) -> Vec<String> {
-    let mut lines = Vec::new();
-    for pool in &new.pools {
-        if before.deployed.get(&pool.name).is_some_and(|deployed| !deployed.applies_to(pool)) {
-            lines.push(format!(
-                "pool {}: the changed `targets` replace the deployed ones",
-                pool.name
-            ));
-        }
-    }
+    let mut lines = of_deployments(before, new);
 
     let new = now.with_deployed(new);
     let used = used_pools(&new);
@@ -68,6 +62,31 @@ fn warnings(before: &Snapshot, now: &Snapshot, new: &Config) -> Vec<String> {
     if lines.len() > MAX_WARNINGS {
         let more = lines.split_off(MAX_WARNINGS).len();
         lines.push(format!("and {more} more; see `evenkeel status`"));
+    }
+    lines
+}
+
+/// The deployments that move to another name, or end while their traffic may continue.
+fn of_deployments(before: &Snapshot, new: &Config) -> Vec<String> {
+    let names = follow_renames(&before.deployed, new);
+    let is_deployed = |pool: &PoolName| names.values().any(|name| name == pool);
+
+    let mut lines = Vec::new();
+    for (old, deployed) in &*before.deployed {
+        if let Some(name) = names.get(old) {
+            if name != old {
+                lines.push(format!("pool {old} becomes {name}, and keeps its deployed targets"));
+            }
+        } else if new.pool(old.as_str()).is_some_and(|pool| !deployed.applies_to(pool)) {
+            lines.push(format!("pool {old}: the changed `targets` replace the deployed ones"));
+        } else if let Some(pool) =
+            new.pools.iter().find(|pool| deployed.applies_to(pool) && !is_deployed(&pool.name))
+        {
+            lines.push(format!(
+                "the deployment of pool {old} ends, and pool {} uses the targets that it replaced",
+                pool.name
+            ));
+        }
     }
     lines
 }

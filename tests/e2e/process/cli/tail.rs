@@ -2,10 +2,11 @@
 
 use evenkeel_admin_api::EndedRequest;
 use evenkeel_testkit::{
-    ChildProcess, Client, Config, Evenkeel, HangPoint, NewProcess, Origin, WAIT_TIMEOUT, command,
-    signal, wait_until,
+    ChildProcess, Client, Config, Evenkeel, HangPoint, NewProcess, Origin, WAIT_TIMEOUT, WebSocket,
+    command, signal, wait_until,
 };
 
+use crate::http::{http2_clients as h2, http3};
 use crate::process::helpers::run_cli_on;
 use crate::support::{binary, start};
 
@@ -183,4 +184,67 @@ fn continues_with_its_filter_after_an_upgrade() {
     client.get("/other");
     client.get("/api/after");
     assert_eq!(requests_until(&tail, "/api/after").len(), 2);
+}
+
+/// The method, host, path, status and target of each request.
+fn summaries(requests: &[EndedRequest]) -> Vec<String> {
+    let summary = |request| {
+        let json = serde_json::to_value(request).unwrap();
+        let fields =
+            ["method", "host", "path", "status", "target"].map(|key| json[key].to_string());
+        fields.join(" ").replace('"', "")
+    };
+    requests.iter().map(summary).collect()
+}
+
+#[test]
+fn shows_http2_streams_and_websockets_as_each_ends() {
+    let origin = Origin::start("a");
+    let proxy = start(Config::http().target(&origin).listener("http.h2c = true"));
+    let mut client = h2::connect(&proxy);
+    client.send(h2::websocket(1, "/early?secret"));
+    h2::expect(&mut client, h2::HEADERS);
+
+    let tail = tail(&proxy, "--json");
+    let socket = WebSocket::connect(proxy.web(), "/chat?secret", WAIT_TIMEOUT).unwrap();
+    client.send(h2::get(3));
+    assert_eq!(summaries(&requests_until(&tail, "finished")), [format!("GET a / 200 {origin}")]);
+
+    socket.close().unwrap();
+    let chat = summaries(&requests_until(&tail, "/chat")).remove(1);
+    assert!(chat.ends_with(&format!(" /chat 101 {origin}")), "{chat}");
+
+    client.reset();
+    assert_eq!(
+        summaries(&requests_until(&tail, "/early"))[2],
+        format!("GET a /early 101 {origin}")
+    );
+    assert!(!tail.stdout().contains("secret"));
+}
+
+#[test]
+fn shows_finished_and_cancelled_http3_requests() {
+    let site = http3::Site::new();
+    let origin = &site.origin;
+    let proxy = start(site.config());
+    let tail = tail(&proxy, "--json --host a.test --client 127.0.0.1");
+
+    http3::run(async {
+        let client = site.connect().await;
+        client.get("/done?secret", &[]).await.unwrap();
+
+        origin.set(|behaviour| behaviour.hang = Some(HangPoint::Respond));
+        let mut stream = client.request("GET", "/cancelled", &[]).await.unwrap();
+        stream.finish();
+        origin.wait_requests(2);
+        stream.cancel(http3::client::REQUEST_CANCELLED);
+
+        assert_eq!(
+            summaries(&requests_until(&tail, "/cancelled")),
+            [
+                format!("GET a.test /done 200 {origin}"),
+                format!("GET a.test /cancelled null {origin}")
+            ]
+        );
+    });
 }

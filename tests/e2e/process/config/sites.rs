@@ -105,3 +105,24 @@ fn changes_to_a_site_are_saved_as_it_was_written() {
     .stdout;
     assert!(explained.contains("shop.test_api"), "{explained}");
 }
+
+#[test]
+fn explain_names_only_the_guards_of_a_site_that_a_route_really_skips() {
+    let site = "[site.'a.test']
+        listener = 'web'
+        allow = ['127.0.0.0/8']
+        rate_limit.rate = '9/s'
+        route = [
+          { when.path = '/narrow', pool = 'app', allow = ['127.0.0.1/32'] },
+          { when.path = '/open', pool = 'app', skip_guards = ['allow'] },
+        ]";
+    let proxy = start(Config::http().target("127.0.0.1:9").append(site));
+    let explain = |url| {
+        run_cli_on(&proxy, &["explain", "--live", "--listener", "web", "GET", url]).expect_success()
+    };
+
+    let narrow = explain("http://a.test/narrow");
+    assert!(!narrow.contains("is skipped"), "{narrow}");
+    let open = explain("http://a.test/open");
+    assert!(open.contains("its `allow` is skipped"), "{open}");
+}

@@ -69,3 +69,32 @@ fn a_good_version_is_promoted_only_with_enough_requests() {
     assert_eq!(serving(&proxy), "new");
     reconcile(&load.stop(), &[old.journal(), new.journal()]).assert_all_succeeded("a canary");
 }
+
+#[test]
+fn a_rollback_closes_the_websockets_of_the_canary_even_without_its_command() {
+    for is_killed in [false, true] {
+        let [old, new] = ["old", "new"].map(Origin::start);
+        let proxy = start(config(&old).pool(HEALTH));
+        let connect = || WebSocket::connect(proxy.web(), "/", WAIT_TIMEOUT).unwrap();
+        let mut of_old = connect();
+        let line = format!("deploy app {new} --canary 50% --for 1h --drain-timeout 300ms");
+        let deploy = spawn_until(&proxy, line, "canary");
+
+        let mut of_new = connect();
+        while proxy.admin.target("app", &new).in_flight == 0 {
+            of_new = connect();
+        }
+        if is_killed {
+            deploy.signal(signal::SIGKILL);
+        }
+        run(&proxy, "deploy app --cancel");
+
+        assert!(!deploy.wait_exit(WAIT_TIMEOUT).success());
+        wait_until("its removal", WAIT_TIMEOUT, || proxy.admin.targets("app").len() == 1);
+        drop(of_new);
+
+        of_old.renew_timeout(WAIT_TIMEOUT);
+        of_old.send("still there").unwrap();
+        assert_eq!(of_old.receive().unwrap(), "still there");
+    }
+}

@@ -3,6 +3,8 @@
 mod canary;
 mod pause;
 mod persistence;
+mod sites;
+mod streams;
 mod switching;
 mod warnings;
 

@@ -68,7 +68,7 @@ fn a_site_without_probes_needs_a_response_and_keeps_its_limit() {
     let site = format!(
         "[site.'a.test']\nlistener = 'web'\ntargets = [{{ address = '{old}', max_connections = 7 }}]"
     );
-    let proxy = start(config(&old).append(site));
+    let proxy = start(config(&new).append(site));
 
     new.set(|o| o.status = 500);
     assert_fails(

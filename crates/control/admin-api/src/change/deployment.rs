@@ -43,6 +43,10 @@ pub struct NewCanary {
     #[serde(default, deserialize_with = "non_null", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub min_requests: Option<u32>,
+    /// How long after a rollback their remaining connections are closed; 30,000 by default.
+    #[serde(default, deserialize_with = "non_null", skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub drain_timeout_ms: Option<u32>,
 }
 
 /// The body of `PATCH pools/{pool}/deployment`.
@@ -103,6 +107,8 @@ pub struct Deployment {
     pub old_targets: Vec<String>,
     /// The last probe of each new target that is not healthy.
     pub probes: Vec<FailedProbe>,
+    /// Why the pool gets no traffic at present, for display.
+    pub warnings: Vec<String>,
 }
 
 /// A probe that a target has failed.

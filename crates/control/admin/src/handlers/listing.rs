@@ -38,14 +38,14 @@ pub(crate) async fn pools(State(app): SharedState, _: EmptyQuery) -> Json<Vec<Po
 
 /// One pool.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/pools/{pool}", tag = "status",
-    params(("pool" = String, Path, description = "The pool's name")),
+    params(("pool" = String, Path, description = "The pool's name, or a site")),
     responses((status = 200, body = Pool), (status = 404, body = evenkeel_admin_api::ErrorBody))))]
 pub(crate) async fn pool(
     State(app): SharedState,
     PathParams(name): PathParams<String>,
     _: EmptyQuery,
 ) -> ApiResult<Json<Pool>> {
-    let pool = app.pool(&name)?;
+    let pool = app.pool(&app.resolve_site(name)?)?;
     Ok(Json(convert::pool(&pool, &app.history)))
 }
 

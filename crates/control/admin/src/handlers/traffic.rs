@@ -158,7 +158,8 @@ pub(crate) struct CloseConnectionsQuery {
 }
 
 /// Closes all client connections and UDP flows that a pool or a target serves, including idle HTTP
-/// connections whose last request went there.
+/// connections whose last request went there. A connection that also has streams to other targets
+/// keeps those.
 #[cfg_attr(test, utoipa::path(delete, path = "/api/v1/connections", operation_id = "close_connections", tag = "traffic",
     params(CloseConnectionsQuery),
     responses(
@@ -217,11 +218,7 @@ impl AppState {
                 ApiRejection::not_found(format!("there is no target {address}")).at("target")
             );
         }
-        let connections = self.registry.connections();
-        let open = connections.list().into_iter();
-        let served =
-            open.filter(|open| open.last_target.is_some_and(|target| target_ids.contains(&target)));
-        let closed = served.filter(|served| connections.close(served.id)).count();
+        let closed = self.registry.connections().close_served(&target_ids);
         let flows = self.flows(FlowCommand::CloseServed(Arc::new(target_ids))).await?;
         let which = ConnectionSelector::Served { pool, target: address };
         let in_old = self.control.close_old_connections(which).await?;

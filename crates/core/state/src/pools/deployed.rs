@@ -1,10 +1,12 @@
 //! The targets that deployments have put in place of the configured ones.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use evenkeel_config::{Config, Pool, Target};
-use evenkeel_types::{PoolName, TargetAddr};
+use evenkeel_types::PoolName;
+
+use super::identity::{PoolIdentity, PoolIndex, addresses};
 
 /// The deployed targets of each pool that has some.
 pub type DeployedPools = BTreeMap<PoolName, DeployedTargets>;
@@ -16,6 +18,8 @@ pub struct DeployedTargets {
     pub configured: Vec<Target>,
     /// What is used instead.
     pub targets: Vec<Target>,
+    /// Finds the pool after its name has changed.
+    pub identity: PoolIdentity,
 }
 
 impl DeployedTargets {
@@ -24,6 +28,39 @@ impl DeployedTargets {
     pub fn applies_to(&self, pool: &Pool) -> bool {
         pool.discover.is_none() && addresses(&pool.targets) == addresses(&self.configured)
     }
+}
+
+/// The deployments that continue in `base`: the old name of each pool, and its name there.
+pub fn follow_renames(deployed: &DeployedPools, base: &Config) -> BTreeMap<PoolName, PoolName> {
+    carry_over(deployed, base).names
+}
+
+/// The deployments that continue in another configuration.
+#[derive(Default)]
+pub(crate) struct CarriedOver {
+    /// With their new names and identities.
+    pub(crate) pools: DeployedPools,
+    /// The new name for each old one.
+    pub(crate) names: BTreeMap<PoolName, PoolName>,
+}
+
+pub(crate) fn carry_over(deployed: &DeployedPools, base: &Config) -> CarriedOver {
+    let mut kept = CarriedOver::default();
+    if deployed.is_empty() {
+        return kept;
+    }
+
+    let index = PoolIndex::new(base);
+    for (old_name, old) in deployed {
+        if let Some(name) = index.find(old_name, &old.configured, &old.identity)
+            && !kept.pools.contains_key(name)
+        {
+            let identity = index.identity(name, &old.configured);
+            kept.pools.insert(name.clone(), DeployedTargets { identity, ..old.clone() });
+            kept.names.insert(old_name.clone(), name.clone());
+        }
+    }
+    kept
 }
 
 /// Puts the deployed targets into the pools that they apply to.
@@ -35,8 +72,4 @@ pub(crate) fn substitute(deployed: &DeployedPools, config: &mut Config) {
             Arc::make_mut(pool).targets.clone_from(&deployment.targets);
         }
     }
-}
-
-fn addresses(targets: &[Target]) -> BTreeSet<&TargetAddr> {
-    targets.iter().map(|target| &target.address).collect()
 }

@@ -113,6 +113,8 @@ pub struct Pool {
     pub(crate) own_admin_state: PoolAdminState,
     /// Whether the targets in `config` are those of a deployment.
     pub is_deployed: bool,
+    /// The host that its targets get in requests, if the pool is written within a site.
+    pub site_host: Option<Arc<str>>,
     /// Every member in the order of the configuration; the emergency target, if any, comes last.
     pub targets: Vec<Arc<Target>>,
     /// The same members in the same order, reduced to what every request needs.

@@ -20,7 +20,7 @@ use crate::access::jwt::KeySet;
 use crate::certificates::{CertificateStore, ListenerCertificates};
 use crate::counters::ListenerCounters;
 use crate::pools::affinity_table::AffinityTables;
-use crate::pools::deployed::{DeployedPools, substitute};
+use crate::pools::deployed::{DeployedPools, carry_over, substitute};
 use crate::pools::pool::Pool;
 use crate::select::dns_selection::DnsPools;
 use crate::snapshot::route_filters::{ExportedRateLimit, RouteFilters};
@@ -62,7 +62,7 @@ impl Snapshot {
     /// A base configuration with the deployed targets that it would keep.
     pub fn with_deployed(&self, base: &Config) -> Config {
         let mut config = base.clone();
-        substitute(&self.deployed, &mut config);
+        substitute(&carry_over(&self.deployed, base).pools, &mut config);
         config
     }
 

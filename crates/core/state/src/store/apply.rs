@@ -18,6 +18,7 @@ use super::{PoolState, RoutingState, TargetState};
 use crate::pools::affinity_cookies::AffinityCookies;
 use crate::pools::affinity_table::AffinityTables;
 use crate::pools::pool::{PoolAdminState, PoolLive};
+use crate::pools::sites::hosts_by_pool;
 use crate::pools::target::TargetLive;
 use crate::snapshot::view::ListenerLive;
 
@@ -25,9 +26,14 @@ impl RoutingState {
     /// `config` includes the contributions.
     pub(super) fn apply_merged(&mut self, config: Config, now: Duration) {
         let mut old_pools = std::mem::take(&mut self.pools);
+        let mut site_hosts = hosts_by_pool(&config);
         for pool in &config.pools {
             let old = old_pools.remove(&pool.name);
-            let state = self.apply_pool(old, pool, now);
+            let mut state = self.apply_pool(old, pool, now);
+
+            let site_host = site_hosts.remove(&pool.name);
+            state.needs_refresh |= state.site_host != site_host;
+            state.site_host = site_host;
             self.pools.insert(pool.name.clone(), state);
         }
         let mut old_listeners = std::mem::take(&mut self.listeners);
@@ -117,6 +123,7 @@ impl RoutingState {
             primary: PrimarySelection::default(),
             canary_percent: 0,
             is_deployed: false,
+            site_host: None,
             vacancy: Vacancy::No,
             needs_refresh: false,
             is_removed: false,

@@ -28,6 +28,7 @@ impl RoutingState {
     /// Replaces the base configuration, against which all contributions are checked again.
     pub(super) fn apply(&mut self, mut base: Config, now: Duration) {
         let loaded = std::mem::take(&mut base.tls_files);
+        self.deployments.follow(&base);
         self.base = Arc::new(base);
         let config = self.merge(loaded);
         self.apply_merged(config, now);
@@ -56,7 +57,7 @@ impl RoutingState {
         let contributed = &mut self.contributed;
         let Merged { mut config, certificates, tls_files, mut rejected } =
             contributed.sources.merge(&self.base);
-        self.deployments.apply(&self.base, &mut config);
+        self.deployments.apply(&mut config);
         loaded.extend(tls_files);
         let certificates =
             contributed.certificates.check(certificates, &config, &mut rejected, now);

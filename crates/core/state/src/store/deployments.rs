@@ -15,7 +15,7 @@ use evenkeel_config::{Config, Target};
 use evenkeel_types::PoolName;
 
 use super::RoutingState;
-use crate::pools::deployed::{DeployedPools, DeployedTargets, substitute};
+use crate::pools::deployed::{DeployedPools, DeployedTargets, carry_over, substitute};
 
 /// The results of deployments.
 #[derive(Debug, Default)]
@@ -26,36 +26,43 @@ pub(super) struct Deployments {
 }
 
 impl Deployments {
-    /// Ends the deployments whose pools have other targets in `base`, and puts the rest into `merged`.
-    pub(super) fn apply(&mut self, base: &Config, merged: &mut Config) {
-        if self.current.is_empty() {
-            return;
-        }
-
-        let mut unmatched = DeployedPools::clone(&self.current);
-        for pool in &base.pools {
-            if unmatched.get(&pool.name).is_some_and(|deployed| deployed.applies_to(pool)) {
-                unmatched.remove(&pool.name);
-            }
-        }
-        for (pool, deployed) in unmatched {
-            Arc::make_mut(&mut self.current).remove(&pool);
-            if self.ended.len() < evenkeel_config::limits::MAX_POOLS {
-                self.ended.insert(pool, deployed);
+    /// Follows renamed pools into a new base configuration, and ends the deployments of those that
+    /// are gone or have other targets.
+    pub(super) fn follow(&mut self, base: &Config) {
+        let kept = carry_over(&self.current, base);
+        for (pool, deployed) in &*self.current {
+            if !kept.names.contains_key(pool)
+                && self.ended.len() < evenkeel_config::limits::MAX_POOLS
+            {
+                self.ended.insert(pool.clone(), deployed.clone());
             }
         }
 
+        self.current = Arc::new(kept.pools);
+    }
+
+    /// Puts the deployed targets into `merged`.
+    pub(super) fn apply(&self, merged: &mut Config) {
         substitute(&self.current, merged);
     }
 
     /// Lets the next configuration have the deployments that once applied to it.
     pub(super) fn restore_ended(&mut self, next: &Config) {
-        for pool in &next.pools {
-            let applies = |all: &DeployedPools| {
-                all.get(&pool.name).is_some_and(|deployed| deployed.applies_to(pool))
-            };
-            if applies(&self.ended) && !applies(&self.current) {
-                Arc::make_mut(&mut self.current).extend(self.ended.remove_entry(&pool.name));
+        let ended = self.ended.clone();
+        self.follow(next);
+
+        let mut found = carry_over(&ended, next);
+        for (old_name, name) in found.names {
+            let old = &ended[&old_name];
+            // The same addresses are too little evidence for a deployment that ended long ago.
+            if let Some(deployed) = found.pools.remove(&name)
+                && (name == old_name || deployed.identity.is_same(&old.identity))
+                && !self.current.contains_key(&name)
+            {
+                Arc::make_mut(&mut self.current).insert(name, deployed);
+                if self.ended.get(&old_name) == Some(old) {
+                    self.ended.remove(&old_name);
+                }
             }
         }
     }
@@ -108,8 +115,10 @@ impl RoutingState {
     }
 
     /// Continues the deployments of an earlier process.
-    pub(super) fn resume_deployments(&mut self, pools: DeployedPools, now: Duration) {
-        Arc::make_mut(&mut self.deployments.current).extend(pools);
+    pub(super) fn resume_deployments(&mut self, pools: &DeployedPools, now: Duration) {
+        // An upgrade passes them on and the file has them too, both under their old names.
+        let kept = carry_over(pools, &self.base);
+        Arc::make_mut(&mut self.deployments.current).extend(kept.pools);
         self.apply(Config::clone(&self.base), now);
     }
 }

@@ -9,13 +9,14 @@ use evenkeel_config::{DiscoverySource, JwksLocation, Pool, targets_of_json, targ
 use evenkeel_types::{PoolName, TargetAddr};
 
 use crate::pools::deployed::{DeployedPools, DeployedTargets};
+use crate::pools::identity::PoolIdentity;
 use crate::registry::Registry;
 
 /// Followed by a host name and its addresses.
 const ADDRESSES: &str = "addresses";
 /// Followed by the pool, its source, and the targets in JSON.
 const DISCOVERED: &str = "discovered";
-/// Followed by the pool, and its configured and deployed targets in JSON.
+/// Followed by the pool, its identity, and its configured and deployed targets in JSON.
 const DEPLOYED: &str = "deployed";
 /// Followed by the URL, and the key set in JSON.
 const KEYS: &str = "keys";
@@ -43,7 +44,8 @@ impl Registry {
         for (pool, deployed) in &*snapshot.deployed {
             let configured = targets_to_json(&deployed.configured, &[]);
             let targets = targets_to_json(&deployed.targets, &[]);
-            records.insert(format!("{DEPLOYED}\n{pool}\n{configured}\n{targets}"));
+            let identity = &deployed.identity;
+            records.insert(format!("{DEPLOYED}\n{pool}\n{identity}\n{configured}\n{targets}"));
         }
         for set in &snapshot.key_sets {
             if let (JwksLocation::Url(endpoint), Some(keys)) = (&set.source.location, set.keys())
@@ -102,10 +104,12 @@ impl Registry {
 }
 
 fn parse_deployed(pool: &str, lists: &str) -> Option<(PoolName, DeployedTargets)> {
+    let (identity, lists) = lists.split_once('\n')?;
+    let identity = PoolIdentity::parse(identity)?;
     let (configured, targets) = lists.split_once('\n')?;
     let configured = targets_of_json(configured.as_bytes()).ok()?;
     let targets = targets_of_json(targets.as_bytes()).ok()?;
-    Some((pool.parse().ok()?, DeployedTargets { configured, targets }))
+    Some((pool.parse().ok()?, DeployedTargets { configured, targets, identity }))
 }
 
 /// Identifies a pool's discovery source; `None` if it has none, or its targets are agents.

@@ -105,17 +105,19 @@ fn list(registry: &Registry, limit: usize) -> Vec<String> {
 fn close(registry: &Registry, [id, listener, pool, target]: [&str; 4]) -> usize {
     let matches =
         |wanted: &str, value: &dyn ToString| wanted.is_empty() || value.to_string() == wanted;
-    let snapshot = registry.snapshot();
-    let pools = snapshot.listed_pools().filter(|one| matches(pool, one.name()));
-    let targets = pools.flat_map(|pool| &pool.targets).filter(|one| matches(target, &one.address));
-    let targets: HashSet<_> = targets.map(|target| target.id).collect();
-    let is_selected = |view: &ConnectionView| {
-        let is_served = view.last_target.is_some_and(|id| targets.contains(&id));
-        matches(id, &view.id)
-            && matches(listener, &view.listener)
-            && (is_served || pool.is_empty() && target.is_empty())
-    };
     let connections = registry.connections();
+
+    if !pool.is_empty() || !target.is_empty() {
+        let snapshot = registry.snapshot();
+        let pools = snapshot.listed_pools().filter(|one| matches(pool, one.name()));
+        let targets =
+            pools.flat_map(|pool| &pool.targets).filter(|one| matches(target, &one.address));
+        let targets: HashSet<_> = targets.map(|target| target.id).collect();
+        return connections.close_served(&targets);
+    }
+
+    let is_selected =
+        |view: &ConnectionView| matches(id, &view.id) && matches(listener, &view.listener);
     connections
         .list()
         .into_iter()

@@ -25,7 +25,7 @@ const MAX_RESUME_TIMEOUT_MS: u32 = 100_000;
 /// Follow it with `GET` until its state is `done` or `failed`. The result lasts until the configured
 /// targets change.
 #[cfg_attr(test, utoipa::path(post, path = "/api/v1/pools/{pool}/deployment", operation_id = "start_deployment", tag = "changes",
-    params(("pool" = String, Path, description = "The pool's name")),
+    params(("pool" = String, Path, description = "The pool's name, or a site")),
     request_body = NewDeployment,
     responses(
         (status = 202, description = "It has begun.", body = Deployment),
@@ -41,6 +41,7 @@ pub(crate) async fn start(
     _: EmptyQuery,
     JsonObject(new): JsonObject<NewDeployment>,
 ) -> ApiResult<(StatusCode, Json<Deployment>)> {
+    let pool = app.resolve_site(pool)?;
     let addresses: Vec<TargetAddr> =
         new.targets.iter().filter_map(|text| text.parse().ok()).collect();
     let subject = addresses.iter().fold(pool.clone(), |text, address| format!("{text} {address}"));
@@ -58,7 +59,7 @@ pub(crate) async fn start(
 
 /// The pool's latest deployment in this process.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/pools/{pool}/deployment", operation_id = "show_deployment", tag = "changes",
-    params(("pool" = String, Path, description = "The pool's name")),
+    params(("pool" = String, Path, description = "The pool's name, or a site")),
     responses(
         (status = 200, body = Deployment),
         (status = 404, description = "There is no such deployment.", body = evenkeel_admin_api::ErrorBody),
@@ -68,12 +69,13 @@ pub(crate) async fn show(
     PathParams(pool): PathParams<String>,
     _: EmptyQuery,
 ) -> ApiResult<Json<Deployment>> {
+    let pool = app.resolve_site(pool)?;
     app.control.deployment(&pool, DeploymentCommand::Show).await.map(Json)
 }
 
 /// Keeps a deployment with `hold` alive, or lets it proceed.
 #[cfg_attr(test, utoipa::path(patch, path = "/api/v1/pools/{pool}/deployment", operation_id = "edit_deployment", tag = "changes",
-    params(("pool" = String, Path, description = "The pool's name")),
+    params(("pool" = String, Path, description = "The pool's name, or a site")),
     request_body = EditDeployment,
     responses(
         (status = 200, body = Deployment),
@@ -87,6 +89,7 @@ pub(crate) async fn edit(
     _: EmptyQuery,
     JsonObject(edit): JsonObject<EditDeployment>,
 ) -> ApiResult<Json<Deployment>> {
+    let pool = app.resolve_site(pool)?;
     let proceeds = edit.proceed.is_some();
     let result = app.control.deployment(&pool, DeploymentCommand::Proceed(edit)).await.map(Json);
     if proceeds { app.record(&peer, "continue-deployment", &pool, result) } else { result }
@@ -104,7 +107,7 @@ pub(crate) struct CancelQuery {
 
 /// Cancels a deployment. One that has switched stays, as the state in the response shows.
 #[cfg_attr(test, utoipa::path(delete, path = "/api/v1/pools/{pool}/deployment", operation_id = "cancel_deployment", tag = "changes",
-    params(("pool" = String, Path, description = "The pool's name"), CancelQuery),
+    params(("pool" = String, Path, description = "The pool's name, or a site"), CancelQuery),
     responses(
         (status = 200, body = Deployment),
         (status = 404, description = "There is no such deployment.", body = evenkeel_admin_api::ErrorBody),
@@ -116,6 +119,7 @@ pub(crate) async fn cancel(
     QueryParams(query): QueryParams<CancelQuery>,
     _: EmptyBody,
 ) -> ApiResult<Json<Deployment>> {
+    let pool = app.resolve_site(pool)?;
     let result = app.control.deployment(&pool, DeploymentCommand::Cancel(query.id)).await;
     app.record(&peer, "cancel-deployment", &pool, result).map(Json)
 }
@@ -123,7 +127,7 @@ pub(crate) async fn cancel(
 /// Holds new requests and connections in the pool's queue. Work in flight continues. The pause
 /// survives reloads and upgrades, but not a restart.
 #[cfg_attr(test, utoipa::path(post, path = "/api/v1/pools/{pool}/pause", operation_id = "pause_pool", tag = "changes",
-    params(("pool" = String, Path, description = "The pool's name")),
+    params(("pool" = String, Path, description = "The pool's name, or a site")),
     request_body = PausePool,
     responses(
         (status = 200, body = Pool),
@@ -137,6 +141,7 @@ pub(crate) async fn pause(
     _: EmptyQuery,
     JsonObject(pause): JsonObject<PausePool>,
 ) -> ApiResult<Json<Pool>> {
+    let pool = app.resolve_site(pool)?;
     let max_wait_s = pause.max_wait_s.unwrap_or(DEFAULT_MAX_WAIT_S);
     if !(1..=MAX_WAIT_S).contains(&max_wait_s) {
         let message = format!("requests can be held for 1 to {MAX_WAIT_S} seconds");
@@ -154,7 +159,7 @@ pub(crate) async fn pause(
 
 /// Ends a pause as soon as a target is healthy, or else after the timeout.
 #[cfg_attr(test, utoipa::path(post, path = "/api/v1/pools/{pool}/resume", operation_id = "resume_pool", tag = "changes",
-    params(("pool" = String, Path, description = "The pool's name")),
+    params(("pool" = String, Path, description = "The pool's name, or a site")),
     request_body = ResumePool,
     responses(
         (status = 200, body = Resumed),
@@ -168,6 +173,7 @@ pub(crate) async fn resume(
     _: EmptyQuery,
     JsonObject(ResumePool { timeout_ms }): JsonObject<ResumePool>,
 ) -> ApiResult<Json<Resumed>> {
+    let pool = app.resolve_site(pool)?;
     if timeout_ms > Some(MAX_RESUME_TIMEOUT_MS) {
         let message = format!("the timeout can be at most {}s", MAX_RESUME_TIMEOUT_MS / 1_000);
         return Err(bad_input(message).at("timeout_ms"));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use evenkeel_types::{PoolName, TargetAddr};
+use evenkeel_types::TargetAddr;
 
 use super::values;
 
@@ -13,13 +13,15 @@ Examples:
   evenkeel deploy app 10.0.0.3:8080 10.0.0.4:8080 --canary 10% --for 5m
   evenkeel deploy app 10.0.0.3:8080 --api http://lb1:9900 --api http://lb2:9900
 
-With exit code 0, the old targets may be stopped. With several --api, none switches unless all are
-ready. The result lasts until the pool's targets in the file change.";
+With exit code 0, the old targets may be stopped, unless it warns that another pool uses them. With
+several --api, none switches unless all are ready. The result lasts until the pool's targets in the
+file change.";
 
 #[derive(Debug, Args)]
 pub(crate) struct DeployArgs {
-    /// Name of the pool, or host of the site
-    pub(crate) pool: PoolName,
+    /// Name of the pool, or name or host of a site
+    #[arg(value_parser = super::pool::pool_or_site)]
+    pub(crate) pool: String,
     /// The new targets, which replace all others
     #[arg(value_name = "ADDRESS", required_unless_present = "cancel", value_parser = values::target)]
     pub(crate) targets: Vec<TargetAddr>,
@@ -29,7 +31,7 @@ pub(crate) struct DeployArgs {
     /// A path that must respond with 2xx or 3xx, in addition to the pool's probes
     #[arg(long, value_name = "PATH")]
     pub(crate) health: Option<String>,
-    /// How long the old targets may take to finish; then their connections are closed
+    /// How long the old targets, or a rolled-back canary, may take to finish; then their connections are closed
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = values::duration)]
     pub(crate) drain_timeout: Duration,
     /// First send them this share, such as 10%, and roll back if they do worse than the old ones

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use evenkeel_types::PoolName;
+use evenkeel_types::{NameError, PoolName};
 
 use super::{DrainAction, values};
 
@@ -81,7 +81,18 @@ pub(crate) enum MaintenanceCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct PoolArgs {
-    /// Name of the pool
-    #[arg(value_parser = PoolName::parse_pool_or_endpoint)]
-    pub(crate) pool: PoolName,
+    /// Name of the pool, or name or host of a site
+    #[arg(value_parser = pool_or_site)]
+    pub(crate) pool: String,
+}
+
+/// Rejects what can be neither. Only the balancer knows which of them it is.
+pub(super) fn pool_or_site(text: &str) -> Result<String, NameError> {
+    let authority = text.split_once("://").map_or(text, |(_, rest)| rest);
+    let is_address = authority.contains(|letter: char| letter.is_ascii_alphanumeric())
+        && authority.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.*:[]".contains(&byte));
+    if !is_address {
+        PoolName::parse_pool_or_endpoint(text)?;
+    }
+    Ok(text.to_owned())
 }

@@ -1,6 +1,7 @@
 //! `evenkeel pool` and `evenkeel maintenance`: change the admin state of a whole pool.
 
 pub(crate) mod deploy;
+mod old_targets;
 mod pause;
 
 use std::io::IsTerminal;
@@ -18,26 +19,32 @@ use crate::table::pool_state;
 /// Begins or ends a drain or a pause, and prints the result.
 pub(crate) fn run(global: &GlobalArgs, command: &PoolCommand) -> Result<Exit, CliError> {
     let client = &mut ApiClient::new(global)?;
-    let place = match command {
-        PoolCommand::Drain { place, .. } | PoolCommand::Enable(place) => place,
-        PoolCommand::Pause { place, max_wait, drain_timeout } => {
-            return pause::pause(client, &place.pool, *max_wait, *drain_timeout);
+    let (PoolCommand::Drain { place, .. }
+    | PoolCommand::Enable(place)
+    | PoolCommand::Pause { place, .. }
+    | PoolCommand::Resume { place, .. }) = command;
+    let name = resolve(client, &place.pool)?;
+
+    match command {
+        PoolCommand::Drain { .. } | PoolCommand::Enable(_) => {}
+        PoolCommand::Pause { max_wait, drain_timeout, .. } => {
+            return pause::pause(client, &name, *max_wait, *drain_timeout);
         }
-        PoolCommand::Resume { place, timeout } => {
-            return pause::resume(client, &place.pool, *timeout);
+        PoolCommand::Resume { timeout, .. } => {
+            return pause::resume(client, &name, *timeout);
         }
-    };
+    }
 
     let draining = Some(matches!(command, PoolCommand::Drain { .. }));
-    let state = edit(client, &place.pool, EditPool { draining, maintenance: None })?;
+    let state = edit(client, &name, EditPool { draining, maintenance: None })?;
     output::print(&match command {
         PoolCommand::Drain { wait: true, timeout, idle, then, .. } => {
             let options = WaitOptions { timeout: *timeout, idle: *idle, then: *then };
             let mut report = drain_report(std::io::stdout().is_terminal(), output::print_more);
-            Drain::Pool(&place.pool).wait(client, options, &mut report)?
+            Drain::Pool(&name).wait(client, options, &mut report)?
         }
         PoolCommand::Drain { then: Some(DrainAction::Close), .. } => {
-            state + &Drain::Pool(&place.pool).close(client)?
+            state + &Drain::Pool(&name).close(client)?
         }
         _ => state,
     })
@@ -50,8 +57,16 @@ pub(crate) fn maintenance(
 ) -> Result<Exit, CliError> {
     let client = &mut ApiClient::new(global)?;
     let (MaintenanceCommand::On(place) | MaintenanceCommand::Off(place)) = command;
+    let name = resolve(client, &place.pool)?;
     let maintenance = Some(matches!(command, MaintenanceCommand::On(_)));
-    output::print(&edit(client, &place.pool, EditPool { draining: None, maintenance })?)
+    output::print(&edit(client, &name, EditPool { draining: None, maintenance })?)
+}
+
+/// Asks the balancer which pool is meant.
+fn resolve(client: &mut ApiClient, pool_or_site: &str) -> Result<PoolName, CliError> {
+    let pool: Pool = client.read(&pool_path(pool_or_site))?;
+    PoolName::parse_pool_or_endpoint(&pool.name)
+        .map_err(|error| CliError::failed(error.to_string()))
 }
 
 fn edit(client: &mut ApiClient, name: &PoolName, edit: EditPool) -> Result<String, CliError> {

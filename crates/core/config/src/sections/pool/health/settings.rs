@@ -41,7 +41,7 @@ section! {
     headers: Map = map();
     /// HTTP and gRPC: the host to request. In a pool without TLS, also the name that the
     /// certificate must have if the probe uses TLS; other checks require TLS with this key. Without
-    /// this key, the target's address.
+    /// this key, the target's address, but a pool within a site requests the site's host.
     host: Text = text("a host name", 255);
     /// gRPC: the service to check, as `package.Service`. Without this key, the server as a whole.
     /// Why this default: Every gRPC health service reports on the server as a whole.

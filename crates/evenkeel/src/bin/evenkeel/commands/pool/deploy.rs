@@ -10,12 +10,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use evenkeel_admin_api::{
-    Deployment, DeploymentState, EditDeployment, FailedProbe, NewCanary, NewDeployment, Target,
-    pool_path, targets_path,
+    Deployment, DeploymentState, EditDeployment, FailedProbe, NewCanary, NewDeployment, PREFIX,
+    Target, pool_path, targets_path,
 };
 use evenkeel_types::Reason;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
+use super::old_targets::{OldTargets, is_delisted};
 use crate::cli::{DeployArgs, GlobalArgs};
 use crate::client::{ApiClient, ChangeRequest};
 use crate::commands::connection::close_served;
@@ -28,7 +29,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// How long closed connections may take to end.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns [`Exit::Ok`] when the old targets may be stopped.
+/// Returns [`Exit::Ok`] when the pool no longer uses the old targets.
 pub(crate) fn run(global: &GlobalArgs, args: &DeployArgs) -> Result<Exit, CliError> {
     let mut nodes = nodes(global, args.pool.as_str())?;
     if args.cancel {
@@ -44,25 +45,52 @@ pub(crate) fn run(global: &GlobalArgs, args: &DeployArgs) -> Result<Exit, CliErr
         let _ = signal_hook::flag::register(signal, Arc::clone(&is_interrupted));
     }
 
+    let mut old = OldTargets::default();
+    for node in &mut nodes {
+        old.before.extend(node.resolve_pool()?);
+    }
+
     if let Err(error) = switch(&mut nodes, args, &is_interrupted) {
-        let results: String = nodes.iter_mut().filter_map(Node::abort).collect();
+        let mut results: String = nodes.iter_mut().filter_map(Node::abort).collect();
+
+        let deadline = Instant::now() + args.drain_timeout;
+        for node in nodes.iter_mut().filter(|_| args.canary.is_some()) {
+            if node.drain_canary(deadline, &is_interrupted).is_err() {
+                let _ = write!(results, "\n{}the canary may still be in use", node.prefix);
+            }
+        }
         return Err(CliError { message: error.message + &results, ..error });
     }
 
     let deadline = Instant::now() + args.drain_timeout;
-    let mut old = Vec::new();
     for node in &mut nodes {
-        old.extend(node.drain(deadline, &is_interrupted).map_err(|error| {
+        node.drain_old(&mut old, deadline, &is_interrupted).map_err(|error| {
             let rest = "the new targets serve, but the old ones may still be in use";
-            CliError::failed(format!("{}{}\n{rest}", node.prefix, error.message))
-        })?);
+            node.error(&format!("{}\n{rest}", error.message))
+        })?;
     }
 
-    old.sort();
-    old.dedup();
-    let rest =
-        if old.is_empty() { String::new() } else { format!("; {} may be stopped", old.join(", ")) };
-    output::print(&format!("deployed {}{}\n", args.pool, sanitize(&rest)))
+    print_result(nodes.first().map_or(&args.pool, |node| &node.pool), &old)
+}
+
+fn print_result(pool: &str, old: &OldTargets) -> Result<Exit, CliError> {
+    let mut unused = Vec::new();
+    for address in &old.replaced {
+        let users = Vec::from_iter(old.users(address));
+        if users.is_empty() {
+            unused.push(address.as_str());
+        } else {
+            let users = users.join(", pool ");
+            output::warning(&sanitize(&format!("keep {address} running for pool {users}")));
+        }
+    }
+
+    let rest = if unused.is_empty() {
+        String::new()
+    } else {
+        format!("; {} may be stopped", unused.join(", "))
+    };
+    output::print(&format!("deployed {pool}{}\n", sanitize(&rest)))
 }
 
 /// Each probe and its response, with a line break before each line.
@@ -78,7 +106,7 @@ pub(super) fn probe_lines(probes: &[FailedProbe]) -> String {
     text
 }
 
-fn nodes<'p>(global: &GlobalArgs, pool: &'p str) -> Result<Vec<Node<'p>>, CliError> {
+fn nodes(global: &GlobalArgs, pool: &str) -> Result<Vec<Node>, CliError> {
     // The parser drops those before the subcommand if there are some after it.
     let is_api = |word: &std::ffi::OsString| {
         matches!(word.to_string_lossy().split('=').next(), Some("--api" | "--admin-url"))
@@ -87,7 +115,13 @@ fn nodes<'p>(global: &GlobalArgs, pool: &'p str) -> Result<Vec<Node<'p>>, CliErr
         return Err(CliError::usage("write every --api after `deploy`"));
     }
 
-    let node = |client, prefix| Node { client, prefix, pool, deployment: None, reported: None };
+    let node = |client, prefix| Node {
+        client,
+        prefix,
+        pool: pool.to_owned(),
+        deployment: None,
+        reported: None,
+    };
     if global.api.len() < 2 {
         return Ok(vec![node(ApiClient::new(global)?, String::new())]);
     }
@@ -99,7 +133,7 @@ fn nodes<'p>(global: &GlobalArgs, pool: &'p str) -> Result<Vec<Node<'p>>, CliErr
 }
 
 fn switch(
-    nodes: &mut [Node<'_>],
+    nodes: &mut [Node],
     args: &DeployArgs,
     is_interrupted: &AtomicBool,
 ) -> Result<(), CliError> {
@@ -107,6 +141,7 @@ fn switch(
         percent,
         duration_ms: args.duration,
         min_requests: args.min_requests,
+        drain_timeout_ms: Some(args.drain_timeout.as_millis().try_into().unwrap_or(u32::MAX)),
     });
     let new = NewDeployment {
         targets: args.targets.iter().map(ToString::to_string).collect(),
@@ -147,19 +182,19 @@ fn switch(
 }
 
 /// One balancer.
-struct Node<'p> {
+struct Node {
     client: ApiClient,
     /// Begins its lines, if there are several.
     prefix: String,
-    pool: &'p str,
+    pool: String,
     deployment: Option<Deployment>,
     /// The step that was last printed, and when.
     reported: Option<(&'static str, Instant)>,
 }
 
-impl Node<'_> {
+impl Node {
     fn path(&self) -> String {
-        format!("{}/deployment", pool_path(self.pool))
+        format!("{}/deployment", pool_path(&self.pool))
     }
 
     fn state(&self) -> Option<DeploymentState> {
@@ -179,7 +214,11 @@ impl Node<'_> {
     /// Sends a request about the deployment, and prints its progress. Fails if the deployment has.
     fn send(&mut self, request: ChangeRequest<'_>) -> Result<(), CliError> {
         let now: Deployment = self.client.submit(request).map_err(|error| self.error(&error))?;
-        self.deployment = Some(now.clone());
+        let known =
+            self.deployment.replace(now.clone()).map(|before| before.warnings).unwrap_or_default();
+        for warning in now.warnings.iter().filter(|warning| !known.contains(warning)) {
+            output::warning(&format!("{}{}", self.prefix, sanitize(warning)));
+        }
 
         let Deployment { state, message, reason, probes, .. } = now;
         match state {
@@ -228,26 +267,67 @@ impl Node<'_> {
         Ok(())
     }
 
-    /// Waits until the old targets have no work, and returns them. This reads the pool rather than
-    /// the deployment, which an upgrade or a later deployment would replace.
-    fn drain(
+    /// Replaces a site by its pool, and returns the pool's targets.
+    fn resolve_pool(&mut self) -> Result<Vec<Target>, CliError> {
+        let targets = super::resolve(&mut self.client, &self.pool).and_then(|pool| {
+            self.pool = pool.to_string();
+            Ok(self.client.read(&targets_path(&self.pool))?)
+        });
+        targets
+            .map_err(|error| self.error(&format!("{}\nthe targets are unchanged", error.message)))
+    }
+
+    /// Waits for the replaced targets, and adds to what is known of them.
+    fn drain_old(
+        &mut self,
+        old: &mut OldTargets,
+        deadline: Instant,
+        is_interrupted: &AtomicBool,
+    ) -> Result<(), CliError> {
+        let replaced =
+            self.deployment.take().map(|deployment| deployment.old_targets).unwrap_or_default();
+        self.drain(&replaced, deadline, is_interrupted)?;
+
+        old.replaced.extend(replaced);
+        old.after.extend(self.client.read::<Vec<Target>>(&format!("{PREFIX}/targets"))?);
+        Ok(())
+    }
+
+    /// Waits for the new targets that a rollback has removed.
+    fn drain_canary(
         &mut self,
         deadline: Instant,
         is_interrupted: &AtomicBool,
-    ) -> Result<Vec<String>, CliError> {
-        let old =
-            self.deployment.take().map(|deployment| deployment.old_targets).unwrap_or_default();
+    ) -> Result<(), CliError> {
+        let Some(Deployment { mut targets, .. }) = self.deployment.take() else { return Ok(()) };
+        let mut busy: Vec<Target> = self.client.read_or_default(&targets_path(&self.pool))?;
+        busy.retain(|target| is_delisted(target) && target.in_flight > 0);
+        targets.retain(|address| busy.iter().any(|target| target.address == *address));
+        if targets.is_empty() {
+            return Ok(());
+        }
+
+        self.report("rollback", &format!("rolling back {}", targets.join(", ")));
+        self.drain(&targets, deadline, is_interrupted)
+    }
+
+    /// Waits until these targets have no work. This reads the pool rather than the deployment, which
+    /// an upgrade or a later deployment would replace.
+    fn drain(
+        &mut self,
+        old: &[String],
+        deadline: Instant,
+        is_interrupted: &AtomicBool,
+    ) -> Result<(), CliError> {
         let mut closed_at: Option<Instant> = None;
 
         while !is_interrupted.load(Relaxed) {
-            let mut left: Vec<Target> = self.client.read_or_default(&targets_path(self.pool))?;
+            let mut left: Vec<Target> = self.client.read_or_default(&targets_path(&self.pool))?;
             left.retain(|target| old.contains(&target.address));
             if left.is_empty() {
-                return Ok(old);
+                return Ok(());
             }
-            if let Some(back) =
-                left.iter().find(|one| one.reason.as_deref() != Some(Reason::Delisted.as_str()))
-            {
+            if let Some(back) = left.iter().find(|one| !is_delisted(one)) {
                 return Err(CliError::failed(format!(
                     "{} was added again",
                     sanitize(&back.address)
@@ -266,7 +346,7 @@ impl Node<'_> {
                 for target in left {
                     // It fails if the target has just finished. Otherwise, the timeout reports it.
                     if let Ok(closed) =
-                        close_served(&mut self.client, Some(self.pool), Some(&target.address))
+                        close_served(&mut self.client, Some(&self.pool), Some(&target.address))
                     {
                         output::warning(&format!(
                             "{}{} after --drain-timeout",

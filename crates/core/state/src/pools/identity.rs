@@ -1,0 +1,216 @@
+//! Recognizes a pool in another configuration, in which it may have another name.
+//!
+//! Its addresses are not enough, since several pools may list the same ones: its *twins*. Nor is its
+//! name: a site numbers its pools by position, so a name can pass to a twin.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::fmt;
+
+use evenkeel_balance::hash_bytes;
+use evenkeel_config::{Config, Route, Target, conditions_text};
+use evenkeel_types::{PoolName, TargetAddr};
+
+use super::sites::own_pool;
+
+/// What tells a pool from its twins. It is stored as hashes, since conditions may hold secrets.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PoolIdentity {
+    /// Of its route if it is written within a site, or else of its name.
+    key: u64,
+    /// Of all routes and listeners that use it; 0 without any.
+    uses: u64,
+    /// The keys of its twins.
+    twins: BTreeSet<u64>,
+}
+
+impl PoolIdentity {
+    /// That of a pool of this configuration.
+    pub fn of(config: &Config, pool: &evenkeel_config::Pool) -> Self {
+        PoolIndex::new(config).identity(&pool.name, &pool.targets)
+    }
+
+    /// Reads what `Display` has written.
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut hashes = text.split(' ').map(|word| u64::from_str_radix(word, 16).ok());
+        let key = hashes.next()??;
+        let uses = hashes.next()??;
+        Some(Self { key, uses, twins: hashes.collect::<Option<_>>()? })
+    }
+
+    /// Whether both are of the same route of a site, or else of the same name.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.key == other.key
+    }
+}
+
+impl fmt::Display for PoolIdentity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:x} {:x}", self.key, self.uses)?;
+        self.twins.iter().try_for_each(|key| write!(f, " {key:x}"))
+    }
+}
+
+/// The pools of a configuration that list their targets.
+pub(crate) struct PoolIndex<'c> {
+    by_addresses: HashMap<BTreeSet<TargetAddr>, Vec<Entry<'c>>>,
+    /// Of all pools, including those with discovery.
+    keys: HashSet<u64>,
+}
+
+struct Entry<'c> {
+    name: &'c PoolName,
+    key: u64,
+    uses: u64,
+}
+
+impl<'c> PoolIndex<'c> {
+    pub(crate) fn new(config: &'c Config) -> Self {
+        let mut site_keys = HashMap::new();
+        let mut uses: HashMap<&PoolName, u64> = HashMap::new();
+        for listener in &config.listeners {
+            if let Some(pool) = listener.pool() {
+                *uses.entry(pool).or_default() ^= hash_bytes(listener.name.as_str().as_bytes());
+            }
+
+            for route in listener.routes() {
+                let hash = hash_route(listener.name.as_str(), route);
+                site_keys.extend(own_pool(route).map(|pool| (pool, hash)));
+                route.action.pools().for_each(|pool| *uses.entry(pool).or_default() ^= hash);
+            }
+        }
+
+        let mut index = Self { by_addresses: HashMap::new(), keys: HashSet::new() };
+        for pool in &config.pools {
+            let name = &pool.name;
+            let key =
+                site_keys.remove(name).unwrap_or_else(|| hash_bytes(name.as_str().as_bytes()));
+            index.keys.insert(key);
+
+            if pool.discover.is_none() {
+                let entry = Entry { name, key, uses: uses.remove(name).unwrap_or(0) };
+                index.by_addresses.entry(addresses(&pool.targets)).or_default().push(entry);
+            }
+        }
+        index
+    }
+
+    pub(crate) fn identity(&self, name: &PoolName, targets: &[Target]) -> PoolIdentity {
+        let mut identity = PoolIdentity::default();
+        for entry in self.listing(targets) {
+            if entry.name == name {
+                identity.key = entry.key;
+                identity.uses = entry.uses;
+            } else {
+                identity.twins.insert(entry.key);
+            }
+        }
+
+        // Routes that differ only in their later hosts are told apart by name.
+        identity.twins.remove(&identity.key);
+        identity
+    }
+
+    /// The present name of a pool. `None` if it is gone, has other addresses, or could be one of
+    /// several.
+    pub(crate) fn find(
+        &self,
+        name: &PoolName,
+        targets: &[Target],
+        old: &PoolIdentity,
+    ) -> Option<&'c PoolName> {
+        let only = |fits: &dyn Fn(&Entry<'_>) -> bool| {
+            let entries = self.listing(targets).iter();
+            let mut found = entries.filter(|one| !old.twins.contains(&one.key) && fits(one));
+            found.next().filter(|_| found.next().is_none()).map(|one| one.name)
+        };
+
+        let same = only(&|one| one.key == old.key && one.name == name)
+            .or_else(|| only(&|one| one.key == old.key))
+            .or_else(|| only(&|one| one.uses == old.uses && one.uses != 0));
+        if same.is_some() || self.keys.contains(&old.key) {
+            return same;
+        }
+
+        // Its routes have changed. If its name has too, only the addresses are left, and they prove
+        // nothing if there are none, or if a twin is missing as well.
+        let is_distinct =
+            !targets.is_empty() && old.twins.iter().all(|key| self.keys.contains(key));
+        only(&|one| one.name == name).or_else(|| only(&|_| is_distinct))
+    }
+
+    fn listing(&self, targets: &[Target]) -> &[Entry<'c>] {
+        self.by_addresses.get(&addresses(targets)).map_or(&[], Vec::as_slice)
+    }
+}
+
+pub(super) fn addresses(targets: &[Target]) -> BTreeSet<TargetAddr> {
+    targets.iter().map(|target| target.address.clone()).collect()
+}
+
+/// Only the first host counts, so that a new alias changes nothing.
+fn hash_route(listener: &str, route: &Route) -> u64 {
+    let mut when = route.when.clone();
+    when.host = when.host.and_then(|hosts| hosts.entries().first().cloned());
+    hash_bytes(format!("{listener} {}", conditions_text(&when)).as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_config::{EmptySource, load};
+
+    use super::*;
+
+    /// Routes of a site as `PATH:METHOD:PORT`, and pools with a route each as `NAME=PATH:PORT`.
+    fn config(words: &str) -> Config {
+        let mut text = "[listener.web]\nbind = ':80'\nprotocol = 'http'\n[site.'a.test']\nlistener = 'web'\nrespond.status = 404\n".to_owned();
+        for word in words.split(' ') {
+            let parts: Vec<_> = word.split([':', '=']).collect();
+            let [first, second, port] = parts[..] else { panic!("{word}") };
+            let targets =
+                if port.is_empty() { String::new() } else { format!("'10.0.0.1:{port}'") };
+
+            text += &if word.contains('=') {
+                format!(
+                    "[[listener.web.route]]\nwhen.path = '/{second}'\npool = '{first}'\n[pool.{first}]\ntargets = [{targets}]\n"
+                )
+            } else {
+                format!(
+                    "[[site.'a.test'.route]]\nwhen = {{ path = '/{first}', method = '{second}' }}\ntargets = [{targets}]\n"
+                )
+            };
+        }
+        load(&text, "test", &EmptySource).unwrap_or_else(|all| panic!("{}", all.render(false)))
+    }
+
+    #[test]
+    fn a_pool_is_found_under_its_new_name_and_never_taken_for_another() {
+        for (before, after, expected) in [
+            ("x:GET:1", "x:PUT:2 x:GET:1", Some("a.test_x_2")),
+            ("x:GET:1", "x:PUT:1 x:GET:1", Some("a.test_x_2")),
+            ("x:GET:1 x:PUT:1", "x:PUT:1 x:GET:1", Some("a.test_x_2")),
+            ("x:GET:1 x:PUT:1", "x:POST:1 x:PUT:1", Some("a.test_x")),
+            ("x:GET:1 x:PUT:1", "y:GET:1 x:PUT:1", Some("a.test_y")),
+            ("x:GET:1 x:PUT:1", "x:PUT:1", None),
+            ("x:GET:1", "x:PUT:1 x:GET:2", None),
+            ("x:GET:1", "a=x:1", Some("a")),
+            ("a=x:1", "b=y:1", Some("b")),
+            ("a=x:1", "b=x:2", None),
+            ("a=x:1", "a=x:2 b=y:1", None),
+            ("a=x:1", "b=y:1 c=z:1", None),
+            ("a=x:1 b=y:1", "c=y:1 d=x:1", Some("d")),
+            ("a=x:1 b=y:1", "a=y:1 b=x:1", Some("a")),
+            ("a=x:1 b=y:1", "c=y:1", None),
+            ("a=x:1 b=y:2", "a=x:2 b=y:1", None),
+            ("a=x:", "b=x:", Some("b")),
+            ("a=x:", "b=y:", None),
+        ] {
+            let [old, new] = [before, after].map(config);
+            let pool = &old.pools[0];
+            let stored = PoolIdentity::of(&old, pool).to_string();
+
+            let identity = PoolIdentity::parse(&stored).unwrap();
+            let found = PoolIndex::new(&new).find(&pool.name, &pool.targets, &identity);
+            assert_eq!(found.map(PoolName::as_str), expected, "{before} to {after}");
+        }
+    }
+}
