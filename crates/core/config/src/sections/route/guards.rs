@@ -9,7 +9,16 @@ impl Route {
         if !taken.action.serves_path() {
             return Vec::new();
         }
-        self.guards_missing_in(&taken.policies)
+
+        let mut missing = self.guards_missing_in(&taken.policies);
+        // A site's guards are merged into its routes, so they may differ there and still apply.
+        if let Some(member) = &taken.site
+            && self.is_site()
+            && self.name.as_ref() == Some(&member.name)
+        {
+            missing.retain(|key| member.skipped.iter().any(|guard| guard.as_str() == *key));
+        }
+        missing
     }
 
     /// The keys of this route's guards that `other` lacks. Any limit stands in for another of its
