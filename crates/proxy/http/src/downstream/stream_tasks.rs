@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::task::{Context, Wake, Waker};
 
 use evenkeel_http2::HandleSet;
+use evenkeel_state::StreamList;
 
 /// Requests need one or two polls to end after the client is gone.
 const FINAL_POLL_ROUNDS: u32 = 4;
@@ -65,11 +66,13 @@ pub(super) struct StreamTasks<F> {
     /// The handle of the connection's own waker, above those of all requests.
     connection_handle: usize,
     is_connection_woken: bool,
+    /// Lets an operator end the requests of one target.
+    list: Option<StreamList>,
 }
 
 impl<F: Future<Output = ()> + Unpin> StreamTasks<F> {
     /// An empty set, for handles below `max_handles`.
-    pub(super) fn new(max_handles: usize) -> Self {
+    pub(super) fn new(max_handles: usize, list: Option<StreamList>) -> Self {
         let wakers = Self::new_wakers(Waker::noop(), max_handles);
         let connection = new_waker(&wakers, max_handles);
         Self {
@@ -82,6 +85,7 @@ impl<F: Future<Output = ()> + Unpin> StreamTasks<F> {
             wakers,
             connection_handle: max_handles,
             is_connection_woken: true,
+            list,
         }
     }
 
@@ -99,6 +103,9 @@ impl<F: Future<Output = ()> + Unpin> StreamTasks<F> {
             self.connection = new_waker(&self.wakers, self.connection_handle);
             for (number, handle) in self.handles.iter_mut().enumerate() {
                 handle.waker = new_waker(&self.wakers, number);
+                if let Some(list) = &mut self.list {
+                    list.set_waker(number, &handle.waker);
+                }
             }
             self.mark_all_ready();
             self.is_connection_woken = true;
@@ -153,7 +160,11 @@ impl<F: Future<Output = ()> + Unpin> StreamTasks<F> {
     /// Adds a request under a free handle, and marks it for polling.
     pub(super) fn add(&mut self, number: usize, future: F) {
         for new in self.handles.len()..=number {
-            self.handles.push(StreamTask { waker: new_waker(&self.wakers, new), future: None });
+            let waker = new_waker(&self.wakers, new);
+            if let Some(list) = &mut self.list {
+                list.set_waker(new, &waker);
+            }
+            self.handles.push(StreamTask { waker, future: None });
         }
         self.handles[number].future = Some(future);
         self.occupied += 1;
@@ -181,6 +192,7 @@ impl<F: Future<Output = ()> + Unpin> StreamTasks<F> {
             self.poll(u32::MAX);
         }
         self.handles.clear();
+        self.list = None;
         self.occupied = 0;
         self.ready = HandleSet::default();
     }
@@ -202,12 +214,19 @@ impl<F: Future<Output = ()> + Unpin> StreamTasks<F> {
     /// Polls the request with this handle, marked or not.
     pub(super) fn poll_one(&mut self, number: usize) {
         self.ready.remove(number);
-        if let Some(StreamTask { waker, future: slot }) = self.handles.get_mut(number)
-            && let Some(future) = slot
-            && Pin::new(future).poll(&mut Context::from_waker(waker)).is_ready()
-        {
-            *slot = None;
-            self.occupied -= 1;
+        let Some(StreamTask { waker, future: slot }) = self.handles.get_mut(number) else { return };
+        let Some(future) = slot else { return };
+
+        let is_pending = Pin::new(future).poll(&mut Context::from_waker(waker)).is_pending();
+        if is_pending && self.list.as_ref().is_none_or(|list| list.handle_pending(number)) {
+            return;
+        }
+
+        // Dropping a request that is still pending resets its stream.
+        *slot = None;
+        self.occupied -= 1;
+        if let Some(list) = &self.list {
+            list.handle_end(number);
         }
     }
 }
@@ -259,7 +278,7 @@ mod tests {
     fn polls_only_woken_streams() {
         let woken = Arc::new(WakeCounter::default());
         let task = Waker::from(Arc::clone(&woken));
-        let mut tasks = StreamTasks::new(MAX_HANDLES);
+        let mut tasks = StreamTasks::new(MAX_HANDLES, None);
         tasks.begin_turn(&task);
         let all: Vec<StreamTask> = (0..MAX_HANDLES).map(|_| StreamTask::default()).collect();
         all.iter().enumerate().for_each(|(number, future)| tasks.add(number, future.clone()));
@@ -286,7 +305,7 @@ mod tests {
 
     #[test]
     fn busy_low_handles_do_not_starve_others() {
-        let mut tasks = StreamTasks::new(MAX_HANDLES);
+        let mut tasks = StreamTasks::new(MAX_HANDLES, None);
         let all: Vec<StreamTask> = (0..96).map(|_| StreamTask::default()).collect();
         all.iter().enumerate().for_each(|(number, future)| tasks.add(number, future.clone()));
         for _ in 0..6 {
@@ -300,7 +319,7 @@ mod tests {
     fn wakers_are_replaced_when_the_task_changes() {
         let first = Arc::new(WakeCounter::default());
         let second = Arc::new(WakeCounter::default());
-        let mut tasks = StreamTasks::new(MAX_HANDLES);
+        let mut tasks = StreamTasks::new(MAX_HANDLES, None);
         let future = StreamTask::default();
         tasks.begin_turn(&Waker::from(Arc::clone(&first)));
         tasks.add(0, future.clone());

@@ -126,6 +126,7 @@ impl<F: Future<Output = ()> + Unpin> ConnectionDriver<F> {
         };
         incoming.consume(PREFACE.len());
         let settings = settings_for(&admitted.view);
+        let tasks = StreamTasks::new(settings.max_handles(), admitted.live.stream_list());
         Some(Self {
             make_future,
             slots,
@@ -136,7 +137,7 @@ impl<F: Future<Output = ()> + Unpin> ConnectionDriver<F> {
             may_read: true,
             begun: Instant::now(),
             new_requests: Vec::new(),
-            tasks: StreamTasks::new(settings.max_handles()),
+            tasks,
             settings_deadline: Some(Deadline::after(SETTINGS_TIMEOUT)),
             drain,
             deadline,

@@ -91,7 +91,7 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
         Self {
             make_future,
             slots,
-            tasks: StreamTasks::new(max_handles),
+            tasks: StreamTasks::new(max_handles, admitted.live.stream_list()),
             max_handles,
             new_streams: Vec::new(),
             next_stream: 0,
