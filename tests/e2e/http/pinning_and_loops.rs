@@ -72,3 +72,25 @@ fn indirect_request_loop_is_rejected() {
     assert_eq!(response.status_and_reason(), (508, "loop"));
     assert!(proxy.admin.listener("web").accepted <= 2, "it went round more than once");
 }
+
+#[test]
+fn an_auth_service_may_be_behind_the_same_listener() {
+    let origin = Origin::start("a");
+    let port = reserve_port();
+    let route = |path: &str, asked: &str| {
+        format!(
+            "[[listener.web.route]]\nwhen.path = '{path}'\npool = 'app'\n\
+             forward_auth = {{ pool = 'own', path = '{asked}' }}\n"
+        )
+    };
+    let routes = route("/private", "/check") + &route("/circle", "/circle");
+    let config = Config::http().bind([&port]).target(&origin);
+    let _proxy = start(config.append(format!("{routes}[pool.own]\ntargets = ['{port}']")));
+    let get = |path| Client::connect(port.addr()).get(path);
+
+    assert_eq!(get("/private").status, 200);
+    origin.once(|origin| origin.status = 403);
+    assert_eq!(get("/private").status, 403);
+    assert_eq!(origin.journal().last().unwrap().path, "/check");
+    assert_eq!(get("/circle").status, 508);
+}

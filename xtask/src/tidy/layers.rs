@@ -33,7 +33,10 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ),
     ("bans", "arc-swap ipnet tokio xxhash-rust"),
     ("config-tools", "serde_json toml_edit"),
-    ("kubernetes-config", "aws-lc-rs data-encoding foldhash regex-syntax serde serde_json strsim"),
+    (
+        "kubernetes-config",
+        "aws-lc-rs data-encoding foldhash ipnet regex-syntax serde serde_json strsim",
+    ),
     ("import", "ipnet regex-syntax shlex"),
     ("state", "arc-swap crossbeam-utils tokio"),
     (

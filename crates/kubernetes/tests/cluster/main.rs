@@ -11,6 +11,7 @@ mod control_plane;
 mod gateway;
 mod gateway_services;
 mod ingress;
+mod ingress_nginx;
 mod keys;
 mod operation;
 mod owners;

@@ -41,6 +41,7 @@ fn ingresses_are_served_through_updates_and_failures() {
         cluster.install(VALUES);
         let first = cluster.replica(0).start();
         ingress::steps(cluster, &first);
+        crate::ingress_nginx::steps(cluster);
         crate::owners::steps(cluster, &first);
         let _pods = rolling_update(cluster, &first);
         let second = cluster.replica(1).start();

@@ -41,6 +41,8 @@ pub enum Variable {
     Query,
     /// `{encoded_url}`: the whole URL, percent-encoded as the value of a query parameter.
     EncodedUrl,
+    /// `{encoded_uri}`: the same for the path with the query.
+    EncodedUri,
     /// `{request_id}`
     RequestId,
     /// `{new_request_id}`: always generated, so that the client cannot choose it.
@@ -65,6 +67,7 @@ const VARIABLES: &[(&str, Variable)] = &[
     ("path", Variable::Path),
     ("query", Variable::Query),
     ("encoded_url", Variable::EncodedUrl),
+    ("encoded_uri", Variable::EncodedUri),
     ("request_id", Variable::RequestId),
     ("new_request_id", Variable::NewRequestId),
     ("tls_version", Variable::TlsVersion),

@@ -2,11 +2,17 @@
 
 mod annotations;
 mod auth;
+mod auth_url;
 mod canary;
+mod cookies;
 mod paths;
 mod policies;
+mod pools;
 mod served;
+mod values;
+mod variables;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 
 use evenkeel_config::ObjectName;
@@ -16,9 +22,12 @@ use crate::certificates::Offer;
 use crate::hosts::{Hosts, Tenant, covers_one_label, taken_message};
 use crate::objects::{Object, Objects};
 use crate::output::{Host, Output, Text, When, blank_route};
-use crate::spec::ingress::{Backend, Ingress, Rule};
+use crate::pools::with_cookie_secret;
+use crate::spec::ingress::{Backend, Ingress, Path, Rule};
 use annotations::Annotations;
-use paths::Syntax;
+use auth_url::AuthUrl;
+use cookies::Cookies;
+use paths::{Syntax, Syntaxes};
 pub(crate) use served::Ingresses;
 
 /// It must stay reachable without TLS.
@@ -36,12 +45,15 @@ pub(crate) fn translate<'o>(
         hosts,
         output,
         tls_hosts: HashSet::new(),
-        syntaxes: BTreeMap::new(),
+        syntaxes: Syntaxes::new(),
+        paths: BTreeMap::new(),
+        cookies: Cookies::default(),
         canaries: canary::Canaries::new(&ingresses.canaries),
     };
 
     let mains = &ingresses.mains;
     translator.read_hosts(mains);
+    translator.cookies = Cookies::plan(mains, &translator.syntaxes);
     translator.add_certificates(mains);
     for ingress in mains {
         translator.add_rules(ingress);
@@ -56,8 +68,10 @@ struct Translator<'t, 'o> {
     hosts: &'t Hosts<'o>,
     output: &'t mut Output<'o>,
     tls_hosts: HashSet<&'o str>,
-    /// How the paths of each host are read.
-    syntaxes: BTreeMap<&'o str, Syntax>,
+    syntaxes: Syntaxes<'o>,
+    /// By host, the oldest first.
+    paths: BTreeMap<&'o str, Vec<(&'t Annotations<'o>, &'o Path)>>,
+    cookies: Cookies<'t, 'o>,
     canaries: canary::Canaries<'t, 'o>,
 }
 
@@ -71,8 +85,8 @@ struct Entry<'e> {
     is_for_acme: bool,
 }
 
-impl<'o> Translator<'_, 'o> {
-    fn read_hosts(&mut self, all: &[Annotations<'o>]) {
+impl<'t, 'o> Translator<'t, 'o> {
+    fn read_hosts(&mut self, all: &'t [Annotations<'o>]) {
         let mut guarded = HashSet::new();
         for one in all {
             for rule in &one.ingress.spec.rules {
@@ -80,6 +94,9 @@ impl<'o> Translator<'_, 'o> {
                     self.output.notice(&one.ingress.id, "HostTaken", taken_message(&rule.host));
                     continue;
                 }
+
+                let paths = rule.http.paths.iter().map(|path| (one, path));
+                self.paths.entry(&rule.host).or_default().extend(paths);
 
                 let syntax = self.syntaxes.entry(&rule.host).or_default();
                 *syntax = paths::syntax(one, rule).max(*syntax);
@@ -186,7 +203,7 @@ impl<'o> Translator<'_, 'o> {
                         match self.canaries.take(annotations.ingress, &rule.host, path) {
                             Some((canary, backend)) => canary::routes(
                                 canary,
-                                [&pool, &self.pool(annotations, backend)],
+                                [&pool, &self.pool_like(annotations, backend, &path.backend)],
                                 &when,
                                 &route,
                                 rank,
@@ -252,8 +269,10 @@ impl<'o> Translator<'_, 'o> {
 
     /// What all routes of an Ingress have for one host.
     fn base_route(&mut self, annotations: &Annotations<'o>, host: &str) -> ContributedRoute {
-        let route = policies::route(annotations, blank_route());
-        let route = auth::route(annotations, host, route, self.objects, self.output);
+        let route = policies::route(annotations, blank_route(), self.output);
+        let route = auth::ranges(annotations, route);
+        let route = auth::basic(annotations, route, self.objects, self.output);
+        let route = self.forward_auth(annotations, host, route);
         match &annotations.untranslated_guard {
             Some(name) => route.invalid(
                 "annotations",
@@ -265,8 +284,65 @@ impl<'o> Translator<'_, 'o> {
         }
     }
 
+    fn forward_auth(
+        &mut self,
+        annotations: &Annotations<'o>,
+        host: &str,
+        route: ContributedRoute,
+    ) -> ContributedRoute {
+        let url = match annotations.get("auth-url").map(|url| AuthUrl::parse(url, host)) {
+            None => return route,
+            Some(Err(error)) => return route.invalid("auth-url", &error.to_string()),
+            Some(Ok(url)) => url,
+        };
+
+        let own = self.own_auth_pool(annotations, &url);
+        let pool = own.unwrap_or_else(|| url.pool(annotations, self.output));
+        url.apply(annotations, &pool, route)
+    }
+
+    /// The pool behind a URL that an Ingress only forwards. Asking it directly needs no DNS record,
+    /// trusted certificate or hairpin NAT.
+    fn own_auth_pool(&mut self, annotations: &Annotations<'o>, url: &AuthUrl) -> Option<String> {
+        let request = url.ingress_path()?;
+        let syntax = self.syntaxes.get(url.host.as_str()).copied().unwrap_or_default();
+        let all = self.paths.get(url.host.as_str())?.iter();
+        let candidates =
+            all.filter(|(_, path)| paths::matches(path, syntax, request) != Some(false));
+        let &(owner, path) = candidates
+            .min_by_key(|(_, path)| Reverse((path.path.len(), path.path_type == "Exact")))?;
+        paths::matches(path, syntax, request)?;
+
+        // Any namespace can claim an outside host, and must not decide for others that way.
+        let is_trusted = owner.ingress.namespace() == annotations.ingress.namespace();
+        let only_forwards = !auth::is_guarded(owner)
+            && !owner.has_any(
+                "app-root permanent-redirect rewrite-target temporal-redirect upstream-vhost",
+            );
+        (is_trusted && only_forwards).then(|| self.pool(owner, &path.backend))
+    }
+
     /// The pool is empty if there is no such backend, so that requests get 503.
-    fn pool(&mut self, annotations: &Annotations<'o>, backend: &Backend) -> String {
+    fn pool(&mut self, annotations: &Annotations<'o>, backend: &'o Backend) -> String {
+        self.pool_like(annotations, backend, backend)
+    }
+
+    /// A canary has the cookie of its `main` backend.
+    fn pool_like(
+        &mut self,
+        annotations: &Annotations<'o>,
+        backend: &Backend,
+        main: &'o Backend,
+    ) -> String {
+        let cookie = self.cookies.get(annotations, main);
+        let configure = |pool| {
+            let pool = pools::configure(annotations, pool);
+            match cookie {
+                Some(cookie) => cookie.apply(pool),
+                None => pool,
+            }
+        };
+
         let id = &annotations.ingress.id;
         let found = backend
             .service
@@ -285,19 +361,23 @@ impl<'o> Translator<'_, 'o> {
             });
         match found {
             Ok(backend) => {
-                let variant = if policies::changes_pool(annotations) {
-                    format!("ingress-{}", id.name.name)
+                let owner = cookie.map_or(annotations, |cookie| cookie.owner);
+                let variant = if annotations.has_any(pools::POOL_ANNOTATIONS) {
+                    format!("ingress-{}", owner.ingress.id.name.name)
                 } else {
                     String::new()
                 };
-                self.output.service_pool(backend, &variant, |pool| {
-                    policies::pool(annotations, backend, pool)
+                self.output.service_pool(backend, &variant, |pool| match cookie {
+                    Some(_) => with_cookie_secret(configure(pool), backend),
+                    None => configure(pool),
                 })
             }
             Err(why) => {
                 self.output.notice(id, "BackendNotFound", format!("{why}; its requests get 503"));
                 let name = object_name(&format!("{}_{}_missing", id.name.namespace, id.name.name));
-                self.output.add_pool(&name, ContributedPool::new(&name).object(&id.to_string()));
+                // With its settings, so that `check-ingress` checks them without the Service.
+                let pool = configure(ContributedPool::new(&name).object(&id.to_string()));
+                self.output.add_pool(&name, pool);
                 name
             }
         }

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "test code")]
 
+mod annotations;
 mod changes;
 mod endpoints;
 mod guards;

@@ -95,11 +95,18 @@ impl Backends {
             "affinity.by" => self.observable(pool("affinity = { by = 'cookie' }"), |world| {
                 world.get("/").header("set-cookie").is_some()
             }),
-"affinity.same_site" | "affinity.domain" => {
-let (line, attribute) = match key { "affinity.domain" => ("domain = 'a.test'", "Domain=a.test"), _ => ("same_site = 'strict'", "SameSite=Strict") };
-let after = pool(&format!("affinity = {{ by = 'cookie', {line} }}"));
-from(pool("affinity = { by = 'cookie' }"), after, move |world| world.get("/").header("set-cookie").is_some_and(|set| set.contains(attribute)))
-}
+            "affinity.same_site" | "affinity.domain" | "affinity.path" | "affinity.max_age" => {
+                let (line, attribute) = match key {
+                    "affinity.domain" => ("domain = 'a.test'", "Domain=a.test"),
+                    "affinity.path" => ("path = '/shop'", "Path=/shop;"),
+                    "affinity.max_age" => ("max_age = '2d'", "Max-Age=172800;"),
+                    _ => ("same_site = 'strict'", "SameSite=Strict"),
+                };
+                let after = pool(&format!("affinity = {{ by = 'cookie', {line} }}"));
+                from(pool("affinity = { by = 'cookie' }"), after, move |world| {
+                    world.get("/").header("set-cookie").is_some_and(|set| set.contains(attribute))
+                })
+            }
             "affinity.cookie" => {
                 let named = pool("affinity = { by = 'cookie', cookie = 'home' }");
                 from(pool("affinity = { by = 'cookie' }"), named, |world| {

@@ -339,7 +339,7 @@ fn around(path: &str, line: &str) -> String {
         "pool.NAME.health.expect" => {
             format!("{whole}{pool}[pool.app.health]\ncheck = \"http\"\nexpect = {{ {inline} }}\n")
         }
-        "pool.NAME.affinity" if is("same_site") || is("domain") => {
+        "pool.NAME.affinity" if is("same_site") || is("domain") || is("path") || is("max_age") => {
             format!("{whole}{pool}[pool.app.affinity]\nby = \"cookie\"\n{line}")
         }
         "pool.NAME.affinity.secret" => {

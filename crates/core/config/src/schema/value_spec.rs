@@ -139,6 +139,11 @@ pub(crate) const fn inherited_wait<V: Holds<One = Duration>>() -> ValueSpec<V> {
     ValueSpec::new(wait::<V>(Duration::ZERO).kind, DefaultValue::Absent)
 }
 
+/// From a second to `max`, without a default.
+pub(crate) const fn lifetime<V: Holds<One = Duration>>(max: Duration) -> ValueSpec<V> {
+    ValueSpec::new(time::<V>(Duration::from_secs(1), max, max).kind, DefaultValue::Absent)
+}
+
 /// How long to keep something idle.
 pub(crate) const fn keep<V: Holds<One = Duration>>(default_value: Duration) -> ValueSpec<V> {
     time(MIN_TIMEOUT, MAX_IDLE_TIMEOUT, default_value)

@@ -16,8 +16,8 @@ use evenkeel_types::{IdMap, TargetAddr, TargetId};
 pub struct AffinityCookies {
     name: String,
     same_site: SameSite,
-    /// The `Domain` attribute with its separator, or nothing.
-    domain: String,
+    /// `Domain`, `Max-Age` and `Path`, each after its separator.
+    attributes: String,
     /// What the clients of each target get.
     tokens: IdMap<TargetId, SignedToken>,
     /// Every valid token, also those made with older secrets, and whether it is the one that
@@ -36,11 +36,7 @@ impl AffinityCookies {
         let mut cookies = Self {
             name: config.name.clone(),
             same_site: config.same_site,
-            domain: config
-                .domain
-                .as_ref()
-                .map(|name| format!("; Domain={name}"))
-                .unwrap_or_default(),
+            attributes: attributes(config),
             tokens: IdMap::default(),
             targets: HashMap::new(),
         };
@@ -102,10 +98,17 @@ impl AffinityCookies {
         };
         let secure = if is_secure || self.same_site == SameSite::None { "; Secure" } else { "" };
         Some(format!(
-            "{}={token}{}; Path=/; HttpOnly; SameSite={same_site}{secure}",
-            self.name, self.domain
+            "{}={token}{}; HttpOnly; SameSite={same_site}{secure}",
+            self.name, self.attributes
         ))
     }
+}
+
+fn attributes(config: &AffinityCookie) -> String {
+    let domain = config.domain.as_ref().map(|name| format!("; Domain={name}"));
+    let max_age = config.max_age.map(|age| format!("; Max-Age={}", age.as_secs()));
+    let path = format!("; Path={}", config.path.as_deref().unwrap_or("/"));
+    domain.into_iter().chain(max_age).chain([path]).collect()
 }
 
 /// An unguessable key for the lifetime of this process. It is derived from `RandomState`, for which
@@ -128,6 +131,8 @@ mod tests {
             from: None,
             same_site: SameSite::Lax,
             domain: None,
+            path: None,
+            max_age: None,
         };
         let members =
             ["10.0.0.1:80", "10.0.0.2:80"].map(|address| address.parse::<TargetAddr>().unwrap());
@@ -200,6 +205,8 @@ mod tests {
             from: None,
             same_site: SameSite::Lax,
             domain: None,
+            path: None,
+            max_age: None,
         };
         let members =
             ["10.0.0.2:80", "10.0.0.3:80"].map(|address| address.parse::<TargetAddr>().unwrap());

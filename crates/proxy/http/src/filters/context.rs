@@ -180,10 +180,11 @@ impl TemplateValues for RequestContext<'_> {
                 }
                 return;
             }
-            Variable::EncodedUrl => {
+            Variable::EncodedUrl | Variable::EncodedUri => {
                 let query = self.target.query.into_iter().flat_map(|query| ["?", query]);
-                let url = [self.scheme(), "://", self.request.host, &self.target.path];
-                for byte in url.into_iter().chain(query).flat_map(str::bytes) {
+                let origin = [self.scheme(), "://", self.request.host];
+                let origin = origin.into_iter().filter(|_| *variable == Variable::EncodedUrl);
+                for byte in origin.chain([&*self.target.path]).chain(query).flat_map(str::bytes) {
                     if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
                         out.push(byte);
                     } else {

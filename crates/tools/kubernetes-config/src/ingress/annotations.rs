@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::values::{boolean, is_usable, seconds, split_list};
 use crate::objects::Object;
 use crate::output::Output;
 use crate::pools::ANNOTATION_PREFIX;
@@ -10,21 +11,25 @@ use crate::spec::ingress::Ingress;
 const NGINX_PREFIX: &str = "nginx.ingress.kubernetes.io/";
 
 const TRANSLATED: &str = "affinity allowlist-source-range app-root auth-realm auth-response-headers auth-secret \
-    auth-signin auth-type auth-url backend-protocol canary canary-by-cookie canary-by-header canary-by-header-pattern \
+    auth-signin auth-signin-redirect-param auth-type auth-url backend-protocol canary canary-by-cookie canary-by-header canary-by-header-pattern \
     canary-by-header-value canary-weight canary-weight-total cors-allow-credentials cors-allow-headers cors-allow-methods \
     cors-allow-origin cors-expose-headers cors-max-age denylist-source-range enable-cors force-ssl-redirect \
     limit-burst-multiplier limit-rpm limit-rps permanent-redirect permanent-redirect-code proxy-body-size \
     proxy-connect-timeout proxy-read-timeout proxy-send-timeout rewrite-target session-cookie-domain session-cookie-expires \
-    session-cookie-max-age session-cookie-name session-cookie-samesite ssl-redirect temporal-redirect temporal-redirect-code \
-    upstream-vhost use-regex whitelist-source-range x-forwarded-prefix";
+    session-cookie-max-age session-cookie-name session-cookie-path session-cookie-samesite ssl-redirect temporal-redirect \
+    temporal-redirect-code upstream-vhost use-regex whitelist-source-range x-forwarded-prefix";
 
-/// Values that mean the same as no annotation.
-const DEFAULTS: [(&str, &str); 6] = [
+/// Values that ask for what happens anyway.
+const DEFAULTS: &[(&str, &str)] = &[
+    ("affinity-canary-behavior", "sticky"),
+    ("affinity-mode", "balanced"),
+    ("affinity-mode", "persistent"),
     ("auth-method", "GET"),
     ("auth-secret-type", "auth-file"),
     ("auth-tls-verify-client", "off"),
     ("enable-modsecurity", "false"),
     ("proxy-ssl-verify", "off"),
+    ("session-cookie-change-on-failure", "true"),
     ("ssl-passthrough", "false"),
 ];
 
@@ -51,6 +56,7 @@ const GUARDS: &str = "allowlist-source-range auth-response-headers auth-secret a
 const REGEX_SWITCHES: &str = "rewrite-target use-regex";
 const REGEX_OPERATORS: [char; 9] = ['(', '[', '{', '|', '*', '+', '?', '$', '\\'];
 const MAX_TYPOS: usize = 2;
+const MAX_TIMEOUT_SECONDS: u64 = 24 * 60 * 60;
 
 /// An Ingress with its translated annotations.
 pub(super) struct Annotations<'o> {
@@ -79,11 +85,19 @@ impl<'o> Annotations<'o> {
         for (key, value) in &ingress.annotations {
             let value = value.trim();
             let name = key.strip_prefix(NGINX_PREFIX).unwrap_or_default();
-            if is_default(name, value) {
+            // With TLS, the cookie is always secure.
+            let is_implied = name == "session-cookie-secure"
+                && !ingress.spec.tls.is_empty()
+                && boolean(value) == Some(true);
+            if is_implied || is_default(name, value) {
                 continue;
             }
 
             let is_translated = is_nginx && TRANSLATED.split(' ').any(|known| known == name);
+            if is_translated && !is_usable(name, value) {
+                read.report(output, format!("{key} cannot be {value:?}, so its default applies"));
+                continue;
+            }
             if is_translated && is_valid(name, value) {
                 // Charts render unset values as empty text. An empty guard must still reject requests.
                 if !value.is_empty() || name.starts_with("auth-") || name.ends_with("-range") {
@@ -102,10 +116,19 @@ impl<'o> Annotations<'o> {
             if is_guard && read.untranslated_guard.is_none() {
                 read.untranslated_guard = Some(key);
             } else if is_guard || may_mean_regex || is_for_controller(key) {
-                output.notice(&ingress.id, "AnnotationIgnored", format!("{key} is not translated"));
+                read.report(output, format!("{key} is not translated"));
             }
         }
         read
+    }
+
+    /// Reports a difference with which the Ingress is still served.
+    pub(super) fn report(&self, output: &mut Output<'_>, message: String) {
+        output.notice(&self.ingress.id, "AnnotationIgnored", message);
+    }
+
+    pub(super) fn has_any(&self, names: &str) -> bool {
+        names.split(' ').any(|name| self.values.contains_key(name))
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&'o str> {
@@ -124,14 +147,15 @@ impl<'o> Annotations<'o> {
         self.get(name)?.parse().ok()
     }
 
+    /// As a duration of ours.
+    pub(super) fn timeout(&self, name: &str) -> Option<String> {
+        Some(format!("{}s", seconds(self.get(name)?)?.min(MAX_TIMEOUT_SECONDS)))
+    }
+
     /// A list with commas.
     pub(super) fn list(&self, name: &str) -> Option<Vec<&'o str>> {
         self.get(name).map(split_list)
     }
-}
-
-pub(super) fn split_list(text: &str) -> Vec<&str> {
-    text.split(',').map(str::trim).filter(|entry| !entry.is_empty()).collect()
 }
 
 fn is_default(name: &str, value: &str) -> bool {
@@ -146,15 +170,6 @@ fn is_valid(name: &str, value: &str) -> bool {
         "canary" | "force-ssl-redirect" | "use-regex" => boolean(value).is_some(),
         "limit-burst-multiplier" | "limit-rpm" | "limit-rps" => value.parse::<u32>().is_ok(),
         _ => true,
-    }
-}
-
-/// With the words of Go's `ParseBool`.
-fn boolean(value: &str) -> Option<bool> {
-    match value.to_ascii_lowercase().as_str() {
-        "1" | "t" | "true" => Some(true),
-        "0" | "f" | "false" => Some(false),
-        _ => None,
     }
 }
 

@@ -1,5 +1,7 @@
 //! Translates the paths of an Ingress, and `rewrite-target`.
 
+use std::collections::BTreeMap;
+
 use evenkeel_config::Table;
 use evenkeel_config::contribution::{ContributedRoute, escape_regex, escape_template};
 
@@ -21,6 +23,25 @@ pub(super) enum Syntax {
     /// An annotation that is not understood may make them regular expressions.
     Unknown,
     Regex,
+}
+
+/// By host.
+pub(super) type Syntaxes<'o> = BTreeMap<&'o str, Syntax>;
+
+/// Whether a request has this path; `None` if only a regular expression can tell.
+pub(super) fn matches(path: &ingress::Path, syntax: Syntax, request: &str) -> Option<bool> {
+    let text = path.path.as_str();
+    if syntax != Syntax::Literal {
+        let start = regex_start(text);
+        let begins_alike = request.to_ascii_lowercase().starts_with(&start.to_ascii_lowercase());
+        return (!begins_alike || start == text).then_some(begins_alike);
+    }
+
+    Some(match path.path_type.as_str() {
+        "Exact" => request == text,
+        "Prefix" => Path::Exact(request.to_owned()).is_within(text.trim_end_matches('/')),
+        _ => request.starts_with(text),
+    })
 }
 
 /// The condition and the rank for `app-root`.

@@ -1,16 +1,17 @@
-//! Translates the annotations for limits, timeouts, CORS, redirects and pools.
+//! Translates the annotations for limits, timeouts, CORS and redirects.
 
-use evenkeel_config::contribution::{ContributedPool, ContributedRoute, escape_template};
+use evenkeel_config::contribution::{ContributedRoute, escape_template};
 
-use super::annotations::{Annotations, split_list};
-use crate::endpoints::Backend;
-use crate::pools::with_cookie_secret;
+use super::annotations::Annotations;
+use super::pools::protocol;
+use super::values::{bytes, is_made_of, split_list};
+use crate::output::Output;
 
 const DAY_SECONDS: u32 = 24 * 60 * 60;
 
 // The defaults of ingress-nginx.
 const BURST_MULTIPLIER: u32 = 5;
-const COOKIE_NAME: &str = "INGRESSCOOKIE";
+const MAX_BODY_BYTES: u32 = 1 << 20;
 const CORS_MAX_AGE: u32 = 20 * DAY_SECONDS;
 const CORS_METHODS: &str = "GET,PUT,POST,DELETE,PATCH,OPTIONS";
 const CORS_HEADERS: &str = "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,Content-Type,Range,Authorization";
@@ -18,13 +19,18 @@ const CORS_HEADERS: &str = "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modifi
 pub(super) fn route(
     annotations: &Annotations<'_>,
     mut route: ContributedRoute,
+    output: &mut Output<'_>,
 ) -> ContributedRoute {
     if let Some(size) = annotations.get("proxy-body-size") {
         route = match bytes(size) {
             Some(0) => route,
             Some(bytes) => route.set("max_body_bytes", bytes),
             None => {
-                route.invalid("proxy-body-size", &format!("{size:?} is not a size such as \"8m\""))
+                let message = format!(
+                    "proxy-body-size: {size:?} is not a size such as \"8m\", so the limit is 1 MiB"
+                );
+                annotations.report(output, message);
+                route.set("max_body_bytes", MAX_BODY_BYTES)
             }
         };
     }
@@ -33,7 +39,7 @@ pub(super) fn route(
         ("proxy-read-timeout", "timeouts.stream_idle"),
         ("proxy-send-timeout", "timeouts.send"),
     ] {
-        if let Some(timeout) = seconds(annotations, name) {
+        if let Some(timeout) = annotations.timeout(name) {
             route = route.set(key, timeout);
         }
     }
@@ -51,7 +57,9 @@ pub(super) fn route(
             route.set_request_header("x-forwarded-prefix", prefix)
         };
     }
-    let limit = |name, unit| Some((annotations.number(name).filter(|rate| *rate > 0)?, unit));
+    let limit = |name, unit| {
+        Some((annotations.number(name).filter(|rate| *rate > 0)?.min(1_000_000), unit))
+    };
     if let Some((rate, unit)) = limit("limit-rps", "s").or(limit("limit-rpm", "m")) {
         let multiplier = annotations.number("limit-burst-multiplier").unwrap_or(BURST_MULTIPLIER);
         let burst = rate.saturating_mul(multiplier).saturating_add(1).min(1_000_000);
@@ -61,30 +69,53 @@ pub(super) fn route(
     if protocol(annotations).is_none() {
         route = route.invalid("backend-protocol", "only HTTP, HTTPS, GRPC and GRPCS are supported");
     }
-    if annotations.is_true("enable-cors") { cors(annotations, route) } else { route }
+    if annotations.is_true("enable-cors") { cors(annotations, route, output) } else { route }
 }
 
-fn cors(annotations: &Annotations<'_>, mut route: ContributedRoute) -> ContributedRoute {
+fn cors(
+    annotations: &Annotations<'_>,
+    mut route: ContributedRoute,
+    output: &mut Output<'_>,
+) -> ContributedRoute {
+    let written = split_list(annotations.get("cors-allow-origin").unwrap_or("*"));
+    if !written.contains(&"*") {
+        let (origins, invalid): (Vec<_>, _) = written.into_iter().partition(|text| is_origin(text));
+        for text in invalid {
+            annotations.report(output, format!("cors-allow-origin: {text:?} is not an origin"));
+        }
+        if origins.is_empty() {
+            return route;
+        }
+
+        route = route.set("cors.origins", origins);
+        // Browsers send no credentials to an origin of `*`.
+        route = route.set("cors.credentials", !annotations.is_false("cors-allow-credentials"));
+    }
+
     let max_age =
         annotations.number("cors-max-age").unwrap_or(CORS_MAX_AGE).clamp(1, 30 * DAY_SECONDS);
     route = route.set("cors.max_age", format!("{max_age}s"));
     for (name, default, key) in [
-        ("cors-allow-origin", "*", "cors.origins"),
         ("cors-allow-methods", CORS_METHODS, "cors.methods"),
         ("cors-allow-headers", CORS_HEADERS, "cors.headers"),
         ("cors-expose-headers", "*", "cors.expose"),
     ] {
-        let list = split_list(annotations.get(name).unwrap_or(default));
-        if list.is_empty() || list.contains(&"*") {
-            continue;
+        let mut text = annotations.get(name).unwrap_or(default).to_owned();
+        if key == "cors.methods" {
+            text.make_ascii_uppercase();
         }
-        route = route.set(key, list);
-        // Browsers send no credentials to an origin of `*`.
-        if key == "cors.origins" {
-            route = route.set("cors.credentials", !annotations.is_false("cors-allow-credentials"));
+
+        let list = split_list(&text);
+        if !list.is_empty() && !list.contains(&"*") {
+            route = route.set(key, list);
         }
     }
     route
+}
+
+fn is_origin(text: &str) -> bool {
+    let (_, host) = text.split_once("://").unwrap_or_default();
+    !host.is_empty() && is_made_of(host.trim_start_matches("*."), "-.:[]")
 }
 
 /// The status, and the template of the location if it can be translated.
@@ -95,75 +126,8 @@ pub(super) fn redirect(annotations: &Annotations<'_>) -> Option<(u16, Option<Str
                 annotations.get(&format!("{name}-code")).and_then(|code| code.parse().ok());
             Some((
                 status.unwrap_or(default),
-                super::auth::location(annotations.get(name).filter(|to| !to.is_empty())?),
+                super::variables::template(annotations.get(name).filter(|to| !to.is_empty())?),
             ))
         },
     )
-}
-
-pub(super) fn changes_pool(annotations: &Annotations<'_>) -> bool {
-    ["backend-protocol", "affinity", "proxy-connect-timeout"]
-        .iter()
-        .any(|name| annotations.get(name).is_some())
-}
-
-pub(super) fn pool(
-    annotations: &Annotations<'_>,
-    backend: Backend<'_>,
-    mut pool: ContributedPool,
-) -> ContributedPool {
-    let (is_http2, has_tls) = protocol(annotations).unwrap_or_default();
-    if is_http2 {
-        pool = pool.set("protocol", "http2");
-    }
-    if has_tls {
-        // As in ingress-nginx. Certificates do not name the addresses of pods.
-        pool = pool.set("tls.verify", false);
-    }
-    if let Some(timeout) = seconds(annotations, "proxy-connect-timeout") {
-        pool = pool.set("connect_timeout", timeout);
-    }
-    if annotations.get("affinity") != Some("cookie") {
-        return pool;
-    }
-    pool = with_cookie_secret(pool.set("affinity.by", "cookie"), backend);
-    pool =
-        pool.set("affinity.cookie", annotations.get("session-cookie-name").unwrap_or(COOKIE_NAME));
-    if let Some(domain) = annotations.get("session-cookie-domain") {
-        pool = pool.set("affinity.domain", domain.trim_start_matches('.'));
-    }
-    if let Some(same_site) = annotations.get("session-cookie-samesite") {
-        pool = pool.set("affinity.same_site", same_site.to_ascii_lowercase());
-    }
-    match annotations
-        .number("session-cookie-max-age")
-        .or(annotations.number("session-cookie-expires"))
-    {
-        Some(age) => pool.set("affinity.ttl", format!("{}s", age.clamp(1, 30 * DAY_SECONDS))),
-        None => pool,
-    }
-}
-
-/// Whether it is HTTP/2, and whether it has TLS.
-fn protocol(annotations: &Annotations<'_>) -> Option<(bool, bool)> {
-    match annotations.get("backend-protocol").unwrap_or("HTTP").to_ascii_uppercase().as_str() {
-        "HTTP" | "AUTO_HTTP" => Some((false, false)),
-        "HTTPS" => Some((false, true)),
-        "GRPC" => Some((true, false)),
-        "GRPCS" => Some((true, true)),
-        _ => None,
-    }
-}
-
-fn seconds(annotations: &Annotations<'_>, name: &str) -> Option<String> {
-    let seconds: u32 = annotations.get(name)?.trim_end_matches('s').parse().ok()?;
-    (seconds > 0).then(|| format!("{}s", seconds.min(DAY_SECONDS)))
-}
-
-fn bytes(size: &str) -> Option<i64> {
-    let size = size.to_ascii_lowercase();
-    let units = [("k", 10), ("m", 20), ("g", 30), ("", 0)];
-    let (number, shift) =
-        units.into_iter().find_map(|(unit, shift)| Some((size.strip_suffix(unit)?, shift)))?;
-    number.parse::<u32>().ok().map(|number| i64::from(number) << shift)
 }

@@ -12,6 +12,8 @@ use crate::sections::secret::secret;
 
 /// The minimum length of a secret that signs cookies.
 const MIN_SECRET_BYTES: usize = 16;
+/// Browsers keep no cookie for longer.
+const MAX_COOKIE_AGE: Duration = seconds(400 * 24 * 3_600);
 
 section! {
     /// Sends each client to its previous target. Enabled by this table, or by `affinity = true` in
@@ -36,6 +38,10 @@ section! {
     /// The cookie's `Domain` attribute, which shares it with all subdomains. Without this key, it
     /// is only for the host of the request.
     domain: Text = text("a domain such as \"example.com\"", 253);
+    /// The cookie's `Path` attribute. Without this key, `/`.
+    path: Text = text("a path such as \"/shop\"", 1_024);
+    /// The cookie's `Max-Age` attribute. Without this key, it ends with the browser's session.
+    max_age: Option<Duration> = lifetime(MAX_COOKIE_AGE);
     secret: SubTable<AffinitySecretKeys> = one();
     /// The most clients to remember; the least recently seen one is forgotten first. Values below
     /// 64 are deprecated, and are treated as 64.
@@ -83,6 +89,10 @@ pub struct AffinityCookie {
     pub same_site: SameSite,
     /// Its `Domain` attribute.
     pub domain: Option<String>,
+    /// Its `Path` attribute, instead of `/`.
+    pub path: Option<String>,
+    /// Its `Max-Age` attribute.
+    pub max_age: Option<Duration>,
     /// The first key signs, and all are accepted; empty: this process generates one.
     pub keys: Vec<TokenKey>,
     /// Where their secrets are stored.
@@ -126,6 +136,8 @@ impl AffinitySource {
                 out.push(AFFINITY.cookie, Value::Text(cookie.name.clone()), is_default);
                 out.put(AFFINITY.same_site, &cookie.same_site);
                 out.maybe_text(AFFINITY.domain, cookie.domain.as_ref());
+                out.maybe_text(AFFINITY.path, cookie.path.as_ref());
+                out.put(AFFINITY.max_age, &cookie.max_age);
                 if let Some(from) = &cookie.from {
                     out.push(AFFINITY.secret, from.to_value(), false);
                 }
@@ -191,6 +203,8 @@ fn cookie(reader: &Reader<'_, AffinityKeys>, pool: &str) -> AffinityCookie {
         name: name.map_or_else(|| format!("ek-{pool}"), str::to_owned),
         same_site: reader.get(AFFINITY.same_site),
         domain: domain(reader, name),
+        path: path(reader, name),
+        max_age: reader.get(AFFINITY.max_age),
         keys: keys.unwrap_or_default(),
         from,
     }
@@ -203,22 +217,40 @@ fn domain(reader: &Reader<'_, AffinityKeys>, cookie: Option<&str>) -> Option<Str
     if !is_server_name(domain) || domain.ends_with('.') {
         let advice = "write one such as \"example.com\", which includes its subdomains";
         reader.conflict(AFFINITY.domain, format!("{written:?} is not a domain"), advice);
-    } else if cookie.is_some_and(|name| name.to_ascii_lowercase().starts_with("__host-")) {
+    } else if cookie.is_some_and(has_host_prefix) {
         let message = "browsers reject a `__Host-` cookie that has a `domain`";
         reader.conflict(AFFINITY.domain, message, "remove `domain`, or rename the cookie");
     }
     Some(domain.to_ascii_lowercase())
 }
 
+fn path(reader: &Reader<'_, AffinityKeys>, cookie: Option<&str>) -> Option<String> {
+    let path = reader.plain(AFFINITY.path)?;
+    if !path.starts_with('/') || !path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b';') {
+        let advice = "write one such as \"/shop\", percent-encoded and without \";\"";
+        reader.conflict(AFFINITY.path, format!("{path:?} is not the path of a cookie"), advice);
+    } else if path != "/" && cookie.is_some_and(has_host_prefix) {
+        let message = "browsers reject a `__Host-` cookie that has a `path`";
+        reader.conflict(AFFINITY.path, message, "remove `path`, or rename the cookie");
+    }
+    Some(path.to_owned())
+}
+
+fn has_host_prefix(cookie: &str) -> bool {
+    cookie.to_ascii_lowercase().starts_with("__host-")
+}
+
 /// Rejects keys that have no effect with this value of `by`.
 fn reject_unused_keys(reader: &Reader<'_, AffinityKeys>, by: &AffinitySource) {
     const OF_TABLE: [Key<AffinityKeys, ()>; 3] =
         [AFFINITY.table_size.untyped(), AFFINITY.ttl.untyped(), AFFINITY.fail_back.untyped()];
-    const OF_COOKIE: [Key<AffinityKeys, ()>; 4] = [
+    const OF_COOKIE: [Key<AffinityKeys, ()>; 6] = [
         AFFINITY.cookie.untyped(),
         AFFINITY.secret.untyped(),
         AFFINITY.same_site.untyped(),
         AFFINITY.domain.untyped(),
+        AFFINITY.path.untyped(),
+        AFFINITY.max_age.untyped(),
     ];
     let (others, only): (&[Key<AffinityKeys, ()>], _) = if let AffinitySource::Cookie(_) = by {
         (&OF_TABLE, "for affinity with a table, not with by = \"cookie\"")

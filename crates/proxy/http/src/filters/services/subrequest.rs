@@ -15,6 +15,9 @@ use crate::upstream::subrequest::{Subrequest, SubrequestResponse};
 
 /// The maximum body size of a response. At most it is an error or login page for the client.
 const MAX_RESPONSE_BYTES: usize = 256 << 10;
+/// Replaces the listener's loop mark, since the service may be behind the same listener. A real loop
+/// ends at the limit on the number of marks.
+const SUBREQUEST_MARK: &str = "_ek0000000000000000";
 /// These headers select or frame content and do not identify the client.
 const CONTENT_HEADERS: [&str; 10] = [
     "if-match",
@@ -119,7 +122,13 @@ impl Service {
         }
         // A trusted proxy passes on what its client wrote, so only our own conclusions are sent.
         let client = ctx.client_ip();
-        let resolved = ForwardingInfo { client, proto: ctx.scheme(), trust: false, ..forwarding };
+        let resolved = ForwardingInfo {
+            client,
+            proto: ctx.scheme(),
+            trust: false,
+            mark: SUBREQUEST_MARK,
+            ..forwarding
+        };
         add_forwarded(&mut head, &request.fields, &resolved);
         if let (Some(client), Some(_), None) =
             (client, edited.get(REAL_IP_HEADER), head.get(REAL_IP_HEADER))

@@ -1,0 +1,151 @@
+//! Translates `auth-url`, and the annotations that belong to it.
+
+use std::net::IpAddr;
+
+use evenkeel_config::ObjectName;
+use evenkeel_config::contribution::{
+    ContributedPool, ContributedRoute, escape_template, object_name,
+};
+
+use super::annotations::Annotations;
+use super::values::is_made_of;
+use super::variables;
+use crate::output::Output;
+
+pub(super) struct AuthUrl {
+    has_tls: bool,
+    authority: String,
+    pub(super) host: String,
+    port: u16,
+    /// The path with its query.
+    target: String,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AuthUrlError {
+    #[error("it must be a URL whose only variable is $host")]
+    Syntax,
+    #[error("its scheme must be http or https")]
+    Scheme,
+    #[error("its host must be a full name or an IPv4 address, and not local")]
+    Host,
+}
+
+impl AuthUrl {
+    /// `own_host` is that of the rule.
+    pub(super) fn parse(text: &str, own_host: &str) -> Result<Self, AuthUrlError> {
+        let mut url = text.split('#').next().unwrap_or_default().to_owned();
+        if !own_host.is_empty() && !own_host.starts_with('*') {
+            for variable in ["$host", "$http_host", "$best_http_host"] {
+                url = url.replace(variable, own_host);
+            }
+        }
+
+        let (scheme, rest) =
+            url.split_once("://").filter(|_| !url.contains('$')).ok_or(AuthUrlError::Syntax)?;
+        let has_tls = scheme.eq_ignore_ascii_case("https");
+        if !has_tls && !scheme.eq_ignore_ascii_case("http") {
+            return Err(AuthUrlError::Scheme);
+        }
+
+        let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        let (host, port) =
+            authority.split_once(':').unwrap_or((authority, if has_tls { "443" } else { "80" }));
+        let host = host.to_ascii_lowercase();
+        if !host.contains('.') || !is_made_of(&host, "-.") || is_local(host.trim_end_matches('.')) {
+            return Err(AuthUrlError::Host);
+        }
+
+        Ok(Self {
+            has_tls,
+            authority: authority.to_owned(),
+            host,
+            port: port.parse().map_err(|_| AuthUrlError::Host)?,
+            target: format!("/{}", target.strip_prefix('/').unwrap_or(target)),
+        })
+    }
+
+    /// Its path, if an Ingress could serve it and it has only one spelling.
+    pub(super) fn ingress_path(&self) -> Option<&str> {
+        let path = self.target.split('?').next()?;
+        let is_plain = is_made_of(path, "/-._") && !path.contains("/.") && !path.contains("//");
+        (is_plain && [80, 443].contains(&self.port)).then_some(path)
+    }
+
+    /// The pool of the Service or the other host that it names.
+    pub(super) fn pool(&self, annotations: &Annotations<'_>, output: &mut Output<'_>) -> String {
+        let Self { has_tls, port, .. } = *self;
+        let host = self.host.as_str();
+        let with_tls = |pool: ContributedPool| {
+            if has_tls { pool.set("tls.server_name", host.trim_end_matches('.')) } else { pool }
+        };
+        if let [service, namespace, "svc", ..] = host.split('.').collect::<Vec<_>>()[..]
+            && let Ok(backend) = output.services.find(
+                &ObjectName::new(namespace, service),
+                &port.to_string(),
+                &["TCP"],
+            )
+        {
+            return output.service_pool(backend, if has_tls { host } else { "" }, with_tls);
+        }
+
+        let scheme = if has_tls { "https" } else { "http" };
+        let name = object_name(&format!(
+            "{}_auth_{scheme}_{host}_{port}",
+            annotations.ingress.namespace()
+        ));
+        let pool = ContributedPool::new(&name).object(&annotations.ingress.id.to_string());
+        output.add_pool(&name, with_tls(pool.targets([format!("{host}:{port}")])));
+        name
+    }
+
+    pub(super) fn apply(
+        &self,
+        annotations: &Annotations<'_>,
+        pool: &str,
+        mut route: ContributedRoute,
+    ) -> ContributedRoute {
+        for (key, value) in [
+            ("forward_auth.pool", pool),
+            ("forward_auth.host", &self.authority),
+            ("forward_auth.path", &self.target),
+            ("headers.request.set.x-original-url", "{scheme}://{host}{path}{query}"),
+            ("headers.request.set.x-original-method", "{method}"),
+            ("headers.request.set.x-auth-request-redirect", "{path}{query}"),
+        ] {
+            route = route.set(key, value);
+        }
+        if let Some(headers) =
+            annotations.list("auth-response-headers").filter(|list| !list.is_empty())
+        {
+            route = route.set("forward_auth.copy_headers", headers);
+        }
+
+        let Some(signin) = annotations.get("auth-signin").filter(|url| !url.is_empty()) else {
+            return route;
+        };
+        match login(annotations, signin) {
+            Some(login) => route.set("forward_auth.login", login),
+            None => route.invalid("auth-signin", "it has a variable that is not translated"),
+        }
+    }
+}
+
+fn login(annotations: &Annotations<'_>, signin: &str) -> Option<String> {
+    let login = variables::template(signin)?;
+    let name = annotations.get("auth-signin-redirect-param").filter(|name| !name.is_empty());
+    let parameter = format!("{}=", name.unwrap_or("rd"));
+    if signin.split(['?', '&']).any(|part| part.starts_with(&parameter)) {
+        return Some(login);
+    }
+
+    let separator = if signin.contains('?') { '&' } else { '?' };
+    Some(format!("{login}{separator}{}{{encoded_url}}", escape_template(&parameter)))
+}
+
+fn is_local(host: &str) -> bool {
+    match host.parse::<IpAddr>() {
+        Ok(IpAddr::V4(ip)) => ip.is_loopback() || ip.is_link_local() || ip.is_unspecified(),
+        _ => host.ends_with("localhost"),
+    }
+}

@@ -1,0 +1,150 @@
+//! The values that ingress-nginx accepts, and what is reported about them.
+
+use evenkeel_config::contribution::Merged;
+use evenkeel_config::{AffinitySource, Policies};
+use serde_json::{Map, Value as Json};
+
+use super::Cluster;
+use super::requests::{NGINX, outcome, route};
+
+const HASH: &str = "{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=";
+
+impl Cluster {
+    /// `url` is `HOST/PATH`, and `annotations` the inside of a YAML map.
+    pub(super) fn annotated(&mut self, name: &str, url: &str, annotations: &str) -> &mut Json {
+        let (host, path) = url.split_at(url.find('/').unwrap());
+        let members: Map<_, _> = serde_saphyr::from_str(&format!("{{{annotations}}}")).unwrap();
+
+        let ingress = self.ingress(name, host, path);
+        ingress["metadata"]["annotations"] =
+            members.into_iter().map(|(name, value)| (format!("{NGINX}{name}"), value)).collect();
+        ingress
+    }
+
+    /// With all notices, one in each line.
+    pub(super) fn checked(&self) -> (Merged, String) {
+        let (translation, merged, _) = self.evaluate("");
+        let notices = translation.notices(&merged.rejected);
+        (merged, notices.iter().map(|notice| format!("{notice}\n")).collect())
+    }
+}
+
+pub(super) fn single(annotations: &str) -> Cluster {
+    let mut cluster = Cluster::with_ingresses("");
+    cluster.annotated("a/app", "a.test/", annotations);
+    cluster
+}
+
+pub(super) fn policies<'m>(merged: &'m Merged, url: &str) -> &'m Policies {
+    &route(merged, "https", url).unwrap().policies
+}
+
+#[test]
+fn what_ingress_nginx_accepts_is_served() {
+    for annotations in [
+        "whitelist-source-range: '127.0.0.1/8, 127.0.0.0/8, ::1/64,', denylist-source-range: 10.1.1.1/0",
+        "auth-url: 'http://web.a.svc.cluster.local?code=200'",
+        "auth-url: 'HTTP://web.a.svc.cluster.local.:80#x', auth-response-headers: 'Set-Cookie,Authorization,X-A,x-a'",
+        "proxy-body-size: '5368709120'",
+        "proxy-body-size: 99999999999G, proxy-read-timeout: '99999999999'",
+        "affinity: cookie, session-cookie-max-age: '999999999', affinity-mode: persistent",
+        "affinity: cookie, session-cookie-expires: '172800', session-cookie-path: /a",
+        "enable-cors: 'true', cors-allow-methods: 'get, PUT, PUT', cors-allow-origin: 'https://*.A.test:443, capacitor://localhost'",
+        "enable-cors: 'true', cors-allow-headers: 'Connection, Host, a_b', cors-expose-headers: 'Content-Length'",
+        "limit-rps: '4000000000', limit-burst-multiplier: '0'",
+        "upstream-vhost: 'web.a.svc:8080'",
+    ] {
+        let (merged, notices) = single(annotations).checked();
+        assert_eq!(notices, "", "{annotations}");
+        assert_eq!(outcome(&merged, "http", "a.test/"), "Ingress a/app", "{annotations}");
+    }
+}
+
+#[test]
+fn an_invalid_value_that_guards_nothing_is_reported_and_the_ingress_served() {
+    for annotations in [
+        "proxy-body-size: 10MB",
+        "proxy-read-timeout: 5m",
+        "session-cookie-name: a b, affinity: cookie",
+        "session-cookie-samesite: sometimes, affinity: cookie",
+        "permanent-redirect-code: '200', permanent-redirect: 'https://b.test'",
+        "cors-allow-origin: 'b.test, https://c.test/', enable-cors: 'true'",
+        "cors-allow-headers: a b, enable-cors: 'true'",
+    ] {
+        let (merged, notices) = single(annotations).checked();
+        assert!(
+            notices.contains(annotations.split(':').next().unwrap()),
+            "{annotations}: {notices}"
+        );
+        assert_eq!(outcome(&merged, "http", "a.test/"), "Ingress a/app", "{notices}");
+    }
+}
+
+#[test]
+fn the_first_line_of_a_user_decides() {
+    let other = HASH.replace('5', "6");
+    let mut cluster = single("auth-type: basic, auth-secret: users, auth-realm: ''");
+    let file = format!("anna:{HASH}\nanna:{other}\nbob:!\nbob:{HASH}\n");
+    cluster.add("Secret a/users", &format!("stringData: {{auth: {file:?}}}"));
+
+    let (merged, notices) = cluster.checked();
+    let auth = policies(&merged, "a.test/").access_control.basic_auth.as_ref().unwrap();
+    assert_eq!(Vec::from_iter(auth.users.entries()), [("anna", HASH)]);
+    assert!(notices.contains("the user in line 3 cannot log in"), "{notices}");
+}
+
+#[test]
+fn a_missing_secret_hides_no_other_problem() {
+    let cluster = single("auth-type: basic, auth-secret: users, whitelist-source-range: office");
+    let notices = cluster.checked().1;
+    assert!(notices.contains("there is no Secret") && notices.contains("office"), "{notices}");
+}
+
+#[test]
+fn only_an_open_ingress_of_the_same_namespace_is_asked_directly() {
+    for (name, path, annotations, pool) in [
+        ("a/auth", "/oauth2", "", "a_web_80"),
+        ("a/auth", "/oauth2", "use-regex: 'true'", "a_web_80"),
+        ("a/auth", "/oauth", "", "a_auth_http_auth.test_80"),
+        ("b/auth", "/oauth2", "", "a_auth_http_auth.test_80"),
+        ("a/auth", "/oauth2", "auth-type: basic", "a_auth_http_auth.test_80"),
+        ("a/auth", "/oauth2", "rewrite-target: /", "a_auth_http_auth.test_80"),
+    ] {
+        let mut cluster = single("auth-url: 'http://auth.test/oauth2/auth'");
+        cluster.annotated(name, &format!("auth.test{path}"), annotations);
+
+        let merged = cluster.checked().0;
+        let auth = policies(&merged, "a.test/").subrequests.forward_auth.as_ref().unwrap();
+        assert_eq!(auth.pool.as_str(), pool, "{name} {path} {annotations}");
+    }
+}
+
+#[test]
+fn the_cookies_of_two_services_differ_in_path_or_name() {
+    for (paths, more, expected) in [
+        (["/a/x", "/a/y", "/b/"], "", ["id /a", "id /b"]),
+        (["/a", "/ab", "/"], "", ["id /", "id-2 /"]),
+        (["/a", "/b", "/c"], "use-regex: 'true'", ["id /", "id-2 /"]),
+        (["/a", "/b", "/c"], "session-cookie-path: /", ["id /", "id-2 /"]),
+    ] {
+        let mut cluster = Cluster::with_ingresses("");
+        cluster.add("Service a/other", "spec: {ports: [{port: 80}]}");
+        let annotations = format!("affinity: cookie, session-cookie-name: id, {more}");
+        for (index, service) in ["web", "web", "other"].into_iter().enumerate() {
+            let url = format!("a.test{}", paths[index]);
+            let rules =
+                &mut cluster.annotated(&format!("a/i{index}"), &url, &annotations)["spec"]["rules"];
+            rules[0]["http"]["paths"][0]["backend"]["service"]["name"] = service.into();
+        }
+
+        let merged = cluster.checked().0;
+        let cookies =
+            merged.config.pools.iter().filter_map(|pool| match &pool.affinity.as_ref()?.by {
+                AffinitySource::Cookie(cookie) => {
+                    Some(format!("{} {}", cookie.name, cookie.path.as_ref()?))
+                }
+                _ => None,
+            });
+        assert_eq!(Vec::from_iter(cookies), expected, "{paths:?} {more}");
+    }
+}
