@@ -26,8 +26,15 @@ const CONFIG: &str = r#"
     listener.https = { bind = ":443", protocol = "http", tls = {} }
 "#;
 
-const DEFAULTS: &str = "For every Ingress, these defaults differ: no limit on request bodies (1 MiB there), no HSTS header, \
-    and status 429 for limit-rps (503 there).";
+const DEFAULTS: &str = "For every Ingress, these defaults differ:
+  no limit on request bodies (1 MiB there), and they are streamed instead of buffered
+  no HSTS header, and no X-Original-Forwarded-For or X-Original-Forwarded-Host
+  headers with _ in their names are forwarded, and a request head may have 16 KiB (32 KiB there)
+  2 s to connect to a pod (5 s there), and no retry after a response timeout
+  WebSockets may be idle for 10 minutes, and event streams for an hour (60 s there)
+  status 429 for limit-rps (503 there)
+  the certificate of an auth-url is verified
+  the ConfigMap of ingress-nginx is not read";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {

@@ -61,6 +61,18 @@ pub(crate) async fn run(mut client: Client, source: ContributionSource) {
     }
 }
 
+/// With a self-signed certificate, so that the handshake for a host without one completes.
+fn initial_objects() -> Objects {
+    let mut objects = Objects::default();
+    match rcgen::generate_simple_self_signed(["ingress.local".to_owned()]) {
+        Ok(made) => {
+            objects.set_fallback_certificate(&made.cert.pem(), &made.signing_key.serialize_pem());
+        }
+        Err(error) => tracing::warn!("cannot create a certificate for hosts without one: {error}"),
+    }
+    objects
+}
+
 struct Controller<'s> {
     source: &'s ContributionSource,
     config: Arc<Config>,
@@ -107,7 +119,7 @@ impl<'s> Controller<'s> {
         });
         Self {
             source,
-            objects: Objects::default(),
+            objects: initial_objects(),
             unlisted: watches::scopes(&config),
             awaits_owners: writer.is_some(),
             owners,

@@ -27,6 +27,7 @@ pub struct Objects {
     pub(crate) services: Store<Service>,
     pub(crate) slices: Store<EndpointSlice>,
     pub(crate) secrets: Store<Credentials>,
+    pub(crate) fallback_certificate: Option<Object<Credentials>>,
     pub(crate) config_maps: Store<Credentials>,
     pub(crate) namespaces: Store<()>,
     pub(crate) ingress_classes: Store<()>,
@@ -125,6 +126,21 @@ impl Objects {
             }
         };
         (id, has_changed)
+    }
+
+    /// Sets the certificate for hosts that have no other, with its key, both as PEM.
+    pub fn set_fallback_certificate(&mut self, chain: &str, key: &str) {
+        let secret = serde_json::json!({ "stringData": { "tls.crt": chain, "tls.key": key } });
+        self.fallback_certificate = Some(Object {
+            id: ObjectId { kind: Kind::Secret, name: ObjectName::new("", "self-signed") },
+            uid: String::new(),
+            created: 0,
+            generation: 0,
+            revision: 0,
+            labels: Labels::default(),
+            annotations: Labels::default(),
+            spec: Credentials::of_secret(&secret),
+        });
     }
 
     /// Forgets an object.

@@ -4,6 +4,7 @@
 
 mod annotations;
 mod changes;
+mod defaults;
 mod endpoints;
 mod guards;
 mod hosts;

@@ -87,7 +87,8 @@ section! {
     /// Hosts for which all namespaces may have Ingresses; `*` stands for every host. Any other host
     /// belongs to the namespace that names it first.
     pub shared_hosts: Vec<String> = one_or_list(&ValueKind::Text { what: "a host", max: MAX_NAME_BYTES }, MAX_CERTIFICATES);
-    /// The TLS Secret for hosts that have none. Without this key, the listener's own certificates.
+    /// The TLS Secret for hosts that have none. Without this key, the listener's own certificates,
+    /// or else a self-signed one if `annotations` is `nginx`.
     pub default_certificate: Option<ObjectName> = form(OBJECT);
 }
 

@@ -66,6 +66,8 @@ pub(super) fn basic(
     if let Some(realm) = annotations.get("auth-realm").filter(|realm| !realm.is_empty()) {
         route = route.set("basic_auth.realm", realm);
     }
+    // The password is for us alone.
+    route = route.set_request_header("authorization", "");
     route.set("basic_auth.users", "users").file("users", usable_users(annotations, file, output))
 }
 

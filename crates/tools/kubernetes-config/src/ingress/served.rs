@@ -21,6 +21,8 @@ pub(crate) struct Ingresses<'o> {
     pub(super) canaries: Vec<Annotations<'o>>,
     pub(super) listeners: Vec<&'o Listener>,
     pub(super) default_certificate: Option<&'o ObjectName>,
+    /// Whether the defaults of ingress-nginx apply.
+    pub(super) is_nginx: bool,
     /// The namespace of `address_from`.
     own_namespace: Option<&'o str>,
 }
@@ -53,6 +55,7 @@ impl<'o> Ingresses<'o> {
         Self {
             mains,
             canaries,
+            is_nginx,
             listeners: listeners.map(AsRef::as_ref).collect(),
             default_certificate: settings.default_certificate.as_ref(),
             own_namespace: kubernetes.address_from.as_ref().map(|name| name.namespace.as_str()),

@@ -66,7 +66,8 @@ impl RequestTimeouts<'_> {
     /// The longest pause within an event stream; `None`: as in other responses.
     pub fn event_idle(&self) -> Option<Duration> {
         let of_route = self.route.and_then(|route| route.stream_idle.or(route.response));
-        let idle = self.listener.event_idle_timeout.filter(|_| of_route.is_none())?;
+        let inherited = self.listener.event_idle_timeout.filter(|_| of_route.is_none());
+        let idle = self.route.and_then(|route| route.event_idle).or(inherited)?;
         Some(if self.grpc.is_some() { idle.max(self.response()) } else { idle })
     }
 

@@ -21,6 +21,9 @@ section! {
     /// The longest pause after a response has begun. For WebSocket and other upgraded connections,
     /// it replaces the listener's `idle_timeout`.
     pub stream_idle: Option<Duration> = inherited_wait().zero_is("no limit");
+    /// The longest pause in an event stream or a gRPC stream. Without this key, the route's
+    /// `stream_idle` or `response` if one is set.
+    pub event_idle: Option<Duration> = inherited_wait();
     /// From the request head to the response head, over all attempts and without the upload.
     pub total: Option<Duration> = inherited_wait().zero_is("no limit");
     /// The `grpc-timeout` of a call extends `response` up to this time.
@@ -40,6 +43,7 @@ impl RouteTimeouts {
             body: self.body.or(outer.body),
             response: self.response.or(outer.response),
             stream_idle: self.stream_idle.or(outer.stream_idle),
+            event_idle: self.event_idle.or(outer.event_idle),
             total: self.total.or(outer.total),
             max_grpc: self.max_grpc.or(outer.max_grpc),
             write: self.write.or(outer.write),

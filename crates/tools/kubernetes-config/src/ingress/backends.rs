@@ -1,0 +1,113 @@
+//! Finds the pools of backends and of auth services.
+
+use std::cmp::Reverse;
+
+use evenkeel_config::ObjectName;
+use evenkeel_config::contribution::{ContributedPool, ContributedRoute, object_name};
+
+use super::annotations::Annotations;
+use super::auth_url::AuthUrl;
+use super::{Translator, auth, paths, pools};
+use crate::pools::with_cookie_secret;
+use crate::spec::ingress::Backend;
+
+impl<'o> Translator<'_, 'o> {
+    pub(super) fn forward_auth(
+        &mut self,
+        annotations: &Annotations<'o>,
+        host: &str,
+        route: ContributedRoute,
+    ) -> ContributedRoute {
+        let url = match annotations.get("auth-url").map(|url| AuthUrl::parse(url, host)) {
+            None => return route,
+            Some(Err(error)) => return route.invalid("auth-url", &error.to_string()),
+            Some(Ok(url)) => url,
+        };
+
+        let own = self.own_auth_pool(annotations, &url);
+        let pool = own.unwrap_or_else(|| url.pool(annotations, self.output));
+        url.apply(annotations, &pool, route)
+    }
+
+    /// The pool behind a URL that an Ingress only forwards. Asking it directly needs no DNS record,
+    /// trusted certificate or hairpin NAT.
+    fn own_auth_pool(&mut self, annotations: &Annotations<'o>, url: &AuthUrl) -> Option<String> {
+        let request = url.ingress_path()?;
+        let syntax = self.syntax(&url.host);
+        let all = self.paths.get(url.host.as_str())?.iter();
+        let candidates =
+            all.filter(|(_, path)| paths::matches(path, syntax, request) != Some(false));
+        let &(owner, path) = candidates
+            .min_by_key(|(_, path)| Reverse((path.path.len(), path.path_type == "Exact")))?;
+        paths::matches(path, syntax, request)?;
+
+        // Any namespace can claim an outside host, and must not decide for others that way.
+        let is_trusted = owner.ingress.namespace() == annotations.ingress.namespace();
+        let only_forwards = !auth::is_guarded(owner)
+            && !owner.has_any(
+                "app-root permanent-redirect rewrite-target temporal-redirect upstream-vhost",
+            );
+        (is_trusted && only_forwards).then(|| self.pool(owner, &path.backend))
+    }
+
+    /// The pool is empty if there is no such backend, so that requests get 503.
+    pub(super) fn pool(&mut self, annotations: &Annotations<'o>, backend: &'o Backend) -> String {
+        self.pool_like(annotations, backend, backend)
+    }
+
+    /// A canary has the cookie of its `main` backend.
+    pub(super) fn pool_like(
+        &mut self,
+        annotations: &Annotations<'o>,
+        backend: &Backend,
+        main: &'o Backend,
+    ) -> String {
+        let cookie = self.cookies.get(annotations, main);
+        let configure = |pool| {
+            let pool = pools::configure(annotations, pool);
+            match cookie {
+                Some(cookie) => cookie.apply(pool),
+                None => pool,
+            }
+        };
+
+        let id = &annotations.ingress.id;
+        let found = backend
+            .service
+            .as_ref()
+            .ok_or_else(|| "a backend must be a Service".to_owned())
+            .and_then(|service| {
+                let port = service
+                    .port
+                    .number
+                    .map_or_else(|| service.port.name.clone(), |number| number.to_string());
+                self.output.services.find(
+                    &ObjectName::new(&id.name.namespace, &service.name),
+                    &port,
+                    &["TCP"],
+                )
+            });
+        match found {
+            Ok(backend) => {
+                let owner = cookie.map_or(annotations, |cookie| cookie.owner);
+                let variant = if annotations.has_any(pools::POOL_ANNOTATIONS) {
+                    format!("ingress-{}", owner.ingress.id.name.name)
+                } else {
+                    String::new()
+                };
+                self.output.service_pool(backend, &variant, |pool| match cookie {
+                    Some(_) => with_cookie_secret(configure(pool), backend),
+                    None => configure(pool),
+                })
+            }
+            Err(why) => {
+                self.output.notice(id, "BackendNotFound", format!("{why}; its requests get 503"));
+                let name = object_name(&format!("{}_{}_missing", id.name.namespace, id.name.name));
+                // With its settings, so that `check-ingress` checks them without the Service.
+                let pool = configure(ContributedPool::new(&name).object(&id.to_string()));
+                self.output.add_pool(&name, pool);
+                name
+            }
+        }
+    }
+}
