@@ -34,6 +34,7 @@ const DEFAULTS: &str = "For every Ingress, these defaults differ:
   WebSockets may be idle for 10 minutes, and event streams for an hour (60 s there)
   status 429 for limit-rps (503 there)
   the certificate of an auth-url is verified
+  ssl-passthrough needs no switch, and auth-tls-verify-depth limits nothing
   the ConfigMap of ingress-nginx is not read";
 
 #[derive(Debug, clap::Args)]
@@ -47,6 +48,9 @@ pub(crate) struct Arguments {
     /// Only check the Ingresses of this class, and those without a class
     #[arg(long, value_name = "NAME")]
     class: Option<String>,
+    /// Treat these annotations as absent, like the value ingress.ignoredAnnotations
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    ignore: Vec<String>,
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<u8, Failure> {
@@ -88,8 +92,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<u8, Failure> {
         };
         KINDS.iter().any(is_missing)
     };
-    let notices: Vec<_> =
-        notices(&objects)?.filter(|notice| !is_about_missing_input(notice)).collect();
+    let notices: Vec<_> = notices(&objects, &arguments.ignore)?
+        .filter(|notice| !is_about_missing_input(notice))
+        .collect();
     for notice in &notices {
         print(&format!("{notice}\n"));
     }
@@ -105,8 +110,13 @@ pub(crate) fn run(arguments: &Arguments) -> Result<u8, Failure> {
     Ok(if notices.is_empty() { 0 } else { FAILED })
 }
 
-fn notices(objects: &Objects) -> Result<impl Iterator<Item = Notice>, Failure> {
-    let config = load_text(CONFIG, Path::new("check-ingress")).map_err(LoadError::Problems)?;
+fn notices(objects: &Objects, ignored: &[String]) -> Result<impl Iterator<Item = Notice>, Failure> {
+    let mut text = CONFIG.to_owned();
+    if !ignored.is_empty() {
+        text.push_str(&format!("kubernetes.ingress.ignored_annotations = {}", Json::from(ignored)));
+    }
+
+    let config = load_text(&text, Path::new("check-ingress")).map_err(LoadError::Problems)?;
     let translation = translate(&config, objects, None);
     let mut contributions = Contributions::new(|| FileSource::here().authorities(None));
     contributions.set("kubernetes", translation.contribution.clone());

@@ -88,8 +88,8 @@ reasons! {
     UnknownServerName "unknown-server-name" [500] "The client requested no host name (SNI), or one without a certificate, and the listener has `tls.reject_unknown_names` or no certificate to use instead.";
     TlsTimeout "tls-timeout" [500] "The TLS handshake did not finish in time.";
     CertificateRejected "certificate-rejected" [500] "The client does not accept the listener's certificate.";
-    ClientCertificateMissing "client-certificate-missing" [500] "The client presented no certificate, but the listener requires one.";
-    ClientCertificateRefused "client-certificate-refused" [500] "The client's certificate is not accepted: its issuer is not trusted, or it is revoked or out of date.";
+    ClientCertificateMissing "client-certificate-missing" [400] "The client presented no certificate, but the listener or the Ingress requires one.";
+    ClientCertificateRefused "client-certificate-refused" [403] "The client's certificate is not accepted: its issuer or subject is not trusted, or it is revoked or out of date.";
     HandshakeFlood "handshake-flood" [500] "Too many TLS handshakes were in progress, and this one had waited longest for its client or, with QUIC, was new.";
     Misdirected "misdirected" [421] "The request's host differs from the server name in the TLS handshake of its connection.";
     BadFrame "bad-frame" [500] "A connection-level protocol error: from a client of HTTP/2 or HTTP/3, from an agent on its tunnel, or in the gossip of a node.";

@@ -16,6 +16,8 @@ ingress:
   default: false
   # "nginx" translates the annotations of ingress-nginx, and "none" no annotations.
   annotations: nginx
+  # Annotations to treat as absent, such as enable-modsecurity.
+  ignoredAnnotations: []
   # Hosts that several namespaces may share; "*" stands for all.
   sharedHosts: []
   # The TLS Secret for hosts that have none, as NAMESPACE/NAME.

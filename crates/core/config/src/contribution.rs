@@ -6,6 +6,7 @@
 
 mod check;
 mod files;
+mod handshake;
 mod listener;
 mod literal;
 mod merge;
@@ -16,6 +17,7 @@ mod rejection;
 mod substitute;
 mod words;
 
+pub use handshake::{ContributedClientAuth, ContributedHandshake};
 pub use listener::ContributedListener;
 pub use literal::{escape_regex, escape_template, object_name};
 pub use merge::{Contributions, Merged};

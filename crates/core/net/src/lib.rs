@@ -75,7 +75,8 @@ pub use tls::cluster::{
 };
 pub use tls::handshake_limiter::HandshakeLimiter;
 pub use tls::server::{
-    ACME_TLS_PROTOCOL, CertificateChoice, TlsAcceptError, TlsServer, TlsServerConfig, accept_tls,
+    ACME_TLS_PROTOCOL, CertificateChoice, HelloChoice, TlsAcceptError, TlsServer, TlsServerConfig,
+    accept_tls,
 };
 pub use tls::session::NegotiatedTls;
 pub use tls::tickets::{SessionTickets, random_bytes};

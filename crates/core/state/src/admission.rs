@@ -218,6 +218,19 @@ pub struct TlsInfo {
     pub ja4: Option<String>,
     /// The client's identity by its certificate: complete header lines for the targets.
     pub identity: Option<String>,
+    /// Set instead if a route had the client asked for a certificate.
+    pub route_client: Option<Box<RouteClient>>,
+}
+
+/// The result of a handshake with the authority of a route.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct RouteClient {
+    /// The fingerprint of that authority.
+    pub authority: String,
+    /// `None` if the client has presented no certificate.
+    pub identity: Option<evenkeel_tls::ClientIdentity>,
+    /// The certificate as percent-encoded PEM.
+    pub escaped_certificate: String,
 }
 
 impl Worker {

@@ -55,7 +55,9 @@ pub use access::jwt::{KeySet, TokenVerifier, VerifiedToken};
 pub use access::key_refresh::{KeyFetch, KeyRefresh, KeyRefresher};
 pub use access::limits::{ConcurrencyLimit, ConcurrencyPermit, RateLimiter, rate_limit_seed};
 pub use access::sharing::{SharedSeed, Sharing};
-pub use admission::{AcceptedConnection, AdmittedConnection, ClientInfo, ListenerPermit, TlsInfo};
+pub use admission::{
+    AcceptedConnection, AdmittedConnection, ClientInfo, ListenerPermit, RouteClient, TlsInfo,
+};
 pub use attempt::lease::{Lease, ServerName};
 pub use attempt::queue::{Availability, LeaseGrant, QueueEntry};
 pub use attempt::retry::{AttemptFailure, RetryDecision, SendState, decide_retry};
@@ -107,6 +109,7 @@ pub use select::selection::{
     AffinityKey, MAX_ATTEMPTS, SelectionCause, SelectionContext, TriedTargets,
 };
 pub use select::split::{PoolSplit, SplitDraw};
+pub use snapshot::handshakes::HandshakeRoutes;
 pub use snapshot::route_filters::{
     ExportedRateLimit, FilterCompiler, FilterExports, FilterInput, FilterScope, RouteFilters,
 };

@@ -188,6 +188,7 @@ impl RegistryError {
 struct CompiledListener {
     config: Arc<evenkeel_config::Listener>,
     table: Arc<RouteTable>,
+    handshakes: Arc<crate::snapshot::handshakes::HandshakeRoutes>,
     identity_headers: Arc<evenkeel_config::IdentityHeaders>,
     zones: Option<Arc<crate::select::dns_selection::DnsListenerState>>,
     offences: Option<crate::access::limits::RateLimiter>,

@@ -31,7 +31,7 @@ fn differences_are_listed_by_ingress() {
             "shop/snippet",
             "a.test",
             "Prefix / web",
-            "server-snippet: 'deny all;', proxy-buffering: 'off'",
+            "server-snippet: 'internal;', proxy-buffering: 'on'",
         ),
         ingress("shop/range", "b.test", "Prefix / web", "whitelist-source-range: office"),
         ingress("other/thief", "fine.test", "Prefix /x web", ""),
@@ -51,7 +51,7 @@ fn differences_are_listed_by_ingress() {
 
 #[test]
 fn untranslated_variables_are_listed() {
-    for annotation in ["upstream-vhost: $service_name.$namespace.svc", "x-forwarded-prefix: /$1"] {
+    for annotation in ["upstream-vhost: $proxy_upstream_name", "x-forwarded-prefix: /$1"] {
         let (code, text) = check(ingress("a/b", "a.test", "Prefix / web", annotation).as_bytes());
         assert!(code == Some(1) && text.contains("a variable that is not translated"), "{text}");
     }
@@ -85,5 +85,22 @@ fn files_are_read_as_editors_save_them() {
     ] {
         let (code, text) = check(content.as_bytes());
         assert!(code == Some(1) && text.contains(expected), "{text}");
+    }
+}
+
+#[test]
+fn annotations_can_be_ignored() {
+    let dir = TempDir::new();
+    let annotations = "enable-modsecurity: 'true', modsecurity-snippet: x";
+    let file = dir.write("ingress.yaml", &ingress("a/b", "a.test", "Prefix / web", annotations));
+
+    for (names, code) in [
+        ("enable-modsecurity,modsecurity-*", 0),
+        ("nginx.ingress.kubernetes.io/*", 0),
+        ("enable-modsecurity,modsecurity", 1),
+    ] {
+        let output =
+            command(BINARY).args(["check-ingress", "--ignore", names]).arg(&file).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{names}: {output:?}");
     }
 }

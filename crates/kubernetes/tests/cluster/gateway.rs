@@ -281,7 +281,7 @@ fn secure_routes(cluster: &Cluster, a: &Origin) {
 }
 
 /// Makes a server on a loopback address reachable at that of a pod.
-fn forward(pod: std::net::SocketAddr, server: &Addr) -> ScriptedServer {
+pub(crate) fn forward(pod: std::net::SocketAddr, server: &Addr) -> ScriptedServer {
     let server = server.to_string();
     ScriptedServer::start_on(&pod.into(), move |mut call| {
         let mut other = TcpStream::connect(&server).unwrap();

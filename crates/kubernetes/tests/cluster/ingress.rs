@@ -163,7 +163,7 @@ fn guards(cluster: &Cluster, a: &Origin, auth: &Origin) {
                 "default/snippet",
                 "g.test",
                 "Prefix /snippet a",
-                "configuration-snippet: 'deny all;'",
+                "configuration-snippet: 'internal;'",
             ),
             ingress(
                 "default/typo",

@@ -1,10 +1,12 @@
 //! What Ingresses that were written for ingress-nginx rely on, with real requests.
 
-use evenkeel_testkit::{Origin, need};
+use evenkeel_testkit::{Origin, TestCa, TlsClient, TlsTerminator, need, wait_until};
+use serde_json::json;
 
-use crate::control_plane::Cluster;
+use crate::control_plane::{Cluster, TIMEOUT, service, tls_secret};
+use crate::gateway::forward;
 use crate::ingress::ingress;
-use crate::requests::{expect, http, outcome};
+use crate::requests::{expect, http, https, outcome};
 
 const BASIC: &str = "auth-type: basic, auth-secret: users";
 const PASSWORD: &str = "authorization: Basic YW5uYTpzZWNyZXQ=";
@@ -13,6 +15,9 @@ pub(crate) fn steps(cluster: &Cluster) {
     let [app, side] = ["app", "side"].map(|name| cluster.backend("default", name));
     examples(cluster, &app, &side);
     defaults(cluster, &app);
+    client_certificates(cluster, &app);
+    passthrough(cluster, &side);
+    satisfy(cluster);
 }
 
 fn examples(cluster: &Cluster, app: &Origin, auth: &Origin) {
@@ -102,4 +107,133 @@ fn defaults(cluster: &Cluster, app: &Origin) {
         [seen.header("x-forwarded-port"), seen.header("x-request-id")],
         [Some("443"), Some("7")]
     );
+}
+
+fn satisfy(cluster: &Cluster) {
+    cluster.apply("{apiVersion: v1, kind: Secret, metadata: {name: map}, stringData: {anna: '{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ='}}");
+    let any = |range: &str| {
+        format!(
+            "auth-type: basic, auth-secret: map, auth-secret-type: auth-map, satisfy: any, whitelist-source-range: {range}"
+        )
+    };
+    cluster.apply(
+        &[
+            ingress("default/near", "either.test", "Prefix / app", &any("127.0.0.1")),
+            ingress("default/far", "either.test", "Prefix /far app", &any("192.0.2.0/24")),
+        ]
+        .concat(),
+    );
+
+    expect(80, &[("either.test/far", "401 credentials-missing"), ("either.test/", "app")]);
+    expect(80, &[(&format!("either.test/far | {PASSWORD}"), "app")]);
+}
+
+fn client_certificates(cluster: &Cluster, app: &Origin) {
+    let [staff, guests] = ["staff", "guests"].map(TestCa::new);
+    let secret = |name: &str, authority: &TestCa, revoked: &[u64]| {
+        let data = json!({ "ca.crt": authority.pem(), "ca.crl": authority.revoke(revoked) });
+        format!(
+            "---\n{{apiVersion: v1, kind: Secret, metadata: {{name: {name}}}, stringData: {data}}}\n"
+        )
+    };
+    let required = "auth-tls-secret: default/staff, auth-tls-pass-certificate-to-upstream: 'true', auth-tls-match-cn: CN=anna, ssl-redirect: 'false'";
+    let optional = "auth-tls-secret: default/guests, auth-tls-verify-client: optional";
+    let with_page = "auth-tls-secret: default/staff, auth-tls-error-page: 'https://help.test/'";
+    let hosts = ["secure-staff.test", "secure-guests.test", "secure-page.test", "secure.test"];
+    let [of_staff, of_guests, of_page, open] = hosts;
+    cluster.apply(
+        &[
+            tls_secret("secure", &cluster.authority.issue(&hosts)),
+            secret("guests", &guests, &[]),
+            secret("staff", &staff, &[]),
+            ingress("default/required", of_staff, "Prefix / app", required),
+            ingress("default/sibling", of_staff, "Prefix /side side", ""),
+            ingress("default/optional", of_guests, "Prefix / app", optional),
+            ingress("default/page", of_page, "Prefix / app", with_page),
+        ]
+        .concat(),
+    );
+
+    let nobody = TlsClient::trusting(&cluster.authority);
+    let [anna, bob, guest] =
+        [(&staff, "anna"), (&staff, "bob"), (&guests, "anna")].map(|(authority, name)| {
+            let issued = authority.issue_with(&[name], |params| {
+                params.distinguished_name.push(rcgen::DnType::CommonName, name);
+                params.serial_number = Some(7.into());
+            });
+            TlsClient::trusting(&cluster.authority).with_certificate(&issued)
+        });
+    wait_until("the last host", TIMEOUT, || {
+        secure(&nobody, of_page, "secure-page.test/") == "302 https://help.test/"
+    });
+
+    for (client, server_name, request, expected) in [
+        (&nobody, of_staff, "secure-staff.test/side", "400 client-certificate-missing"),
+        (&bob, of_staff, "secure-staff.test/", "403 client-certificate-refused"),
+        (&guest, of_staff, "secure-staff.test/", "failed"),
+        (&guest, of_guests, "secure-staff.test/", "421 misdirected"),
+        (&anna, open, "secure-staff.test/", "421 misdirected"),
+        (&anna, of_staff, "secure-staff.test/side", "side"),
+        (&anna, of_staff, "secure-staff.test/", "app"),
+    ] {
+        assert_eq!(secure(client, server_name, request), expected, "{server_name}: {request}");
+    }
+    let described = || {
+        let seen = app.journal().last().unwrap();
+        let value = |name| seen.header(&format!("ssl-client-{name}")).unwrap_or("-").to_owned();
+        ["verify", "subject-dn", "cert"].map(value).join(" ")
+    };
+    assert!(
+        described().starts_with("SUCCESS CN=anna -----BEGIN%20CERTIFICATE-----%0A"),
+        "{}",
+        described()
+    );
+
+    assert_eq!(
+        secure(&nobody, of_guests, "secure-guests.test/ | ssl-client-subject-dn: CN=anna"),
+        "app"
+    );
+    assert_eq!(described(), "NONE - -");
+    expect(80, &[("secure-staff.test/", "400 client-certificate-missing")]);
+
+    cluster.apply(&secret("staff", &staff, &[7]));
+    wait_until("the revocation", TIMEOUT, || {
+        secure(&anna, of_staff, "secure-staff.test/") == "failed"
+    });
+}
+
+fn passthrough(cluster: &Cluster, side: &Origin) {
+    let authority = TestCa::new("pod");
+    let pod = TlsTerminator::start(side.addr(), &authority.issue(&["pass.test", "office.test"]));
+    let address = cluster.pod_address();
+    let _link = forward(address, pod.addr());
+
+    let annotations = "ssl-passthrough: 'true', backend-protocol: HTTPS";
+    cluster.apply(
+        &[
+            service("default", "pass", address, "TCP"),
+            ingress(
+                "default/pass-office",
+                "office.test",
+                "Prefix / pass",
+                &format!("{annotations}, whitelist-source-range: 192.0.2.1"),
+            ),
+            ingress("default/pass", "pass.test", "Prefix / pass", annotations),
+        ]
+        .concat(),
+    );
+    expect(80, &[("pass.test/", "side"), ("office.test/", "403 address-denied")]);
+
+    let client = TlsClient::trusting(&authority);
+    assert_eq!(secure(&client, "pass.test", "pass.test/"), "side");
+    assert_eq!(secure(&client, "office.test", "office.test/"), "failed");
+    assert_eq!(
+        secure(&TlsClient::trusting(&cluster.authority), "secure.test", "pass.test/"),
+        "421 misdirected"
+    );
+}
+
+fn secure(client: &TlsClient, server_name: &str, request: &str) -> String {
+    https(client, 443, server_name, request)
+        .map_or_else(|| "failed".to_owned(), |response| outcome(&response))
 }

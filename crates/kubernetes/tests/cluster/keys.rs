@@ -28,15 +28,18 @@ pub(crate) fn reload_each(cluster: &Cluster, replica: &Evenkeel) {
             .reload(others.join("\n").replace(&header, &format!("{header}\n{name} = {value}")));
         assert!(!plan.changes.is_empty(), "{key}");
     };
-    cluster.apply(&[
-        tls_secret("fallback", &cluster.authority.issue(&["any.test"])),
-        ingress("default/outside", "outside.test", "Prefix / outside", ""),
-        "---\n{apiVersion: v1, kind: Service, metadata: {name: outside}, spec: {type: ExternalName, externalName: outside.test}}".to_owned(),
-    ].concat());
+    add_objects(cluster);
     let (moved, missing) = ("301 https://new.test/", "404 no-route");
     for (key, value, request, before, after) in [
         ("kubernetes.ingress.class", "'other'", "later.test/", moved, missing),
         ("kubernetes.ingress.annotations", "'none'", "later.test/", moved, "503 route-invalid"),
+        (
+            "kubernetes.ingress.ignored_annotations",
+            "'*'",
+            "ignored.test/",
+            "503 route-invalid",
+            "503 no-target",
+        ),
         ("kubernetes.ingress.listeners", "'https'", "later.test/", moved, missing),
         (
             "kubernetes.ingress.shared_hosts",
@@ -122,4 +125,13 @@ pub(crate) fn reload_gateway_services(cluster: &Cluster, replica: &Evenkeel) {
         assert!(!replica.reload(&config).changes.is_empty(), "{key}");
         service_of(cluster, "one", |service| service.pointer(pointer) == Some(&json!(new)));
     }
+}
+
+fn add_objects(cluster: &Cluster) {
+    cluster.apply(&[
+        tls_secret("fallback", &cluster.authority.issue(&["any.test"])),
+        ingress("default/ignored", "ignored.test", "Prefix / nothing", "enable-modsecurity: 'true'"),
+        ingress("default/outside", "outside.test", "Prefix / outside", ""),
+        "---\n{apiVersion: v1, kind: Service, metadata: {name: outside}, spec: {type: ExternalName, externalName: outside.test}}".to_owned(),
+    ].concat());
 }

@@ -151,6 +151,8 @@ pub struct ClientIdentity {
     pub fingerprint: String,
     /// In the form of RFC 4514, `CN=anna,O=Example`.
     pub subject: String,
+    /// In the same form.
+    pub issuer: String,
     /// The alternative names, such as `URI=spiffe://example/a` and `DNS=a.example`; at most 16.
     pub names: Vec<String>,
     /// When the certificate expires, in seconds since 1970.
@@ -164,6 +166,7 @@ impl ClientIdentity {
         Some(Self {
             fingerprint: sha256(certificate),
             subject: distinguished_name(parsed.subject()),
+            issuer: distinguished_name(parsed.issuer()),
             names: names(&parsed),
             not_after: parsed.validity.not_after.timestamp(),
         })
@@ -183,6 +186,12 @@ impl ClientIdentity {
 /// A certificate in the form for `Client-Cert` (RFC 9440 §2.2).
 pub fn client_cert(certificate: &[u8]) -> String {
     format!(":{}:", BASE64.encode(certificate))
+}
+
+/// A certificate as percent-encoded PEM, like `$ssl_client_escaped_cert` of nginx.
+pub fn escaped_client_cert(certificate: &[u8]) -> String {
+    let escaped = percent_encode(&blocks("CERTIFICATE", &[certificate]));
+    escaped.replace('+', "%2B").replace('/', "%2F").replace('=', "%3D")
 }
 
 /// The SHA-256 of some bytes, in hexadecimal digits.

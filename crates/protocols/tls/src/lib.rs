@@ -30,7 +30,8 @@ pub use certificate::{Certificate, CertificateLoadError, ExpiringIssuer};
 pub use cipher::MessageCipher;
 pub use client::{ClientTlsConfig, TlsClient, TlsConnector, is_server_name};
 pub use client_auth::{
-    ClientCa, ClientCaError, ClientIdentity, CrlError, client_cert, is_same_hash, sha256,
+    ClientCa, ClientCaError, ClientIdentity, CrlError, client_cert, escaped_client_cert,
+    is_same_hash, sha256,
 };
 pub use client_hello::{
     ClientHelloPeek, is_partial_hello, lacks_common_group, peek_hello, sni_host,

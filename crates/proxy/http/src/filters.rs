@@ -50,6 +50,7 @@ const FILTERS: &[Compile] = &[
     edit::response_headers::compile,
     edit::cors::compile,
     // Cheap checks come before expensive ones, and rate limits protect passwords from guessing.
+    access::handshake::compile,
     access::body_limit::compile,
     access::address::compile,
     access::rate_limit::compile,

@@ -23,13 +23,19 @@ use crate::peek;
 /// retried.
 const UNSENT: SendState = SendState { is_whole: true, is_idempotent: false, is_unread: true };
 
+/// The pool that another part has chosen for a client, and the bytes that it has read for that.
+pub(crate) struct Routed {
+    pub(crate) pool: Arc<Pool>,
+    pub(crate) ahead: Buffer,
+}
+
 /// Serves one client from its first byte to its last. `wanted`: its pool, if that is not up to the
 /// listener.
 pub(crate) async fn serve(
     shared: Rc<WorkerContext>,
     admitted: AdmittedConnection,
     client: Stream,
-    wanted: Option<Arc<Pool>>,
+    mut wanted: Option<Box<Routed>>,
     drain: DrainSignal,
 ) {
     let mut connection = ClientConnection {
@@ -40,8 +46,9 @@ pub(crate) async fn serve(
     };
     let ClientConnection { admitted, client, stats, .. } = &mut connection;
     let mut ahead = shared.buffers.buffer();
-    let pool = if let Some(pool) = &wanted {
-        Ok(pool)
+    let pool = if let Some(routed) = &mut wanted {
+        std::mem::swap(&mut ahead, &mut routed.ahead);
+        Ok(&routed.pool)
     } else if admitted.view.routes.is_empty() {
         admitted.view.default_pool().ok_or(Reason::NoRoute)
     } else {

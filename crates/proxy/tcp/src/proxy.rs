@@ -4,7 +4,7 @@ use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use evenkeel_net::{BufferPool, Dial, DrainSignal, ResumedRelay, Stream};
+use evenkeel_net::{Buffer, BufferPool, Dial, DrainSignal, ResumedRelay, Stream};
 use evenkeel_state::{AdmittedConnection, ClientInfo, Pool};
 use evenkeel_types::Reason;
 
@@ -40,15 +40,18 @@ impl TcpProxy {
         connection::serve(Rc::clone(&self.0), admitted, client, None, drain)
     }
 
-    /// Like [`TcpProxy::serve`], for a client that has requested this pool.
+    /// Like [`TcpProxy::serve`], for a client that has requested this pool. The target first gets
+    /// `ahead`.
     pub fn serve_with_pool(
         &self,
         pool: Arc<Pool>,
+        ahead: Buffer,
         admitted: AdmittedConnection,
         client: Stream,
         drain: DrainSignal,
     ) -> impl Future<Output = ()> + use<> {
-        connection::serve(Rc::clone(&self.0), admitted, client, Some(pool), drain)
+        let routed = Box::new(connection::Routed { pool, ahead });
+        connection::serve(Rc::clone(&self.0), admitted, client, Some(routed), drain)
     }
 
     /// Continues a connection that the old process of an upgrade has relayed so far.

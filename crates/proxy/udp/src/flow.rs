@@ -93,6 +93,7 @@ pub(crate) fn close(
             protocol: None,
             ja4: None,
             identity: None,
+            route_client: None,
         })
     });
     let client_info = ClientInfo {

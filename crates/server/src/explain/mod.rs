@@ -21,7 +21,7 @@ use evenkeel_http::{ErrorFormat, ExplainRequest, ExplainedAction};
 use evenkeel_http1::Method;
 use evenkeel_route::{RouteConditions, RouteMismatches};
 use evenkeel_state::{
-    AffinityKey, ListenerView, Pool, PoolSplit, Registry, RouteAction, TlsInfo, Worker,
+    AffinityKey, ListenerView, Pool, PoolSplit, Registry, RouteAction, RouteClient, TlsInfo, Worker,
 };
 use evenkeel_types::{BindAddr, ClientAddr, ListenerName, Reason, TargetAddr, WorkerId};
 
@@ -172,7 +172,7 @@ impl ExplainContext<'_> {
         if request.is_host_assumed {
             explanation.assumed.push(format!("the host is {}", input::DEFAULT_HOST));
         }
-        let tls_info = tls.map(|_| assumed_tls_info(&request.host, alpn));
+        let tls_info = tls.map(|_| assumed_tls_info(self.view, &request.host, alpn));
         let explain_request = ExplainRequest {
             worker: self.worker,
             view: self.view,
@@ -302,7 +302,11 @@ fn describe_split(split: &PoolSplit, chosen: &Pool, key: Option<AffinityKey>) ->
 }
 
 /// The TLS parameters that a modern client would negotiate.
-fn assumed_tls_info(host: &str, alpn: &[String]) -> TlsInfo {
+fn assumed_tls_info(view: &ListenerView, host: &str, alpn: &[String]) -> TlsInfo {
+    let auth = view.handshake(host).and_then(|(_, handshake)| handshake.client_auth());
+    let client = auth
+        .map(|auth| RouteClient { authority: auth.fingerprint.clone(), ..RouteClient::default() });
+
     let is_name = !host.is_empty() && host.trim_matches(['[', ']']).parse::<IpAddr>().is_err();
     TlsInfo {
         version: Some("1.3"),
@@ -310,6 +314,7 @@ fn assumed_tls_info(host: &str, alpn: &[String]) -> TlsInfo {
         protocol: alpn.first().cloned(),
         ja4: None,
         identity: None,
+        route_client: client.map(Box::new),
     }
 }
 

@@ -2,6 +2,7 @@
 //! the listener's protocol.
 
 mod quic;
+mod route_handshake;
 mod takeover;
 
 use std::cell::Cell;
@@ -10,11 +11,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use evenkeel_config::{Cipher, LogField, Protocol, Tls};
+use evenkeel_config::{Cipher, ClientAuth, Handshake, LogField, Protocol, Tls};
 use evenkeel_net::rt::{self, mpsc};
 use evenkeel_net::{
-    BufferPool, Drain, DrainSignal, HandshakeLimiter, NegotiatedTls, SessionTickets, Stream,
-    TlsAcceptError, accept_tls,
+    BufferPool, Drain, DrainSignal, HandshakeLimiter, HelloChoice, NegotiatedTls, SessionTickets,
+    Stream, TlsAcceptError, accept_tls,
 };
 use evenkeel_state::{
     AcceptedConnection, AdmittedConnection, ClientInfo, HandshakeCounters, ProxyHeaderInfo,
@@ -236,7 +237,7 @@ impl WorkerContext {
         if let Some(ForwardedClient { admitted, client, pool }) =
             self.tunnel.serve(admitted, stream, drain.clone()).await
         {
-            self.tcp.serve_with_pool(pool, admitted, client, drain).await;
+            self.tcp.serve_with_pool(pool, self.buffers.buffer(), admitted, client, drain).await;
         }
     }
 
@@ -249,21 +250,34 @@ impl WorkerContext {
         stream: Stream,
         drain: DrainSignal,
     ) {
-        let TlsAcceptor { tls, server } = acceptor;
+        let TlsAcceptor { tls, server, .. } = &acceptor;
         let cell = admitted.counters();
         let worked = |time: Duration| cell.handshakes.cpu_us.add(time.as_micros() as u64);
         let mut ja4 = None;
+        let view = &admitted.view;
+        let mut auth = None;
         let is_wanted = self.worker.log.wants(LogField::Ja4);
         let on_hello = async |hello: &[u8], stream: &Stream| {
             ja4 = is_wanted.then(|| fingerprint(hello)).flatten();
-            certificate_choice::choose(&tls, &admitted, hello, stream).await
+            let own = route_handshake::find(view, hello);
+            if own == Some(&Handshake::Passthrough) {
+                return HelloChoice { is_passthrough: true, ..HelloChoice::default() };
+            }
+
+            auth = own.and_then(Handshake::client_auth);
+            HelloChoice {
+                server: auth.and_then(|auth| acceptor.server_for(auth, view, &self.tickets)),
+                certificate: certificate_choice::choose(tls, &admitted, hello, stream).await,
+                is_passthrough: false,
+            }
         };
         let handshake =
-            accept_tls(stream, &server, &self.buffers, &self.handshakes, on_hello, worked);
+            accept_tls(stream, server, &self.buffers, &self.handshakes, on_hello, worked);
         let negotiated = rt::timeout(tls.timeout, handshake).await;
         let (reason, server_name, detail) = match negotiated {
             Some(Ok(stream)) => {
-                match complete_handshake(&tls, &admitted, stream.negotiated_tls(), ja4.clone()) {
+                match complete_handshake(tls, auth, &admitted, stream.negotiated_tls(), ja4.clone())
+                {
                     Ok(tls_info) => {
                         admitted.tls_info = tls_info;
                         return self.serve(admitted, stream, drain);
@@ -286,6 +300,9 @@ impl WorkerContext {
             Some(Err(TlsAcceptError::Failed { reason, server_name, detail })) => {
                 (reason, server_name, detail)
             }
+            Some(Err(TlsAcceptError::Passthrough(stream, hello))) => {
+                return self.pass_through(admitted, stream, hello, drain);
+            }
             Some(Err(TlsAcceptError::ChallengeAnswered)) => {
                 return admitted.set_close_reason(Reason::Finished);
             }
@@ -293,13 +310,7 @@ impl WorkerContext {
             None => (Reason::TlsTimeout, None, None),
         };
         admitted.set_close_reason(reason);
-        admitted.tls_info = Some(Rc::new(TlsInfo {
-            version: None,
-            server_name,
-            protocol: None,
-            ja4,
-            identity: None,
-        }));
+        admitted.tls_info = Some(Rc::new(TlsInfo { server_name, ja4, ..TlsInfo::default() }));
         self.log_failure(&admitted.client_info(), reason, detail.as_deref());
     }
 
@@ -408,6 +419,7 @@ impl WorkerContext {
 /// Counts a completed handshake and returns the negotiated parameters.
 fn complete_handshake(
     tls: &Tls,
+    route_auth: Option<&ClientAuth>,
     admitted: &AdmittedConnection,
     negotiated: Option<NegotiatedTls>,
     ja4: Option<String>,
@@ -419,12 +431,17 @@ fn complete_handshake(
     }
     completed[usize::from(negotiated.version == "1.3")][usize::from(negotiated.is_resumed)].add(1);
     let forwards = tls.clients.as_ref().is_some_and(|clients| clients.is_forwarded);
-    let identity =
-        negotiated.certificate.map(|certificate| identity(&certificate, forwards)).transpose()?;
+    let certificate = negotiated.certificate.as_deref();
+    let route_client = route_auth
+        .map(|auth| route_handshake::client(auth, certificate).map(Box::new))
+        .transpose()?;
+    // What the authority of one route has signed means nothing to the others.
+    let certificate = certificate.filter(|_| route_auth.is_none());
+    let identity = certificate.map(|certificate| identity(certificate, forwards)).transpose()?;
     let version = Some(negotiated.version);
     let server_name = negotiated.server_name;
     let protocol = negotiated.protocol;
-    Ok(Some(Rc::new(TlsInfo { version, server_name, protocol, ja4, identity })))
+    Ok(Some(Rc::new(TlsInfo { version, server_name, protocol, ja4, identity, route_client })))
 }
 
 /// The JA4 fingerprint of a ClientHello, or `None` while it is incomplete.
@@ -437,14 +454,19 @@ fn fingerprint(hello: &[u8]) -> Option<String> {
     Some(format!("{prefix}_{}_{}", short(&ciphers), short(&extensions)))
 }
 
-/// Builds the headers that describe a client certificate to targets. Checks expiry again, because
-/// the certificate of a resumed session was verified some time ago.
-fn identity(certificate: &[u8], forwards: bool) -> Result<String, Reason> {
+/// Checks expiry again, because the certificate of a resumed session was verified some time ago.
+fn unexpired_identity(certificate: &[u8]) -> Result<ClientIdentity, Reason> {
     let identity = ClientIdentity::read(certificate).ok_or(Reason::ClientCertificateRefused)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     if i64::try_from(now).is_ok_and(|now| identity.not_after < now) {
         return Err(Reason::ClientCertificateRefused);
     }
+    Ok(identity)
+}
+
+/// Builds the headers that describe a client certificate to targets.
+fn identity(certificate: &[u8], forwards: bool) -> Result<String, Reason> {
+    let identity = unexpired_identity(certificate)?;
     let whole = if forwards {
         format!("Client-Cert: {}\r\n", client_cert(certificate))
     } else {

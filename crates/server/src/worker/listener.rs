@@ -1,12 +1,14 @@
 //! A worker's state for a listener, and for the sockets that serve it.
 
 use std::cell::RefCell;
+use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use evenkeel_config::{Protocol, Tls, TlsVersion};
+use evenkeel_config::{ClientAuth, Protocol, Tls, TlsVersion};
 use evenkeel_net::{Drain, Listener, SessionTickets, TlsServer, TlsServerConfig};
 use evenkeel_state::{ListenerCertificates, ListenerView, Worker};
+use evenkeel_tls::ClientCa;
 use evenkeel_types::{ListenerName, Reason};
 use evenkeel_udp::UdpListener;
 
@@ -26,6 +28,8 @@ pub(crate) struct WorkerListener {
 pub(crate) struct TlsAcceptor {
     pub(crate) tls: Arc<Tls>,
     pub(crate) server: TlsServer,
+    /// By the fingerprints of the authorities of routes.
+    route_servers: Rc<RefCell<HashMap<String, TlsServer>>>,
 }
 
 impl WorkerListener {
@@ -57,31 +61,64 @@ impl WorkerListener {
         {
             return Ok(Some(cached.clone()));
         }
-        let ciphers: Vec<u16> = tls.ciphers.iter().map(|cipher| cipher.code()).collect();
-        let mut protocols: Vec<&str> = tls.alpn.iter().map(String::as_str).collect();
-        if protocol == Protocol::Http && protocols.contains(&"http/1.1") {
-            // Otherwise, a client that offers only HTTP/1.0 would be rejected.
-            protocols.push("http/1.0");
-        }
         let authority = certificates.files.client_ca.as_ref().map(|content| &content.authority);
-        let resolver = Arc::clone(&certificates.resolver);
-        let offer = TlsServerConfig {
-            listener: self.name.as_str(),
-            certificates: resolver,
-            reject_unknown_names: tls.reject_unknown_names,
-            allow_tls12: tls.min_version == TlsVersion::V12,
-            ciphers: &ciphers,
-            protocols: &protocols,
-            client_auth: authority.map(|authority| (authority.verifier(), authority.fingerprint())),
-            max_handshakes: tls.max_handshakes,
-        };
-        let server = TlsServer::new(offer, tickets);
-        // Fails only if the system provides no random numbers.
-        let secure =
-            TlsAcceptor { tls: Arc::clone(tls), server: server.map_err(|_| Reason::Internal)? };
+        let server = tls_server(view, authority, tickets)?;
+        let secure = TlsAcceptor { tls: Arc::clone(tls), server, route_servers: Rc::default() };
         *self.tls.borrow_mut() = Some((protocol, Arc::clone(certificates), secure.clone()));
         Ok(Some(secure))
     }
+}
+
+impl TlsAcceptor {
+    /// The server that verifies clients for a route.
+    pub(crate) fn server_for(
+        &self,
+        auth: &ClientAuth,
+        view: &ListenerView,
+        tickets: &SessionTickets,
+    ) -> Option<TlsServer> {
+        let mut servers = self.route_servers.borrow_mut();
+        if let Some(server) = servers.get(&auth.fingerprint) {
+            return Some(server.clone());
+        }
+
+        // With more servers than hosts, some authorities were replaced.
+        if servers.len() >= view.handshakes.count() {
+            servers.clear();
+        }
+        let server = tls_server(view, Some(&auth.authority), tickets).ok()?;
+        servers.insert(auth.fingerprint.clone(), server.clone());
+        Some(server)
+    }
+}
+
+fn tls_server(
+    view: &ListenerView,
+    authority: Option<&ClientCa>,
+    tickets: &SessionTickets,
+) -> Result<TlsServer, Reason> {
+    let tls = view.config.tls.as_ref().ok_or(Reason::Internal)?;
+    let certificates = view.certificates.as_ref().ok_or(Reason::Internal)?;
+    let ciphers: Vec<u16> = tls.ciphers.iter().map(|cipher| cipher.code()).collect();
+    let mut protocols: Vec<&str> = tls.alpn.iter().map(String::as_str).collect();
+    if view.config.protocol() == Protocol::Http && protocols.contains(&"http/1.1") {
+        // Otherwise, a client that offers only HTTP/1.0 would be rejected.
+        protocols.push("http/1.0");
+    }
+
+    let resolver = Arc::clone(&certificates.resolver);
+    let offer = TlsServerConfig {
+        listener: view.config.name.as_str(),
+        certificates: resolver,
+        reject_unknown_names: tls.reject_unknown_names,
+        allow_tls12: tls.min_version == TlsVersion::V12,
+        ciphers: &ciphers,
+        protocols: &protocols,
+        client_auth: authority.map(|authority| (authority.verifier(), authority.fingerprint())),
+        max_handshakes: tls.max_handshakes,
+    };
+    // Fails only if the system provides no random numbers.
+    TlsServer::new(offer, tickets).map_err(|_| Reason::Internal)
 }
 
 impl Drop for WorkerListener {

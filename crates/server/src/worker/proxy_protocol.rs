@@ -108,6 +108,7 @@ fn describe(header: &ProxyHeader<'_>, proxy: ClientAddr, is_relayed: bool) -> Cl
             protocol: header.alpn.map(|name| String::from_utf8_lossy(name).into_owned()),
             ja4: None,
             identity: None,
+            route_client: None,
         })
     });
     ClientDetails { address: client, proxy_header_info: Some(proxy_header_info), tls_info }

@@ -12,6 +12,7 @@ mod policies;
 mod pools;
 mod routes;
 mod served;
+mod servers;
 mod values;
 mod variables;
 
@@ -28,6 +29,7 @@ use annotations::Annotations;
 use cookies::Cookies;
 use paths::{Syntax, Syntaxes};
 pub(crate) use served::Ingresses;
+use servers::Server;
 
 pub(crate) fn translate<'o>(
     ingresses: &Ingresses<'o>,
@@ -43,6 +45,7 @@ pub(crate) fn translate<'o>(
         tls_hosts: HashSet::new(),
         syntaxes: Syntaxes::new(),
         paths: BTreeMap::new(),
+        servers: BTreeMap::new(),
         cookies: Cookies::default(),
         canaries: canary::Canaries::new(&ingresses.canaries),
     };
@@ -71,6 +74,7 @@ struct Translator<'t, 'o> {
     syntaxes: Syntaxes<'o>,
     /// By host, the oldest first.
     paths: BTreeMap<&'o str, Vec<(&'t Annotations<'o>, &'o Path)>>,
+    servers: BTreeMap<&'o str, Server<'t, 'o>>,
     cookies: Cookies<'t, 'o>,
     canaries: canary::Canaries<'t, 'o>,
 }
@@ -87,6 +91,7 @@ impl<'t, 'o> Translator<'t, 'o> {
 
                 let paths = rule.http.paths.iter().map(|path| (one, path));
                 self.paths.entry(&rule.host).or_default().extend(paths);
+                self.servers.entry(&rule.host).or_default().add(one);
 
                 let syntax = self.syntaxes.entry(&rule.host).or_default();
                 *syntax = paths::syntax(one, rule).max(*syntax);
@@ -100,6 +105,10 @@ impl<'t, 'o> Translator<'t, 'o> {
 
     fn syntax(&self, host: &str) -> Syntax {
         self.syntaxes.get(host).copied().unwrap_or_default()
+    }
+
+    fn server(&self, host: &str) -> Server<'t, 'o> {
+        self.servers.get(host).copied().unwrap_or_default()
     }
 
     fn may_use(&self, ingress: &Object<Ingress>, host: &str) -> bool {

@@ -25,6 +25,8 @@ pub(crate) struct When {
     pub(crate) headers: BTreeMap<String, Text>,
     pub(crate) query: BTreeMap<String, Text>,
     pub(crate) cookie: Option<(String, &'static str)>,
+    /// The networks of clients; empty for all.
+    pub(crate) from: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -113,6 +115,9 @@ impl When {
                 Text::Exact(value) => route.query(name, value),
                 Text::Regex(regex) => route.query_pattern(name, &format!("~{regex}")),
             };
+        }
+        if !self.from.is_empty() {
+            route = route.set("when.from", self.from.clone());
         }
         if let Some((name, value)) = &self.cookie {
             route = route.set("when.cookie", evenkeel_config::Table::from_iter([(name, *value)]));

@@ -41,6 +41,9 @@ data:
     class = {{ toJson .Values.ingress.className }}
     listeners = ["http", "https"]
     annotations = {{ toJson .Values.ingress.annotations }}
+    {{- with .Values.ingress.ignoredAnnotations }}
+    ignored_annotations = {{ toJson . }}
+    {{- end }}
     {{- with .Values.ingress.sharedHosts }}
     shared_hosts = {{ toJson . }}
     {{- end }}

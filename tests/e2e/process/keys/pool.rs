@@ -28,6 +28,14 @@ impl Backends {
             "algorithm" => {
                 only(Config::http().targets([&self.a, &self.b]).pool("algorithm = 'first'"), "a")
             }
+            "hash_by" => {
+                let with = |line| Config::http().targets([&self.a, &self.b]).pool("algorithm = 'rendezvous'").pool(line);
+                from(with(""), with("hash_by = 'query:id'"), |world| {
+                    let target = |path, id| world.get(&format!("/{path}?x={path}&id={id}")).origin().to_owned();
+                    let first = target(0, 0);
+                    (1..40).any(|id| target(0, id) != first) && (1..10).all(|path| target(path, 0) == first)
+                })
+            }
             "targets" => only(Config::http().target(&self.c), "c"),
             "targets.address" => only(Config::http().target_with(&self.c, "weight = 1"), "c"),
             "targets.name" => self

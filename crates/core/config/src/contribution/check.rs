@@ -52,7 +52,12 @@ pub(super) fn route(
     let unnamed = uses.iter().filter(|using| PoolName::new(&using.name).is_err());
     unnamed.for_each(|using| missing_pool(cx, using));
     Rejection::take(cx, origin, &object.keys)?;
-    let route = route.ok_or_else(|| Rejection::new(origin.clone(), "name", "it is not valid"))?;
+    let mut route =
+        route.ok_or_else(|| Rejection::new(origin.clone(), "name", "it is not valid"))?;
+    if let Some((host, handshake)) = &object.handshake {
+        route.policies.handshake = Some(Arc::new(handshake.check(host, origin)?));
+    }
+
     let route = Arc::new(Route { origin: Some(origin.clone()), ..route });
     Ok(CheckedRoute { route, uses: uses.into() })
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use evenkeel_types::Reason;
 
 use super::files::MemoryFiles;
+use super::handshake::ContributedHandshake;
 use super::listener::ContributedListener;
 use super::literal::{self, escape_template};
 use super::precedence::GuardPrecedence;
@@ -78,6 +79,8 @@ pub struct ContributedRoute {
     pub(super) invalid: Option<(&'static str, String)>,
     pub(super) files: MemoryFiles,
     pub(super) rejects: Option<Reason>,
+    /// With its host.
+    pub(super) handshake: Option<(Box<str>, ContributedHandshake)>,
     pub(super) fails_closed: bool,
     pub(super) precedence: Option<Arc<GuardPrecedence>>,
 }
@@ -123,6 +126,7 @@ impl ContributedRoute {
             invalid: None,
             files: MemoryFiles::default(),
             rejects: None,
+            handshake: None,
             fails_closed: false,
             precedence: None,
         }
@@ -248,6 +252,13 @@ impl ContributedRoute {
     pub fn guard_precedence(mut self, precedence: GuardPrecedence) -> Self {
         self.precedence = Some(Arc::new(precedence));
         self
+    }
+
+    /// Changes the TLS handshakes for its host. Only for the sources in this workspace.
+    #[doc(hidden)]
+    pub fn handshake(mut self, host: &str, handshake: ContributedHandshake) -> Self {
+        self.handshake = Some((host.into(), handshake));
+        self.fail_closed()
     }
 
     /// Provides the content of a file that one of its keys names, such as `basic_auth.users`. No

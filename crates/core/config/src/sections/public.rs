@@ -33,6 +33,7 @@ pub use super::listener::udp::{FlowKeyMode, OnDown, ProxyHeaderMode, ReplyPort, 
 pub use super::pool::affinity::{Affinity, AffinityCookie, AffinitySource, SameSite};
 pub use super::pool::breaker::Breaker;
 pub use super::pool::discovery::{Discovery, DiscoverySource};
+pub use super::pool::hash_input::HashInput;
 pub use super::pool::health::checks::{
     Check, HealthTls, HttpCheck, Login, ProbeSpec, ReplicationRole,
 };
@@ -57,6 +58,7 @@ pub use super::process::telemetry::{Collector, MetricsExport, Tracing, percent_d
 pub use super::process::workers::WorkerCount;
 pub use super::route::action::Action;
 pub use super::route::buffer::{Buffering, DEFAULT_BUFFER_BYTES};
+pub use super::route::handshake::{ClientAuth, Handshake, HostHandshake};
 pub use super::route::identity_headers::{HeaderPatterns, IdentityHeaders};
 pub use super::route::php::{FastCgi, Php};
 pub use super::route::policies::{AccessControl, Policies};

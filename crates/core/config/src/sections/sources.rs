@@ -84,6 +84,9 @@ section! {
     /// an Ingress with an untranslated annotation that may restrict access rejects its requests.
     /// Why this default: Most Ingresses were written for ingress-nginx.
     pub annotations: IngressAnnotations = word().or_text("nginx");
+    /// Annotations that are treated as absent, even if they restrict access. A name without a prefix
+    /// is one of ingress-nginx, and a final `*` matches any suffix.
+    pub ignored_annotations: Vec<String> = one_or_list(&ValueKind::Text { what: "the name of an annotation", max: MAX_NAME_BYTES }, MAX_ENTRIES);
     /// Hosts for which all namespaces may have Ingresses; `*` stands for every host. Any other host
     /// belongs to the namespace that names it first.
     pub shared_hosts: Vec<String> = one_or_list(&ValueKind::Text { what: "a host", max: MAX_NAME_BYTES }, MAX_CERTIFICATES);

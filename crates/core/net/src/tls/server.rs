@@ -21,7 +21,7 @@ use rustls::server::{
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{AlertDescription, Error, PeerMisbehaved, ServerConfig, ServerConnection};
 
-use crate::buffer::io_buffer::BufferPool;
+use crate::buffer::io_buffer::{Buffer, BufferPool};
 use crate::stream::byte_stream::Stream;
 use crate::tls::handshake_limiter::{HandshakeLimiter, HandshakePermit};
 use crate::tls::session::TlsSession;
@@ -114,6 +114,17 @@ impl TlsServer {
 /// The ALPN name of the challenge TLS-ALPN-01 (RFC 8737).
 pub const ACME_TLS_PROTOCOL: &str = "acme-tls/1";
 
+/// What happens to a connection after its ClientHello. The default is the listener's handshake.
+#[derive(Debug, Default)]
+pub struct HelloChoice {
+    /// Replaces the listener's settings.
+    pub server: Option<TlsServer>,
+    /// Replaces the choice among its certificates.
+    pub certificate: Option<CertificateChoice>,
+    /// Leave the handshake to a target.
+    pub is_passthrough: bool,
+}
+
 /// Replaces the choice among a listener's own certificates, for one handshake.
 #[derive(Debug)]
 pub enum CertificateChoice {
@@ -169,6 +180,8 @@ impl ResolvesServerCert for ClockedResolver {
 pub enum TlsAcceptError {
     /// The client speaks plain HTTP. The stream is returned without the bytes already read.
     PlainHttp(Stream),
+    /// The caller has chosen to pass the connection through. The buffer has the bytes already read.
+    Passthrough(Stream, Buffer),
     /// The handshake failed.
     Failed {
         /// The reason to report.
@@ -202,7 +215,7 @@ pub async fn accept_tls(
     server: &TlsServer,
     buffers: &BufferPool,
     handshakes: &HandshakeLimiter,
-    on_client_hello: impl AsyncFnOnce(&[u8], &Stream) -> Option<CertificateChoice>,
+    on_client_hello: impl AsyncFnOnce(&[u8], &Stream) -> HelloChoice,
     on_cpu_time: impl Fn(Duration),
 ) -> Result<Stream, TlsAcceptError> {
     let permit = handshakes.acquire(server.max_handshakes).ok_or(Reason::HandshakeFlood)?;
@@ -227,10 +240,15 @@ pub async fn accept_tls(
             return Err(Reason::ClientClosed.into());
         }
     }
-    let choice = {
+    let HelloChoice { server: own_server, certificate: choice, is_passthrough } = {
         let mut choosing = pin!(on_client_hello(first.filled(), &stream));
         permit.wait(|cx| choosing.as_mut().poll(cx)).await.ok_or(Reason::HandshakeFlood)?
     };
+    if is_passthrough {
+        return Err(TlsAcceptError::Passthrough(stream, first));
+    }
+
+    let server = own_server.as_ref().unwrap_or(server);
     let has_port = match hide_sni_port(first.filled_mut()) {
         SniPort::AlreadyHidden => return Err(Reason::TlsFailed.into()),
         port => port == SniPort::Hidden,

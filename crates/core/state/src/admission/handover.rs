@@ -50,6 +50,7 @@ impl TlsInfo {
             protocol: record.get("tls.alpn"),
             ja4: record.get("tls.ja4"),
             identity: None,
+            route_client: None,
         };
         (tls_info != Self::default()).then_some(tls_info)
     }

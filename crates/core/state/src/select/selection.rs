@@ -44,10 +44,18 @@ pub enum AffinityKey {
     /// Like `Target`, but by a cookie signed with an older secret. The client needs a new cookie
     /// before that secret is removed.
     Outdated(TargetId),
-    /// The client's key in the affinity table, a synthetic address.
+    /// The client's key in the affinity table or for `hash_by`, a synthetic address.
     Client(IpAddr),
     /// The request has no affinity information.
     Unknown,
+}
+
+impl AffinityKey {
+    /// Maps a value to a unique local address (RFC 4193).
+    pub fn of_value(value: &[u8]) -> Self {
+        let number = (0xfd_u128 << 120) | u128::from(hash_bytes(value));
+        Self::Client(IpAddr::V6(number.into()))
+    }
 }
 
 /// The most targets that one request may try; the limit of `retry.attempts` is lower.
@@ -197,11 +205,7 @@ impl Pool {
                 })
             }
             AffinitySource::Header(name) => {
-                // Map the value to a unique local address (RFC 4193), which serves as the table
-                // key.
-                let number = |value| (0xfd_u128 << 120) | u128::from(hash_bytes(value));
-                let client = fields.find(name).map(|value| IpAddr::V6(number(value).into()));
-                Some(client.map_or(AffinityKey::Unknown, AffinityKey::Client))
+                Some(fields.find(name).map_or(AffinityKey::Unknown, AffinityKey::of_value))
             }
         }
     }
@@ -437,6 +441,9 @@ impl Pool {
         tried: &TriedTargets,
     ) -> PickContext {
         let hash = match (self.config.algorithm.key(), context.client) {
+            (HashKey::ClientIp, _) if !self.config.hash_by.is_empty() => {
+                context.affinity_addr.map_or(0, hash_ip)
+            }
             (HashKey::ClientIp, ClientAddr::Ip(addr)) => hash_ip(addr.ip()),
             (HashKey::ClientIpPort, ClientAddr::Ip(addr)) => hash_ip_port(addr),
             (_, ClientAddr::Ip(addr)) if self.config.custom_algorithm.is_some() => {

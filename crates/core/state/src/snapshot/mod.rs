@@ -1,5 +1,6 @@
 //! The immutable snapshot that the proxies read: listeners, and their routes to pools.
 
+pub(crate) mod handshakes;
 pub(crate) mod route_filters;
 pub(crate) mod route_plan;
 pub(crate) mod used_pools;

@@ -130,6 +130,8 @@ pub struct ListenerView {
     pub table: Arc<RouteTable>,
     /// The headers that only guards may set.
     pub identity_headers: Arc<evenkeel_config::IdentityHeaders>,
+    /// The routes that change the handshakes for their hosts.
+    pub handshakes: Arc<super::handshakes::HandshakeRoutes>,
     /// The pools behind the names of a DNS listener.
     pub zones: Option<DnsPools>,
     /// Counts the offences of each client for `ban`.
@@ -153,6 +155,12 @@ pub struct ListenerView {
 }
 
 impl ListenerView {
+    /// How the handshake for a server name differs, with the index of the route that says so.
+    pub fn handshake(&self, server_name: &str) -> Option<(usize, &evenkeel_config::Handshake)> {
+        let index = self.handshakes.find(server_name)?;
+        Some((index, &self.config.routes().get(index)?.policies.handshake.as_ref()?.handshake))
+    }
+
     /// The listener's own pool.
     pub fn default_pool(&self) -> Option<&Arc<Pool>> {
         match &self.default.as_ref()?.action {

@@ -186,6 +186,7 @@ fn build_listener(
         mark: format!("_ek{:016x}", identity ^ hash_bytes(config.name.as_str().as_bytes())),
         live: Arc::clone(live),
         table: compiled.table,
+        handshakes: compiled.handshakes,
         identity_headers: compiled.identity_headers,
         zones: None,
         offences: compiled.offences,
@@ -251,7 +252,8 @@ fn build_pool(
         live: Arc::clone(&state.live),
         clients: state.clients.clone(),
         cookies: state.cookies.clone(),
-        reads_requests: !matches!(by, None | Some(AffinitySource::ClientIp)),
+        reads_requests: !matches!(by, None | Some(AffinitySource::ClientIp))
+            || !state.config.hash_by.is_empty(),
         header_hash_table,
         canary,
         version,

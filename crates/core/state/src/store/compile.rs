@@ -13,6 +13,7 @@ use super::reuse::{UnchangedRoutes, route_table};
 use super::{CompiledListener, RoutingState};
 use crate::access::limits::RateLimiter;
 use crate::select::dns_selection::DnsListenerState;
+use crate::snapshot::handshakes::HandshakeRoutes;
 use crate::snapshot::route_filters::{FilterInput, FilterScope, RouteFilters};
 use crate::stats::route_stats::RouteStats;
 
@@ -87,6 +88,7 @@ impl RoutingState {
                 let limit = RateLimit { key: ClientKey::Address, shared: ban.shared, quota };
                 RateLimiter::new(&limit, old.and_then(|old| old.offences.as_ref()), now)
             }),
+            handshakes: Arc::new(HandshakeRoutes::new(config)),
             table: route_table(config, old),
             identity_headers: Arc::new(identity_headers),
             filters,

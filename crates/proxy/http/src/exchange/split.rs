@@ -56,7 +56,9 @@ impl Exchange<'_> {
             return None;
         }
         request.pool_index = index;
-        request.affinity_key = pool.affinity_key(&fields);
+        if pool.config.hash_by.is_empty() || pool.config.hash_by != failed.config.hash_by {
+            request.affinity_key = pool.affinity_key(&fields);
+        }
         let mut selector = TargetSelector::new(self.admitted.worker.hold(pool), client);
         if let Some(affinity_key) = request.affinity_key {
             selector.set_affinity_key(affinity_key);

@@ -226,7 +226,7 @@ impl ParseContext<'_> {
             route_match,
             pool_index,
             split_draw,
-            affinity_key: affinity_key_of(route_match.pool(self.view, pool_index), &request),
+            affinity_key: affinity_key_of(route_match.pool(self.view, pool_index), &ctx),
             filter_state,
             response_text,
             outgoing,
@@ -246,8 +246,9 @@ impl ParseContext<'_> {
     }
 }
 
-fn affinity_key_of(pool: Option<&Pool>, request: &RequestHead<'_>) -> Option<AffinityKey> {
-    pool.filter(|pool| pool.reads_requests)?.affinity_key(&request.fields)
+fn affinity_key_of(pool: Option<&Pool>, ctx: &RequestContext<'_>) -> Option<AffinityKey> {
+    let pool = pool.filter(|pool| pool.reads_requests)?;
+    pool.affinity_key(&ctx.request.fields).or_else(|| routing::hash_key(&pool.config.hash_by, ctx))
 }
 
 /// How an authentication scheme depends on the connection.

@@ -214,7 +214,7 @@ impl WorkerContext {
         // A reload during the handshake may have changed what clients must present.
         let is_outdated =
             admitted.view.config.tls.as_ref().is_none_or(|now| now.clients != tls.clients);
-        match complete_handshake(&tls, &admitted, Some(negotiated), None)
+        match complete_handshake(&tls, None, &admitted, Some(negotiated), None)
             .and_then(|info| if is_outdated { Err(Reason::Draining) } else { Ok(info) })
         {
             Ok(tls_info) => admitted.tls_info = tls_info,

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::values::{boolean, is_usable, seconds, split_list};
+use evenkeel_config::IngressAnnotations;
+
+use super::values::{boolean, bytes, is_usable, seconds, split_list};
 use crate::objects::Object;
 use crate::output::Output;
 use crate::pools::ANNOTATION_PREFIX;
@@ -11,13 +13,17 @@ use crate::spec::ingress::Ingress;
 const NGINX_PREFIX: &str = "nginx.ingress.kubernetes.io/";
 
 const TRANSLATED: &str = "affinity allowlist-source-range app-root auth-realm auth-response-headers auth-secret \
-    auth-signin auth-signin-redirect-param auth-type auth-url backend-protocol canary canary-by-cookie canary-by-header canary-by-header-pattern \
-    canary-by-header-value canary-weight canary-weight-total cors-allow-credentials cors-allow-headers cors-allow-methods \
-    cors-allow-origin cors-expose-headers cors-max-age denylist-source-range enable-cors force-ssl-redirect \
-    limit-burst-multiplier limit-rpm limit-rps permanent-redirect permanent-redirect-code proxy-body-size \
-    proxy-connect-timeout proxy-read-timeout proxy-send-timeout rewrite-target session-cookie-domain session-cookie-expires \
-    session-cookie-max-age session-cookie-name session-cookie-path session-cookie-samesite ssl-redirect temporal-redirect \
-    temporal-redirect-code upstream-vhost use-regex whitelist-source-range x-forwarded-prefix";
+    auth-secret-type auth-signin auth-signin-redirect-param auth-tls-error-page auth-tls-match-cn \
+    auth-tls-pass-certificate-to-upstream auth-tls-secret auth-tls-verify-client auth-tls-verify-depth auth-type \
+    auth-url backend-protocol canary canary-by-cookie canary-by-header canary-by-header-pattern \
+    canary-by-header-value canary-weight canary-weight-total cors-allow-credentials \
+    cors-allow-headers cors-allow-methods cors-allow-origin cors-expose-headers cors-max-age denylist-source-range \
+    enable-cors force-ssl-redirect limit-burst-multiplier limit-rpm limit-rps load-balance permanent-redirect \
+    permanent-redirect-code proxy-body-size proxy-buffer-size proxy-connect-timeout proxy-read-timeout \
+    proxy-send-timeout rewrite-target satisfy session-cookie-domain session-cookie-expires \
+    session-cookie-max-age session-cookie-name session-cookie-path session-cookie-samesite ssl-passthrough \
+    ssl-redirect temporal-redirect temporal-redirect-code upstream-hash-by upstream-vhost use-regex \
+    whitelist-source-range x-forwarded-prefix";
 
 /// Values that ask for what happens anyway.
 const DEFAULTS: &[(&str, &str)] = &[
@@ -26,12 +32,25 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("affinity-mode", "persistent"),
     ("auth-method", "GET"),
     ("auth-secret-type", "auth-file"),
-    ("auth-tls-verify-client", "off"),
     ("enable-modsecurity", "false"),
+    ("load-balance", "round_robin"),
+    ("preserve-trailing-slash", "true"),
+    ("proxy-buffering", "off"),
+    ("proxy-http-version", "1.1"),
+    ("proxy-request-buffering", "off"),
     ("proxy-ssl-verify", "off"),
+    ("satisfy", "all"),
+    ("service-upstream", "false"),
     ("session-cookie-change-on-failure", "true"),
     ("ssl-passthrough", "false"),
 ];
+
+/// Names that only size the buffers of nginx, or that ingress-nginx does not read either.
+const WITHOUT_EFFECT: &str = "add-base-url client-body-buffer-size client-max-body-size enable-websocket enable-websockets \
+    grpc-backend proxy-buffers-number proxy-busy-buffers-size proxy-max-temp-file-size secure-backends session-cookie-hash \
+    listen-ports listen-ports-ssl use-forwarded-headers websocket-services";
+/// The response heads that pools accept by default.
+const DEFAULT_HEAD_BYTES: i64 = 32 << 10;
 
 /// The beginnings of names that are known to restrict no access. Any other name may, even if it is
 /// misspelt.
@@ -53,6 +72,8 @@ const OTHER_GUARDS: &str = "allow-list allowlist auth blacklist cidrs deny jwt m
 const GUARDS: &str = "allowlist-source-range auth-response-headers auth-secret auth-snippet auth-tls-secret auth-type auth-url canary \
     configuration-snippet denylist-source-range enable-modsecurity force-ssl-redirect limit-burst-multiplier limit-rpm limit-rps \
     server-snippet ssl-passthrough whitelist-source-range";
+/// The guards that cover all Ingresses of a host.
+const HOST_GUARDS: &str = "auth-tls-match-cn auth-tls-secret server-snippet";
 const REGEX_SWITCHES: &str = "rewrite-target use-regex";
 const REGEX_OPERATORS: [char; 9] = ['(', '[', '{', '|', '*', '+', '?', '$', '\\'];
 const MAX_TYPOS: usize = 2;
@@ -64,6 +85,8 @@ pub(super) struct Annotations<'o> {
     /// Whether the defaults of ingress-nginx apply.
     pub(super) is_nginx: bool,
     pub(super) untranslated_guard: Option<&'o str>,
+    /// The same for the other Ingresses of its hosts.
+    pub(super) untranslated_host_guard: Option<&'o str>,
     /// Whether a `use-regex` or `rewrite-target` is misspelt, invalid or not translated.
     pub(super) may_mean_regex: bool,
     values: BTreeMap<&'o str, &'o str>,
@@ -72,13 +95,15 @@ pub(super) struct Annotations<'o> {
 impl<'o> Annotations<'o> {
     pub(super) fn read(
         ingress: &'o Object<Ingress>,
-        is_nginx: bool,
+        settings: &evenkeel_config::Ingress,
         output: &mut Output<'_>,
     ) -> Self {
+        let is_nginx = settings.annotations == IngressAnnotations::Nginx;
         let mut read = Self {
             ingress,
             is_nginx,
             untranslated_guard: None,
+            untranslated_host_guard: None,
             may_mean_regex: false,
             values: BTreeMap::new(),
         };
@@ -89,13 +114,28 @@ impl<'o> Annotations<'o> {
             let is_implied = name == "session-cookie-secure"
                 && !ingress.spec.tls.is_empty()
                 && boolean(value) == Some(true);
-            if is_implied || is_default(name, value) {
+            if is_implied
+                || is_default(name, value)
+                || is_ignored(key, &settings.ignored_annotations)
+            {
+                continue;
+            }
+
+            let is_unneeded = if is_nginx {
+                is_repeated(key, ingress)
+            } else {
+                name == "auth-tls-verify-client" && value.eq_ignore_ascii_case("off")
+            };
+            if is_unneeded {
                 continue;
             }
 
             let is_translated = is_nginx && TRANSLATED.split(' ').any(|known| known == name);
             if is_translated && !is_usable(name, value) {
-                read.report(output, format!("{key} cannot be {value:?}, so its default applies"));
+                read.report(
+                    output,
+                    format!("{key}: {value:?} is not supported, so its default applies"),
+                );
                 continue;
             }
             if is_translated && is_valid(name, value) {
@@ -113,6 +153,9 @@ impl<'o> Annotations<'o> {
             read.may_mean_regex |= may_mean_regex;
 
             let is_guard = if is_translated { !may_mean_regex } else { may_be_guard(key) };
+            if is_guard && resembles(key, HOST_GUARDS) {
+                read.untranslated_host_guard = Some(key);
+            }
             if is_guard && read.untranslated_guard.is_none() {
                 read.untranslated_guard = Some(key);
             } else if is_guard || may_mean_regex || is_for_controller(key) {
@@ -158,8 +201,26 @@ impl<'o> Annotations<'o> {
     }
 }
 
+fn is_ignored(key: &str, ignored: &[String]) -> bool {
+    ignored.iter().any(|entry| {
+        let name = if entry.contains('/') { Some(key) } else { key.strip_prefix(NGINX_PREFIX) };
+        name.is_some_and(|name| {
+            entry.strip_suffix('*').map_or(name == entry, |start| name.starts_with(start))
+        })
+    })
+}
+
+/// Charts often repeat an annotation with the prefix of other controllers.
+fn is_repeated(key: &str, ingress: &Object<Ingress>) -> bool {
+    key.starts_with("ingress.kubernetes.io/")
+        && ingress.annotations.get(&format!("nginx.{key}")) == ingress.annotations.get(key)
+}
+
 fn is_default(name: &str, value: &str) -> bool {
     value.is_empty() && name.ends_with("snippet")
+        || WITHOUT_EFFECT.split(' ').any(|known| known == name)
+        || name == "proxy-buffer-size"
+            && bytes(value).is_some_and(|size| size <= DEFAULT_HEAD_BYTES)
         || DEFAULTS.iter().any(|(key, default)| *key == name && default.eq_ignore_ascii_case(value))
 }
 
@@ -167,7 +228,10 @@ fn is_default(name: &str, value: &str) -> bool {
 fn is_valid(name: &str, value: &str) -> bool {
     match name {
         _ if value.is_empty() => true,
-        "canary" | "force-ssl-redirect" | "use-regex" => boolean(value).is_some(),
+        "auth-secret-type" => value == "auth-map",
+        "canary" | "force-ssl-redirect" | "ssl-passthrough" | "use-regex" => {
+            boolean(value).is_some()
+        }
         "limit-burst-multiplier" | "limit-rpm" | "limit-rps" => value.parse::<u32>().is_ok(),
         _ => true,
     }

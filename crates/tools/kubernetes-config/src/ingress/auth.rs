@@ -19,9 +19,34 @@ const RANGES: [(&str, &str); 3] = [
 ];
 
 pub(super) fn is_guarded(annotations: &Annotations<'_>) -> bool {
-    let mut names =
-        RANGES.iter().map(|(name, _)| *name).chain(["auth-type", "auth-secret", "auth-url"]);
-    annotations.untranslated_guard.is_some() || names.any(|name| annotations.get(name).is_some())
+    RANGES.iter().any(|(name, _)| annotations.has_any(name)) || has_request_guard(annotations)
+}
+
+/// Whether it has a guard that cannot decide by the client's address alone.
+pub(super) fn has_request_guard(annotations: &Annotations<'_>) -> bool {
+    annotations.untranslated_guard.is_some()
+        || annotations.has_any("auth-secret auth-tls-secret auth-type auth-url")
+}
+
+/// The clients that need no credentials because of `satisfy: any`.
+pub(super) fn exempt_ranges(
+    annotations: &Annotations<'_>,
+    output: &mut Output<'_>,
+) -> Option<Vec<String>> {
+    if !annotations.has_any("satisfy") || !annotations.has_any("auth-type auth-url") {
+        return None;
+    }
+
+    let has_both = annotations.has_any("auth-type") && annotations.has_any("auth-url");
+    if has_both || annotations.has_any("denylist-source-range") {
+        let message =
+            "satisfy: only an allowed source range replaces credentials; all other guards apply";
+        annotations.report(output, message.to_owned());
+    }
+
+    let ranges =
+        annotations.list("allowlist-source-range").or(annotations.list("whitelist-source-range"))?;
+    Some(ranges.into_iter().map(network).collect())
 }
 
 pub(super) fn ranges(
@@ -55,10 +80,10 @@ pub(super) fn basic(
             .invalid("auth-secret", "it must name a Secret in the namespace of the Ingress");
     };
 
-    let Some(file) = objects.secrets.get(&name).and_then(|secret| secret.spec.users.as_deref())
-    else {
+    let Some(file) = user_file(annotations, objects) else {
+        let content = if is_map(annotations) { "password hashes" } else { "the key \"auth\"" };
         // Unlike an invalid route, this one is still checked, so no other problem stays hidden.
-        let message = format!("auth-secret: there is no Secret {name} with the key \"auth\"");
+        let message = format!("auth-secret: there is no Secret {name} with {content}");
         output.notice(&annotations.ingress.id, "Rejected", message);
         return route.reject(RejectWith::RouteInvalid);
     };
@@ -71,8 +96,33 @@ pub(super) fn basic(
     route.set("basic_auth.users", "users").file("users", usable_users(annotations, file, output))
 }
 
+/// The content of `auth-secret`, in the format of htpasswd.
+pub(super) fn user_file<'o>(
+    annotations: &Annotations<'_>,
+    objects: &'o Objects,
+) -> Option<&'o [u8]> {
+    let secret = &objects.secrets.get(&secret_name(annotations, "auth-secret")?)?.spec;
+    if is_map(annotations) { secret.user_map.as_deref() } else { secret.users.as_deref() }
+}
+
+fn is_map(annotations: &Annotations<'_>) -> bool {
+    annotations.get("auth-secret-type") == Some("auth-map")
+}
+
+/// Where nothing is verified, a client still must not send what authentication would have replaced.
+pub(super) fn without_credentials(
+    annotations: &Annotations<'_>,
+    route: ContributedRoute,
+) -> ContributedRoute {
+    let mut names = annotations.list("auth-response-headers").unwrap_or_default();
+    names.extend(annotations.has_any("auth-type").then_some("authorization"));
+    names
+        .into_iter()
+        .fold(route, |route, name| route.set_request_header(&name.to_ascii_lowercase(), ""))
+}
+
 /// `None` if the annotation is empty, or names another namespace.
-fn secret_name(annotations: &Annotations<'_>, annotation: &str) -> Option<ObjectName> {
+pub(super) fn secret_name(annotations: &Annotations<'_>, annotation: &str) -> Option<ObjectName> {
     let own = annotations.ingress.namespace();
     let written = annotations.get(annotation)?;
     let (namespace, name) = written.split_once('/').unwrap_or((own, written));

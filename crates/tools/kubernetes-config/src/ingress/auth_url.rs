@@ -132,7 +132,7 @@ impl AuthUrl {
 }
 
 fn login(annotations: &Annotations<'_>, signin: &str) -> Option<String> {
-    let login = variables::template(signin)?;
+    let login = variables::template(signin, annotations.ingress)?;
     let name = annotations.get("auth-signin-redirect-param").filter(|name| !name.is_empty());
     let parameter = format!("{}=", name.unwrap_or("rd"));
     if signin.split(['?', '&']).any(|part| part.starts_with(&parameter)) {

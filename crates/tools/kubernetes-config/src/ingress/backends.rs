@@ -8,6 +8,7 @@ use evenkeel_config::contribution::{ContributedPool, ContributedRoute, object_na
 use super::annotations::Annotations;
 use super::auth_url::AuthUrl;
 use super::{Translator, auth, paths, pools};
+use crate::endpoints;
 use crate::pools::with_cookie_secret;
 use crate::spec::ingress::Backend;
 
@@ -44,8 +45,10 @@ impl<'o> Translator<'_, 'o> {
         // Any namespace can claim an outside host, and must not decide for others that way.
         let is_trusted = owner.ingress.namespace() == annotations.ingress.namespace();
         let only_forwards = !auth::is_guarded(owner)
+            && !self.server(&url.host).is_guarded()
             && !owner.has_any(
-                "app-root permanent-redirect rewrite-target temporal-redirect upstream-vhost",
+                "app-root configuration-snippet permanent-redirect rewrite-target ssl-passthrough \
+                 temporal-redirect upstream-vhost",
             );
         (is_trusted && only_forwards).then(|| self.pool(owner, &path.backend))
     }
@@ -72,22 +75,7 @@ impl<'o> Translator<'_, 'o> {
         };
 
         let id = &annotations.ingress.id;
-        let found = backend
-            .service
-            .as_ref()
-            .ok_or_else(|| "a backend must be a Service".to_owned())
-            .and_then(|service| {
-                let port = service
-                    .port
-                    .number
-                    .map_or_else(|| service.port.name.clone(), |number| number.to_string());
-                self.output.services.find(
-                    &ObjectName::new(&id.name.namespace, &service.name),
-                    &port,
-                    &["TCP"],
-                )
-            });
-        match found {
+        match self.find(annotations, backend) {
             Ok(backend) => {
                 let owner = cookie.map_or(annotations, |cookie| cookie.owner);
                 let variant = if annotations.has_any(pools::POOL_ANNOTATIONS) {
@@ -109,5 +97,31 @@ impl<'o> Translator<'_, 'o> {
                 name
             }
         }
+    }
+
+    /// A pool that leaves TLS to the client, whatever `backend-protocol` says.
+    pub(super) fn passthrough_pool(
+        &mut self,
+        annotations: &Annotations<'o>,
+        backend: &'o Backend,
+    ) -> String {
+        match self.find(annotations, backend) {
+            Ok(found) => self.output.service_pool(found, "passthrough", |pool| pool),
+            Err(_) => self.pool(annotations, backend),
+        }
+    }
+
+    fn find(
+        &self,
+        annotations: &Annotations<'o>,
+        backend: &Backend,
+    ) -> Result<endpoints::Backend<'o>, String> {
+        let service = backend.service.as_ref().ok_or("a backend must be a Service")?;
+        let name = ObjectName::new(annotations.ingress.namespace(), &service.name);
+        let port = service
+            .port
+            .number
+            .map_or_else(|| service.port.name.clone(), |number| number.to_string());
+        self.output.services.find(&name, &port, &["TCP"])
     }
 }

@@ -10,7 +10,7 @@ use crate::fail_closed::{beginning_with, is_supported, plain_start, regex_start}
 use crate::output::{Path, When};
 use crate::spec::ingress;
 
-/// Each path leaves this many ranks to its canary routes.
+/// Each path leaves this many ranks to its routes for canaries and for `satisfy`.
 const RANKS_PER_PATH: u16 = 8;
 const MAX_RANKED_BYTES: u16 = 4_096;
 const TOP_RANK: u16 = (MAX_RANKED_BYTES + 1) * RANKS_PER_PATH;

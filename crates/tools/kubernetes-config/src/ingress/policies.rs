@@ -1,10 +1,11 @@
 //! Translates the annotations for limits, timeouts, CORS and redirects.
 
-use evenkeel_config::contribution::{ContributedRoute, escape_template};
+use evenkeel_config::contribution::ContributedRoute;
 
 use super::annotations::Annotations;
 use super::pools::protocol;
 use super::values::{bytes, is_made_of, split_list};
+use super::variables::template;
 use crate::output::Output;
 
 const DAY_SECONDS: u32 = 24 * 60 * 60;
@@ -43,18 +44,18 @@ pub(super) fn route(
             route = route.set(key, timeout);
         }
     }
-    match annotations.get("upstream-vhost") {
-        None | Some("$host" | "$http_host") => {}
-        Some(host) if host.contains('$') => {
-            route = route.invalid("upstream-vhost", "it has a variable that is not translated");
-        }
-        Some(host) => route = route.set("rewrite.host", escape_template(host)),
-    }
-    if let Some(prefix) = annotations.get("x-forwarded-prefix") {
-        route = if prefix.contains('$') {
-            route.invalid("x-forwarded-prefix", "it has a variable that is not translated")
-        } else {
-            route.set_request_header("x-forwarded-prefix", prefix)
+    for (name, key) in [
+        ("upstream-vhost", "rewrite.host"),
+        ("x-forwarded-prefix", "headers.request.set.x-forwarded-prefix"),
+    ] {
+        let Some(text) =
+            annotations.get(name).filter(|text| !["$host", "$http_host"].contains(text))
+        else {
+            continue;
+        };
+        route = match template(text, annotations.ingress) {
+            Some(value) => route.set(key, value),
+            None => route.invalid(name, "it has a variable that is not translated"),
         };
     }
     let limit = |name, unit| {
@@ -126,7 +127,7 @@ pub(super) fn redirect(annotations: &Annotations<'_>) -> Option<(u16, Option<Str
                 annotations.get(&format!("{name}-code")).and_then(|code| code.parse().ok());
             Some((
                 status.unwrap_or(default),
-                super::variables::template(annotations.get(name).filter(|to| !to.is_empty())?),
+                template(annotations.get(name).filter(|to| !to.is_empty())?, annotations.ingress),
             ))
         },
     )

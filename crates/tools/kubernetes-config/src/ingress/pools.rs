@@ -3,9 +3,13 @@
 use evenkeel_config::contribution::ContributedPool;
 
 use super::annotations::Annotations;
+use super::values::bytes;
+use super::variables::hash_inputs;
+
+const MAX_HEAD_BYTES: i64 = 1 << 20;
 
 /// An Ingress with one of these has pools of its own.
-pub(super) const POOL_ANNOTATIONS: &str = "affinity backend-protocol proxy-connect-timeout";
+pub(super) const POOL_ANNOTATIONS: &str = "affinity backend-protocol load-balance proxy-buffer-size proxy-connect-timeout upstream-hash-by";
 
 #[derive(Default)]
 pub(super) struct Protocol {
@@ -29,7 +33,19 @@ pub(super) fn configure(
     if let Some(timeout) = annotations.timeout("proxy-connect-timeout") {
         pool = pool.set("connect_timeout", timeout);
     }
-    pool
+    if let Some(size) = annotations.get("proxy-buffer-size").and_then(bytes) {
+        pool = pool.set("max_head_bytes", size.min(MAX_HEAD_BYTES));
+    }
+
+    // As in ingress-nginx, a cookie takes precedence over the hash, and that over the algorithm.
+    let hashed = annotations.get("upstream-hash-by").filter(|_| !annotations.has_any("affinity"));
+    match hashed.and_then(hash_inputs) {
+        Some(inputs) => {
+            pool.set("algorithm", "rendezvous").set("hash_by", inputs).set("affinity", false)
+        }
+        None if annotations.has_any("load-balance") => pool.set("algorithm", "peak-ewma"),
+        None => pool,
+    }
 }
 
 /// `None` if it is not supported.

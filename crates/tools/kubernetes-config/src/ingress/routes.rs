@@ -3,16 +3,19 @@
 use std::collections::BTreeMap;
 
 use evenkeel_config::Listener;
-use evenkeel_config::contribution::ContributedRoute;
+use evenkeel_config::contribution::{ContributedHandshake, ContributedRoute};
 
 use super::annotations::Annotations;
 use super::paths::Syntax;
 use super::{Translator, auth, canary, defaults, paths, policies};
 use crate::output::{self, Host, Text, When, blank_route};
-use crate::spec::ingress::Path;
+use crate::spec::ingress::{Backend, Path, Rule};
 
 /// A CA must reach it without TLS or credentials.
 const ACME_PATH: &str = "/.well-known/acme-challenge";
+
+/// The routes for clients that need no credentials come before all others of their path.
+const EXEMPT_RANK: u16 = 4;
 
 /// What routes are built for.
 #[derive(Clone, Copy)]
@@ -21,6 +24,27 @@ struct Scope<'s, 'o> {
     listener: &'o Listener,
     host: &'o str,
     is_for_acme: bool,
+    clients: Clients<'s>,
+}
+
+/// `satisfy: any` divides the clients.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Clients<'s> {
+    All,
+    /// Those in these networks, which need no credentials.
+    Exempt(&'s [String]),
+    /// The rest, which need only credentials.
+    Others,
+}
+
+impl<'s, 'o> Scope<'s, 'o> {
+    fn new(annotations: &'s Annotations<'o>, listener: &'o Listener, host: &'o str) -> Self {
+        Self { annotations, listener, host, is_for_acme: false, clients: Clients::All }
+    }
+
+    fn rank(&self, of_path: u16) -> u16 {
+        if matches!(self.clients, Clients::Exempt(_)) { of_path + EXEMPT_RANK } else { of_path }
+    }
 }
 
 /// The routes for one path of an Ingress.
@@ -33,14 +57,18 @@ struct Entry<'e> {
 
 impl<'o> Translator<'_, 'o> {
     pub(super) fn add_rules(&mut self, annotations: &Annotations<'o>, listener: &'o Listener) {
+        self.report_passthrough(annotations);
+
         let mut index = 0;
         for rule in self.rules(annotations.ingress) {
-            let scope = Scope { annotations, listener, host: &rule.host, is_for_acme: false };
+            let scope = Scope::new(annotations, listener, &rule.host);
             self.add_app_root(scope);
 
             for path in &rule.http.paths {
                 let scope = Scope { is_for_acme: path.path.starts_with(ACME_PATH), ..scope };
-                self.add_path(scope, path, &index.to_string());
+                self.for_each_clients(scope, |this, scope| {
+                    this.add_path(scope, path, &index.to_string())
+                });
                 self.add_slash_redirect(scope, path);
                 index += 1;
             }
@@ -70,13 +98,74 @@ impl<'o> Translator<'_, 'o> {
                 .find_map(|one| Some((one, one.ingress.spec.default_backend.as_ref()?)));
 
             if let Some((annotations, backend)) = with_backend {
-                let scope = Scope { annotations, listener, host, is_for_acme: false };
-                let route = self.base_route(scope).pool(&self.pool(annotations, backend));
-                self.add(scope, Entry { part: "default", routes: vec![(when, route)], rank: 0 });
+                let scope = Scope::new(annotations, listener, host);
+                self.for_each_clients(scope, |this, scope| this.add_default(scope, backend));
             } else if let Some(owner) = owner.filter(|_| when.host != Host::Any) {
                 self.output.close_host(listener.name.as_str(), when.host, &owner.ingress.id);
             }
         }
+    }
+
+    /// Calls `add` for each group of clients, unless it returns that the path is taken.
+    fn for_each_clients(
+        &mut self,
+        scope: Scope<'_, 'o>,
+        add: impl Fn(&mut Self, Scope<'_, 'o>) -> bool,
+    ) {
+        let exempt = auth::exempt_ranges(scope.annotations, self.output);
+        let exempt = exempt.filter(|ranges| !ranges.is_empty() && !scope.is_for_acme);
+
+        let clients = if exempt.is_some() { Clients::Others } else { Clients::All };
+        if add(self, Scope { clients, ..scope })
+            && let Some(ranges) = &exempt
+        {
+            add(self, Scope { clients: Clients::Exempt(ranges), ..scope });
+        }
+    }
+
+    fn add_default(&mut self, scope: Scope<'_, 'o>, backend: &'o Backend) -> bool {
+        let route = self.base_route(scope);
+        let route = route.pool(&self.pool(scope.annotations, backend));
+
+        let routes = vec![(self.when(scope, output::Path::Any), route)];
+        self.add(scope, Entry { part: "default", routes, rank: scope.rank(0) })
+    }
+
+    fn report_passthrough(&mut self, annotations: &Annotations<'o>) {
+        let spec = &annotations.ingress.spec;
+        let is_whole_host = |rule: &Rule| {
+            let mut all = self.paths.get(rule.host.as_str()).into_iter().flatten();
+            !rule.http.paths.is_empty() && all.all(|(_, path)| can_pass_through(&rule.host, path))
+        };
+        if annotations.is_true("ssl-passthrough")
+            && (spec.rules.is_empty() || !spec.rules.iter().all(is_whole_host))
+        {
+            let message = "ssl-passthrough applies only to the path / of an exact host, and then takes all its paths";
+            annotations.report(self.output, message.to_owned());
+        }
+    }
+
+    fn passthrough(
+        &mut self,
+        scope: Scope<'_, 'o>,
+        backend: &'o Backend,
+        route: ContributedRoute,
+    ) -> ContributedRoute {
+        let Scope { annotations, listener, host, .. } = scope;
+        let mut all = self.paths.get(host).into_iter().flatten();
+        let skips_guard = auth::has_request_guard(annotations)
+            || all.any(|(other, _)| {
+                other.ingress.id != annotations.ingress.id && auth::is_guarded(other)
+            })
+            || self.server(host).is_guarded()
+            || listener.jwt().is_some()
+            || listener.tls.as_ref().is_some_and(|tls| tls.clients.is_some());
+        if skips_guard {
+            return route.invalid("ssl-passthrough", "it would skip a guard of the host");
+        }
+
+        let pool = self.passthrough_pool(annotations, backend);
+        route.pool(&pool).handshake(host, ContributedHandshake::Passthrough)
     }
 
     fn add_app_root(&mut self, scope: Scope<'_, 'o>) {
@@ -89,13 +178,18 @@ impl<'o> Translator<'_, 'o> {
         self.add(scope, Entry { part: "app-root", routes, rank });
     }
 
-    fn add_path(&mut self, scope: Scope<'_, 'o>, path: &'o Path, part: &str) {
+    fn add_path(&mut self, scope: Scope<'_, 'o>, path: &'o Path, part: &str) -> bool {
         let Scope { annotations, host, .. } = scope;
         let base = self.base_route(scope);
         let (condition, rank, route) = paths::translate(annotations, path, self.syntax(host), base);
         let when = self.when(scope, condition);
+        let rank = scope.rank(rank);
 
+        let passes_through = annotations.is_true("ssl-passthrough")
+            && scope.listener.tls.is_some()
+            && can_pass_through(host, path);
         let routes = match policies::redirect(annotations) {
+            _ if passes_through => vec![(when, self.passthrough(scope, &path.backend, route))],
             Some((status, Some(to))) => {
                 vec![(when, route.set("redirect.status", status).set("redirect.to", to))]
             }
@@ -113,7 +207,7 @@ impl<'o> Translator<'_, 'o> {
                 }
             }
         };
-        self.add(scope, Entry { part, routes, rank });
+        self.add(scope, Entry { part, routes, rank })
     }
 
     /// As in nginx, `/docs` leads to the path `/docs/`, unless it is a path itself.
@@ -135,24 +229,45 @@ impl<'o> Translator<'_, 'o> {
     }
 
     fn when(&self, scope: Scope<'_, 'o>, path: output::Path) -> When {
-        When { host: Host::of(scope.host, self.hosts), path, ..When::default() }
+        let from = match scope.clients {
+            Clients::Exempt(ranges) => ranges.to_vec(),
+            Clients::All | Clients::Others => Vec::new(),
+        };
+        When { host: Host::of(scope.host, self.hosts), path, from, ..When::default() }
     }
 
-    /// The policies of an Ingress.
+    /// The policies of an Ingress and of its host. Each step overrides the earlier ones.
     fn base_route(&mut self, scope: Scope<'_, 'o>) -> ContributedRoute {
-        let annotations = scope.annotations;
-        let mut route = defaults::route(annotations, scope.listener, blank_route());
+        let Scope { annotations, listener, host, is_for_acme, clients } = scope;
+        let mut route = defaults::route(annotations, listener, blank_route());
         route = policies::route(annotations, route, self.output);
+
         route = auth::ranges(annotations, route);
-        if !scope.is_for_acme {
-            route = auth::basic(annotations, route, self.objects, self.output);
-            route = self.forward_auth(annotations, scope.host, route);
+        if clients == Clients::Others {
+            route = route.set("allow", ["0.0.0.0/0", "::/0"]);
         }
 
-        let Some(name) = annotations.untranslated_guard else { return route };
-        let message =
-            format!("{name} is not translated and may restrict access, so requests are rejected");
-        route.invalid("annotations", &message)
+        let needs_credentials = !is_for_acme && !matches!(clients, Clients::Exempt(_));
+        if needs_credentials {
+            route = auth::basic(annotations, route, self.objects, self.output);
+            route = self.forward_auth(annotations, host, route);
+        } else {
+            route = auth::without_credentials(annotations, route);
+        }
+
+        if let Some(name) = annotations.untranslated_guard {
+            let message = format!(
+                "{name} is not translated and may restrict access, so requests are rejected"
+            );
+            return route.invalid("annotations", &message);
+        }
+        if is_for_acme && listener.tls.is_none() {
+            return route;
+        }
+
+        let server = self.server(host);
+        route = server.check(annotations, route);
+        server.client_auth(host, listener, route, self.objects, self.output)
     }
 
     fn redirects_to_https(&self, scope: Scope<'_, 'o>) -> bool {
@@ -164,7 +279,8 @@ impl<'o> Translator<'_, 'o> {
         scope.listener.tls.is_none() && (is_forced || is_default) && !scope.is_for_acme
     }
 
-    fn add(&mut self, scope: Scope<'_, 'o>, entry: Entry<'_>) {
+    /// Adds the routes, or a redirect to HTTPS. Returns `false` if their path is taken.
+    fn add(&mut self, scope: Scope<'_, 'o>, entry: Entry<'_>) -> bool {
         let Entry { part, mut routes, rank } = entry;
         routes[0].1 = routes[0].1.clone().set("rank", rank);
 
@@ -185,7 +301,11 @@ impl<'o> Translator<'_, 'o> {
                 routes = vec![first];
             }
         }
+        self.insert(scope, Entry { part, routes, rank })
+    }
 
+    fn insert(&mut self, scope: Scope<'_, 'o>, entry: Entry<'_>) -> bool {
+        let Entry { part, routes, rank } = entry;
         let id = &scope.annotations.ingress.id;
         let listener = scope.listener.name.as_str();
         for (when, route) in routes {
@@ -197,7 +317,12 @@ impl<'o> Translator<'_, 'o> {
                     format!("a path of the host {:?} is already served by {owner}", scope.host);
                 self.output.notice(id, "PathTaken", message);
             }
-            return;
+            return false;
         }
+        true
     }
+}
+
+fn can_pass_through(host: &str, path: &Path) -> bool {
+    !host.is_empty() && !host.starts_with('*') && matches!(path.path.as_str(), "" | "/")
 }

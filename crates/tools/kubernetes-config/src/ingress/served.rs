@@ -47,7 +47,7 @@ impl<'o> Ingresses<'o> {
         let served = oldest_first(objects.ingresses.values().filter(is_served));
 
         let is_nginx = settings.annotations == IngressAnnotations::Nginx;
-        let all = served.into_iter().map(|ingress| Annotations::read(ingress, is_nginx, output));
+        let all = served.into_iter().map(|ingress| Annotations::read(ingress, settings, output));
         let (canaries, mains) = all.partition(|one| one.is_true("canary"));
 
         let listeners =

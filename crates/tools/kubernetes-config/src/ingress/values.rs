@@ -2,6 +2,8 @@
 
 use ipnet::IpNet;
 
+use super::variables::hash_inputs;
+
 /// Leaves room for the number that tells two cookies apart.
 const MAX_COOKIE_NAME_BYTES: usize = 58;
 const MAX_SIZE_BYTES: u64 = 1 << 52;
@@ -29,6 +31,11 @@ pub(super) fn is_usable(name: &str, value: &str) -> bool {
         "proxy-connect-timeout" | "proxy-read-timeout" | "proxy-send-timeout" => {
             seconds(value).is_some()
         }
+        "auth-tls-error-page" => value.starts_with("http") && is_made_of(value, "-._~:/?&=%#"),
+        "load-balance" => value == "ewma",
+        "proxy-buffer-size" => bytes(value).is_some(),
+        "satisfy" => value == "any",
+        "upstream-hash-by" => hash_inputs(value).is_some(),
         "session-cookie-domain" => is_made_of(value, "-."),
         "session-cookie-name" => value.len() <= MAX_COOKIE_NAME_BYTES && is_made_of(value, "-._~"),
         "session-cookie-path" => value.starts_with('/') && is_made_of(value, "-._~/%"),

@@ -2,29 +2,82 @@
 
 use evenkeel_config::contribution::escape_template;
 
-/// The variables of nginx that a location may have; longer ones come first.
-const VARIABLES: [(&str, &str); 9] = [
-    ("$scheme://$host$escaped_request_uri", "{encoded_url}"),
-    ("$scheme://$http_host$escaped_request_uri", "{encoded_url}"),
-    ("$escaped_request_uri", "{encoded_uri}"),
-    ("$request_uri", "{path}{query}"),
-    ("$request_method", "{method}"),
-    ("$best_http_host", "{host}"),
-    ("$http_host", "{host}"),
-    ("$host", "{host}"),
-    ("$scheme", "{scheme}"),
-];
+use crate::objects::Object;
+use crate::spec::ingress::Ingress;
 
-/// The template for a URL with variables of nginx; `None` if one is unknown.
-pub(super) fn template(mut url: &str) -> Option<String> {
-    let mut template = String::new();
-    while let Some(at) = url.find('$') {
-        template.push_str(&escape_template(&url[..at]));
-        let (ours, rest) = VARIABLES
-            .iter()
-            .find_map(|(name, ours)| Some((ours, url[at..].strip_prefix(name)?)))?;
-        template.push_str(ours);
-        url = rest;
+/// The template for a text with variables of nginx; `None` if one is unknown.
+pub(super) fn template(text: &str, ingress: &Object<Ingress>) -> Option<String> {
+    let text = text.replace("$uri$is_args$args", "$request_uri");
+    let mut parts = text.split('$');
+    let mut template = escape_template(parts.next()?);
+    for part in parts {
+        let (name, rest) = split_name(part)?;
+        template.push_str(&variable(name, ingress)?);
+        template.push_str(&escape_template(rest));
     }
-    Some(template + &escape_template(url))
+
+    // This keeps the port.
+    Some(template.replace("{scheme}://{host}{encoded_uri}", "{encoded_url}"))
+}
+
+/// The `hash_by` for `upstream-hash-by`; `None` if a variable is unknown.
+pub(super) fn hash_inputs(text: &str) -> Option<Vec<String>> {
+    let mut inputs = Vec::new();
+    let text = text.replace("${request_uri}", "${uri}${args}").replace("$request_uri", "$uri$args");
+    for part in text.split('$').skip(1) {
+        inputs.push(match split_name(part)?.0 {
+            "remote_addr" | "binary_remote_addr" | "proxy_protocol_addr" => "client-ip".to_owned(),
+            "host" | "http_host" | "best_http_host" => "host".to_owned(),
+            "uri" => "path".to_owned(),
+            "args" | "query_string" => "query".to_owned(),
+            other => match other.split_once('_').filter(|(_, name)| !name.is_empty())? {
+                ("arg", name) => format!("query:{name}"),
+                ("cookie", name) => format!("cookie:{name}"),
+                ("http", name) => format!("header:{}", name.replace('_', "-")),
+                _ => return None,
+            },
+        });
+    }
+    (!inputs.is_empty()).then_some(inputs)
+}
+
+fn variable(name: &str, ingress: &Object<Ingress>) -> Option<String> {
+    let ours = match name {
+        "host" | "http_host" | "best_http_host" | "server_name" => "{host}",
+        "scheme" | "pass_access_scheme" => "{scheme}",
+        "request_uri" => "{path}{query}",
+        "escaped_request_uri" => "{encoded_uri}",
+        "uri" => "{path}",
+        "request_method" => "{method}",
+        "remote_addr" => "{client_ip}",
+        "req_id" => "{request_id}",
+        "request_id" => "{new_request_id}",
+        "namespace" => ingress.namespace(),
+        "ingress_name" => &ingress.id.name.name,
+        "service_name" | "service_port" => return of_service(name, &ingress.spec),
+        _ => return Some(format!("{{header:{}}}", name.strip_prefix("http_")?.replace('_', "-"))),
+    };
+    Some(ours.to_owned())
+}
+
+/// `None` if the Ingress has different backends.
+fn of_service(name: &str, ingress: &Ingress) -> Option<String> {
+    let paths = ingress.rules.iter().flat_map(|rule| &rule.http.paths);
+    let mut backends = paths.map(|path| &path.backend).chain(&ingress.default_backend);
+    let first = backends.next()?;
+    let service = first.service.as_ref().filter(|_| backends.all(|other| other == first))?;
+
+    match name {
+        "service_name" => Some(escape_template(&service.name)),
+        _ => service.port.number.map(|number| number.to_string()),
+    }
+}
+
+/// Splits what follows a `$` into the name of the variable, and the rest.
+fn split_name(part: &str) -> Option<(&str, &str)> {
+    if let Some(inner) = part.strip_prefix('{') {
+        return inner.split_once('}');
+    }
+    let end = part.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    Some(part.split_at(end.unwrap_or(part.len())))
 }

@@ -140,6 +140,9 @@ impl Selector {
     }
 }
 
+/// Longer entries of a Secret are no password hashes, and are not decoded.
+const MAX_HASH_BYTES: usize = 512;
+
 /// The entries of a Secret or ConfigMap that other objects can use. No other entry is kept.
 #[derive(PartialEq)]
 pub(crate) struct Credentials {
@@ -151,6 +154,10 @@ pub(crate) struct Credentials {
     pub(crate) authorities: Option<Vec<u8>>,
     /// `auth`, in the format of htpasswd.
     pub(crate) users: Option<Vec<u8>>,
+    /// The entries that are password hashes, in the same format.
+    pub(crate) user_map: Option<Vec<u8>>,
+    /// `ca.crl`.
+    pub(crate) revocation_list: Option<Vec<u8>>,
 }
 
 impl Credentials {
@@ -164,13 +171,41 @@ impl Credentials {
         let hosts = Certificate::read(&chain, &key)
             .map(|one| one.names().to_vec())
             .map_err(|error| error.to_string());
-        Self { chain, key, hosts, authorities: authorities(entry("ca.crt")), users: entry("auth") }
+
+        let names =
+            ["data", "stringData"].into_iter().filter_map(|key| secret[key].as_object()).flatten();
+        let short = names
+            .filter(|(_, value)| value.as_str().is_some_and(|text| text.len() <= MAX_HASH_BYTES));
+        let lines: String = short.filter_map(|(name, _)| user_line(name, &entry(name)?)).collect();
+
+        Self {
+            chain,
+            key,
+            hosts,
+            authorities: authorities(entry("ca.crt")),
+            users: entry("auth"),
+            user_map: (!lines.is_empty()).then(|| lines.into_bytes()),
+            revocation_list: entry("ca.crl"),
+        }
     }
 
     pub(crate) fn of_config_map(map: &Json) -> Self {
         let authorities = authorities(map["data"]["ca.crt"].as_str().map(Into::into));
-        Self { chain: Vec::new(), key: Vec::new(), hosts: Ok(Vec::new()), authorities, users: None }
+        Self {
+            chain: Vec::new(),
+            key: Vec::new(),
+            hosts: Ok(Vec::new()),
+            authorities,
+            users: None,
+            user_map: None,
+            revocation_list: None,
+        }
     }
+}
+
+fn user_line(name: &str, hash: &[u8]) -> Option<String> {
+    let line = format!("{name}:{}\n", str::from_utf8(hash).ok()?.trim());
+    evenkeel_auth::Users::parse(&line).is_ok().then_some(line)
 }
 
 fn authorities(pem: Option<Vec<u8>>) -> Option<Vec<u8>> {

@@ -52,6 +52,11 @@ fn what_ingress_nginx_accepts_is_served() {
         "enable-cors: 'true', cors-allow-methods: 'get, PUT, PUT', cors-allow-origin: 'https://*.A.test:443, capacitor://localhost'",
         "enable-cors: 'true', cors-allow-headers: 'Connection, Host, a_b', cors-expose-headers: 'Content-Length'",
         "limit-rps: '4000000000', limit-burst-multiplier: '0'",
+        "upstream-vhost: '$service_name.$namespace.svc:$service_port'",
+        "upstream-hash-by: '$host${request_uri}-$arg_a$cookie_b$http_x_c', load-balance: ewma",
+        "upstream-hash-by: $binary_remote_addr, affinity: cookie, proxy-buffer-size: 128k",
+        "proxy-buffer-size: 8k, proxy-buffering: 'off', auth-tls-verify-client: 'off'",
+        "listen-ports-ssl: '[1]'",
         "upstream-vhost: 'web.a.svc:8080'",
     ] {
         let (merged, notices) = single(annotations).checked();
@@ -65,6 +70,7 @@ fn an_invalid_value_that_guards_nothing_is_reported_and_the_ingress_served() {
     for annotations in [
         "proxy-body-size: 10MB",
         "proxy-read-timeout: 5m",
+        "upstream-hash-by: $ssl_session_id",
         "session-cookie-name: a b, affinity: cookie",
         "session-cookie-samesite: sometimes, affinity: cookie",
         "permanent-redirect-code: '200', permanent-redirect: 'https://b.test'",
@@ -146,5 +152,37 @@ fn the_cookies_of_two_services_differ_in_path_or_name() {
                 _ => None,
             });
         assert_eq!(Vec::from_iter(cookies), expected, "{paths:?} {more}");
+    }
+}
+
+#[test]
+fn a_guard_that_would_not_apply_rejects_requests() {
+    for (older, newer, path) in [
+        ("ssl-passthrough: 'true'", "whitelist-source-range: 192.0.2.1", "/"),
+        ("ssl-passthrough: 'true', auth-url: 'http://web.a.svc'", "", "/"),
+        ("server-snippets: 'location /new { deny all; }'", "", "/new"),
+        ("auth-tls-secret: b/tls", "", "/new"),
+        ("auth-tls-secret: a/missing", "", "/new"),
+        ("auth-tls-secret: a/tls, auth-tls-match-cn: (", "", "/new"),
+        ("auth-tls-secret: a/tls, auth-tls-verify-client: optional_no_ca", "", "/new"),
+        (
+            "auth-tls-secret: a/tls, auth-tls-verify-client: optional",
+            "auth-tls-secret: a/tls",
+            "/new",
+        ),
+        ("auth-tls-secret: a/tls", "auth-tls-secret: a/other", "/new"),
+        ("", "auth-tls-verify-client: 'on'", "/new"),
+        ("server-snippet: 'add_header a b;'", "server-snippet: 'deny all;'", "/new"),
+    ] {
+        let mut cluster = single(older);
+        cluster.annotated("a/new", "a.test/new", newer);
+
+        let (merged, notices) = cluster.checked();
+        assert_eq!(
+            outcome(&merged, "https", &format!("a.test{path}")),
+            "route-invalid",
+            "{older}; {newer}"
+        );
+        assert_ne!(notices, "");
     }
 }

@@ -10,12 +10,17 @@ use super::requests::{NGINX, outcome, route};
 
 const OFFICE: &str = "whitelist-source-range=192.0.2.0/24";
 /// Annotations, and the path that they guard.
-const GUARDED: [(&str, &str); 10] = [
+const GUARDED: [(&str, &str); 12] = [
     (OFFICE, "/app/admin"),
     ("allowlist-source-range=192.0.2.1,192.0.2.2 denylist-source-range=192.0.2.2", "/app/admin"),
     ("auth-type=basic auth-secret=users auth-realm=Staff", "/app/admin"),
     ("auth-url=http://auth.test/check auth-signin=https://$host/start", "/app/admin"),
     ("configuration-snippet=internal; proxy-body-size=1m", "/app/admin"),
+    ("auth-tls-secret=a/tls auth-tls-verify-client=on", "/app/admin"),
+    (
+        "auth-type=basic auth-secret=users satisfy=all whitelist-source-range=192.0.2.1",
+        "/app/admin",
+    ),
     ("auth-tls-secret=a/tls", "/app/admin"),
     ("limit-rps=25 force-ssl-redirect=true", "/app/admin"),
     ("auth-url=http://auth.test use-regex=true", "/(app|api)/admin"),
@@ -47,10 +52,10 @@ fn cluster(words: &str, path: &str) -> Cluster {
 }
 
 /// Which kinds of guard a request has to pass. One that is not forwarded counts as having all.
-fn guards(merged: &Merged, listener: &str, path: &str) -> [bool; 5] {
+fn guards(merged: &Merged, listener: &str, path: &str) -> [bool; 6] {
     let route = route(merged, listener, &format!("a.test{path}")).unwrap();
     if !matches!(route.action, Action::Pool(_) | Action::Split { .. }) {
-        return [true; 5];
+        return [true; 6];
     }
 
     let control = &route.policies.access_control;
@@ -60,6 +65,7 @@ fn guards(merged: &Merged, listener: &str, path: &str) -> [bool; 5] {
         control.basic_auth.is_some(),
         control.rate_limit.is_some(),
         route.policies.subrequests.forward_auth.is_some(),
+        route.policies.handshake.is_some(),
     ]
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod affinity;
 pub(crate) mod breaker;
 pub(crate) mod discovery;
+pub(crate) mod hash_input;
 pub(crate) mod health;
 pub(crate) mod limits;
 pub(crate) mod loops;

@@ -5,13 +5,14 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_balance::Algorithm;
+use evenkeel_balance::{Algorithm, HashKey};
 use evenkeel_tls::Certificate;
 use evenkeel_types::{PoolName, ProxyVersion, TargetAddr};
 
 use super::affinity::Affinity;
 use super::breaker::Breaker;
 use super::discovery::{Discovery, DiscoverySource};
+use super::hash_input::HashInput;
 use super::health::reader::{self as health_checks, ProbeContext};
 use super::limits::PoolLimits;
 use super::passive::PassiveHealth;
@@ -127,6 +128,11 @@ section! {
         read read_tls(reader, &schemes, protocol).map(Arc::new);
     pub affinity: Option<Affinity> = switch(false),
         read reader.switched(POOL.affinity).and_then(|table| Affinity::read(&table, name.as_ref().map_or("", PoolName::as_str)));
+    /// HTTP: what `ip-hash`, `consistent-hash`, `maglev` or `rendezvous` hashes: `client-ip`, `host`,
+    /// `path`, `query`, `query:NAME`, `header:NAME` or `cookie:NAME`. Without this key, or for a request
+    /// with none of them, the client's address.
+    pub hash_by: Vec<HashInput> = one_or_list(&ValueKind::CustomSyntax { what: "a part of a request such as \"path\"" }, 8),
+        read hash_inputs(reader, algorithm, affinity.is_some());
     pub health: Option<HealthCheck> = switch(false).or_form("a path such as \"/healthz\"").or_several(),
         read health_checks::health(reader, POOL.health, &ProbeContext {
             uses_tls: tls.is_some(),
@@ -399,6 +405,24 @@ fn check_agents(reader: &PoolReader<'_>, health: Option<&HealthCheck>) {
             "remove it",
         );
     }
+}
+
+fn hash_inputs(
+    reader: &Reader<'_, PoolKeys>,
+    algorithm: Option<Algorithm>,
+    has_affinity: bool,
+) -> Vec<HashInput> {
+    let inputs: Vec<_> = reader.get(POOL.hash_by);
+    let is_unused = algorithm.is_some_and(|algorithm| algorithm.key() != HashKey::ClientIp);
+    if !inputs.is_empty() && (is_unused || has_affinity) {
+        let message = "`hash_by` is only for an algorithm that hashes, without `affinity`";
+        reader.conflict(
+            POOL.hash_by,
+            message,
+            "set algorithm = \"rendezvous\", and remove `affinity`",
+        );
+    }
+    inputs
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ pub(crate) mod action;
 pub(crate) mod buffer;
 pub(crate) mod conditions;
 pub(crate) mod guards;
+pub(crate) mod handshake;
 pub(crate) mod identity_headers;
 pub(crate) mod path_bypass;
 pub(crate) mod php;

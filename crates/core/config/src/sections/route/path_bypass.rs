@@ -163,6 +163,7 @@ impl Listener {
             (access_control.basic_auth.as_ref(), access_control.tokens(self.jwt()))
         });
         (wanted != (None, None) && wanted != shown)
+            || adds(other.handshake.as_ref(), taken.handshake.as_ref())
             || (other.internal && !taken.internal)
             || (other.access_control.access != AccessList::default()
                 && other.access_control.access != taken.access_control.access)

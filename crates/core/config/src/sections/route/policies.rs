@@ -9,6 +9,7 @@ use evenkeel_types::{PoolName, Regex, RouteName};
 use super::action::{RedirectKeys, RespondKeys};
 use super::buffer::Buffering;
 use super::conditions::WhenKeys;
+use super::handshake::HostHandshake;
 use super::php::{FastCgi, PHP, Php};
 use super::policy::errors::ErrorPages;
 use super::policy::files::StaticFiles;
@@ -150,6 +151,8 @@ section! {
     jwt: JwtRule = switch(false).or_inherited();
     pub timeouts: RouteTimeouts = one();
 
+    /// Only contributed routes have it.
+    pub handshake: Option<Arc<HostHandshake>> => None;
     /// Access control and limits.
     pub access_control: AccessControl => AccessControl::read(reader, listener_jwt);
     /// Subrequests to other services.

@@ -75,7 +75,7 @@ impl Fixture {
                         &self.server,
                         &buffers,
                         &handshakes,
-                        async |_, _| None,
+                        async |_, _| crate::HelloChoice::default(),
                         drop,
                     )
                     .await,

@@ -79,7 +79,7 @@ impl Fixture {
                         &self.server,
                         &BufferPool::default(),
                         &handshakes,
-                        async |_, _| None,
+                        async |_, _| crate::HelloChoice::default(),
                         drop,
                     )
                     .await,
@@ -216,6 +216,7 @@ fn detects_non_tls_clients() {
     let rejected = |bytes: &'static [u8]| {
         let serve = async |stream: Result<Stream, TlsAcceptError>| match stream.unwrap_err() {
             TlsAcceptError::ChallengeAnswered => "challenge",
+            TlsAcceptError::Passthrough(..) => "passthrough",
             TlsAcceptError::PlainHttp(_) => "http",
             TlsAcceptError::Other(reason) | TlsAcceptError::Failed { reason, .. } => {
                 reason.as_str()

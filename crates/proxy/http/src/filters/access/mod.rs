@@ -6,6 +6,7 @@ pub(super) mod body_limit;
 mod budget;
 pub(super) mod concurrency_limit;
 pub(super) mod credentials;
+pub(super) mod handshake;
 pub(super) mod identity_headers;
 pub(super) mod jwt;
 pub(super) mod rate_limit;
