@@ -60,6 +60,7 @@ pub use config::reload_error::ReloadError;
 pub use doctor::{MissingRequirement, advice_for_targets, doctor, doctor_of_issuers, needs_doctor};
 pub use evenkeel_acme::{local_root, stored_local_roots};
 pub use evenkeel_config::{Change, Config, Problems};
+pub use evenkeel_discovery::LabelReport;
 pub use evenkeel_telemetry::log::LogError;
 pub use evenkeel_types::{BindAddr, ListenerName};
 pub use explain::explain;

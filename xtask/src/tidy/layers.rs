@@ -21,7 +21,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ("compression", "brotli flate2 zstd"),
     // Patterns of routes and what probes expect; linear time, whatever an operator writes.
     ("types", "regex"),
-    ("route", "percent-encoding regex-syntax"),
+    ("route", "percent-encoding regex regex-syntax"),
     ("http1", "memchr wide"),
     ("tunnel-transport", "data-encoding sha1"),
     // A resumable stream and its tunnel refer to the same bytes.
@@ -66,7 +66,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ),
     ("deploy", "serde_json tokio"),
     ("drift", "aws-lc-rs serde serde_json tokio toml_edit"),
-    ("discovery", "hickory-resolver serde_json tokio"),
+    ("discovery", "hickory-resolver ipnet regex-syntax serde_json tokio"),
     ("http-client", "http-body-util hyper hyper-util tokio"),
     ("agent", "data-encoding"),
     // `openssl-probe` only knows where systems keep their authorities.

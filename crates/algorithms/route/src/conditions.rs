@@ -1,5 +1,7 @@
 //! A route's conditions, and the requests that they apply to.
 
+mod constraint;
+
 use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::fmt;
@@ -10,6 +12,7 @@ use evenkeel_types::{Regex, RegexError};
 
 use crate::path::canonical::hex;
 use crate::pattern::{HostMatcher, HostPattern, PathPattern, PathRank};
+pub use constraint::{Constraint, Predicate};
 
 /// A route's conditions. All of them must be met; an empty set matches every request.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -41,6 +44,8 @@ pub struct RouteConditions {
     pub alpn: Vec<String>,
     /// The request's [random number](Request::random) must be below this.
     pub random_below: Option<u32>,
+    /// All of these must hold. They do not count for precedence.
+    pub constraints: Vec<Constraint>,
 }
 
 /// The random number of a request is below this.
@@ -135,9 +140,15 @@ impl RouteConditions {
         self.host.as_ref().is_none_or(|host| host.matches(request.host()))
             && self.path.as_ref().is_none_or(|path| path.matches(request.path()))
             && self.further_match(request)
+            && self.meets_constraints(request)
     }
 
-    /// Whether the request would match with some path.
+    #[inline]
+    fn meets_constraints(&self, request: &impl Request) -> bool {
+        self.constraints.iter().all(|constraint| constraint.holds(request))
+    }
+
+    /// Whether the request may match with some path.
     pub(crate) fn matches_apart_from_path(&self, request: &impl Request) -> bool {
         self.host.as_ref().is_none_or(|host| host.matches(request.host()))
             && self.further_match(request)
@@ -238,6 +249,8 @@ impl RouteConditions {
         unmet.headers = missing(|when| &mut when.headers, &self.headers);
         unmet.query = missing(|when| &mut when.query, &self.query);
         unmet.cookies = missing(|when| &mut when.cookies, &self.cookies);
+        unmet.constraints =
+            self.constraints.iter().filter(|one| !one.holds(request)).cloned().collect();
         unmet
     }
 
@@ -294,6 +307,7 @@ impl Alternative<'_> {
                 || request.is_decoded() && path.matches_decoded(request.path())
         }) && self.host.is_none_or(|host| !host.is_regex() || host.matches(request.host()))
             && self.when.further_match(request)
+            && self.when.meets_constraints(request)
     }
 
     /// See [`RouteConditions::precedence`].

@@ -2,7 +2,9 @@
 //!
 //! Unlike the hints of `overlap`, this must miss no request: in doubt, two conditions overlap.
 
-use crate::conditions::RouteConditions;
+use std::sync::Arc;
+
+use crate::conditions::{Constraint, Predicate, RouteConditions};
 use crate::overlap::{host_covers, hosts_overlap, path_covers, paths_overlap};
 use crate::pattern::{HostPattern, PathPattern};
 
@@ -28,7 +30,16 @@ impl RouteConditions {
             from: first_non_empty(&self.from, &winner.from),
             alpn: first_non_empty(&self.alpn, &winner.alpn),
             random_below: self.random_below.or(winner.random_below),
+            constraints: [&self.constraints[..], &winner.constraints].concat(),
         };
+
+        // Two expressions may have no path in common, and `path` has room for only one.
+        let has_regex = |when: &Self| when.path.as_ref().and_then(PathPattern::regex).is_some();
+        if is_own_path && has_regex(self) && has_regex(winner) {
+            let path = Self { path: winner.path.clone(), ..Self::default() };
+            let predicate = Predicate::Matches(Arc::new(path));
+            common.constraints.push(Constraint { predicate, is_negated: false });
+        }
 
         // An order also outranks unrelated routes, so it is the last resort. Configured orders
         // begin at 1, which leaves room before each of them.
@@ -38,8 +49,9 @@ impl RouteConditions {
         Some(common)
     }
 
+    /// Whether a request may match both, which must be [expanded](Self::expanded).
     /// Headers, parameters and cookies exclude nothing, since a request may repeat them.
-    fn may_overlap(&self, other: &Self) -> bool {
+    pub fn may_overlap(&self, other: &Self) -> bool {
         let hosts = self.host.as_ref().zip(other.host.as_ref());
         let paths = self.path.as_ref().zip(other.path.as_ref());
         let share_method = self.methods.is_empty()
@@ -49,6 +61,10 @@ impl RouteConditions {
         share_method
             && hosts.is_none_or(|(one, other)| hosts_may_overlap(one, other))
             && paths.is_none_or(|(one, other)| paths_may_overlap(one, other))
+            && !self
+                .constraints
+                .iter()
+                .any(|own| other.constraints.iter().any(|one| one.contradicts(own)))
     }
 }
 

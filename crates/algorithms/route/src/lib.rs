@@ -13,8 +13,11 @@ mod path;
 mod path_regex;
 mod pattern;
 mod table;
+mod url_replacement;
 
-pub use conditions::{RANDOM_RANGE, Request, RouteConditions, ValueMatcher, random_number};
+pub use conditions::{
+    Constraint, Predicate, RANDOM_RANGE, Request, RouteConditions, ValueMatcher, random_number,
+};
 pub use overlap::shadowed_routes;
 pub use path::canonical::{canonical_path, has_dot_segment, is_plain_path};
 pub use path::file::{is_served_name, split_at_script, write_file_path};
@@ -25,3 +28,4 @@ pub use pattern::{
     HostPattern, MAX_PATTERN_BYTES, MAX_PATTERN_SEGMENTS, PathPattern, PatternError,
 };
 pub use table::{AnnouncedRequest, PathBypass, RouteMismatches, RouteTable};
+pub use url_replacement::UrlReplacement;

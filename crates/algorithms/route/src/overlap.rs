@@ -110,6 +110,7 @@ impl RouteConditions {
             && has_pairs(|when| &when.headers)
             && has_pairs(|when| &when.query)
             && has_pairs(|when| &when.cookies)
+            && self.constraints.iter().all(|own| either(&|inner| inner.constraints.contains(own)))
     }
 
     /// Whether an ordinary request may match both.

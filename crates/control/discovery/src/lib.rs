@@ -19,4 +19,6 @@ pub use dns::system_files::HOSTS_TTL;
 pub use dns::target_names::target_names;
 pub use dns::transport::exchange_tcp;
 pub use dns::watcher::{DnsWatcher, MAX_LOOKUPS};
-pub use sources::{DiscoveryPaths, DiscoverySources, DockerRoutes, NameResolver, RemoteService};
+pub use sources::{
+    DiscoveryPaths, DiscoverySources, DockerRoutes, LabelReport, NameResolver, RemoteService,
+};

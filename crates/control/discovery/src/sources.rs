@@ -34,7 +34,7 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use crate::dns::client_cache::DnsClientCache;
-pub use docker::DockerRoutes;
+pub use docker::{DockerRoutes, LabelReport};
 pub use remote_service::{NameResolver, RemoteService};
 use watcher::SourceWatcher;
 

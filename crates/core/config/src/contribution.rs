@@ -13,6 +13,7 @@ mod merge;
 mod objects;
 mod outranked;
 mod precedence;
+mod priority;
 mod rejection;
 mod substitute;
 mod words;

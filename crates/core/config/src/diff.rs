@@ -188,6 +188,7 @@ impl Changes {
 
     /// Reports secrets whose value changed although their source did not.
     fn secrets(&mut self, old: &Config, new: &Config) {
+        secrets::of_docker(old, new).iter().for_each(|line| self.push(line));
         if let (Some(old), Some(new)) = (&old.cluster, &new.cluster)
             && old.keys != new.keys
         {

@@ -1,6 +1,7 @@
 //! Discovery from a server that behaves like the Engine API of Docker or Podman.
 
 mod beside_traefik;
+mod compose;
 mod guards;
 mod labels;
 

@@ -36,9 +36,11 @@ impl RouteTable {
             ..Self::default()
         };
         table.replace(removed, &routes[before..routes.len() - after]);
-        table.has_reserved = routes.iter().any(|route| has_reserved(route));
+        // A constraint may have any pattern.
+        let has_constraints = routes.iter().any(|route| !route.constraints.is_empty());
+        table.has_reserved = has_constraints || routes.iter().any(|route| has_reserved(route));
         let mut paths = routes.iter().flat_map(|route| &route.path).flat_map(PathPattern::entries);
-        table.has_regex = paths.any(|path| path.regex().is_some());
+        table.has_regex = has_constraints || paths.any(|path| path.regex().is_some());
         table.has_random = routes.iter().any(|route| route.random_below.is_some());
         table
     }

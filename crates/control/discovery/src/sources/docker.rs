@@ -5,6 +5,7 @@ mod daemon;
 mod definition;
 mod labels;
 mod own_labels;
+mod report;
 mod routes;
 #[cfg(test)]
 mod tests;
@@ -20,6 +21,7 @@ use evenkeel_types::{PoolName, TargetAddr};
 use super::remote_service::{ListingResult, RemoteService};
 use containers::PoolContainers;
 use daemon::Daemon;
+pub use report::LabelReport;
 pub use routes::DockerRoutes;
 
 /// Lists the containers of a pool after each event.

@@ -12,7 +12,8 @@ use super::check::{self, CheckedRoute, ListenerContext};
 use super::files::{MemoryFiles, ReadAuthorities, RestrictedSource};
 use super::listener::{self, CheckedListener, ContributedListener};
 use super::objects::{ContributedCertificate, ContributedPool, ContributedRoute, Contribution};
-use super::outranked::{self, Competitor};
+use super::outranked::Competitor;
+use super::priority;
 use super::rejection::Rejection;
 use super::substitute::{Substitute, substitute};
 use crate::diagnostics::problem::Position;
@@ -207,7 +208,8 @@ struct Merge<'m> {
 #[derive(Default)]
 struct ListenerRoutes<'m> {
     by_label: HashMap<&'m str, &'m Route>,
-    by_conditions: HashMap<Unordered<'m>, &'m Route>,
+    /// Each with its priority.
+    by_conditions: HashMap<Unordered<'m>, (&'m Route, Option<i64>)>,
     added: Vec<Arc<Route>>,
 }
 
@@ -331,17 +333,18 @@ impl<'m> Merge<'m> {
         let added = checked.as_ref().map_err(Clone::clone).and_then(|checked| {
             self.check_pools(checked, protocol, origin, rejected_pools);
             Rejection::take(self.cx, origin, &object.keys)?;
-            self.insert_route(listener, &checked.route, origin)
+            let priority = object.precedence.as_ref().and_then(|own| own.priority);
+            self.insert_route(listener, &checked.route, priority, origin)
         });
 
         let competitor = if let (Ok(()), Ok(checked)) = (&added, checked) {
-            Competitor::new(object, &checked.route, false)
+            Competitor::valid(object, &checked.route)
         } else if let Some(Substitute { route, is_incomplete }) =
             cached.get_or_init(|| substitute(self.cx, object, origin, context))
         {
             if !object.precedence.as_ref().is_some_and(|own| own.is_overlap_only) {
                 // It is not needed if another route has its conditions.
-                let _ = self.insert_route(listener, route, origin);
+                let _ = self.insert_route(listener, route, None, origin);
             }
             Competitor::new(object, route, *is_incomplete)
         } else {
@@ -357,6 +360,7 @@ impl<'m> Merge<'m> {
         &mut self,
         listener: &'m Listener,
         route: &'m Arc<Route>,
+        priority: Option<i64>,
         origin: &Origin,
     ) -> Result<(), Rejection> {
         let reject = |key, message: String| Rejection::new(origin.clone(), key, &message);
@@ -367,7 +371,7 @@ impl<'m> Merge<'m> {
         }
         let routes = self.routes.entry(listener.name.as_str());
         let routes = routes.or_insert_with(|| ListenerRoutes::of(listener, self.expected_routes));
-        routes.add(route).map_err(|(key, message)| reject(key, message))?;
+        routes.add(route, priority).map_err(|(key, message)| reject(key, message))?;
         self.route_count += 1;
         Ok(())
     }
@@ -405,7 +409,7 @@ impl<'m> Merge<'m> {
             let routes = self.routes.remove(listener.name.as_str());
             let Some(mut routes) = routes else { continue };
             if let Some(competitors) = self.competitors.get(listener.name.as_str()) {
-                self.rejected.extend(outranked::close(listener, competitors, &mut routes.added));
+                self.rejected.extend(priority::resolve(listener, competitors, &mut routes.added));
             }
             if routes.added.is_empty() {
                 continue;
@@ -426,7 +430,7 @@ impl<'m> ListenerRoutes<'m> {
         let routes = || listener.routes().iter().map(|route| &**route);
         let mut own = Self {
             by_label: routes().map(|route| (&*route.label, route)).collect(),
-            by_conditions: routes().map(|route| (Unordered(&route.when), route)).collect(),
+            by_conditions: routes().map(|route| (Unordered(&route.when), (route, None))).collect(),
             added: Vec::with_capacity(expected),
         };
         own.by_label.reserve(expected);
@@ -435,14 +439,20 @@ impl<'m> ListenerRoutes<'m> {
     }
 
     /// Adds a route, or returns the key that conflicts with an earlier route, and a message.
-    fn add(&mut self, route: &'m Arc<Route>) -> Result<(), (&'static str, String)> {
+    fn add(
+        &mut self,
+        route: &'m Arc<Route>,
+        priority: Option<i64>,
+    ) -> Result<(), (&'static str, String)> {
         if let Some(other) = self.by_label.get(&*route.label) {
             let owner = owner(other.origin.as_ref());
             return Err(("name", format!("the name {:?} is taken by {owner}", route.label)));
         }
         let conditions = Unordered(&route.when);
-        let other = *self.by_conditions.entry(conditions).or_insert(route);
-        if !std::ptr::eq(other, &**route) {
+        let (other, other_priority) =
+            *self.by_conditions.entry(conditions).or_insert((route, priority));
+        let is_decided = priority.zip(other_priority).is_some_and(|(own, other)| own != other);
+        if !std::ptr::eq(other, &**route) && !is_decided {
             let owner = owner(other.origin.as_ref());
             let message = format!("the route {:?} of {owner} has the same conditions", other.label);
             return Err(("when", message));
@@ -470,8 +480,9 @@ impl<'m> Unordered<'m> {
             from,
             alpn,
             random_below,
+            constraints,
         } = self.0;
-        (host, path, methods, headers, query, cookies, from, alpn, random_below)
+        (host, path, methods, headers, query, cookies, from, alpn, random_below, constraints)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use evenkeel_route::{Constraint, UrlReplacement};
 use evenkeel_types::Reason;
 
 use super::files::MemoryFiles;
@@ -83,6 +84,8 @@ pub struct ContributedRoute {
     pub(super) handshake: Option<(Box<str>, ContributedHandshake)>,
     pub(super) fails_closed: bool,
     pub(super) precedence: Option<Arc<GuardPrecedence>>,
+    pub(super) constraints: Vec<Constraint>,
+    pub(super) url_replacement: Option<Arc<UrlReplacement>>,
 }
 
 /// A finished route. Its clones are recognised as unchanged without comparing their keys.
@@ -129,6 +132,8 @@ impl ContributedRoute {
             handshake: None,
             fails_closed: false,
             precedence: None,
+            constraints: Vec::new(),
+            url_replacement: None,
         }
     }
 
@@ -259,6 +264,20 @@ impl ContributedRoute {
     pub fn handshake(mut self, host: &str, handshake: ContributedHandshake) -> Self {
         self.handshake = Some((host.into(), handshake));
         self.fail_closed()
+    }
+
+    /// Narrows its conditions. Only for the sources in this workspace.
+    #[doc(hidden)]
+    pub fn constraint(mut self, constraint: Constraint) -> Self {
+        self.constraints.push(constraint);
+        self
+    }
+
+    /// Redirects to what `replacement` makes of the URL. Only for the sources in this workspace.
+    #[doc(hidden)]
+    pub fn redirect_by(mut self, replacement: Arc<UrlReplacement>) -> Self {
+        self.url_replacement = Some(replacement);
+        self.set("redirect.to", "{scheme}://{host}{path}{query}")
     }
 
     /// Provides the content of a file that one of its keys names, such as `basic_auth.users`. No

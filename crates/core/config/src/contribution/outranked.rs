@@ -21,8 +21,11 @@ use crate::{Action, Listener, Policies, Route};
 const LIMITS: [&str; 3] = ["rate_limit", "max_requests", "max_body_bytes"];
 
 /// A route with a [`GuardPrecedence`], or its substitute.
+#[derive(Clone)]
 pub(super) struct Competitor<'m> {
-    route: &'m Route,
+    pub(super) route: &'m Route,
+    /// No route with a lower one gets its requests. A substitute has none.
+    pub(super) enforced_priority: Option<i64>,
     precedence: &'m GuardPrecedence,
     is_incomplete: bool,
     /// The pool that its keys name.
@@ -39,7 +42,12 @@ impl<'m> Competitor<'m> {
         let pool = object.keys.get("pool").and_then(|pool| pool.data.as_str());
         // Without a condition, a guard that yields to no route would close every site.
         let is_incomplete = is_incomplete && !route.when.matches_all();
-        Some(Self { route, precedence, is_incomplete, pool })
+        Some(Self { route, enforced_priority: None, precedence, is_incomplete, pool })
+    }
+
+    pub(super) fn valid(object: &'m ContributedRoute, route: &'m Route) -> Option<Self> {
+        let own = Self::new(object, route, false)?;
+        Some(Self { enforced_priority: own.precedence.priority, ..own })
     }
 }
 
@@ -117,6 +125,11 @@ impl<'e> Entry<'e> {
                 !(guard.is_incomplete && has_same_pool)
             }
             (Some(guard), Some(open)) => {
+                let enforced = guard.enforced_priority.zip(open.enforced_priority);
+                if enforced.is_some_and(|(guard, open)| guard != open) {
+                    return true;
+                }
+
                 let groups = &guard.precedence.guarded_groups;
                 let applies = groups.is_empty()
                     || groups.iter().any(|group| open.precedence.groups.contains(group));

@@ -5,7 +5,7 @@
 /// match those of its conditions that are valid.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct GuardPrecedence {
-    /// Between two routes that have one, a guard yields only to a higher priority. Otherwise it
+    /// Between two routes that have one, the higher priority wins. Without one, a guard
     /// yields to a route that matches only a part of its requests.
     pub priority: Option<i64>,
     /// The groups that this route is in.

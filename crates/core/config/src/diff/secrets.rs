@@ -6,9 +6,15 @@ use std::collections::{BTreeMap, HashMap};
 use evenkeel_tls::TlsClient;
 
 use crate::{
-    AffinityCookie, AffinitySource, Check, HealthCheck, HealthTls, JwksLocation, Jwt, JwtRule,
-    Listener, Login, Page, Pool, SecretSource, ServiceUrl, StaticToken,
+    AffinityCookie, AffinitySource, Check, Config, HealthCheck, HealthTls, JwksLocation, Jwt,
+    JwtRule, Listener, Login, Page, Pool, SecretSource, ServiceUrl, StaticToken,
 };
+
+pub(super) fn of_docker(old: &Config, new: &Config) -> Option<&'static str> {
+    let (old, new) = old.docker.as_ref().zip(new.docker.as_ref())?;
+    let is_changed = old.middlewares == new.middlewares && old.users_files != new.users_files;
+    is_changed.then_some("docker.traefik_middlewares: users changed")
+}
 
 pub(super) fn of_listener(old: &Listener, new: &Listener) -> Vec<String> {
     let mut lines = Vec::new();

@@ -1,12 +1,15 @@
 //! `[docker]` and `[kubernetes]`: the sources that contribute routes.
 
 use std::fmt;
+use std::sync::Arc;
 
+use evenkeel_auth::Users;
 use evenkeel_route::RouteConditions;
 use evenkeel_types::TargetAddr;
 
 use crate::diagnostics::problem::Position;
 use crate::schema::prelude::*;
+use crate::sections::route::policy::basic_auth::read_users;
 use crate::values::address;
 use crate::{Action, ForwardedTrust, Listener, Protocol};
 
@@ -20,7 +23,7 @@ section! {
     /// Creates routes and pools from the labels of containers. Enabled by this table. See
     /// [Docker labels](../guides/docker.md).
     DOCKER: DockerKeys = "docker";
-    pub struct Docker;
+    pub struct Docker, read(reader);
 
     /// The address of Docker's or Podman's API.
     /// Why this default: Docker listens there.
@@ -35,6 +38,20 @@ section! {
     /// Also read Traefik's labels, of containers with `traefik.enable=true`.
     /// Why this default: Those containers may be meant for a Traefik that still runs.
     pub traefik_labels: bool = flag(false);
+    /// With `traefik_labels`: also serve the routers of containers without `traefik.enable`, like
+    /// Traefik's `exposedByDefault`.
+    /// Why this default: An image can bring its own labels.
+    pub traefik_exposed_by_default: bool = flag(false);
+    /// Defines the middlewares that Traefik's labels call `NAME@file`. Each entry is written like a
+    /// label after `traefik.http.middlewares.`: `"auth.basicauth.usersfile" = "users.txt"`. A name
+    /// such as `auth@docker` replaces the definition in labels.
+    traefik_middlewares: Map = map().privileged(),
+        print |docker, out| out.pairs(DOCKER.traefik_middlewares, &docker.middlewares);
+
+    /// The entries of `traefik_middlewares`.
+    pub middlewares: Vec<(String, String)> => read_middlewares(reader);
+    /// The files of users that those name, each with its name.
+    pub users_files: Vec<(String, Arc<Users>)> => read_users_files(reader);
 }
 
 section! {
@@ -265,6 +282,32 @@ pub(crate) fn check<'n>(
             cx.problem(position, format!("there is no HTTP listener {name:?}"), Some(advice));
         }
     }
+}
+
+fn read_middlewares(reader: &Reader<'_, DockerKeys>) -> Vec<(String, String)> {
+    let mut entries = Vec::new();
+    for (key, item) in reader.map(DOCKER.traefik_middlewares) {
+        if key.contains('.') && item.value.as_str().is_some() {
+            entries.extend(item.text().map(|value| (key.to_owned(), value.to_owned())));
+        } else {
+            let advice = "write both sides in quotes: \"NAME.TYPE.OPTION\" = \"VALUE\"";
+            item.problem(format!("{key:?} is not written like a label"), Some(advice.into()));
+        }
+    }
+    entries
+}
+
+fn read_users_files(reader: &Reader<'_, DockerKeys>) -> Vec<(String, Arc<Users>)> {
+    let mut files = Vec::new();
+    for (key, item) in reader.map(DOCKER.traefik_middlewares) {
+        if key.to_ascii_lowercase().ends_with(".basicauth.usersfile")
+            && let Some(file) = item.value.as_str()
+            && let Some(users) = read_users(&item, file)
+        {
+            files.push((file.to_owned(), Arc::new(users)));
+        }
+    }
+    files
 }
 
 fn is_name(text: &str) -> bool {

@@ -1,8 +1,10 @@
 //! Where redirects lead: `redirect.to`, parsed once.
 
 use std::fmt;
+use std::sync::Arc;
 
 use evenkeel_http_filters::{Template, TemplatePart, TemplateValues, Variable, without_prefix};
+use evenkeel_route::UrlReplacement;
 use evenkeel_types::Regex;
 
 use crate::diagnostics::value_error::ValueError;
@@ -15,11 +17,17 @@ pub struct RedirectLocation {
     is_path: bool,
     /// What is removed from the beginning of `{path}`, and what is put there.
     prefixes: [Option<Box<str>>; 2],
+    /// Computes the location from the request's URL, instead of the template.
+    replacement: Option<Arc<UrlReplacement>>,
 }
 
 impl RedirectLocation {
     pub(crate) fn with_prefixes(self, strip: Option<Box<str>>, add: Option<Box<str>>) -> Self {
         Self { prefixes: [strip, add], ..self }
+    }
+
+    pub(crate) fn set_replacement(&mut self, replacement: Option<Arc<UrlReplacement>>) {
+        self.replacement = replacement;
     }
 
     pub(crate) fn prefixes(&self) -> &[Option<Box<str>>; 2] {
@@ -53,6 +61,10 @@ impl RedirectLocation {
     /// host, because browsers read `//evil.example` as a host. Client-controlled values can be part
     /// of the host, but cannot redirect to another one.
     pub fn of(&self, values: &impl TemplateValues) -> String {
+        if let Some(replacement) = &self.replacement {
+            return replaced_url(replacement, values);
+        }
+
         let mut text = Vec::with_capacity(2 * self.as_str().len());
         let parts = self.template.parts();
         for (at, part) in parts.iter().enumerate() {
@@ -74,6 +86,22 @@ impl RedirectLocation {
         let text = String::from_utf8_lossy(&text);
         if self.is_path { format!("/{}", text.trim_start_matches('/')) } else { text.into_owned() }
     }
+}
+
+fn replaced_url(replacement: &UrlReplacement, values: &impl TemplateValues) -> String {
+    let text = |variable| {
+        let mut value = Vec::new();
+        values.write(&variable, &mut value);
+        String::from_utf8_lossy(&value).into_owned()
+    };
+    let port = UrlReplacement::port_of(text(Variable::Header("host".into())).as_bytes());
+    let query = text(Variable::Query);
+    let query = query.strip_prefix('?').unwrap_or_default();
+    let url = replacement.url(&text(Variable::Host), port, &text(Variable::Path), query);
+
+    let mut location = Vec::new();
+    write_escaped(replacement.apply(&url).as_bytes(), &mut location);
+    String::from_utf8_lossy(&location).into_owned()
 }
 
 fn ends_host(byte: u8) -> bool {
@@ -141,20 +169,27 @@ impl<V: TemplateValues> TemplateValues for UrlEncodedValues<'_, V> {
             out.push(b'/');
             value = &value[value.iter().take_while(|byte| **byte == b'/').count()..];
         }
-        for byte in value {
-            // Values come from the client; these characters are in no URL.
-            if byte.is_ascii_graphic() && !b"\"<>\\^`{|}".contains(byte) {
-                out.push(*byte);
-            } else {
-                out.extend_from_slice(format!("%{byte:02X}").as_bytes());
-            }
+        write_escaped(value, out);
+    }
+}
+
+fn write_escaped(value: &[u8], out: &mut Vec<u8>) {
+    for byte in value {
+        // Values come from the client; these characters are in no URL.
+        if byte.is_ascii_graphic() && !b"\"<>\\^`{|}".contains(byte) {
+            out.push(*byte);
+        } else {
+            out.extend_from_slice(format!("%{byte:02X}").as_bytes());
         }
     }
 }
 
 impl fmt::Display for RedirectLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.template.fmt(f)
+        match &self.replacement {
+            Some(replacement) => write!(f, "the URL after {replacement}"),
+            None => self.template.fmt(f),
+        }
     }
 }
 
@@ -187,7 +222,7 @@ pub(crate) fn location(text: &str, regex: Option<&Regex>) -> Result<RedirectLoca
         let advice = "write \"https://host/path\" or \"/path\", with special characters as %XX";
         return Err(ValueError::new(format!("{text:?} is neither a URL nor a path"), advice));
     }
-    Ok(RedirectLocation { template, is_path, prefixes: [None, None] })
+    Ok(RedirectLocation { template, is_path, prefixes: [None, None], replacement: None })
 }
 
 #[cfg(test)]

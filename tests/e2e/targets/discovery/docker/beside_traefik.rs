@@ -1,7 +1,11 @@
 //! The real Traefik and Evenkeel read the same random labels from one daemon.
 
+mod middlewares;
+
+use std::net::SocketAddr;
+
 use evenkeel_testkit::{
-    ExternalProcess, Origin, ReadyCheck, WAIT_TIMEOUT, need, reserve_port, wait_until,
+    Evenkeel, ExternalProcess, Origin, ReadyCheck, WAIT_TIMEOUT, need, reserve_port, wait_until,
 };
 use evenkeel_types::SplitMix64;
 use serde_json::Value as Json;
@@ -58,6 +62,9 @@ const OTHER_MATCHERS: &[&str] = &[
     "!PathPrefix(`/api`)",
     "Method(`delete`)",
     "ClientIP(`127.0.0.0/8`)",
+    "!(Method(`GET`) && PathPrefix(`/admin`))",
+    "Query(`a`, `/b`)",
+    "!Header(`x-a`, `b`)",
 ];
 /// `#` stands for the number of the router.
 const GUARDS: &[&str] = &[
@@ -72,6 +79,26 @@ const GUARDS: &[&str] = &[
     "services.s#.middlewares=deny",
     "routers.r#.service=noop@internal",
     "routers.r0.middlewares=deny",
+    "routers.r#.middlewares=password",
+    "routers.r#.middlewares=strip,password",
+    "routers.r#.middlewares=password,strip",
+    "routers.r#.middlewares=chain",
+    "routers.r#.middlewares=secure",
+    "routers.r#.middlewares=moved",
+    "routers.r#.middlewares=moved,deny",
+    "routers.r#.middlewares=cors,deny",
+    "routers.r#.middlewares=auth",
+    "routers.r#.middlewares=strip,auth",
+];
+const MIDDLEWARES: &[&str] = &[
+    "deny.ipallowlist.sourcerange=192.0.2.1",
+    "password.basicauth.users=nobody:",
+    "strip.stripprefix.prefixes=/admin",
+    "chain.chain.middlewares=strip,deny",
+    "secure.redirectscheme.scheme=https",
+    "moved.redirectregex.regex=^.*$",
+    "moved.redirectregex.replacement=/new",
+    "cors.headers.accesscontrolalloworiginlist=*",
 ];
 const SETTINGS: &[&str] = &[
     "routers.r#.priority=1",
@@ -125,51 +152,79 @@ fn enabled(name: &str, address: &str, labels: &[String]) -> Json {
     with(&container(name, address), "/Labels", labels)
 }
 
+/// Both balancers, with one daemon.
+struct Pair {
+    proxy: Evenkeel,
+    /// Ours and Traefik's, for each entry point.
+    addresses: [[SocketAddr; 2]; 2],
+    _traefik: ExternalProcess,
+    daemon: Daemon,
+}
+
+impl Pair {
+    fn start() -> Self {
+        let daemon = Daemon::start(Engine::Docker, &[]);
+        let proxy = start(config(&daemon, "traefik_labels = true"));
+
+        // No listener is named after the entry point `public`.
+        let [public, inner] = [(); 2].map(|()| reserve_port());
+        let settings = format!(
+            "[global]\ncheckNewVersion = false\nsendAnonymousUsage = false\n\
+             [entryPoints.public]\naddress = '{public}'\n[entryPoints.inner]\naddress = '{inner}'\n\
+             [providers]\nprovidersThrottleDuration = '1ms'\n\
+             [providers.docker]\nendpoint = 'unix://{{dir}}/docker.sock'\n"
+        );
+        let file = daemon.dir.write("traefik.toml", &settings);
+        let args = ["--configFile", file.to_str().unwrap()];
+        let traefik =
+            ExternalProcess::start("traefik", &args, &ReadyCheck::Accepts(public.addr().into()));
+        wait_until("both to subscribe", WAIT_TIMEOUT, || {
+            daemon.state.lock().unwrap().subscribers.len() >= 2
+        });
+
+        let addresses =
+            [[proxy.web(), public.addr()], [proxy.listener_addr("inner"), inner.addr()]];
+        Self { proxy, addresses, _traefik: traefik, daemon }
+    }
+
+    /// Waits until both have read the containers. A further one defines `middlewares`.
+    fn load(&self, revision: u64, containers: &[Json], middlewares: &[&str]) {
+        let mut labels = vec![
+            format!("routers.ready.rule=Host(`ready`) && Path(`/{revision}`)"),
+            "routers.ready.priority=1000".to_owned(),
+        ];
+        labels.extend(middlewares.iter().map(|label| format!("middlewares.{label}")));
+        let marker = Origin::start("ready");
+        let all = [containers, &[enabled("ready", &marker.to_string(), &labels)]].concat();
+        self.daemon.change(&all, "container start");
+
+        let ready = TestRequest::get("ready", &format!("/{revision}"));
+        wait_until(&format!("revision {revision}"), WAIT_TIMEOUT, || {
+            self.addresses
+                .as_flattened()
+                .iter()
+                .all(|address| ready.send(*address).origin() == "ready")
+        });
+    }
+}
+
 #[test]
 fn nothing_is_served_that_traefik_denies() {
     need!("traefik");
     let origin = path_echo();
-    let daemon = Daemon::start(Engine::Docker, &[]);
-    let proxy = start(config(&daemon, "traefik_labels = true"));
-
-    // No listener is named after the entry point `public`.
-    let [public, inner] = [(); 2].map(|()| reserve_port());
-    let settings = format!(
-        "[global]\ncheckNewVersion = false\nsendAnonymousUsage = false\n\
-         [entryPoints.public]\naddress = '{public}'\n[entryPoints.inner]\naddress = '{inner}'\n\
-         [providers]\nprovidersThrottleDuration = '1ms'\n\
-         [providers.docker]\nendpoint = 'unix://{{dir}}/docker.sock'\n"
-    );
-    let file = daemon.dir.write("traefik.toml", &settings);
-    let args = ["--configFile", file.to_str().unwrap()];
-    let _traefik =
-        ExternalProcess::start("traefik", &args, &ReadyCheck::Accepts(public.addr().into()));
-    wait_until("both to subscribe", WAIT_TIMEOUT, || {
-        daemon.state.lock().unwrap().subscribers.len() >= 2
-    });
-    let pairs = [[proxy.web(), public.addr()], [proxy.listener_addr("inner"), inner.addr()]];
+    let service = middlewares::auth_service();
+    let auth = format!("auth.forwardauth.address=http://{service}");
+    let pair = Pair::start();
 
     let mut served = 0;
     for seed in seeds(20) {
         let random = &mut SplitMix64::new(seed);
-        let mut labels = random_labels(random);
-        // This router shows when a balancer has read the new labels.
-        labels.push(vec![
-            format!("routers.ready.rule=Host(`ready`) && Path(`/{seed}`)"),
-            "routers.ready.priority=1000".to_owned(),
-            "middlewares.deny.ipallowlist.sourcerange=192.0.2.1".to_owned(),
-        ]);
-        let marker = Origin::start("ready");
-        let addresses = [origin.to_string(), origin.to_string(), marker.to_string()];
+        let labels = random_labels(random);
         let containers =
-            [0, 1, 2].map(|at| enabled(&format!("c{at}"), &addresses[at], &labels[at]));
-        daemon.change(&containers, "container start");
-        let ready = TestRequest::get("ready", &format!("/{seed}"));
-        wait_until(&format!("seed {seed}: {labels:#?}"), WAIT_TIMEOUT, || {
-            pairs.as_flattened().iter().all(|address| ready.send(*address).origin() == "ready")
-        });
+            [0, 1].map(|at| enabled(&format!("c{at}"), &origin.to_string(), &labels[at]));
+        pair.load(seed, &containers, &[MIDDLEWARES, &[&auth]].concat());
 
-        for [ours, theirs] in pairs.into_iter().cycle().take(120) {
+        for [ours, theirs] in pair.addresses.into_iter().cycle().take(120) {
             let request = TestRequest::random(random, HOSTS, PATHS);
             let response = request.send(ours);
             if response.status != 200 {

@@ -20,13 +20,15 @@ struct Site {
 }
 
 impl Site {
-    /// Has the containers `web` and `admin`. In their labels, `E.` and `T.` stand for the prefixes
-    /// of our routes and of Traefik's routers.
+    /// Has the containers `web` and `admin`. In their labels, `E.`, `T.` and `M.` stand for the
+    /// prefixes of our routes, and of Traefik's routers and middlewares.
     fn start(labels: [&str; 2], file: &str) -> Self {
         let origins = ["web", "admin"].map(Origin::start);
         let containers = [0, 1].map(|at| {
-            let text =
-                labels[at].replace("E.", "evenkeel.route.").replace("T.", "traefik.http.routers.");
+            let text = labels[at]
+                .replace("E.", "evenkeel.route.")
+                .replace("T.", "traefik.http.routers.")
+                .replace("M.", "traefik.http.middlewares.");
             let all = ["traefik.enable=true"].into_iter().chain(text.split_terminator("; "));
             labelled(&origins[at], &all.collect::<Vec<_>>())
         });
@@ -163,4 +165,81 @@ fn a_guarded_router_on_an_unknown_entry_point_closes_the_routers_that_share_it()
 fn a_guard_counts_unless_its_container_is_disabled() {
     let site = traefik_guard_with(&format!("{ADMIN_ROUTER}; traefik.enable=ture"));
     site.assert_closed("traefik.enable").assert("/", "web");
+}
+
+#[test]
+fn a_middleware_without_an_equivalent_closes_its_router() {
+    let allow = "M.a.ipallowlist.sourcerange=127.0.0.1";
+    for (labels, logged) in [
+        ("M.b.digestauth.users=a", "the type `digestauth`"),
+        ("M.b.headers.framedenny=true", "framedenny"),
+        ("M.b.headers.allowedhosts=a", "the option `allowedhosts`"),
+        ("M.b.headers.customrequestheaders.te=a", "cannot be changed"),
+        ("M.b.ipallowlist.sourcerange=::/0", "a second `allow`"),
+        ("M.b.compress=true; M.a.ipallowlist.ipstrategy.depth=1", "`ipstrategy.depth`"),
+        ("M.b.compress=true; M.b.retry.attempts=1", "exactly one type"),
+        ("M.b.chain.middlewares=b", "recursive"),
+        ("M.b.basicauth.usersfile=users", "cannot name a file"),
+        ("M.b.basicauth.users=a:plain", "cannot read the users"),
+    ] {
+        traefik_guard_with(&format!(
+            "{ADMIN_ROUTER}; M.auth.chain.middlewares=a,b; {allow}; {labels}"
+        ))
+        .assert_closed(logged)
+        .assert("/", "web");
+    }
+}
+
+#[test]
+fn an_order_that_changes_what_a_guard_sees_closes_its_router() {
+    let service = Origin::start("service");
+    let forward = format!("forwardauth.address=http://{service}");
+    for [first, second] in [
+        ["stripprefix.prefixes=/admin", &forward],
+        ["headers.customrequestheaders.x-forwarded-uri=/", &forward],
+        [&forward, "headers.customrequestheaders.x-original-url=/"],
+        ["headers.customrequestheaders.authorization=", "basicauth.users=a:"],
+        ["addprefix.prefix=/a", "redirectscheme.scheme=https"],
+    ] {
+        shop_router_with(&format!("T.shop.middlewares=a,b; M.a.{first}; M.b.{second}"))
+            .assert_closed("fixed order");
+    }
+}
+
+#[test]
+fn containers_must_agree_about_a_middleware() {
+    let shop = format!("{SHOP_ROUTER}; T.shop.middlewares=a; M.a.ipallowlist.sourcerange=::1");
+    Site::start([&shop, "M.a.compress=true"], "").assert_closed("differently");
+}
+
+#[test]
+fn only_the_file_names_an_authentication_service_that_is_no_container() {
+    let service = Origin::start("service");
+    let address = |host| format!("http://{service}").replace("127.0.0.1", host);
+    let labels = |host| {
+        format!("{SHOP_ROUTER}; T.shop.middlewares=a; M.a.forwardauth.address={}", address(host))
+    };
+    Site::start([&labels("localhost"), ""], "").assert_closed("no healthy container");
+    assert_eq!(service.journal().len(), 0);
+
+    Site::start([&labels("admin"), ""], "").assert("/", "web");
+    let file = format!("traefik_middlewares.'a@docker.forwardauth.address' = 'http://{service}'");
+    Site::start([&labels("localhost"), ""], &file).assert("/", "web");
+    assert_eq!(service.journal().len(), 2);
+}
+
+#[test]
+fn a_priority_takes_no_requests_from_a_guard_of_the_file() {
+    let guarded =
+        format!("{ADMIN_ROUTER}; T.admin.middlewares=a; M.a.ipallowlist.sourcerange=10.0.0.0/8");
+    let site = Site::start([&format!("{SHOP_ROUTER}; T.shop.priority=99"), &guarded], FILE_GUARD);
+    site.assert_closed("office").assert("/", "web");
+}
+
+#[test]
+fn equal_priorities_close_only_the_requests_of_both_routers() {
+    let guard = "T.admin.rule=PathRegexp(`admin`); T.admin.priority=5; T.admin.middlewares=a";
+    let guard = format!("{guard}; M.a.ipallowlist.sourcerange=127.0.0.1");
+    let site = Site::start(["T.shop.rule=PathPrefix(`/admin/`); T.shop.priority=5", &guard], "");
+    site.assert_closed("without the guard").assert("/my/admin", "admin");
 }

@@ -20,7 +20,8 @@ pub(super) fn labelled(origin: &Origin, labels: &[&str]) -> Json {
 }
 
 pub(super) fn config(daemon: &Daemon, keys: &str) -> String {
-    let address = if keys.contains("address") { "" } else { "address = 'unix:{dir}/docker.sock'" };
+    let address =
+        if keys.starts_with("address =") { "" } else { "address = 'unix:{dir}/docker.sock'" };
     let listener =
         |name: &str| format!("[listener.{name}]\nbind = '127.0.0.1:0'\nprotocol = 'http'\n");
     daemon.dir.expand(&format!(
@@ -105,7 +106,7 @@ fn bad_labels_harm_only_their_route() {
 }
 
 #[test]
-fn traefik_routers_are_read_and_their_middlewares_reject() {
+fn traefik_routers_are_read_and_undefined_middlewares_reject() {
     let [web, off] = ["web", "off"].map(Origin::start);
     let port = format!(
         "traefik.http.services.web.loadBalancer.server.port={}",
@@ -268,6 +269,10 @@ fn a_new_container_gets_a_certificate() {
         &[labelled(&web, &["evenkeel.route.shop.when.host=shop.localhost"])],
         "container start",
     );
+    wait_https_status(&proxy, 200);
+}
+
+fn wait_https_status(proxy: &Evenkeel, status: u16) {
     wait_until("HTTPS", WAIT_TIMEOUT, || {
         let (_, root) = run_in(proxy.dir(), &["certificate", "root", "-c", "evenkeel.toml"]);
         let Some(at) = root.find("-----BEGIN") else { return false };
@@ -278,6 +283,79 @@ fn a_new_container_gets_a_certificate() {
         };
         std::io::Write::write_all(&mut stream, b"GET / HTTP/1.1\r\nhost: shop.localhost\r\n\r\n")
             .unwrap();
-        read_response(&mut stream, "GET").unwrap().status == 200
+        read_response(&mut stream, "GET").unwrap().status == status
     });
+}
+
+#[test]
+fn a_tls_listener_named_web_gets_the_secure_router_of_a_pair() {
+    let web = Origin::start("web");
+    let daemon = Daemon::start(Engine::Docker, &[]);
+    let tls = "protocol = 'http'\ntls = { automatic = true, redirect_from = '127.0.0.1:0' }";
+    let config = config(&daemon, "traefik_labels = true\nlisteners = 'web'").replacen(
+        "protocol = 'http'",
+        tls,
+        1,
+    );
+    let proxy = launch(format!("state_dir = '{{dir}}/state'\n{config}")).start();
+
+    for (redirect, network, status) in
+        [("https", "127.0.0.1", 200), ("https", "::1", 403), ("unknown@file", "127.0.0.1", 200)]
+    {
+        let labels = [
+            "traefik.enable=true",
+            "traefik.http.middlewares.https.redirectscheme.scheme=https",
+            &format!("traefik.http.middlewares.office.ipallowlist.sourcerange={network}"),
+            "traefik.http.routers.plain.rule=Host(`shop.localhost`)",
+            "traefik.http.routers.plain.entrypoints=web",
+            &format!("traefik.http.routers.plain.middlewares={redirect}"),
+            "traefik.http.routers.secure.rule=Host(`shop.localhost`)",
+            "traefik.http.routers.secure.entrypoints=websecure",
+            "traefik.http.routers.secure.middlewares=office",
+        ];
+        daemon.change(&[labelled(&web, &labels)], "container start");
+        wait_https_status(&proxy, status);
+    }
+}
+
+#[test]
+fn a_reload_defines_a_middleware_and_reads_its_users_again() {
+    let web = Origin::start("web");
+    let labels = [
+        "traefik.enable=true",
+        "traefik.http.routers.t.rule=Host(`t.test`)",
+        "traefik.http.routers.t.middlewares=staff@file",
+    ];
+    let daemon = Daemon::start(Engine::Docker, &[labelled(&web, &labels)]);
+    let proxy = start(config(&daemon, "traefik_labels = true"));
+    wait_outcome(&proxy, "t.test/", "route-invalid");
+
+    let table = "docker.traefik_middlewares";
+    let entries = "'staff.chain.middlewares' = 'auth'\n'auth.basicAuth.usersFile' = '{dir}/users'";
+    for (user, status) in [("a", 200), ("b", 401)] {
+        daemon.dir.write("users", &format!("{user}:{{SHA}}qUqP5cyxm6YcTAhz05Hph5gvu9M="));
+        proxy.reload(config(&daemon, &format!("traefik_labels = true\n[{table}]\n{entries}")));
+        wait_until("the new users", WAIT_TIMEOUT, || {
+            let mut client = Client::connect(proxy.web());
+            client.send("GET / HTTP/1.1\r\nhost: t.test\r\nauthorization: Basic YTp0ZXN0\r\n\r\n");
+            client.response("GET").status == status
+        });
+    }
+}
+
+#[test]
+fn a_reload_exposes_containers_by_default() {
+    let [web, off] = ["web", "off"].map(Origin::start);
+    let containers = [
+        labelled(&web, &["traefik.http.routers.t.rule=Host(`t.test`)"]),
+        labelled(&off, &["traefik.enable=false", "traefik.http.routers.o.rule=Host(`o.test`)"]),
+    ];
+    let daemon = Daemon::start(Engine::Docker, &containers);
+    let proxy = start(config(&daemon, "traefik_labels = true"));
+    wait_outcome(&proxy, "t.test/", "no-route");
+
+    let key = "docker.traefik_exposed_by_default".trim_start_matches("docker.");
+    proxy.reload(config(&daemon, &format!("traefik_labels = true\n{key} = true")));
+    wait_outcome(&proxy, "t.test/", "web");
+    wait_outcome(&proxy, "o.test/", "no-route");
 }

@@ -71,6 +71,10 @@ impl ContainerReader<'_> {
         found
     }
 
+    pub(super) fn is_ready(&self, container: &Json) -> bool {
+        container["State"] == "running" && self.is_healthy(container)
+    }
+
     /// True without a health check. `Health` exists since API version 1.52; Docker also describes
     /// it in `Status`, but Podman does not.
     pub(super) fn is_healthy(&self, container: &Json) -> bool {

@@ -3,14 +3,14 @@
 //! Containers whose labels define a route alike are replicas, and share its pool. If they define it
 //! differently, each definition becomes a route, and the oldest container wins a conflict.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
-use evenkeel_config::contribution::{ContributedPool, Contribution, object_name};
+use evenkeel_config::contribution::{ContributedPool, ContributedRoute, Contribution, object_name};
 use evenkeel_config::{Config, Docker, Listener, Target};
 use serde_json::Value as Json;
 
 use super::containers::{ContainerReader, label, name};
-use super::definition::Definition;
+use super::definition::{Definition, Findings, object};
 use super::{own_labels, traefik};
 
 struct Service<'c> {
@@ -21,13 +21,12 @@ struct Service<'c> {
     targets: Vec<Target>,
 }
 
-/// Also returns why containers cannot be reached, and which labels are not understood.
 pub(super) fn translate(
     config: &Config,
     docker: &Docker,
     reader: &ContainerReader<'_>,
     containers: &[Json],
-) -> (Contribution, Vec<String>) {
+) -> (Contribution, Findings) {
     let listeners = config.listeners.iter().filter(|one| one.is_selected_by(&docker.listeners));
     let listeners: Vec<&Listener> = listeners.map(AsRef::as_ref).collect();
     let mut containers: Vec<&Json> = containers.iter().collect();
@@ -35,17 +34,16 @@ pub(super) fn translate(
     // `docker compose run` copies the labels of the service.
     containers.retain(|container| container["Labels"]["com.docker.compose.oneoff"] != "True");
 
-    let is_ready =
-        |container: &Json| container["State"] == "running" && reader.is_healthy(container);
-    let ready = containers.iter().copied().filter(|container| is_ready(container));
-    let traefik = docker.traefik_labels.then(|| traefik::Translator::new(ready, &listeners));
+    let traefik = docker
+        .traefik_labels
+        .then(|| traefik::Translator::new(docker, reader, &containers, &listeners));
 
     let mut services: Vec<Service<'_>> = Vec::new();
-    let mut problems = Vec::new();
+    let mut findings = Findings::default();
     for container in containers {
         let unknown = own_labels::unknown_label(container);
         if let Some(label) = unknown {
-            problems.push(format!(
+            findings.problems.push(format!(
                 "the container {:?} has the unknown label {label:?}",
                 name(container)
             ));
@@ -58,7 +56,7 @@ pub(super) fn translate(
         if definitions.is_empty()
             && let Some(traefik) = &traefik
         {
-            definitions = traefik.definitions(container, unknown, &mut problems);
+            definitions = traefik.definitions(container, unknown, &mut findings);
             // Traefik ignores an unknown network, such as one without the prefix of its project.
             let own = traefik::label(container, "traefik.docker.network");
             network = network.or(own.filter(is_attached));
@@ -69,11 +67,20 @@ pub(super) fn translate(
         let network = network.or(docker.network.as_deref().filter(is_attached));
         let pool = label(container, "pool");
         for definition in definitions {
-            let serves = !definition.has_action && is_ready(container);
+            let serves = !definition.has_action && reader.is_ready(container);
             let port = definition.port.or(default_port.as_deref());
             let target = serves.then(|| reader.target(container, port, network));
             let known =
                 services.iter().position(|one| one.definition == definition && one.pool == pool);
+            if known.is_some()
+                && let Some(replica) =
+                    findings.routers.get_mut(&object(&definition.name, name(container)))
+            {
+                // The oldest container stands for its replicas.
+                replica.is_unneeded = true;
+                replica.differences.clear();
+            }
+
             let index = known.unwrap_or_else(|| {
                 services.push(Service {
                     definition,
@@ -86,46 +93,88 @@ pub(super) fn translate(
             match target {
                 Some(Ok(target)) => services[index].targets.push(target),
                 Some(Err(why)) => {
-                    problems.push(format!("the container {:?} {why}", name(container)));
+                    findings.problems.push(format!("the container {:?} {why}", name(container)));
                 }
                 None => {}
             }
         }
     }
     services.sort_by_key(|service| !service.definition.is_closed);
-    (contribution(config, &services), problems)
+    (contribution(config, &services), findings)
 }
 
 fn contribution(config: &Config, services: &[Service<'_>]) -> Contribution {
     let mut contribution = Contribution::new();
     let mut names = HashSet::new();
-    for Service { definition, pool, oldest, targets } in services {
+    let mut sticky_pools: Vec<(&Service<'_>, String)> = Vec::new();
+    for service in services {
+        let Service { definition, pool, oldest, .. } = service;
         let mut name = object_name(&definition.name);
         if !names.insert(name.clone()) {
             name = object_name(&format!("{}-{oldest}", definition.name));
         }
-        let object = format!("{} of the container {oldest}", definition.name);
+
         let in_file = pool.filter(|pool| config.pools.iter().any(|one| one.name.as_str() == *pool));
-        let pool = in_file.map_or_else(|| object_name(&format!("docker-{name}")), str::to_owned);
-        if !definition.has_action && in_file.is_none() {
-            let mut own = ContributedPool::new(&pool).object(&object);
-            for (key, value) in &definition.pool_keys {
-                own = own.set_word(key, value);
+        let shared = sticky_pools.iter().find(|(other, _)| service.shares_pool_with(other));
+        let existing = in_file.or(shared.map(|(_, pool)| pool.as_str()));
+        let pool = existing.map_or_else(|| object_name(&format!("docker-{name}")), str::to_owned);
+        if !definition.has_action && existing.is_none() {
+            contribution.add_pool(service.own_pool(&pool));
+            if definition.sticky_service.is_some() {
+                sticky_pools.push((service, pool.clone()));
             }
-            let mut addresses = HashSet::new();
-            for target in targets.iter().filter(|target| addresses.insert(&target.address)) {
-                own = own.target(target);
-            }
-            contribution.add_pool(own);
         }
-        for (index, route) in definition.routes.iter().enumerate() {
+        service.add_routes(&name, &pool, &mut contribution);
+    }
+
+    let further: BTreeMap<_, _> =
+        services.iter().flat_map(|one| &one.definition.further_pools).collect();
+    for pool in further.into_values() {
+        contribution.add_pool(pool.clone());
+    }
+    contribution
+}
+
+impl Service<'_> {
+    fn shares_pool_with(&self, other: &Self) -> bool {
+        self.definition.sticky_service == other.definition.sticky_service
+            && self.definition.pool_values == other.definition.pool_values
+            && self.targets == other.targets
+    }
+
+    fn own_pool(&self, name: &str) -> ContributedPool {
+        let mut pool =
+            ContributedPool::new(name).object(&object(&self.definition.name, self.oldest));
+        for (key, value) in &self.definition.pool_keys {
+            pool = pool.set_word(key, value);
+        }
+        for (key, value) in &self.definition.pool_values {
+            pool = pool.set(key, value.clone());
+        }
+
+        let mut addresses = HashSet::new();
+        for target in self.targets.iter().filter(|target| addresses.insert(&target.address)) {
+            pool = pool.target(target);
+        }
+        pool
+    }
+
+    fn add_routes(&self, name: &str, pool: &str, contribution: &mut Contribution) {
+        let definition = &self.definition;
+        let object = object(&definition.name, self.oldest);
+        let complete = |route: &ContributedRoute, index: usize, has_action: bool| {
             // A name from a label has no dot, so `app.1` cannot take the name of another router.
             let name =
-                if index == 0 { name.clone() } else { object_name(&format!("{name}.{index}")) };
-            let mut route = route.clone().set("name", name).object(&object);
-            if !definition.has_action {
-                route = route.pool(&pool);
-            }
+                if index == 0 { name.to_owned() } else { object_name(&format!("{name}.{index}")) };
+            let route = route.clone().set("name", name).object(&object);
+            if has_action { route } else { route.pool(pool) }
+        };
+
+        for placed in &definition.placed {
+            contribution.add_route(complete(&placed.route, placed.index, placed.has_action));
+        }
+        for (index, route) in definition.routes.iter().enumerate() {
+            let route = complete(route, index, definition.has_action);
             for listener in &definition.listeners {
                 contribution.add_route(route.clone().listener(listener.name.as_str()));
             }
@@ -134,5 +183,4 @@ fn contribution(config: &Config, services: &[Service<'_>]) -> Contribution {
             }
         }
     }
-    contribution
 }

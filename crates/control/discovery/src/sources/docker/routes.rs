@@ -49,9 +49,9 @@ impl DockerRoutes {
                 (None, _) => None,
                 (Some(_), None) => continue,
                 (Some(docker), Some(listing)) => {
-                    let (contribution, problems) =
+                    let (contribution, findings) =
                         translate(&config, docker, &listing.reader(false), &listing.members);
-                    self.report(problems);
+                    self.report(findings.messages());
                     Some(contribution)
                 }
             };

@@ -13,6 +13,7 @@ use super::labels::translate;
 
 const FILE: &str = "
     docker.traefik_labels = true
+    docker.traefik_middlewares.'office.ipallowlist.sourcerange' = '10.0.0.0/8'
     listener.web = { bind = ':80', protocol = 'http' }
     listener.inner = { bind = ':81', protocol = 'http' }
 ";
@@ -34,7 +35,7 @@ const OWN_OPEN: Choices = &[
 ];
 const TRAEFIK_GUARD: Choices = &[
     &["rule=Host(`shop.test`) && PathPrefix(`/admin`)", "rule=PathRegexp(`^/admin`)"],
-    &["middlewares=auth"],
+    &["middlewares=auth", "middlewares=office@file"],
     &["priority=100", ""],
     &["entrypoints=web", "entrypoints=public", ""],
 ];

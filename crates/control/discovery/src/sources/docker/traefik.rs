@@ -1,33 +1,48 @@
 //! Translates the HTTP routers in Traefik's labels.
 //!
-//! A router is served only if all labels of its container are understood, and none may restrict its
-//! requests. Otherwise it is closed: it rejects at least the requests that Traefik would give it.
+//! A router is served only if all labels of its container are understood, and all its middlewares have
+//! an equivalent. Otherwise it is closed: it rejects at least the requests that Traefik would give it.
 
+mod catalog;
 mod conditions;
 mod entry_points;
 mod known_keys;
+mod middlewares;
 mod objects;
+mod options;
+mod regexes;
+mod routes;
 mod rule;
+mod service;
+mod terms;
+mod unsupported;
 
 use std::collections::{HashMap, HashSet};
 
-use evenkeel_config::Listener;
 use evenkeel_config::contribution::{ContributedRoute, GuardPrecedence};
+use evenkeel_config::{Docker, Listener};
 use serde_json::Value as Json;
 
-use super::containers;
-use super::definition::Definition;
+use super::containers::{self, ContainerReader};
+use super::definition::{Definition, Findings, RouterFindings, object};
+use catalog::{Catalog, Middleware};
 use entry_points::EntryPoints;
+use middlewares::Environment;
 use objects::{ContainerLabels, Keys, Objects};
+use routes::{Router, Service};
 
-/// The keys that may restrict access, and are not translated.
+/// The keys that may restrict access.
 const ROUTER_GUARDS: [&str; 2] = ["middlewares", "tls.options"];
 /// A URL may lead to an authenticating proxy in front of the container.
 const SERVICE_GUARDS: [&str; 2] = ["middlewares", "loadbalancer.server.url"];
 
+const NOOP: &str = "noop@internal";
+
 /// Knows the names that containers share: Traefik has one namespace for all of them.
 pub(super) struct Translator<'c> {
     listeners: &'c [&'c Listener],
+    environment: Environment<'c>,
+    catalog: Catalog<'c>,
     /// Containers define them differently, so Traefik drops them.
     conflicting_routers: HashSet<&'c str>,
     guarded_services: HashSet<&'c str>,
@@ -41,15 +56,28 @@ struct Closure {
 }
 
 impl<'c> Translator<'c> {
-    /// `ready` are the containers that are running and healthy. Traefik reads no others.
     pub(super) fn new(
-        ready: impl Iterator<Item = &'c Json>,
+        docker: &'c Docker,
+        reader: &'c ContainerReader<'c>,
+        containers: &[&'c Json],
         listeners: &'c [&'c Listener],
     ) -> Self {
         let mut routers = HashMap::new();
         let mut conflicting_routers = HashSet::new();
         let mut guarded_services = HashSet::new();
-        for labels in ready.map(ContainerLabels::read).filter(|one| one.enable == Some(true)) {
+        let mut catalog = Catalog::new(docker);
+
+        let (ready, others): (Vec<&Json>, Vec<_>) =
+            containers.iter().partition(|one| reader.is_ready(one));
+        let enabled = |container: &&'c Json| {
+            let labels = ContainerLabels::read(container);
+            labels
+                .enable
+                .unwrap_or(docker.traefik_exposed_by_default)
+                .then_some((*container, labels))
+        };
+        for (container, labels) in ready.iter().filter_map(enabled) {
+            catalog.add(container, &labels, true);
             for (name, keys) in labels.routers {
                 if *routers.entry(name).or_insert_with(|| keys.clone()) != keys {
                     conflicting_routers.insert(name);
@@ -61,7 +89,12 @@ impl<'c> Translator<'c> {
                 }
             }
         }
-        Self { listeners, conflicting_routers, guarded_services }
+        for (container, labels) in others.iter().filter_map(enabled) {
+            catalog.add(container, &labels, false);
+        }
+
+        let environment = Environment { docker, reader, ready };
+        Self { listeners, environment, catalog, conflicting_routers, guarded_services }
     }
 
     /// `unknown_label` is one with our own prefix.
@@ -69,30 +102,31 @@ impl<'c> Translator<'c> {
         &self,
         container: &'c Json,
         unknown_label: Option<&'c str>,
-        problems: &mut Vec<String>,
+        findings: &mut Findings,
     ) -> Vec<Definition<'c>> {
         let mut labels = ContainerLabels::read(container);
         labels.unknown = labels.unknown.or(unknown_label);
+        let container = containers::name(container);
         match labels.enable {
             Some(false) => return Vec::new(),
-            Some(true) => problems.extend(labels.ignored.iter().map(|label| {
-                let name = containers::name(container);
-                format!("the label {label:?} of the container {name:?} is ignored, as in Traefik 3")
-            })),
+            Some(true) => report_unread(container, &labels, &mut findings.problems),
+            None if self.environment.docker.traefik_exposed_by_default => {
+                labels.enable = Some(true);
+                if labels.has_other_routers || !labels.routers.is_empty() {
+                    report_unread(container, &labels, &mut findings.problems);
+                }
+            }
             None => {}
         }
 
         let damage = damage(&labels);
-        let mut all: Vec<_> = labels
-            .routers
-            .keys()
-            .flat_map(|name| self.router(name, &labels, damage.as_ref()))
-            .collect();
-
-        // A router without a listener is reported only if that leaves the container without routes.
-        if all.iter().any(|one| !one.listeners.is_empty()) {
-            all.retain(|one| !one.listeners.is_empty());
+        let mut all = Vec::new();
+        for name in labels.routers.keys() {
+            let found = findings.routers.entry(object(name, container)).or_default();
+            all.extend(self.router(name, &labels, damage.as_ref(), found));
         }
+
+        all.retain(|one| !one.listeners.is_empty());
         all
     }
 
@@ -101,42 +135,50 @@ impl<'c> Translator<'c> {
         name: &str,
         labels: &ContainerLabels<'c>,
         damage: Option<&Closure>,
+        found: &mut RouterFindings,
     ) -> Vec<Definition<'c>> {
         let keys = &labels.routers[name];
         let rule = keys.get("rule").copied().unwrap_or_default();
-        let entry_points = EntryPoints::new(keys, &labels.routers);
+        let chain = self.catalog.resolve(keys.get("middlewares").copied());
+        let known = chain.as_deref().unwrap_or_default();
+        let entry_points = EntryPoints::new(
+            keys,
+            &labels.routers,
+            known.iter().any(Middleware::redirects_to_https),
+        );
         let (mut listeners, mut others): (Vec<_>, Vec<_>) = self
             .listeners
             .iter()
             .copied()
             .partition(|one| entry_points.include(one, self.listeners));
-        let priority = keys.get("priority").and_then(|text| known_keys::integer(text));
-        let mut precedence = GuardPrecedence {
-            priority: priority.filter(|own| *own != 0).or(i64::try_from(rule.len()).ok()),
-            groups: entry_points.groups(),
-            guarded_groups: entry_points.shared_groups(),
-            ..GuardPrecedence::default()
-        };
+        let mut precedence = precedence(keys, &entry_points);
 
-        let service = self.open_service(name, keys, &labels.services);
-        // Traefik exposes containers by default. We do not serve those, but their guards count.
-        let is_enabled = labels.enable.is_some();
-        let Some(closure) = damage.or(service.as_ref().err()) else {
-            let routes = conditions::exact(rule).into_iter();
-            let routes = routes.map(|route| route.guard_precedence(precedence.clone())).collect();
-            let open = open_definition(name, routes, listeners, service.ok().flatten());
-            return Vec::from_iter(is_enabled.then_some(open));
-        };
-
-        precedence.is_incomplete = damage.is_some() && service.is_err();
         if !entry_points.lack_listener(self.listeners) {
             others.clear();
         }
-        if !is_enabled {
+        // Traefik exposes containers by default. If we do not, their guards still count.
+        if labels.enable.is_none() {
             others.append(&mut listeners);
+            found.differences.push(
+                "it needs `traefik.enable=true`, or `docker.traefik_exposed_by_default`".to_owned(),
+            );
+        } else {
+            entry_points.report(self.listeners, found);
         }
 
-        let closed = |listeners, is_overlap_only| {
+        let service = self.open_service(name, keys, &labels.services);
+        precedence.is_incomplete =
+            damage.is_some() && (service.is_err() || keys.contains_key("middlewares"));
+        let open = damage.cloned().map_or(service, Err).and_then(|service| {
+            let router = Router { name, rule, chain: known, service, precedence: &precedence };
+            let open = chain
+                .as_ref()
+                .map_err(Clone::clone)
+                .and_then(|_| router.definition(&listeners, &self.environment, found));
+            open.map_err(|why| Closure { key: "middlewares", message: why.to_string() })
+        });
+
+        let closed = |closure: &Closure, listeners, is_overlap_only| {
             let close = |route: ContributedRoute| {
                 let precedence = GuardPrecedence { is_overlap_only, ..precedence.clone() };
                 route
@@ -153,31 +195,56 @@ impl<'c> Translator<'c> {
                 ..Definition::default()
             }
         };
-        vec![closed(listeners, false), closed(others, true)]
+
+        // Where the router is not served, no other may take the requests that it keeps from its target.
+        let is_guard = |one: &Middleware<'_>| {
+            one.may_restrict_access() && !(entry_points.is_plain_only() && one.redirects_to_https())
+        };
+        match open {
+            Err(closure) => {
+                vec![closed(&closure, listeners, false), closed(&closure, others, true)]
+            }
+            Ok(open)
+                if known.iter().any(is_guard)
+                    || keys.get("service") == Some(&NOOP) && !entry_points.is_plain_only() =>
+            {
+                let message =
+                    "it may restrict access on a listener that does not serve it".to_owned();
+                vec![open, closed(&Closure { key: "entrypoints", message }, others, true)]
+            }
+            Ok(open) => vec![open],
+        }
     }
 
-    /// The keys of a router's service, if it has any, unless the router must be closed.
+    /// The service of a router, unless the router must be closed.
     fn open_service<'s>(
         &self,
         router: &str,
         keys: &Keys<'_>,
         services: &'s Objects<'c>,
-    ) -> Result<Option<&'s Keys<'c>>, Closure> {
+    ) -> Result<Service<'s, 'c>, Closure> {
         let closed = |key, message: &str| Err(Closure { key, message: message.to_owned() });
-        if let Some(key) = guard(keys, ROUTER_GUARDS) {
-            return closed(key, "Traefik's label is not supported, and may restrict access");
+        if keys.contains_key("tls.options") {
+            return closed(
+                "tls.options",
+                "Traefik's label is not supported, and may restrict access",
+            );
         }
         if self.conflicting_routers.contains(router) {
             return closed("name", "another container defines this router differently");
         }
 
         let name = match (keys.get("service"), services.keys().next()) {
+            (Some(&NOOP), _) => return Ok(Service::Noop),
+            (Some(name), _) if name.ends_with("@internal") => {
+                return closed("service", "its service is a part of Traefik");
+            }
             (Some(name), _) => name.strip_suffix("@docker").unwrap_or(name),
-            (None, None) => return Ok(None),
+            (None, None) => return Ok(Service::Default),
             (None, Some(only)) if services.len() == 1 => only,
             _ => return closed("service", "it must name one of the container's services"),
         };
-        let Some(service) = services.get(name) else {
+        let Some((name, service)) = services.get_key_value(name) else {
             return closed("service", "its service is not in this container's labels");
         };
         if guard(service, SERVICE_GUARDS).is_some() || self.guarded_services.contains(name) {
@@ -186,7 +253,7 @@ impl<'c> Translator<'c> {
                 "`middlewares` and `server.url` of a service are not supported, and may restrict access",
             );
         }
-        Ok(Some(service))
+        Ok(Service::Named(name, service))
     }
 }
 
@@ -221,25 +288,30 @@ fn damage(labels: &ContainerLabels<'_>) -> Option<Closure> {
     Some(Closure { key: "labels", message })
 }
 
-fn open_definition<'c>(
-    name: &str,
-    routes: Vec<ContributedRoute>,
-    listeners: Vec<&'c Listener>,
-    service: Option<&Keys<'c>>,
-) -> Definition<'c> {
-    let setting = |key: &str| service?.get(key).copied();
-    let pool_keys = match setting("loadbalancer.server.scheme") {
-        Some("https") => vec![("tls", "true")],
-        Some("h2c") => vec![("protocol", "http2")],
-        _ => Vec::new(),
-    };
-    let port = setting("loadbalancer.server.port");
-    Definition {
-        name: name.to_owned(),
-        routes,
-        listeners,
-        port,
-        pool_keys,
-        ..Definition::default()
+/// Without a priority, the longer rule wins.
+fn precedence(keys: &Keys<'_>, entry_points: &EntryPoints<'_>) -> GuardPrecedence {
+    let priority = keys.get("priority").and_then(|text| known_keys::integer(text));
+    let length = keys.get("rule").map_or(0, |rule| rule.len());
+    GuardPrecedence {
+        priority: priority.filter(|own| *own != 0).or(i64::try_from(length).ok()),
+        groups: entry_points.groups(),
+        guarded_groups: entry_points.shared_groups(),
+        ..GuardPrecedence::default()
+    }
+}
+
+fn report_unread(container: &str, labels: &ContainerLabels<'_>, problems: &mut Vec<String>) {
+    for label in &labels.ignored {
+        problems.push(format!(
+            "the label {label:?} of the container {container:?} is ignored, as in Traefik 3"
+        ));
+    }
+
+    if labels.has_other_routers {
+        problems
+            .push(format!("the TCP and UDP routers of the container {container:?} are ignored"));
+    } else if labels.routers.is_empty() && labels.middlewares.is_empty() {
+        problems
+            .push(format!("the container {container:?} has no router, and gets no default rule"));
     }
 }

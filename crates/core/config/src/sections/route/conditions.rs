@@ -6,7 +6,8 @@ use std::sync::Arc;
 use evenkeel_balance::hash_bytes;
 use evenkeel_http1::is_token;
 use evenkeel_route::{
-    HostPattern, PathPattern, PatternError, RANDOM_RANGE, RouteConditions, ValueMatcher,
+    Constraint, HostPattern, PathPattern, PatternError, Predicate, RANDOM_RANGE, RouteConditions,
+    ValueMatcher,
 };
 use evenkeel_types::{RegexError, RouteName};
 
@@ -71,6 +72,7 @@ pub(super) fn read(reader: &WhenReader<'_>) -> RouteConditions {
         ),
         order: None,
         rank: None,
+        constraints: Vec::new(),
         random_below: reader.get(WHEN.random_below),
         from: networks(reader, WHEN.from)
             .iter()
@@ -215,7 +217,16 @@ pub fn conditions_text(when: &RouteConditions) -> String {
             value => words.push(format!("{key}={}", word(&value))),
         }
     }
+    words.extend(when.constraints.iter().map(constraint_text));
     if words.is_empty() { "*".to_owned() } else { words.join(" ") }
+}
+
+fn constraint_text(constraint: &Constraint) -> String {
+    let operator = if constraint.is_negated { "unless" } else { "if" };
+    match &constraint.predicate {
+        Predicate::Matches(when) => format!("{operator}({})", conditions_text(when)),
+        Predicate::ChangesUrl(replacement) => format!("{operator}({replacement} changes the URL)"),
+    }
 }
 
 fn word(value: &Value) -> String {

@@ -10,6 +10,7 @@ Examples:
   evenkeel import haproxy /etc/haproxy/haproxy.cfg > evenkeel.toml
   evenkeel import nginx /etc/nginx/nginx.conf --prove > evenkeel.toml
   evenkeel import pen -- -r -F /etc/pen.cfg 80 www1:8000 www2:8000
+  evenkeel import compose compose.yaml --config evenkeel.toml
 
 It exits with 1 if a line that decides about routing, health or access is not translated, or if
 --prove finds a difference, and with 78 if the original cannot be read or the result has problems.";
@@ -27,6 +28,9 @@ pub(crate) struct ImportArgs {
     /// Start both balancers on loopback, send them the same requests, and show the differences
     #[arg(long)]
     pub(crate) prove: bool,
+    /// For compose: the configuration that will read the labels [default: the listeners web and websecure]
+    #[arg(short, long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+    pub(crate) config: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -34,14 +38,17 @@ enum SourceBalancer {
     Pen,
     Haproxy,
     Nginx,
+    Compose,
 }
 
 impl ImportArgs {
-    pub(crate) fn dialect(&self) -> Dialect {
-        match self.balancer {
+    /// `None` for a Compose file, whose labels are read at run time.
+    pub(crate) fn dialect(&self) -> Option<Dialect> {
+        Some(match self.balancer {
             SourceBalancer::Pen => Dialect::Pen,
             SourceBalancer::Haproxy => Dialect::Haproxy,
             SourceBalancer::Nginx => Dialect::Nginx,
-        }
+            SourceBalancer::Compose => return None,
+        })
     }
 }

@@ -4,6 +4,7 @@ use evenkeel_config::Listener;
 
 use super::known_keys::flag;
 use super::objects::{Keys, Objects};
+use crate::sources::docker::definition::RouterFindings;
 
 /// The groups of the routers that name no entry points, and so are on all.
 const ALL: &str = "*";
@@ -15,13 +16,27 @@ pub(super) struct EntryPoints<'c> {
     names: Vec<&'c str>,
     needs_tls: bool,
     has_tls_twin: bool,
+    /// It is the plain router of a pair, and would serve TLS requests without the other's guards.
+    is_plain_only: bool,
 }
 
 impl<'c> EntryPoints<'c> {
-    pub(super) fn new(keys: &Keys<'c>, routers: &Objects<'_>) -> Self {
-        let list = keys.get("entrypoints").into_iter();
+    pub(super) fn new(keys: &Keys<'c>, routers: &Objects<'_>, redirects_to_https: bool) -> Self {
+        let names = names(keys);
+        let is_on_web = names.iter().all(|name| matches!(*name, "web" | "http"));
+        let has_partner = !names.is_empty()
+            && routers
+                .values()
+                .any(|other| is_secure(other) && other.get("rule") == keys.get("rule"));
+        let is_paired = if is_on_web {
+            redirects_to_https || has_partner
+        } else {
+            redirects_to_https && routers.values().any(is_tls_router)
+        };
+
         Self {
-            names: list.flat_map(|list| list.split(',')).map(str::trim).collect(),
+            names,
+            is_plain_only: is_paired && !is_tls_router(keys),
             needs_tls: is_tls_router(keys),
             has_tls_twin: has_tls_twin(keys, routers),
         }
@@ -29,7 +44,11 @@ impl<'c> EntryPoints<'c> {
 
     /// Whether `listener`, which is one of `all`, stands for one of the entry points.
     pub(super) fn include(&self, listener: &Listener, all: &[&Listener]) -> bool {
-        let fits = if listener.tls.is_some() { !self.has_tls_twin } else { !self.needs_tls };
+        let fits = if listener.tls.is_some() {
+            !self.has_tls_twin && !self.is_plain_only
+        } else {
+            !self.needs_tls
+        };
         fits && (self.names.is_empty()
             || self.names.iter().any(|name| stands_for(name, listener, all)))
     }
@@ -38,7 +57,34 @@ impl<'c> EntryPoints<'c> {
     pub(super) fn lack_listener(&self, all: &[&Listener]) -> bool {
         let own: Vec<_> = all.iter().filter(|listener| self.include(listener, all)).collect();
         let is_unknown = |name: &&str| !own.iter().any(|listener| stands_for(name, listener, all));
-        !self.has_tls_twin && (own.is_empty() || self.names.iter().any(is_unknown))
+        // An entry point may have TLS for all its routers.
+        let may_have_tls = self.is_plain_only && !matches!(self.names[..], ["web" | "http"]);
+        !self.has_tls_twin && (own.is_empty() || may_have_tls || self.names.iter().any(is_unknown))
+    }
+
+    /// Says where the router is not served.
+    pub(super) fn report(&self, all: &[&Listener], found: &mut RouterFindings) {
+        if self.is_plain_only() && !all.iter().any(|listener| self.include(listener, all)) {
+            found.is_unneeded = true;
+            found
+                .differences
+                .push("it is left out, since it is only for listeners without TLS".to_owned());
+        } else if self.is_plain_only && self.lack_listener(all) {
+            found.differences.push(
+                "it redirects to HTTPS and has no `tls`, so listeners with TLS do not get it"
+                    .to_owned(),
+            );
+        } else if self.lack_listener(all) {
+            let kind = if self.needs_tls { "TLS listener" } else { "listener" };
+            found.differences.push(format!(
+                "not all of its entry points {:?} have a {kind} of that name",
+                self.names
+            ));
+        }
+    }
+
+    pub(super) fn is_plain_only(&self) -> bool {
+        self.is_plain_only || self.has_tls_twin
     }
 
     /// The groups that the router is in.
@@ -63,6 +109,15 @@ impl<'c> EntryPoints<'c> {
         }
         groups
     }
+}
+
+fn names<'c>(keys: &Keys<'c>) -> Vec<&'c str> {
+    let list = keys.get("entrypoints").into_iter();
+    list.flat_map(|list| list.split(',')).map(str::trim).collect()
+}
+
+fn is_secure(keys: &Keys<'_>) -> bool {
+    is_tls_router(keys) || names(keys).iter().any(|name| matches!(*name, "websecure" | "https"))
 }
 
 fn stands_for(entry_point: &str, listener: &Listener, all: &[&Listener]) -> bool {

@@ -1,13 +1,66 @@
 //! The keys that Traefik 3 reads from labels, in lower case, and their values. With any other, it
 //! drops the whole container.
 
+use std::time::Duration;
+
 /// Traefik reserves the higher priorities for itself.
 const MAX_PRIORITY: i64 = i64::MAX - 1_000;
 
-const MIDDLEWARES: &str = "addprefix basicauth buffering chain circuitbreaker compress contenttype \
-    digestauth encodedcharacters errors forwardauth grpcweb headers inflightreq ipallowlist \
-    ipwhitelist passtlsclientcert plugin ratelimit redirectregex redirectscheme replacepath \
-    replacepathregex retry stripprefix stripprefixregex";
+/// A router with one of these is closed, so their options are not checked.
+const UNTRANSLATED_MIDDLEWARES: &str = "circuitbreaker contenttype digestauth encodedcharacters \
+    errors grpcweb passtlsclientcert plugin";
+
+/// The options of the other middlewares, as `NAME` for a text or `NAME:TYPE`. Any key may follow a
+/// final dot.
+const OPTIONS: [(&str, &str); 18] = [
+    ("addprefix", "prefix"),
+    ("basicauth", "users usersfile realm removeheader:flag headerfield"),
+    (
+        "buffering",
+        "maxrequestbodybytes:integer memrequestbodybytes:integer maxresponsebodybytes:integer \
+         memresponsebodybytes:integer retryexpression",
+    ),
+    ("chain", "middlewares"),
+    (
+        "compress",
+        "excludedcontenttypes includedcontenttypes minresponsebodybytes:integer encodings \
+         defaultencoding",
+    ),
+    (
+        "forwardauth",
+        "address tls. trustforwardheader:flag authresponseheaders authresponseheadersregex \
+         authrequestheaders maxresponsebodysize:integer addauthcookiestoresponse headerfield \
+         forwardbody:flag maxbodysize:integer preservelocationheader:flag \
+         preserverequestmethod:flag authsigninurl",
+    ),
+    (
+        "headers",
+        "customrequestheaders. customresponseheaders. accesscontrolallowcredentials:flag \
+         accesscontrolallowheaders accesscontrolallowmethods accesscontrolalloworiginlist \
+         accesscontrolalloworiginlistregex accesscontrolexposeheaders accesscontrolmaxage:integer \
+         addvaryheader:flag allowedhosts hostsproxyheaders sslproxyheaders. stsseconds:integer \
+         stsincludesubdomains:flag stspreload:flag forcestsheader:flag framedeny:flag \
+         customframeoptionsvalue contenttypenosniff:flag browserxssfilter:flag \
+         custombrowserxssvalue contentsecuritypolicy contentsecuritypolicyreportonly publickey \
+         referrerpolicy permissionspolicy isdevelopment:flag featurepolicy sslredirect:flag \
+         ssltemporaryredirect:flag sslhost sslforcehost:flag",
+    ),
+    ("inflightreq", "amount:integer sourcecriterion."),
+    ("ipallowlist", "sourcerange ipstrategy:flag ipstrategy. rejectstatuscode:integer"),
+    ("ipwhitelist", "sourcerange ipstrategy:flag ipstrategy."),
+    ("ratelimit", "average:integer period:duration burst:integer sourcecriterion. redis."),
+    ("redirectregex", "regex replacement permanent:flag"),
+    ("redirectscheme", "scheme port permanent:flag"),
+    ("replacepath", "path"),
+    ("replacepathregex", "regex replacement"),
+    (
+        "retry",
+        "attempts:integer timeout:duration initialinterval:duration maxrequestbodybytes:integer \
+         status disableretryonnetworkerror:flag retrynonidempotentmethod:flag",
+    ),
+    ("stripprefix", "prefixes forceslash:flag"),
+    ("stripprefixregex", "regex"),
+];
 
 pub(super) fn of_router(key: &str, value: &str) -> bool {
     match key.split('.').collect::<Vec<_>>()[..] {
@@ -52,9 +105,22 @@ pub(super) fn of_service(key: &str, value: &str) -> bool {
     }
 }
 
-/// Checks only the type of the middleware.
-pub(super) fn of_middleware(key: &str) -> bool {
-    MIDDLEWARES.split(' ').any(|kind| key.split('.').next() == Some(kind))
+pub(super) fn of_middleware(key: &str, value: &str) -> bool {
+    if key == "compress" {
+        return flag(value).is_some();
+    }
+
+    let (kind, option) = key.split_once('.').unwrap_or((key, ""));
+    let Some((_, options)) = OPTIONS.iter().find(|(known, _)| *known == kind) else {
+        return UNTRANSLATED_MIDDLEWARES.split(' ').any(|known| known == kind);
+    };
+    options.split(' ').any(|known| match known.split_once(':') {
+        None => known == option || (known.ends_with('.') && option.starts_with(known)),
+        Some((name, _)) if name != option => false,
+        Some((_, "flag")) => flag(value).is_some(),
+        Some((_, "integer")) => integer(value).is_some(),
+        Some(_) => is_duration(value),
+    })
 }
 
 /// Like Go's `strconv.ParseBool`.
@@ -72,9 +138,35 @@ pub(super) fn integer(text: &str) -> Option<i64> {
 }
 
 /// A number of seconds, or a Go duration such as `1m30s`.
-fn is_duration(text: &str) -> bool {
-    let text = text.strip_prefix('-').unwrap_or(text);
+pub(super) fn duration(text: &str) -> Option<Duration> {
+    if let Ok(seconds) = text.parse() {
+        return Some(Duration::from_secs(seconds));
+    }
+
     let is_numeric = |c: char| c.is_ascii_digit() || c == '.';
-    let is_unit = |unit| matches!(unit, "" | "ns" | "us" | "µs" | "ms" | "s" | "m" | "h");
-    text.starts_with(is_numeric) && text.split(is_numeric).all(is_unit)
+    let mut seconds = 0.0;
+    let mut rest = text;
+    loop {
+        let (number, tail) = rest.split_at(rest.find(|c| !is_numeric(c))?);
+        let (unit, tail) = tail.split_at(tail.find(is_numeric).unwrap_or(tail.len()));
+        let unit = match unit {
+            "ns" => 1e-9,
+            "us" | "µs" => 1e-6,
+            "ms" => 1e-3,
+            "s" => 1.0,
+            "m" => 60.0,
+            "h" => 3_600.0,
+            _ => return None,
+        };
+        seconds += number.parse::<f64>().ok()? * unit;
+
+        rest = tail;
+        if rest.is_empty() {
+            return Duration::try_from_secs_f64(seconds).ok();
+        }
+    }
+}
+
+fn is_duration(text: &str) -> bool {
+    duration(text.strip_prefix('-').unwrap_or(text)).is_some()
 }

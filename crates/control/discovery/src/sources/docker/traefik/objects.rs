@@ -1,4 +1,4 @@
-//! Groups Traefik's labels of one container into routers and services.
+//! Groups Traefik's labels of one container into routers, services and middlewares.
 
 use std::collections::BTreeMap;
 
@@ -6,9 +6,10 @@ use serde_json::Value as Json;
 
 use super::known_keys::{self, flag};
 
-/// Values by their keys in lower case. An empty value counts as missing.
+/// Values by their keys in lower case. An empty value counts as missing, except for a custom
+/// header, which it removes.
 pub(super) type Keys<'c> = BTreeMap<String, &'c str>;
-/// Routers or services by name.
+/// Routers, services or middlewares by name.
 pub(super) type Objects<'c> = BTreeMap<&'c str, Keys<'c>>;
 
 #[derive(Default)]
@@ -17,6 +18,9 @@ pub(super) struct ContainerLabels<'c> {
     pub(super) enable: Option<bool>,
     pub(super) routers: Objects<'c>,
     pub(super) services: Objects<'c>,
+    pub(super) middlewares: Objects<'c>,
+    /// Whether it has TCP or UDP routers.
+    pub(super) has_other_routers: bool,
     /// The first label whose key or value is not understood.
     pub(super) unknown: Option<&'c str>,
     /// Those that Traefik does not read either, such as the labels of version 1.
@@ -52,11 +56,17 @@ impl<'c> ContainerLabels<'c> {
             ["traefik", "http", "services", _, key] => {
                 insert(&mut self.services, name, key, value) && known_keys::of_service(key, value)
             }
-            // A definition has no effect until a router or service names it, which closes that.
-            ["traefik", "http", "middlewares", _, key] => known_keys::of_middleware(key),
+            ["traefik", "http", "middlewares", _, key] => {
+                insert(&mut self.middlewares, name, key, value)
+                    && known_keys::of_middleware(key, value)
+            }
+            ["traefik", "tcp" | "udp", "routers", _, _] => {
+                self.has_other_routers = true;
+                true
+            }
             ["traefik", "docker", "lbswarm" | "allownonrunning"] => flag(value).is_some(),
             ["traefik", "docker", "network"]
-            | ["traefik", "tcp" | "udp", "routers" | "services" | "middlewares", _, _]
+            | ["traefik", "tcp" | "udp", "services" | "middlewares", _, _]
             | ["traefik", "swarm" | "tls", ..] => true,
             ["traefik", "docker", ..] | ["traefik", _, "routers" | "services", ..] => false,
             // Traefik compares only the beginning.
@@ -87,7 +97,7 @@ fn insert<'c>(objects: &mut Objects<'c>, name: &'c str, key: &str, value: &'c st
     let known = objects.keys().copied().find(|known| known.to_lowercase() == name.to_lowercase());
     let keys = objects.entry(known.unwrap_or(name)).or_default();
     let previous = match value {
-        "" => keys.get(key).copied(),
+        "" if !key.starts_with("headers.customre") => keys.get(key).copied(),
         _ => keys.insert(key.to_owned(), value),
     };
     previous.is_none_or(|previous| previous == value)

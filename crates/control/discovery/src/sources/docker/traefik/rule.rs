@@ -7,11 +7,14 @@ const MAX_ALTERNATIVES: usize = 64;
 const MATCHERS: &str = "ClientIP Header HeaderRegexp Headers HeadersRegexp Host HostHeader \
     HostRegexp Method Path PathPrefix PathRegexp Query QueryRegexp";
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Matcher<'r> {
     /// One of [`MATCHERS`], or a description of syntax that is not interpreted.
     pub(super) name: &'static str,
     pub(super) argument: &'r str,
+    /// The second argument, for headers and query parameters.
+    pub(super) value: Option<&'r str>,
+    pub(super) is_negated: bool,
 }
 
 /// A rule holds if all matchers of one alternative do.
@@ -46,6 +49,24 @@ fn known_matcher(written: &str) -> Option<&'static str> {
     is_accepted.then_some(name)
 }
 
+/// The conjunction; `None` if it has too many alternatives.
+fn both<'r>(left: &Alternatives<'r>, right: &Alternatives<'r>) -> Option<Alternatives<'r>> {
+    let pairs =
+        left.iter().flat_map(|one| right.iter().map(|other| [one.as_slice(), other].concat()));
+    (left.len() * right.len() <= MAX_ALTERNATIVES).then(|| pairs.collect())
+}
+
+/// By De Morgan's laws, one matcher of each alternative must fail.
+fn negated<'r>(alternatives: &Alternatives<'r>) -> Alternatives<'r> {
+    let opposite = |one: &Matcher<'r>| vec![Matcher { is_negated: !one.is_negated, ..*one }];
+    let result = alternatives
+        .iter()
+        .try_fold(vec![Vec::new()], |all, terms| both(&all, &terms.iter().map(opposite).collect()));
+    result.unwrap_or_else(|| {
+        vec![vec![Matcher { name: "so large a negation", ..Matcher::default() }]]
+    })
+}
+
 struct Parser<'r> {
     rest: &'r str,
 }
@@ -62,12 +83,7 @@ impl<'r> Parser<'r> {
     fn all(&mut self, depth: usize) -> Option<Alternatives<'r>> {
         let mut left = self.term(depth)?;
         while self.skip("&&") {
-            let right =
-                self.term(depth).filter(|right| left.len() * right.len() <= MAX_ALTERNATIVES)?;
-            left = left
-                .iter()
-                .flat_map(|one| right.iter().map(|other| [one.as_slice(), other].concat()))
-                .collect();
+            left = both(&left, &self.term(depth)?)?;
         }
         Some(left)
     }
@@ -77,9 +93,7 @@ impl<'r> Parser<'r> {
             return None;
         }
         if self.skip("!") {
-            return self
-                .term(depth + 1)
-                .map(|_| vec![vec![Matcher { name: "negation", argument: "" }]]);
+            return self.term(depth + 1).map(|inner| negated(&inner));
         }
         if self.skip("(") {
             return self.any(depth + 1).filter(|_| self.skip(")"));
@@ -93,14 +107,22 @@ impl<'r> Parser<'r> {
         let name = known_matcher(name.trim())?;
         self.rest = rest;
         // In version 2, a matcher takes several alternatives.
-        let mut alternatives = Vec::new();
+        let mut alternatives: Alternatives<'r> = Vec::new();
+        let takes_value = name.starts_with("Header") || name.starts_with("Query");
         loop {
             let quote = ["`", "\""].into_iter().find(|quote| self.skip(quote))?;
             let (argument, rest) = self.rest.split_once(quote)?;
             self.rest = rest;
             let has_escape = quote == "\"" && argument.contains('\\');
             let name = if has_escape { "an escape in double quotes" } else { name };
-            alternatives.push(vec![Matcher { name, argument }]);
+            match alternatives.first_mut().map(|terms| &mut terms[0]) {
+                Some(first) if takes_value && has_escape => first.name = name,
+                Some(first) if takes_value && first.value.is_some() => {
+                    first.name = "a third argument";
+                }
+                Some(first) if takes_value => first.value = Some(argument),
+                _ => alternatives.push(vec![Matcher { name, argument, ..Matcher::default() }]),
+            }
             if !self.skip(",") || self.rest.trim_start().starts_with(')') {
                 return Some(alternatives);
             }
@@ -120,7 +142,14 @@ mod tests {
         let all = |terms: Vec<Matcher<'_>>| {
             terms
                 .iter()
-                .map(|one| format!("{}:{}", one.name, one.argument))
+                .map(|one| {
+                    format!(
+                        "{}{}:{}",
+                        if one.is_negated { "!" } else { "" },
+                        one.name,
+                        one.argument
+                    )
+                })
                 .collect::<Vec<_>>()
                 .join(" ")
         };
@@ -138,7 +167,8 @@ mod tests {
                 " ( Host(`a`)||Host(`b`) ) && PathPrefix(`/x`) ",
                 "Host:a PathPrefix:/x | Host:b PathPrefix:/x",
             ),
-            ("Host(`a`) && !(Path(`/x`) || Path(`/y`))", "Host:a negation:"),
+            ("Host(`a`) && !(Path(`/x`) || Path(`/y`))", "Host:a !Path:/x !Path:/y"),
+            ("!(Header(`a`, `b`) && !Host(`c`))", "!Header:a | Host:c"),
         ] {
             assert_eq!(expanded(rule).as_deref(), Some(expected));
         }

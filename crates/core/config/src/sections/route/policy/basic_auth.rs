@@ -31,7 +31,7 @@ section! {
         read read_user_header(reader);
 
     let users = file.as_ref().and_then(|file| {
-        reader.cx.parsed.users.get_or_read(&[file], || read_users(reader, file).map(Arc::new))
+        reader.cx.parsed.users.get_or_read(&[file], || read_users(&reader.item(BASIC_AUTH.users)?, file).map(Arc::new))
     });
     /// The parsed file, shared by all routes that name it.
     pub users: Arc<Users> => users?;
@@ -60,12 +60,11 @@ fn read_user_header(reader: &Reader<'_, BasicAuthKeys>) -> Option<String> {
     })
 }
 
-fn read_users(reader: &Reader<'_, BasicAuthKeys>, file: &str) -> Option<Users> {
-    let item = reader.item(BASIC_AUTH.users)?;
+pub(crate) fn read_users(item: &Item<'_>, file: &str) -> Option<Users> {
     let reject = |what: String, advice: &str| {
         item.problem(format!("cannot read the users in {file:?}: {what}"), Some(advice.into()));
     };
-    let text = reader
+    let text = item
         .cx
         .source
         .users_file(file)
@@ -77,7 +76,7 @@ fn read_users(reader: &Reader<'_, BasicAuthKeys>, file: &str) -> Option<Users> {
         );
     });
     let users = users.ok()?;
-    hint_at_users(&item, file, &users);
+    hint_at_users(item, file, &users);
     Some(users)
 }
 

@@ -1,5 +1,6 @@
 //! `evenkeel import`: the configuration of another balancer as ours, on standard output.
 
+mod compose;
 mod message;
 mod observe;
 mod original;
@@ -23,8 +24,12 @@ use crate::output::{self, CliError};
 /// Prints the result even if it has problems, so that the user can fix them there.
 pub(crate) fn run(import: &ImportArgs) -> Result<Exit, CliError> {
     let (folder, name, text) = read(import)?;
-    let original =
-        SourceConfig { dialect: import.dialect(), name: &name, text: &text, source: &folder };
+    let Some(dialect) = import.dialect() else { return compose::run(import, &folder, &text) };
+    if import.config.is_some() {
+        return Err(CliError::usage("--config is only for `import compose`"));
+    }
+
+    let original = SourceConfig { dialect, name: &name, text: &text, source: &folder };
     let translation = original.translate().map_err(|error| bad(error.to_string()))?;
     output::print(&translation.toml)?;
     output::eprint(&report(&translation.notes));
@@ -62,7 +67,7 @@ fn read(import: &ImportArgs) -> Result<(TempDir, String, String), CliError> {
             .map_err(|error| bad(format!("there is no current folder: {}", cause(&error))))?,
     );
     let Some(file) = &import.file else {
-        if import.dialect() != Dialect::Pen {
+        if import.dialect() != Some(Dialect::Pen) {
             return Err(CliError::usage(
                 "only pen is configured by arguments; name a file, without `--`",
             ));

@@ -1,0 +1,70 @@
+//! `evenkeel import compose`: reports what the labels in a Compose file become.
+
+mod services;
+mod variables;
+
+use std::path::Path;
+
+use evenkeel_config::Source as _;
+use evenkeel_config::contribution::Contributions;
+use evenkeel_import::Source;
+use evenkeel_server::{FileSource, LabelReport, LoadError, load_file, load_text};
+use evenkeel_telemetry::humanize::plural;
+
+use super::bad;
+use crate::cli::ImportArgs;
+use crate::exit::Exit;
+use crate::output::{self, CliError};
+use services::Project;
+use variables::Variables;
+
+/// Stands for Traefik's usual entry points.
+const DEFAULT_CONFIG: &str = "
+    docker.traefik_labels = true
+    issuer.letsencrypt.accept_terms = true
+    listener.web = { bind = ':80', protocol = 'http' }
+    listener.websecure = { bind = ':443', protocol = 'http', tls.automatic = true }
+";
+
+pub(super) fn run(import: &ImportArgs, folder: &dyn Source, text: &str) -> Result<Exit, CliError> {
+    if import.prove {
+        return Err(CliError::usage("--prove is not available for `import compose`"));
+    }
+
+    let loaded = match &import.config {
+        Some(path) => load_file(path).map(|(config, _)| config),
+        None => load_text(DEFAULT_CONFIG, Path::new("<default>")).map_err(LoadError::Problems),
+    };
+    let config = match loaded {
+        Ok(config) => config,
+        Err(error) => return output::config_error(error),
+    };
+    let docker = config.docker.as_ref().filter(|docker| docker.traefik_labels);
+    let docker = docker
+        .ok_or_else(|| bad("the configuration needs docker.traefik_labels = true".to_owned()))?;
+
+    let environment = |name: &str| folder.env(name);
+    let mut variables = Variables::new(&environment);
+    // The file is optional. A variable that is missing without it is reported.
+    for (_, text) in folder.files(".env").unwrap_or_default() {
+        variables.add_file(&text);
+    }
+    let project = Project::read(text, &mut variables)
+        .map_err(|why| bad(format!("cannot read the Compose file: {why}")))?;
+
+    let sources = Contributions::new(|| FileSource::here().authorities(None));
+    let mut report = LabelReport::new(&config, docker, &project.containers, sources);
+    report.lines.extend(project.notes);
+    report.lines.extend(project.problems.iter().map(|problem| format!("problem: {problem}")));
+    for line in &report.lines {
+        output::print(&format!("{}\n", line.replace(char::is_control, " ")))?;
+    }
+
+    match report.problems + project.problems.len() {
+        0 => Ok(Exit::Ok),
+        count => Err(CliError::failed(format!(
+            "not everything would be served as before: {}",
+            plural(count, "problem")
+        ))),
+    }
+}

@@ -1,0 +1,119 @@
+//! Describes the services of a Compose file as Docker would list their containers.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value as Json, json};
+
+use super::variables::Variables;
+
+/// Parts of the names of Traefik's own settings that decide about routing or access.
+const ROUTING_SETTINGS: [&str; 4] =
+    [".http.middlewares", ".http.tls.options", ".asdefault", ".docker.constraints"];
+
+#[derive(Default)]
+pub(super) struct Project {
+    pub(super) containers: Vec<Json>,
+    /// What may make the report wrong.
+    pub(super) problems: Vec<String>,
+    pub(super) notes: Vec<String>,
+}
+
+impl Project {
+    pub(super) fn read(
+        text: &str,
+        variables: &mut Variables<'_>,
+    ) -> Result<Self, Box<dyn std::error::Error>> {
+        // As in Compose, `on` and `no` are strings.
+        let options = serde_saphyr::options! { strict_booleans: true };
+        let file: Json = serde_saphyr::from_str_with_options(text, options)?;
+        let services = file["services"].as_object().ok_or("it has no `services`")?;
+
+        let mut project = Self::default();
+        let mut is_partial = !file["include"].is_null();
+        for (name, service) in services {
+            project.containers.push(container(name, service, variables));
+            project.check_settings(name, service);
+            is_partial |= !service["extends"].is_null() || !service["label_file"].is_null();
+        }
+
+        if is_partial {
+            project.problems.push(
+                "other files are not read; import the output of `docker compose config`".to_owned(),
+            );
+        }
+        let unset = variables.unset.iter();
+        project.problems.extend(unset.map(|name| format!("the variable {name} is not set")));
+        Ok(project)
+    }
+
+    fn check_settings(&mut self, name: &str, service: &Json) {
+        if entries(&service["deploy"]["labels"]).iter().any(|label| label.starts_with("traefik.")) {
+            self.problems
+                .push(format!("`deploy.labels` of {name:?} are for Swarm, and are not read"));
+        }
+        if text(&service["image"]).split(['/', ':', '@']).any(|part| part == "traefik") {
+            self.notes.push(format!("{name}: Traefik's own configuration is not read"));
+        }
+
+        for setting in [entries(&service["command"]), entries(&service["environment"])].concat() {
+            let written = setting.split('=').next().unwrap_or_default();
+            let key = written.to_lowercase().replace('_', ".");
+            if ROUTING_SETTINGS.iter().any(|part| key.contains(part)) {
+                self.problems.push(format!("{written} of {name:?} is not translated"));
+            } else if key.ends_with(".redirections.entrypoint.to") {
+                self.notes.push(format!("{name}: for {written}, use `tls.redirect_from`"));
+            }
+        }
+    }
+}
+
+fn container(name: &str, service: &Json, variables: &mut Variables<'_>) -> Json {
+    let mut labels = BTreeMap::from([("com.docker.compose.service".to_owned(), name.to_owned())]);
+    if let Some(map) = service["labels"].as_object() {
+        // Compose does not expand the keys of a map.
+        labels.extend(map.iter().map(|(key, value)| (key.clone(), variables.expand(&text(value)))));
+    } else {
+        for entry in entries(&service["labels"]) {
+            let entry = variables.expand(&entry);
+            let (key, value) = entry.split_once('=').unwrap_or((&entry, ""));
+            labels.insert(key.to_owned(), value.to_owned());
+        }
+    }
+
+    let names = match &service["networks"] {
+        Json::Object(map) => map.keys().cloned().collect(),
+        Json::Null => vec!["default".to_owned()],
+        list => entries(list),
+    };
+    let name = variables.expand(service["container_name"].as_str().unwrap_or(name));
+
+    // The address and the image's ports are known only at run time, and are not in the report.
+    let networks: Json =
+        names.iter().map(|name| (name, json!({ "IPAddress": "192.0.2.1" }))).collect();
+    json!({
+        "Names": [name],
+        "State": "running",
+        "Labels": labels,
+        "Ports": [{ "PrivatePort": 80, "Type": "tcp" }],
+        "NetworkSettings": { "Networks": networks },
+    })
+}
+
+/// The entries of a list, those of a map as `KEY=VALUE`, or the words of a text.
+fn entries(value: &Json) -> Vec<String> {
+    match value {
+        Json::Array(list) => list.iter().map(text).collect(),
+        Json::Object(map) => {
+            map.iter().map(|(key, value)| format!("{key}={}", text(value))).collect()
+        }
+        other => text(other).split_whitespace().map(str::to_owned).collect(),
+    }
+}
+
+fn text(value: &Json) -> String {
+    match value {
+        Json::String(text) => text.clone(),
+        Json::Null => String::new(),
+        other => other.to_string(),
+    }
+}

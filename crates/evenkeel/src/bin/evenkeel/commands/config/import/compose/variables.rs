@@ -1,0 +1,92 @@
+//! Compose's interpolation: `$NAME`, `${NAME:-default}`, `${NAME:+other}`, `${NAME:?error}` and `$$`.
+
+use std::collections::{BTreeSet, HashMap};
+
+/// Limits the recursion through defaults.
+const MAX_DEPTH: usize = 16;
+
+pub(super) struct Variables<'e> {
+    environment: &'e dyn Fn(&str) -> Option<String>,
+    of_file: HashMap<String, String>,
+    /// Those that were needed, and have no value.
+    pub(super) unset: BTreeSet<String>,
+}
+
+impl<'e> Variables<'e> {
+    pub(super) fn new(environment: &'e dyn Fn(&str) -> Option<String>) -> Self {
+        Self { environment, of_file: HashMap::new(), unset: BTreeSet::new() }
+    }
+
+    /// Reads a `.env` file. The environment takes precedence.
+    pub(super) fn add_file(&mut self, text: &str) {
+        let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
+        for (name, value) in lines.filter_map(|line| line.split_once('=')) {
+            let value = value.trim();
+            let quoted = |quote| Some(value.strip_prefix(quote)?.split_once(quote)?.0);
+            let bare = value.split(" #").next().unwrap_or_default().trim_end();
+            let value = match quoted('\'') {
+                Some(literal) => literal.to_owned(),
+                None => self.expand(quoted('"').unwrap_or(bare)),
+            };
+            self.of_file.insert(name.trim_start_matches("export ").trim().to_owned(), value);
+        }
+    }
+
+    pub(super) fn expand(&mut self, text: &str) -> String {
+        let mut expanded = String::new();
+        let mut rest = text;
+        while let Some((before, tail)) = rest.split_once('$') {
+            expanded.push_str(before);
+
+            let (expression, after) = split_braces(tail).unwrap_or_else(|| split_name(tail));
+            if expression.is_empty() {
+                expanded.push('$');
+                rest = tail.strip_prefix('$').unwrap_or(tail);
+            } else {
+                expanded.push_str(&self.evaluate(expression));
+                rest = after;
+            }
+        }
+        expanded + rest
+    }
+
+    fn evaluate(&mut self, expression: &str) -> String {
+        let (name, modifier) = split_name(expression);
+        let value = (self.environment)(name).or_else(|| self.of_file.get(name).cloned());
+        // With a colon, an empty value counts as unset.
+        let value = value.filter(|value| !(value.is_empty() && modifier.starts_with(':')));
+
+        match (modifier.trim_start_matches(':').split_at_checked(1), value) {
+            (Some(("-", other)), None) | (Some(("+", other)), Some(_)) => self.expand(other),
+            (Some(("+", _)), None) => String::new(),
+            (_, Some(value)) => value,
+            (_, None) => {
+                self.unset.insert(name.to_owned());
+                String::new()
+            }
+        }
+    }
+}
+
+fn split_name(text: &str) -> (&str, &str) {
+    if text.starts_with(|c: char| c.is_ascii_digit()) {
+        return ("", text);
+    }
+    text.split_at(text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len()))
+}
+
+/// What is within the leading braces, and what follows them.
+fn split_braces(text: &str) -> Option<(&str, &str)> {
+    let inner = text.strip_prefix('{')?;
+    let mut depth = 0;
+    for (at, character) in inner.char_indices() {
+        match character {
+            '{' if depth == MAX_DEPTH => return None,
+            '{' => depth += 1,
+            '}' if depth == 0 => return Some((&inner[..at], &inner[at + 1..])),
+            '}' => depth -= 1,
+            _ => {}
+        }
+    }
+    None
+}

@@ -1,0 +1,88 @@
+//! `evenkeel import compose`.
+
+use evenkeel_testkit::TempDir;
+
+use crate::support::run_in;
+
+const FILE: &str = "
+x-common: &common
+  traefik.enable: true
+services:
+  login:
+    labels:
+      <<: *common
+      traefik.http.middlewares.sso.forwardauth.address: http://login:9091/verify
+      traefik.http.middlewares.spare.retry.attempts: 2
+  shop:
+    ports: !reset []
+    labels:
+      - traefik.enable=true
+      - traefik.http.routers.$SHOP_NAME.rule=Host(`${SHOP_HOST:-${SHOP_NAME}.example.com}`)
+      - traefik.http.routers.shop.entrypoints=websecure
+      - traefik.http.routers.shop.middlewares=tag,sso${SHOP_EXTRA:+,auth@file}
+      - traefik.http.middlewares.tag.headers.customresponseheaders.x-price=$$5
+";
+
+#[track_caller]
+fn assert_report(file: &str, variables: &str, succeeds: bool, parts: &[&str]) {
+    let dir = TempDir::new();
+    dir.write("compose.yaml", file);
+    dir.write(".env", variables);
+
+    let (is_success, report) = run_in(dir.path(), &["import", "compose", "compose.yaml"]);
+    assert_eq!(is_success, succeeds, "{report}");
+    for part in parts {
+        assert!(report.contains(part), "{part}\n{report}");
+    }
+}
+
+#[test]
+fn the_report_shows_what_labels_become() {
+    let parts = [
+        "label traefik.http.middlewares.sso.forwardauth.address",
+        "route on websecure: host=shop.example.com",
+        "path = \"/verify\"",
+        "x-price = \"$$5\"",
+        "differs: clients get all cookies",
+        "spare.retry.attempts is used by no router",
+    ];
+    assert_report(FILE, "\u{feff}export SHOP_NAME='shop' # a comment\r\n", true, &parts);
+}
+
+#[test]
+fn the_options_of_a_service_give_a_valid_pool() {
+    for options in [
+        "sticky.cookie.samesite=None sticky.cookie.domain=.example.com sticky.cookie.maxage=60",
+        "healthcheck.path=up healthcheck.method=HEAD healthcheck.hostname=a healthcheck.port=81",
+        "healthcheck.mode=grpc server.scheme=h2c healthcheck.interval=1m30s strategy=p2c",
+        "healthcheck.unhealthyinterval=1s healthcheck.scheme=http",
+    ] {
+        let label = |option| format!("      - traefik.http.services.s.loadbalancer.{option}\n");
+        let labels: String = options.split(' ').map(label).collect();
+        assert_report(&format!("{FILE}{labels}"), "SHOP_NAME=shop", true, &["pool key"]);
+    }
+}
+
+#[test]
+fn what_would_not_be_served_as_before_fails() {
+    let name = "SHOP_NAME=shop";
+    assert_report(FILE, "", false, &["the variable SHOP_NAME is not set"]);
+    assert_report(
+        FILE,
+        "SHOP_NAME=shop\nSHOP_EXTRA=1",
+        false,
+        &["closed: the middleware \"auth@file\""],
+    );
+    assert_report(
+        &FILE.replace("websecure", "public"),
+        name,
+        false,
+        &["entry points [\"public\"]"],
+    );
+
+    let elsewhere = FILE.replace("//login", "//db") + "  db: { networks: [back] }";
+    assert_report(&elsewhere, name, false, &["no healthy container in a network"]);
+    let proxy = "  proxy: { command: --entryPoints.web.http.middlewares=a }";
+    assert_report(&format!("{FILE}{proxy}"), name, false, &["web.http.middlewares of \"proxy\""]);
+    assert_report("services: [", "", false, &["cannot read the Compose file"]);
+}
