@@ -38,6 +38,6 @@ pub use name::{
 pub use nat::{is_locally_translated, untranslated};
 pub use random::SplitMix64;
 pub use reason::{Reason, UnknownReason};
-pub use regex::{CaptureGroups, MAX_REGEX_BYTES, Regex, RegexError};
+pub use regex::{CaptureGroups, MAX_REGEX_BYTES, Regex, RegexError, find_at_top_level};
 pub use text::{TextEncoding, TextError, decode_text, decode_text_lossy};
 pub use unsafe_chars::is_unsafe_char;

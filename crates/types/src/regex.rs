@@ -11,12 +11,23 @@ pub const MAX_REGEX_BYTES: usize = 1_024;
 /// quickly.
 const MAX_COMPILED_BYTES: usize = 256 << 10;
 
+const MAX_LOOK_AHEADS: usize = 8;
+
 /// A regular expression. Matching is linear in the input length for every pattern; `\d`, `\w` and
 /// `(?i)` are ASCII-only.
 #[derive(Clone)]
 pub struct Regex {
     pattern: Box<str>,
     matcher: regex::bytes::Regex,
+    look_aheads: Box<[LookAhead]>,
+}
+
+/// `(?=…)` or `(?!…)` at the beginning of an expression. There it is one more pass over the text, so
+/// matching stays linear. Its groups have no numbers.
+#[derive(Clone)]
+struct LookAhead {
+    matcher: regex::bytes::Regex,
+    is_negative: bool,
 }
 
 /// Where a match and its groups are in a text.
@@ -42,15 +53,12 @@ impl CaptureGroups {
 pub struct RegexError(String);
 
 impl Regex {
-    /// An expression that the whole text must match.
+    /// An expression that the whole text must match. It may begin with look-aheads.
     ///
     /// # Errors
     /// If it is invalid or too large.
     pub fn whole(text: &str) -> Result<Self, RegexError> {
-        // Compile the bare pattern first: `a)|(b` would be valid inside the parentheses below, with
-        // a different meaning.
-        compile(text, false)?;
-        Ok(Self { pattern: text.into(), matcher: build(&format!("^(?:{text})$"), false)? })
+        Self::anchored(text, false)
     }
 
     /// Like [`Regex::whole`], but case-insensitive.
@@ -58,8 +66,7 @@ impl Regex {
     /// # Errors
     /// If it is invalid or too large.
     pub fn whole_ignore_case(text: &str) -> Result<Self, RegexError> {
-        compile(text, true)?;
-        Ok(Self { pattern: text.into(), matcher: build(&format!("^(?:{text})$"), true)? })
+        Self::anchored(text, true)
     }
 
     /// An expression that matches anywhere in a text, unless anchored with `^` or `$`.
@@ -67,7 +74,11 @@ impl Regex {
     /// # Errors
     /// If it is invalid or too large.
     pub fn anywhere(text: &str) -> Result<Self, RegexError> {
-        Ok(Self { pattern: text.into(), matcher: compile(text, false)? })
+        Ok(Self {
+            pattern: text.into(),
+            matcher: compile(text, false)?,
+            look_aheads: Box::default(),
+        })
     }
 
     /// A case-sensitive expression that prints like this one, but matches what `translate` makes of
@@ -75,12 +86,15 @@ impl Regex {
     ///
     /// # Errors
     /// If the result is invalid or too large.
-    pub fn translated(self, translate: impl FnOnce(&str) -> String) -> Result<Self, RegexError> {
-        let text = translate(self.matcher.as_str());
-        if text == self.matcher.as_str() {
-            return Ok(self);
+    pub fn translated(mut self, translate: impl Fn(&str) -> String) -> Result<Self, RegexError> {
+        let look_aheads = self.look_aheads.iter_mut().map(|ahead| &mut ahead.matcher);
+        for matcher in look_aheads.chain([&mut self.matcher]) {
+            let text = translate(matcher.as_str());
+            if text != matcher.as_str() {
+                *matcher = build(&text, false)?;
+            }
         }
-        Ok(Self { pattern: self.pattern, matcher: build(&text, false)? })
+        Ok(self)
     }
 
     /// The original pattern.
@@ -95,13 +109,14 @@ impl Regex {
 
     /// Whether the text matches.
     pub fn matches(&self, text: &[u8]) -> bool {
-        self.matcher.is_match(text)
+        self.matcher.is_match(text) && self.passes_look_aheads(text)
     }
 
     /// Where the first match and its groups are, if there is one.
     pub fn groups(&self, text: &[u8]) -> Option<CaptureGroups> {
         let mut found = self.matcher.capture_locations();
-        self.matcher.captures_read(&mut found, text).map(|_| CaptureGroups(found))
+        self.matcher.captures_read(&mut found, text)?;
+        self.passes_look_aheads(text).then_some(CaptureGroups(found))
     }
 
     /// The number of a group, by its number or name.
@@ -111,6 +126,62 @@ impl Regex {
             Err(_) => self.matcher.capture_names().position(|known| known == Some(name)),
         }
     }
+
+    fn anchored(text: &str, ignore_case: bool) -> Result<Self, RegexError> {
+        let mut look_aheads = Vec::new();
+        let mut rest = text;
+        while let Some(inner) = rest.strip_prefix("(?=").or(rest.strip_prefix("(?!"))
+            && let Some(end) = find_at_top_level(inner, ')')
+            && look_aheads.len() < MAX_LOOK_AHEADS
+        {
+            compile(&inner[..end], ignore_case)?;
+            let matcher = build(&format!("^(?:{})", &inner[..end]), ignore_case)?;
+            look_aheads.push(LookAhead { matcher, is_negative: rest.starts_with("(?!") });
+            rest = &inner[end + 1..];
+        }
+        if !look_aheads.is_empty() && find_at_top_level(rest, '|').is_some() {
+            return Err(RegexError("after a look-ahead, alternatives need parentheses".to_owned()));
+        }
+
+        // Compile the bare pattern first: `a)|(b` would be valid inside the parentheses below, with
+        // a different meaning.
+        compile(rest, ignore_case)?;
+        let matcher = build(&format!("^(?:{rest})$"), ignore_case)?;
+        Ok(Self { pattern: text.into(), matcher, look_aheads: look_aheads.into() })
+    }
+
+    fn passes_look_aheads(&self, text: &[u8]) -> bool {
+        self.look_aheads.iter().all(|ahead| ahead.matcher.is_match(text) != ahead.is_negative)
+    }
+
+    fn look_ahead_texts(&self) -> impl Iterator<Item = (&str, bool)> {
+        self.look_aheads.iter().map(|ahead| (ahead.matcher.as_str(), ahead.is_negative))
+    }
+}
+
+/// The position in an expression of the first `wanted` that is in no group or class, and not escaped.
+pub fn find_at_top_level(regex: &str, wanted: char) -> Option<usize> {
+    let mut groups = 0_usize;
+    let mut classes = 0_usize;
+    let mut chars = regex.char_indices().peekable();
+    while let Some((at, c)) = chars.next() {
+        match c {
+            '\\' => drop(chars.next()),
+            '[' => {
+                classes += 1;
+                // As the first member, `]` is itself.
+                chars.next_if(|(_, c)| *c == '^');
+                chars.next_if(|(_, c)| *c == ']');
+            }
+            ']' if classes > 0 => classes -= 1,
+            _ if classes > 0 => {}
+            _ if c == wanted && groups == 0 => return Some(at),
+            '(' => groups += 1,
+            ')' => groups = groups.checked_sub(1)?,
+            _ => {}
+        }
+    }
+    None
 }
 
 /// Compiles a user-supplied pattern, enforcing the length limit.
@@ -147,6 +218,7 @@ impl fmt::Debug for Regex {
 impl PartialEq for Regex {
     fn eq(&self, other: &Self) -> bool {
         self.matcher.as_str() == other.matcher.as_str()
+            && self.look_ahead_texts().eq(other.look_ahead_texts())
     }
 }
 
@@ -197,6 +269,21 @@ mod tests {
             ["0", "1", "id", "4", "x"].map(|name| regex.group_index(name)),
             [Some(0), Some(1), Some(2), None, None]
         );
+    }
+
+    #[test]
+    fn an_expression_may_begin_with_look_aheads() {
+        let regex = Regex::whole(r"(?!/(api|[)]))(?=.*\.js$)/(.*)").unwrap();
+        let matches =
+            ["/a.js", "/api.js", "/).js", "/a.css"].map(|path| regex.matches(path.as_bytes()));
+        assert_eq!(matches, [true, false, false, false]);
+        assert_eq!(regex.groups(b"/a.js").unwrap().get(1), 1..5);
+        assert!(regex.groups(b"/api.js").is_none());
+
+        assert_ne!(Regex::whole("(?=a).*"), Regex::whole("(?!a).*"));
+        for text in ["(?!a)b|c", "a(?!b)", "(?!a", "(?!a)*", &"(?=a)".repeat(9)] {
+            assert!(Regex::whole(text).is_err(), "{text}");
+        }
     }
 
     #[test]

@@ -37,7 +37,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
         "kubernetes-config",
         "aws-lc-rs data-encoding foldhash ipnet regex-syntax serde serde_json strsim",
     ),
-    ("import", "ipnet regex-syntax shlex"),
+    ("import", "ipnet regex-automata regex-syntax shlex"),
     ("state", "arc-swap crossbeam-utils tokio"),
     (
         "telemetry",

@@ -16,6 +16,13 @@ use evenkeel_config::{Files, Source, load, load_with_hints, to_toml};
 struct GoldenSource;
 
 impl Source for GoldenSource {
+    fn served_folder(&self, path: &str) -> Result<evenkeel_config::ServedFolder, String> {
+        match path {
+            "/www" => Ok(evenkeel_config::ServedFolder { path: path.into(), problem: None }),
+            _ => evenkeel_config::EmptySource.served_folder(path),
+        }
+    }
+
     fn include(&self, pattern: &str) -> Result<Files<'_>, String> {
         let file = |name: &str, text: &str| Ok((name.to_owned(), text.to_owned()));
         let files = match pattern {

@@ -1,6 +1,7 @@
 //! Rules that set, add and remove header fields.
 
 use evenkeel_http1::{FieldName, Head};
+use evenkeel_types::Regex;
 
 use crate::{FieldNameError, Template, TemplateValues, field_name};
 
@@ -15,6 +16,19 @@ pub struct HeaderRules {
     pub remove: Vec<Box<str>>,
     /// For responses: further rules, which apply after those above and in this order.
     pub by_status: Vec<StatusRules>,
+    /// For the responses of targets: these apply before all others, and in this order.
+    pub replace: Vec<HeaderReplacement>,
+}
+
+/// Replaces the first match in each value of a field.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HeaderReplacement {
+    /// In lower case.
+    pub name: Box<str>,
+    /// What is replaced.
+    pub regex: Regex,
+    /// It can use the groups of `regex`.
+    pub to: Template,
 }
 
 /// Rules for the responses with certain statuses.
@@ -22,6 +36,8 @@ pub struct HeaderRules {
 pub struct StatusRules {
     /// The first and the last status of each range.
     pub statuses: Vec<(u16, u16)>,
+    /// Whether they are only for the responses of targets, or only for our own.
+    pub from_target: Option<bool>,
     /// These have no `by_status` of their own.
     pub rules: HeaderRules,
 }
@@ -43,7 +59,7 @@ impl StatusRules {
             values.filter(|(name, _)| rules.drops_from_response(name)).cloned().collect();
         rules.add.extend(lost);
 
-        Self { statuses: self.statuses.clone(), rules }
+        Self { statuses: self.statuses.clone(), from_target: self.from_target, rules }
     }
 }
 
@@ -54,6 +70,7 @@ impl HeaderRules {
             && self.add.is_empty()
             && self.remove.is_empty()
             && self.by_status.is_empty()
+            && self.replace.is_empty()
     }
 
     /// These rules after those of `outer`, which give no value to a field that these set or remove.
@@ -73,6 +90,7 @@ impl HeaderRules {
             set: joined(&outer.set, &self.set),
             add: joined(&outer.add, &self.add),
             remove: [&outer.remove[..], &self.remove].concat(),
+            replace: [&outer.replace[..], &self.replace].concat(),
             by_status: inherited.chain(self.by_status.iter().cloned()).collect(),
         }
     }
@@ -215,7 +233,7 @@ mod tests {
             set: pairs(set),
             add: pairs(add),
             remove: remove.iter().map(|name| (*name).into()).collect(),
-            by_status: Vec::new(),
+            ..HeaderRules::default()
         }
     }
 

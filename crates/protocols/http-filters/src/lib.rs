@@ -21,7 +21,7 @@ pub use compression::{
 };
 pub use cors::{Cors, CorsOrigin, OriginError, Preflight};
 pub use header_name::{FieldNameError, field_name};
-pub use headers::{HeaderRules, StatusRules, add_security_headers};
+pub use headers::{HeaderReplacement, HeaderRules, StatusRules, add_security_headers};
 pub use request_edits::RequestEdits;
 pub use rewrite::{QueryRules, Rewrite, without_prefix};
 pub use template::{Template, TemplateError, TemplatePart, TemplateValues, Variable};

@@ -64,6 +64,7 @@ const FILTERS: &[Compile] = &[
     access::rate_limit::compile_after_edits,
     edit::rewrite::compile,
     edit::rewrite_response::compile,
+    edit::replace_headers::compile,
     services::forward_auth::compile,
     access::rate_limit::compile_after_waiting,
     services::external::compile,

@@ -78,9 +78,7 @@ impl Conditions {
         let mut texts = Vec::new();
         for (field, theirs) in &other.texts {
             let both = match self.texts.get(field) {
-                Some(own) if *field <= Field::Path => {
-                    own.intersection(theirs).or_else(|| own.excludes(theirs).then(Vec::new))
-                }
+                Some(own) if *field <= Field::Path => own.conjunction(theirs),
                 // The others can be repeated, so that each pattern matches another value.
                 Some(own) => (self.reads_alike(other, field) && own.covers(theirs))
                     .then(|| vec![theirs.clone()]),

@@ -11,7 +11,6 @@
 //! And anything not known to be harmless is treated as an access rule: the requests that it may
 //! apply to are rejected ([`LineStatus::Closed`]).
 
-mod automaton;
 mod comparison;
 mod conditions;
 mod draft;

@@ -1,21 +1,22 @@
 //! nginx: the servers on an address become a listener, their locations routes, and upstreams pools.
 
 mod auth;
+mod content;
 mod directives;
-mod error_pages;
-mod files;
-mod index_pages;
+mod joined;
 mod listeners;
 mod locations;
-mod media_types;
 mod proxy;
 mod request;
+mod response_headers;
 mod rewrite;
 mod sandbox;
 mod scope;
 mod simplify;
+mod spellings;
 mod syntax;
 mod upstream;
+mod uri;
 mod variables;
 
 pub(crate) use sandbox::sandboxed_copy;

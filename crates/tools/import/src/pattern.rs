@@ -1,15 +1,25 @@
 //! Sets of strings, and their intersections: a route has one condition for its path, where a rule
 //! may have several.
 
+mod automaton;
+mod look_ahead;
+mod rewritten;
+#[cfg(test)]
+mod tests;
+
 use std::rc::Rc;
 
-use evenkeel_types::Regex;
+use evenkeel_types::{MAX_REGEX_BYTES, Regex, find_at_top_level};
 use regex_syntax::hir::{Class, Hir, HirKind, Look};
 
-use crate::automaton::are_disjoint;
+use self::automaton::{Solution, Term, solve};
+pub(crate) use self::rewritten::{Origins, PathRewrite};
 
 /// The maximum number of regex alternatives that are tracked separately.
 const MAX_ALTERNATIVES: usize = 32;
+
+/// More globs than this are replaced by one expression, since each needs a route.
+const MAX_GLOBS: usize = 3;
 
 /// A set of texts.
 #[derive(Debug, Clone, PartialEq)]
@@ -37,6 +47,8 @@ enum GlobChar {
 #[derive(Debug, PartialEq)]
 pub(crate) struct RegexPattern {
     regex: Regex,
+    /// Its look-aheads, and then the part with its groups.
+    terms: Vec<Term>,
     /// Every match is in one of these; if `is_exact`, nothing else is.
     bounds: Vec<Glob>,
     is_exact: bool,
@@ -59,29 +71,70 @@ impl Pattern {
     /// The texts in which a regular expression finds a match; its groups keep their numbers. `None`
     /// if we lack its syntax.
     pub(crate) fn search(regex: &str, ignore_case: bool) -> Option<Self> {
+        Self::search_adapted(regex, ignore_case, |part| Some(part.to_owned()))
+    }
+
+    /// The same, where `adapt` rewrites the expression and each of its look-aheads.
+    pub(crate) fn search_adapted(
+        regex: &str,
+        ignore_case: bool,
+        adapt: fn(&str) -> Option<String>,
+    ) -> Option<Self> {
         // PCRE reads these in another way.
-        if ["\\<", "\\>", "&&", "~~", "--]", "++", "*+", "?+"].iter().any(|odd| regex.contains(odd))
-        {
+        let is_odd = ["\\<", "\\>", "&&", "~~", "--]", "++", "*+", "?+"]
+            .iter()
+            .any(|odd| regex.contains(odd));
+        if is_odd || regex.len() > MAX_REGEX_BYTES {
             return None;
         }
-        let hir = parse(regex)?;
-        let begins = hir.properties().look_set_prefix().contains(Look::Start);
-        let ends = hir.properties().look_set_suffix().contains(Look::End);
-        let inner = regex.strip_prefix('^').filter(|_| begins).unwrap_or(regex);
-        let inner = inner.strip_suffix('$').filter(|_| ends).unwrap_or(inner);
-        let inner = if inner.contains('|') { format!("(?:{inner})") } else { inner.to_owned() };
-        let parts = [("(?i)", ignore_case), (".*?", !begins), (&inner, true), (".*", !ends)];
-        let whole: String =
-            parts.iter().filter(|(_, is_there)| *is_there).map(|(part, _)| *part).collect();
-        let regex = Regex::whole(&whole).ok()?;
-        let alternatives = alternatives_of(&parse(&whole)?);
+
+        let (regex, mut terms) = look_ahead::separate(regex)?;
+        terms.push(Term { regex, is_negated: false });
+        for term in &mut terms {
+            term.regex = for_whole_text(&adapt(&term.regex)?, ignore_case)?;
+        }
+        Self::of_terms(terms)
+    }
+
+    fn whole(regex: &str) -> Option<Self> {
+        Self::of_terms(vec![Term { regex: regex.to_owned(), is_negated: false }])
+    }
+
+    /// The last term must not be negated.
+    fn of_terms(terms: Vec<Term>) -> Option<Self> {
+        let (main, others) = terms.split_last()?;
+        let look_ahead =
+            |term: &Term| format!("(?{}{}$)", if term.is_negated { '!' } else { '=' }, term.regex);
+        let regex =
+            Regex::whole(&(others.iter().map(look_ahead).collect::<String>() + &main.regex))
+                .ok()?;
+
+        let alternatives = alternatives_of(&parse(&main.regex)?);
         let bounds: Vec<_> = alternatives.iter().map(|tokens| bound(tokens)).collect();
-        Some(Self::Regex(Rc::new(RegexPattern {
-            regex,
-            is_exact: bounds.iter().all(|(_, is_exact)| *is_exact),
-            bounds: bounds.into_iter().map(|(glob, _)| glob).collect(),
-            example: example(&alternatives),
-        })))
+        let mut example = example(&alternatives);
+        if !regex.matches(example.as_bytes())
+            && let Solution::Text(text) = solve(&terms)
+        {
+            example = text;
+        }
+
+        let is_exact = others.is_empty() && bounds.iter().all(|(_, is_exact)| *is_exact);
+        let bounds = bounds.into_iter().map(|(glob, _)| glob).collect();
+        Some(Self::Regex(Rc::new(RegexPattern { regex, terms, bounds, is_exact, example })))
+    }
+
+    fn terms(&self) -> Vec<Term> {
+        match self {
+            Self::Regex(expression) => expression.terms.clone(),
+            Self::Glob(_) => vec![Term { regex: self.regex(), is_negated: false }],
+        }
+    }
+
+    pub(crate) fn matches(&self, text: &str) -> bool {
+        match self {
+            Self::Regex(own) => own.regex.matches(text.as_bytes()),
+            Self::Glob(own) => own.covers(&Glob { head: letters(text, false), tail: None }),
+        }
     }
 
     /// Whether this set includes all strings of the other; `false` if that cannot be proved.
@@ -92,7 +145,56 @@ impl Pattern {
             return own.regex.matches(text.as_bytes());
         }
         let is_covered = |theirs| self.bounds().iter().any(|own| own.covers(theirs));
-        self == other || (self.is_exact() && other.bounds().iter().all(is_covered))
+        if self == other || (self.is_exact() && other.bounds().iter().all(is_covered)) {
+            return true;
+        }
+
+        // The search is slow, and an example settles most cases.
+        if (self.is_exact() && other.is_exact()) || !self.matches(&other.example()) {
+            return false;
+        }
+        let theirs = other.terms();
+        self.terms().into_iter().filter(|term| !theirs.contains(term)).all(|term| {
+            let opposite = Term { is_negated: !term.is_negated, ..term };
+            solve(&[&theirs[..], &[opposite]].concat()) == Solution::None
+        })
+    }
+
+    /// Like [`Self::intersection`], but slower, and it fails only if the result is too large.
+    pub(crate) fn conjunction(&self, other: &Self) -> Option<Vec<Self>> {
+        let globs = self.intersection(other);
+        match &globs {
+            Some(few) if few.len() <= MAX_GLOBS => return globs,
+            None if self.excludes(other) => return Some(Vec::new()),
+            _ => {}
+        }
+
+        // Routes are indexed by the beginning of their last term.
+        let is_longer = self.affix(false).len() > other.affix(false).len();
+        let both = if is_longer { self.within(other) } else { other.within(self) };
+        both.map(|both| vec![both]).or(globs)
+    }
+
+    /// Its texts that are in `outer`, with its own groups.
+    pub(crate) fn within(&self, outer: &Self) -> Option<Self> {
+        if outer.covers(self) {
+            return Some(self.clone());
+        }
+        let own = self.terms();
+        let mut terms = outer.terms();
+        terms.retain(|term| !own.contains(term));
+        Self::of_terms([terms, own].concat())
+    }
+
+    /// An expression for the whole text with its groups, and without its look-aheads.
+    pub(crate) fn with_groups(&self) -> String {
+        self.terms().pop().map(|main| main.regex).unwrap_or_default()
+    }
+
+    /// The number of the group with this name.
+    pub(crate) fn group_index(&self, name: &str) -> Option<usize> {
+        let Self::Regex(expression) = self else { return None };
+        expression.regex.group_index(name)
     }
 
     /// The strings that are in both; `None` if patterns cannot express that.
@@ -118,8 +220,8 @@ impl Pattern {
 
     /// Whether no text is in both. It is slower than `intersection`, and decides more cases.
     pub(crate) fn excludes(&self, other: &Self) -> bool {
-        let both = parse(&self.regex()).zip(parse(&other.regex()));
-        both.is_some_and(|(own, theirs)| are_disjoint(&own, &theirs))
+        let by_search = || solve(&[self.terms(), other.terms()].concat()) == Solution::None;
+        self.intersection(other).map_or_else(by_search, |both| both.is_empty())
     }
 
     /// What all its texts begin with, or in reverse what they end with, in lower case. A line break
@@ -285,6 +387,35 @@ fn parse(regex: &str) -> Option<Hir> {
     regex_syntax::ParserBuilder::new().unicode(false).utf8(false).build().parse(regex).ok()
 }
 
+fn has_fixed_length(regex: &str) -> bool {
+    parse(regex).is_some_and(|hir| hir.properties().minimum_len() == hir.properties().maximum_len())
+}
+
+/// An expression for the whole of each text in which `regex` finds a match.
+fn for_whole_text(regex: &str, ignore_case: bool) -> Option<String> {
+    let hir = parse(regex)?;
+    let begins = hir.properties().look_set_prefix().contains(Look::Start);
+    let ends = hir.properties().look_set_suffix().contains(Look::End);
+    let inner = regex.strip_prefix('^').filter(|_| begins).unwrap_or(regex);
+    let inner = inner.strip_suffix('$').filter(|_| ends).unwrap_or(inner);
+    let inner = if find_at_top_level(inner, '|').is_some() {
+        format!("(?:{inner})")
+    } else {
+        inner.to_owned()
+    };
+
+    // These groups reach the edge of the text by themselves.
+    let begins =
+        begins || inner.strip_prefix("(.*)").is_some_and(|rest| !rest.starts_with(['?', '*', '{']));
+    let ends = ends
+        || ["(.*)", "(.+)", "(/.*)"]
+            .iter()
+            .any(|group| inner.strip_suffix(group).is_some_and(|rest| !rest.ends_with('\\')));
+
+    let parts = [("(?i)", ignore_case), (".*?", !begins), (&inner, true), (".*", !ends)];
+    Some(parts.iter().filter(|(_, is_there)| *is_there).map(|(part, _)| *part).collect())
+}
+
 /// The alternatives of a regular expression.
 fn alternatives_of(hir: &Hir) -> Vec<Vec<Token>> {
     let one = |token| vec![vec![token]];
@@ -367,56 +498,4 @@ fn example(alternatives: &[Vec<Token>]) -> String {
         Token::Other(text) => text.clone(),
     };
     alternatives.iter().take(1).flatten().map(text).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn intersections_and_inclusions_hold_for_all_short_texts() {
-        let mut texts = vec![String::new()];
-        for index in 0..85 {
-            texts.extend(['a', 'A', 'b', '/'].map(|c| format!("{}{c}", texts[index])));
-        }
-        let matches = |regex: Regex| {
-            texts.iter().map(|text| regex.matches(text.as_bytes())).collect::<Vec<_>>()
-        };
-        let members = |pattern: &Pattern| matches(Regex::whole(&pattern.regex()).unwrap());
-        let mut patterns = Vec::new();
-        for ignore_case in [false, true] {
-            let ends = [("", ""), ("a", ""), ("ab", ""), ("", "ba"), ("a", "a")];
-            patterns.extend(ends.map(|(head, tail)| Pattern::around(head, tail, ignore_case)));
-            patterns.push(Pattern::exact("aba", ignore_case));
-            for regex in ["b", "^a|b$", "^a$|^b$", "(ab|/)$", "^ab?$", "^a[^/]+b"] {
-                let pattern = Pattern::search(regex, ignore_case).unwrap();
-                let flag = if ignore_case { "(?i)" } else { "" };
-                assert_eq!(
-                    members(&pattern),
-                    matches(Regex::anywhere(&format!("{flag}{regex}")).unwrap()),
-                    "{regex}"
-                );
-                patterns.push(pattern);
-            }
-        }
-        let sets: Vec<_> = patterns.iter().map(|pattern| (pattern, members(pattern))).collect();
-        for ((a, in_a), (b, in_b)) in sets.iter().flat_map(|a| sets.iter().map(move |b| (a, b))) {
-            let in_both: Vec<_> = in_a.iter().zip(in_b).map(|(a, b)| *a && *b).collect();
-            assert!(!a.covers(b) || in_both == *in_b, "{a:?} does not cover {b:?}");
-            assert!(!a.excludes(b) || !in_both.contains(&true), "{a:?} and {b:?}");
-            for from_end in [false, true] {
-                let [own, theirs] = [a, b].map(|pattern| pattern.affix(from_end));
-                let are_related = own.starts_with(&theirs) || theirs.starts_with(&own);
-                assert!(are_related || !in_both.contains(&true), "{a:?} and {b:?}");
-            }
-            let Some(parts) = a.intersection(b) else {
-                assert!(!a.is_exact() || !b.is_exact());
-                continue;
-            };
-            let parts: Vec<_> = parts.iter().map(members).collect();
-            let found: Vec<_> =
-                (0..texts.len()).map(|index| parts.iter().any(|part| part[index])).collect();
-            assert_eq!(found, in_both, "{a:?} and {b:?}");
-        }
-    }
 }

@@ -5,9 +5,12 @@
 //! [`RequestCase::holds`]. Where both outcomes are possible, it gets `false`, and is run again for
 //! the requests that give `true`. Those get their routes first, so that no route needs a negation.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use crate::conditions::{Conditions, Field};
+use crate::pattern::{Origins, PathRewrite, Pattern};
 use crate::route_index::{RouteIndex, RouteKey};
 use crate::statement::{Error, Line};
 use crate::table::Table;
@@ -39,6 +42,12 @@ pub(crate) struct RequestCase {
     /// The lines whose conditions hold.
     cited: Table,
     forks: Vec<Fork>,
+    /// The changes of the path so far. Tests are about their result.
+    pub(crate) rewrites: Vec<PathRewrite>,
+    /// The outcomes of the next tests, which [repeat](Self::repeat) earlier ones.
+    repeated: VecDeque<Option<usize>>,
+    /// The expression for the path whose groups the route uses.
+    groups: Option<Pattern>,
 }
 
 /// The requests for which a test is true.
@@ -67,7 +76,7 @@ impl RequestCase {
 
     /// Whether the request is in one of these sets.
     pub(crate) fn holds(&mut self, any: &[Conditions], line: &Line) -> bool {
-        let is_new = self.next_test == self.outcomes.len();
+        let is_new = self.next_test == self.outcomes.len() && self.rewrites.is_empty();
         let sure = any.iter().position(|when| is_new && when.covers(&self.when));
         let candidates = sure.map_or(any, |at| &any[at..=at]);
         let holds = self.test(candidates.iter().map(|when| (when, line))).is_some();
@@ -86,6 +95,9 @@ impl RequestCase {
     }
 
     fn test<'a>(&mut self, all: impl Iterator<Item = (&'a Conditions, &'a Line)>) -> Option<usize> {
+        if let Some(known) = self.repeated.pop_front() {
+            return known;
+        }
         let test_index = self.next_test;
         self.next_test += 1;
         if let Some(known) = self.outcomes.get(test_index) {
@@ -93,10 +105,19 @@ impl RequestCase {
         }
         for (alternative, (condition, line)) in all.enumerate() {
             let fork = |when, inexact| Fork { test_index, alternative, when, inexact };
+            let condition = match self.before_rewrites(condition) {
+                Some(Some(condition)) => condition,
+                Some(None) => continue,
+                None => {
+                    self.forks.push(fork(self.when.clone(), Some(line.clone())));
+                    break;
+                }
+            };
+
             if condition.covers(&self.when) {
                 self.outcomes.push(Some(alternative));
                 return Some(alternative);
-            } else if let Some(both) = self.when.intersection(condition) {
+            } else if let Some(both) = self.when.intersection(&condition) {
                 self.forks.extend(both.into_iter().map(|when| fork(when, None)));
             } else {
                 let mut when = self.when.clone();
@@ -110,6 +131,44 @@ impl RequestCase {
         None
     }
 
+    /// The same conditions for the client's path. `Some(None)` if no request meets them.
+    fn before_rewrites<'c>(&self, when: &'c Conditions) -> Option<Option<Cow<'c, Conditions>>> {
+        let mut when = Cow::Borrowed(when);
+        for rewrite in self.rewrites.iter().rev() {
+            let Some(path) = when.texts.get(&Field::Path) else { break };
+            match rewrite.origins(path) {
+                Origins::All => when.to_mut().texts.remove(&Field::Path),
+                Origins::Some(paths) => when.to_mut().texts.insert(Field::Path, paths),
+                Origins::None => return Some(None),
+                Origins::Unknown => return None,
+            };
+        }
+        Some(Some(when))
+    }
+
+    /// [`Self::holds`] for one set of paths.
+    pub(crate) fn has_path(&mut self, paths: &Pattern, line: &Line) -> bool {
+        self.holds(&[Conditions::text(Field::Path, paths.clone())], line)
+    }
+
+    /// How many tests have been made.
+    pub(crate) fn position(&self) -> usize {
+        self.next_test
+    }
+
+    /// Lets the rules run again from the client's path. They must begin with these tests.
+    pub(crate) fn repeat(&mut self, tests: Range<usize>) {
+        self.repeated.extend(&self.outcomes[tests]);
+        self.rewrites.clear();
+    }
+
+    /// Gives the route the groups of `paths`, which the client's path is in. Returns whether it can
+    /// have them.
+    pub(crate) fn use_groups(&mut self, paths: &Pattern) -> bool {
+        let fits = self.when.texts.get(&Field::Path).is_none_or(|own| paths.within(own).is_some());
+        fits && self.groups.get_or_insert_with(|| paths.clone()) == paths
+    }
+
     /// Quotes a line in the comment above the route.
     pub(crate) fn cite(&mut self, line: &Line) {
         self.cited.cite(line);
@@ -117,7 +176,7 @@ impl RequestCase {
 }
 
 /// Builds routes whose first match does what `decide` would. `decide` must make the same tests
-/// whenever it gets the same outcomes. The last route has no conditions.
+/// whenever it gets the same outcomes. The last route takes all requests.
 pub(crate) fn explore(
     of: &Line,
     decide: &mut dyn FnMut(&mut RequestCase) -> Table,
@@ -167,7 +226,7 @@ impl Search {
             if let Some(line) = inexact {
                 table = Table::closed(
                     &line,
-                    "a route cannot have this pattern together with an earlier one for the same text",
+                    "a route cannot have this pattern together with an earlier one for the same text, or after this rewrite",
                 );
                 break;
             }
@@ -176,6 +235,10 @@ impl Search {
         }
         if self.is_taken(&case.when) {
             return Ok(());
+        }
+        if let Some(groups) = case.groups {
+            let own = case.when.texts.get(&Field::Path).and_then(|own| groups.within(own));
+            case.when.texts.insert(Field::Path, own.unwrap_or(groups));
         }
         if self.index.insert(RouteKey::of(&case.when), self.routes.len()) > MAX_SIMILAR_ROUTES {
             return Err(MAX_SIMILAR_ROUTES);

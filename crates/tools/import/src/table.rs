@@ -14,6 +14,22 @@ pub(crate) const MAX_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1_000;
 /// A key of both listeners and routes.
 const RESPONSE_TIMEOUT: &str = "timeouts.response";
 
+/// The keys that change the path.
+pub(crate) const PATH_REWRITES: [&str; 3] =
+    ["rewrite.strip_prefix", "rewrite.regex", "rewrite.add_prefix"];
+/// The statuses for which nginx adds headers unless it is told `always`.
+const SUCCESS: &str = "200,201,204,206,301-304,307,308";
+/// The sides of [`Table::header`] that become entries of `by_status`, with their statuses and `from_target`.
+const STATUS_SIDES: [(&str, &str, Option<bool>); 5] = [
+    ("local", "100-599", Some(false)),
+    ("target", "100-599", Some(true)),
+    ("local-success", SUCCESS, Some(false)),
+    ("target-success", SUCCESS, Some(true)),
+    ("success", SUCCESS, None),
+];
+/// Begins the keys that become entries of `headers.response.replace`.
+const REPLACEMENT: &str = "headers.replace.";
+
 /// `Err` is a local response that ends processing.
 pub(crate) type RuleResult<T = ()> = Result<T, Table>;
 
@@ -56,6 +72,11 @@ impl Table {
         }
     }
 
+    /// Cites what another table as a whole comes from.
+    pub(crate) fn cite_lines(&mut self, other: &Self) {
+        other.lines.iter().for_each(|line| self.cite(line));
+    }
+
     /// Cites all that another table comes from.
     pub(crate) fn cite_all(&mut self, other: &Self) {
         other
@@ -89,9 +110,49 @@ impl Table {
     }
 
     pub(crate) fn extend(&mut self, other: &Self) {
-        other.lines.iter().for_each(|line| self.cite(line));
+        self.cite_lines(other);
         other.entries.iter().for_each(|entry| self.set(&entry.key, &entry.value, &entry.line));
         self.removed.extend_from_slice(&other.removed);
+    }
+
+    /// The keys that begin with one of these.
+    pub(crate) fn part(&self, beginnings: &[&str]) -> Self {
+        let with =
+            |beginning| self.entries.iter().filter(move |entry| entry.key.starts_with(beginning));
+        Self {
+            entries: beginnings.iter().copied().flat_map(with).cloned().collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Keeps its response headers for the responses of targets, and gives the others those of `local`.
+    pub(crate) fn add_local_headers(&mut self, local: &Self) {
+        for (side, suffix) in [("headers.response.", ""), ("headers.success.", "-success")] {
+            let parts = [("target", self.part(&[side])), ("local", local.part(&[side]))];
+            if parts[0].1.content() == parts[1].1.content() {
+                parts[1].1.entries.iter().for_each(|entry| drop(entry.line.cite()));
+                continue;
+            }
+
+            self.unset(side);
+            for (source, part) in parts {
+                for KeyValue { key, value, line } in part.entries {
+                    self.set(
+                        &key.replacen(side, &format!("headers.{source}{suffix}."), 1),
+                        value,
+                        &line,
+                    );
+                }
+            }
+        }
+    }
+
+    /// Replaces the first match in each value of a target's header, after all earlier replacements.
+    pub(crate) fn replace_in_response(&mut self, name: &str, regex: &str, to: &str, line: &Line) {
+        let number = self.part(&[REPLACEMENT]).entries.len();
+        let entry =
+            format!("{{ name = {}, match = {}, to = {} }}", text(name), text(regex), text(to));
+        self.set(&format!("{REPLACEMENT}{number}"), entry, line);
     }
 
     /// A table from the same lines that has only this key.
@@ -152,7 +213,7 @@ impl Table {
         }
     }
 
-    /// Changes a header of the `request` or the `response`, after all earlier changes.
+    /// Changes a header of the `request` or the `response` (or only of those with `success`), after all earlier changes.
     pub(crate) fn header(
         &mut self,
         side: &'static str,
@@ -216,8 +277,20 @@ impl Table {
             let status = if is_host { LineStatus::Required } else { LineStatus::Missing };
             return line.note(status, "this cannot be expressed");
         }
+        // Without these, a target responds with something else.
+        let selects = [
+            "range",
+            "if-",
+            "accept",
+            "authorization",
+            "cookie",
+            "content-",
+            "destination",
+            "origin",
+        ];
+        let is_needed = selects.iter().any(|start| name.to_ascii_lowercase().starts_with(start));
         line.note(
-            LineStatus::Missing,
+            if is_needed { LineStatus::Required } else { LineStatus::Missing },
             "this cannot be expressed; the header is removed, so that clients cannot forge it",
         );
         self.header("request", name, HeaderChange::Remove, line);
@@ -226,7 +299,7 @@ impl Table {
     /// Notes the lines for which a route uses the canonical path instead of the client's.
     pub(crate) fn note_canonical_paths(&self) {
         for KeyValue { key, value, line } in &self.entries {
-            if key.starts_with("rewrite.") && key != "rewrite.host" {
+            if PATH_REWRITES.contains(&key.as_str()) {
                 line.note(
                     LineStatus::Changed,
                     "the new path is normalized, and one with `..` may be rejected",
@@ -265,7 +338,13 @@ impl Table {
         }
         out.push_str(head);
         let mut last = self.lines.last();
-        for KeyValue { key, value, line } in &self.entries {
+        let is_listed = |key: &str| {
+            key.starts_with("headers.")
+                && !matches!(key.split('.').nth(1), Some("request" | "response"))
+        };
+        for KeyValue { key, value, line } in
+            self.entries.iter().filter(|entry| !is_listed(&entry.key))
+        {
             let is_repeated = last.replace(line).is_some_and(|last| Rc::ptr_eq(last, line));
             let pair = format!("{key} = {value}");
             out.push_str(&if is_repeated { pair + "\n" } else { commented(&pair, &line.cite()) });
@@ -279,6 +358,34 @@ impl Table {
                     &format!("headers.{side}.remove = {}", list(names)),
                     &cited.join("; "),
                 ));
+            }
+        }
+        self.write_header_lists(out);
+    }
+
+    fn write_header_lists(&self, out: &mut String) {
+        let replacements = self.part(&[REPLACEMENT]).entries.into_iter();
+        let replace: String = replacements
+            .map(|entry| commented(&format!("  {},", entry.value), &entry.line.cite()))
+            .collect();
+
+        let mut by_status = String::new();
+        for (side, statuses, from_target) in STATUS_SIDES {
+            let beginning = format!("headers.{side}.");
+            let mut element = Self::default();
+            for KeyValue { key, value, line } in self.part(&[&beginning]).entries {
+                if element.entries.is_empty() {
+                    element.set("status", text(statuses), &line);
+                    from_target.iter().for_each(|is| element.set("from_target", is, &line));
+                }
+                element.set(&key[beginning.len()..], value, &line);
+            }
+            by_status.extend(element.has("").then(|| element.element()));
+        }
+
+        for (key, elements) in [("replace", replace), ("by_status", by_status)] {
+            if !elements.is_empty() {
+                let _ = writeln!(out, "headers.response.{key} = [\n{elements}]");
             }
         }
     }

@@ -64,12 +64,14 @@ spec:
           volumeMounts:
             - {name: config, mountPath: /etc/evenkeel, readOnly: true}
             - {name: state, mountPath: /var/lib/evenkeel}
+            - {name: buffers, mountPath: /tmp}
             {{- if .Values.cluster.agentTlsSecret }}
             - {name: agents, mountPath: /etc/evenkeel-agents, readOnly: true}
             {{- end }}
       volumes:
         - {name: config, configMap: {name: {{ $name }}}}
         - {name: state, emptyDir: {}}
+        - {name: buffers, emptyDir: {}}
         {{- with .Values.cluster.agentTlsSecret }}
         - {name: agents, secret: {secretName: {{ quote . }}}}
         {{- end }}

@@ -51,6 +51,24 @@ impl Backends {
             "headers.response.remove" => {
                 seen("'x-origin'", |world| world.get("/r").header("x-origin").is_none())
             }
+            _ if key.starts_with("headers.response.replace.") => {
+                let rule = |regex: &str| {
+                    with(&format!(
+                        "headers.response.replace = [{{ name = 'x-origin', match = '{regex}', to = '{{method}} {{path}}' }}]"
+                    ))
+                };
+                from(rule("^$"), rule(".+"), |world| {
+                    world.get("/r").header("x-origin") == Some("GET /r")
+                })
+            }
+            "headers.response.by_status.from_target" => {
+                let rule = |is: bool| {
+                    with(&format!(
+                        "headers.response.by_status = [{{ status = '200', from_target = {is}, set.x-a = '1' }}]"
+                    ))
+                };
+                from(rule(false), rule(true), |world| world.get("/r").header("x-a").is_some())
+            }
             _ if key.starts_with("headers.response.by_status.") => {
                 let rule = |status: u16| {
                     with(&format!(

@@ -97,6 +97,9 @@ impl Backends {
             ),
             (_, "credentials") => self.reported(other("credentials = 'x-api-key'")),
             ("forward_auth", "login") => self.reported(other("login = '/login'")),
+            ("forward_auth", "login_from_service") => {
+                self.reported(other("login_from_service = true"))
+            }
             ("forward_auth", "cache.ttl") => self.reported(other("cache = { ttl = '1s' }")),
             ("external", "timeout") => {
                 let within = |time: &str| with(&format!("pool = 'slow', timeout = {time}"));

@@ -130,3 +130,23 @@ fn an_application_under_a_prefix_knows_its_urls() {
     );
     assert_eq!(get(&proxy, "/blog/shop?y").header("location"), Some("/blog/shop/?y"));
 }
+
+#[test]
+fn the_front_script_and_the_index_scripts_can_be_chosen() {
+    need!("php-fpm");
+    let php = PhpFpm::start();
+    let proxy =
+        php.serve("fastcgi.script = '/index.php{path}?id={path}'\nfiles.index = 'admin.php'");
+
+    for (path, expected) in [
+        ("/a%20b?c", ["/index.php/a b", "id=/a%20b&c"]),
+        ("/?c", ["/admin.php", "c"]),
+        ("/admin.php/a", ["/admin.php/a", ""]),
+    ] {
+        let seen = printed(&get(&proxy, path));
+        assert_eq!([&seen["PHP_SELF"], &seen["QUERY_STRING"]], expected);
+    }
+
+    proxy.reload(php.config("fastcgi.script = 'none'"));
+    assert_eq!(["/", "/a"].map(|path| get(&proxy, path).status), [200, 404]);
+}

@@ -60,7 +60,7 @@ pub use super::route::action::Action;
 pub use super::route::buffer::{Buffering, DEFAULT_BUFFER_BYTES};
 pub use super::route::handshake::{ClientAuth, Handshake, HostHandshake};
 pub use super::route::identity_headers::{HeaderPatterns, IdentityHeaders};
-pub use super::route::php::{FastCgi, Php};
+pub use super::route::php::{FastCgi, FrontScript, Php};
 pub use super::route::policies::{AccessControl, Policies};
 pub use super::route::policy::basic_auth::BasicAuth;
 pub use super::route::policy::client_key::{ClientKey, ParseClientKeyError};

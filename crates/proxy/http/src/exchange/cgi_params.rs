@@ -103,10 +103,10 @@ fn add_script(
     let (method, target) = head.request_line();
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     params.add("REQUEST_METHOD", method);
-    params.add("QUERY_STRING", query);
 
     let Some(kept) = kept else {
         value.extend(percent_decode_str(path));
+        params.add("QUERY_STRING", query);
         params.add("REQUEST_URI", target);
         params.add("SCRIPT_NAME", "");
         params.add("PATH_INFO", &*value);
@@ -119,10 +119,21 @@ fn add_script(
     params.add("REQUEST_URI", &*kept.uri);
     params.add("SCRIPT_NAME", &*value);
     params.add("DOCUMENT_URI", &*value);
-    params.add("PATH_INFO", &*kept.path_info);
     params.add("DOCUMENT_ROOT", &kept.root);
     params.add_parts(b"SCRIPT_FILENAME", &[&kept.root, script]);
     params.add("REMOTE_USER", kept.user.as_deref().unwrap_or_default());
+
+    let mut suffix = kept.suffix.splitn(2, |byte| *byte == b'?');
+    value.clear();
+    value.extend(percent_decode(suffix.next().unwrap_or_default()));
+    // Some scripts only test whether it is set.
+    if !value.is_empty() {
+        params.add("PATH_INFO", &*value);
+    }
+
+    let own_query = suffix.next().unwrap_or_default();
+    let separator = if own_query.is_empty() || query.is_empty() { "" } else { "&" };
+    params.add_parts(b"QUERY_STRING", &[own_query, separator.as_bytes(), query.as_bytes()]);
     Ok(())
 }
 

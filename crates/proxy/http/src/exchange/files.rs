@@ -29,7 +29,7 @@ impl Exchange<'_> {
 
         let is_folder = match &*found {
             Found::File(file) => matches!(file.role, Role::Index(_)),
-            Found::Script(role, _) => *role == Role::IndexScript,
+            Found::Script(role, _) => matches!(role, Role::IndexScript(_)),
             Found::Listing(_) | Found::Folder => true,
         };
         if is_folder && let Some(url) = &request.folder_url {
@@ -43,11 +43,11 @@ impl Exchange<'_> {
             Found::Script(role, _) if request.guarded.contains(role) => {
                 Served::Done(self.reject(Reason::FileForbidden).await)
             }
-            Found::Script(_, path) => {
+            Found::Script(role, path) => {
                 let mut script = self.shared.buffers.byte_vec();
                 script.push(b'/');
                 script.extend_from_slice(path.as_os_str().as_bytes());
-                CgiRequest::set_script(&mut self.request.filter_state, script);
+                CgiRequest::set_script(&mut self.request.filter_state, script, *role);
                 Served::Declined
             }
             _ if !matches!(self.request.method, Method::Get | Method::Head) => {
@@ -101,7 +101,8 @@ impl Exchange<'_> {
             return Err(Reason::Overloaded);
         }
 
-        let front_script = route.policies.php.as_ref().and(route.policies.front_script());
+        let front_script =
+            route.policies.php.as_ref().map(|_| route.policies.front_script().unwrap_or_default());
         let cache = self.shared.state.get::<FileCache>();
         match cache.get(&request.key) {
             Some(cached) => cached,

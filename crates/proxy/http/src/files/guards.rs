@@ -22,9 +22,15 @@ pub(crate) fn is_guarded_substitute(
         let other = &view.config.routes()[other];
         // If it also matches the request's own path, `taken` is an exception to it.
         let is_overruled = other.when.path.as_ref().is_none_or(|path| path.matches(input.path()));
-        // A 404 for an index file commonly only removes a duplicate URL.
-        let is_blocked =
-            matches!(role, Role::Extension(_) | Role::IndexScript) && rejects_all(other);
+        let is_blocked = match role {
+            Role::Extension(_) => rejects_all(other),
+            Role::IndexScript(_) => {
+                let runs_alike = other.policies.php.is_some() && other.action == taken.action;
+                !runs_alike && Some(url) != taken.policies.front_script()
+            }
+            // A 404 for an index file commonly only removes a duplicate URL.
+            _ => false,
+        };
 
         !is_overruled && (is_blocked || view.config.is_stricter(other, taken))
     })

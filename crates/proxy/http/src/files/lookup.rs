@@ -6,7 +6,7 @@
 //! not hide wrong permissions. All variants are opened at once, because the result is cached for
 //! clients with different `Accept-Encoding`.
 //!
-//! With `php`, `index.php` is the first index file, and the front script is the fallback. A path that
+//! With `php`, index files can be scripts, and the front script is the fallback. A path that
 //! names a script leads to that or to nothing.
 
 use std::ffi::OsStr;
@@ -30,7 +30,7 @@ use super::root::Root;
 /// Stands for any path under which no file is served, so that only the fallback is tried.
 pub(crate) const UNSERVED_PATH: &[u8] = b"\0";
 
-pub(crate) const INDEX_SCRIPT: &str = "index.php";
+const INDEX_SCRIPT: &str = "index.php";
 
 /// Files up to this size are read at once, and sent with their head.
 const MAX_SMALL_FILE_BYTES: u64 = 32 << 10;
@@ -65,8 +65,8 @@ pub(crate) enum Role {
     Extension(usize),
     /// With its position in `files.index`.
     Index(usize),
-    /// The folder's [`INDEX_SCRIPT`].
-    IndexScript,
+    /// The same for a script.
+    IndexScript(usize),
     Fallback,
 }
 
@@ -100,7 +100,8 @@ impl<C> FoundFile<C> {
 }
 
 /// `path` is from [`write_file_path`](evenkeel_route::write_file_path), or [`UNSERVED_PATH`]. The root
-/// is opened each time, so that a deployment can replace it. `front_script` is set with `php`.
+/// is opened each time, so that a deployment can replace it. `front_script` is set with `php`, and
+/// empty if there is none.
 pub(super) fn find(
     config: &StaticFiles,
     front_script: Option<&str>,
@@ -115,6 +116,21 @@ pub(super) fn find(
         }
     }
     Err(ErrorKind::NotFound.into())
+}
+
+/// The index files in their order. With `php`, `index.php` is the first, unless a script is listed.
+pub(crate) fn index_files(
+    config: &StaticFiles,
+    runs_php: bool,
+) -> impl Iterator<Item = (Role, &str)> {
+    let is_script = move |name: &str| runs_php && name.as_bytes().ends_with(b".php");
+    let listed = config.index.iter().map(|name| &**name);
+    let implied = (runs_php && !listed.clone().any(is_script)).then_some(INDEX_SCRIPT);
+
+    let names = implied.into_iter().chain(listed).enumerate();
+    names.map(move |(at, name)| {
+        (if is_script(name) { Role::IndexScript(at) } else { Role::Index(at) }, name)
+    })
 }
 
 /// What may satisfy a request, with its path in the root.
@@ -132,9 +148,9 @@ fn candidates<'p>(
 ) -> Vec<Candidate<'p>> {
     let fallback = config.fallback.as_ref().map(|file| file.trim_start_matches('/'));
     let fallback = fallback.map(|file| Candidate::File(Role::Fallback, file.into()));
-    let front_script = front_script.map(|script| Path::new(script.trim_start_matches('/')));
+    let script = front_script.and_then(|script| script.strip_prefix('/'));
     let fallback =
-        front_script.map(|script| Candidate::Script(Role::Fallback, script.into())).or(fallback);
+        script.map(|script| Candidate::Script(Role::Fallback, script.into())).or(fallback);
     if front_script.is_some() && path.ends_with(b".php") {
         return vec![Candidate::Script(Role::Named, OsStr::from_bytes(path).into())];
     }
@@ -156,13 +172,11 @@ fn candidates<'p>(
         }
     }
 
-    if let Some(front_script) = front_script {
-        let script = path.join(INDEX_SCRIPT);
-        let role = if script == front_script { Role::Fallback } else { Role::IndexScript };
-        all.push(Candidate::Script(role, script));
-    }
-    for (at, name) in config.index.iter().enumerate() {
-        all.push(Candidate::File(Role::Index(at), path.join(&**name)));
+    for (role, name) in index_files(config, front_script.is_some()) {
+        all.push(match role {
+            Role::IndexScript(_) => Candidate::Script(role, path.join(name)),
+            _ => Candidate::File(role, path.join(name)),
+        });
     }
     all.extend(config.listing.then_some(Candidate::Folder { path, has_slash }));
     all.extend(fallback);

@@ -325,7 +325,15 @@ impl<'a> RuleInterpreter<'a> {
                 let to = (1..=9).fold(template(&self.view, to)?, |to, group| {
                     to.replace(&format!("\\{group}"), &format!("${{{group}}}"))
                 });
-                (format!("^{}$", Pattern::search(from, false)?.regex()), to)
+                (
+                    format!(
+                        "^{}$",
+                        Pattern::search(from, false)
+                            .filter(|it| it.regex() == it.with_groups())?
+                            .regex()
+                    ),
+                    to,
+                )
             }
             _ => return None,
         };

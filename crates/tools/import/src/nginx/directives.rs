@@ -15,11 +15,42 @@ const TRANSLATED: &str = "server, upstream, location, limit_except, if, listen, 
     client_header_timeout, client_body_timeout, send_timeout, set_real_ip_from, real_ip_header, root, alias, index, try_files, proxy_redirect, \
     set, map, auth_request_set, error_page, proxy_intercept_errors, resolver, real_ip_recursive, ssl_reject_handshake, default_type, \
     large_client_header_buffers, http2 on, proxy_send_timeout, grpc_set_header, grpc_hide_header, grpc_read_timeout, grpc_send_timeout, \
-    proxy_pass_request_body, gzip_static";
+    proxy_pass_request_body, gzip_static, expires, autoindex, client_header_buffer_size, proxy_buffering, \
+    proxy_request_buffering, proxy_buffer_size, proxy_max_temp_file_size, proxy_cookie_*, fastcgi_pass, fastcgi_param, fastcgi_index, \
+    fastcgi_split_path_info, fastcgi_intercept_errors, fastcgi_hide_header, fastcgi_connect_timeout, fastcgi_read_timeout, \
+    fastcgi_send_timeout, fastcgi_buffering, fastcgi_request_buffering, fastcgi_buffer_size, fastcgi_max_temp_file_size, \
+    fastcgi_next_upstream, fastcgi_next_upstream_tries, absolute_redirect off";
 
 pub(super) const SCRIPTS: &str = "fastcgi_pass, uwsgi_pass, scgi_pass";
 
+/// The first that matches applies. A phrase that is "not needed" must be so with every value.
 pub(super) const REMARKS: &[NoteRule] = &[
+    (
+        Required,
+        "client_body_in_file_only on, client_body_in_file_only clean",
+        "targets get the body, and no file",
+    ),
+    (Required, "proxy_http_version 2", "set `protocol = \"http2\"` for the pool"),
+    (Changed, "proxy_http_version 1.0", "targets get HTTP/1.1"),
+    (Changed, "proxy_ssl_server_name off", "targets get a server name"),
+    (Changed, "disable_symlinks off", "links that leave the root need `files.allow_links_to`"),
+    (
+        Changed,
+        "gzip_vary off, gzip_disable, gzip_http_version, gzip_proxied",
+        "every client that accepts it gets compression, with `Vary`",
+    ),
+    (
+        Changed,
+        "ssl_session_tickets, ssl_session_ticket_key, ssl_session_timeout, ssl_session_cache off",
+        "sessions resume with tickets of Evenkeel's own; see docs/guides/https.md",
+    ),
+    (
+        Changed,
+        "keepalive_requests, keepalive_time, keepalive_disable",
+        "see `http.max_connection_requests` and `http.max_connection_age`",
+    ),
+    (Changed, "http2_max_*", "Evenkeel's own limits apply; see docs/guides/http2.md"),
+    (Missing, "http2_push*, msie_refresh on, log_by_*", "this is not translated"),
     (
         Unneeded,
         "pid, daemon, master_process, error_log, worker_rlimit_*",
@@ -32,18 +63,18 @@ pub(super) const REMARKS: &[NoteRule] = &[
     ),
     (
         Unneeded,
-        "proxy_http_version, autoindex off, proxy_buffering off, proxy_request_buffering off, server_tokens, tcp_nodelay, \
+        "proxy_http_version 1.1, fastcgi_pass_header, server_tokens, tcp_nodelay, \
          gzip_vary, satisfy all, proxy_ssl_server_name, underscores_in_headers on, limit_req_status 429, ssl_preread, proxy_pass_header, \
-         proxy_pass_request_headers on, merge_slashes on, disable_symlinks off, limit_req_dry_run off, ssl_ocsp off, proxy_half_close on",
+         proxy_pass_request_headers on, merge_slashes on, limit_req_dry_run off, ssl_ocsp off, proxy_half_close on",
         "Evenkeel does this automatically",
     ),
     (
         Unneeded,
         "events, load_module, worker_*, pcre_jit, sendfile*, tcp_nopush, aio, types_hash_*, server_names_hash_*, variables_hash_*, map_hash_*, \
-         proxy_headers_hash_*, proxy_buffer*, proxy_busy_*, proxy_temp_*, proxy_max_temp_*, client_body_buffer_size, \
-         client_body_temp_path, client_header_buffer_size, keepalive_requests, reset_timedout_connection, lingering_*, log_*, \
-         open_file_cache*, ssl_session_*, ssl_buffer_size, gzip_*, http2_*, aio_write, slice, directio*, output_buffers, postpone_output, \
-         read_ahead, thread_pool, keepalive_time, keepalive_disable, client_body_in_single_buffer, proxy_ssl_session_reuse, \
+         proxy_headers_hash_*, proxy_buffers, proxy_busy_*, proxy_temp_*, fastcgi_buffers, fastcgi_busy_*, fastcgi_temp_*, fastcgi_keep_conn, client_body_buffer_size, \
+         client_body_temp_path, reset_timedout_connection, lingering_*, log_*, \
+         open_file_cache*, ssl_session_*, ssl_buffer_size, gzip_*, http2_*, aio_write, directio*, output_buffers, postpone_output, \
+         read_ahead, thread_pool, client_body_in_single_buffer, proxy_ssl_session_reuse, \
          connection_pool_size, request_pool_size, msie_*, send_lowat, proxy_send_lowat, subrequest_output_buffer_size, rewrite_log, \
          uninitialized_variable_warn, open_log_file_cache, keepalive_min_timeout, preread_*, ssl_dyn_rec_*, grpc_buffer_size, \
          limit_conn_log_level, client_body_in_file_only",
@@ -64,9 +95,13 @@ pub(super) const REMARKS: &[NoteRule] = &[
     (Changed, "underscores_in_headers off", "headers with `_` in their names are forwarded"),
     (Changed, "limit_req_status", "the status is 429"),
     (Closed, "satisfy any", "clients need both an allowed address and a password"),
-    (Required, SCRIPTS, "targets must speak HTTP; put a web server in front of this one"),
-    (Missing, "fastcgi_*, uwsgi_*, scgi_*", "Evenkeel runs no scripts"),
-    (Missing, "autoindex*", "to list folders, set `files.listing`"),
+    (
+        Required,
+        "uwsgi_pass, scgi_pass",
+        "targets must speak HTTP or FastCGI; put a web server in front of this one",
+    ),
+    (Missing, "uwsgi_*, scgi_*", "Evenkeel does not speak this protocol"),
+    (Changed, "autoindex_*", "a listing has one format"),
     (Unneeded, "ssl", "it is a part of `listen` now"),
     (Missing, "include", "no file matches; if there are some where nginx runs, import there"),
     (Missing, "stub_status", "see `/metrics` of the admin API"),
@@ -78,14 +113,14 @@ pub(super) const REMARKS: &[NoteRule] = &[
     ),
     (
         Missing,
-        "proxy_cache*, proxy_no_cache, expires, etag",
-        "there is no cache; `headers` can set `cache-control`",
+        "proxy_cache*, proxy_no_cache, fastcgi_cache*, fastcgi_no_cache, slice",
+        "caching is not translated",
     ),
     (Missing, "resolver_timeout", "see `[resolver]`"),
     (
         Missing,
-        "proxy_cookie_*, proxy_next_upstream_timeout, proxy_ignore_*, proxy_socket_keepalive, \
-         proxy_request_buffering, grpc_connect_timeout, grpc_socket_keepalive, charset*, sub_filter*, ssl_stapling*, ssl_trusted_certificate, \
+        "etag, fastcgi_ignore_*, fastcgi_socket_keepalive, proxy_next_upstream_timeout, proxy_ignore_*, proxy_socket_keepalive, \
+         grpc_connect_timeout, grpc_socket_keepalive, charset*, sub_filter*, ssl_stapling*, ssl_trusted_certificate, \
          ssl_early_data, http2, http3*, brotli*, mirror*, absolute_redirect, port_in_redirect, \
          server_name_in_redirect, chunked_transfer_encoding, limit_req_log_level, ignore_invalid_headers, \
          proxy_force_ranges, max_ranges, if_modified_since, recursive_error_pages, quic_*, gunzip*, proxy_store*, proxy_limit_rate, \

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::locations::ServerNames;
-use super::request::{DEFAULT_BODY_BYTES, PhaseInterpreter};
+use super::request::{self, DEFAULT_BODY_BYTES};
 use super::scope::{Scope, Site};
 use super::syntax::address;
 use super::upstream::{self, Destination};
@@ -40,7 +40,7 @@ pub(super) fn translate(site: &Site<'_>, draft: &mut DraftConfig) -> Result<(), 
                 if site.top.is("stream") {
                     return socket.relay(case, &scope, table, draft);
                 }
-                Ok(PhaseInterpreter::new(case, scope, socket.connection()).decide(draft))
+                Ok(request::decide(case, &scope, socket.connection(), draft))
             };
             evaluate().unwrap_or_else(|rejection| rejection)
         })?;
@@ -62,7 +62,7 @@ fn sockets(top: &Line) -> Vec<Socket<'_>> {
         for line in lines {
             let options = line.rest(2);
             if options.contains(&"quic") {
-                line.note(LineStatus::Missing, "HTTP/3 is not supported");
+                line.note(LineStatus::Missing, "for HTTP/3, set `http3 = true` on the listener");
                 continue;
             }
             let address = address(if line.is("listen") { line.word(1) } else { "80" }, 80)
@@ -209,6 +209,11 @@ impl Socket<'_> {
             (Some(line), None) => table.set("http.h2c", true, line),
             (Some(line), Some(_)) => table.cite(line),
             (None, _) => {}
+        }
+        if let Some(line) = default.last("client_header_buffer_size")
+            && let Some(bytes) = size(line.word(1))
+        {
+            table.set_head_limit(bytes, line);
         }
         if let Some(line) = default.last("large_client_header_buffers")
             && let Some((count, bytes)) = number(line.word(1)).zip(size(line.word(2)))

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use evenkeel_route::canonical_text;
 
+use super::spellings::path_regex;
 use super::syntax::condition_words;
 use crate::conditions::{Conditions, Field};
 use crate::pattern::Pattern;
@@ -94,20 +95,6 @@ pub(super) fn parts(location: &Line) -> (&str, &str) {
         .unwrap_or(("", first))
 }
 
-/// A regular expression for paths. nginx decodes the whole path before matching, and we decode only
-/// unreserved characters, so a pattern with other characters could be bypassed.
-pub(super) fn path_regex(regex: &str, ignore_case: bool) -> Option<Pattern> {
-    let plain = regex.replace("(?:", "").replace("(?<", "").replace("(?P<", "");
-    // In `{1,3}`, a comma is no character of the path.
-    let is_odd =
-        plain.split('}').filter_map(|part| part.split('{').next()).any(|part| part.contains(','))
-            || plain.contains(|c: char| !c.is_ascii() || " %@;:&=!#<'\"`".contains(c))
-            || ["[+", "+]", "\\+", "\\$", "\\*", "\\(", "\\[", "\\?", "\\s", "\\x", "\\\\"]
-                .iter()
-                .any(|odd| plain.contains(odd));
-    Pattern::search(regex, ignore_case).filter(|_| !is_odd)
-}
-
 /// The locations of a block, in the order in which they are tested.
 pub(super) struct Locations {
     /// nginx redirects `/app` to a location `/app/` that is proxied.
@@ -135,8 +122,9 @@ impl Locations {
         let mut plain = of(&["=", "", "^~"]);
         plain.sort_by_key(|(_, line)| (parts(line).0 != "=", Reverse(parts(line).1.len())));
         let paths: BTreeSet<_> = plain.iter().map(|(_, line)| parts(line).1).collect();
-        let proxied =
-            plain.iter().filter(|(_, line)| !line.all("proxy_pass, grpc_pass").is_empty());
+        let proxied = plain
+            .iter()
+            .filter(|(_, line)| !line.all("proxy_pass, grpc_pass, fastcgi_pass").is_empty());
         let without_slash = proxied.filter_map(|(_, line)| {
             let path = parts(line).1.strip_suffix('/')?;
             (!path.is_empty() && path.chars().all(has_one_spelling) && !paths.contains(path)).then(

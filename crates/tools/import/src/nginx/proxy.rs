@@ -1,28 +1,48 @@
 //! What `proxy_pass` does to a request and its response: the path, headers and redirects.
 
 use super::locations::{canonical, parts};
+use super::response_headers;
 use super::scope::Scope;
 use super::syntax::url;
-use super::upstream::Destination;
-use super::variables::{Variables, template};
+use super::upstream::{self, Destination};
+use super::uri::NewUri;
+use super::variables::{NEW_PATH, Variables, template};
+use crate::draft::DraftConfig;
 use crate::pattern::Pattern;
 use crate::statement::{Line, LineStatus};
 use crate::table::{HeaderChange, RuleResult, Table};
-use crate::values::{replacement, text, verbatim};
+use crate::values::{replacement, size, text, verbatim};
 
-/// Sets the path that the target gets.
+const DEFAULT_READ_TIMEOUT_MS: u64 = 60_000;
+/// The default of `buffer.max_bytes`.
+const MAX_BUFFERED_BYTES: u64 = 1 << 30;
+
+/// Sets the path that the target gets. `keeps_prefix`: the location has not rewritten the URI.
 pub(super) fn path(
     to: &Destination<'_>,
     location: &Line,
+    keeps_prefix: bool,
     variables: &Variables<'_, '_>,
     route: &mut Table,
 ) -> RuleResult {
     let pass = to.line;
     let from = parts(location).1;
+    if let Some(uri) = &variables.uri {
+        uri.write_path(route);
+        uri.write_query(route)?;
+    }
+
     match url(&to.url).2 {
         "" => {}
         path if to.has_variables() => return whole_path(path, pass, variables, route),
-        _ if route.has("rewrite") => {}
+        path if !keeps_prefix || (path == from && variables.uri.is_some()) => {}
+        path if let Some(uri) = &variables.uri => {
+            let rest = uri.path.strip_prefix(from).filter(|_| !path.contains('?'));
+            let rest = rest.ok_or_else(|| {
+                Table::closed(pass, "after this rewrite, the prefix cannot be replaced")
+            })?;
+            NewUri { path: verbatim(path) + rest, ..uri.clone() }.write_path(route);
+        }
         path if path.contains('?') => {
             return Err(Table::closed(pass, "a destination with a query is not translated"));
         }
@@ -55,11 +75,12 @@ fn whole_path(
         route.unset("rewrite");
         return Ok(());
     }
-    let to = template(path, variables.groups.is_some()).ok_or_else(closed)?;
+    let to = template(&path.replace("?${args}", "${is_args}${args}"), variables.groups.is_some())
+        .ok_or_else(closed)?;
     let plain = to.strip_suffix("{query}").unwrap_or(&to);
     if plain.contains('?')
         || plain.contains("{query}")
-        || (route.has("rewrite") && plain.contains('{'))
+        || (variables.uri.is_some() && plain != NEW_PATH && plain.contains('{'))
     {
         return Err(closed());
     }
@@ -69,7 +90,10 @@ fn whole_path(
             "because of its variables, nginx replaces the whole path and drops the query; Evenkeel keeps the query",
         );
     }
-    let from = variables.groups.as_ref().map_or(".*".to_owned(), Pattern::regex);
+    if plain == NEW_PATH {
+        return Ok(());
+    }
+    let from = variables.groups.as_ref().map_or(".*".to_owned(), Pattern::with_groups);
     route.set("rewrite.regex", replacement(&format!("^{from}$"), plain), pass);
     Ok(())
 }
@@ -84,6 +108,9 @@ pub(super) fn headers(
     let pass = to.line;
     let module = pass.word(0).trim_end_matches("pass");
     let host = to.proxy_host();
+    if let Some(line) = scope.last("proxy_pass_request_body").filter(|line| line.is("* off")) {
+        line.note(LineStatus::Changed, "the body is forwarded, except by `forward_auth`");
+    }
     if pass.is("proxy_pass") {
         route.set("rewrite.host", text(host), pass);
     }
@@ -106,11 +133,12 @@ pub(super) fn headers(
                 LineStatus::Changed,
                 "only the value of a trusted proxy is kept; see `http.trust_forwarded`",
             ),
-            _ => match variables.template(&value, false) {
+            _ => match variables.route_template(&value) {
                 Some(value) if name == "host" && value == "{header:host}" => {
                     route.unset("rewrite.host");
                     route.cite(line);
                 }
+                Some(value) if name == "range" && value == "{header:range}" => route.cite(line),
                 Some(value) if value.is_empty() => {
                     route.header("request", &name, HeaderChange::Remove, line);
                 }
@@ -120,72 +148,60 @@ pub(super) fn headers(
         }
     }
     if pass.is("proxy_pass") {
-        redirects(to, scope, variables, route);
-    }
-    for line in scope.all(&format!("{module}hide_header")) {
-        route.header("response", line.word(1), HeaderChange::Remove, line);
+        response_headers::map_redirects(to, scope, variables, route);
+        response_headers::map_cookies(scope, variables, route);
     }
 }
 
-/// By default, nginx maps the redirects that name the destination of `proxy_pass`.
-fn redirects(
+/// Sets what `proxy_pass`, `grpc_pass` and `fastcgi_pass` have in common.
+pub(super) fn connect(
     to: &Destination<'_>,
     scope: &Scope<'_>,
-    variables: &mut Variables<'_, '_>,
+    draft: &mut DraftConfig,
     route: &mut Table,
 ) {
-    let lines = scope.all("proxy_redirect");
-    let is_default = lines.is_empty() || lines.iter().any(|line| line.is("* default"));
-    let sends_own_host = route.value("rewrite.host") == Some(&text(url(&to.url).1));
-    if is_default && sends_own_host && !to.has_variables() && !map(route, to.line) {
-        to.line.note(
-            LineStatus::Changed,
-            "redirects of targets are not mapped back; see `rewrite_response`",
-        );
-    }
-    for line in lines.into_iter().filter(|line| !line.is("* off, * default")) {
-        let from = variables.expand(line.word(1)).unwrap_or_default();
-        let public = variables.expand(line.word(2)).unwrap_or_default();
-        let scheme = if variables.connection.is_tls { "https" } else { "http" };
-        let (public_scheme, public_host, public_path) = url(&public);
-        let names = scope.server().all("server_name");
-        let is_own_origin = public_scheme == scheme
-            && (matches!(public_host, "${host}" | "${http_host}")
-                || names.iter().any(|line| line.rest(1).contains(&public_host)));
-        let (_, from_host, from_path) = url(&from);
-        let maps_scheme = from == "http://" && public == format!("{scheme}://");
-        let maps_origin = from_host == url(&to.url).1
-            && from_path == public_path
-            && (is_own_origin || public.starts_with('/'));
-        if from == public && !from.is_empty() {
-            continue;
-        } else if (maps_scheme || maps_origin) && map(route, line) {
-            line.note(
-                LineStatus::Changed,
-                "redirects to the target's or the client's host are mapped, and no others",
-            );
-        } else {
-            line.note(
-                LineStatus::Required,
-                "only the scheme and the target's own host can be mapped; see `rewrite_response`",
-            );
-        }
-    }
-}
+    let pass = to.line;
+    let directive = |name: &str| format!("{}{name}", pass.word(0).trim_end_matches("pass"));
+    route.set("pool", draft.pool(upstream::pool(scope, to)), pass);
 
-/// Maps redirects if the path stays. With another path, we would also map relative redirects, which
-/// nginx does not.
-fn map(route: &mut Table, line: &Line) -> bool {
-    let prefix = |key| route.value(key).filter(|prefix| *prefix != text("/"));
-    if route.has("rewrite.regex") || prefix("rewrite.strip_prefix") != prefix("rewrite.add_prefix")
+    let default = (DEFAULT_READ_TIMEOUT_MS, scope.site.top.clone());
+    route.set_response_timeout(scope.time_ms(&directive("read_timeout")).or(Some(default)));
+    route.set_longest("timeouts.send", scope.time_ms(&directive("send_timeout")).as_slice());
+    for line in scope.all(&directive("hide_header")) {
+        route.header("response", line.word(1), HeaderChange::Remove, line);
+    }
+    if pass.is("grpc_pass") {
+        return;
+    }
+
+    let mut ignored =
+        scope.all(&directive("ignore_headers")).into_iter().flat_map(|line| line.rest(1));
+    if !scope.accel_locations().is_empty()
+        && !ignored.any(|name| name.eq_ignore_ascii_case("x-accel-redirect"))
     {
-        return false;
+        route.set("accel_redirect", true, pass);
     }
-    let has_prefix = route.has("rewrite.strip_prefix");
-    if !route.has("rewrite.") {
-        route.set("rewrite.host", text("{header:host}"), line);
+
+    let [request, response, file] = ["request_buffering", "buffering", "max_temp_file_size"]
+        .map(|name| scope.last(&directive(name)));
+    [request, response, file].into_iter().flatten().for_each(|line| route.cite(line));
+    let is_on = |line: Option<&Line>| line.is_none_or(|line| !line.is("* off, * 0"));
+
+    let mut buffers_request = is_on(request);
+    let limit = scope.last("client_max_body_size").filter(|_| buffers_request);
+    if let Some(line) =
+        limit.filter(|line| !matches!(size(line.word(1)), Some(1..=MAX_BUFFERED_BYTES)))
+    {
+        line.note(
+            LineStatus::Changed,
+            "bodies may exceed 1 GiB, so they are streamed; see docs/guides/buffering.md",
+        );
+        buffers_request = false;
     }
-    let options = if has_prefix { ", forwarded_prefix = false, add_slash = false" } else { "" };
-    route.set("rewrite_response", format!("{{ cookies = false{options} }}"), line);
-    true
+    match (buffers_request, is_on(response) && is_on(file)) {
+        (true, true) => route.set("buffer", true, pass),
+        (true, false) => route.set("buffer.response", false, pass),
+        (false, true) => route.set("buffer.request", false, pass),
+        (false, false) => {}
+    }
 }

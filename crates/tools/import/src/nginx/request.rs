@@ -1,42 +1,100 @@
 //! Runs a request through a server, in the order of nginx's phases.
 
+use std::rc::Rc;
+
+use super::content::files::Candidates;
+use super::content::{error_pages, fastcgi, files, index_pages, missing_files};
 use super::rewrite::RewriteInterpreter;
 use super::scope::Scope;
-use super::upstream::{self, Destination};
+use super::upstream::Destination;
 use super::variables::{Connection, Variables};
-use super::{auth, error_pages, files, index_pages, proxy};
+use super::{auth, proxy, response_headers};
 use crate::conditions::Conditions;
 use crate::draft::DraftConfig;
 use crate::routes::RequestCase;
 use crate::statement::{Line, LineStatus};
-use crate::table::{HeaderChange, RuleResult, Table, lost_header_status};
+use crate::table::{HeaderChange, RuleResult, Table};
 use crate::values::{list, number, size, text, verbatim};
 
 /// nginx's limit without `client_max_body_size`.
 pub(super) const DEFAULT_BODY_BYTES: u64 = 1 << 20;
-const DEFAULT_READ_TIMEOUT_MS: u64 = 60_000;
+/// nginx responds with 500 after so many changes of the location.
+const MAX_REDIRECTS: usize = 10;
+const HANDLERS: &str = "proxy_pass, grpc_pass, fastcgi_pass, uwsgi_pass, scgi_pass, stub_status";
 /// Stands for "unlimited", which routes have no keyword for.
 const UNLIMITED_BYTES: u64 = 1 << 53;
 
-pub(super) struct PhaseInterpreter<'a, 'l> {
+/// The route for these requests to a server. Adds its pools to the draft.
+pub(super) fn decide<'l>(
+    case: &mut RequestCase,
+    server: &Scope<'l>,
+    connection: Connection<'l>,
+    draft: &mut DraftConfig,
+) -> Table {
+    let begin = case.position();
+    let mut with_file = PhaseInterpreter::new(case, server, connection, true);
+    let found = with_file.route(draft);
+    let Some(test) = with_file.script.file_test else { return found };
+    if found.has("files")
+        && with_file.scope.last("root, alias").is_none_or(|own| own.words() != test.folder.words())
+    {
+        return Table::closed(test.line, "it tests another folder than the one that is served");
+    }
+
+    case.repeat(begin..test.position);
+    let mut without_file = PhaseInterpreter::new(case, server, connection, false);
+    let missing = without_file.route(draft);
+    missing_files::join(found, missing, without_file.fixed_file, test.line)
+}
+
+struct PhaseInterpreter<'a, 'l> {
     scope: Scope<'l>,
     script: RewriteInterpreter<'a, 'l>,
+    /// The scopes whose access phase the request has passed.
+    passed: Vec<Scope<'l>>,
+    /// The `internal` of a location that only `X-Accel-Redirect` leads to.
+    internal: Option<&'l Line>,
+    /// The path in the root of the one file that is served.
+    fixed_file: Option<String>,
+}
+
+/// Where a request goes next.
+enum Step<'l> {
+    /// To the rules of the server, and then to the location of its URI.
+    Server,
+    Search,
+    Named(Scope<'l>),
+    Done,
 }
 
 impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
-    /// `scope` ends with the server.
-    pub(super) fn new(
+    fn new(
         case: &'a mut RequestCase,
-        scope: Scope<'l>,
+        server: &Scope<'l>,
         connection: Connection<'l>,
+        has_file: bool,
     ) -> Self {
-        let variables = Variables::new(case, &scope, connection);
-        Self { scope, script: RewriteInterpreter { variables, branch: None } }
+        let script = RewriteInterpreter::new(Variables::new(case, server, connection), has_file);
+        Self { scope: server.clone(), script, passed: Vec::new(), internal: None, fixed_file: None }
     }
 
-    /// Runs all phases. Adds the resulting pool to the draft.
-    pub(super) fn decide(mut self, draft: &mut DraftConfig) -> Table {
-        let (Ok(mut route) | Err(mut route)) = self.forward(draft);
+    /// Runs all phases.
+    fn route(&mut self, draft: &mut DraftConfig) -> Table {
+        let mut route = Table::default();
+        if let Err(mut response) = self.forward(draft, &mut route) {
+            // An earlier location may have had guards.
+            if self.passed.iter().any(Scope::has_guards)
+                && response.value("respond.status").is_none_or(|status| status < "400")
+            {
+                response = Table::closed(
+                    self.scope.innermost(),
+                    "a fixed response cannot follow a location with guards",
+                );
+            }
+            route = response;
+        }
+        self.internal.inspect(|line| route.set("internal", true, line));
+
         if route.has("respond.body")
             && let Some(line) = self.scope.last("default_type")
             && !matches!(line.word(1), "text/plain" | "application/octet-stream")
@@ -49,145 +107,187 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
             );
         }
         error_pages::translate(&self.scope, &mut self.script.variables, &mut route);
-        for line in self.scope.all("add_header") {
-            match self.script.variables.template(line.word(2), false) {
-                Some(value) if value.is_empty() => continue,
-                Some(value) if line.word(1).eq_ignore_ascii_case("content-type") => {
-                    route.header("response", line.word(1), HeaderChange::Set(value), line);
-                }
-                Some(value) => {
-                    route.header("response", line.word(1), HeaderChange::Add(value), line);
-                }
-                None => line.note(lost_header_status(line.word(1)), "there is no such variable"),
-            }
-            if line.word(3) != "always" {
-                let caches = line.word(1).eq_ignore_ascii_case("cache-control")
-                    && line
-                        .word(2)
-                        .split_once("max-age=")
-                        .is_some_and(|(_, age)| !age.starts_with('0'));
-                match caches {
-                    true => line.note(
-                        LineStatus::Required,
-                        "errors get this header too, and would be cached; move it to `by_status`",
-                    ),
-                    false => line.note(LineStatus::Changed, "the header is added to errors, too"),
-                }
-            }
-        }
+        response_headers::add(&self.scope, &mut self.script.variables, &mut route);
         route
     }
 
-    fn forward(&mut self, draft: &mut DraftConfig) -> RuleResult<Table> {
-        self.scope.check_known()?;
+    fn forward(&mut self, draft: &mut DraftConfig, route: &mut Table) -> RuleResult {
+        let mut step = Step::Server;
+        for _ in 0..=MAX_REDIRECTS {
+            match step {
+                Step::Server => {
+                    self.scope = self.scope.sibling(&[]);
+                    self.scope.check_known()?;
+                    self.script.run(&self.scope)?;
+                    self.search()?;
+                }
+                Step::Search => self.search()?,
+                Step::Named(scope) => self.scope = scope,
+                Step::Done => return self.finish(draft, route),
+            }
+            step = self.location(draft, route)?;
+        }
+        Err(Table::response(500, self.scope.innermost()))
+    }
+
+    fn search(&mut self) -> RuleResult {
         let server = self.scope.server();
-        self.script.run(server)?;
-        self.script.branch = None;
+        self.scope = self.scope.sibling(&[]);
         let (found, _) =
             self.scope.site.locations(server).find(self.script.variables.case, server)?;
-        found.iter().for_each(|location| self.scope.enter(location));
-        let location = self.scope.innermost();
-        if let Some(line) = self.scope.last("internal") {
-            return Err(Table::response(404, line));
+        self.scope = self.scope.sibling(&found);
+
+        if let (Some(line), Some(owner), None) =
+            (self.scope.last("internal"), self.scope.owner("internal"), &self.script.variables.uri)
+        {
+            if !self.scope.accel_locations().contains(&Rc::as_ptr(owner).addr()) {
+                return Err(Table::response(404, line));
+            }
+            self.internal = Some(line);
         }
+        Ok(())
+    }
+
+    /// The phases of one location, or of a server for the requests without one.
+    fn location(&mut self, draft: &mut DraftConfig, route: &mut Table) -> RuleResult<Step<'l>> {
+        let location = self.scope.innermost();
         self.script.variables.has_real_ip |= self.scope.real_ip().is_some();
         let limited = location.all("limit_except").pop().filter(|block| !self.is_exempt(block));
         limited.iter().for_each(|block| self.scope.enter(block));
         self.scope.check_known()?;
-        // The rules of the server have run already.
-        let outcome = if found.is_empty() {
-            Ok(Table::default())
-        } else {
-            self.script.run(self.scope.innermost())
-        };
-        let branch = self.script.branch;
-        branch.iter().for_each(|block| self.scope.enter(block));
-        let mut route = outcome?;
-        self.access_control(&mut route)?;
-        let mut blocks = branch.into_iter().chain(limited).chain([location]);
-        let own = blocks.find_map(|block| block.all("proxy_pass, grpc_pass").pop());
-        let pass = match (own, location.all("try_files").pop()) {
-            (_, Some(line)) if own.is_some() || branch.is_some() => {
-                return Err(Table::closed(
-                    line,
-                    "with `proxy_pass` or `if`, `try_files` is not translated",
-                ));
+        self.body_limit(route)?;
+
+        let rewrites = self.script.variables.case.rewrites.len();
+        let mut branch = None;
+        if location.is("location") {
+            let outcome = self.script.run(&self.scope);
+            branch = self.script.branch;
+            branch.iter().for_each(|block| self.scope.enter(block));
+            outcome?;
+            if self.script.needs_search {
+                return Ok(Step::Search);
             }
-            (Some(pass), _) => Some(pass),
-            (None, _) => self.serve_files(location, &mut route)?,
-        };
-        if let Some(pass) = pass {
-            self.pass(pass, location, draft, &mut route)?;
         }
-        if !route.has("respond") {
-            self.compress(&mut route);
+        self.access_control(route)?;
+
+        // Neither `if` nor `limit_except` inherits `try_files`.
+        let tries = self.scope.innermost().all("try_files").pop();
+        let mut blocks = branch.into_iter().chain(limited).chain([location]);
+        let variables = &mut self.script.variables;
+        match (blocks.find_map(|block| block.all(HANDLERS).pop()), tries) {
+            (None, _) => return self.serve_files(tries, draft, route),
+            (Some(pass), _) if pass.is("fastcgi_pass") => {
+                fastcgi::pass(pass, &self.scope, variables, draft, route)?
+            }
+            (Some(other), _) if !other.is("proxy_pass, grpc_pass") => {
+                return Err(Table::response(404, other));
+            }
+            (Some(_), Some(line)) => {
+                return Err(Table::closed(line, "with `proxy_pass`, `try_files` is not translated"));
+            }
+            (Some(pass), None) => {
+                let to = Destination::new(pass, variables)?;
+                route.extend(&self.script.untested_rewrite);
+                proxy::path(
+                    &to,
+                    location,
+                    variables.case.rewrites.len() == rewrites,
+                    variables,
+                    route,
+                )?;
+                proxy::connect(&to, &self.scope, draft, route);
+                proxy::headers(&to, &self.scope, variables, route);
+            }
         }
-        auth::forward_auth(&self.scope, &mut self.script.variables, draft, &mut route)?;
-        Ok(route)
+        Ok(Step::Done)
     }
 
-    fn pass(
+    fn serve_files(
         &mut self,
-        pass: &Line,
-        location: &Line,
+        tries: Option<&'l Line>,
         draft: &mut DraftConfig,
         route: &mut Table,
-    ) -> RuleResult {
-        let scope = &self.scope;
-        if let Some(line) = scope.last("proxy_pass_request_body").filter(|line| line.is("* off")) {
-            line.note(LineStatus::Changed, "the body is forwarded, except by `forward_auth`");
-        }
-        let variables = &mut self.script.variables;
-        let to = Destination::new(pass, variables)?;
-        proxy::path(&to, location, variables, route)?;
-        route.set("pool", draft.pool(upstream::pool(scope, &to)), pass);
-        proxy::headers(&to, scope, variables, route);
-        let module = pass.word(0).trim_end_matches("pass");
-        let default = (DEFAULT_READ_TIMEOUT_MS, scope.site.top.clone());
-        route.set_response_timeout(
-            scope.time_ms(&format!("{module}read_timeout")).or(Some(default)),
-        );
-        route.set_longest(
-            "timeouts.send",
-            scope.time_ms(&format!("{module}send_timeout")).as_slice(),
-        );
-        Ok(())
-    }
+    ) -> RuleResult<Step<'l>> {
+        let line = tries.unwrap_or(self.scope.innermost());
+        let last = tries.and_then(|line| line.words().pop()).unwrap_or("=404");
+        let tried = Candidates::new(tries, &mut self.script.variables);
+        route.cite(line);
 
-    /// Returns the `proxy_pass` for requests without a file, if there is one.
-    fn serve_files(&mut self, block: &'l Line, route: &mut Table) -> RuleResult<Option<&'l Line>> {
-        let named = files::serve(&self.scope, block, self.script.variables.case, route)?;
-        if route.has("files")
-            && let Some(page) = index_pages::guarded_scope(&self.scope, self.script.variables.case)?
+        let mut served = Table::default();
+        let fixed_file =
+            files::serve(&self.scope, &tried, line, &mut self.script.variables, &mut served)?;
+        if !served.has("files")
+            || (last != "=404" && !self.script.file_exists(&self.scope, line)?)
         {
-            if named.is_some() {
-                return Err(Table::closed(
-                    block,
-                    "its index page and the named location need the same access rules",
-                ));
-            }
+            return self.last_resort(last, line);
+        }
+        route.extend(&served);
+        self.fixed_file = fixed_file;
+
+        if tried.has_folder {
+            fastcgi::index_scripts(&self.scope, &mut self.script.variables, draft, route)?;
+        }
+        if let Some(page) = index_pages::guarded_scope(&self.scope, self.script.variables.case)? {
             route.cite(page.innermost());
             self.scope = page;
             self.access_control(route)?;
         }
+        Ok(Step::Done)
+    }
 
-        if let Some(named) = named
-            && let Some(pass) = named.last("proxy_pass")
+    fn last_resort(&mut self, last: &str, line: &Line) -> RuleResult<Step<'l>> {
+        if let Some(status) = last.strip_prefix('=').and_then(number) {
+            if self.script.file_test.is_none() {
+                line.note(
+                    LineStatus::Missing,
+                    "requests that end here have neither a folder nor a target; they get 404",
+                );
+            }
+            return Err(Table::response(status, line));
+        }
+
+        let closed = || Table::closed(line, "this last resort cannot be expressed");
+        if last.starts_with('@') {
+            let named = self.scope.named(last).ok_or_else(closed)?;
+            self.script.variables.case.cite(named.innermost());
+            return Ok(Step::Named(named));
+        }
+        self.script.variables.change_uri(last, line).ok_or_else(closed)?;
+        Ok(Step::Server)
+    }
+
+    fn finish(&mut self, draft: &mut DraftConfig, route: &mut Table) -> RuleResult {
+        self.compress(route);
+        if route.value("max_body_bytes") == Some(&DEFAULT_BODY_BYTES.to_string()) {
+            route.unset("max_body_bytes");
+        }
+
+        let asking = self.passed.iter().rfind(|scope| scope.on("auth_request").is_some());
+        asking.map_or(Ok(()), |scope| {
+            auth::forward_auth(scope, &mut self.script.variables, draft, route)
+        })
+    }
+
+    /// Each location that a request enters checks its length.
+    fn body_limit(&self, route: &mut Table) -> RuleResult {
+        let line = self.scope.last("client_max_body_size");
+        let bytes = match line {
+            Some(line) => {
+                size(line.word(1)).ok_or_else(|| Table::closed(line, "this is not a size"))?
+            }
+            None if self.scope.innermost().is("location @*") => return Ok(()),
+            None => DEFAULT_BODY_BYTES,
+        };
+
+        let bytes = if bytes == 0 { UNLIMITED_BYTES } else { bytes };
+        if route
+            .value("max_body_bytes")
+            .and_then(|known| known.parse().ok())
+            .is_none_or(|known: u64| bytes < known)
         {
-            route.cite(named.innermost());
-            self.script.run(named.innermost())?;
-            self.scope = named;
-            return Ok(Some(pass));
+            route.set("max_body_bytes", bytes, line.unwrap_or(self.scope.site.top));
         }
-        if !route.has("files") {
-            block.note(
-                LineStatus::Missing,
-                "requests that end here have neither a folder nor a target; they get 404",
-            );
-            route.unset("rewrite");
-            route.extend(&Table::response(404, block));
-        }
-        Ok(None)
+        Ok(())
     }
 
     /// Whether the request has one of the methods of a `limit_except`.
@@ -201,6 +301,14 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
 
     fn access_control(&mut self, route: &mut Table) -> RuleResult {
         let scope = &self.scope;
+        if self.passed.iter().any(|earlier| earlier.conflicts_with(scope)) {
+            return Err(Table::closed(
+                scope.innermost(),
+                "a route cannot have two guards of one kind",
+            ));
+        }
+        self.passed.push(scope.clone());
+
         let access = scope.access()?;
         if let Some(line) = scope.last("deny").filter(|_| access.admitted().is_empty()) {
             return Err(Table::response(403, line));
@@ -217,10 +325,10 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
                 "clients have the address of the proxy in front; `http.trust_forwarded` reads `X-Forwarded-For`, for a whole listener",
             );
         }
-        if let Some(line) = scope.last("client_max_body_size") {
-            let bytes =
-                size(line.word(1)).ok_or_else(|| Table::closed(line, "this is not a size"))?;
-            route.set("max_body_bytes", if bytes == 0 { UNLIMITED_BYTES } else { bytes }, line);
+
+        // Only the first location with limits counts a request.
+        if route.has("rate_limit") {
+            return Ok(());
         }
         for line in scope.all("limit_req") {
             match self.rate_limit(line, route) {

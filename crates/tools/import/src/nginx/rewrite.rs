@@ -1,119 +1,271 @@
 //! `return`, `rewrite`, `if` and `set`.
 
-use super::locations::{self, parts, path_regex};
+use std::rc::Rc;
+
+use super::locations::{self, parts};
+use super::scope::Scope;
+use super::spellings::path_regex;
 use super::syntax::{condition_words, url};
 use super::variables::Variables;
-use crate::conditions::{Conditions, Field};
 use crate::statement::{Line, LineStatus};
 use crate::table::{RuleResult, Table};
 use crate::values::{number, replacement, text};
 
 const STATEMENTS: &str = "return, rewrite, if, break, set";
-const ALLOWED_WITHIN_IF: &str =
-    "return, rewrite, set, add_header, proxy_pass, expires, gzip, access_log, limit_rate*";
+const ALLOWED_WITHIN_IF: &str = "return, rewrite, break, set, add_header, proxy_pass, fastcgi_pass, expires, gzip, access_log, limit_rate*, error_page";
 
 /// Runs the directives of nginx's rewrite module.
 pub(super) struct RewriteInterpreter<'a, 'l> {
     pub(super) variables: Variables<'a, 'l>,
     /// The last `if` that has held. In a location, its directives replace the location's.
     pub(super) branch: Option<&'l Line>,
+    /// The URI has changed, and its location is still to be found.
+    pub(super) needs_search: bool,
+    /// A last `rewrite` for the target, which the route itself applies where it matches.
+    pub(super) untested_rewrite: Table,
+    /// What this run assumes about the requested file.
+    has_file: bool,
+    pub(super) file_test: Option<FileTest<'l>>,
 }
 
-impl<'l> RewriteInterpreter<'_, 'l> {
-    /// Runs the rewrite directives of a block. Returns how the path is rewritten for targets.
-    pub(super) fn run(&mut self, block: &'l Line) -> RuleResult<Table> {
+/// The first test of whether the requested file exists.
+#[derive(Clone, Copy)]
+pub(super) struct FileTest<'l> {
+    pub(super) line: &'l Line,
+    /// The `root` or `alias`.
+    pub(super) folder: &'l Line,
+    /// How many tests of the request, and how many rewrites, preceded it.
+    pub(super) position: usize,
+    rewrites: usize,
+}
+
+#[derive(PartialEq)]
+enum Flow {
+    Continue,
+    Stop,
+}
+
+impl<'a, 'l> RewriteInterpreter<'a, 'l> {
+    pub(super) fn new(variables: Variables<'a, 'l>, has_file: bool) -> Self {
+        Self {
+            variables,
+            branch: None,
+            needs_search: false,
+            untested_rewrite: Table::default(),
+            has_file,
+            file_test: None,
+        }
+    }
+
+    /// Runs the directives of the innermost block.
+    pub(super) fn run(&mut self, scope: &Scope<'l>) -> RuleResult {
+        let block = scope.innermost();
+        self.branch = None;
+        self.needs_search = false;
         if block.is("location") {
             let is_regex = parts(block).0.starts_with('~');
             self.variables.groups = is_regex.then(|| locations::pattern(block)).flatten();
         }
-        let mut lines = block.all(STATEMENTS).into_iter().peekable();
-        while let Some(line) = lines.next() {
-            let closed = |why| Table::closed(line, why);
-            match line.words()[..] {
-                ["break"] => break,
-                ["set", ..] => self.variables.assign(line, None),
-                ["return", ..] => {
-                    return Err(self
-                        .response(line)
-                        .unwrap_or_else(|| closed("this response cannot be expressed")));
-                }
-                ["if", ..] => self.branch(line)?,
-                _ => {
-                    let pattern = path_regex(line.word(1), false)
-                        .ok_or_else(|| closed("routes cannot match exactly these paths"))?;
-                    let to = line.word(2);
-                    let flag = line.word(3);
-                    let redirects = matches!(flag, "redirect" | "permanent")
-                        || ["http://", "https://", "$scheme"].iter().any(|url| to.starts_with(url));
-                    let stays =
-                        flag == "break" && block.is("location") && !redirects && !to.contains('?');
-                    // Our rewriting leaves other paths alone, too: they need no route of their own
-                    // if nothing else happens to them.
-                    let is_all = stays
-                        && lines.peek().is_none()
-                        && block
-                            .all("proxy_pass")
-                            .iter()
-                            .all(|pass| url(pass.word(1)).2.is_empty());
-                    self.variables.groups = None;
-                    if !is_all
-                        && !self
-                            .variables
-                            .case
-                            .holds(&[Conditions::text(Field::Path, pattern.clone())], line)
-                    {
-                        continue;
-                    }
-                    if redirects {
-                        self.variables.groups = Some(pattern);
-                        return Err(self
-                            .rewrite_redirect(line)
-                            .unwrap_or_else(|| closed("this address cannot be expressed")));
-                    }
-                    let to = self.variables.template(to, true).filter(|_| stays);
-                    let to = to.ok_or_else(|| {
-                        closed("only redirects, and `break` with a new path in a location, are translated")
-                    })?;
-                    let mut table = Table::default();
-                    table.set(
-                        "rewrite.regex",
-                        replacement(&format!("^{}$", pattern.regex()), &to),
-                        line,
-                    );
-                    return Ok(table);
-                }
-            }
-        }
-        Ok(Table::default())
+        self.run_block(scope, block).map(drop)
     }
 
-    fn branch(&mut self, line: &'l Line) -> RuleResult {
+    /// Whether the file for the current URI exists. One that the configuration names is taken to.
+    pub(super) fn file_exists(&mut self, scope: &Scope<'l>, line: &'l Line) -> RuleResult<bool> {
+        let Some(folder) = scope.last("root, alias") else { return Ok(false) };
+        if self.variables.uri.as_ref().is_some_and(|uri| uri.fixed_path().is_some()) {
+            return Ok(true);
+        }
+
+        let case = &self.variables.case;
+        let test =
+            FileTest { line, folder, position: case.position(), rewrites: case.rewrites.len() };
+        let first = self.file_test.get_or_insert(test);
+        if first.folder.words() != folder.words() || first.rewrites != test.rewrites {
+            return Err(Table::closed(line, "a route looks for a file in one place"));
+        }
+        Ok(self.has_file)
+    }
+
+    fn run_block(&mut self, scope: &Scope<'l>, block: &'l Line) -> RuleResult<Flow> {
+        let mut lines = block.all(STATEMENTS).into_iter().peekable();
+        while let Some(line) = lines.next() {
+            let flow = match line.word(0) {
+                "break" => {
+                    self.variables.case.cite(line);
+                    self.needs_search = false;
+                    Flow::Stop
+                }
+                "set" => {
+                    self.variables.assign(line, None);
+                    Flow::Continue
+                }
+                "return" => {
+                    return Err(self.response(line).unwrap_or_else(|| {
+                        Table::closed(line, "this response cannot be expressed")
+                    }));
+                }
+                "if" => self.branch(scope, line)?,
+                _ if lines.peek().is_none()
+                    && self.rewrite_untested(scope, block, line).is_some() =>
+                {
+                    Flow::Stop
+                }
+                _ => self.rewrite(scope, line)?,
+            };
+            if flow == Flow::Stop {
+                return Ok(flow);
+            }
+        }
+        Ok(Flow::Continue)
+    }
+
+    /// Our rewriting leaves other paths alone, too: they need no route of their own if nothing else
+    /// happens to them.
+    fn rewrite_untested(&mut self, scope: &Scope<'_>, block: &Line, line: &Line) -> Option<()> {
+        let pass = block.all("proxy_pass").pop()?;
+        let reads_uri =
+            scope.all("proxy_set_header").iter().any(|header| header.word(2).contains("$uri"));
+        let is_plain =
+            line.word(3) == "break" && !redirects(line) && url(pass.word(1)).2.is_empty();
+        if !is_plain || reads_uri || self.variables.uri.is_some() || !block.is("location") {
+            return None;
+        }
+
+        let pattern =
+            path_regex(line.word(1), false).filter(|it| it.regex() == it.with_groups())?;
+        self.variables.groups = None;
+        let to = self
+            .variables
+            .template(line.word(2), true)
+            .filter(|to| !to.contains('?') && !to.contains("{query}"))?;
+        self.untested_rewrite.set(
+            "rewrite.regex",
+            replacement(&format!("^{}$", pattern.regex()), &to),
+            line,
+        );
+        Some(())
+    }
+
+    fn rewrite(&mut self, scope: &Scope<'_>, line: &Line) -> RuleResult<Flow> {
+        let closed = |why| Table::closed(line, why);
+        let pattern = scope
+            .site
+            .rewrite_pattern(line)
+            .ok_or_else(|| closed("routes cannot match exactly these paths"))?;
+        self.variables.groups = None;
+        if !self.variables.case.has_path(&pattern, line) {
+            return Ok(Flow::Continue);
+        }
+
+        self.variables.groups = Some(pattern);
+        if redirects(line) {
+            return Err(self
+                .rewrite_redirect(line)
+                .unwrap_or_else(|| closed("this address cannot be expressed")));
+        }
+        if self
+            .variables
+            .uri
+            .as_ref()
+            .is_some_and(|uri| Rc::ptr_eq(&uri.line, line) && uri.fixed_path().is_none())
+        {
+            line.note(LineStatus::Changed, "a path that this would rewrite twice gets 404");
+            return Err(Table::response(404, line));
+        }
+
+        self.variables
+            .change_uri(line.word(2), line)
+            .ok_or_else(|| closed("this new path cannot be expressed"))?;
+        self.needs_search = line.word(3) != "break";
+        Ok(if line.word(3).is_empty() { Flow::Continue } else { Flow::Stop })
+    }
+
+    fn branch(&mut self, scope: &Scope<'l>, line: &'l Line) -> RuleResult<Flow> {
         let words = condition_words(line).unwrap_or_default();
+        let tests_file = words.first().is_some_and(|word| word.starts_with(['-', '!']));
         self.variables
             .groups
             .take_if(|_| words.get(1).is_some_and(|operator| operator.contains('~')));
-        if self.branch.is_none() && line.children().iter().all(|inner| inner.is("set")) {
+        if self.branch.is_none()
+            && !tests_file
+            && line.children().iter().all(|inner| inner.is("set"))
+        {
             line.children().iter().for_each(|set| self.variables.assign(set, Some(line)));
-            return Ok(());
+            return Ok(Flow::Continue);
         }
 
-        self.variables.has_tested_pair = false;
-        let holds = self.variables.condition(line);
-        if self.variables.has_tested_pair && !line.all("return 4*, return 5*").is_empty() {
+        self.variables.has_inexact_test = false;
+        let holds = if tests_file {
+            self.file_condition(scope, &words, line)?
+        } else {
+            self.variables.condition(line)
+        };
+        if self.variables.has_inexact_test && !line.all("return 4*, return 5*").is_empty() {
             return Err(Table::closed(
                 line,
-                "nginx tests the first parameter or cookie with this name in any case; a route tests all with exactly this name, so clients could avoid the rejection",
+                "routes do not read queries, cookies and joined variables exactly like nginx, so clients could avoid the rejection",
             ));
         }
         if !holds.ok_or_else(|| Table::closed(line, "routes do not support this condition"))? {
-            return Ok(());
+            return Ok(Flow::Continue);
         }
+
         self.variables.case.cite(line);
         if let Some(other) = line.children().iter().find(|inner| !inner.is(ALLOWED_WITHIN_IF)) {
             return Err(Table::closed(other, "this is not translated within `if`"));
         }
+        if let ["$uri" | "$request_uri", operator @ ("~" | "~*"), regex] = words[..] {
+            self.variables.groups = path_regex(regex, operator == "~*");
+        }
         self.branch = Some(line);
-        self.run(line).map(drop)
+        self.run_block(scope, line)
+    }
+
+    /// `-f`, `-d` and `-e`, or their negations.
+    fn file_condition(
+        &mut self,
+        scope: &Scope<'l>,
+        words: &[&str],
+        line: &'l Line,
+    ) -> RuleResult<Option<bool>> {
+        let [operator, path] = *words else { return Ok(None) };
+        let kind = operator.trim_start_matches('!');
+        let root = scope.last("root, alias").map_or("$", |folder| folder.word(1));
+        let fixed = self.variables.expand(path).map(|path| path.replace("${document_root}", root));
+
+        let exists = match (kind, path) {
+            ("-f" | "-e", "$request_filename" | "$document_root$uri" | "$document_root/$uri")
+                if scope.last("fastcgi_pass").is_none() || line.all("return 404").is_empty() =>
+            {
+                self.file_exists(scope, line)?
+            }
+            // `php` runs only scripts that exist.
+            ("-f" | "-e", "$request_filename" | "$document_root$fastcgi_script_name")
+                if !line.all("return 404").is_empty() =>
+            {
+                line.children().iter().for_each(|inner| self.variables.case.cite(inner));
+                true
+            }
+            ("-f" | "-d" | "-e", _)
+                if let Some(path) =
+                    fixed.as_ref().filter(|path| path.starts_with('/') && !path.contains(['$', '*'])) =>
+            {
+                line.note(
+                    LineStatus::Changed,
+                    "this file was looked for once, by the import; see docs/guides/maintenance.md",
+                );
+                match scope.site.source.is_folder(path) {
+                    true => kind != "-f",
+                    false => {
+                        kind != "-d"
+                            && !scope.site.source.files(path).is_ok_and(|found| found.is_empty())
+                    }
+                }
+            }
+            ("-f" | "-d" | "-e", _) if root == "$" && path.starts_with("$document_root") => false,
+            _ => return Ok(None),
+        };
+        Ok(Some(exists == (kind == operator)))
     }
 
     fn response(&mut self, line: &Line) -> Option<Table> {
@@ -145,13 +297,31 @@ impl<'l> RewriteInterpreter<'_, 'l> {
         self.redirect(if line.word(3) == "permanent" { 301 } else { 302 }, &to, line)
     }
 
+    /// Whether `to` ends with the last group of a test of `$request_uri`, which includes the query.
+    fn ends_with_query(&self, to: &str) -> bool {
+        let Some((words, groups)) =
+            self.branch.and_then(condition_words).zip(self.variables.groups.as_ref())
+        else {
+            return false;
+        };
+        let last = (1..=9).rfind(|number: &u8| groups.group_index(&number.to_string()).is_some());
+        words.first() == Some(&"$request_uri")
+            && [".*)", ".+)"].iter().any(|end| groups.with_groups().ends_with(end))
+            && last.is_some_and(|last| to.ends_with(&format!("${{{last}}}")))
+    }
+
     fn redirect(&mut self, status: u64, to: &str, line: &Line) -> Option<Table> {
-        let has_groups = self.variables.groups.is_some()
-            && self.variables.groups.as_ref() == self.variables.case.when.texts.get(&Field::Path);
-        let mut to = self.variables.template(to, has_groups)?;
+        let mut to = self.variables.route_template(to)?;
+        if self.ends_with_query(&to) {
+            to.push_str("{query}");
+        }
+
         // A group at the start could name another site, which `redirect` does not allow.
-        let is_relative = to.starts_with("${1}")
-            && self.variables.groups.as_ref().is_some_and(|path| path.regex().starts_with('('));
+        let is_relative =
+            to.starts_with("${1}")
+                && self.variables.groups.as_ref().is_some_and(|path| {
+                    path.with_groups().trim_start_matches("(?i)").starts_with('(')
+                });
         if is_relative {
             to = self.variables.template("$scheme://$http_host", false)? + &to;
         }
@@ -162,4 +332,9 @@ impl<'l> RewriteInterpreter<'_, 'l> {
         table.set("redirect", format!("{{ to = {}, status = {status} }}", text(to)), line);
         Some(table)
     }
+}
+
+fn redirects(rewrite: &Line) -> bool {
+    matches!(rewrite.word(3), "redirect" | "permanent")
+        || ["http://", "https://", "$scheme"].iter().any(|url| rewrite.word(2).starts_with(url))
 }

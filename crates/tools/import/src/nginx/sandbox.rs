@@ -14,9 +14,10 @@ const ALLOWED_DIRECTIVES: &str = "server_name, return, rewrite, break, set, inte
     variables_hash_*, real_ip_recursive";
 
 /// Directives that the copy lacks, and how a report names them.
-const OMITTED: [(&str, &str); 4] = [
+const OMITTED: [(&str, &str); 5] = [
     ("root, alias", "files"),
     ("error_page", "error pages"),
+    ("fastcgi_pass", "scripts"),
     ("grpc_pass", "gRPC"),
     ("stub_status", "the status page"),
 ];

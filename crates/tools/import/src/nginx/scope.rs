@@ -1,13 +1,15 @@
 //! Which directives apply to a block.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::directives::note_untranslated;
-use super::locations::{IndexFolder, Locations, index_folders};
+use super::locations::{IndexFolder, Locations, index_folders, parts};
+use super::spellings::path_regex;
 use crate::networks::{AccessRules, network};
-use crate::statement::{Line, LineStatus, Source, UNKNOWN_DIRECTIVE_NOTE};
+use crate::pattern::Pattern;
+use crate::statement::{Line, LineStatus, Source, UNKNOWN_DIRECTIVE_NOTE, flattened};
 use crate::table::{RuleResult, Table};
 use crate::values::{list, milliseconds};
 
@@ -24,6 +26,9 @@ pub(super) struct Site<'l> {
     locations: RefCell<BTreeMap<usize, Rc<Locations>>>,
     /// By the address of the server, and the name of the page.
     index_folders: RefCell<BTreeMap<(usize, String), Vec<IndexFolder>>>,
+    rewrite_patterns: RefCell<BTreeMap<usize, Option<Pattern>>>,
+    /// The addresses of [`Scope::accel_locations`], by that of their server.
+    accel_locations: RefCell<BTreeMap<usize, Rc<BTreeSet<usize>>>>,
 }
 
 impl<'l> Site<'l> {
@@ -42,6 +47,8 @@ impl<'l> Site<'l> {
             unknown,
             locations: RefCell::default(),
             index_folders: RefCell::default(),
+            rewrite_patterns: RefCell::default(),
+            accel_locations: RefCell::default(),
         }
     }
 
@@ -49,6 +56,14 @@ impl<'l> Site<'l> {
         let mut known = self.index_folders.borrow_mut();
         let key = (Rc::as_ptr(server).addr(), name.to_owned());
         known.entry(key).or_insert_with(|| index_folders(server, name)).clone()
+    }
+
+    pub(super) fn rewrite_pattern(&self, rewrite: &Line) -> Option<Pattern> {
+        let mut known = self.rewrite_patterns.borrow_mut();
+        known
+            .entry(Rc::as_ptr(rewrite).addr())
+            .or_insert_with(|| path_regex(rewrite.word(1), false))
+            .clone()
     }
 
     pub(super) fn locations(&self, server: &Line) -> Rc<Locations> {
@@ -108,6 +123,52 @@ impl<'l> Scope<'l> {
 
     pub(super) fn last(&self, name: &str) -> Option<&'l Line> {
         self.all(name).pop()
+    }
+
+    /// The innermost block that has one of these directives.
+    pub(super) fn owner(&self, phrases: &str) -> Option<&'l Line> {
+        self.blocks.iter().rev().copied().find(|block| !block.all(phrases).is_empty())
+    }
+
+    /// The addresses of the server's `internal` locations that the configuration itself has no use for,
+    /// so that they must be for `X-Accel-Redirect`.
+    pub(super) fn accel_locations(&self) -> Rc<BTreeSet<usize>> {
+        let find = || {
+            let lines = flattened(self.server().children());
+            let users = lines.iter().copied().chain(self.site.top.all("auth_request, error_page"));
+            let users = users.filter(|line| line.is("auth_request, error_page, mirror"));
+            let paths: BTreeSet<_> = users.filter_map(|line| line.words().pop()).collect();
+            let used: Vec<_> = paths
+                .into_iter()
+                .filter_map(|path| Some(Rc::as_ptr(self.of_path(path)?.innermost())))
+                .collect();
+
+            let internal = lines.into_iter().filter(|line| {
+                !line.all("internal").is_empty() && line.all("fastcgi_pass").is_empty()
+            });
+            let addresses = internal.filter(|line| parts(line).0 != "@").map(Rc::as_ptr);
+            Rc::new(
+                addresses
+                    .filter(|location| !used.contains(location))
+                    .map(<*const _>::addr)
+                    .collect(),
+            )
+        };
+        Rc::clone(
+            self.site
+                .accel_locations
+                .borrow_mut()
+                .entry(Rc::as_ptr(self.server()).addr())
+                .or_insert_with(find),
+        )
+    }
+
+    /// Whether both have a guard of one kind, and not the same.
+    pub(super) fn conflicts_with(&self, other: &Scope<'_>) -> bool {
+        self.guards()
+            .iter()
+            .zip(other.guards())
+            .any(|(own, theirs)| !own.is_empty() && !theirs.is_empty() && *own != theirs)
     }
 
     /// The directive, unless it says `off`.

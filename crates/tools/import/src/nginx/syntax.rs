@@ -32,6 +32,17 @@ pub(super) fn is_implied(http: &Line) -> bool {
     http.location.rsplit_once(':').is_none_or(|(_, line)| line.parse::<usize>().is_err())
 }
 
+/// nginx reads a relative path from the folder of `nginx.conf`, where the file of a single site is not.
+fn include_path(reader: &IncludeReader<'_>, path: &str) -> String {
+    let exists = |path: &String| reader.source.files(path).is_ok_and(|found| !found.is_empty());
+    let is_own = path.starts_with('/') || path.contains('*');
+    let mut places = ["", "../", "/etc/nginx/"]
+        .into_iter()
+        .filter(|_| !is_own)
+        .map(|folder| format!("{folder}{path}"));
+    places.find(exists).unwrap_or_else(|| path.to_owned())
+}
+
 struct Parser<'t> {
     name: &'t str,
     chars: Peekable<Chars<'t>>,
@@ -82,7 +93,8 @@ impl<'t> Parser<'t> {
             };
             let line = Statement::new(&location, &std::mem::take(&mut words), block);
             if line.is("include") {
-                let files = reader.include(&location, line.word(1), depth)?;
+                let files =
+                    reader.include(&location, &include_path(reader, line.word(1)), depth)?;
                 // It stays for a note: the files may be on another machine.
                 lines.extend(files.is_empty().then_some(line));
                 for (name, text) in files {

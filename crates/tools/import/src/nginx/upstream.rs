@@ -6,10 +6,13 @@ use super::variables::Variables;
 use crate::draft::{NameLookup, Pool};
 use crate::statement::{Line, LineStatus};
 use crate::table::{RuleResult, Table};
-use crate::values::{duration, has_host_name, list, milliseconds, number, text};
+use crate::values::{duration, has_host_name, list, milliseconds, number, size, text};
 
 /// The largest weight of a target.
 const MAX_WEIGHT: u64 = 1_000;
+/// The default and the largest `max_head_bytes` of a pool.
+const DEFAULT_HEAD_BYTES: u64 = 32 << 10;
+const MAX_HEAD_BYTES: u64 = 1 << 20;
 
 /// A `proxy_pass` for one case of requests.
 pub(super) struct Destination<'l> {
@@ -70,6 +73,18 @@ pub(super) fn pool(scope: &Scope<'_>, to: &Destination<'_>) -> Pool {
     if pass.is("grpc_pass") {
         pool.table.set("protocol", text("http2"), pass);
     }
+    if pass.is("fastcgi_pass") {
+        pool.table.set("protocol", text("fastcgi"), pass);
+    }
+    let in_module = |name: &str| {
+        if pass.is("fastcgi_pass") { name.replace("proxy_", "fastcgi_") } else { name.to_owned() }
+    };
+    if let Some(line) =
+        scope.last(&in_module("proxy_buffer_size")).filter(|_| scope.site.top.is("http"))
+        && let Some(bytes) = size(line.word(1)).filter(|bytes| *bytes > DEFAULT_HEAD_BYTES)
+    {
+        pool.table.set("max_head_bytes", bytes.min(MAX_HEAD_BYTES), line);
+    }
     if is_tls {
         let verify = scope.on("proxy_ssl_verify");
         pool.table.set(
@@ -94,8 +109,10 @@ pub(super) fn pool(scope: &Scope<'_>, to: &Destination<'_>) -> Pool {
         "proxy_ssl_certificate",
         "proxy_ssl_certificate_key",
     ];
-    let settings =
-        plain.iter().chain(secure.iter().filter(|_| is_tls)).filter_map(|name| scope.last(name));
+    let settings = plain
+        .iter()
+        .chain(secure.iter().filter(|_| is_tls))
+        .filter_map(|name| scope.last(&in_module(name)));
     let options =
         upstream.into_iter().flat_map(|block| block.children()).flat_map(|line| line.rest(2));
     let heaviest = options
@@ -180,7 +197,8 @@ fn server(line: &Line, heaviest: u64, pool: &mut Pool) {
 }
 
 fn setting(line: &Line, table: &mut Table) -> Option<()> {
-    let (key, value) = match line.words()[..] {
+    let name = line.word(0).replace("fastcgi_", "proxy_");
+    let (key, value) = match [vec![&*name], line.rest(1)].concat()[..] {
         ["least_conn"] => ("algorithm", text("least-connections")),
         ["ip_hash"] | ["hash", "$remote_addr" | "$binary_remote_addr"] => {
             ("algorithm", text("ip-hash"))

@@ -6,12 +6,15 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::locations::{has_one_spelling, path_regex};
+use super::joined;
+use super::locations::has_one_spelling;
 use super::scope::{Scope, Site};
+use super::spellings::path_regex;
 use super::syntax::{condition_words, variable};
+use super::uri::{NewUri, UriParts};
 use crate::conditions::{Conditions, Field};
 use crate::networks::network;
-use crate::pattern::Pattern;
+use crate::pattern::{PathRewrite, Pattern};
 use crate::routes::RequestCase;
 use crate::statement::{Line, LineStatus, MAX_DEPTH};
 use crate::values::{number, verbatim};
@@ -20,6 +23,9 @@ use crate::values::{number, verbatim};
 const MAX_READS: usize = 10_000;
 /// The longest value, which is also the limit of our templates.
 const MAX_VALUE_BYTES: usize = 8 << 10;
+
+/// Stands in a template for `$uri` after it has changed.
+pub(super) const NEW_PATH: &str = "{new_path}";
 
 /// What a listener knows about all its connections.
 #[derive(Clone, Copy)]
@@ -36,15 +42,18 @@ pub(super) struct Variables<'a, 'l> {
     pub(super) has_real_ip: bool,
     /// The expression that `$1` refers to.
     pub(super) groups: Option<Pattern>,
-    /// Whether a parameter or a cookie was tested, which routes do not read exactly like nginx.
-    pub(super) has_tested_pair: bool,
+    /// Whether something was tested that routes do not read exactly like nginx, such as a cookie.
+    pub(super) has_inexact_test: bool,
+    pub(super) uri: Option<NewUri>,
+    /// For each change of the URI, how many assignments preceded it.
+    uri_changes: Vec<usize>,
     site: &'l Site<'l>,
     server: &'l Line,
     assignments: Vec<Assignment<'l>>,
-    /// The results of `map` and `if` by their addresses. A test must not be repeated, since a route
+    /// The results of `map` and `if` by their addresses, the latter for each URI. A test must not be repeated, since a route
     /// has one condition for each field.
     mapped: BTreeMap<usize, Option<String>>,
-    tested: BTreeMap<usize, Option<bool>>,
+    tested: BTreeMap<(usize, usize), Option<bool>>,
     depth: usize,
     reads: usize,
 }
@@ -67,7 +76,9 @@ impl<'a, 'l> Variables<'a, 'l> {
             connection,
             has_real_ip: scope.real_ip().is_some(),
             groups: None,
-            has_tested_pair: false,
+            has_inexact_test: false,
+            uri: None,
+            uri_changes: Vec::new(),
             site: scope.site,
             server: scope.server(),
             assignments: Vec::new(),
@@ -89,7 +100,81 @@ impl<'a, 'l> Variables<'a, 'l> {
 
     /// A text with variables as one of our templates.
     pub(super) fn template(&mut self, text: &str, has_groups: bool) -> Option<String> {
-        template(&self.expand(text)?, has_groups)
+        let template = template(&self.expand(text)?, has_groups)?;
+        match &self.uri {
+            Some(uri) if template.contains(NEW_PATH) => {
+                (!uri.path.contains('$')).then(|| template.replace(NEW_PATH, &uri.path))
+            }
+            _ => Some(template),
+        }
+    }
+
+    /// The same for a key that can use the groups of the route's path.
+    pub(super) fn route_template(&mut self, text: &str) -> Option<String> {
+        let groups = self.groups.clone().filter(|_| self.uri.is_none());
+        let template = self.template(text, groups.is_some())?;
+        (!has_group(&template) || self.case.use_groups(&groups?)).then_some(template)
+    }
+
+    /// Applies a `rewrite`, or the last resort of `try_files`. `None` if routes cannot express that.
+    pub(super) fn change_uri(&mut self, to: &str, line: &Line) -> Option<()> {
+        let parts = UriParts::new(&self.expand(to)?);
+        if !parts.names_client_query && (!line.is("rewrite") || to.ends_with('?')) {
+            line.note(
+                LineStatus::Changed,
+                "nginx drops the client's query here, and Evenkeel keeps it",
+            );
+        }
+
+        let mut path = template(&parts.path, self.groups.is_some())?;
+        let query = template(&parts.query, self.groups.is_some())?;
+        let groups = self.groups.clone().unwrap_or_else(|| Pattern::around("", "", false));
+        let old = self.uri.clone().unwrap_or_else(|| NewUri {
+            groups: Pattern::around("", "", false),
+            path: "{path}".to_owned(),
+            query: String::new(),
+            line: line.clone(),
+        });
+
+        // Later tests are about the new path.
+        if path.contains("{path}") {
+            self.case.rewrites.clear();
+        }
+        let rewrite = PathRewrite::new(&groups, &path.replace(NEW_PATH, "{path}"));
+        match rewrite.added_prefix().filter(|_| has_group(&path)) {
+            // That only serves to leave a location.
+            Some("/") => {
+                line.note(LineStatus::Changed, "the path gets no second slash");
+                NEW_PATH.clone_into(&mut path);
+            }
+            Some(prefix) => path = format!("{prefix}{NEW_PATH}"),
+            None => {}
+        }
+        self.case.rewrites.push(rewrite);
+
+        // A route has the groups of one expression, which is about the client's path.
+        let has_groups = has_group(&path) || has_group(&query);
+        if (has_groups && (old.path != "{path}" || has_group(&old.query)))
+            || path.contains("{query}")
+        {
+            return None;
+        }
+
+        let query = format!("{}&{}", query.replace(NEW_PATH, &old.path), old.query);
+        self.case.cite(line);
+        self.uri_changes.push(self.assignments.len());
+        self.uri = Some(NewUri {
+            groups: if has_groups { groups } else { old.groups },
+            path: path.replace(NEW_PATH, &old.path),
+            query: query.trim_matches('&').to_owned(),
+            line: line.clone(),
+        });
+        Some(())
+    }
+
+    /// How often the URI had changed before this assignment.
+    fn uri_version(&self, end: usize) -> usize {
+        self.uri_changes.partition_point(|assignments| *assignments <= end)
     }
 
     /// Whether the condition of an `if` holds; `None` if routes cannot test it.
@@ -142,6 +227,14 @@ impl<'a, 'l> Variables<'a, 'l> {
         }
         let Connection { is_tls, is_proxied, port } = self.connection;
         let value = match name {
+            "uri" | "document_uri" => match self.uri_version(end) {
+                0 => "${uri}",
+                version if version == self.uri_changes.len() => "${new_uri}",
+                _ => return None,
+            },
+            // Without a cache, nothing is fetched in slices.
+            "slice_range" => "${http_range}",
+            "content_type" => "${http_content_type}",
             "scheme" if is_tls => "https",
             "scheme" => "http",
             "https" if is_tls => "on",
@@ -154,7 +247,14 @@ impl<'a, 'l> Variables<'a, 'l> {
             }
             "proxy_protocol_addr" if is_proxied => "${remote_addr}",
             _ if is_assigned => "",
-            _ => return Some(None),
+            _ => {
+                return Some(
+                    self.groups
+                        .as_ref()
+                        .and_then(|groups| groups.group_index(name))
+                        .map(|number| format!("${{{number}}}")),
+                );
+            }
         };
         Some(Some(value.to_owned())).filter(|_| name != "server_name" || !value.contains('$'))
     }
@@ -208,7 +308,7 @@ impl<'a, 'l> Variables<'a, 'l> {
     }
 
     fn condition_before(&mut self, line: &Line, end: usize) -> Option<bool> {
-        let address = Rc::as_ptr(line).addr();
+        let address = (Rc::as_ptr(line).addr(), self.uri_version(end));
         let result = self.tested.get(&address).copied().unwrap_or_else(|| self.evaluate(line, end));
         self.tested.insert(address, result);
         result
@@ -246,12 +346,21 @@ impl<'a, 'l> Variables<'a, 'l> {
         if !subject.contains('$') {
             return Some(pattern.covers(&Pattern::exact(subject, false)));
         }
-        let name = name.filter(|name| !name.contains('$'))?;
+        let Some(name) = name.filter(|name| !name.contains('$')) else {
+            return self.test_joined(subject, operator, value, line);
+        };
+        if matches!(name, "uri" | "new_uri" | "request_uri") {
+            return self.test_path(name, operator, value, line);
+        }
+        if pattern.covers(&Pattern::around("", "", false)) {
+            return Some(true);
+        }
+
         // A missing value is empty for nginx, but matches nothing for us.
         let is_negated = pattern.covers(&Pattern::exact("", false));
-        let pattern = match (is_negated, is_equality) {
+        let pattern = match (is_negated, is_equality || value == "^$") {
             (false, _) => pattern,
-            (true, true) if matches!(name, "host" | "http_host" | "uri") => return Some(false),
+            (true, true) if matches!(name, "host" | "http_host") => return Some(false),
             (true, true) => Pattern::search("^.+$", false)?,
             (true, false) => return None,
         };
@@ -261,8 +370,12 @@ impl<'a, 'l> Variables<'a, 'l> {
                 let names = if is_equality {
                     value
                 } else {
-                    value.strip_prefix("^(")?.strip_suffix(")$")?
+                    if !value.starts_with('^') || !value.ends_with('$') {
+                        line.note(LineStatus::Changed, "only the whole names of methods match");
+                    }
+                    value.trim_start_matches(['^', '(', '?', ':']).trim_end_matches([')', '$'])
                 };
+                let names = if ignore_case { names.to_ascii_uppercase() } else { names.to_owned() };
                 let are_names =
                     !names.is_empty() && names.chars().all(|c| c.is_ascii_uppercase() || c == '|');
                 are_names.then(|| Conditions::methods(&names.split('|').collect::<Vec<_>>()))?
@@ -271,8 +384,6 @@ impl<'a, 'l> Variables<'a, 'l> {
                 Conditions::networks(&[network(value)?])
             }
             _ if is_host => of(Field::Host),
-            "uri" if is_equality => value.chars().all(has_one_spelling).then(|| of(Field::Path))?,
-            "uri" => path_regex(value, ignore_case).map(|_| of(Field::Path))?,
             _ if let Some(name) = name.strip_prefix("http_") => {
                 of(Field::Header(name.to_ascii_lowercase().replace('_', "-")))
             }
@@ -283,12 +394,82 @@ impl<'a, 'l> Variables<'a, 'l> {
             }
             _ => of(Field::Cookie(name.strip_prefix("cookie_")?.to_owned())),
         };
-        self.has_tested_pair |= name.starts_with("arg_") || name.starts_with("cookie_");
+        self.has_inexact_test |= name.starts_with("arg_") || name.starts_with("cookie_");
         Some(self.case.holds(&sets, line) != is_negated)
+    }
+
+    fn test_path(&mut self, name: &str, operator: &str, value: &str, line: &Line) -> Option<bool> {
+        let ignore_case = operator.ends_with('*');
+        let paths = match operator.starts_with('=') {
+            true => {
+                value.chars().all(has_one_spelling).then(|| Pattern::exact(value, ignore_case))?
+            }
+            false => path_regex(value, ignore_case)?,
+        };
+
+        if name == "request_uri" {
+            // A query must not undo a match, and no rule may be meant for one.
+            let is_open = paths.matches(&format!("{}?a=b", paths.example()));
+            if !is_open || value.contains(['=', '&']) || value.contains("\\?") {
+                return None;
+            }
+            self.has_inexact_test |= !value.starts_with("^/")
+                || value.trim_end_matches(['(', '.', '*', ')', '$']).contains(['*', '+']);
+            line.note(LineStatus::Changed, "this tests the canonical path, without the query");
+        }
+
+        let skipped =
+            if name == "new_uri" { Vec::new() } else { std::mem::take(&mut self.case.rewrites) };
+        let holds = self.case.has_path(&paths, line);
+        self.case.rewrites.extend(skipped);
+        Some(holds)
+    }
+
+    fn test_joined(
+        &mut self,
+        subject: &str,
+        operator: &str,
+        value: &str,
+        line: &Line,
+    ) -> Option<bool> {
+        let splits = if operator.starts_with('=') {
+            joined::equal_splits(subject, value, operator == "=*")?
+        } else {
+            let split = joined::regex_split(subject, value)?;
+            let is_exact = value.starts_with('^')
+                && !split[0].1.contains(['*', '+'])
+                && (!split[0].0.contains('$')
+                    || matches!(split[0].0, "${request_method}" | "${host}"));
+            if !is_exact {
+                self.has_inexact_test = true;
+                line.note(
+                    LineStatus::Changed,
+                    "each variable is matched alone, even if its value has the separator",
+                );
+            }
+            vec![split]
+        };
+
+        for split in splits {
+            let mut holds = true;
+            for (part, value) in split {
+                holds = holds
+                    && self.test(
+                        Some(part).filter(|part| *part != subject)?,
+                        operator,
+                        &value,
+                        line,
+                    )?;
+            }
+            if holds {
+                return Some(true);
+            }
+        }
+        Some(false)
     }
 }
 
-fn has_group(expanded: &str) -> bool {
+pub(super) fn has_group(expanded: &str) -> bool {
     expanded.split("${").skip(1).any(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
 }
 
@@ -309,6 +490,7 @@ pub(super) fn template(expanded: &str, has_groups: bool) -> Option<String> {
             "request_method" => "{method}".to_owned(),
             "request_uri" => "{path}{query}".to_owned(),
             "uri" => "{path}".to_owned(),
+            "new_uri" => NEW_PATH.to_owned(),
             "?args" => "{query}".to_owned(),
             "ssl_server_name" => "{tls_server_name}".to_owned(),
             _ if has_groups && number(name).is_some() => format!("${{{name}}}"),

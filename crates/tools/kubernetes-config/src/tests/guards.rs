@@ -184,7 +184,7 @@ fn a_guarded_regular_expression_is_closed_if_annotations_are_not_translated() {
 #[test]
 fn a_guarded_rule_whose_match_is_not_supported_is_closed() {
     let to_web = "backendRefs: [{name: web, port: 80}]";
-    let role = json!([{ "name": "role", "type": "RegularExpression", "value": "(?!guest).*" }]);
+    let role = json!([{ "name": "role", "type": "RegularExpression", "value": ".*(?<!guest)" }]);
     for guard in [
         format!("filters: [{{type: ExtensionRef}}], {to_web}"),
         "backendRefs: [{name: web, port: 80, filters: [{type: ExternalAuth}]}]".to_owned(),

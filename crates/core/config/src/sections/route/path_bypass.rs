@@ -54,8 +54,10 @@ impl Listener {
             return Ok(taken);
         };
         let routes = self.routes();
-        let front_script = routes[taken].policies.front_script().unwrap_or_default();
-        let page = script.strip_suffix(front_script).map(|folder| format!("{folder}{rest}"));
+        let front_script = routes[taken].policies.front_script();
+        let page = front_script
+            .and_then(|front| script.strip_suffix(front))
+            .map(|folder| format!("{folder}{rest}"));
 
         let bypasses = |taken, other| {
             self.is_bypassed_by(PathBypass {

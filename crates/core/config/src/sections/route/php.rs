@@ -1,9 +1,11 @@
 //! `php` and `fastcgi`: which scripts a route runs, and where.
 
+use std::fmt;
+
 use evenkeel_http_filters::Template;
 use evenkeel_types::{PoolName, Regex, TargetAddr};
 
-use super::policy::{files, headers};
+use super::policy::files;
 use crate::schema::prelude::*;
 use crate::tree::Data;
 
@@ -20,15 +22,44 @@ section! {
     /// Without this key, `files.root`.
     pub root: Option<String> = text("a folder such as \"/var/www/html\"", MAX_PATH_BYTES).privileged(),
         parse absolute_folder;
-    /// The script that gets the requests for which there is no file. Without this key, `/index.php`
-    /// with `php`; otherwise no script is named, and `PATH_INFO` has the whole path.
-    pub script: Option<Box<str>> = text("a path such as \"/app.php\"", MAX_PATH_BYTES),
-        parse script_path;
+    /// The script that gets the requests for which there is no file, or `"none"`. Its `PATH_INFO` and
+    /// a query may follow, with the variables of `headers`: `/index.php{path}`, `/doku.php?id=$1`. The
+    /// client's query is appended. Without this key, `/index.php` with `php`; otherwise no script is
+    /// named, and `PATH_INFO` has the whole path.
+    pub script: Option<FrontScript> = text("a path such as \"/app.php\"", MAX_PATH_BYTES),
+        read reader.item(FASTCGI.script).and_then(|item| item.read(|text| FrontScript::parse(text, regex))),
+        print |fastcgi, out| out.maybe_text(FASTCGI.script, fastcgi.script.as_ref());
     /// Parameters that are added, or replace the usual ones. Values may contain the variables of
     /// `headers`.
     pub params: Vec<(Box<str>, Template)> = map(),
-        read headers::values(reader, FASTCGI.params, regex, param_name),
+        read reader.texts(FASTCGI.params, |name, item, _| param_name(item, name).zip(item.read(|text| template(text, regex)))),
         print |fastcgi, out| out.pairs(FASTCGI.params, &fastcgi.params);
+}
+
+/// `fastcgi.script`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FrontScript {
+    /// In the document root, from its slash on. `None` for `"none"`.
+    pub path: Option<Box<str>>,
+    /// Its `PATH_INFO` and query, as in a URL.
+    pub suffix: Template,
+}
+
+impl FrontScript {
+    fn parse(text: &str, regex: Option<&Regex>) -> Result<Self, ValueError> {
+        let fixed = text.split(['{', '$', '?']).next().unwrap_or(text);
+        let name = evenkeel_route::split_at_script(fixed).map_or(fixed, |(script, _)| script);
+        let path = format!("/{}", files::file_path(name)?.trim_start_matches('/'));
+
+        let suffix = template(&text[name.len()..], regex)?;
+        Ok(Self { path: (text != "none").then(|| path.into()), suffix })
+    }
+}
+
+impl fmt::Display for FrontScript {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.path.as_deref().unwrap_or("none"), self.suffix)
+    }
 }
 
 /// Which pool runs the scripts of a route.
@@ -101,8 +132,9 @@ fn absolute_folder(text: &str) -> Result<String, ValueError> {
     Ok(text.to_owned())
 }
 
-fn script_path(text: &str) -> Result<Box<str>, ValueError> {
-    Ok(format!("/{}", files::file_path(text)?.trim_start_matches('/')).into())
+/// Unlike a header, a parameter can have several lines, as `PHP_VALUE` does.
+fn template(text: &str, regex: Option<&Regex>) -> Result<Template, ValueError> {
+    Template::parse(text, regex).map_err(|error| ValueError::new(error.to_string(), error.advice()))
 }
 
 fn param_name(item: &Item<'_>, name: &str) -> Option<Box<str>> {

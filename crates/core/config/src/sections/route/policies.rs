@@ -181,8 +181,10 @@ keyword_enum! {
 impl Policies {
     /// The path in the document root of the script that gets the requests for which there is no file.
     pub fn front_script(&self) -> Option<&str> {
-        let written = self.fastcgi.as_ref().and_then(|fastcgi| fastcgi.script.as_deref());
-        written.or(self.php.as_ref().map(|_| "/index.php"))
+        match self.fastcgi.as_ref().and_then(|fastcgi| fastcgi.script.as_ref()) {
+            Some(script) => script.path.as_deref(),
+            None => self.php.as_ref().map(|_| "/index.php"),
+        }
     }
 
     /// These policies, with unset ones inherited from the listener.

@@ -15,7 +15,7 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
     }
 
     let mut entries = std::mem::take(&mut rules.by_status);
-    entries.insert(0, StatusRules { statuses: vec![(0, u16::MAX)], rules });
+    entries.insert(0, StatusRules { statuses: vec![(0, u16::MAX)], from_target: None, rules });
     Some(Box::new(HeadersByStatus(entries)))
 }
 
@@ -80,9 +80,11 @@ impl Filter for HeadersByStatus {
         Ok(Flow::Continue)
     }
 
-    fn response_head(&self, head: &mut Head, _: ResponseInfo<'_>, state: &FilterState) {
+    fn response_head(&self, head: &mut Head, response: ResponseInfo<'_>, state: &FilterState) {
         let status = head.status();
         let entries = self.0.iter().zip(0..=u8::MAX);
+        let entries =
+            entries.filter(|(entry, _)| entry.from_target != Some(response.target.is_none()));
 
         for (entry, position) in entries.filter(|(entry, _)| entry.covers(status)) {
             head.remove_if(|name| entry.rules.drops(|dropped| HeaderRules::matches(dropped, name)));

@@ -9,8 +9,8 @@ use evenkeel_fastcgi::Params;
 use evenkeel_http1::Head;
 use evenkeel_net::Pooled;
 use evenkeel_route::split_at_script;
-use percent_encoding::percent_decode_str;
 
+use crate::files::lookup::Role;
 use crate::filters::access::{basic_auth, credentials};
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Phase, RequestContext, Stop,
@@ -32,6 +32,7 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
         root: root.strip_suffix(b"/").unwrap_or(root).into(),
         front_script: policies.front_script().unwrap_or_default().into(),
         is_php: policies.php.is_some(),
+        strips_prefix: policies.rewrite.strip_prefix.is_some(),
         // With a token, a request passes whatever user it names.
         verifies_user: policies.access_control.basic_auth.is_some()
             && credentials::token_config(ctx).is_none(),
@@ -50,7 +51,8 @@ pub(crate) struct CgiRequest {
     pub(crate) root: Arc<[u8]>,
     /// The script's path in the root, from its slash on. With `php`, the lookup of files sets it.
     pub(crate) script: Option<Pooled<Vec<u8>>>,
-    pub(crate) path_info: Pooled<Vec<u8>>,
+    /// What follows the script in its URL: `PATH_INFO`, still encoded, and perhaps the beginning of a query.
+    pub(crate) suffix: Pooled<Vec<u8>>,
     /// The user whom `basic_auth` has verified.
     pub(crate) user: Option<String>,
 }
@@ -60,9 +62,12 @@ impl CgiRequest {
         state.get()
     }
 
-    pub(crate) fn set_script(state: &mut FilterState, script: Pooled<Vec<u8>>) {
+    pub(crate) fn set_script(state: &mut FilterState, script: Pooled<Vec<u8>>, role: Role) {
         if let Some(request) = state.get_mut::<Self>() {
             request.script = Some(script);
+            if matches!(role, Role::IndexScript(_)) {
+                request.suffix.clear();
+            }
         }
     }
 }
@@ -73,6 +78,7 @@ struct Cgi {
     root: Arc<[u8]>,
     front_script: Box<str>,
     is_php: bool,
+    strips_prefix: bool,
     verifies_user: bool,
 }
 
@@ -87,7 +93,7 @@ impl Filter for Cgi {
         head: &mut Head,
         state: &mut FilterState,
     ) -> Result<Flow, Stop> {
-        let [mut own_params, mut uri, mut path_info, mut value] =
+        let [mut own_params, mut uri, mut suffix, mut value] =
             [(); 4].map(|()| ctx.parse_ctx.buffers.byte_vec());
 
         let mut params = Params::new(&mut own_params);
@@ -105,21 +111,26 @@ impl Filter for Cgi {
         }
 
         let path = head.target().split('?').next().unwrap_or_default();
-        let mut script = None;
-        if self.is_php {
-            path_info.extend(percent_decode_str(split_at_script(path).unwrap_or_default().1));
-        } else {
-            path_info.extend(percent_decode_str(path));
-            script.insert(value).extend_from_slice(self.front_script.as_bytes());
+        let configured = self.config.as_ref().and_then(|config| config.script.as_ref());
+        match (split_at_script(path).filter(|_| self.is_php), configured) {
+            (Some((_, rest)), _) => suffix.extend_from_slice(rest.as_bytes()),
+            (None, Some(script)) => script.suffix.write(&ctx.with_head(head), &mut suffix),
+            (None, None) if self.is_php => {}
+            (None, None) => suffix.extend_from_slice(path.as_bytes()),
         }
 
+        value.extend_from_slice(self.front_script.as_bytes());
+        let script = (!self.is_php).then_some(value);
         let request = CgiRequest {
             own_params,
             uri,
-            prefix_length: own_path.strip_suffix(path).map_or(0, str::len),
+            prefix_length: own_path
+                .strip_suffix(path)
+                .filter(|_| self.strips_prefix)
+                .map_or(0, str::len),
             root: Arc::clone(&self.root),
             script,
-            path_info,
+            suffix,
             user: if self.verifies_user { basic_auth::user_of(ctx) } else { None },
         };
         state.insert(ctx.parse_ctx.worker_state, request);
@@ -134,6 +145,7 @@ impl Filter for Cgi {
         let effect = match split_at_script(path) {
             _ if !self.is_php => ("fastcgi", format!("runs {root}{front_script}")),
             Some((script, _)) => ("php", format!("runs {root}{script} if it exists")),
+            None if front_script.is_empty() => ("php", "runs the folder's index.php".to_owned()),
             None => ("php", format!("runs the folder's index.php, or else {root}{front_script}")),
         };
         out.effects.push(effect);

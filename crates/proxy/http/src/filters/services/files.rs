@@ -10,7 +10,7 @@ use evenkeel_net::Pooled;
 use evenkeel_route::{canonical_text, split_at_script, write_file_path};
 
 use crate::files::guards::{FolderRequest, is_guarded_substitute};
-use crate::files::lookup::{INDEX_SCRIPT, Role, UNSERVED_PATH};
+use crate::files::lookup::{Role, UNSERVED_PATH, index_files};
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Phase, RequestContext, Stop,
 };
@@ -23,9 +23,10 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
     let url = |name: &str| {
         canonical_text(&format!("/{}", name.trim_start_matches('/').replace('%', "%25")))
     };
-    let indexes = config.index.iter().enumerate().map(|(at, name)| (Role::Index(at), name));
+    let runs_php = policies.php.is_some();
+    let indexes = index_files(config, runs_php);
     // After a rewrite, the URL of the fallback is unknown.
-    let fallback = config.fallback.iter().filter(|_| policies.rewrite.keeps_path());
+    let fallback = config.fallback.as_deref().filter(|_| policies.rewrite.keeps_path());
     let substitutes = indexes.chain(fallback.map(|file| (Role::Fallback, file)));
     let mut substitutes: Vec<_> =
         substitutes.filter_map(|(role, name)| Some((role, url(name)?))).collect();
@@ -35,10 +36,6 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
             .extend(url(extension).map(|url| (Role::Extension(at), url.replacen('/', ".", 1))));
     }
 
-    let runs_php = policies.php.is_some();
-    if runs_php {
-        substitutes.extend(url(INDEX_SCRIPT).map(|url| (Role::IndexScript, url)));
-    }
     if runs_php && policies.rewrite.keeps_path() {
         substitutes.extend(policies.front_script().and_then(url).map(|url| (Role::Fallback, url)));
     }
@@ -97,7 +94,7 @@ impl Files {
         for (role, end) in &self.substitutes {
             let beginning = match (role, ctx.target.path.strip_suffix('/')) {
                 (Role::Fallback, _) => "",
-                (Role::Index(_) | Role::IndexScript, Some(folder)) => folder,
+                (Role::Index(_) | Role::IndexScript(_), Some(folder)) => folder,
                 (Role::Extension(_), _) => ctx.target.path.trim_end_matches('/'),
                 _ => continue,
             };

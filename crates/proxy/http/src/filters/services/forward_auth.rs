@@ -54,8 +54,20 @@ struct AuthSubrequest {
     variants: Vec<Head>,
     /// Everything that the decision may depend on, if it may be cached.
     cache_key: Option<Pooled<Vec<u8>>>,
-    /// Where to redirect the client instead of a 401.
-    login: Option<String>,
+    login: Login,
+}
+
+/// Where to redirect the client instead of a 401.
+struct Login {
+    configured: Option<String>,
+    prefers_service: bool,
+}
+
+impl Login {
+    fn location(&self, response: &Head) -> Option<Vec<u8>> {
+        let own = response.get("location").filter(|_| self.prefers_service);
+        own.or(self.configured.as_ref().map(String::as_bytes)).map(<[u8]>::to_vec)
+    }
 }
 
 /// A worker's cache of positive decisions.
@@ -87,9 +99,9 @@ impl ForwardAuthFilter {
             return Ok(fields);
         }
 
-        let received = self.ask(&head, login.as_deref(), request).await?;
+        let received = self.ask(&head, &login, request).await?;
         for variant in &variants {
-            self.ask(variant, login.as_deref(), request).await?;
+            self.ask(variant, &login, request).await?;
         }
 
         let response = &received.response.head;
@@ -107,12 +119,14 @@ impl ForwardAuthFilter {
     async fn ask(
         &self,
         head: &Head,
-        login: Option<&str>,
+        login: &Login,
         request: &mut SuspendedRequest<'_>,
     ) -> Result<SubrequestResponse, Interrupt> {
         let received = self.service.send(Method::Get, Message { head, body: &[] }, request).await?;
         let mut received = received.ok_or(Interrupt::Reject(Reason::AuthFailed))?;
-        if let (401, Some(login)) = (received.response.status, login) {
+        if received.response.status == 401
+            && let Some(login) = login.location(&received.response.head)
+        {
             let response = &mut received.response;
             forward_cookies(&response.head, request);
             response.status = 302;
@@ -148,7 +162,10 @@ impl Filter for ForwardAuthFilter {
         };
         let cache = self.config.cache.as_ref();
         let cache_key = cache.and_then(|cache| cache_key(self, cache, ctx, &head));
-        let login = self.config.login.as_ref().filter(|_| can_log_in(ctx)).map(|to| to.of(ctx));
+        let login = Login {
+            configured: self.config.login.as_ref().filter(|_| can_log_in(ctx)).map(|to| to.of(ctx)),
+            prefers_service: self.config.login_from_service && can_log_in(ctx),
+        };
         state.insert(
             ctx.parse_ctx.worker_state,
             AuthSubrequest { head, variants, cache_key, login },

@@ -1,6 +1,6 @@
 //! `headers`: rules for the header fields of requests and responses.
 
-use evenkeel_http_filters::{HeaderRules, StatusRules, Template};
+use evenkeel_http_filters::{HeaderReplacement, HeaderRules, StatusRules, Template};
 use evenkeel_types::Regex;
 
 use crate::schema::prelude::*;
@@ -51,6 +51,20 @@ table! {
     /// These fields are removed; `x-debug-*` stands for all that begin like this.
     remove: List = one_or_list(&HEADER, MAX_ENTRIES);
     by_status: TableArray<StatusHeadersKeys> = many();
+    replace: TableArray<ReplaceHeaderKeys> = many();
+}
+
+table! {
+    /// Replaces the first match of a regular expression in each value of a field from a target. The
+    /// entries apply in their order, and before the other response rules. There may be 16.
+    REPLACE_HEADER: ReplaceHeaderKeys = "listener.NAME.route.headers.response.replace";
+
+    /// The field.
+    name: Text = form("a header name such as \"location\"").required();
+    /// The regular expression.
+    r#match: Text = form("a regular expression such as \"^http://app:8080/\"").required();
+    /// What replaces the match. It may contain its groups, and the variables of `headers`.
+    to: Text = form("a string such as \"/app/\"").required();
 }
 
 table! {
@@ -60,6 +74,8 @@ table! {
 
     /// The statuses that the client gets, from a target or from Evenkeel.
     status: Text = form("statuses such as \"404\" or \"200-299,304\"").required();
+    /// `true`: only the responses of targets. `false`: only files and Evenkeel's other responses.
+    from_target: Option<bool> = inherited_flag();
     /// These fields get this value, whatever the target or an earlier rule has given them.
     set: Map = map();
     /// These fields are added, even if there are others of the same name.
@@ -102,9 +118,21 @@ fn print_rules(rules: &HeaderRules, out: &mut TableEntries) {
     out.pairs(REQUEST_HEADERS.add, &rules.add);
     out.texts(REQUEST_HEADERS.remove, &rules.remove);
 
+    if !rules.replace.is_empty() {
+        let entries = Value::tables(&rules.replace, |entry, out| {
+            out.text(REPLACE_HEADER.name, &entry.name);
+            out.text(REPLACE_HEADER.r#match, &entry.regex);
+            out.text(REPLACE_HEADER.to, &entry.to);
+        });
+        out.push(RESPONSE_HEADERS.replace, entries, false);
+    }
+
     if !rules.by_status.is_empty() {
         let entries = Value::tables(&rules.by_status, |entry, out| {
             out.text(STATUS_HEADERS.status, &statuses_text(&entry.statuses));
+            if let Some(from_target) = entry.from_target {
+                out.push(STATUS_HEADERS.from_target, Value::Plain(from_target.to_string()), false);
+            }
             print_rules(&entry.rules, out);
         });
         out.push(RESPONSE_HEADERS.by_status, entries, false);
@@ -116,11 +144,17 @@ fn response_rules(reader: &Reader<'_, ResponseHeadersKeys>, regex: Option<&Regex
     let mut all = rules(reader, keys, RESPONSE_HEADERS.remove, regex);
 
     let entries = reader.tables(RESPONSE_HEADERS.by_status);
-    if entries.len() > MAX_STATUS_RULES {
-        let message = format!("`by_status` has {} entries", entries.len());
-        let advice = format!("it can have at most {MAX_STATUS_RULES}");
-        reader.conflict(RESPONSE_HEADERS.by_status, message, advice);
+    let replacements = reader.tables(RESPONSE_HEADERS.replace);
+    for (key, count) in [
+        (RESPONSE_HEADERS.by_status.untyped(), entries.len()),
+        (RESPONSE_HEADERS.replace.untyped(), replacements.len()),
+    ] {
+        if count > MAX_STATUS_RULES {
+            let message = format!("`{}` has {count} entries", key.name());
+            reader.conflict(key, message, format!("it can have at most {MAX_STATUS_RULES}"));
+        }
     }
+    all.replace = replacements.iter().filter_map(replacement).collect();
     all.by_status = entries.iter().filter_map(|entry| status_rules(entry, regex)).collect();
 
     hint_at_cached_errors(reader, &all);
@@ -134,7 +168,21 @@ fn status_rules(
     let rules =
         rules(reader, [STATUS_HEADERS.set, STATUS_HEADERS.add], STATUS_HEADERS.remove, regex);
     let statuses = reader.required(STATUS_HEADERS.status)?.read(statuses)?;
-    Some(StatusRules { statuses, rules })
+    Some(StatusRules { statuses, from_target: reader.get(STATUS_HEADERS.from_target), rules })
+}
+
+fn replacement(reader: &Reader<'_, ReplaceHeaderKeys>) -> Option<HeaderReplacement> {
+    let keys = [REPLACE_HEADER.name, REPLACE_HEADER.r#match, REPLACE_HEADER.to];
+    let [Some(name), Some(from), Some(to)] = keys.map(|key| reader.required(key)) else {
+        return None;
+    };
+
+    let name = HeaderRules::single_name(name.text()?)
+        .map_err(|error| name.problem(error.to_string(), None));
+    let regex = Regex::anywhere(from.text()?)
+        .map_err(|error| from.problem(error.to_string(), None))
+        .ok()?;
+    Some(HeaderReplacement { to: template(&to, Some(&regex))?, name: name.ok()?, regex })
 }
 
 /// With an explicit lifetime, caches keep a response of any status (RFC 9111 §3).
@@ -187,14 +235,14 @@ fn rules<T: Table>(
         set: values(reader, set, regex, name),
         add: values(reader, add, regex, name),
         remove: names.collect(),
-        by_status: Vec::new(),
+        ..HeaderRules::default()
     }
 }
 
 /// Names with their templates.
-pub(crate) fn values<T: Table, V>(
+pub(super) fn values<T: Table>(
     reader: &Reader<'_, T>,
-    key: Key<T, V>,
+    key: Key<T, Map>,
     regex: Option<&Regex>,
     name: fn(&Item<'_>, &str) -> Option<Box<str>>,
 ) -> Vec<(Box<str>, Template)> {

@@ -52,6 +52,9 @@ section! {
     pub login: Option<RedirectLocation> = text("a URL or a path such as \"/login?next={encoded_url}\"", MAX_URL_BYTES),
         read reader.item(FORWARD_AUTH.login).and_then(|item| item.read(|text| location(text, None))),
         print |auth, out| out.maybe_text(FORWARD_AUTH.login, auth.login.as_ref());
+    /// Redirect to the `Location` of the service's 401 instead, if it has one.
+    /// Why this default: Most services redirect by themselves; those made for nginx cannot.
+    pub login_from_service: bool = flag(false);
     /// Also ask about each [other path](../guides/routing.md#ambiguous-paths) for which a server may
     /// take that of the request, such as `/private/x` for `//private/x`. All must be allowed. Turn
     /// it off for a service that verifies signed URLs or single-use tokens.

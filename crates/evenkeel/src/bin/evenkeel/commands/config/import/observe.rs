@@ -169,6 +169,11 @@ impl Observation {
         observation
     }
 
+    /// Several lines of a field mean the same as a list.
+    fn detail(&self, what: &str) -> Option<String> {
+        self.details.get(what).map(|values| values.join(", "))
+    }
+
     pub(super) fn is_forwarded(&self) -> bool {
         self.outcome.starts_with(FORWARDED)
     }
@@ -186,13 +191,9 @@ impl Observation {
             .details
             .keys()
             .chain(unexpected)
-            .find(|what| self.details.get(*what) != ours.details.get(*what))?;
-        let describe = |of: &Self| {
-            format!(
-                "{what}: {}",
-                of.details.get(what).map_or("(none)".to_owned(), |values| values.join(", "))
-            )
-        };
+            .find(|what| self.detail(what) != ours.detail(what))?;
+        let describe =
+            |of: &Self| format!("{what}: {}", of.detail(what).unwrap_or("(none)".to_owned()));
         Some((describe(self), describe(ours)))
     }
 }

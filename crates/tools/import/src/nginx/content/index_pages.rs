@@ -6,16 +6,16 @@
 use std::rc::Rc;
 
 use super::files;
-use super::locations::{IndexFolder, parts, pattern};
-use super::scope::Scope;
 use crate::conditions::{Conditions, Field};
+use crate::nginx::locations::{IndexFolder, parts, pattern};
+use crate::nginx::scope::Scope;
 use crate::pattern::Pattern;
 use crate::routes::RequestCase;
 use crate::statement::{Line, flattened};
 use crate::table::{RuleResult, Table};
 
 /// The scope of the index page, if the request is for a folder and that scope has further guards.
-pub(super) fn guarded_scope<'l>(
+pub(in crate::nginx) fn guarded_scope<'l>(
     scope: &Scope<'l>,
     case: &mut RequestCase,
 ) -> RuleResult<Option<Scope<'l>>> {

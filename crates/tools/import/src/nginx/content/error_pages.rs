@@ -1,18 +1,24 @@
 //! `error_page`.
 
 use super::files;
-use super::scope::Scope;
-use super::variables::Variables;
+use crate::nginx::scope::Scope;
+use crate::nginx::variables::Variables;
 use crate::statement::{Line, LineStatus};
 use crate::table::Table;
 use crate::values::{number, text};
 
 /// nginx's own status for plain HTTP on a TLS port.
 const PLAIN_REQUEST: u64 = 497;
+const LOGIN_NOTE: &str = "browsers are redirected with 302, and API clients get the 401";
 
 /// Adds the pages of the errors that a complete route can have.
-pub(super) fn translate(scope: &Scope<'_>, variables: &mut Variables<'_, '_>, route: &mut Table) {
-    let intercepts = scope.on("proxy_intercept_errors").filter(|_| route.has("pool"));
+pub(in crate::nginx) fn translate(
+    scope: &Scope<'_>,
+    variables: &mut Variables<'_, '_>,
+    route: &mut Table,
+) {
+    let module = if route.has("fastcgi") { "fastcgi" } else { "proxy" };
+    let intercepts = scope.on(&format!("{module}_intercept_errors")).filter(|_| route.has("pool"));
     for line in scope.all("error_page") {
         let mut words = line.rest(1);
         let target = words.pop().unwrap_or_default();
@@ -31,6 +37,13 @@ pub(super) fn translate(scope: &Scope<'_>, variables: &mut Variables<'_, '_>, ro
                     && files::is_fallback(scope, target) =>
                 {
                     route.set("files.fallback", text(target), line);
+                }
+                // Where the front script gets all missing files, this only concerns missing scripts.
+                404 if is_page && target.contains(".php") => {
+                    line.note(
+                        LineStatus::Changed,
+                        "the script does not write the page for Evenkeel's own 404",
+                    );
                 }
                 PLAIN_REQUEST => {
                     line.note(LineStatus::Missing, "plain HTTP on a TLS port gets no page");
@@ -87,6 +100,15 @@ fn login(
     variables: &mut Variables<'_, '_>,
     route: &mut Table,
 ) {
+    let mut variables_of_service = scope.all("auth_request_set").into_iter();
+    if let Some(set) =
+        variables_of_service.find(|set| set.rest(1) == [target, "$upstream_http_location"])
+    {
+        route.cite(set);
+        route.set("forward_auth.login_from_service", true, line);
+        return line.note(LineStatus::Changed, LOGIN_NOTE);
+    }
+
     let named = scope.named(target).map(|named| named.innermost());
     let redirect = match named.map(|named| named.all("return, rewrite, if, set")).as_deref() {
         Some([only]) if only.is("return 30*") => Some((only.word(2), *only)),
@@ -97,10 +119,7 @@ fn login(
         Some((to, redirect)) => {
             route.cite(line);
             route.set("forward_auth.login", text(to), redirect);
-            line.note(
-                LineStatus::Changed,
-                "browsers are redirected with 302, and API clients get the 401",
-            );
+            line.note(LineStatus::Changed, LOGIN_NOTE);
         }
         None => line
             .note(LineStatus::Required, "this must lead to one redirect; see `forward_auth.login`"),

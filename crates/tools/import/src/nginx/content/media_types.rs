@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::locations::parts;
-use super::scope::Scope;
-use super::syntax::is_implied;
+use crate::nginx::locations::parts;
+use crate::nginx::scope::Scope;
+use crate::nginx::syntax::is_implied;
 use crate::statement::{Line, LineStatus};
 use crate::table::Table;
 use crate::values::{key, text};
@@ -14,7 +14,7 @@ const BUILT_IN: [(&str, &str); 3] =
     [("gif", "image/gif"), ("html", "text/html"), ("jpg", "image/jpeg")];
 
 /// Sets the types of a route that serves the files of `folder`, a `root` or an `alias`.
-pub(super) fn translate(scope: &Scope<'_>, folder: &Line, route: &mut Table) {
+pub(in crate::nginx) fn translate(scope: &Scope<'_>, folder: &Line, route: &mut Table) {
     let default_line = scope.last("default_type");
     let mut default = default_line.map(|line| line.word(1));
     if !is_implied(scope.site.top) {
@@ -49,7 +49,7 @@ pub(super) fn translate(scope: &Scope<'_>, folder: &Line, route: &mut Table) {
 }
 
 /// Whether a file has the same type in both scopes.
-pub(super) fn agree(one: &Scope<'_>, other: &Scope<'_>, path: &str) -> bool {
+pub(in crate::nginx) fn agree(one: &Scope<'_>, other: &Scope<'_>, path: &str) -> bool {
     let type_in = |scope: &Scope<'_>| {
         let listed = by_extension(scope).unwrap_or_else(built_in).remove(&extension(path));
         listed.or(scope.last("default_type").map(|line| line.word(1))).map(str::to_owned)
