@@ -23,5 +23,5 @@ pub use cors::{Cors, CorsOrigin, OriginError, Preflight};
 pub use header_name::{FieldNameError, field_name};
 pub use headers::{HeaderReplacement, HeaderRules, StatusRules, add_security_headers};
 pub use request_edits::RequestEdits;
-pub use rewrite::{QueryRules, Rewrite, without_prefix};
+pub use rewrite::{QueryRules, Rewrite, without_prefix, write_path_and_query};
 pub use template::{Template, TemplateError, TemplatePart, TemplateValues, Variable};

@@ -2,7 +2,7 @@
 
 use evenkeel_types::{CaptureGroups, Regex};
 
-use crate::{Template, TemplateValues, Variable};
+use crate::{Template, TemplatePart, TemplateValues, Variable};
 
 /// How a request's target is rewritten: the steps are taken in this order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -149,6 +149,30 @@ impl QueryRules {
             value.write(values, out);
             escape(out, begin, is_unreserved);
         }
+    }
+}
+
+/// Appends a template such as `{path}?id=$1`. Its values are escaped, so that none begins the query or
+/// a further parameter, and a server decodes each to what it was.
+pub fn write_path_and_query(template: &Template, values: &impl TemplateValues, out: &mut Vec<u8>) {
+    let mut is_in_query = false;
+    for part in template.parts() {
+        let begin = out.len();
+        match part {
+            TemplatePart::Text(text) => out.extend_from_slice(text.as_bytes()),
+            TemplatePart::Variable(Variable::Query) => values.write(&Variable::Query, out),
+            TemplatePart::Variable(variable) => {
+                let is_encoded =
+                    matches!(variable, Variable::Path | Variable::Group(_) | Variable::EncodedUrl);
+                values.write(variable, out);
+                escape(out, begin, |byte| match byte {
+                    b'%' => is_encoded,
+                    b'&' | b'+' => !is_in_query,
+                    _ => IS_PATH_BYTE[usize::from(byte)],
+                });
+            }
+        }
+        is_in_query |= out[begin..].contains(&b'?');
     }
 }
 

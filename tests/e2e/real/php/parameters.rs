@@ -150,3 +150,15 @@ fn the_front_script_and_the_index_scripts_can_be_chosen() {
     proxy.reload(php.config("fastcgi.script = 'none'"));
     assert_eq!(["/", "/a"].map(|path| get(&proxy, path).status), [200, 404]);
 }
+
+#[test]
+fn a_variable_in_the_query_of_the_front_script_stays_one_value() {
+    need!("php-fpm");
+    let php = PhpFpm::start();
+    php.write("doku.php", "<?php echo json_encode($_GET);");
+    let proxy = php.serve("route = [{ when.path = '~/(.+)', fastcgi.script = '/doku.php?id={path}&group=$1&field={header:x-a}' }]");
+
+    let seen = printed(&get_with(&proxy, "/c++&do=a%20b?own=1", "X-A: %41&b\r\n"));
+    let expected = serde_json::json!({ "id": "/c++&do=a b", "group": "c++&do=a b", "field": "%41&b", "own": "1" });
+    assert_eq!(seen, expected);
+}

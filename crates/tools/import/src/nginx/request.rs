@@ -183,7 +183,10 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
                 return Err(Table::response(404, other));
             }
             (Some(_), Some(line)) => {
-                return Err(Table::closed(line, "with `proxy_pass`, `try_files` is not translated"));
+                return Err(Table::closed(
+                    line,
+                    "with `proxy_pass`, `try_files` is not translated",
+                ));
             }
             (Some(pass), None) => {
                 let to = Destination::new(pass, variables)?;

@@ -247,8 +247,9 @@ impl<'a, 'l> RewriteInterpreter<'a, 'l> {
                 true
             }
             ("-f" | "-d" | "-e", _)
-                if let Some(path) =
-                    fixed.as_ref().filter(|path| path.starts_with('/') && !path.contains(['$', '*'])) =>
+                if let Some(path) = fixed
+                    .as_ref()
+                    .filter(|path| path.starts_with('/') && !path.contains(['$', '*'])) =>
             {
                 line.note(
                     LineStatus::Changed,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use evenkeel_config::FastCgi;
 use evenkeel_fastcgi::Params;
+use evenkeel_http_filters::write_path_and_query;
 use evenkeel_http1::Head;
 use evenkeel_net::Pooled;
 use evenkeel_route::split_at_script;
@@ -114,7 +115,9 @@ impl Filter for Cgi {
         let configured = self.config.as_ref().and_then(|config| config.script.as_ref());
         match (split_at_script(path).filter(|_| self.is_php), configured) {
             (Some((_, rest)), _) => suffix.extend_from_slice(rest.as_bytes()),
-            (None, Some(script)) => script.suffix.write(&ctx.with_head(head), &mut suffix),
+            (None, Some(script)) => {
+                write_path_and_query(&script.suffix, &ctx.with_head(head), &mut suffix);
+            }
             (None, None) if self.is_php => {}
             (None, None) => suffix.extend_from_slice(path.as_bytes()),
         }
