@@ -57,8 +57,8 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ("cluster", "anyhow async-trait chitchat serde serde_json tokio tokio-rustls zstd"),
     (
         "health-check",
-        "aws-lc-rs bytes ed25519-dalek fallible-iterator hickory-resolver postgres-protocol \
-         rustix sha2 tokio",
+        "aws-lc-rs bytes ed25519-dalek fallible-iterator hickory-resolver percent-encoding \
+         postgres-protocol rustix sha2 tokio",
     ),
     (
         "acme",

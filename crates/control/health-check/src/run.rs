@@ -272,7 +272,8 @@ async fn check(
             grpc::check(transport, probe).await.map_err(ProbeError::from)
         }
         Check::Http(check) if spec.protocol.is_cgi() => {
-            let response = FastCgiProbe::run(transport, &call.host, check).await?;
+            let route = call.script_route.as_deref();
+            let response = FastCgiProbe::run(transport, &call.host, route, check).await?;
             http::check_response(response, check, spec.form, None, spec.transcript.clone()).await
         }
         Check::Http(check) if is_http2 => {

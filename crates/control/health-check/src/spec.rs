@@ -3,8 +3,9 @@
 use std::num::NonZeroU16;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use evenkeel_config::{Check, HealthCheck, HttpCheck, PoolProtocol, ProbeSpec};
+use evenkeel_config::{Check, HealthCheck, HttpCheck, PoolProtocol, ProbeSpec, Route};
 use evenkeel_http1::HeadLimits;
+use evenkeel_route::HostPattern;
 use evenkeel_state::{Pool, Target, TargetLive, TargetStatus};
 use evenkeel_tls::TlsConnector;
 use evenkeel_types::{Destination, DialAddr, PoolName, Reason, TargetAddr, TargetId};
@@ -44,6 +45,8 @@ pub(crate) struct CheckDestination {
     pub(crate) starttls: Option<Arc<StartTls>>,
     /// The Host header of an HTTP probe, or the authority of a gRPC one.
     pub(crate) host: Arc<str>,
+    /// The route whose scripts a FastCGI probe runs.
+    pub(crate) script_route: Option<Arc<Route>>,
     timeout_error: Arc<Mutex<Option<ProbeError>>>,
 }
 
@@ -83,6 +86,7 @@ impl TargetProbeSpec {
                 .for_probe(target.health_port.or(probe.port.map(NonZeroU16::get)), health.timeout),
             tls: tls_connector(target, probe, pool.config.protocol),
             host: host(pool, &target.address, &probe.check),
+            script_route: script_route(pool, &probe.check).cloned(),
             starttls: probe
                 .own_tls
                 .as_ref()
@@ -137,7 +141,13 @@ impl TargetProbeSpec {
         let terms = |spec: &Self| -> Vec<_> {
             spec.destinations
                 .iter()
-                .map(|call| (call.destination.settings_hash(), Arc::clone(&call.host)))
+                .map(|call| {
+                    (
+                        call.destination.settings_hash(),
+                        Arc::clone(&call.host),
+                        call.script_route.clone(),
+                    )
+                })
                 .collect()
         };
         self.health == other.health && self.form == other.form && terms(self) == terms(other)
@@ -180,13 +190,36 @@ fn tls_connector(
 }
 
 fn host(pool: &Pool, address: &TargetAddr, check: &Check) -> Arc<str> {
+    let of_scripts = || {
+        let hosts = script_route(pool, check)?.when.host.as_ref()?;
+        hosts.entries().iter().find_map(HostPattern::exact).map(Arc::from)
+    };
+
     match check {
         Check::Http(HttpCheck { host: Some(host), .. }) | Check::Grpc { host: Some(host), .. } => {
             Arc::clone(host)
         }
         // The path of a unix socket cannot be a Host (RFC 9112 §3.2).
-        _ => pool.site_host.clone().unwrap_or_else(|| {
+        _ => pool.site_host.clone().or_else(of_scripts).unwrap_or_else(|| {
             address.authority().map_or_else(|| Arc::from("localhost"), Arc::from)
         }),
     }
+}
+
+/// The first of those routes to a FastCGI pool that suit the host and the path of a check best.
+fn script_route<'p>(pool: &'p Pool, check: &Check) -> Option<&'p Arc<Route>> {
+    let Check::Http(check) = check else { return None };
+    let path = check.path.split('?').next()?;
+    let rank = |is_match| match is_match {
+        Some(true) => 0,
+        None => 1,
+        Some(false) => 2,
+    };
+
+    pool.script_routes.iter().min_by_key(|route| {
+        let hosts = route.when.host.as_ref().zip(check.host.as_ref());
+        let has_host = hosts.map(|(pattern, host)| pattern.matches(host));
+        let has_path = route.when.path.as_ref().map(|pattern| pattern.matches(path));
+        [has_host, has_path].map(rank)
+    })
 }

@@ -266,6 +266,7 @@ struct PoolState {
     canary_percent: u8,
     is_deployed: bool,
     site_host: Option<Arc<str>>,
+    script_routes: Vec<Arc<evenkeel_config::Route>>,
     /// Which target it uses, if only one primary may be used.
     primary: primary::PrimarySelection,
     /// Since when it has no agents, if they are its targets.

@@ -30,7 +30,7 @@ fn probes_ping_and_a_stopped_server_loses_no_request() {
     first.process.wait_exit(WAIT_TIMEOUT);
     assert_eq!(printed(&put_chunked(&proxy, &pattern(300_000)))["read"], 300_000);
 
-    for (path, state) in [("/ping", TargetState::Up), ("/missing", TargetState::Down)] {
+    for (path, state) in [("/ping", TargetState::Up), ("/missing.php", TargetState::Down)] {
         let health = format!(
             "health = {{ check = 'http', path = '{path}', interval = '1s', timeout = '1s', rise = 1, fall = 1 }}"
         );

@@ -115,6 +115,8 @@ pub struct Pool {
     pub is_deployed: bool,
     /// The host that its targets get in requests, if the pool is written within a site.
     pub site_host: Option<Arc<str>>,
+    /// The routes with `php` or `fastcgi` that lead to it. Probes find their scripts through them.
+    pub script_routes: Vec<Arc<evenkeel_config::Route>>,
     /// Every member in the order of the configuration; the emergency target, if any, comes last.
     pub targets: Vec<Arc<Target>>,
     /// The same members in the same order, reduced to what every request needs.

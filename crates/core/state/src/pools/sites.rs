@@ -58,6 +58,21 @@ pub(crate) fn hosts_by_pool(config: &Config) -> HashMap<&PoolName, Arc<str>> {
     by_pool
 }
 
+/// For each pool, the routes with `php` or `fastcgi` that lead to it.
+pub(crate) fn script_routes_by_pool(config: &Config) -> HashMap<&PoolName, Vec<Arc<Route>>> {
+    let routes = config.listeners.iter().flat_map(|listener| listener.routes());
+
+    let mut by_pool: HashMap<_, Vec<_>> = HashMap::new();
+    for route in
+        routes.filter(|route| route.policies.php.is_some() || route.policies.fastcgi.is_some())
+    {
+        for pool in route.action.pools() {
+            by_pool.entry(pool).or_default().push(Arc::clone(route));
+        }
+    }
+    by_pool
+}
+
 fn hosts(route: &Route) -> &[HostPattern] {
     route.when.host.as_ref().map_or(&[], HostPattern::entries)
 }

@@ -18,7 +18,7 @@ use super::{PoolState, RoutingState, TargetState};
 use crate::pools::affinity_cookies::AffinityCookies;
 use crate::pools::affinity_table::AffinityTables;
 use crate::pools::pool::{PoolAdminState, PoolLive};
-use crate::pools::sites::hosts_by_pool;
+use crate::pools::sites::{hosts_by_pool, script_routes_by_pool};
 use crate::pools::target::TargetLive;
 use crate::snapshot::view::ListenerLive;
 
@@ -27,6 +27,7 @@ impl RoutingState {
     pub(super) fn apply_merged(&mut self, config: Config, now: Duration) {
         let mut old_pools = std::mem::take(&mut self.pools);
         let mut site_hosts = hosts_by_pool(&config);
+        let mut script_routes = script_routes_by_pool(&config);
         for pool in &config.pools {
             let old = old_pools.remove(&pool.name);
             let mut state = self.apply_pool(old, pool, now);
@@ -34,6 +35,10 @@ impl RoutingState {
             let site_host = site_hosts.remove(&pool.name);
             state.needs_refresh |= state.site_host != site_host;
             state.site_host = site_host;
+
+            let routes = script_routes.remove(&pool.name).unwrap_or_default();
+            state.needs_refresh |= state.script_routes != routes;
+            state.script_routes = routes;
             self.pools.insert(pool.name.clone(), state);
         }
         let mut old_listeners = std::mem::take(&mut self.listeners);
@@ -124,6 +129,7 @@ impl RoutingState {
             canary_percent: 0,
             is_deployed: false,
             site_host: None,
+            script_routes: Vec::new(),
             vacancy: Vacancy::No,
             needs_refresh: false,
             is_removed: false,

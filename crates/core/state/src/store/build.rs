@@ -244,6 +244,7 @@ fn build_pool(
         admin_state,
         is_deployed: state.is_deployed,
         site_host: state.site_host.clone(),
+        script_routes: state.script_routes.clone(),
         own_admin_state: state.admin_state,
         slots: if state.config.affinity.is_some() { slots.collect() } else { IdMap::default() },
         target_slots: targets.iter().map(|target| TargetSlot::of(target)).collect(),

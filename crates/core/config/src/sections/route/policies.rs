@@ -1,5 +1,6 @@
 //! The keys of a route, and its policies: what it does besides its action.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use evenkeel_http_filters::filter::DynFilter;
@@ -185,6 +186,12 @@ impl Policies {
             Some(script) => script.path.as_deref(),
             None => self.php.as_ref().map(|_| "/index.php"),
         }
+    }
+
+    /// The document root as a FastCGI target sees it. It may be relative to the working directory.
+    pub fn document_root(&self) -> Option<&Path> {
+        let at_target = self.fastcgi.as_ref().and_then(|fastcgi| fastcgi.root.as_ref());
+        at_target.map(Path::new).or_else(|| Some(&self.files.as_ref()?.folder))
     }
 
     /// These policies, with unset ones inherited from the listener.

@@ -1,7 +1,7 @@
 //! `php` and `fastcgi`: keeps what a script must know of the request as the client sent it.
 
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::absolute;
 use std::sync::Arc;
 
 use evenkeel_config::FastCgi;
@@ -23,9 +23,7 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
         return None;
     }
 
-    let at_target = policies.fastcgi.as_ref().and_then(|fastcgi| fastcgi.root.as_ref());
-    let here = policies.files.as_ref().and_then(|files| std::path::absolute(&files.folder).ok());
-    let root = at_target.map(PathBuf::from).or(here).unwrap_or_default();
+    let root = policies.document_root().and_then(|root| absolute(root).ok()).unwrap_or_default();
     let root = root.as_os_str().as_bytes();
 
     Some(Box::new(Cgi {

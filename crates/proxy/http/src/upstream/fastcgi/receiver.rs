@@ -4,10 +4,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use evenkeel_fastcgi::{DecodeError, Event, ResponseDecoder, head_length, write_http_head};
+use evenkeel_fastcgi::{
+    DecodeError, Event, ResponseDecoder, describe_error, head_length, write_http_head,
+};
 use evenkeel_net::{Buffer, BufferPool, Pooled, Stream};
 use evenkeel_state::{Lease, Target};
-use evenkeel_types::{Reason, is_unsafe_char};
+use evenkeel_types::Reason;
 use tracing::warn;
 
 use crate::log_budget::LogBudget;
@@ -16,7 +18,6 @@ use crate::worker_context::WorkerContext;
 
 /// Output is taken in such steps until the head is complete, so little of the body is copied with it.
 const HEAD_STEP_BYTES: usize = 512;
-const MAX_LOGGED_LINE_CHARS: usize = 2_000;
 
 #[derive(Debug)]
 pub(super) struct Receiver {
@@ -186,9 +187,7 @@ impl Records {
 
         for line in String::from_utf8_lossy(text).lines() {
             if !line.trim().is_empty() && self.budget.take() {
-                // Messages often quote what a client has sent.
-                let safe = line.chars().map(|c| if is_unsafe_char(c) { ' ' } else { c });
-                let line: String = safe.take(MAX_LOGGED_LINE_CHARS).collect();
+                let line = describe_error(line);
                 warn!(%pool, %target, "pool {pool}: {target} reports: {line}");
             }
         }
