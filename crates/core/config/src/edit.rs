@@ -9,6 +9,7 @@ use std::fmt;
 use evenkeel_types::{NameError, TargetAddr, Weight};
 
 use crate::schema::entries::value_text;
+use crate::sections::route::php;
 use crate::values::address;
 use crate::values::variables::expand;
 use crate::{Source, Target};
@@ -79,6 +80,11 @@ impl fmt::Display for EditError {
 }
 
 impl std::error::Error for EditError {}
+
+/// Whether a value of `php`, which may have variables, is an address rather than the name of a pool.
+pub fn is_php_address(text: &str, source: &dyn Source) -> bool {
+    expand(text, &[], |name| source.env(name)).is_ok_and(|text| php::is_address(&text))
+}
 
 /// What to change about a target at run time; `None` leaves a setting as it is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

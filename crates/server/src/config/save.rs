@@ -10,9 +10,10 @@ use evenkeel_config::edit::{
     EditError, ListenerTable, RouteKeys, SavedRoute, SiteTable, find_route,
 };
 use evenkeel_config::limits::MAX_FILE_BYTES;
-use evenkeel_config::{Config, expands_all, parse_tree};
+use evenkeel_config::{Config, Php, expands_all, parse_tree};
 use evenkeel_config_tools::edit;
 use evenkeel_disk::{FileAccess, ReplaceOptions, replace_file};
+use evenkeel_types::PoolName;
 
 use crate::config::loader::{FileSource, LoadError, load_for_edit, read_regular};
 use crate::config::paths;
@@ -28,6 +29,10 @@ pub(crate) enum SaveError {
     Edit { file: PathBuf, source: EditError },
     #[error("neither {} nor an included file has this pool", .0.display())]
     NoPool(PathBuf),
+    #[error(
+        "this pool stands for the address in a route's `php`; write a [pool.NAME] with protocol = \"fastcgi\", and php = \"NAME\""
+    )]
+    PhpAddress,
     #[error(transparent)]
     Invalid(#[from] LoadError),
 }
@@ -53,15 +58,15 @@ pub(crate) fn save(
 
     let source = &FileSource::here();
     let (file, text) = match change {
-        SavedEdit::Add { pool, target } => {
-            edit_pool(&files, |text| edit::add_target(source, text, pool.as_str(), target))
-        }
-        SavedEdit::Remove { pool, address } => {
-            edit_pool(&files, |text| edit::remove_target(source, text, pool.as_str(), address))
-        }
-        SavedEdit::Set { pool, address, edit } => {
-            edit_pool(&files, |text| edit::set_target(source, text, pool.as_str(), address, *edit))
-        }
+        SavedEdit::Add { pool, target } => edit_pool(&files, running, pool, |text| {
+            edit::add_target(source, text, pool.as_str(), target)
+        }),
+        SavedEdit::Remove { pool, address } => edit_pool(&files, running, pool, |text| {
+            edit::remove_target(source, text, pool.as_str(), address)
+        }),
+        SavedEdit::Set { pool, address, edit } => edit_pool(&files, running, pool, |text| {
+            edit::set_target(source, text, pool.as_str(), address, *edit)
+        }),
         SavedEdit::Route { place, keys } => edit_route(&files, &before?, place, keys.as_ref()),
     }?;
 
@@ -118,7 +123,12 @@ impl File {
     }
 }
 
-fn edit_pool(files: &[File], change: impl Fn(&str) -> Result<String, EditError>) -> Edited<'_> {
+fn edit_pool<'f>(
+    files: &'f [File],
+    running: &Config,
+    pool: &PoolName,
+    change: impl Fn(&str) -> Result<String, EditError>,
+) -> Edited<'f> {
     for file in files {
         match change(&file.text) {
             Err(EditError::NoPool(_)) => {}
@@ -126,6 +136,11 @@ fn edit_pool(files: &[File], change: impl Fn(&str) -> Result<String, EditError>)
         }
     }
 
+    let routes = running.listeners.iter().flat_map(|listener| listener.routes());
+    let with_address = routes.filter(|route| matches!(route.policies.php, Some(Php::Address(_))));
+    if with_address.flat_map(|route| route.action.pools()).any(|name| name == pool) {
+        return Err(SaveError::PhpAddress);
+    }
     Err(SaveError::NoPool(files[0].path.clone()))
 }
 

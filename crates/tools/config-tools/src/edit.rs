@@ -5,9 +5,12 @@
 //! file, the caller goes through the files until the result is no longer [`EditError::NoPool`].
 //! `source` has the environment variables that addresses refer to.
 
+mod key_order;
 mod routes;
 
-use evenkeel_config::edit::{EditError, SiteTable, TargetEdit, is_address_of, target_text};
+use evenkeel_config::edit::{
+    EditError, SiteTable, TargetEdit, is_address_of, is_php_address, target_text,
+};
 use evenkeel_config::{Source, Target};
 use evenkeel_types::{TargetAddr, Weight};
 use toml_edit::{
@@ -27,7 +30,7 @@ pub fn add_target(
     pool: &str,
     target: &Target,
 ) -> Result<String, EditError> {
-    edit(text, pool, |list| {
+    edit(source, text, pool, |list| {
         if list.position(&target.address, source).is_some() {
             return Err(EditError::TargetExists(target.address.clone()));
         }
@@ -49,7 +52,7 @@ pub fn remove_target(
     pool: &str,
     address: &TargetAddr,
 ) -> Result<String, EditError> {
-    edit(text, pool, |list| {
+    edit(source, text, pool, |list| {
         let index =
             list.position(address, source).ok_or_else(|| EditError::NoTarget(address.clone()))?;
         match list {
@@ -74,7 +77,7 @@ pub fn set_target(
     address: &TargetAddr,
     change: TargetEdit,
 ) -> Result<String, EditError> {
-    edit(text, pool, |list| {
+    edit(source, text, pool, |list| {
         let index =
             list.position(address, source).ok_or_else(|| EditError::NoTarget(address.clone()))?;
         match list {
@@ -120,6 +123,7 @@ impl TargetList<'_> {
 }
 
 fn edit(
+    source: &dyn Source,
     text: &str,
     pool: &str,
     change: impl FnOnce(&mut TargetList<'_>) -> Result<(), EditError>,
@@ -129,7 +133,11 @@ fn edit(
         named_table(&mut document, "pool", pool)
     } else {
         // A site may have the name of the pool that it refers to.
-        let site = SiteTable::find(text, pool).and_then(|site| site_table(&mut document, &site));
+        let mut site =
+            SiteTable::find(text, pool).and_then(|site| site_table(&mut document, &site));
+        if let Some(site) = &mut site {
+            list_php_address(*site, source);
+        }
         site.filter(|site| site.contains_key("targets") || site.contains_key("discover"))
     };
     let table = table.ok_or_else(|| EditError::NoPool(pool.to_owned()))?;
@@ -144,7 +152,19 @@ fn edit(
     if matches!(&list, TargetList::Tables(tables) if tables.is_empty()) {
         table.insert("targets", toml_edit::value(Array::new()));
     }
-    Ok(document.to_string())
+    Ok(key_order::restore(text, document.to_string()))
+}
+
+/// Turns `php = "ADDRESS"` into its long form, which has `targets`.
+fn list_php_address(site: &mut dyn TableLike, source: &dyn Source) {
+    let Some(php) = site.get_mut("php").and_then(Item::as_value_mut) else { return };
+    if !php.as_str().is_some_and(|text| is_php_address(text, source)) {
+        return;
+    }
+
+    let mut address = std::mem::replace(php, Value::from(true));
+    std::mem::swap(php.decor_mut(), address.decor_mut());
+    site.insert("targets", toml_edit::value(Array::from_iter([address])));
 }
 
 /// The table `[kind.name]`.

@@ -69,3 +69,45 @@ fn probes_follow_the_root_of_the_site_that_they_name() {
     proxy.reload(config("www"));
     wait_target(&proxy, "app", TargetState::Up);
 }
+
+#[test]
+fn targets_and_routes_are_saved_in_a_site() {
+    need!("php-fpm");
+    let (old, new) = (PhpFpm::start(), PhpFpm::start());
+    let proxy = old.serve("files.precompressed = false");
+    let save = |args: &[&str]| {
+        run_cli_on(&proxy, &[args, &["--save"]].concat()).expect_success();
+        fs::read_to_string(proxy.config_path()).unwrap()
+    };
+
+    let text = save(&[
+        "route",
+        "add",
+        "web",
+        "closed",
+        "site=a.test",
+        "when.path=/a",
+        "respond.status=403",
+    ]);
+    assert!(text.contains(&format!("{}\nfiles.precompressed", old.keys())), "{text}");
+
+    let text = save(&["target", "add", "a.test", &new.address.to_string()]);
+    assert!(
+        text.contains(&format!("targets = ['{}', \"{}\"]", old.address, new.address)),
+        "{text}"
+    );
+    assert_eq!(get(&proxy, "/").status, 200);
+}
+
+#[test]
+fn saving_a_target_for_an_address_outside_of_sites_asks_for_a_pool() {
+    need!("php-fpm");
+    let php = PhpFpm::start();
+    let proxy = php.serve(&format!("[[listener.web.route]]\n{}", php.keys()));
+    let status = run_cli_on(&proxy, &["status", "pools", "--json"]).expect_success();
+    let pool = status.split('"').find(|text| text.starts_with("php-")).unwrap();
+
+    let other = php.dir.expand("unix:{dir}/other.sock");
+    let output = run_cli_on(&proxy, &["target", "add", pool, &other, "--save"]);
+    assert!(output.stderr.contains("write a [pool.NAME]"), "{output:?}");
+}

@@ -7,7 +7,6 @@ use super::routes::RouteKeys;
 use crate::schema::definition::Table as _;
 use crate::sections::listener::{LISTENER, has_only_routes};
 use crate::sections::pool::pools::PoolKeys;
-use crate::sections::route::php::is_address;
 use crate::sections::route::policies::{self, ROUTE};
 use crate::sections::site::names;
 use crate::sections::top_level::TOP;
@@ -50,7 +49,9 @@ impl SiteTable {
 
         let is_pool_key = |key: &str| PoolKeys::SECTION.key(key).is_some();
         let php = written.get(ROUTE.php.name());
-        let php_address = php.filter(|php| php.as_str().is_some_and(is_address));
+        // An address, also one in a variable, expands to `true` and a pool.
+        let has_own_pool = loaded.get(ROUTE.php.name()) == Some(&Json::Bool(true));
+        let php_address = php.filter(|php| php.is_string() && has_own_pool);
         let keeps_pool = (php_address.is_some() || written.keys().any(|key| is_pool_key(key)))
             && keys.get(ROUTE.pool.name()) == loaded.get(ROUTE.pool.name());
         if keeps_pool {

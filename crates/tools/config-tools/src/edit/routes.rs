@@ -3,7 +3,7 @@
 use evenkeel_config::edit::{EditError, RouteKeys, SiteTable};
 use toml_edit::{ArrayOfTables, InlineTable, Item, Table, TableLike, Value};
 
-use super::{document, named_table, push, remove, site_table};
+use super::{document, key_order, named_table, push, remove, site_table};
 
 /// Writes a route: over the one at this place, or after all others. Comments, and values that stay
 /// the same, are kept.
@@ -44,7 +44,7 @@ pub fn set_site_route(
     let site =
         site_table(&mut document, table).ok_or_else(|| EditError::NoRoute(table.header.clone()))?;
     write(site, keys);
-    Ok(document.to_string())
+    Ok(key_order::restore(text, document.to_string()))
 }
 
 /// Like [`remove_route`], for a route of a site.
@@ -133,7 +133,7 @@ fn edit(
     } else if is_empty {
         table.remove(key);
     }
-    Ok(document.to_string())
+    Ok(key_order::restore(text, document.to_string()))
 }
 
 fn write(table: &mut dyn TableLike, keys: &RouteKeys) {

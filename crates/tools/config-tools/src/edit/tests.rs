@@ -239,3 +239,32 @@ fn any_sequence_of_edits_loads_again() {
         }
     }
 }
+
+#[test]
+fn dotted_keys_keep_their_order_and_comments() {
+    let keys = "a.x = 1 # one\n\n# two\nb = [{ c.x = 1, d = 2, c.y = 3 }]\na.y = 'é' # three\n";
+    let first = "[[listener.web.route]]\na.x = 2\na.y = 2\nb = 2\n";
+    let text =
+        format!("{keys}[pool.app]\ntargets = []\n{keys}{first}[[listener.web.route]]\n{keys}");
+
+    let added = add_target(&EmptySource, &text, "app", &target("a:1")).unwrap();
+    assert_eq!(added, text.replace("[]", "[\"a:1\"]"));
+    assert_eq!(remove_route(&text, "web", 0).unwrap(), text.replace(first, ""));
+}
+
+#[test]
+fn the_address_in_php_becomes_a_list_of_targets() {
+    let site = |keys: &str| format!("[site.'a.test']\nname = 'app'\n{keys}\n");
+
+    for address in ["'a:1'", "'${PHP:-a:1}'"] {
+        let text = site(&format!("php = {address} # fpm"));
+        let added = add_target(&EmptySource, &text, "app", &target("b:1")).unwrap();
+        assert_eq!(added, site(&format!("php = true # fpm\ntargets = [{address}, \"b:1\"]")));
+
+        let removed = remove_target(&EmptySource, &text, "app", &addr("a:1")).unwrap();
+        assert_eq!(removed, site("php = true # fpm\ntargets = []"));
+    }
+
+    let of_pool = add_target(&EmptySource, &site("php = 'app'"), "app", &target("b:1"));
+    assert_eq!(of_pool, Err(EditError::NoPool("app".into())));
+}
