@@ -1,11 +1,14 @@
 //! Compares the conditions of routes, to find those that lose some of their requests to another.
 //!
 //! Regular expressions are not analysed: one is compared only with exact values, with an equal
-//! expression, and by its literal prefix.
+//! expression, and by its literal prefixes.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::net::IpAddr;
+
+use regex_syntax::ParserBuilder;
+use regex_syntax::hir::literal::Extractor;
 
 use crate::conditions::{RouteConditions, ValueMatcher, contains};
 use crate::pattern::{HostMatcher, HostPattern, PathEnd, PathPattern};
@@ -58,6 +61,7 @@ fn shadowed_without_lists(
     candidates.sort_by_key(|index| ranks[*index]);
     let ranks = &ranks;
     let before = |other: usize| (0..routes.len()).filter(move |at| ranks[*at] > ranks[other]);
+    let prefixes: Vec<_> = routes.iter().map(|route| PathPrefixes::of(route)).collect();
     let mut budget = MAX_COMPARISONS;
     let mut found = Vec::new();
     for loser in candidates {
@@ -66,7 +70,8 @@ fn shadowed_without_lists(
         let lost = routes[loser];
         for winner in before(loser) {
             let won = routes[winner];
-            if !lost.overlaps(won) || lost.covers(won) || !matters(loser, winner) {
+            let overlaps = lost.overlaps(won) && prefixes[loser].overlaps(&prefixes[winner]);
+            if !overlaps || lost.covers(won) || !matters(loser, winner) {
                 continue;
             }
             let Some(left) = budget.checked_sub(routes.len()) else { break };
@@ -79,6 +84,42 @@ fn shadowed_without_lists(
         }
     }
     found
+}
+
+/// Every path of a route, with a slash appended, begins with one of these.
+struct PathPrefixes(Vec<Vec<u8>>);
+
+impl PathPrefixes {
+    fn of(route: &RouteConditions) -> Self {
+        let known = route.path.as_ref().and_then(Self::literals);
+        let mut prefixes = known.unwrap_or_else(|| vec![Vec::new()]);
+
+        // Other characters have several spellings.
+        let is_plain = |byte: &&u8| byte.is_ascii_alphanumeric() || b"/-._".contains(byte);
+        for prefix in &mut prefixes {
+            prefix.truncate(prefix.iter().take_while(is_plain).count());
+        }
+        Self(prefixes)
+    }
+
+    fn literals(pattern: &PathPattern) -> Option<Vec<Vec<u8>>> {
+        let Some(regex) = pattern.regex() else {
+            let mut prefix = vec![b'/'];
+            for segment in pattern.segments().iter().map_while(Option::as_ref) {
+                prefix.extend_from_slice(segment.as_bytes());
+                prefix.push(b'/');
+            }
+            return Some(vec![prefix]);
+        };
+
+        let mut parser = ParserBuilder::new().unicode(false).utf8(false).build();
+        let prefixes = Extractor::new().extract(&parser.parse(regex.as_str()).ok()?);
+        Some(prefixes.literals()?.iter().map(|literal| literal.as_bytes().to_vec()).collect())
+    }
+
+    fn overlaps(&self, other: &Self) -> bool {
+        self.0.iter().any(|a| other.0.iter().any(|b| a.starts_with(b) || b.starts_with(a)))
+    }
 }
 
 impl RouteConditions {
@@ -267,6 +308,12 @@ mod tests {
             (&["/metrics", "a.test /metrics/**"], Some(1)),
             (&["/*/admin/**", "/shop/**"], Some(1)),
             (&["~/.*[.]php", "/shop/**"], Some(1)),
+            (&["~/(data|inc)/.*", "/uploads/**"], None),
+            (&["~/(data|inc)/.*", "/in/**"], None),
+            (&["~/(data|inc)/.*", "/inc/a/**"], Some(1)),
+            (&["~/(data|inc)", "/inc/**"], Some(1)),
+            (&["~/(?i)(DATA|INC)/.*", "/inc/**"], Some(1)),
+            (&["/admin/**", "a.test ~/(css|js)/.*"], None),
             (&["~/.*[.]php", "/shop/a.html"], None),
             (&["~/.*[.]php", "/shop/a.php"], None),
             (&["*.a.test /admin/**", "x.a.test"], Some(1)),
