@@ -120,7 +120,8 @@ fn is_outdated(spec: &TargetProbeSpec, known: &ErrorDetail) -> bool {
         // Then only a check that negotiates TLS can have reported it.
         return !spec.pool_uses_tls && spec.destinations.iter().all(|call| call.tls.is_none());
     }
-    is_probe_only_reason(known.reason)
+    let is_of_socket = matches!(known.reason, Reason::ConnectRefused | Reason::ConnectForbidden);
+    is_of_socket || is_probe_only_reason(known.reason)
 }
 
 /// Whether only probes report this reason.
@@ -132,6 +133,7 @@ fn is_probe_only_reason(reason: Reason) -> bool {
             | Reason::ProbeWrongRole
             | Reason::ProbeLogin
             | Reason::ProbeCommand
+            | Reason::ProbeRefused
             | Reason::ProbeTimeout
             | Reason::ProbeFailed
     )
@@ -320,7 +322,13 @@ async fn check(
 }
 
 async fn dial(call: &CheckDestination) -> Result<Socket, ProbeError> {
-    let socket = connect(&call.destination).await.map_err(|error| classify_dial_error(&error))?;
+    let socket =
+        connect(&call.destination).await.map_err(|error| match classify_dial_error(&error) {
+            ProbeError::Target { reason, .. } => {
+                ProbeError::Target { reason, detail: error.target_detail(&call.destination) }
+            }
+            ProbeError::Local => ProbeError::Local,
+        })?;
     if is_self_connection(call, &socket) {
         return Err(Reason::ProbeRefused.into());
     }

@@ -104,6 +104,11 @@ pub trait Source {
         Err("files cannot be served here".into())
     }
 
+    /// Why a path, relative to the working directory, is known not to be a folder.
+    fn folder_problem(&self, _path: &Path) -> Option<String> {
+        None
+    }
+
     /// One of the PHP scripts in a [served folder](Source::served_folder), if it has any.
     fn php_script(&self, _folder: &Path) -> Option<PathBuf> {
         None

@@ -118,15 +118,20 @@ pub fn read_folder(folder: File) -> io::Result<impl Iterator<Item = io::Result<F
     }))
 }
 
+/// Whether [`Folder::open_beneath`] has failed because a link is absolute or leaves the folder.
+pub fn leaves_folder(error: &io::Error) -> bool {
+    error.get_ref().and_then(|cause| cause.downcast_ref()) == Some(&Errno::XDEV)
+}
+
 fn classify(error: Errno) -> io::Error {
     match error {
         Errno::NOTDIR
-        | Errno::XDEV
         | Errno::LOOP
         | Errno::MLINK
         | Errno::NAMETOOLONG
         | Errno::NXIO
         | Errno::ILSEQ => io::ErrorKind::NotFound.into(),
+        Errno::XDEV => io::Error::new(io::ErrorKind::NotFound, error),
         Errno::MFILE | Errno::NFILE => io::ErrorKind::OutOfMemory.into(),
         error => error.into(),
     }

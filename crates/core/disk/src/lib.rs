@@ -12,7 +12,7 @@ mod replace;
 mod spool;
 mod threads;
 
-pub use folder::{Folder, FolderEntry, read_folder};
+pub use folder::{Folder, FolderEntry, leaves_folder, read_folder};
 pub use private::{PrivatePath, is_private, mark_private};
 pub use reader::{FileReader, SendFile, SharedFile};
 pub use replace::{FileAccess, ReplaceOptions, replace_file};

@@ -121,7 +121,8 @@ impl ResponseDefect {
             }
             Self::Silent => {
                 "it closed a new connection without a response; if it expects TLS, set \
-                 `tls = true` for the pool, and if it expects HTTP/2, `protocol = \"http2\"`"
+                 `tls = true` for the pool, if it expects HTTP/2, `protocol = \"http2\"`, and if \
+                 it is php-fpm, `protocol = \"fastcgi\"`, or use the route's `php`"
             }
             Self::SilentAfterTls => {
                 "it closed a new connection without a response; if it expects HTTP/2, set \

@@ -212,7 +212,8 @@ async fn connect(
             reason,
             after: begun.elapsed(),
         });
-        lease.set_protocol_error(error.detail().map(|what| ErrorDetail { reason, what }));
+        let detail = error.target_detail(lease.destination());
+        lease.set_protocol_error(detail.map(|what| ErrorDetail { reason, what }));
         lease.counters().connect_errors.add(1);
         lease.record_if_timeout(reason, dialled.elapsed());
         if selector.failed(&lease, UNSENT, AttemptFailure::Dial, reason)

@@ -320,6 +320,13 @@ impl Source for FileSource {
         }
     }
 
+    fn folder_problem(&self, path: &Path) -> Option<String> {
+        match path.metadata() {
+            Ok(found) => (!found.is_dir()).then(|| "it is not a folder".to_owned()),
+            Err(error) => Some(cause(&error)),
+        }
+    }
+
     fn php_script(&self, folder: &Path) -> Option<PathBuf> {
         find_php_script(folder)
     }

@@ -4,6 +4,7 @@ mod buffering;
 mod commands;
 mod internal_redirect;
 mod keys;
+mod messages;
 mod parameters;
 mod pools;
 mod safety;

@@ -40,6 +40,20 @@ impl DialError {
         let source = self.source.as_ref().filter(|source| !is_redundant(source));
         source.map(ToString::to_string)
     }
+
+    /// Like [`Self::detail`], with advice if the target is a unix socket.
+    pub fn target_detail(&self, to: &Destination) -> Option<String> {
+        let advice = match (to.addr(), self.source.as_ref()?.raw_os_error()) {
+            (DialAddr::Unix(_), Some(libc::ENOENT | libc::ENOTDIR)) => {
+                "its socket does not exist; check the path, and that the server is running"
+            }
+            (DialAddr::Unix(_), Some(libc::EACCES)) => {
+                "Evenkeel's user may not use its socket; add that user to the socket's group"
+            }
+            _ => return self.detail(),
+        };
+        Some(advice.to_owned())
+    }
 }
 
 impl From<Reason> for DialError {

@@ -363,13 +363,14 @@ impl Lease {
         }
     }
 
-    /// Records what is wrong with the target's TLS or HTTP; `None`: nothing is.
+    /// Records what is wrong with the target's socket, TLS or HTTP; `None`: nothing is.
     pub fn set_protocol_error(&self, error: Option<ErrorDetail>) {
         if error.as_ref().is_some_and(|error| self.is_due_to_request(error.reason)) {
             return;
         }
         let target = self.target();
         let may_have_any = target.peer.is_some()
+            || matches!(target.address, TargetAddr::Unix(_))
             || !self.pool.config.protocol.requires_http1()
             || target.live.has_response_error();
         if may_have_any && target.live.set_error(error) {

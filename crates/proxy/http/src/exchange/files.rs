@@ -107,7 +107,8 @@ impl Exchange<'_> {
         match cache.get(&request.key) {
             Some(cached) => cached,
             None => {
-                cache.load(config, front_script, &request.key, self.timeouts().response()).await
+                let timeout = self.timeouts().response();
+                cache.load(config, front_script, &request.key, timeout, &self.shared.state).await
             }
         }
     }

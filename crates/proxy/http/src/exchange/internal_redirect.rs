@@ -2,10 +2,12 @@
 
 use evenkeel_http1::{Head, ParseProgress};
 use evenkeel_types::Reason;
+use tracing::warn;
 
 use super::{ConnectionNext, Exchange};
 use crate::downstream::client_stream::ClientVersion;
 use crate::filters::{FilterState, RedirectingResponse};
+use crate::log_budget::RecentWarnings;
 use crate::message::request::Request;
 use crate::message::request_context::{ParseContext, Reread};
 use crate::message::response::Response;
@@ -25,8 +27,20 @@ impl Exchange<'_> {
         self.request.filter_state = FilterState::default();
         self.client.extras.set_spooled(None);
 
-        let Some(mut request) = self.read_internal(head).await else {
-            return self.reject(Reason::BadInternalRedirect).await;
+        let request = self.read_internal(head).await;
+        let route = request.as_ref().and_then(|request| request.route_match.route(self.view));
+        let mut request = match (request, route) {
+            (Some(request), Some(route)) if route.policies.internal => request,
+            (_, route) => {
+                let problem = match route {
+                    Some(route) => {
+                        &format!("leads to the route {:?}, which is not internal", route.label)
+                    }
+                    None => "is invalid or matches no route",
+                };
+                self.warn_of_bad_redirect(pool, problem);
+                return self.reject(Reason::BadInternalRedirect).await;
+            }
         };
         RedirectingResponse(Head::clone(&response.head))
             .keep(&mut request.filter_state, &self.shared.state);
@@ -42,7 +56,20 @@ impl Exchange<'_> {
         Box::pin(self.run()).await
     }
 
-    /// `None` unless it is valid, and matches an internal route.
+    /// Does not quote the value, which may name a private file.
+    #[cold]
+    pub(super) fn warn_of_bad_redirect(&self, source: &PoolSource<'_>, problem: &str) {
+        let pool = source.lease.pool().name();
+        if self.shared.state.get::<RecentWarnings>().insert((pool, problem)) {
+            warn!(
+                %pool,
+                "pool {pool}: an X-Accel-Redirect {problem}; it must be the path of a URL, not of \
+                 a file, and match a route with `internal = true`"
+            );
+        }
+    }
+
+    /// `None` unless it is valid.
     async fn read_internal(&self, head: &Head) -> Option<Request> {
         let parse_ctx = ParseContext {
             worker: &self.admitted.worker,
@@ -71,8 +98,6 @@ impl Exchange<'_> {
             parse_ctx.reread.wait().await;
             request = read()?;
         }
-        request.filter(|request| {
-            request.route_match.route(self.view).is_some_and(|route| route.policies.internal)
-        })
+        request
     }
 }

@@ -67,6 +67,9 @@ impl Exchange<'_> {
             self.request.framing = Framing::None;
         }
 
+        if matches!(source, Source::Error(Reason::BadInternalRedirect)) {
+            self.warn_of_bad_redirect(pool, "does not begin with a slash");
+        }
         if let Source::Internal(head) = source {
             let next = self.redirect_internally(&head, response, pool).await;
             self.stats.reason.take_if(|reason| *reason == Reason::RouteResponse);

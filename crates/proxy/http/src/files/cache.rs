@@ -20,8 +20,10 @@ use evenkeel_net::rt;
 use evenkeel_types::Reason;
 
 use super::body::Content;
-use super::lookup::{self, Found, FoundFile};
-use crate::type_map::PerWorker;
+use super::lookup::{self, Found, FoundFile, Lookup};
+use super::root::RefusedLink;
+use crate::log_budget::RecentWarnings;
+use crate::type_map::{PerWorker, WorkerState};
 
 /// How many requests within one tick make a path frequent.
 const FREQUENT_REQUESTS: u32 = 16;
@@ -66,13 +68,24 @@ impl FileCache {
         front_script: Option<&str>,
         key: &[u8],
         timeout: Duration,
+        worker: &WorkerState,
     ) -> LookupResult {
         let config = Arc::clone(config);
         let path = key[size_of::<u64>()..].to_vec();
         let front_script = front_script.map(str::to_owned);
         let task = disk::spawn(move || lookup::find(&config, front_script.as_deref(), &path));
 
-        let result = match rt::timeout(timeout, task).await.ok_or(Reason::FileFailed)? {
+        let lookup = rt::timeout(timeout, task).await.ok_or(Reason::FileFailed)?;
+        if let Ok(Lookup { refused_link: Some(RefusedLink { path, folder }), .. }) = &lookup
+            && worker.get::<RecentWarnings>().insert(folder)
+        {
+            tracing::warn!(
+                "the symbolic link {path:?} counts as missing, because it is absolute or leaves \
+                 `files.root`; to follow it, add {folder:?} to `files.allow_links_to`"
+            );
+        }
+
+        let result = match lookup.and_then(|lookup| lookup.result) {
             Ok(Found::File(FoundFile { role, variants })) => {
                 let variants = variants.into_iter().map(|(variant, bytes)| (variant, bytes.into()));
                 Ok(Rc::new(Found::File(FoundFile { role, variants: variants.collect() })))

@@ -25,7 +25,7 @@ use evenkeel_types::ContentCoding;
 use super::conditions::Validators;
 use super::listing::Listing;
 use super::media_type::{DECLARATION_BYTES, may_declare_charset, media_type, with_charset};
-use super::root::Root;
+use super::root::{RefusedLink, Root};
 
 /// Stands for any path under which no file is served, so that only the fallback is tried.
 pub(crate) const UNSERVED_PATH: &[u8] = b"\0";
@@ -37,6 +37,12 @@ const MAX_SMALL_FILE_BYTES: u64 = 32 << 10;
 /// In order of preference: at their highest levels, Brotli compresses web pages best.
 const SIBLINGS: [(ContentCoding, &str); 3] =
     [(ContentCoding::Brotli, "br"), (ContentCoding::Zstd, "zst"), (ContentCoding::Gzip, "gz")];
+
+/// What a disk thread has found out.
+pub(super) struct Lookup {
+    pub(super) result: io::Result<Found<Opened>>,
+    pub(super) refused_link: Option<RefusedLink>,
+}
 
 /// What a path leads to.
 #[derive(Debug)]
@@ -106,16 +112,17 @@ pub(super) fn find(
     config: &StaticFiles,
     front_script: Option<&str>,
     path: &[u8],
-) -> io::Result<Found<Opened>> {
+) -> io::Result<Lookup> {
     let root = Root::new(config)?;
 
+    let mut result = Err(ErrorKind::NotFound.into());
     for candidate in candidates(config, front_script, path) {
-        match candidate.open(&root, config) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            result => return result,
+        result = candidate.open(&root, config);
+        if !result.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+            break;
         }
     }
-    Err(ErrorKind::NotFound.into())
+    Ok(Lookup { result, refused_link: root.refused_link.into_inner() })
 }
 
 /// The index files in their order. With `php`, `index.php` is the first, unless a script is listed.

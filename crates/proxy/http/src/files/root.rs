@@ -1,11 +1,12 @@
 //! Opens what a route may serve, and nothing else. This blocks, and runs on a disk thread.
 
+use std::cell::OnceCell;
 use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use evenkeel_config::StaticFiles;
-use evenkeel_disk::{Folder, is_private};
+use evenkeel_disk::{Folder, is_private, leaves_folder};
 
 use super::php_source::is_php_source;
 
@@ -13,11 +14,32 @@ use super::php_source::is_php_source;
 pub(super) struct Root<'c> {
     config: &'c StaticFiles,
     folder: Folder,
+    /// The first link that was not followed.
+    pub(super) refused_link: OnceCell<RefusedLink>,
+}
+
+/// A symbolic link behind which a requested file exists, but may not be served.
+pub(super) struct RefusedLink {
+    pub(super) path: PathBuf,
+    /// What `allow_links_to` lacks.
+    pub(super) folder: PathBuf,
+}
+
+impl RefusedLink {
+    /// The last link on the way to a file, which decides where that is.
+    fn of(file: &Path) -> Option<Self> {
+        let path = file.ancestors().find(|path| path.is_symlink())?.to_owned();
+        let mut folder = path.canonicalize().ok()?;
+        if !folder.is_dir() {
+            folder.pop();
+        }
+        Some(Self { path, folder })
+    }
 }
 
 impl<'c> Root<'c> {
     pub(super) fn new(config: &'c StaticFiles) -> io::Result<Self> {
-        Ok(Self { config, folder: Folder::open(&config.folder)? })
+        Ok(Self { config, folder: Folder::open(&config.folder)?, refused_link: OnceCell::new() })
     }
 
     /// Like [`Self::open_any`], for a file whose content may be sent.
@@ -40,7 +62,7 @@ impl<'c> Root<'c> {
         is_wanted: fn(&Metadata) -> bool,
     ) -> io::Result<(File, Metadata)> {
         let file = match self.folder.open_beneath(or_current(path)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => self.open_linked(path)?,
+            Err(error) if leaves_folder(&error) => self.open_linked(path)?,
             file => file?,
         };
 
@@ -53,18 +75,23 @@ impl<'c> Root<'c> {
 
     /// Opens a path whose links lead into a folder of `allow_links_to`.
     fn open_linked(&self, path: &Path) -> io::Result<File> {
-        if self.config.link_folders.is_empty() {
-            return Err(ErrorKind::NotFound.into());
-        }
+        // With a final slash, a link would look like its folder.
+        let path: PathBuf = self.config.folder.join(path).components().collect();
 
         // The cause of an error may be in a folder about which clients must learn nothing.
-        let real = self.config.folder.join(path).canonicalize().map_err(|_| ErrorKind::NotFound)?;
+        let real = path.canonicalize().map_err(|_| ErrorKind::NotFound)?;
 
         for allowed in self.config.link_folders.iter().flat_map(|folder| folder.canonicalize()) {
             if let Ok(rest) = real.strip_prefix(&allowed) {
                 // This stays in the folder even if a link has changed meanwhile.
                 return Folder::open(&allowed)?.open_beneath(or_current(rest));
             }
+        }
+
+        if self.refused_link.get().is_none()
+            && let Some(link) = RefusedLink::of(&path)
+        {
+            self.refused_link.get_or_init(|| link);
         }
         Err(ErrorKind::NotFound.into())
     }

@@ -48,7 +48,8 @@ pub(super) fn record_dial(
         Err(error) => {
             lease.counters().connect_errors.add(1);
             let reason = error.reason;
-            lease.set_protocol_error(error.detail().map(|what| ErrorDetail { reason, what }));
+            let detail = error.target_detail(lease.destination());
+            lease.set_protocol_error(detail.map(|what| ErrorDetail { reason, what }));
             Err(reason)
         }
     }

@@ -319,7 +319,8 @@ impl TargetConnections {
             changed.await;
             if let Some(error) = &*dialled.0.borrow() {
                 let reason = error.reason;
-                lease.set_protocol_error(error.detail().map(|what| ErrorDetail { reason, what }));
+                let detail = error.target_detail(lease.destination());
+                lease.set_protocol_error(detail.map(|what| ErrorDetail { reason, what }));
                 return Err(reason);
             }
         }

@@ -62,7 +62,7 @@ section! {
     pub charset: String = text("an encoding such as \"iso-8859-1\"", 40).or_text("utf-8"),
         parse charset;
 
-    let folder = root.as_ref().and_then(|root| folder(reader, &reader.item(FILES.root)?, root));
+    let folder = root.as_ref().and_then(|root| folder(reader, &reader.item(FILES.root)?, root, "no file is served until it can"));
     /// The path by which the process opens `root`.
     pub folder: PathBuf => folder?;
     let link_folders = allow_links_to.iter().filter_map(|name| link_folder(reader, name)).collect();
@@ -73,16 +73,22 @@ section! {
 }
 
 fn link_folder(reader: &Reader<'_, FilesKeys>, name: &str) -> Option<PathBuf> {
-    folder(reader, &reader.item(FILES.allow_links_to)?, name)
+    let item = reader.item(FILES.allow_links_to)?;
+    folder(reader, &item, name, "links into it count as missing until it can")
 }
 
-fn folder(reader: &Reader<'_, FilesKeys>, item: &Item<'_>, root: &str) -> Option<PathBuf> {
+fn folder(
+    reader: &Reader<'_, FilesKeys>,
+    item: &Item<'_>,
+    root: &str,
+    if_missing: &str,
+) -> Option<PathBuf> {
     let report = |cause| item.problem(format!("cannot serve files from {root:?}: {cause}"), None);
     let folder = reader.cx.source.served_folder(root).map_err(report).ok()?;
     // A deployment may create it later, and it may be inside of `privileges.chroot`.
     if let Some(cause) = folder.problem {
         let message = format!("the folder {:?} cannot be opened: {cause}", folder.path);
-        reader.cx.hint(&item.position, message, "no file is served until it can");
+        reader.cx.hint(&item.position, message, if_missing);
     } else if !reader.cx.has_php.get()
         && let Some(script) = reader.cx.source.php_script(&folder.path)
     {
