@@ -31,6 +31,7 @@ use pool::SelectionInput;
 
 /// Maximum number of non-matching routes that are explained. More would not fit on a screen.
 const MAX_ROUTES: usize = 8;
+const INTERNAL_ROUTE: &str = "The route is internal: only a target's X-Accel-Redirect reaches it";
 
 /// Explains what would become of a request with this configuration, if every target were up.
 ///
@@ -201,7 +202,13 @@ impl ExplainContext<'_> {
         let routed =
             ExplainContext { dialect: explained.error_format, client: explained.client, ..*self };
         match explained.action {
-            ExplainedAction::Reject(reason) => routed.reject(reason, explanation),
+            ExplainedAction::Reject(reason) => {
+                routed.reject(reason, explanation);
+                let route = explained.route.map(|index| &self.view.config.routes()[index]);
+                if reason == Reason::NoRoute && route.is_some_and(|route| route.policies.internal) {
+                    explanation.summary = INTERNAL_ROUTE.into();
+                }
+            }
             ExplainedAction::File(file) => {
                 explanation.outcome = Outcome::Respond;
                 explanation.summary = format!("the balancer {file}");

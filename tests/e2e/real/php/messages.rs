@@ -120,3 +120,36 @@ fn check_hints_at_missing_folders_but_not_at_closed_paths() {
     let text = output_for(lines, &["check"]);
     assert!(!text.contains("hint"), "{text}");
 }
+
+#[test]
+fn explain_knows_which_scripts_run() {
+    let lines = "route = [
+          { when.path = '/shop/index.php', respond.status = 403 },
+          { when.path = '/uploads/index.html', respond.status = 403 },
+          { when.path = '/uploads/**', files.root = '.' },
+          { when.path = '/private/**', files.root = '.', internal = true },
+          { when.path = '/job.php', internal = true },
+          { when.path = '/bare/**', fastcgi.script = 'none' },
+        ]";
+
+    for (path, headline, detail) in [
+        ("/.hidden/a.php", "404 file-missing", "hidden"),
+        ("/uploads/a.php", "404 file-missing", "PHP source"),
+        ("/shop/", "403 file-forbidden", "index.php has stricter rules"),
+        ("/uploads/", "403 file-forbidden", "index.html has stricter rules"),
+        ("/private/a", "404 no-route", "is internal"),
+        ("/job.php/a", "404 no-route", "is internal"),
+        ("/bare/a", "the balancer serves", "bare/a if it exists"),
+        ("/a%20b.php/c", "php.sock", "/a b.php if it exists"),
+        ("/blog/", "php.sock", "/blog/index.php if it exists, or else"),
+    ] {
+        let text = output_for(
+            lines,
+            &["explain", "evenkeel.toml", "GET", &format!("http://a.test{path}")],
+        );
+        assert!(
+            text.lines().next().unwrap().contains(headline) && text.contains(detail),
+            "{path}: {text}"
+        );
+    }
+}

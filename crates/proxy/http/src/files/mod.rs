@@ -15,5 +15,5 @@ pub(crate) mod listing;
 pub(crate) mod listing_page;
 pub(crate) mod lookup;
 pub(crate) mod media_type;
-mod php_source;
+pub(crate) mod php_source;
 mod root;

@@ -10,8 +10,7 @@ const ASSET_EXTENSIONS: [&str; 8] = ["js", "css", "map", "svg", "png", "jpg", "g
 
 /// Whether a file is a script, or a copy of one that an editor or a backup has left.
 pub(super) fn is_php_source(path: &Path, file: &File) -> io::Result<bool> {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    if has_script_name(&name.to_ascii_lowercase()) {
+    if has_script_name(path) {
         return Ok(true);
     }
 
@@ -27,7 +26,9 @@ pub(super) fn is_php_source(path: &Path, file: &File) -> io::Result<bool> {
     Ok(code.get(..5).is_some_and(|tag| tag.eq_ignore_ascii_case(b"<?php")))
 }
 
-fn has_script_name(name: &str) -> bool {
+/// Whether the name alone shows that a file is such source.
+pub(crate) fn has_script_name(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
     let is_script = |extension: &str| {
         let word = extension.split(|c: char| !c.is_ascii_alphabetic()).next();
         matches!(word, Some("php" | "phps" | "pht" | "phtml" | "phar"))

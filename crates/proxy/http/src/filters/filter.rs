@@ -208,6 +208,8 @@ pub(crate) struct Explanation {
     pub(crate) requirements: Vec<RouteRequirement>,
     /// What else they do if the request is forwarded, each under its configuration key.
     pub(crate) effects: Vec<(&'static str, String)>,
+    /// How the lookup of files rejects the request, after all filters have let it pass.
+    pub(crate) file_error: Option<Reason>,
 }
 
 impl Explanation {

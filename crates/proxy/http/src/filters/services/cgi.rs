@@ -4,14 +4,16 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::absolute;
 use std::sync::Arc;
 
-use evenkeel_config::FastCgi;
+use evenkeel_config::{FastCgi, StaticFiles};
 use evenkeel_fastcgi::Params;
 use evenkeel_http_filters::write_path_and_query;
 use evenkeel_http1::Head;
 use evenkeel_net::Pooled;
 use evenkeel_route::split_at_script;
+use evenkeel_types::Reason;
 
-use crate::files::lookup::Role;
+use super::files::FileRequest;
+use crate::files::lookup::{Role, index_files};
 use crate::filters::access::{basic_auth, credentials};
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Phase, RequestContext, Stop,
@@ -28,6 +30,7 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
 
     Some(Box::new(Cgi {
         config: policies.fastcgi.clone(),
+        files: policies.files.clone(),
         root: root.strip_suffix(b"/").unwrap_or(root).into(),
         front_script: policies.front_script().unwrap_or_default().into(),
         is_php: policies.php.is_some(),
@@ -74,6 +77,7 @@ impl CgiRequest {
 #[derive(Debug)]
 struct Cgi {
     config: Option<Arc<FastCgi>>,
+    files: Option<Arc<StaticFiles>>,
     root: Arc<[u8]>,
     front_script: Box<str>,
     is_php: bool,
@@ -138,17 +142,36 @@ impl Filter for Cgi {
         Ok(Flow::Continue)
     }
 
-    fn explain(&self, _: &RequestContext<'_>, _: &FilterState, out: &mut Explanation) {
+    fn explain(&self, _: &RequestContext<'_>, state: &FilterState, out: &mut Explanation) {
         let root = String::from_utf8_lossy(&self.root);
-        let front_script = &self.front_script;
-        let path = out.head.target().split('?').next().unwrap_or_default();
+        let front_script = format!("{root}{}", self.front_script);
+        if !self.is_php {
+            return out.effects.push(("fastcgi", format!("runs {front_script}")));
+        }
 
-        let effect = match split_at_script(path) {
-            _ if !self.is_php => ("fastcgi", format!("runs {root}{front_script}")),
-            Some((script, _)) => ("php", format!("runs {root}{script} if it exists")),
-            None if front_script.is_empty() => ("php", "runs the folder's index.php".to_owned()),
-            None => ("php", format!("runs the folder's index.php, or else {root}{front_script}")),
-        };
-        out.effects.push(effect);
+        let Some(request) = state.get::<FileRequest>() else { return };
+        let path = format!("{root}/{}", String::from_utf8_lossy(request.path()));
+        if request.path().ends_with(b".php") {
+            return out.effects.push(("php", format!("runs {path} if it exists")));
+        }
+
+        let mut choices = Vec::new();
+        for (role, name) in self.files.iter().flat_map(|files| index_files(files, true)) {
+            if matches!(role, Role::IndexScript(_))
+                && path.ends_with('/')
+                && !request.guarded.contains(&role)
+            {
+                choices.push(format!("{path}{name} if it exists"));
+            }
+        }
+        if !self.front_script.is_empty() && !request.guarded.contains(&Role::Fallback) {
+            choices.push(front_script);
+        }
+
+        if choices.is_empty() {
+            out.file_error.get_or_insert(Reason::FileMissing);
+        } else {
+            out.effects.push(("php", format!("runs {}", choices.join(", or else "))));
+        }
     }
 }

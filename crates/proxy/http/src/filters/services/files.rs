@@ -8,9 +8,11 @@ use evenkeel_config::StaticFiles;
 use evenkeel_http1::{Head, Method};
 use evenkeel_net::Pooled;
 use evenkeel_route::{canonical_text, split_at_script, write_file_path};
+use evenkeel_types::Reason;
 
 use crate::files::guards::{FolderRequest, is_guarded_substitute};
 use crate::files::lookup::{Role, UNSERVED_PATH, index_files};
+use crate::files::php_source::has_script_name;
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Phase, RequestContext, Stop,
 };
@@ -63,6 +65,11 @@ pub(crate) struct FileRequest {
 }
 
 impl FileRequest {
+    /// In the root, or [`UNSERVED_PATH`].
+    pub(super) fn path(&self) -> &[u8] {
+        &self.key[size_of::<u64>()..]
+    }
+
     #[inline]
     pub(crate) fn is_in(state: &FilterState) -> bool {
         state.get::<Self>().is_some()
@@ -109,6 +116,30 @@ impl Files {
             }
         }
         guarded
+    }
+
+    /// Assumes that the first choice for a folder exists, since nothing is looked up.
+    fn explain_guards(&self, request: &FileRequest, out: &mut Explanation) {
+        let guarded = self.substitutes.iter().filter(|(role, _)| request.guarded.contains(role));
+        for (role, end) in guarded {
+            let (file, is_first) = match role {
+                Role::Index(at) | Role::IndexScript(at) => {
+                    (format!("the folder's {}", &end[1..]), *at == 0)
+                }
+                Role::Extension(_) => (format!("the file with {end}"), false),
+                Role::Fallback | Role::Named => (end.clone(), request.path() == UNSERVED_PATH),
+            };
+
+            let condition = if is_first { "it exists" } else { "it is the first that exists" };
+            out.require(
+                "files",
+                false,
+                format!("the URL of {file} has stricter rules: 403 if {condition}"),
+            );
+            if is_first {
+                out.file_error = Some(Reason::FileForbidden);
+            }
+        }
     }
 
     /// See [`FileRequest::key`]. `None` if nothing can be served for this request target.
@@ -171,20 +202,33 @@ impl Filter for Files {
     }
 
     fn explain(&self, _: &RequestContext<'_>, state: &FilterState, out: &mut Explanation) {
-        let Some(FileRequest { key, .. }) = state.get() else { return };
+        let Some(request) = state.get::<FileRequest>() else {
+            if self.runs_php && state.stop.is_none() {
+                out.require(
+                    "php",
+                    false,
+                    "a script with a hidden or invalid name counts as missing",
+                );
+                out.file_error = Some(Reason::FileMissing);
+            }
+            return;
+        };
         let StaticFiles { folder, extensions, listing, fallback, .. } = &*self.config;
-        let path = &key[size_of::<u64>()..];
-
-        if self.runs_php && (path == UNSERVED_PATH || path.ends_with(b".php")) {
+        let path = request.path();
+        if self.runs_php && path.ends_with(b".php") {
             return;
         }
+        self.explain_guards(request, out);
 
         let mut choices = Vec::new();
-        if path != UNSERVED_PATH {
-            let file = folder.join(&*String::from_utf8_lossy(path));
+        let file = folder.join(&*String::from_utf8_lossy(path));
+        let is_folder = matches!(path, [] | [.., b'/']);
+        if self.config.hides_scripts && !is_folder && has_script_name(&file) {
+            out.require("files", false, "PHP source counts as missing");
+        } else if path != UNSERVED_PATH {
             choices.push(format!("{} if it exists", file.display()));
 
-            if matches!(path, [] | [.., b'/']) {
+            if is_folder {
                 choices.extend(listing.then(|| "its listing if it has no index file".to_owned()));
             } else {
                 choices.extend(extensions.iter().map(|end| format!("{}.{end}", file.display())));
@@ -192,6 +236,8 @@ impl Filter for Files {
         }
         choices.extend(fallback.as_deref().map(str::to_owned));
 
-        out.effects.push(("files", format!("serves {}", choices.join(", or else "))));
+        if !choices.is_empty() {
+            out.effects.push(("files", format!("serves {}", choices.join(", or else "))));
+        }
     }
 }

@@ -9,7 +9,7 @@ use evenkeel_route::RouteMismatches;
 use evenkeel_state::{AffinityKey, ListenerView, Pool, TlsInfo, Worker};
 use evenkeel_types::{ClientAddr, Reason};
 
-use super::request_limits;
+use super::{Request, request_limits};
 use crate::filters::{Explanation, FilterChain, RequestContext, ResponseInfo, RouteRequirement};
 use crate::message::request_context::{ParseContext, RequestTarget, Reread};
 use crate::message::route_input::RouteInput;
@@ -121,7 +121,10 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
     };
     let own = view.table.find(&routed);
     // They differ for a preflight that is routed as the request that it announces.
-    let route = parsed.route_match.index().or(own);
+    let route = parsed.route_match.index();
+    // An internal route rejects the request, which may have reached it through a script's name.
+    let route =
+        route.or_else(|| view.config.find_route(&view.table, &routed, &target.path).ok()?).or(own);
     let mismatches = view.table.mismatches(&routed, route, max_routes);
     let ctx =
         RequestContext::new(&parse_ctx, &request, &target, parsed.client, parsed.route_match, None);
@@ -132,28 +135,8 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
         let info = ResponseInfo { is_secure: parsed.client.is_secure, target: None };
         chain.response_head(&mut response, info, &parsed.filter_state);
     }
-    let action = match parsed.last_source(view) {
-        Source::Pool(pool) => ExplainedAction::Pool(Arc::clone(pool), parsed.affinity_key),
-        Source::Challenge => ExplainedAction::LocalResponse(200, None),
-        Source::Generated(response) => ExplainedAction::LocalResponse(response.head.status(), None),
-        Source::Fixed(status, _) | Source::FixedPage(status, _) => {
-            ExplainedAction::LocalResponse(status, None)
-        }
-        Source::Redirect(status, to) => ExplainedAction::LocalResponse(
-            status,
-            Some(parsed.response_text.unwrap_or_else(|| to.as_str().to_owned())),
-        ),
-        Source::Files | Source::Error(Reason::FileMissing) => {
-            let file = filters.effects.iter().find(|(key, _)| *key == "files");
-            let missing = ExplainedAction::Reject(Reason::FileMissing);
-            file.map_or(missing, |(_, text)| ExplainedAction::File(text.clone()))
-        }
-        Source::Options => ExplainedAction::LocalResponse(204, None),
-        Source::Internal(_) => ExplainedAction::Reject(Reason::BadInternalRedirect),
-        Source::Error(reason) => ExplainedAction::Reject(reason),
-    };
     Ok(RequestExplanation {
-        action,
+        action: action(&parsed, view, &filters),
         client: parsed.client.addr(client),
         error_format: ErrorFormat::of(parsed.route_match, view),
         route,
@@ -164,6 +147,36 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
         response: response.field_text().to_vec(),
         effects: filters.effects,
     })
+}
+
+fn action(parsed: &Request, view: &ListenerView, filters: &Explanation) -> ExplainedAction {
+    let source = match (parsed.last_source(view), filters.file_error) {
+        (Source::Pool(_) | Source::Files | Source::Error(Reason::FileMissing), Some(reason)) => {
+            Source::Error(reason)
+        }
+        (source, _) => source,
+    };
+
+    match source {
+        Source::Pool(pool) => ExplainedAction::Pool(Arc::clone(pool), parsed.affinity_key),
+        Source::Challenge => ExplainedAction::LocalResponse(200, None),
+        Source::Generated(response) => ExplainedAction::LocalResponse(response.head.status(), None),
+        Source::Fixed(status, _) | Source::FixedPage(status, _) => {
+            ExplainedAction::LocalResponse(status, None)
+        }
+        Source::Redirect(status, to) => ExplainedAction::LocalResponse(
+            status,
+            Some(parsed.response_text.clone().unwrap_or_else(|| to.as_str().to_owned())),
+        ),
+        Source::Files | Source::Error(Reason::FileMissing) => {
+            let file = filters.effects.iter().find(|(key, _)| *key == "files");
+            let missing = ExplainedAction::Reject(Reason::FileMissing);
+            file.map_or(missing, |(_, text)| ExplainedAction::File(text.clone()))
+        }
+        Source::Options => ExplainedAction::LocalResponse(204, None),
+        Source::Internal(_) => ExplainedAction::Reject(Reason::BadInternalRedirect),
+        Source::Error(reason) => ExplainedAction::Reject(reason),
+    }
 }
 
 /// Omits catch-all routes, which every other route is meant to override.
