@@ -1,4 +1,4 @@
-//! `evenkeel import --prove` beside the real pen, HAProxy and nginx: with the files in `import/`,
+//! `evenkeel import --prove` beside the real pen, HAProxy, nginx and Caddy: with the files in `import/`,
 //! and with Debian's examples, which are read where they are installed.
 
 use std::fs;
@@ -74,13 +74,19 @@ fn prove_all(program: &str, at_least: usize) {
 #[test]
 fn imports_from_haproxy_treat_requests_like_it() {
     need!("haproxy");
-    prove_all("haproxy", 14);
+    prove_all("haproxy", 15);
 }
 
 #[test]
 fn imports_from_nginx_treat_requests_like_it() {
     need!("nginx");
     prove_all("nginx", 15);
+}
+
+#[test]
+fn imports_from_caddy_treat_requests_like_it() {
+    need!("caddy");
+    prove_all("caddy", 6);
 }
 
 #[test]

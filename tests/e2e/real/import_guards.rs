@@ -1,6 +1,10 @@
-//! The real nginx runs beside the import of its configuration, which must serve nothing that nginx
-//! denies.
+//! The real nginx or Caddy runs beside the import of its configuration, which must serve nothing that
+//! the original denies.
 
+mod caddy;
+mod nginx_translations;
+
+use std::any::Any;
 use std::fs;
 use std::io::Write;
 use std::process::Command;
@@ -30,14 +34,16 @@ const FILES: [&str; 13] = [
     "docs/a.xht",
     "büro/index.html",
 ];
+const SCRIPTS: [&str; 3] = ["index.php", "run.php", "admin/run.php"];
+const SCRIPT: &str = "<?php echo $_SERVER['SCRIPT_NAME'], '|', $_SERVER['PATH_INFO'] ?? '', '|', json_encode($_GET);";
 const PASSWORD: &str = "auth_basic staff; auth_basic_user_file {users};";
 const USERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/real/import/included/users");
 
 /// Both balancers with the same servers, whose names are `0.test`, `1.test` and so on.
 struct Balancers {
     proxy: Evenkeel,
-    _nginx: Nginx,
-    /// Ours, and that of nginx.
+    _original: Box<dyn Any>,
+    /// Ours, and that of the original.
     ports: [ReservedPort; 2],
     exit_code: Option<i32>,
     _targets: [ScriptedServer; 2],
@@ -45,37 +51,50 @@ struct Balancers {
 }
 
 impl Balancers {
-    /// `{app}` is a [`path_echo`], and `{auth}` an [`auth_service`].
     fn start(servers: &[impl AsRef<str>]) -> Self {
+        let http = |port: &ReservedPort| {
+            let mut text = "access_log off; root {dir}/www;\n".to_owned();
+            for (at, lines) in servers.iter().map(AsRef::as_ref).enumerate() {
+                text += &format!("server {{ listen {port}; server_name {at}.test;\n{lines}\n}}\n");
+            }
+            text
+        };
+        Self::beside("nginx", http, |text, port, _| Box::new(Nginx::start(text, port.addr())))
+    }
+
+    /// In the configuration, `{app}` is a [`path_echo`], and `{auth}` an [`auth_service`].
+    fn beside(
+        program: &str,
+        config: impl Fn(&ReservedPort) -> String,
+        run: impl Fn(&str, &ReservedPort, &TempDir) -> Box<dyn Any>,
+    ) -> Self {
         let dir = TempDir::new();
         for name in FILES {
             let path = dir.path().join("www").join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, name).unwrap();
         }
+        for name in SCRIPTS {
+            fs::write(dir.path().join("www").join(name), SCRIPT).unwrap();
+        }
 
         let targets = [path_echo(), auth_service()];
         let ports = [(); 2].map(|()| reserve_port());
-        let http = |port: &ReservedPort| {
-            let mut text = "access_log off; root {dir}/www;\n".to_owned();
-            for (at, lines) in servers.iter().map(AsRef::as_ref).enumerate() {
-                text += &format!("server {{ listen {port}; server_name {at}.test;\n{lines}\n}}\n");
-            }
-            (dir.expand(&text).replace("{users}", USERS))
+        let text = |port: &ReservedPort| {
+            (dir.expand(&config(port)).replace("{users}", USERS))
                 .replace("{app}", &format!("http://{}", targets[0]))
                 .replace("{auth}", &format!("http://{}", targets[1]))
         };
 
-        let original = dir.write("nginx.conf", &format!("http {{ {} }}", http(&ports[0])));
+        let original = dir.write("original", &text(&ports[0]));
         let import =
-            Command::new(binary()).args(["import", "nginx"]).arg(original).output().unwrap();
+            Command::new(binary()).args(["import", program]).arg(original).output().unwrap();
         let exit_code = import.status.code();
         assert!(matches!(exit_code, Some(0 | 1)), "{}", stderr_of(&import));
 
-        let nginx = Nginx::start(&http(&ports[1]), ports[1].addr());
         Self {
             proxy: start(stdout_of(&import)),
-            _nginx: nginx,
+            _original: run(&text(&ports[1]), &ports[1], &dir),
             ports,
             exit_code,
             _targets: targets,
@@ -83,11 +102,33 @@ impl Balancers {
         }
     }
 
-    /// Our response, and that of nginx.
+    /// Our response, and that of the original.
     fn get(&self, path: &str, headers: &str) -> [Response; 2] {
         self.ports
             .each_ref()
             .map(|port| TestRequest::get("0.test", path).send_with(port.addr(), headers))
+    }
+
+    /// The import is complete, and both give each path the same response, with this status.
+    #[track_caller]
+    fn assert_alike(&self, expected: &[(&str, u16)], headers: &[&str]) {
+        let config = fs::read_to_string(self.proxy.config_path()).unwrap();
+        assert_eq!(self.exit_code, Some(0), "{config}");
+
+        for (path, status) in expected {
+            self.assert_statuses(path, [*status; 2]);
+            let [ours, theirs] = self.get(path, "").map(|response| {
+                // nginx makes a location absolute.
+                let own = format!("http://0.test:{}", self.ports[1].addr().port());
+                let relative = |value: &str| {
+                    value.trim_start_matches(&own).trim_start_matches("http://0.test").to_owned()
+                };
+                let values: Vec<_> =
+                    headers.iter().map(|name| response.header(name).map(relative)).collect();
+                (values, (*status == 200).then(|| response.text()))
+            });
+            assert_eq!(ours, theirs, "{path}\n{config}");
+        }
     }
 
     #[track_caller]
@@ -287,6 +328,8 @@ const LOCATIONS: &[&str] = &[
     "~ /sub/",
     r"~ ^/\w+/$",
     r"~ ^/[^/]+\.txt$",
+    r"~ ^/(?!docs/).*\.html$",
+    r"~ /a\.(?!svg)",
 ];
 const GUARDS: &[&str] = &[
     PASSWORD,
@@ -313,6 +356,8 @@ const HANDLERS: &[&str] = &[
     "try_files $uri $uri/ @app;",
     "error_page 404 =200 /app.html;",
     "types {} default_type text/plain;",
+    "rewrite ^/docs/(.*)$ /admin/$1 last;",
+    "if (!-e $request_filename) { proxy_pass {app}; }",
     r"location ~ \.txt$ { deny all; }",
 ];
 const PATHS: &[&str] = &[

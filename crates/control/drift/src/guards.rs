@@ -10,8 +10,8 @@ use crate::settings::Settings;
 
 pub(crate) struct GuardContents<'s> {
     snapshot: &'s Snapshot,
-    /// By file, since thousands of routes may share a long one.
-    users: HashMap<&'s str, Settings>,
+    /// By the address of the list, since thousands of routes may share a long one.
+    users: HashMap<usize, Settings>,
 }
 
 impl<'s> GuardContents<'s> {
@@ -43,14 +43,15 @@ impl<'s> GuardContents<'s> {
         let mut all = settings([("jwt keys", jwt.and_then(|jwt| self.keys(jwt)))]);
 
         if let Some(auth) = &guards.basic_auth {
-            let users = self.users.entry(&auth.file).or_insert_with(|| {
-                let names = auth.users.entries().map(|(name, _)| name);
-                let hashes = auth.users.entries().map(|(_, hash)| hash);
-                settings([
-                    ("basic_auth users", Some(Digest::of_list(names))),
-                    ("basic_auth password hashes", Some(Digest::of_list(hashes))),
-                ])
-            });
+            let users =
+                self.users.entry(std::ptr::from_ref(&*auth.users).addr()).or_insert_with(|| {
+                    let names = auth.users.entries().map(|(name, _)| name);
+                    let hashes = auth.users.entries().map(|(_, hash)| hash);
+                    settings([
+                        ("basic_auth users", Some(Digest::of_list(names))),
+                        ("basic_auth password hashes", Some(Digest::of_list(hashes))),
+                    ])
+                });
             all.extend(users.clone());
         }
         all

@@ -7,6 +7,7 @@ use ipnet::{IpNet, Ipv4Net};
 
 use crate::draft::{DraftConfig, Pool};
 use crate::networks::network;
+use crate::pattern::Pattern;
 use crate::samples::{SampleRequest, SampleValues};
 use crate::statement::{Error, Line, flattened};
 use crate::values::text;
@@ -94,6 +95,8 @@ pub(crate) struct Sandbox<'a> {
     /// The IPv6 wildcard addresses that also accept IPv4, in our syntax.
     pub(crate) dual_stack: BTreeMap<String, Line>,
     pub(crate) omitted: BTreeSet<&'static str>,
+    /// No request names one of these.
+    pub(crate) omitted_hosts: Vec<Pattern>,
     networks: BTreeMap<Ipv4Net, Ipv4Net>,
     /// Those of `networks` that rules are about.
     clients: BTreeMap<Ipv4Addr, String>,
@@ -130,6 +133,7 @@ impl<'a> Sandbox<'a> {
             targets: BTreeMap::new(),
             dual_stack: BTreeMap::new(),
             omitted: BTreeSet::new(),
+            omitted_hosts: Vec::new(),
             networks,
             clients: BTreeMap::new(),
             request_headers: BTreeSet::new(),
@@ -191,7 +195,8 @@ impl<'a> Sandbox<'a> {
         for listener in &draft.listeners {
             let needs_certificate =
                 listener.table.value("tls.client_certificate") == Some(&text("required"));
-            for route in &listener.routes {
+            for route in listener.sites.iter().flat_map(|site| &site.routes).chain(&listener.routes)
+            {
                 for pool in
                     ["pool", "forward_auth.pool"].iter().filter_map(|key| route.table.value(key))
                 {
@@ -237,6 +242,9 @@ impl<'a> Sandbox<'a> {
                 .find(|listener| listener.binds.contains(&address.to_string()));
             samples.extend(vocabulary.samples(name, *address, listener));
         }
+        samples
+            .retain(|sample| !self.omitted_hosts.iter().any(|hosts| hosts.matches(&sample.host)));
+
         let is_free = |name: &String| evenkeel_http_filters::HeaderRules::name(name).is_ok();
         Comparison {
             invocations,

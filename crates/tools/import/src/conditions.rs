@@ -137,9 +137,16 @@ impl Conditions {
 
     /// As an inline table.
     pub(crate) fn toml(&self) -> String {
+        self.toml_with_paths([self].into_iter())
+    }
+
+    /// The same, with the paths of `all` instead of its own.
+    pub(crate) fn toml_with_paths<'a>(&self, all: impl Iterator<Item = &'a Self>) -> String {
+        let paths: Vec<_> = all.filter_map(|when| when.written(&Field::Path)).collect();
         let pair = |field: &Field| {
             let name = match field {
                 Field::Host => "host".to_owned(),
+                Field::Path if paths.len() > 1 => return Some(format!("path = {}", list(&paths))),
                 Field::Path => "path".to_owned(),
                 Field::Header(name) => format!("header.{}", key(name)),
                 Field::Query(name) => format!("query.{}", key(name)),

@@ -5,13 +5,16 @@ use std::fmt::Write;
 
 use crate::conditions::Conditions;
 use crate::routes::Route;
-use crate::statement::{Line, Note, collect_notes};
+use crate::site::Site;
+use crate::statement::{Line, LineStatus, Note, collect_notes};
 use crate::table::Table;
-use crate::values::{is_bare, list, text};
+use crate::values::{is_bare, list, replacement, text};
 
 /// The name of an empty pool. Listeners that cannot send a local response reject clients by routing
 /// to it.
 const REJECT_POOL_NAME: &str = "refused";
+/// Our default `admin.bind`.
+const ADMIN_ADDRESS: &str = "127.0.0.1:9900";
 
 /// The result of an import.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,6 +55,8 @@ pub(crate) struct Listener {
     pub(crate) certificates: Vec<Table>,
     /// In order of priority: the first match wins.
     pub(crate) routes: Vec<Route>,
+    /// They come before `routes`.
+    pub(crate) sites: Vec<Site>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -74,7 +79,8 @@ impl DraftConfig {
     /// Adds a listener under a unique name derived from its own.
     pub(crate) fn listen(&mut self, mut listener: Listener) {
         listener.name = self.listener_names.unique(&listener.name);
-        listener.routes.iter().for_each(|route| route.table.note_canonical_paths());
+        let of_sites = listener.sites.iter().flat_map(|site| &site.routes);
+        of_sites.chain(&listener.routes).for_each(|route| route.table.note_canonical_paths());
         self.listeners.push(listener);
     }
 
@@ -91,6 +97,22 @@ impl DraftConfig {
             name
         });
         text(name)
+    }
+
+    /// A route to the metrics of the admin API. Its path is fixed, so clients reach nothing else there.
+    pub(crate) fn metrics_route(&mut self, line: &Line) -> Table {
+        let mut target = Table::default();
+        target.set("address", text(ADMIN_ADDRESS), line);
+        let pool = Pool { name: "metrics".to_owned(), targets: vec![target], ..Pool::default() };
+        let mut route = Table::default();
+        route.set("pool", self.pool(pool), line);
+        route.set("rewrite.regex", replacement("^.*$", "/metrics"), line);
+        route.set("rewrite.host", text(ADMIN_ADDRESS), line);
+        line.note(
+            LineStatus::Changed,
+            "this path serves Evenkeel's metrics, in the Prometheus format",
+        );
+        route
     }
 
     /// The TOML text, followed by notes on the original's `lines`.
@@ -133,6 +155,11 @@ impl DraftConfig {
 }
 
 impl Listener {
+    /// Those of its sites, and its own.
+    pub(crate) fn all_routes(&self) -> Vec<Route> {
+        self.sites.iter().flat_map(Site::expanded).chain(self.routes.iter().cloned()).collect()
+    }
+
     /// Whether the route rejects, but this protocol has no local response to do so with.
     fn drops(&self, route: &Route) -> bool {
         self.protocol != Protocol::Http && !route.table.has("pool")
@@ -144,8 +171,10 @@ impl Listener {
             route.table = route.table.replaced_by("pool", &text(REJECT_POOL_NAME));
         }
         let mut table = self.table.clone();
-        if let Some(last) = routes.pop_if(|last| matches!(last.table.content()[..], [("pool", _)]))
-        {
+        let is_default = |last: &mut Route| {
+            last.when == Conditions::default() && matches!(last.table.content()[..], [("pool", _)])
+        };
+        if let Some(last) = routes.pop_if(is_default) {
             table.extend(&last.table);
         }
         let protocol = match self.protocol {
@@ -173,6 +202,7 @@ impl Listener {
             );
             route.table.write(&head, out);
         }
+        self.sites.iter().for_each(|site| site.write(out));
     }
 }
 

@@ -1,6 +1,6 @@
-//! Translates configurations of pen, HAProxy and nginx into ours.
+//! Translates configurations of pen, HAProxy, nginx and Caddy into ours.
 //!
-//! Owns: their syntax and meaning (`pen`, `haproxy`, `nginx`), turning ordered rules into routes
+//! Owns: their syntax and meaning (`pen`, `haproxy`, `nginx`, `caddy`), turning ordered rules into routes
 //! (`routes`), the status of every line (`statement`, `draft`), and a sandboxed copy of the
 //! original that runs on loopback, with requests to compare both by (`comparison`).
 //!
@@ -11,6 +11,7 @@
 //! And anything not known to be harmless is treated as an access rule: the requests that it may
 //! apply to are rejected ([`LineStatus::Closed`]).
 
+mod caddy;
 mod comparison;
 mod conditions;
 mod draft;
@@ -23,6 +24,7 @@ mod process;
 mod route_index;
 mod routes;
 mod samples;
+mod site;
 mod statement;
 mod table;
 #[cfg(test)]
@@ -47,6 +49,8 @@ pub enum Dialect {
     Haproxy,
     /// `nginx.conf`, or a file that its `http` block includes.
     Nginx,
+    /// A Caddyfile of version 2.
+    Caddy,
 }
 
 impl Dialect {
@@ -56,6 +60,7 @@ impl Dialect {
             Self::Pen => "pen",
             Self::Haproxy => "haproxy",
             Self::Nginx => "nginx",
+            Self::Caddy => "caddy",
         }
     }
 }
@@ -95,6 +100,7 @@ impl SourceConfig<'_> {
             Dialect::Pen => pen::sandboxed_copy(&lines, &mut sandbox)?,
             Dialect::Haproxy => haproxy::sandboxed_copy(&lines, None, &mut sandbox)?,
             Dialect::Nginx => nginx::sandboxed_copy(&lines, &mut sandbox)?,
+            Dialect::Caddy => caddy::sandboxed_copy(&lines, &mut sandbox)?,
         };
         sandbox.check_families(&result)?;
         let draft = self.draft(&copy)?;
@@ -130,6 +136,7 @@ impl SourceConfig<'_> {
             Dialect::Pen => pen::read(reader, self.name, self.text),
             Dialect::Haproxy => haproxy::read(reader, self.name, self.text),
             Dialect::Nginx => nginx::read(reader, self.name, self.text),
+            Dialect::Caddy => caddy::read(reader, self.name, self.text),
         }?;
         let is_damaged = |line: &&Line| {
             line.words().iter().any(|word| word.contains(char::REPLACEMENT_CHARACTER))
@@ -147,6 +154,7 @@ impl SourceConfig<'_> {
             Dialect::Pen => pen::translate(lines, self.source),
             Dialect::Haproxy => haproxy::translate(lines, self.source),
             Dialect::Nginx => nginx::translate(lines, self.source),
+            Dialect::Caddy => caddy::translate(lines, self.source),
         }
     }
 }

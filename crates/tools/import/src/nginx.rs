@@ -13,7 +13,6 @@ mod rewrite;
 mod sandbox;
 mod scope;
 mod simplify;
-mod spellings;
 mod syntax;
 mod upstream;
 mod uri;

@@ -4,6 +4,7 @@
 mod automaton;
 mod look_ahead;
 mod rewritten;
+mod spellings;
 #[cfg(test)]
 mod tests;
 
@@ -14,6 +15,7 @@ use regex_syntax::hir::{Class, Hir, HirKind, Look};
 
 use self::automaton::{Solution, Term, solve};
 pub(crate) use self::rewritten::{Origins, PathRewrite};
+pub(crate) use self::spellings::path_regex;
 
 /// The maximum number of regex alternatives that are tracked separately.
 const MAX_ALTERNATIVES: usize = 32;

@@ -77,7 +77,7 @@ impl SampleValues {
         let rules = flattened(lines)
             .into_iter()
             .filter(|line| !line.is("ssl_*, proxy_ssl_*, auth_*, load_module, bind, server, -*"));
-        for word in rules.flat_map(|line| line.rest(1)) {
+        for word in rules.flat_map(|line| line.rest(1)).map(|word| word.trim_end_matches('*')) {
             let is_plain =
                 |more: &str| word.chars().all(|c| c.is_ascii_alphanumeric() || more.contains(c));
             if word.starts_with('/') && is_plain("/._-") && !word.contains("..") {
@@ -119,8 +119,9 @@ impl SampleValues {
         listener: Option<&Listener>,
     ) -> BTreeSet<SampleRequest> {
         let none = Listener::default();
-        let Listener { protocol, binds, routes, certificates, table, .. } =
+        let listener @ Listener { protocol, binds, certificates, table, .. } =
             listener.unwrap_or(&none);
+        let routes = listener.all_routes();
         let reads_hello =
             *protocol == Protocol::Tcp && routes.iter().any(|route| !route.when.texts.is_empty());
         let plain = SampleRequest {

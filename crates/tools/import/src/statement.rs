@@ -27,6 +27,10 @@ pub trait Source {
     fn is_folder(&self, path: &str) -> bool;
     /// The value of an environment variable.
     fn env(&self, name: &str) -> Option<String>;
+    /// Whether the built-in CA certifies this host, so that it needs no issuer.
+    fn is_local_host(&self, _host: &str) -> bool {
+        false
+    }
 }
 
 /// Why nothing was translated: `FILE:LINE: cause; remedy`.
@@ -189,7 +193,10 @@ impl Statement {
         let mut words = self.words();
         let password =
             words.iter().position(|word| matches!(*word, "password" | "insecure-password"));
-        if let Some(last) = password.or(self.is("stats auth, tcp-check send*").then_some(1)) {
+        if let Some(last) = password.or(self
+            .is("stats auth, tcp-check send*, dns, acme_dns, eab, lb_policy cookie")
+            .then_some(1))
+        {
             words.splice(last + 1.., ["…"]);
         }
         let shown = |word: &&str| {

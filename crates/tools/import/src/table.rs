@@ -112,6 +112,9 @@ impl Table {
     pub(crate) fn extend(&mut self, other: &Self) {
         self.cite_lines(other);
         other.entries.iter().for_each(|entry| self.set(&entry.key, &entry.value, &entry.line));
+
+        self.removed
+            .retain(|own| !other.removed.iter().any(|new| (new.0, &new.1) == (own.0, &own.1)));
         self.removed.extend_from_slice(&other.removed);
     }
 
@@ -125,12 +128,38 @@ impl Table {
         }
     }
 
+    /// Removes the keys that begin like this, with the header removals below them, and returns both.
+    pub(crate) fn take(&mut self, beginning: &str) -> Self {
+        let entries = self.entries.extract_if(.., |entry| entry.key.starts_with(beginning));
+        let removed = self
+            .removed
+            .extract_if(.., |(side, ..)| format!("headers.{side}").starts_with(beginning));
+        Self { entries: entries.collect(), removed: removed.collect(), ..Self::default() }
+    }
+
+    /// Accounts for the lines of keys that an equal table has in the result.
+    pub(crate) fn mark_cited(&self) {
+        let lines = self.entries.iter().map(|entry| &entry.line);
+        lines.chain(self.removed.iter().map(|(.., line)| line)).for_each(|line| drop(line.cite()));
+    }
+
+    /// Adds `name=value` to the query.
+    pub(crate) fn set_parameter(&mut self, pair: &str, line: &Line) -> RuleResult {
+        // `rewrite.query` would escape a part of the path a second time.
+        let fixed = pair.split_once('=').filter(|_| !pair.contains(['$', '{', '%', '+']));
+        let (name, value) = fixed
+            .ok_or_else(|| Self::closed(line, "only fixed parameters can be added to a query"))?;
+
+        self.set(&format!("rewrite.query.set.{}", key(name)), text(value), line);
+        Ok(())
+    }
+
     /// Keeps its response headers for the responses of targets, and gives the others those of `local`.
     pub(crate) fn add_local_headers(&mut self, local: &Self) {
         for (side, suffix) in [("headers.response.", ""), ("headers.success.", "-success")] {
             let parts = [("target", self.part(&[side])), ("local", local.part(&[side]))];
             if parts[0].1.content() == parts[1].1.content() {
-                parts[1].1.entries.iter().for_each(|entry| drop(entry.line.cite()));
+                parts[1].1.mark_cited();
                 continue;
             }
 
@@ -254,6 +283,15 @@ impl Table {
         let names =
             self.entries.iter().filter_map(|entry| entry.key.strip_prefix("headers.request.set."));
         names.map(|name| name.trim_matches('"'))
+    }
+
+    /// The names of the request headers that it sets, adds or removes.
+    pub(crate) fn changed_request_headers(&self) -> impl Iterator<Item = &str> {
+        let added =
+            self.entries.iter().filter_map(|entry| entry.key.strip_prefix("headers.request.add."));
+        let removed =
+            self.removed.iter().filter(|(side, ..)| *side == "request").map(|(_, name, _)| &**name);
+        self.set_request_headers().chain(added.map(|name| name.trim_matches('"'))).chain(removed)
     }
 
     pub(crate) fn removes_request_header(&self, name: &str) -> bool {
@@ -392,6 +430,7 @@ impl Table {
 }
 
 /// A change of a header; values are templates.
+#[derive(Clone)]
 pub(crate) enum HeaderChange {
     Set(String),
     Add(String),

@@ -76,6 +76,7 @@ fn around(dialect: Dialect, lines: &str) -> String {
     match dialect {
         Dialect::Haproxy => format!("listen web\nbind :80\nmode http\n{lines}\nserver last z:80\n"),
         Dialect::Nginx => format!("server {{ location / {{ proxy_pass http://z; }}\n{lines} }}"),
+        Dialect::Caddy => format!(":80 {{\n{lines}\nreverse_proxy z\n}}"),
         Dialect::Pen => format!("pen 80 z\n{lines}"),
     }
 }

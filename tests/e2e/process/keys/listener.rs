@@ -264,6 +264,12 @@ impl Backends {
                         .is_some_and(|requested| requested.contains("\"x\""))
                 })
             }
+            "route.basic_auth.hashes" => {
+                let auth = "basic_auth.hashes.anna = '{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ='";
+                self.observable(routed(&format!("respond.status = 200\n{auth}")), |world| {
+                    world.get("/r").status == 401
+                })
+            }
             "route.max_requests" => {
                 let max = |count: u8| routed(&format!("pool = 'slow'\nmax_requests = {count}"));
                 from(max(99), max(1), |world| {

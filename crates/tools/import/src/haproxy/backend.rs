@@ -17,6 +17,7 @@ pub(super) fn pool(
     sections: &Sections<'_>,
     proxy: &Proxy,
     port: Option<u64>,
+    use_server: Option<&Line>,
 ) -> Result<Pool, Table> {
     let mut pool = Pool { name: proxy.head.word(1).to_owned(), ..Pool::default() };
     pool.table.cite(&proxy.head);
@@ -50,6 +51,10 @@ pub(super) fn pool(
             server.target.set("priority", backups, all.unwrap_or(line));
         }
         servers.push((line, server));
+    }
+    if let Some(rule) = use_server {
+        prefer(rule, &mut servers)?;
+        pool.name = format!("{}-{}", pool.name, rule.word(1));
     }
     let checked = servers.iter().find(|(_, server)| server.is_checked);
     for (line, server) in &servers {
@@ -98,6 +103,28 @@ pub(super) fn pool(
         }
     }
     Ok(pool)
+}
+
+/// Gives the server that a `use-server` names all requests while it is up, even with weight 0.
+fn prefer(rule: &Line, servers: &mut Vec<(&Line, Server)>) -> Result<(), Table> {
+    let at = servers
+        .iter()
+        .position(|(line, server)| line.word(1) == rule.word(1) && !server.is_disabled);
+    let (line, mut chosen) =
+        servers.remove(at.ok_or_else(|| Table::closed(rule, "no enabled server has this name"))?);
+    chosen.target.unset("weight");
+    chosen.target.unset("priority");
+
+    // Without a check, HAProxy never takes it for down.
+    servers.retain(|_| chosen.is_checked);
+    for (_, other) in servers.iter_mut() {
+        let priority = other.target.value("priority").and_then(number).unwrap_or(0);
+        other.target.set("priority", priority + 1, rule);
+    }
+    servers.insert(0, (line, chosen));
+
+    rule.note(LineStatus::Changed, "these requests have a pool of their own, with its own limits and affinity; if the server is down, later rules are not tried");
+    Ok(())
 }
 
 fn sorted(table: &Table) -> Vec<(&str, &str)> {

@@ -235,6 +235,12 @@ fn text_test(
     ignore_case: bool,
     values: &[&str],
 ) -> Option<AclTest> {
+    // Routes see the host without its port anyway.
+    let is_host = fetch.to_ascii_lowercase().contains("hdr(host)");
+    let without_port = [",field(1,:)", ",word(1,:)", ",host_only"].into_iter().filter(|_| is_host);
+    let fetch =
+        &*without_port.fold(fetch.to_owned(), |fetch, converter| fetch.replace(converter, ""));
+
     let lowered =
         fetch.strip_suffix(",lower").filter(|_| !values.concat().contains(char::is_uppercase));
     let fetch = lowered.unwrap_or(fetch);

@@ -267,9 +267,14 @@ fn certificate(sections: &Sections<'_>, file: &str, line: &Line) -> Table {
     let mut table = Table::default();
     table.set(
         if sections.source.is_folder(&path) { "directory" } else { "cert" },
-        text(path),
+        text(&path),
         line,
     );
+
+    let key = format!("{path}.key");
+    if sections.source.files(&key).is_ok_and(|found| !found.is_empty()) {
+        table.set("key", text(key), line);
+    }
     table
 }
 

@@ -3,13 +3,10 @@
 use super::conditions::RuleContext;
 use super::sections::{Proxy, Sections};
 use crate::conditions::Field;
-use crate::draft::{DraftConfig, Pool};
 use crate::statement::{Line, LineStatus};
 use crate::table::{HeaderChange, Table};
-use crate::values::{number, replacement, text, verbatim};
+use crate::values::{number, text, verbatim};
 
-/// Our default `admin.bind`.
-const ADMIN_ADDRESS: &str = "127.0.0.1:9900";
 const ERROR_FILE_NOTE: &str = "this must be an HTTP response with at most 16 KiB of text";
 
 /// The response of `deny` or `return`.
@@ -34,19 +31,6 @@ pub(super) fn response(status: u64, mut options: &[&str], line: &Line) -> Option
         }
         options = &options[2..];
     }
-}
-
-/// A route to the metrics of the admin API. Its path is fixed, so clients reach nothing else there.
-pub(super) fn metrics(line: &Line, draft: &mut DraftConfig) -> Table {
-    let mut target = Table::default();
-    target.set("address", text(ADMIN_ADDRESS), line);
-    let pool = Pool { name: "metrics".to_owned(), targets: vec![target], ..Pool::default() };
-    let mut route = Table::default();
-    route.set("pool", draft.pool(pool), line);
-    route.set("rewrite.regex", replacement("^.*$", "/metrics"), line);
-    route.set("rewrite.host", text(ADMIN_ADDRESS), line);
-    line.note(LineStatus::Changed, "this path serves Evenkeel's metrics, in the Prometheus format");
-    route
 }
 
 /// The response of `monitor-uri`.
@@ -102,23 +86,23 @@ fn read_error_file(sections: &Sections<'_>, line: &Line) -> Option<Table> {
     (body.len() <= MAX_BODY_BYTES && !body.contains(char::REPLACEMENT_CHARACTER)).then_some(table)
 }
 
-pub(super) fn redirect(
-    view: &RuleContext,
-    kind: &str,
-    to: &str,
-    mut options: &[&str],
-    line: &Line,
-) -> Option<Table> {
+pub(super) fn redirect(view: &RuleContext, mut options: &[&str], line: &Line) -> Option<Table> {
     let mut status = 302;
     let mut query = "{query}";
+    let mut destination = None;
     loop {
         match options {
+            [kind @ ("location" | "prefix" | "scheme"), to, rest @ ..] => {
+                (destination, options) = (Some((*kind, *to)), rest)
+            }
             ["code", code, rest @ ..] => (status, options) = (number(code)?, rest),
             ["drop-query", rest @ ..] => (query, options) = ("", rest),
             [] => break,
             _ => return None,
         }
     }
+
+    let (kind, to) = destination?;
     let to = if line.is("redirect") { verbatim(to) } else { template(view, to)? };
     let to = match kind {
         "location" => to,

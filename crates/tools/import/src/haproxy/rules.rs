@@ -4,9 +4,7 @@ use std::rc::Rc;
 
 use super::backend;
 use super::conditions::{Condition, Layer, RuleContext};
-use super::responses::{
-    error_file, metrics, monitor_page, redirect, response, template, with_error_file,
-};
+use super::responses::{error_file, monitor_page, redirect, response, template, with_error_file};
 use super::sections::{Proxy, Sections};
 use crate::conditions::{Conditions, Field};
 use crate::draft::DraftConfig;
@@ -62,7 +60,7 @@ impl<'a> RuleInterpreter<'a> {
         timeouts_ms: &mut Vec<(u64, Line)>,
     ) -> Table {
         if let Err(response) = self.forward(sections, front, draft, timeouts_ms) {
-            self.route = self.exporter.take().map_or(response, |line| metrics(&line, draft));
+            self.route = self.exporter.take().map_or(response, |line| draft.metrics_route(&line));
         }
         self.route.extend(&self.limit);
         self.run(front, "http-after-response").err().unwrap_or(self.route)
@@ -91,7 +89,7 @@ impl<'a> RuleInterpreter<'a> {
         if is_apart {
             self.enter(sections, back)?;
         }
-        self.run(back, "use-server")?;
+        let server = self.choose_server(back)?;
         if self.view.layer == Layer::Http
             && let Some(response) = error_file(sections, back)
         {
@@ -114,7 +112,11 @@ impl<'a> RuleInterpreter<'a> {
             [front, back].into_iter().for_each(|proxy| self.options(proxy));
             self.keep_tested_headers(&line);
         }
-        self.route.set("pool", draft.pool(backend::pool(sections, back, self.view.port)?), &line);
+        self.route.set(
+            "pool",
+            draft.pool(backend::pool(sections, back, self.view.port, server)?),
+            &line,
+        );
         if back.last("timeout server").is_none() {
             back.head.note(
                 LineStatus::Changed,
@@ -212,6 +214,18 @@ impl<'a> RuleInterpreter<'a> {
         Ok((back, line.clone()))
     }
 
+    /// The first `use-server` that applies.
+    fn choose_server<'p>(&mut self, back: &'p Proxy) -> RuleResult<Option<&'p Line>> {
+        for (line, condition) in back.rules("use-server") {
+            match condition.holds(self.case, &self.view) {
+                Some(true) => return Ok(Some(line)),
+                Some(false) => {}
+                None => return Err(Table::closed(line, UNSUPPORTED_CONDITION_NOTE)),
+            }
+        }
+        Ok(None)
+    }
+
     /// Runs the rules with this keyword.
     pub(super) fn run(&mut self, proxy: &Proxy, keyword: &str) -> RuleResult {
         if keyword.starts_with("http-") && self.view.layer != Layer::Http {
@@ -220,8 +234,7 @@ impl<'a> RuleInterpreter<'a> {
         let mut rules = proxy.rules(keyword).peekable();
         while let Some((line, condition)) = rules.next() {
             let words = line.words();
-            let skipped =
-                if line.is("redirect, use-server") { 0 } else { keyword.split(' ').count() };
+            let skipped = if line.is("redirect") { 0 } else { keyword.split(' ').count() };
             let action = words.get(skipped..condition.start).unwrap_or_default();
             if action == ["track-sc0", "src"] || self.rate_limit(proxy, line, condition).is_some() {
                 continue;
@@ -298,9 +311,7 @@ impl<'a> RuleInterpreter<'a> {
                 return response(403, options, line).map(Err);
             }
             ["return", options @ ..] => return response(200, options, line).map(Err),
-            ["redirect", kind, to, options @ ..] => {
-                return redirect(&self.view, kind, to, options, line).map(Err);
-            }
+            ["redirect", options @ ..] => return redirect(&self.view, options, line).map(Err),
             ["use-service", "prometheus-exporter"] => {
                 self.exporter = Some(line.clone());
                 return Some(Err(Table::default()));

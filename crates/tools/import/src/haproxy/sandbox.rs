@@ -189,10 +189,17 @@ fn server(
     let is_default = line.is("default-server");
     let options = line.rest(if is_default { 1 } else { 3 });
     let role = options.iter().find(|word| matches!(**word, "backup" | "disabled"));
+    let is_named = section.all("use-server").iter().any(|rule| rule.word(1) == line.word(1));
+    let is_idle = role.is_some() || options.windows(2).any(|pair| pair == ["weight", "0"]);
+    to.omitted.extend(
+        (is_named && !is_idle).then_some("`use-server` for a server that is also balanced"),
+    );
+
     // Requests may go to any server of a backend, and probes must go to each.
     let name = match (checks, role) {
         _ if is_default => backend.to_owned(),
         (Some(_), _) => format!("{backend}/{}", line.word(1)),
+        (None, _) if is_named && is_idle => format!("{backend}/{}", line.word(1)),
         (None, Some(role)) => format!("{backend} {role}"),
         (None, None) => backend.to_owned(),
     };

@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 
 use evenkeel_route::canonical_text;
 
-use super::spellings::path_regex;
 use super::syntax::condition_words;
 use crate::conditions::{Conditions, Field};
-use crate::pattern::Pattern;
+use crate::pattern::{Pattern, path_regex};
 use crate::routes::{Alternative, RequestCase};
 use crate::statement::{Line, flattened};
 use crate::table::{RuleResult, Table};

@@ -4,9 +4,9 @@ use std::rc::Rc;
 
 use super::locations::{self, parts};
 use super::scope::Scope;
-use super::spellings::path_regex;
 use super::syntax::{condition_words, url};
 use super::variables::Variables;
+use crate::pattern::path_regex;
 use crate::statement::{Line, LineStatus};
 use crate::table::{RuleResult, Table};
 use crate::values::{number, replacement, text};

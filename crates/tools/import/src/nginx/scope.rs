@@ -6,9 +6,8 @@ use std::rc::Rc;
 
 use super::directives::note_untranslated;
 use super::locations::{IndexFolder, Locations, index_folders, parts};
-use super::spellings::path_regex;
 use crate::networks::{AccessRules, network};
-use crate::pattern::Pattern;
+use crate::pattern::{Pattern, path_regex};
 use crate::statement::{Line, LineStatus, Source, UNKNOWN_DIRECTIVE_NOTE, flattened};
 use crate::table::{RuleResult, Table};
 use crate::values::{list, milliseconds};

@@ -3,7 +3,7 @@
 use crate::pattern::Pattern;
 use crate::statement::Line;
 use crate::table::{RuleResult, Table};
-use crate::values::{key, replacement, text};
+use crate::values::replacement;
 
 #[derive(Clone)]
 pub(super) struct NewUri {
@@ -34,15 +34,8 @@ impl NewUri {
     }
 
     pub(super) fn write_query(&self, route: &mut Table) -> RuleResult {
-        for pair in self.query.split('&').filter(|pair| !pair.is_empty()) {
-            // `rewrite.query` would escape a part of the path a second time.
-            let fixed = pair.split_once('=').filter(|_| !pair.contains(['$', '{', '%', '+']));
-            let (name, value) = fixed.ok_or_else(|| {
-                Table::closed(&self.line, "only fixed parameters can be added to a query")
-            })?;
-            route.set(&format!("rewrite.query.set.{}", key(name)), text(value), &self.line);
-        }
-        Ok(())
+        let mut pairs = self.query.split('&').filter(|pair| !pair.is_empty());
+        pairs.try_for_each(|pair| route.set_parameter(pair, &self.line))
     }
 }
 

@@ -7,7 +7,7 @@ use evenkeel_route::{Request, RouteTable};
 use evenkeel_types::SplitMix64;
 
 use super::{around, checked};
-use crate::Dialect::{Haproxy, Nginx, Pen};
+use crate::Dialect::{Caddy, Haproxy, Nginx, Pen};
 use crate::LineStatus;
 
 #[derive(Debug, Clone, Copy)]
@@ -75,11 +75,7 @@ fn untranslatable_lines_close_everything_they_may_apply_to() {
             true,
         ),
         (Haproxy, "http-request auth if { path_beg /a } !{ http_auth(staff) }", true),
-        (
-            Haproxy,
-            "http-request set-header x 1 if { path_beg /a }\nhttp-request deny if { path_reg x.+y }",
-            true,
-        ),
+        (Haproxy, "http-request deny if { path_beg /a } { path_reg (x)\\1 }", true),
         (Haproxy, "http-request set-path /x%[path]\nhttp-request deny if { path_beg /x/a }", false),
         (Haproxy, "http-request deny if undefined", false),
         (Haproxy, "http-request deny if { src office.example.com }", false),
@@ -93,6 +89,16 @@ fn untranslatable_lines_close_everything_they_may_apply_to() {
             "set_real_ip_from 0.0.0.0/0; real_ip_header X-Forwarded-For; deny 192.0.2.1;",
             false,
         ),
+        (Caddy, "authorize with staff", false),
+        (Caddy, "firewall /etc/rules", false),
+        (Caddy, "handle /a* {\nrate_limit\n}", true),
+        (Caddy, "@x {\npath /a*\nmaxmind_geolocation\n}\nabort @x", true),
+        (Caddy, "@x `{time.now.year} > 2000`\nrespond @x 403", false),
+        (Caddy, "request_header X-Tag a\n@x header X-Tag a\nrespond @x 403", false),
+        (Caddy, "reverse_proxy /a* y {\nhandle_response {\nerror 403\n}\n}", true),
+        (Caddy, "handle_path /a* {\nforward_auth y {\nuri /\n}\n}", true),
+        (Caddy, "try_files {path} /index.html", false),
+        (Haproxy, "use-server last if { ssl_c_used }", false),
         (Haproxy, "http-request lua.check", false),
         (Haproxy, "http-response deny if { status 500 }", false),
         (Haproxy, "use_backend %[hdr(host)]", false),
@@ -103,8 +109,8 @@ fn untranslatable_lines_close_everything_they_may_apply_to() {
         (Nginx, &location("if ($blocked) { return 403; }"), true),
         (Nginx, &location("set_real_ip_from 10.0.0.1; allow 10.0.0.0/8; deny all;"), true),
         (Nginx, &location("try_files $uri =404;"), true),
-        (Nginx, "rewrite ^/a /internal last;", true),
-        (Nginx, "location ~ ^/a(?!ssets) { deny all; }", true),
+        (Nginx, "rewrite ^/a /$pid last;", true),
+        (Nginx, "location ~ (?<!b)/a { deny all; }", false),
         (Nginx, "location /a+b { deny all; }", true),
         (Nginx, "listen unix:/run/a.sock; allow 10.0.0.1; deny all;", false),
         (Nginx, "modsecurity on;", false),

@@ -1,7 +1,7 @@
 //! What decides about routing or health is translated, or makes the import fail.
 
 use super::{around, checked, translate};
-use crate::Dialect::{self, Haproxy, Nginx};
+use crate::Dialect::{self, Caddy, Haproxy, Nginx};
 use crate::LineStatus;
 
 fn backend(lines: &str) -> String {
@@ -70,7 +70,7 @@ fn files_constants_and_harmless_directives_of_nginx_are_translated() {
         ),
         (
             "proxy_set_header X-Forwarded-Host $a;",
-            &["its own value", "response = \"1m\"", "rewrite_response"],
+            &["its own value", "response = \"1m\"", "name = \"location\""],
         ),
         (
             "location /a { set $b b; if ($arg_c = 1) { set $b c; } proxy_pass http://$b; }",
@@ -103,7 +103,7 @@ fn variables_subrequests_and_proxies_of_nginx_are_translated() {
             "set_real_ip_from 10.0.0.0/8; real_ip_header X-Forwarded-For; deny 192.0.2.1;",
             &["trust_forwarded = [\"10.0.0.0/8\"]", "deny = [\"192.0.2.1/32\"]"],
         ),
-        ("proxy_redirect http://z/ /;", &["rewrite_response"]),
+        ("proxy_redirect http://z/ /;", &["name = \"location\""]),
     ] {
         assert_complete(Nginx, &around(Nginx, lines), wanted);
     }
@@ -209,14 +209,12 @@ fn what_is_needed_and_not_translated_fails_the_import() {
         "location /a { fastcgi_pass a:9000; }",
         "location /a { root /srv/$host; }",
         "location /a { root /srv; try_files $uri /index.php?$args; }",
-        "location /a { root /srv; try_files $uri $uri.html =404; }",
         "location /a { try_files $uri @b; } location @b { deny all; proxy_pass http://b; }",
         "location /a { root /srv; try_files $uri /index.html; }",
         "location /a { proxy_pass http://$arg_b; }",
-        "proxy_redirect /a/ /b/;",
-        "add_header Cache-Control max-age=9999;",
         "add_header Content-Disposition $disposition always;",
         "proxy_set_header Upgrade '';",
+        "proxy_set_header Range $unknown;",
         "error_page 418 = @other;",
     ];
     let haproxy = haproxy.map(|lines| (Haproxy, around(Haproxy, lines)));
@@ -238,4 +236,29 @@ fn the_source_of_scripts_is_not_served() {
         "{toml}"
     );
     assert_eq!(toml.matches("files.root").count(), 1, "{toml}");
+}
+
+#[test]
+fn the_addresses_of_caddy_give_valid_listeners() {
+    for (original, wanted) in [
+        (
+            "a.example.com\nrespond 204",
+            &["[site.\"a.example.com\"]", "# changed: `accept_terms`"][..],
+        ),
+        (
+            "a.example.com, a.example.com:8448 {\n}\n:80 {\n}",
+            &["name = \"a.example.com_8448\"", "[site.\"http://a.example.com\"]"],
+        ),
+        (
+            "{\nhttp_port 81\nhttps_port 444\n}\na.example.com {\n}",
+            &["[\":81\"]", "[\":444\"]", "https://{host}{path}"],
+        ),
+        ("a.example.com {\nbind 10.0.0.1\n}", &["[\"10.0.0.1:443\"]", "[\"10.0.0.1:80\"]"]),
+        ("http://a.test {\n}\n:8080 {\n}", &["[listener.http]", "[listener.http-8080]"]),
+    ] {
+        assert_complete(Caddy, original, wanted);
+    }
+
+    let without_redirect = "{\nauto_https disable_redirects\n}\na.example.com {\n}";
+    assert_eq!(checked(Caddy, without_redirect).1.listeners.len(), 1);
 }

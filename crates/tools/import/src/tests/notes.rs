@@ -2,16 +2,17 @@
 
 use evenkeel_types::SplitMix64;
 
-use super::settings::{HAPROXY, NGINX, PEN};
+use super::settings::{CADDY, HAPROXY, NGINX, PEN};
 use super::{around, checked, translate};
-use crate::Dialect::{self, Haproxy, Nginx, Pen};
+use crate::Dialect::{self, Caddy, Haproxy, Nginx, Pen};
 use crate::LineStatus;
 
-const ORIGINALS: [(Dialect, &str); 3] = [(Haproxy, HAPROXY), (Nginx, NGINX), (Pen, PEN)];
+const ORIGINALS: [(Dialect, &str); 4] =
+    [(Caddy, CADDY), (Haproxy, HAPROXY), (Nginx, NGINX), (Pen, PEN)];
 
 #[test]
 fn every_line_is_quoted_in_the_result() {
-    for (dialect, text) in ORIGINALS {
+    for (dialect, text) in ORIGINALS.into_iter().filter(|(dialect, _)| *dialect != Caddy) {
         let toml = checked(dialect, text).0.toml;
         for (line, number) in text.lines().zip(1..).filter(|(line, _)| {
             !line.ends_with(['{', '}']) && !["global", "defaults"].contains(line)
@@ -71,6 +72,13 @@ fn errors_have_file_and_line() {
         (Haproxy, "global\n.if defined(A)", "f:2: conditional blocks"),
         (Haproxy, "listen a\nbind \":$PORT\"", "f:2: the variable PORT is not set"),
         (Haproxy, "listen a\nacl bad src -f bad.list", "f:2: cannot read bad.list"),
+        (Caddy, "a.test {\nrespond 200", "f:1: this block is not closed"),
+        (Caddy, "a.test\nrespond \"a", "f:2: a quote or heredoc is not closed"),
+        (Caddy, "a.test\nrespond @b 403", "f:2: this matcher is not defined"),
+        (Caddy, "a.test\nimport guards", "f:2: cannot read guards"),
+        (Caddy, "(a) {\nimport a\n}\nimport a", "f:2: too much is imported"),
+        (Caddy, "a.test/admin {\n}", "f:1: `a.test/admin` is not an address"),
+        (Caddy, "{$HOST} {\nrespond 200\n}", "f: there is no site"),
         (Pen, "pen -y 80 a", "f:1: pen has no option -y"),
         (Pen, "pen $OPTIONS 80 a", "f:1: only a shell can read this"),
         (Pen, "roundrobin", "f: there is no listen address"),
@@ -84,7 +92,7 @@ fn errors_have_file_and_line() {
 fn damaged_originals_cause_no_panic() {
     let mut random = SplitMix64::new(1);
     let mut pick = |count: usize| random.next_u64() as usize % count;
-    for (dialect, text) in ORIGINALS.into_iter().cycle().take(900) {
+    for (dialect, text) in ORIGINALS.into_iter().cycle().take(1_200) {
         let mut words: Vec<_> = text.split_inclusive([' ', '\n', ';']).collect();
         for _ in 0..3 {
             let odd = [

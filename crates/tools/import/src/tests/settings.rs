@@ -180,3 +180,52 @@ fn a_tiny_affinity_table_is_raised_to_the_minimum() {
         assert!(ours.contains(&smallest), "{ours}");
     }
 }
+
+pub(super) const CADDY: &str = "{
+    email ops@example.com
+}
+(limit) {
+    request_body {
+        max_size {args[0]}
+    }
+}
+example.com, www.example.com {
+    import limit 1.5MB
+    encode gzip
+    @old `path('/old') && !method('POST')`
+    reverse_proxy 10.0.0.1:81-82 {
+        lb_policy least_conn
+        health_uri /up
+        health_interval 2s
+        header_up X-Client {http.request.remote.host}
+        transport http {
+            dial_timeout 500ms
+        }
+    }
+}
+";
+
+#[test]
+fn the_settings_of_caddy_keep_their_values() {
+    let ours = "issuer.acme = { accept_terms = true, email = 'ops@example.com' }
+        [listener.https]
+        bind = ':443'
+        protocol = 'http'
+        tls.automatic = true
+        http3 = true
+        http.path = 'as-received'
+        timeouts.response = '1d'
+        idle_timeout = '1d'
+        [site.'example.com']
+        aliases = 'www.example.com'
+        pool = '10-0-0-1-81'
+        max_body_bytes = 1_500_000
+        compress.algorithms = 'gzip'
+        headers.request.set.x-client = '{client_ip}'
+        [pool.10-0-0-1-81]
+        algorithm = 'least-connections'
+        connect_timeout = '500ms'
+        health = { check = 'http', path = '/up', interval = '2s', timeout = '2s', rise = 1, fall = 1, expect.status = '200-299' }
+        targets = ['10.0.0.1:81', '10.0.0.1:82']";
+    assert_means(Dialect::Caddy, CADDY, ours);
+}

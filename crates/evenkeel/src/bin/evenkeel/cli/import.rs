@@ -9,6 +9,7 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   evenkeel import haproxy /etc/haproxy/haproxy.cfg > evenkeel.toml
   evenkeel import nginx /etc/nginx/nginx.conf --prove > evenkeel.toml
+  evenkeel import caddy /etc/caddy/Caddyfile --prove > evenkeel.toml
   evenkeel import pen -- -r -F /etc/pen.cfg 80 www1:8000 www2:8000
   evenkeel import compose compose.yaml --config evenkeel.toml
 
@@ -38,6 +39,7 @@ enum SourceBalancer {
     Pen,
     Haproxy,
     Nginx,
+    Caddy,
     Compose,
 }
 
@@ -48,6 +50,7 @@ impl ImportArgs {
             SourceBalancer::Pen => Dialect::Pen,
             SourceBalancer::Haproxy => Dialect::Haproxy,
             SourceBalancer::Nginx => Dialect::Nginx,
+            SourceBalancer::Caddy => Dialect::Caddy,
             SourceBalancer::Compose => return None,
         })
     }

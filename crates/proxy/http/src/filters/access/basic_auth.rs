@@ -145,7 +145,10 @@ impl Filter for BasicAuth {
         let credentials = decode(ctx).unwrap_or_default();
         let user = split(&credentials);
         let state = match user {
-            None => format!("requires a user of {}, and a password", self.passwords.config.file),
+            None => format!(
+                "requires a user of {}, and a password",
+                self.passwords.config.file.as_deref().unwrap_or("`hashes`")
+            ),
             Some((name, password)) if self.passwords.is_cached(name, password) => {
                 format!("{name} has the right password")
             }

@@ -19,8 +19,13 @@ section! {
 
     /// A file with a line `NAME:HASH` or `NAME:HASH:COMMENT` for each user, as `htpasswd -B` writes
     /// it. Hashes may be bcrypt, Argon2 or SHA-crypt; apr1, MD5-crypt and SHA-1 are accepted with a
-    /// hint. Changes take effect with a reload.
-    pub users as file?: String = text("a file name", MAX_PATH_BYTES).required().privileged();
+    /// hint. Changes take effect with a reload. Required without `hashes`.
+    pub users as file: Option<String> = text("a file name", MAX_PATH_BYTES).privileged();
+    /// The users with their hashes, instead of a file. Unlike a file's content, the admin API and `plan`
+    /// show them.
+    pub hashes: Vec<(String, String)> = map(),
+        read reader.texts(BASIC_AUTH.hashes, |name, _, hash| Some((name.to_owned(), hash.to_owned()))),
+        print |auth, out| out.pairs(BASIC_AUTH.hashes, &auth.hashes);
     /// The realm that browsers show in the password prompt.
     /// Why this default: Browsers rarely show it.
     pub realm: String = text("a string such as \"Staff only\"", 128).or_text("restricted"),
@@ -30,11 +35,41 @@ section! {
     pub user_header: Option<String> = text("a header name such as \"x-user\"", 64),
         read read_user_header(reader);
 
-    let users = file.as_ref().and_then(|file| {
-        reader.cx.parsed.users.get_or_read(&[file], || read_users(&reader.item(BASIC_AUTH.users)?, file).map(Arc::new))
-    });
+    let users = users_of(reader, file.as_deref(), &hashes);
     /// The parsed file, shared by all routes that name it.
     pub users: Arc<Users> => users?;
+}
+
+fn users_of(
+    reader: &Reader<'_, BasicAuthKeys>,
+    file: Option<&str>,
+    hashes: &[(String, String)],
+) -> Option<Arc<Users>> {
+    let known = &reader.cx.parsed.users;
+    let Some(item) = reader.item(BASIC_AUTH.hashes).filter(|_| !hashes.is_empty()) else {
+        let item = reader.required(BASIC_AUTH.users)?;
+        return known.get_or_read(&[file?], || read_users(&item, file?).map(Arc::new));
+    };
+    if file.is_some() {
+        reader.conflict(
+            BASIC_AUTH.hashes,
+            "`hashes` cannot be used with `users`",
+            "keep one of them",
+        );
+    }
+
+    let lines: Vec<_> = hashes.iter().map(|(name, hash)| format!("{name}:{hash}")).collect();
+    let text = lines.join("\n");
+    known.get_or_read(&[BASIC_AUTH.hashes.name(), &text], || {
+        let advice =
+            Some("write each hash as `htpasswd -nB NAME` prints it after the colon".to_owned());
+        let users = Users::parse(&text)
+            .map_err(|bad| item.problem(format!("entry {}: {}", bad.line, bad.what), advice));
+        users
+            .inspect(|users| hint_at_users(&item, BASIC_AUTH.hashes.name(), users))
+            .ok()
+            .map(Arc::new)
+    })
 }
 
 fn read_realm(reader: &Reader<'_, BasicAuthKeys>) -> String {

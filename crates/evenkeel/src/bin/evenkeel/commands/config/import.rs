@@ -11,7 +11,7 @@ mod visits;
 
 use std::path::{Path, PathBuf};
 
-use evenkeel_config::Source as _;
+use evenkeel_config::{CertificateName, Source as _};
 use evenkeel_import::{Dialect, LineStatus, Note, Source, SourceConfig};
 use evenkeel_server::{FileSource, LoadError, load_text};
 use evenkeel_telemetry::humanize::{cause, plural};
@@ -130,5 +130,9 @@ impl Source for TempDir {
 
     fn env(&self, name: &str) -> Option<String> {
         FileSource::here().env(name)
+    }
+
+    fn is_local_host(&self, host: &str) -> bool {
+        CertificateName::parse(host).is_ok_and(|name| name.is_local())
     }
 }

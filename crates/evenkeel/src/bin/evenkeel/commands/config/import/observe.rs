@@ -169,6 +169,12 @@ impl Observation {
         observation
     }
 
+    /// Makes the order of a response header's lines irrelevant.
+    pub(super) fn sort_response_values(&mut self) {
+        let of_response = self.details.iter_mut().filter(|(what, _)| !what.starts_with(SENT));
+        of_response.for_each(|(_, values)| values.sort());
+    }
+
     /// Several lines of a field mean the same as a list.
     fn detail(&self, what: &str) -> Option<String> {
         self.details.get(what).map(|values| values.join(", "))

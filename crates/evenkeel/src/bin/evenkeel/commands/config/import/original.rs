@@ -66,6 +66,8 @@ impl OriginalProcesses {
             command
                 .args(arguments)
                 .current_dir(home)
+                // Caddy keeps its certificates and its last configuration there.
+                .envs(["XDG_DATA_HOME", "XDG_CONFIG_HOME"].map(|name| (name, &all.folder)))
                 .stdin(Stdio::null())
                 .stdout(output.try_clone()?)
                 .stderr(output.try_clone()?);

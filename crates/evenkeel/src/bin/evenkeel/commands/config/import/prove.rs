@@ -5,7 +5,7 @@ use std::error::Error;
 use std::path::Path;
 
 use evenkeel_config::Config;
-use evenkeel_import::{ComparedPool, SampleRequest, SourceConfig};
+use evenkeel_import::{ComparedPool, Dialect, SampleRequest, SourceConfig};
 use evenkeel_server::{Server, load_text};
 use evenkeel_telemetry::humanize::plural;
 
@@ -43,12 +43,17 @@ pub(super) fn run(original: &SourceConfig<'_>, folder: &Path) -> Result<(), CliE
     let mut processes = OriginalProcesses::start(&program, folder, &trial.invocations)
         .map_err(|why| failed(&why))?;
     processes.wait_for_listeners(&trial.samples).map_err(|why| failed(&why))?;
-    let theirs = observe_all(name, &trial.samples).map_err(|why| failed(&why))?;
+    let mut theirs = observe_all(name, &trial.samples).map_err(|why| failed(&why))?;
     drop(processes);
     log.clear();
     let balancer = Server::start(config).map_err(|why| failed(&why))?;
-    let ours = observe_all("evenkeel", &trial.samples).map_err(|why| failed(&why))?;
+    let mut ours = observe_all("evenkeel", &trial.samples).map_err(|why| failed(&why))?;
     balancer.stop();
+
+    // Caddy puts its own value of a header before the target's, and we put ours after it.
+    if original.dialect == Dialect::Caddy {
+        theirs.iter_mut().chain(&mut ours).for_each(Observation::sort_response_values);
+    }
 
     let mut omitted = trial.omitted;
     omitted.extend(targets.lacks_ipv6.then_some("IPv6, which this machine lacks"));

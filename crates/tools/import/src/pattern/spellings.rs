@@ -1,17 +1,17 @@
-//! nginx decodes the whole path before matching, and we decode only unreserved characters. So an
+//! nginx and Caddy decode the whole path before matching, and we decode only unreserved characters. So an
 //! expression with another character must also match its escape.
 
 use evenkeel_types::Regex;
 use regex_syntax::ast::Ast;
 use regex_syntax::ast::parse::Parser;
 
-use crate::pattern::Pattern;
+use super::Pattern;
 
 /// The characters that can be escaped in a canonical path, except for `/` and `%`.
 const RESERVED: &str = " !\"#$&'()*+,:;<=>?@[\\]^`{|}";
 
 /// A regular expression for paths; `None` if a client could bypass it.
-pub(super) fn path_regex(regex: &str, ignore_case: bool) -> Option<Pattern> {
+pub(crate) fn path_regex(regex: &str, ignore_case: bool) -> Option<Pattern> {
     if !regex.is_ascii() || ["%", "\\s", "\\x"].iter().any(|odd| regex.contains(odd)) {
         return None;
     }

@@ -1,0 +1,26 @@
+//! Caddy: each address of a Caddyfile becomes a site, and its directives become routes.
+//!
+//! `syntax` resolves snippets and imports, and `handlers` sorts the directives as Caddy does.
+//! `interpreter` runs them for one case of requests, and `outcome` turns the result into a route.
+
+mod addresses;
+mod directives;
+mod expression;
+mod handlers;
+mod interpreter;
+mod listeners;
+mod matchers;
+mod options;
+mod order;
+mod outcome;
+mod placeholders;
+mod request;
+mod sandbox;
+mod syntax;
+mod tls;
+mod tokens;
+mod uri;
+
+pub(crate) use listeners::translate;
+pub(crate) use sandbox::sandboxed_copy;
+pub(crate) use syntax::read;

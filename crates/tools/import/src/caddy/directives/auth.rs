@@ -1,0 +1,166 @@
+//! `basic_auth` and `forward_auth`.
+
+use super::{headers, upstreams};
+use crate::caddy::matchers::conditions;
+use crate::caddy::request::{Flow, Request, unsupported};
+use crate::caddy::syntax::arguments;
+use crate::statement::{Line, LineStatus};
+use crate::table::{HeaderChange, Table};
+use crate::values::{key, list, text};
+
+const SECOND_GUARD_NOTE: &str = "a route has one guard of each kind";
+
+pub(in crate::caddy) fn basic(arguments: &[&str], line: &Line, request: &mut Request<'_>) -> Flow {
+    if request.changed_headers.contains("authorization") || line.children().is_empty() {
+        return Err(unsupported(line).into());
+    }
+
+    let mut guard = Table::default();
+    for user in line.children() {
+        let [name, hash] = [0, 1].map(|at| request.constant(user.word(at), user));
+        let Some((name, hash)) = name.zip(hash.filter(|hash| hash.starts_with('$'))) else {
+            return Err(Table::closed(
+                line,
+                "each hash must begin with `$`; decode one in Base64 with `base64 -d`",
+            )
+            .into());
+        };
+        drop(user.cite());
+        guard.set(&format!("basic_auth.hashes.{}", key(&name)), text(hash), line);
+    }
+
+    let earlier = request.guards.part(&["basic_auth.hashes"]);
+    if earlier.has("") && earlier.content() != guard.content() {
+        return Err(Table::closed(line, SECOND_GUARD_NOTE).into());
+    }
+
+    request.guards.extend(&guard);
+    if let [_, realm] = arguments {
+        request.guards.set("basic_auth.realm", text(realm), line);
+    }
+    Ok(())
+}
+
+pub(in crate::caddy) fn forward(
+    addresses: &[&str],
+    line: &Line,
+    request: &mut Request<'_>,
+) -> Flow {
+    if request.guards.has("forward_auth") {
+        return Err(Table::closed(line, SECOND_GUARD_NOTE).into());
+    }
+    if !request.uri.has_original_path()
+        || !request.uri.has_original_query()
+        || request.changed_headers.contains("host")
+    {
+        return Err(Table::closed(
+            line,
+            "the service would be asked about the URL before the rewrite",
+        )
+        .into());
+    }
+
+    let upstreams = upstreams::read(addresses, line, request)?;
+    let mut guard = Table::default();
+    guard.set("forward_auth.pool", &upstreams.pool, line);
+    upstreams.tls_host.iter().for_each(|host| guard.set("forward_auth.host", text(host), line));
+
+    let mut copied = Vec::new();
+    for option in upstreams.other_options {
+        guard.cite(option);
+        match option.words()[..] {
+            ["uri", path] if let Some(path) = request.constant(path, option) => {
+                guard.set("forward_auth.path", text(path), option)
+            }
+            ["copy_headers", ref names @ ..] => {
+                let names = names
+                    .iter()
+                    .copied()
+                    .chain(option.children().iter().flat_map(|inner| inner.words()));
+                copied.extend(names.filter_map(|name| copied_name(name, option, request)));
+                option.children().iter().for_each(|inner| drop(inner.cite()));
+            }
+            ["header_up", ..] => service_header(option, request, &mut guard)?,
+            ["handle_response", name] if let Some(to) = login(name, option, line, request) => {
+                guard.set("forward_auth.login", text(to), option);
+                option.note(
+                    LineStatus::Changed,
+                    "browsers are redirected with 302, and API clients get the 401",
+                );
+            }
+            _ if option.is("@*") => {}
+            _ => return Err(unsupported(option).into()),
+        }
+    }
+
+    let changed = request.forwarding.changed_request_headers().map(str::to_owned);
+    request.headers_for_auth = changed.chain(copied.iter().cloned()).collect();
+    let credentials = ["authorization", "cookie"].into_iter();
+    let credentials: Vec<_> = credentials
+        .filter(|own| request.forwarding.changed_request_headers().all(|name| name != *own))
+        .collect();
+    if credentials.len() < 2 {
+        guard.set("forward_auth.credentials", list(credentials), line);
+    }
+    if !copied.is_empty() {
+        guard.set("forward_auth.copy_headers", list(&copied), line);
+    }
+
+    line.note(LineStatus::Changed, "the service gets the client's query only in X-Forwarded-Uri, and its cookies reach the client");
+    request.changed_headers.extend(copied);
+    request.guards.extend(&guard);
+    Ok(())
+}
+
+fn copied_name(name: &str, line: &Line, request: &mut Request<'_>) -> Option<String> {
+    let Some((_, renamed)) = name.split_once('>') else { return Some(name.to_ascii_lowercase()) };
+
+    line.note(
+        LineStatus::Required,
+        "`forward_auth.copy_headers` passes the service's headers only under their own names",
+    );
+    request.forwarding.header("request", renamed, HeaderChange::Remove, line);
+    request.changed_headers.insert(renamed.to_ascii_lowercase());
+    None
+}
+
+/// The decision may depend on any header, so one that the service would not get closes the route.
+fn service_header(line: &Line, request: &mut Request<'_>, guard: &mut Table) -> Flow {
+    let closed = || Table::closed(line, "`forward_auth` cannot send this value to the service");
+    let name = line.word(1).to_ascii_lowercase();
+    let value = request
+        .template(line.word(2), line)
+        .filter(|_| line.words().len() <= 3)
+        .ok_or_else(closed)?;
+
+    match (&*name, &*value) {
+        ("host", "{host}" | "{header:host}") => guard.unset("forward_auth.host"),
+        ("host", host) if !host.contains('{') => guard.set("forward_auth.host", text(host), line),
+        ("x-forwarded-for", "{client_ip}")
+        | ("x-forwarded-host", "{host}" | "{header:host}")
+        | ("x-forwarded-method", "{method}")
+        | ("x-forwarded-uri", "{path}{query}")
+        | ("-connection" | "-upgrade", _) => {}
+        ("x-forwarded-proto", scheme) if scheme == request.site.address.scheme() => {}
+        // A constant may be a secret, which the target must not get.
+        _ if name == "host" || name.contains("x-forwarded-") || !value.contains('{') => {
+            return Err(closed().into());
+        }
+        _ => {
+            line.note(LineStatus::Changed, "this applies to the target, too");
+            headers::request(&line.rest(1), line, request)?;
+        }
+    }
+    Ok(())
+}
+
+/// Where a `handle_response` for status 401 redirects to.
+fn login(matcher: &str, handler: &Line, block: &Line, request: &mut Request<'_>) -> Option<String> {
+    let definition = block.all(matcher).pop()?;
+    let is_for_401 = matches!(&conditions(definition.rest(1), definition)[..], [(words, _)] if words[..] == ["status", "401"]);
+    let [redirect] = handler.children() else { return None };
+
+    let (None, words) = arguments(redirect) else { return None };
+    drop(redirect.cite());
+    request.template(words.first()?, redirect).filter(|_| is_for_401 && redirect.is("redir"))
+}

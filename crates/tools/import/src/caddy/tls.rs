@@ -1,0 +1,157 @@
+//! `tls`, and automatic HTTPS.
+
+use super::addresses::Address;
+use super::options::GlobalOptions;
+use crate::draft::Listener;
+use crate::statement::LineStatus::{Changed, Missing, Required};
+use crate::statement::{Line, NoteRule, Source, UNKNOWN_DIRECTIVE_NOTE};
+use crate::table::{RuleResult, Table};
+use crate::values::text;
+
+const ISSUER: &str = "issuer.acme";
+
+const REMARKS: &[NoteRule] = &[
+    (
+        Changed,
+        "ciphers, curves, protocols, alpn, key_type, reuse_private_keys",
+        "TLS 1.2 and 1.3 are used, with all ciphers that are secure",
+    ),
+    (Missing, "resolvers, propagation_*, dns_ttl", "see `dns` of the issuer"),
+    (
+        Required,
+        "dns*, on_demand, issuer, eab, get_certificate, ca, ca_root",
+        "see docs/guides/automatic-https.md",
+    ),
+];
+
+pub(super) struct TlsContext<'a> {
+    pub(super) options: &'a GlobalOptions<'a>,
+    pub(super) source: &'a dyn Source,
+    /// Whether the listener serves only one site block, and so can take that block's settings.
+    pub(super) is_alone: bool,
+}
+
+impl TlsContext<'_> {
+    /// Gives the listener a certificate for one address of a site.
+    pub(super) fn translate(
+        &self,
+        block: &Line,
+        address: &Address,
+        listener: &mut Listener,
+        top: &mut Table,
+    ) -> RuleResult {
+        let lines = block.all("tls");
+        let settings: Vec<_> = lines.iter().flat_map(|line| line.children()).collect();
+
+        let files: Vec<_> =
+            lines.iter().chain(&settings).filter_map(|line| self.certificate(line)).collect();
+        if files.is_empty() {
+            self.automate(block, address, &mut listener.table, top);
+        }
+        listener.certificates.extend(files);
+
+        for line in settings {
+            match line.words()[..] {
+                ["load", _] | ["issuer", "internal"] => drop(line.cite()),
+                ["protocols", "tls1.3", ..] if self.is_alone => listener.table.set("tls.min_version", text("1.3"), line),
+                ["client_auth"] => self.client_auth(line, &mut listener.table).ok_or_else(|| {
+                    Table::closed(line, "client certificates need one CA file, and apply to all sites of a listener; see `tls.client_ca`")
+                })?,
+                _ if line.remark(REMARKS).is_some() => {}
+                _ => return Err(Table::closed(line, UNKNOWN_DIRECTIVE_NOTE)),
+            }
+        }
+        Ok(())
+    }
+
+    fn certificate(&self, line: &Line) -> Option<Table> {
+        let keys: &[&str] = match line.words()[..] {
+            ["tls", _, _] => &["cert", "key"],
+            ["load", _] => &["directory"],
+            _ => return None,
+        };
+
+        let mut table = Table::default();
+        for (key, file) in keys.iter().zip(line.rest(1)) {
+            table.set(key, text(self.source.absolute(file)), line);
+        }
+        drop(line.cite());
+        Some(table)
+    }
+
+    fn automate(&self, block: &Line, address: &Address, listener: &mut Table, top: &mut Table) {
+        let own = block.all("tls");
+        let internal = [block.all("tls internal"), self.options.all("local_certs")].concat().pop();
+        let internal =
+            internal.or_else(|| own.iter().find_map(|line| line.all("issuer internal").pop()));
+
+        if address.host.is_empty() || self.options.disables("disable_certs") {
+            return block.note(
+                Changed,
+                "this site has no certificate of its own; see docs/guides/https.md",
+            );
+        }
+        if self.source.is_local_host(&address.host) {
+            internal.unwrap_or(block).note(
+                Changed,
+                "the certificate is from Evenkeel's own CA; run `evenkeel certificate trust`",
+            );
+            return listener.set("tls.automatic", true, block);
+        }
+        if let Some(line) = internal {
+            return line.note(
+                Required,
+                "Evenkeel's own CA certifies only private names; add a file to `tls.certificates`",
+            );
+        }
+
+        listener.set("tls.automatic", true, block);
+        if !top.has(ISSUER) {
+            top.set(&format!("{ISSUER}.accept_terms"), true, block);
+            block.note(Changed, "`accept_terms` agrees to the terms of the CA, which is Let's Encrypt by default, as running Caddy did");
+        }
+        for line in self.options.all("email, acme_ca, acme_ca_root").into_iter().chain(own) {
+            let (key, value) = match line.words()[..] {
+                ["acme_ca", url] => ("directory", url.to_owned()),
+                ["acme_ca_root", file] => ("ca", self.source.absolute(file)),
+                [_, email] if email.contains('@') => ("email", email.to_owned()),
+                _ => continue,
+            };
+            top.set(&format!("{ISSUER}.{key}"), text(value), line);
+        }
+    }
+
+    fn client_auth(&self, block: &Line, listener: &mut Table) -> Option<()> {
+        let mut keys = Table::default();
+
+        for line in block.children() {
+            let file = match line.words()[..] {
+                ["mode", mode @ ("require_and_verify" | "verify_if_given")] => {
+                    keys.set(
+                        "tls.client_certificate",
+                        text(if mode == "verify_if_given" { "optional" } else { "required" }),
+                        line,
+                    );
+                    continue;
+                }
+                ["trusted_ca_cert_file", file] | ["trust_pool", "file", file]
+                    if line.block.is_none() =>
+                {
+                    file
+                }
+                ["trust_pool", "file"]
+                    if let [only] = line.children()
+                        && let ["pem_file", file] = only.words()[..] =>
+                {
+                    keys.cite(only);
+                    file
+                }
+                _ => return None,
+            };
+            (!keys.has("tls.client_ca"))
+                .then(|| keys.set("tls.client_ca", text(self.source.absolute(file)), line))?;
+        }
+
+        (self.is_alone && keys.has("tls.client_ca")).then(|| listener.extend(&keys))
+    }
+}

@@ -1,0 +1,195 @@
+//! Routes that are written as a `[site."HOST"]`.
+
+use crate::conditions::{Conditions, Field};
+use crate::pattern::Pattern;
+use crate::routes::Route;
+use crate::statement::Line;
+use crate::table::Table;
+use crate::values::{list, text};
+
+/// The most entries of `aliases` with the host, and of `when.path`.
+const MAX_ENTRIES: usize = 64;
+
+/// The beginnings of the keys that the routes of a site inherit.
+const INHERITED: [&str; 9] = [
+    "basic_auth",
+    "forward_auth",
+    "headers.request",
+    "headers.",
+    "compress",
+    "max_body_bytes",
+    "errors",
+    "timeouts",
+    "buffer",
+];
+
+#[derive(Debug)]
+pub(crate) struct Site {
+    pub(crate) header: String,
+    /// Its host, and then its aliases.
+    pub(crate) hosts: Vec<String>,
+    pub(crate) name: Option<String>,
+    pub(crate) line: Line,
+    /// Each has all its keys. The last takes all requests.
+    pub(crate) routes: Vec<Route>,
+    /// Whether the keys that all routes have are written once.
+    pub(crate) shares_keys: bool,
+}
+
+/// Keeps routes with `order` from taking the requests of a more specific site. `others` are the routes
+/// for any host.
+pub(crate) fn separate(sites: &mut [Site], others: &mut [Route]) {
+    let has_order = |routes: &[Route]| routes.iter().any(|route| route.order.is_some());
+    sites.sort_by_key(Site::breadth);
+    let broadest = sites.iter().rfind(|site| has_order(&site.routes)).map_or(0, Site::breadth);
+    let broadest = if has_order(others) { usize::MAX } else { broadest };
+
+    let mut taken = 0;
+    for level in sites.chunk_by_mut(|one, other| one.breadth() == other.breadth()) {
+        let needs_order = level[0].breadth() < broadest;
+        let last = level
+            .iter()
+            .flat_map(|site| &site.routes)
+            .filter_map(|route| route.order)
+            .max()
+            .unwrap_or(0)
+            + 1;
+
+        for site in level {
+            // The check of a configuration rejects a guarded site that any route comes before.
+            site.shares_keys = !needs_order;
+            for route in &mut site.routes {
+                route.order =
+                    route.order.or(needs_order.then_some(last)).map(|order| taken + order);
+            }
+        }
+        taken += last;
+    }
+
+    others.iter_mut().filter_map(|route| route.order.as_mut()).for_each(|order| *order += taken);
+}
+
+impl Site {
+    pub(crate) fn can_have_alias(&self, other: &Self) -> bool {
+        let is_alike = |(own, theirs): (&Route, &Route)| {
+            own.when == theirs.when && own.table.content() == theirs.table.content()
+        };
+
+        self.hosts.len() < MAX_ENTRIES
+            && self.breadth() == other.breadth()
+            && self.routes.len() == other.routes.len()
+            && self.routes.iter().zip(&other.routes).all(is_alike)
+    }
+
+    /// The same routes for a listener.
+    pub(crate) fn expanded(&self) -> Vec<Route> {
+        let mut all = Vec::new();
+
+        for host in &self.hosts {
+            let hosts = host
+                .strip_prefix('*')
+                .map_or(Pattern::exact(host, false), |parent| Pattern::around("", parent, false));
+            for mut route in self.routes.iter().cloned() {
+                route.when.texts.entry(Field::Host).or_insert_with(|| hosts.clone());
+                all.push(route);
+            }
+        }
+        all
+    }
+
+    pub(crate) fn write(&self, out: &mut String) {
+        let mut routes = self.routes.clone();
+        let shared =
+            if self.shares_keys { take_shared_keys(&mut routes) } else { Table::default() };
+
+        let mut main = Table::default();
+        main.cite(&self.line);
+        self.name.iter().for_each(|name| main.set("name", text(name), &self.line));
+        if self.hosts.len() > 1 {
+            main.set("aliases", list(&self.hosts[1..]), &self.line);
+        }
+
+        let is_plain = |last: &mut Route| {
+            last.order.is_none()
+                && INHERITED.iter().all(|start| last.table.clone().take(start).content().is_empty())
+        };
+        if let Some(last) = routes.pop_if(is_plain) {
+            main.extend(&last.table);
+        }
+        main.extend(&shared);
+
+        let header = text(&self.header);
+        main.write(&format!("[site.{header}]\n"), out);
+        for alike in
+            routes.chunk_by(differ_only_in_path).flat_map(|alike| alike.chunks(MAX_ENTRIES))
+        {
+            write_route(&header, alike, out);
+        }
+    }
+
+    /// Zero for an exact host. The fewer labels a wildcard has, the broader it is.
+    fn breadth(&self) -> usize {
+        let host = &self.hosts[0];
+        if host.starts_with('*') { usize::MAX - host.split('.').count() } else { 0 }
+    }
+}
+
+fn take_shared_keys(routes: &mut [Route]) -> Table {
+    let mut shared = Table::default();
+
+    for start in INHERITED {
+        // A local response is not compressed, and waits for no target.
+        let is_affected = |route: &&Route| {
+            !matches!(start, "compress" | "timeouts")
+                || route.table.has("pool")
+                || route.table.has("files")
+        };
+        let parts: Vec<_> = routes
+            .iter()
+            .filter(is_affected)
+            .map(|route| route.table.clone().take(start))
+            .collect();
+        let Some(first) = parts.first() else { continue };
+
+        let has_groups = first.content().iter().any(|(_, value)| value.contains("${"));
+        if routes.len() == 1
+            || (!has_groups && parts.iter().all(|part| part.content() == first.content()))
+        {
+            shared.extend(first);
+            routes.iter_mut().for_each(|route| route.table.take(start).mark_cited());
+        }
+    }
+    shared
+}
+
+fn differ_only_in_path(one: &Route, other: &Route) -> bool {
+    let rest = |route: &Route| {
+        let mut when = route.when.clone();
+        when.texts.remove(&Field::Path).map(|_| when)
+    };
+    let content = one.table.content();
+
+    one.order == other.order
+        && content == other.table.content()
+        && content.iter().all(|(_, value)| !value.contains("${"))
+        && rest(one).is_some_and(|own| rest(other) == Some(own))
+}
+
+fn write_route(site: &str, alike: &[Route], out: &mut String) {
+    let mut table = alike[0].table.clone();
+    for other in &alike[1..] {
+        table.cite_lines(&other.table);
+        other.table.mark_cited();
+    }
+
+    let Route { when, order, .. } = &alike[0];
+    let mut head = format!("[[site.{site}.route]]\n");
+    head.extend(order.map(|order| format!("order = {order}\n")));
+    if *when == Conditions::default() {
+        head.push_str("# All other requests. In the site itself, these keys would apply to all its routes.\nwhen = {}\nrank = 1\n");
+    } else {
+        head +=
+            &format!("when = {}\n", when.toml_with_paths(alike.iter().map(|route| &route.when)));
+    }
+    table.write(&head, out);
+}

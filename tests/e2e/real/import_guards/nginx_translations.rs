@@ -1,0 +1,138 @@
+//! Translations that `--prove` does not compare: scripts, files, and the responses of targets.
+
+use std::io::Write;
+
+use evenkeel_testkit::{ScriptedServer, need};
+
+use super::{Balancers, PASSWORD};
+use crate::real::php::PhpFpm;
+
+/// Responds with this head, and with the request's `Range` as its body.
+fn target(head: &'static str) -> ScriptedServer {
+    ScriptedServer::start(move |call| {
+        let mut wire = call.into_reader();
+        let Ok(request) = wire.head() else { return };
+
+        let head = head.replace("HOST", request.header("host").unwrap());
+        let body = request.header("range").unwrap_or_default();
+        let _ = write!(
+            wire.stream(),
+            "HTTP/1.1 {head}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+    })
+}
+
+#[test]
+fn redirects_and_cookies_under_a_prefix_are_mapped() {
+    need!("nginx");
+    let app = target("302 \r\nlocation: http://HOST/login\r\nset-cookie: a=1; Path=/x");
+    let both = Balancers::start(&[format!(
+        "location /a/ {{ proxy_pass http://{app}/; proxy_cookie_path / /a/; }}
+         location /b/ {{ proxy_pass http://{app}/; proxy_redirect off; }}
+         location /c/ {{ proxy_pass http://{app}/; proxy_redirect ~/log(.*) /sign$1; }}"
+    )]);
+
+    both.assert_alike(&[("/a/", 302), ("/b/", 302), ("/c/", 302)], &["location", "set-cookie"]);
+    assert!(both.get("/a/", "")[0].header("location").unwrap().ends_with("/a/login"));
+}
+
+#[test]
+fn ranges_reach_a_target_that_nginx_slices() {
+    need!("nginx");
+    let app = target("200 ");
+    let both = Balancers::start(&[format!(
+        "location / {{ slice 1m; proxy_set_header Range $slice_range; proxy_pass http://{app}; }}"
+    )]);
+    assert_eq!(both.get("/", "range: bytes=2-5\r\n")[0].text(), "bytes=2-5");
+}
+
+#[test]
+fn an_internal_location_serves_downloads() {
+    need!("nginx");
+    let app = target("200 \r\nx-accel-redirect: /protected/a.txt");
+    let both = Balancers::start(&[format!(
+        "location / {{ proxy_pass http://{app}; }} location /protected/ {{ internal; alias {{dir}}/www/admin/; }}"
+    )]);
+    both.assert_alike(&[("/download", 200), ("/protected/a.txt", 404)], &[]);
+}
+
+#[test]
+fn an_auth_service_names_the_login_page() {
+    need!("nginx");
+    let service = target("401 \r\nlocation: https://login.test/?next=a");
+    let both = Balancers::start(&[format!(
+        "location / {{ auth_request /auth; auth_request_set $to $upstream_http_location; error_page 401 =302 $to; proxy_pass {{app}}; }}
+         location = /auth {{ internal; proxy_pass http://{service}; }}"
+    )]);
+    both.assert_alike(&[("/", 302)], &["location"]);
+}
+
+#[test]
+fn errors_get_no_long_lifetime() {
+    need!("nginx");
+    let both = Balancers::start(&[
+        "location / { add_header Cache-Control max-age=9999; } location /docs/ { expires 1h; }",
+    ]);
+    both.assert_alike(
+        &[("/a.txt", 200), ("/missing", 404), ("/docs/a.svg", 200)],
+        &["cache-control"],
+    );
+}
+
+#[test]
+fn look_aheads_joined_variables_and_file_tests_decide_alike() {
+    need!("nginx");
+    let both = Balancers::start(&[r#"location ~ ^/admin/(?!sub/) { deny all; }
+        location /j { set $t ""; if ($request_method = GET) { set $t A; } if ($uri ~ x$) { set $t "${t}B"; }
+                      if ($t = AB) { return 403; } proxy_pass {app}; }
+        location /app { try_files $uri $uri.html =404; }
+        location /old/ { rewrite ^/old/(.*)$ /admin/$1 last; }
+        location / { if (!-f $request_filename) { proxy_pass {app}; } }"#]);
+
+    let expected = [
+        ("/admin/a.txt", 403),
+        ("/admin/sub/index.html", 200),
+        ("/jx", 403),
+        ("/jy", 200),
+        ("/app", 200),
+        ("/old/a.txt", 403),
+        ("/old/sub/index.html", 200),
+        ("/a.txt", 200),
+        ("/missing", 200),
+    ];
+    both.assert_alike(&expected, &[]);
+}
+
+#[test]
+fn scripts_run_alike() {
+    need!("nginx", "php-fpm");
+    let php = PhpFpm::start();
+    let pass = format!(
+        r"fastcgi_split_path_info ^(.+?\.php)(/.*)$; fastcgi_param REQUEST_METHOD $request_method;
+          fastcgi_param QUERY_STRING $args; fastcgi_param SCRIPT_NAME $fastcgi_script_name;
+          fastcgi_param PATH_INFO $fastcgi_path_info; fastcgi_param SCRIPT_FILENAME $document_root$fastcgi_script_name;
+          fastcgi_pass {};",
+        php.address
+    );
+
+    for front in [
+        "try_files $uri $uri/ /index.php?$args;",
+        "try_files $uri $uri/ /index.php$uri$is_args$args;",
+        "if (!-e $request_filename) { rewrite ^/(.*)$ /index.php?id=$1 last; }",
+    ] {
+        let both = Balancers::start(&[format!(
+            r"index index.php index.html; location / {{ {front} }}
+              location ~ ^/admin/.*\.php {{ {PASSWORD} {pass} }} location ~ \.php($|/) {{ {pass} }}"
+        )]);
+        let expected = [
+            ("/", 200),
+            ("/a.txt", 200),
+            ("/run.php/x?a=1", 200),
+            ("/post/1?a=1", 200),
+            ("/admin/run.php", 401),
+            ("/no.php", 404),
+        ];
+        both.assert_alike(&expected, &[]);
+    }
+}
