@@ -89,3 +89,20 @@ fn check_names_lost_rules_and_explain_shows_effective_ones() {
         run_in(dir.path(), &["explain", "evenkeel.toml", "--listener", "web", "GET", "http://a/r"]);
     assert!(text.contains("audience shop; org = ours; scope = write"), "{text}");
 }
+
+#[test]
+fn several_scopes_in_one_text_get_a_hint() {
+    let origin = Origin::start("a");
+    let dir = TempDir::new();
+
+    for (rule, has_hint) in [
+        ("scope = 'read write'", true),
+        ("scp = ['read, write']", true),
+        ("scope = ['read', 'write']", false),
+        ("name = 'read write'", false),
+    ] {
+        dir.write("evenkeel.toml", &with_jwt(&origin, &format!("require.{rule}")).to_string());
+        let (is_valid, text) = run_in(dir.path(), &["check"]);
+        assert!(is_valid && text.contains(r#"= ["read", "write"]"#) == has_hint, "{rule}: {text}");
+    }
+}

@@ -124,6 +124,13 @@ impl H3Client {
     }
 
     pub(crate) async fn close(self) {
+        // quinn sends its CONNECTION_CLOSE only once, and not at all while an upload fills the congestion
+        // window. The server would then keep the connection until its idle timeout.
+        let mut sent = 0;
+        while std::mem::replace(&mut sent, self.connection.stats().frame_tx.stream) != sent {
+            tokio::time::sleep(4 * self.connection.rtt()).await;
+        }
+
         self.connection.close(NO_ERROR.try_into().unwrap(), b"");
         self.endpoint.wait_idle().await;
     }

@@ -97,6 +97,7 @@ fn a_client_that_reads_only_after_its_upload_sees_an_early_response() {
             assert_eq!(client.status().await, status);
             assert_eq!(client.body().await.unwrap().0, b"no");
         }
+        pair.assert_serves().await;
     });
 }
 

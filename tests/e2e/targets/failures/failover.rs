@@ -55,7 +55,9 @@ fn a_target_that_dies_and_returns_is_tried_again_after_its_ejection() {
             .target(&b)
             .pool("passive = { connect_errors = 3, eject_for = '400ms', max_eject_for = '1s' }"),
     );
-    let load = Load::start(proxy.web(), LoadPlan { connections: 8, ..LoadPlan::default() });
+    // The reason is that of the last failure. One client has at most one request reset by the kill, so
+    // the third failure is a refused connection.
+    let load = Load::start(proxy.web(), LoadPlan { connections: 1, ..LoadPlan::default() });
     load.wait_responses(300);
     for _ in 0..2 {
         a.kill();
@@ -87,4 +89,17 @@ fn tcp_client_never_sees_a_failed_attempt() {
         assert_eq!((response.status, response.origin()), (200, "c"), "{trial}: {response:?}");
     }
     println!("failover, TCP: N={trials} lost=0");
+}
+
+#[test]
+fn a_reload_to_a_new_host_name_loses_no_request() {
+    let a = Origin::start("a");
+    let b = Origin::start("b");
+    let proxy = start(Config::http().target(&a));
+    let load = Load::start(proxy.web(), LoadPlan { connections: 8, ..LoadPlan::default() });
+    load.wait_responses(100);
+
+    proxy.reload(Config::http().target(b.to_string().replace("127.0.0.1", "localhost")));
+    wait_used(&b, 50);
+    reconcile(&load.stop(), &[a.journal(), b.journal()]).assert_all_succeeded("reload to a name");
 }

@@ -16,9 +16,13 @@ use crate::attempt::queue::{Availability, LeaseGrant, QueueEntry};
 use crate::attempt::retry::{AttemptFailure, RetryDecision, SendState, decide_retry};
 use crate::clock::uptime;
 use crate::pools::pool::AGENT_RECONNECT_TIMEOUT;
-use crate::pools::target::{Target, TargetLive};
+use crate::pools::target::{Target, TargetLive, TargetStatus};
 use crate::select::selection::{AffinityKey, SelectionContext, TriedTargets};
 use crate::worker::{PoolRef, Worker};
+
+/// As long as a start waits for names.
+const MAX_LOOKUP_WAIT: Duration = Duration::from_secs(1);
+const LOOKUP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The state of target selection: which targets were tried, with what result, and how long the
 /// request was queued.
@@ -208,6 +212,10 @@ impl TargetSelector {
             let grant = self.pool.lease(&context, &self.tried);
             match grant {
                 Err(_) if self.has_other_agents(worker) => {}
+                Err(_) if self.awaits_lookup() => {
+                    self.queued += LOOKUP_POLL_INTERVAL;
+                    Box::pin(sleep(LOOKUP_POLL_INTERVAL)).await;
+                }
                 Err(reason) => return Err(self.last_failure.unwrap_or(reason)),
                 Ok(LeaseGrant::Now(lease)) => return Ok(Some(self.granted(lease))),
                 // Boxed: large and rarely needed, so it must not enlarge the state of every
@@ -234,6 +242,16 @@ impl TargetSelector {
             && worker.pool(self.pool.name()).is_some_and(|now| {
                 now.awaits_agents && !self.pool.awaits_agents || now.targets.iter().any(is_new)
             })
+    }
+
+    /// Whether a change has just given the pool host names, whose first lookup is under way.
+    #[cold]
+    fn awaits_lookup(&self) -> bool {
+        let first =
+            self.pool.targets.iter().find(|target| target.status() != TargetStatus::Leaving);
+        self.last_failure.is_none()
+            && self.queued < MAX_LOOKUP_WAIT
+            && first.is_some_and(|target| !target.is_looked_up)
     }
 
     /// The next lease, if there is one at once: datagrams do not wait in a queue.
