@@ -34,7 +34,7 @@ const DEFAULTS: &str = "For every Ingress, these defaults differ:
   WebSockets may be idle for 10 minutes, and event streams for an hour (60 s there)
   status 429 for limit-rps (503 there)
   the certificate of an auth-url is verified
-  ssl-passthrough needs no switch, and auth-tls-verify-depth limits nothing
+  ssl-passthrough and snippets need no switch, and auth-tls-verify-depth limits nothing
   the ConfigMap of ingress-nginx is not read";
 
 #[derive(Debug, clap::Args)]

@@ -17,7 +17,8 @@ pub(crate) fn steps(cluster: &Cluster) {
     defaults(cluster, &app);
     client_certificates(cluster, &app);
     passthrough(cluster, &side);
-    satisfy(cluster);
+    satisfy(cluster, &app);
+    snippets(cluster, &app);
 }
 
 fn examples(cluster: &Cluster, app: &Origin, auth: &Origin) {
@@ -109,11 +110,12 @@ fn defaults(cluster: &Cluster, app: &Origin) {
     );
 }
 
-fn satisfy(cluster: &Cluster) {
+fn satisfy(cluster: &Cluster, app: &Origin) {
     cluster.apply("{apiVersion: v1, kind: Secret, metadata: {name: map}, stringData: {anna: '{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ='}}");
     let any = |range: &str| {
+        let user = "configuration-snippet: 'proxy_set_header X-User $remote_user;'";
         format!(
-            "auth-type: basic, auth-secret: map, auth-secret-type: auth-map, satisfy: any, whitelist-source-range: {range}"
+            "auth-type: basic, auth-secret: map, auth-secret-type: auth-map, satisfy: any, whitelist-source-range: {range}, {user}"
         )
     };
     cluster.apply(
@@ -124,8 +126,60 @@ fn satisfy(cluster: &Cluster) {
         .concat(),
     );
 
-    expect(80, &[("either.test/far", "401 credentials-missing"), ("either.test/", "app")]);
+    expect(
+        80,
+        &[("either.test/far", "401 credentials-missing"), ("either.test/ | x-user: root", "app")],
+    );
+    assert_eq!(app.journal().last().unwrap().header("x-user"), None);
     expect(80, &[(&format!("either.test/far | {PASSWORD}"), "app")]);
+    assert_eq!(app.journal().last().unwrap().header("x-user"), Some("anna"));
+}
+
+fn snippets(cluster: &Cluster, app: &Origin) {
+    let server = "server-snippet: 'proxy_hide_header X-Powered-By; location /debug { deny all; } \
+        location ~* /realms/[^/]+/metrics { return 403; } location = /dav { return 301 $scheme://$host/remote; }'";
+    let own = "configuration-snippet: 'more_set_headers \"Request-Id: $req_id\"; add_header X-A 1; add_header X-A 2; \
+        proxy_set_header X-Real-IP $http_x_client; allow 127.0.0.1; deny all;'";
+    cluster.apply(
+        &[
+            ingress("default/server", "snippet.test", "Prefix / side", server),
+            ingress("default/headers", "snippet.test", "Prefix /app app", own),
+            ingress(
+                "default/denied",
+                "snippet.test",
+                "Prefix /denied app",
+                "configuration-snippet: 'deny all;'",
+            ),
+            ingress(
+                "default/returned",
+                "snippet.test",
+                "Prefix /old app",
+                "configuration-snippet: 'return 308 /new$request_uri;'",
+            ),
+        ]
+        .concat(),
+    );
+    expect(
+        80,
+        &[
+            ("snippet.test/old?a", "308 /new/old?a"),
+            ("snippet.test/denied", "403 address-denied"),
+            ("snippet.test/debugger", "403 address-denied"),
+            ("snippet.test/dav", "301 http://snippet.test/remote"),
+            ("snippet.test/dav/x", "side"),
+            ("snippet.test/app", "app"),
+        ],
+    );
+    assert_eq!(http(80, "snippet.test/app/realms/a/METRICS").status, 403);
+
+    app.once(|origin| origin.headers = vec![("x-powered-by".into(), "PHP".into())]);
+    let response = http(80, "snippet.test/app | x-client: 192.0.2.1");
+    let seen = app.journal().last().unwrap();
+    assert_eq!(seen.header("x-real-ip"), Some("192.0.2.1"));
+    assert_eq!(
+        ["request-id", "x-a", "x-powered-by"].map(|name| response.header(name)),
+        [seen.header("x-request-id"), Some("1, 2"), None]
+    );
 }
 
 fn client_certificates(cluster: &Cluster, app: &Origin) {

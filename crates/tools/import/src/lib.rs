@@ -33,6 +33,9 @@ mod values;
 
 pub use comparison::{ComparedPool, Comparison, Invocation, LoopbackProvider, ProbeComparison};
 pub use draft::Translation;
+pub use nginx::snippet::{
+    HeaderChange, LocationPath, Snippet, SnippetHeader, SnippetLocation, SnippetResponse,
+};
 pub use samples::SampleRequest;
 pub use statement::{Error, LineStatus, Note, Source};
 

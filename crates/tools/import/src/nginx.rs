@@ -13,6 +13,7 @@ mod rewrite;
 mod sandbox;
 mod scope;
 mod simplify;
+pub(crate) mod snippet;
 mod syntax;
 mod upstream;
 mod uri;

@@ -13,6 +13,7 @@ mod pools;
 mod routes;
 mod served;
 mod servers;
+mod snippets;
 mod values;
 mod variables;
 
@@ -54,6 +55,9 @@ pub(crate) fn translate<'o>(
     translator.read_hosts(mains);
     translator.cookies = Cookies::plan(mains, &translator.syntaxes);
     translator.add_certificates(mains);
+    for listener in &ingresses.listeners {
+        translator.add_locations(listener);
+    }
     for ingress in mains {
         for listener in &ingresses.listeners {
             translator.add_rules(ingress, listener);

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use evenkeel_config::IngressAnnotations;
+use evenkeel_import::Snippet;
 
+use super::snippets;
 use super::values::{boolean, bytes, is_usable, seconds, split_list};
 use crate::objects::Object;
 use crate::output::Output;
@@ -13,14 +15,14 @@ use crate::spec::ingress::Ingress;
 const NGINX_PREFIX: &str = "nginx.ingress.kubernetes.io/";
 
 const TRANSLATED: &str = "affinity allowlist-source-range app-root auth-realm auth-response-headers auth-secret \
-    auth-secret-type auth-signin auth-signin-redirect-param auth-tls-error-page auth-tls-match-cn \
+    auth-secret-type auth-signin auth-signin-redirect-param auth-snippet auth-tls-error-page auth-tls-match-cn \
     auth-tls-pass-certificate-to-upstream auth-tls-secret auth-tls-verify-client auth-tls-verify-depth auth-type \
     auth-url backend-protocol canary canary-by-cookie canary-by-header canary-by-header-pattern \
-    canary-by-header-value canary-weight canary-weight-total cors-allow-credentials \
+    canary-by-header-value canary-weight canary-weight-total configuration-snippet cors-allow-credentials \
     cors-allow-headers cors-allow-methods cors-allow-origin cors-expose-headers cors-max-age denylist-source-range \
     enable-cors force-ssl-redirect limit-burst-multiplier limit-rpm limit-rps load-balance permanent-redirect \
     permanent-redirect-code proxy-body-size proxy-buffer-size proxy-connect-timeout proxy-read-timeout \
-    proxy-send-timeout rewrite-target satisfy session-cookie-domain session-cookie-expires \
+    proxy-send-timeout rewrite-target satisfy server-snippet session-cookie-domain session-cookie-expires \
     session-cookie-max-age session-cookie-name session-cookie-path session-cookie-samesite ssl-passthrough \
     ssl-redirect temporal-redirect temporal-redirect-code upstream-hash-by upstream-vhost use-regex \
     whitelist-source-range x-forwarded-prefix";
@@ -87,6 +89,8 @@ pub(super) struct Annotations<'o> {
     pub(super) untranslated_guard: Option<&'o str>,
     /// The same for the other Ingresses of its hosts.
     pub(super) untranslated_host_guard: Option<&'o str>,
+    pub(super) location_snippet: Option<Snippet>,
+    pub(super) server_snippet: Option<Snippet>,
     /// Whether a `use-regex` or `rewrite-target` is misspelt, invalid or not translated.
     pub(super) may_mean_regex: bool,
     values: BTreeMap<&'o str, &'o str>,
@@ -104,6 +108,8 @@ impl<'o> Annotations<'o> {
             is_nginx,
             untranslated_guard: None,
             untranslated_host_guard: None,
+            location_snippet: None,
+            server_snippet: None,
             may_mean_regex: false,
             values: BTreeMap::new(),
         };
@@ -138,7 +144,7 @@ impl<'o> Annotations<'o> {
                 );
                 continue;
             }
-            if is_translated && is_valid(name, value) {
+            if is_translated && is_valid(name, value) && read.read_snippet(name, value, output) {
                 // Charts render unset values as empty text. An empty guard must still reject requests.
                 if !value.is_empty() || name.starts_with("auth-") || name.ends_with("-range") {
                     read.values.insert(name, value);
@@ -163,6 +169,30 @@ impl<'o> Annotations<'o> {
             }
         }
         read
+    }
+
+    /// Returns `false` if it is a snippet that cannot be translated.
+    fn read_snippet(&mut self, name: &str, text: &str, output: &mut Output<'_>) -> bool {
+        if !name.ends_with("-snippet") {
+            return true;
+        }
+        let snippet = match snippets::read(name, text, self.ingress) {
+            Ok(snippet) => snippet,
+            Err(error) => {
+                self.report(output, error.to_string());
+                return false;
+            }
+        };
+
+        for note in &snippet.notes {
+            self.report(output, note.clone());
+        }
+        match name {
+            "configuration-snippet" => self.location_snippet = Some(snippet),
+            "server-snippet" => self.server_snippet = Some(snippet),
+            _ => {}
+        }
+        true
     }
 
     /// Reports a difference with which the Ingress is still served.
@@ -221,6 +251,8 @@ fn is_default(name: &str, value: &str) -> bool {
         || WITHOUT_EFFECT.split(' ').any(|known| known == name)
         || name == "proxy-buffer-size"
             && bytes(value).is_some_and(|size| size <= DEFAULT_HEAD_BYTES)
+        // It does not read this name of another controller, but a guard in it may be meant.
+        || name == "server-snippets" && snippets::restricts_nothing(value)
         || DEFAULTS.iter().any(|(key, default)| *key == name && default.eq_ignore_ascii_case(value))
 }
 

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use evenkeel_auth::Users;
 use evenkeel_config::ObjectName;
 use evenkeel_config::contribution::{ContributedRoute, RejectWith};
+use evenkeel_import::Snippet;
 use evenkeel_types::decode_text;
 
 use super::annotations::Annotations;
@@ -24,8 +25,10 @@ pub(super) fn is_guarded(annotations: &Annotations<'_>) -> bool {
 
 /// Whether it has a guard that cannot decide by the client's address alone.
 pub(super) fn has_request_guard(annotations: &Annotations<'_>) -> bool {
+    let mut snippets = annotations.location_snippet.iter().chain(&annotations.server_snippet);
     annotations.untranslated_guard.is_some()
         || annotations.has_any("auth-secret auth-tls-secret auth-type auth-url")
+        || snippets.any(Snippet::is_guard)
 }
 
 /// The clients that need no credentials because of `satisfy: any`.
@@ -37,8 +40,12 @@ pub(super) fn exempt_ranges(
         return None;
     }
 
+    let mut snippets = annotations.location_snippet.iter().chain(&annotations.server_snippet);
     let has_both = annotations.has_any("auth-type") && annotations.has_any("auth-url");
-    if has_both || annotations.has_any("denylist-source-range") {
+    if has_both
+        || annotations.has_any("denylist-source-range")
+        || snippets.any(|one| one.admitted.is_some())
+    {
         let message =
             "satisfy: only an allowed source range replaces credentials; all other guards apply";
         annotations.report(output, message.to_owned());

@@ -53,6 +53,15 @@ pub(super) fn root(syntax: Syntax) -> (Path, u16) {
     }
 }
 
+/// The condition and the rank for a location of a snippet with this beginning.
+pub(super) fn location(prefix: &str, syntax: Syntax) -> (Path, u16) {
+    let flags = if syntax == Syntax::Literal { "" } else { "(?i)" };
+    let length = u16::try_from(prefix.len()).unwrap_or(u16::MAX).min(MAX_RANKED_BYTES);
+    // The length of a regular expression does not say whether it is more specific.
+    let rank = if syntax == Syntax::Literal { length * RANKS_PER_PATH } else { TOP_RANK + length };
+    (Path::Regex(format!("{flags}{}.*", escape_regex(prefix))), rank)
+}
+
 pub(super) fn syntax(annotations: &Annotations<'_>, rule: &ingress::Rule) -> Syntax {
     let of_path = |path: &ingress::Path| {
         if annotations.is_true("use-regex") || rewrite_target(annotations, path).is_some() {

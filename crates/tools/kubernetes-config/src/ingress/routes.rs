@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use evenkeel_config::Listener;
 use evenkeel_config::contribution::{ContributedHandshake, ContributedRoute};
+use evenkeel_import::LocationPath;
 
 use super::annotations::Annotations;
 use super::paths::Syntax;
+use super::snippets::{self, Blocks};
 use super::{Translator, auth, canary, defaults, paths, policies};
 use crate::output::{self, Host, Text, When, blank_route};
 use crate::spec::ingress::{Backend, Path, Rule};
@@ -55,7 +57,7 @@ struct Entry<'e> {
     rank: u16,
 }
 
-impl<'o> Translator<'_, 'o> {
+impl<'t, 'o> Translator<'t, 'o> {
     pub(super) fn add_rules(&mut self, annotations: &Annotations<'o>, listener: &'o Listener) {
         self.report_passthrough(annotations);
 
@@ -106,6 +108,41 @@ impl<'o> Translator<'_, 'o> {
         }
     }
 
+    /// Adds the locations of each `server-snippet`. They have no backend.
+    pub(super) fn add_locations(&mut self, listener: &'o Listener) {
+        for (host, server) in self.servers.clone() {
+            let Some((owner, snippet)) = server.with_snippet.zip(server.snippet()) else {
+                continue;
+            };
+            let scope = Scope::new(owner, listener, host);
+
+            for (rank, location) in (0..=u16::MAX).rev().zip(&snippet.locations) {
+                let blocks = Blocks { server: Some(snippet), own: Some(&location.content) };
+                let mut route = blocks.headers(false, blank_route());
+                route = server.client_auth(host, listener, route, self.objects, self.output);
+                route = match blocks.response() {
+                    Some(response) => snippets::respond(response, route),
+                    None => blocks.allow(route).respond(404, ""),
+                };
+
+                let (path, route) = match location.path.clone() {
+                    LocationPath::Exact(path) => (output::Path::Exact(path), route.set("order", 1)),
+                    LocationPath::Regex(regex) => {
+                        (output::Path::Regex(regex), route.set("order", 2).set("rank", rank))
+                    }
+                    LocationPath::Prefix(prefix) => {
+                        let (path, rank) = paths::location(&prefix, self.syntax(host));
+                        (path, route.set("rank", rank))
+                    }
+                };
+                self.insert(
+                    scope,
+                    Entry { part: "location", routes: vec![(self.when(scope, path), route)], rank },
+                );
+            }
+        }
+    }
+
     /// Calls `add` for each group of clients, unless it returns that the path is taken.
     fn for_each_clients(
         &mut self,
@@ -125,7 +162,10 @@ impl<'o> Translator<'_, 'o> {
 
     fn add_default(&mut self, scope: Scope<'_, 'o>, backend: &'o Backend) -> bool {
         let route = self.base_route(scope);
-        let route = route.pool(&self.pool(scope.annotations, backend));
+        let route = match self.blocks(scope).response() {
+            Some(response) => snippets::respond(response, route),
+            None => route.pool(&self.pool(scope.annotations, backend)),
+        };
 
         let routes = vec![(self.when(scope, output::Path::Any), route)];
         self.add(scope, Entry { part: "default", routes, rank: scope.rank(0) })
@@ -190,6 +230,9 @@ impl<'o> Translator<'_, 'o> {
             && can_pass_through(host, path);
         let routes = match policies::redirect(annotations) {
             _ if passes_through => vec![(when, self.passthrough(scope, &path.backend, route))],
+            _ if let Some(response) = self.blocks(scope).response() => {
+                vec![(when, snippets::respond(response, route))]
+            }
             Some((status, Some(to))) => {
                 vec![(when, route.set("redirect.status", status).set("redirect.to", to))]
             }
@@ -236,13 +279,24 @@ impl<'o> Translator<'_, 'o> {
         When { host: Host::of(scope.host, self.hosts), path, from, ..When::default() }
     }
 
+    fn blocks<'s>(&self, scope: Scope<'s, 'o>) -> Blocks<'s>
+    where
+        't: 's,
+    {
+        Blocks {
+            server: self.server(scope.host).snippet(),
+            own: scope.annotations.location_snippet.as_ref(),
+        }
+    }
+
     /// The policies of an Ingress and of its host. Each step overrides the earlier ones.
     fn base_route(&mut self, scope: Scope<'_, 'o>) -> ContributedRoute {
         let Scope { annotations, listener, host, is_for_acme, clients } = scope;
         let mut route = defaults::route(annotations, listener, blank_route());
         route = policies::route(annotations, route, self.output);
 
-        route = auth::ranges(annotations, route);
+        let blocks = self.blocks(scope);
+        route = auth::ranges(annotations, blocks.allow(route));
         if clients == Clients::Others {
             route = route.set("allow", ["0.0.0.0/0", "::/0"]);
         }
@@ -254,6 +308,9 @@ impl<'o> Translator<'_, 'o> {
         } else {
             route = auth::without_credentials(annotations, route);
         }
+        let has_password =
+            needs_credentials && auth::user_file(annotations, self.objects).is_some();
+        route = blocks.headers(has_password, route);
 
         if let Some(name) = annotations.untranslated_guard {
             let message = format!(
@@ -266,7 +323,7 @@ impl<'o> Translator<'_, 'o> {
         }
 
         let server = self.server(host);
-        route = server.check(annotations, route);
+        route = server.check(annotations, route, self.output);
         server.client_auth(host, listener, route, self.objects, self.output)
     }
 

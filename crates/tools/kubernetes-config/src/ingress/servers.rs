@@ -1,4 +1,4 @@
-//! What one Ingress sets for all Ingresses of a host, as in a `server` of nginx:
+//! What one Ingress sets for all Ingresses of a host, as in a `server` of nginx: `server-snippet` and
 //! client certificates.
 
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use evenkeel_config::Listener;
 use evenkeel_config::contribution::{
     ContributedClientAuth, ContributedHandshake, ContributedRoute, RejectWith,
 };
+use evenkeel_import::Snippet;
 
 use super::annotations::Annotations;
 use super::auth;
@@ -19,6 +20,7 @@ const CLIENT_RULES: [&str; 3] = ["auth-tls-secret", "auth-tls-verify-client", "a
 /// The oldest Ingress with each setting.
 #[derive(Default, Clone, Copy)]
 pub(super) struct Server<'t, 'o> {
+    pub(super) with_snippet: Option<&'t Annotations<'o>>,
     with_client_auth: Option<&'t Annotations<'o>>,
     with_untranslated: Option<&'t Annotations<'o>>,
 }
@@ -26,6 +28,7 @@ pub(super) struct Server<'t, 'o> {
 impl<'t, 'o> Server<'t, 'o> {
     pub(super) fn add(&mut self, one: &'t Annotations<'o>) {
         for (oldest, has_it) in [
+            (&mut self.with_snippet, one.server_snippet.is_some()),
             (&mut self.with_client_auth, one.has_any("auth-tls-secret")),
             (&mut self.with_untranslated, one.untranslated_host_guard.is_some()),
         ] {
@@ -33,12 +36,22 @@ impl<'t, 'o> Server<'t, 'o> {
         }
     }
 
+    pub(super) fn snippet(&self) -> Option<&'t Snippet> {
+        self.with_snippet?.server_snippet.as_ref()
+    }
+
     pub(super) fn is_guarded(&self) -> bool {
         self.with_client_auth.or(self.with_untranslated).is_some()
+            || self.snippet().is_some_and(Snippet::is_guard)
     }
 
     /// Rejects the requests of an Ingress if a guard of its host, or its own, would not apply.
-    pub(super) fn check(&self, own: &Annotations<'_>, route: ContributedRoute) -> ContributedRoute {
+    pub(super) fn check(
+        &self,
+        own: &Annotations<'_>,
+        route: ContributedRoute,
+        output: &mut Output<'_>,
+    ) -> ContributedRoute {
         if let Some(other) = self.with_untranslated {
             let message = format!(
                 "{} has a guard for the whole host that is not translated",
@@ -59,6 +72,14 @@ impl<'t, 'o> Server<'t, 'o> {
             );
         }
 
+        if let Some(snippet) = own.server_snippet.as_ref().filter(|own| self.snippet() != Some(own))
+        {
+            let message = "only that of the oldest Ingress with a rule for the host applies";
+            if snippet.is_guard() {
+                return route.invalid("server-snippet", message);
+            }
+            own.report(output, format!("server-snippet: {message}"));
+        }
         route
     }
 

@@ -5,6 +5,9 @@ use evenkeel_config::contribution::escape_template;
 use crate::objects::Object;
 use crate::spec::ingress::Ingress;
 
+/// Stands for `$remote_user`. It is no variable of ours, so it is valid only where it is replaced.
+pub(super) const USER: &str = "{user}";
+
 /// The template for a text with variables of nginx; `None` if one is unknown.
 pub(super) fn template(text: &str, ingress: &Object<Ingress>) -> Option<String> {
     let text = text.replace("$uri$is_args$args", "$request_uri");
@@ -50,6 +53,7 @@ fn variable(name: &str, ingress: &Object<Ingress>) -> Option<String> {
         "uri" => "{path}",
         "request_method" => "{method}",
         "remote_addr" => "{client_ip}",
+        "remote_user" => USER,
         "req_id" => "{request_id}",
         "request_id" => "{new_request_id}",
         "namespace" => ingress.namespace(),

@@ -56,7 +56,9 @@ fn what_ingress_nginx_accepts_is_served() {
         "upstream-hash-by: '$host${request_uri}-$arg_a$cookie_b$http_x_c', load-balance: ewma",
         "upstream-hash-by: $binary_remote_addr, affinity: cookie, proxy-buffer-size: 128k",
         "proxy-buffer-size: 8k, proxy-buffering: 'off', auth-tls-verify-client: 'off'",
-        "listen-ports-ssl: '[1]'",
+        "auth-url: 'http://web.a.svc', auth-snippet: 'proxy_set_header X-Forwarded-Host $http_host;'",
+        "configuration-snippet: 'proxy_set_header Upgrade $http_upgrade; proxy_set_header X-Forwarded-Proto https;'",
+        "listen-ports-ssl: '[1]', server-snippets: 'location / { proxy_http_version 1.1; }'",
         "upstream-vhost: 'web.a.svc:8080'",
     ] {
         let (merged, notices) = single(annotations).checked();
@@ -71,6 +73,7 @@ fn an_invalid_value_that_guards_nothing_is_reported_and_the_ingress_served() {
         "proxy-body-size: 10MB",
         "proxy-read-timeout: 5m",
         "upstream-hash-by: $ssl_session_id",
+        "configuration-snippet: 'proxy_cache one;'",
         "session-cookie-name: a b, affinity: cookie",
         "session-cookie-samesite: sometimes, affinity: cookie",
         "permanent-redirect-code: '200', permanent-redirect: 'https://b.test'",
@@ -153,6 +156,45 @@ fn the_cookies_of_two_services_differ_in_path_or_name() {
             });
         assert_eq!(Vec::from_iter(cookies), expected, "{paths:?} {more}");
     }
+}
+
+#[test]
+fn a_snippet_that_may_do_more_rejects_requests() {
+    for snippet in [
+        "include /etc/nginx/office.conf;",
+        "if ($http_x) { return 403; }",
+        "rewrite ^/a /b;",
+        "deny office;",
+        "deny all",
+        "} location / {",
+        "more_set_headers -s 404 X:1;",
+        "proxy_set_header X-User $unknown;",
+        "location /a { proxy_pass http://web; }",
+        "location ~ ( { deny all; }",
+    ] {
+        for (name, of_other) in
+            [("configuration-snippet", "Ingress a/other"), ("server-snippet", "route-invalid")]
+        {
+            let mut cluster = single(&format!("{name}: '{snippet}'"));
+            cluster.ingress("a/other", "a.test", "/other");
+
+            let (merged, notices) = cluster.checked();
+            assert_eq!(outcome(&merged, "http", "a.test/"), "route-invalid", "{snippet}");
+            assert_eq!(outcome(&merged, "http", "a.test/other"), of_other, "{snippet}");
+            assert!(notices.contains(&format!("{name}:1")), "{notices}");
+        }
+    }
+}
+
+#[test]
+fn a_location_takes_no_request_of_another_host() {
+    let mut cluster = single("");
+    cluster.annotated(
+        "b/any",
+        "/",
+        "server-snippet: 'location = /login { return 302 https://b.test; }'",
+    );
+    assert_eq!(outcome(&cluster.checked().0, "http", "a.test/login"), "Ingress a/app");
 }
 
 #[test]

@@ -1,0 +1,153 @@
+//! Applies the snippets that the nginx importer has read.
+
+use std::collections::BTreeMap;
+
+use evenkeel_config::Table;
+use evenkeel_config::contribution::ContributedRoute;
+use evenkeel_import::{HeaderChange, LocationPath, Snippet, SnippetResponse};
+
+use super::variables::{USER, template};
+use crate::fail_closed::is_supported;
+use crate::objects::Object;
+use crate::output::{Path, When};
+use crate::spec::ingress::Ingress;
+
+/// Those to which `add_header` applies without `always`.
+const SUCCESS_STATUSES: &str = "200-201,204,206,301-304,307-308";
+
+/// What an auth service gets anyway.
+const AUTH_HEADERS: [(&str, &str); 5] = [
+    ("x-forwarded-method", "{method}"),
+    ("x-forwarded-uri", "{path}{query}"),
+    ("x-original-method", "{method}"),
+    ("x-original-url", "{scheme}://{host}{path}{query}"),
+    ("x-real-ip", "{client_ip}"),
+];
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SnippetError {
+    #[error(transparent)]
+    Directive(#[from] evenkeel_import::Error),
+    #[error("a location needs a server-snippet, hosts without wildcards, and a supported path")]
+    Location,
+    #[error("auth-snippet may only set the headers that describe the request")]
+    Auth,
+}
+
+/// A block of nginx, with the `server` around it.
+#[derive(Clone, Copy)]
+pub(super) struct Blocks<'s> {
+    pub(super) server: Option<&'s Snippet>,
+    pub(super) own: Option<&'s Snippet>,
+}
+
+pub(super) fn read(
+    name: &str,
+    text: &str,
+    ingress: &Object<Ingress>,
+) -> Result<Snippet, SnippetError> {
+    let snippet = Snippet::read(name, text, &|text| template(text, ingress))?;
+
+    // Locations are tried before all other routes, and so must not match the hosts of others.
+    let rules = &ingress.spec.rules;
+    let has_exact_hosts = !rules.is_empty()
+        && rules.iter().all(|rule| !rule.host.is_empty() && !rule.host.starts_with('*'));
+    for location in &snippet.locations {
+        let path = match location.path.clone() {
+            LocationPath::Exact(path) | LocationPath::Prefix(path) => Path::Exact(path),
+            LocationPath::Regex(regex) => Path::Regex(regex),
+        };
+        if name != "server-snippet"
+            || !has_exact_hosts
+            || !is_supported(&When { path, ..When::default() })
+        {
+            return Err(SnippetError::Location);
+        }
+    }
+
+    let mut headers = snippet.headers.iter();
+    let only_restates =
+        headers.all(|one| AUTH_HEADERS.contains(&(one.name.as_str(), one.value.as_str())));
+    if name == "auth-snippet" && (snippet.is_guard() || !only_restates) {
+        return Err(SnippetError::Auth);
+    }
+    Ok(snippet)
+}
+
+pub(super) fn restricts_nothing(text: &str) -> bool {
+    let Ok(mut snippet) = Snippet::read("", text, &|_| Some(String::new())) else { return false };
+    snippet.locations.retain(|location| location.content.is_guard());
+    !snippet.is_guard()
+}
+
+impl<'s> Blocks<'s> {
+    /// A `return` of the server runs first.
+    pub(super) fn response(self) -> Option<&'s SnippetResponse> {
+        self.server.into_iter().chain(self.own).find_map(|block| block.response.as_ref())
+    }
+
+    /// The rules of the inner block replace those of the server.
+    pub(super) fn allow(self, route: ContributedRoute) -> ContributedRoute {
+        match self.own.into_iter().chain(self.server).find_map(|block| block.admitted.as_ref()) {
+            Some(networks) => {
+                route.set("allow", Vec::from_iter(networks.iter().map(ToString::to_string)))
+            }
+            None => route,
+        }
+    }
+
+    /// `has_password`: whether the route has basic authentication.
+    pub(super) fn headers(
+        self,
+        has_password: bool,
+        mut route: ContributedRoute,
+    ) -> ContributedRoute {
+        let own = self.own.iter().flat_map(|block| &block.headers);
+        let is_added = |change| matches!(change, HeaderChange::Add | HeaderChange::AddOnSuccess);
+        let adds_own = own.clone().any(|one| is_added(one.change));
+
+        // A block inherits no directive of a kind that it has itself, and each has `proxy_set_header`.
+        let inherited = self.server.iter().flat_map(|block| &block.headers);
+        let inherited = inherited.filter(|one| {
+            one.change != HeaderChange::SetProxied && !(adds_own && is_added(one.change))
+        });
+
+        let mut tables = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for header in inherited.chain(own) {
+            tables
+                .entry(header.change)
+                .or_default()
+                .insert(header.name.as_str(), header.value.as_str());
+        }
+
+        for (change, headers) in tables {
+            route = match change {
+                HeaderChange::SetReceived | HeaderChange::SetProxied => {
+                    headers.into_iter().fold(route, |route, (name, value)| match value {
+                        USER if has_password => route.set("basic_auth.user_header", name),
+                        USER => route.set_request_header(name, ""),
+                        _ => route.set(&format!("headers.request.set.{name}"), value),
+                    })
+                }
+                HeaderChange::Set => route.set("headers.response.set", Table::from_iter(headers)),
+                HeaderChange::Add => route.set("headers.response.add", Table::from_iter(headers)),
+                HeaderChange::AddOnSuccess => {
+                    let rule = Table::new()
+                        .with("status", SUCCESS_STATUSES)
+                        .with("add", Table::from_iter(headers));
+                    route.set("headers.response.by_status", [rule])
+                }
+            };
+        }
+        route
+    }
+}
+
+pub(super) fn respond(response: &SnippetResponse, route: ContributedRoute) -> ContributedRoute {
+    match response {
+        SnippetResponse::Redirect(status, to) => {
+            route.set("redirect.status", *status).set("redirect.to", to.as_str())
+        }
+        SnippetResponse::Fixed(status, body) => route.respond(*status, body),
+    }
+}
