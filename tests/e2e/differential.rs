@@ -74,6 +74,13 @@ impl TestRequest {
         response
     }
 
+    /// The same request, with the slash that RFC 3986 §5.2.4 puts after a final dot segment.
+    pub(crate) fn with_final_slash(&self) -> Self {
+        let (path, query) = self.path.split_at(self.path.find('?').unwrap_or(self.path.len()));
+        let slash = if path.ends_with('.') || path.ends_with("%2e") { "/" } else { "" };
+        Self { path: format!("{path}{slash}{query}"), ..self.clone() }
+    }
+
     /// The request as [`path_echo`] got it.
     pub(crate) fn as_forwarded(&self, response: &Response) -> Self {
         Self { path: response.header("x-path").unwrap_or(&self.path).to_owned(), ..self.clone() }

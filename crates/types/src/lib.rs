@@ -17,6 +17,7 @@ mod handover;
 mod id_map;
 mod name;
 mod nat;
+mod number;
 mod random;
 mod reason;
 mod regex;
@@ -36,6 +37,7 @@ pub use name::{
     NodeName, PoolName, RouteName, RouterName, TargetId, TargetName, Weight, WorkerId,
 };
 pub use nat::{is_locally_translated, untranslated};
+pub use number::whole_number;
 pub use random::SplitMix64;
 pub use reason::{Reason, UnknownReason};
 pub use regex::{CaptureGroups, MAX_REGEX_BYTES, Regex, RegexError, find_at_top_level};

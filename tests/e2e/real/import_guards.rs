@@ -86,7 +86,12 @@ impl Balancers {
                 .replace("{auth}", &format!("http://{}", targets[1]))
         };
 
-        let original = dir.write("original", &text(&ports[0]));
+        let whole = if program == "nginx" {
+            format!("http {{ {} }}", text(&ports[0]))
+        } else {
+            text(&ports[0])
+        };
+        let original = dir.write("original", &whole);
         let import =
             Command::new(binary()).args(["import", program]).arg(original).output().unwrap();
         let exit_code = import.status.code();

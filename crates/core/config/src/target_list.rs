@@ -282,6 +282,35 @@ mod tests {
     }
 
     #[test]
+    fn whole_numbers_may_have_a_point_or_quotes() {
+        let read = |number: &str| {
+            let entry = |is: &str| {
+                let keys = ["weight", "priority", "max_connections", "health_port"];
+                let pairs = keys.map(|key| format!("{key:?}{is}{number}")).join(",");
+                format!(r#"[{{"address"{is}"a:1", {pairs}}}]"#)
+            };
+            let toml = format!("targets = {}", entry("="));
+            let pool = format!(
+                "listener.a = {{ bind = ':2', protocol = 'tcp', pool = 'a' }}\npool.a.{toml}"
+            );
+            let config = crate::load(&pool, "a.toml", &EmptySource).ok();
+            [
+                targets_of_json(entry(":").as_bytes()).ok(),
+                targets_of_toml(&toml).ok(),
+                config.map(|config| config.pools[0].targets.clone()),
+            ]
+        };
+
+        assert!(read("3").iter().all(Option::is_some));
+        for number in ["3.0", "3.00", r#""3""#, r#""3.0""#] {
+            assert_eq!(read(number), read("3"), "{number}");
+        }
+        for number in ["3.5", "-3.0", "1001.0", r#""1001""#, r#""3.5""#, r#""""#, r#""3.0.0""#] {
+            assert_eq!(read(number), [None, None, None], "{number}");
+        }
+    }
+
+    #[test]
     fn problems_are_named() {
         for (text, problem) in [
             ("", "line 1: `targets` is missing"),

@@ -224,6 +224,12 @@ impl Value {
 impl Data {
     pub(crate) const FLOAT: Self = Self::Other("a decimal number");
 
+    /// A decimal number. As in JSON Schema, one without a fraction is an integer.
+    pub(crate) fn of_decimal(text: &str) -> Self {
+        evenkeel_types::whole_number(text)
+            .map_or(Self::FLOAT, |number| Self::Integer(number.into()))
+    }
+
     pub(crate) fn as_bool(&self) -> Option<bool> {
         if let Self::Boolean(flag) = self { Some(*flag) } else { None }
     }

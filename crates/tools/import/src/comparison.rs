@@ -68,7 +68,7 @@ pub struct Comparison {
 pub struct ComparedPool {
     /// The names of its targets, as [`LoopbackProvider::target`] got them; at least one.
     pub targets: Vec<String>,
-    /// Whether all its routes need a password or a client certificate, which no request has.
+    /// Whether all its routes need a password, a client certificate or an internal redirect, which no request has.
     pub needs_credentials: bool,
 }
 
@@ -200,8 +200,9 @@ impl<'a> Sandbox<'a> {
                 for pool in
                     ["pool", "forward_auth.pool"].iter().filter_map(|key| route.table.value(key))
                 {
-                    *needs_credentials.entry(pool).or_insert(true) &=
-                        needs_certificate || route.table.has("basic_auth");
+                    *needs_credentials.entry(pool).or_insert(true) &= needs_certificate
+                        || route.table.has("basic_auth")
+                        || route.table.has("internal");
                 }
             }
         }

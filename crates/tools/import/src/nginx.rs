@@ -6,6 +6,7 @@ mod directives;
 mod joined;
 mod listeners;
 mod locations;
+mod map;
 mod proxy;
 mod request;
 mod response_headers;

@@ -20,6 +20,8 @@ const MAX_CASES: usize = 20_000;
 /// The most routes that neither host nor path tells apart. Independent conditions multiply, and
 /// such routes are all compared with each other.
 const MAX_SIMILAR_ROUTES: usize = 5_000;
+/// Fewer entries of a list are not worth a checkpoint.
+const MIN_SKIPPED: usize = 8;
 /// The highest `order` of a route.
 const MAX_ORDER: usize = 100;
 
@@ -48,6 +50,39 @@ pub(crate) struct RequestCase {
     repeated: VecDeque<Option<usize>>,
     /// The expression for the path whose groups the route uses.
     groups: Option<Pattern>,
+    /// How many [searches](Self::search) have begun.
+    searches: usize,
+    /// By the number of their search.
+    checkpoints: BTreeMap<usize, Checkpoint>,
+}
+
+/// Where a case can resume a search, because its parent has found no earlier entry.
+#[derive(Debug, Clone, Copy)]
+struct Checkpoint {
+    index: usize,
+    next_test: usize,
+    searches: usize,
+}
+
+/// A search for the first entry of a list that has an effect.
+pub(crate) struct ListSearch {
+    number: usize,
+    start: usize,
+    rest: Range<usize>,
+}
+
+impl ListSearch {
+    /// The next index to try. Calling it says that the last entry had no effect.
+    pub(crate) fn next(&mut self, case: &mut RequestCase) -> Option<usize> {
+        let index = self.rest.next()?;
+        if index - self.start >= MIN_SKIPPED && case.repeated.is_empty() {
+            case.checkpoints.insert(
+                self.number,
+                Checkpoint { index, next_test: case.next_test, searches: case.searches },
+            );
+        }
+        Some(index)
+    }
 }
 
 /// The requests for which a test is true.
@@ -59,6 +94,7 @@ struct Fork {
     /// The line with the test, if `when` is only a superset of those requests because they cannot
     /// be expressed.
     inexact: Option<Line>,
+    checkpoints: BTreeMap<usize, Checkpoint>,
 }
 
 /// One of the choices of [`RequestCase::first`].
@@ -94,6 +130,22 @@ impl RequestCase {
         Some(&chosen.value)
     }
 
+    /// Each entry of a list leads to a case of its own. That case skips the earlier entries, so the time
+    /// for all of them is not quadratic.
+    pub(crate) fn search(&mut self, indexes: Range<usize>) -> ListSearch {
+        let mut search = ListSearch { number: self.searches, start: indexes.start, rest: indexes };
+        self.searches += 1;
+
+        if let Some(checkpoint) =
+            self.checkpoints.get(&search.number).filter(|_| self.repeated.is_empty())
+        {
+            search.rest.start = checkpoint.index;
+            self.next_test = checkpoint.next_test;
+            self.searches = checkpoint.searches;
+        }
+        search
+    }
+
     fn test<'a>(&mut self, all: impl Iterator<Item = (&'a Conditions, &'a Line)>) -> Option<usize> {
         if let Some(known) = self.repeated.pop_front() {
             return known;
@@ -104,7 +156,14 @@ impl RequestCase {
             return *known;
         }
         for (alternative, (condition, line)) in all.enumerate() {
-            let fork = |when, inexact| Fork { test_index, alternative, when, inexact };
+            let checkpoints = &self.checkpoints;
+            let fork = |when, inexact| Fork {
+                test_index,
+                alternative,
+                when,
+                inexact,
+                checkpoints: checkpoints.clone(),
+            };
             let condition = match self.before_rewrites(condition) {
                 Some(Some(condition)) => condition,
                 Some(None) => continue,
@@ -219,7 +278,7 @@ impl Search {
     ) -> Result<(), usize> {
         self.cases = Some(self.cases + 1).filter(|cases| *cases <= MAX_CASES).ok_or(MAX_CASES)?;
         let mut table = decide(&mut case);
-        for Fork { test_index, alternative, when, inexact } in case.forks {
+        for Fork { test_index, alternative, when, inexact, checkpoints } in case.forks {
             if self.is_taken(&when) {
                 continue;
             }
@@ -231,7 +290,10 @@ impl Search {
                 break;
             }
             let outcomes = [&case.outcomes[..test_index], &[Some(alternative)]].concat();
-            self.visit(RequestCase { when, outcomes, ..RequestCase::default() }, decide)?;
+            self.visit(
+                RequestCase { when, outcomes, checkpoints, ..RequestCase::default() },
+                decide,
+            )?;
         }
         if self.is_taken(&case.when) {
             return Ok(());

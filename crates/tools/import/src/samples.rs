@@ -80,7 +80,11 @@ impl SampleValues {
         for word in rules.flat_map(|line| line.rest(1)).map(|word| word.trim_end_matches('*')) {
             let is_plain =
                 |more: &str| word.chars().all(|c| c.is_ascii_alphanumeric() || more.contains(c));
-            if word.starts_with('/') && is_plain("/._-") && !word.contains("..") {
+            if word.starts_with('/')
+                && is_plain("/._-")
+                && !word.contains("..")
+                && !word.ends_with("/.")
+            {
                 let stem = word.trim_end_matches('/');
                 let near = [
                     stem.to_owned(),

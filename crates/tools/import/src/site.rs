@@ -186,7 +186,10 @@ fn write_route(site: &str, alike: &[Route], out: &mut String) {
     let mut head = format!("[[site.{site}.route]]\n");
     head.extend(order.map(|order| format!("order = {order}\n")));
     if *when == Conditions::default() {
-        head.push_str("# All other requests. In the site itself, these keys would apply to all its routes.\nwhen = {}\nrank = 1\n");
+        head.push_str(
+            "# All other requests. In the site itself, these keys would apply to all its routes.\n",
+        );
+        head.push_str("when.from = [\"0.0.0.0/0\", \"::/0\"]\n");
     } else {
         head +=
             &format!("when = {}\n", when.toml_with_paths(alike.iter().map(|route| &route.when)));

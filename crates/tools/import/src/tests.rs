@@ -28,6 +28,10 @@ impl Source for Files {
         path.to_owned()
     }
 
+    fn is_local_host(&self, host: &str) -> bool {
+        host.ends_with(".localhost")
+    }
+
     fn is_folder(&self, _: &str) -> bool {
         false
     }

@@ -12,7 +12,7 @@ const USERS: &str = "{\nanna $2b$04$5B7Smhv2F.A/59rMySYKt.KtVWk5tl1APu1OBjBvKbly
 
 fn beside_caddy(sites: &[impl AsRef<str>]) -> Balancers {
     let config = |port: &ReservedPort| {
-        let mut text = "{\nadmin off\nauto_https off\ndefault_bind 127.0.0.1\n}\n".to_owned();
+        let mut text = "{\nauto_https off\ndefault_bind 127.0.0.1\n}\n".to_owned();
         for (at, lines) in sites.iter().map(AsRef::as_ref).enumerate() {
             text += &format!(
                 "http://{at}.test:{} {{\nroot * {{dir}}/www\n{lines}\n}}\n",
@@ -23,6 +23,8 @@ fn beside_caddy(sites: &[impl AsRef<str>]) -> Balancers {
     };
 
     Balancers::beside("caddy", config, |text, port, dir| {
+        // The import would turn off our admin API, too.
+        let text = &text.replacen('{', "{\nadmin off", 1);
         let mut caddy = command("caddy");
         caddy.args(["run", "--config"]).arg(dir.write("Caddyfile", text));
         caddy.envs(["XDG_DATA_HOME", "XDG_CONFIG_HOME"].map(|name| (name, dir.path())));
@@ -53,6 +55,15 @@ fn files_and_fallbacks_are_served_alike() {
         &[("/F/app.html", 200), ("/f/a.txt", 404), ("/f/admin/sub/", 404)],
         &["cache-control"],
     );
+}
+
+#[test]
+fn a_hidden_file_is_no_index_page_or_candidate() {
+    need!("caddy");
+    beside_caddy(&["file_server {\nhide index.html\n}"])
+        .assert_alike(&[("/admin/", 404), ("/a.txt", 200)], &[]);
+    beside_caddy(&["try_files {path} {path}.html\nfile_server {\nhide app.html\n}"])
+        .assert_statuses("/app", [403, 404]);
 }
 
 #[test]
@@ -199,8 +210,13 @@ fn nothing_is_served_that_caddy_denies() {
 
                 served += 1;
                 // 308 comes from no guard: Caddy adds or removes a slash.
-                let status = request.send(theirs).status;
-                if !matches!(status, 200 | 308) {
+                let status = request.with_final_slash().send(theirs).status;
+                // For `/a.txt/`, Caddy finds the file, and we send the page for missing files.
+                let is_public_fallback = || {
+                    let missing = TestRequest::get(&format!("{at}.test"), "/missing");
+                    response.text() == "app.html" && missing.send(theirs).text() == "app.html"
+                };
+                if !matches!(status, 200 | 308) && !is_public_fallback() {
                     failures.push(format!(
                         "seed {seed}: {request:?}: {}, but {status} from\n{site}",
                         response.text()

@@ -58,7 +58,6 @@ pub(super) fn route(
         route.policies.handshake = Some(Arc::new(handshake.check(host, origin)?));
     }
 
-
     route.when.constraints.clone_from(&object.constraints);
     if let Action::Redirect { to, .. } = &mut route.action {
         to.set_replacement(object.url_replacement.clone());

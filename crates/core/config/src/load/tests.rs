@@ -228,6 +228,13 @@ fn around(path: &str, line: &str) -> String {
             let entry = "[[listener.web.headers.response.by_status]]\n";
             format!("{whole}{entry}{}{line}{pool}", field("status", "status = \"200\"\n"))
         }
+        "listener.NAME.route.headers.response.replace" => {
+            let others = ["name", "match", "to"].map(|key| field(key, &format!("{key} = \"a\"\n")));
+            format!(
+                "{whole}[[listener.web.headers.response.replace]]\n{}{line}{pool}",
+                others.concat()
+            )
+        }
         "" if is("listener") => format!("{line}{pool}"),
         "" if is("pool") => format!("{line}{whole}"),
         "site.\"HOST\"" => format!("[site.localhost]\ntargets = []\n{line}"),

@@ -5,6 +5,8 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;
 
+use evenkeel_types::whole_number;
+
 use super::ReadContext;
 use crate::diagnostics::problem::{PendingDiagnostic, Position};
 use crate::diagnostics::suggest::nearest;
@@ -234,6 +236,16 @@ impl<'a> Item<'a> {
                 Data::String(_),
             ) => self.within(Some(self.read(units::size)?), *min, *max, units::size_text),
             _ => self.mismatch(),
+        }
+    }
+
+    /// A count, which may be in quotes.
+    pub(crate) fn lenient_count(&self) -> Option<u64> {
+        match (self.kind, self.value.as_str().and_then(whole_number)) {
+            (ValueKind::Count { min, max }, number @ Some(_)) => {
+                self.within(number, *min, *max, units::grouped)
+            }
+            _ => self.number(),
         }
     }
 

@@ -62,7 +62,7 @@ impl From<Value> for tree::Value {
                 (Ok(flag), _) => Data::Boolean(flag),
                 (_, Ok(number)) => Data::Integer(number),
                 _ if text == "null" => Data::Other("null"),
-                _ => Data::FLOAT,
+                _ => Data::of_decimal(&text),
             }),
             Value::List(list) => list.into(),
             Value::Table(pairs) => tree::Table::from_iter(pairs).into(),

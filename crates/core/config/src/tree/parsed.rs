@@ -29,7 +29,7 @@ fn value(parsed: Spanned<DeValue<'_>>) -> Value {
         DeValue::Integer(number) => Data::Integer(
             i128::from_str_radix(number.as_str(), number.radix()).unwrap_or(i128::MAX),
         ),
-        DeValue::Float(_) => Data::FLOAT,
+        DeValue::Float(number) => Data::of_decimal(number.as_str()),
         DeValue::Boolean(flag) => Data::Boolean(flag),
         DeValue::Datetime(_) => Data::Other("a date or time"),
         DeValue::Array(entries) => Data::Array(entries.into_iter().map(value).collect()),

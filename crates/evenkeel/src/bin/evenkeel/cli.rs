@@ -157,7 +157,7 @@ pub(crate) enum CliCommand {
     /// Check a configuration file, and print all problems
     #[command(after_help = examples::CHECK)]
     Check(Check),
-    /// Translate a configuration of pen, HAProxy or nginx, and list what could not be translated
+    /// Translate the configuration of another balancer, and list what could not be translated
     #[command(after_help = import::EXAMPLES)]
     Import(ImportArgs),
     /// Renew, revoke or export a certificate, or trust the local CA

@@ -195,7 +195,7 @@ impl Server<'_> {
                 last_block.replace(block).is_some_and(|last| Rc::ptr_eq(last, block));
             match listener.sites.last_mut() {
                 Some(last) if is_same_block && last.can_have_alias(&site) => {
-                    last.hosts.extend(site.hosts)
+                    last.hosts.extend(site.hosts);
                 }
                 _ => listener.sites.push(site),
             }
@@ -219,8 +219,9 @@ impl Server<'_> {
         let Member { block, address } = &self.members[0];
         let origin = Statement::new(&block.location, &["Caddy's", "defaults"], None);
 
+        // Targets get the canonical path. Caddy reads `/a/.` as `/a`, where routes see `/a/`, so the
+        // original path could pass a guard.
         let mut table = Table::default();
-        table.set("http.path", text("as-received"), &origin);
         table.set("timeouts.response", duration(MAX_TIMEOUT_MS), &origin);
         table.set("idle_timeout", duration(MAX_TIMEOUT_MS), &origin);
         if address.is_tls {
@@ -264,7 +265,7 @@ impl Server<'_> {
             match (networks(&line.rest(1)), listener.value("http.trust_forwarded")) {
                 (Some(own), Some(known)) if own == known => {}
                 (Some(own), None) if !tests_addresses => {
-                    listener.set("http.trust_forwarded", own, line)
+                    listener.set("http.trust_forwarded", own, line);
                 }
                 _ => line.note(
                     LineStatus::Required,

@@ -263,7 +263,7 @@ fn file(candidates: &[&str], line: &Line) -> Option<Matcher> {
         drop(option.cite());
         match option.words()[..] {
             ["try_files", ref names @ ..] => {
-                candidates.extend(names.iter().map(|name| (*name).to_owned()))
+                candidates.extend(names.iter().map(|name| (*name).to_owned()));
             }
             ["root", folder] => root = Some(folder.to_owned()),
             ["split_path", ".php"] | ["try_policy", "first_exist" | "first_exist_fallback"] => {}
@@ -289,7 +289,7 @@ fn wildcard(text: &str, ignore_case: bool) -> Option<Pattern> {
 
 /// Caddy ignores case. A `*` matches slashes only if the path has none but at its ends.
 fn path_pattern(glob: &str) -> Option<Pattern> {
-    if glob.contains(['{', '[', '\\', '%'])
+    if glob.contains(['{', '[', '%'])
         || glob.contains("//")
         || glob.contains("**") && glob.starts_with('*')
     {
@@ -302,11 +302,12 @@ fn path_pattern(glob: &str) -> Option<Pattern> {
         return wildcard(glob, true);
     }
 
-    let regex = regex_syntax::escape(glob);
     let regex = if inner == glob || inner.contains('*') {
-        regex.replace(r"\*", "[^/]*").replace(r"\?", "[^/]")
+        // Only here is a backslash an escape.
+        let plain = Some(glob.replace(r"\.", ".")).filter(|plain| !plain.contains('\\'))?;
+        regex_syntax::escape(&plain).replace(r"\*", "[^/]*").replace(r"\?", "[^/]")
     } else {
-        regex.replace(r"\*", ".*")
+        regex_syntax::escape(glob).replace(r"\*", ".*")
     };
     path_regex(&format!("^{regex}$"), true)
 }

@@ -69,7 +69,7 @@ impl<'l> GlobalOptions<'l> {
         for line in self.all("*") {
             match line.words()[..] {
                 ["grace_period", value] if let Some(value) = time(value) => {
-                    top.set("grace", value, line)
+                    top.set("grace", value, line);
                 }
                 ["admin", "off"] => top.set("admin.bind", text("off"), line),
                 _ if line.is(TRANSLATED) => drop(line.cite()),
@@ -101,13 +101,13 @@ impl<'l> GlobalOptions<'l> {
 fn server_option(line: &Line, listener: &mut Table) -> Option<()> {
     match line.words()[..] {
         ["timeouts" | "listener_wrappers" | "tls"] | ["client_ip_headers", "X-Forwarded-For"] => {
-            listener.cite(line)
+            listener.cite(line);
         }
         ["client_ip_headers", "X-Forwarded-For", ..] => {
-            line.note(Changed, "only the first of these is read")
+            line.note(Changed, "only the first of these is read");
         }
         ["client_ip_headers", ..] => {
-            line.note(Required, "the client's address is taken from X-Forwarded-For")
+            line.note(Required, "the client's address is taken from X-Forwarded-For");
         }
         ["http_redirect"] => line.note(Missing, "plain HTTP on a TLS port gets no redirect"),
         ["trusted_proxies", "static", ref words @ ..] => {
@@ -128,7 +128,7 @@ fn server_option(line: &Line, listener: &mut Table) -> Option<()> {
             listener.cite(line);
             match listener.has("http3") {
                 true if !names.contains(&"h2") => {
-                    listener.set("tls.alpn", list(["http/1.1"]), line)
+                    listener.set("tls.alpn", list(["http/1.1"]), line);
                 }
                 false if names.contains(&"h2c") => listener.set("http.h2c", true, line),
                 _ => {}

@@ -90,6 +90,10 @@ impl Outcome {
                 route
             }
             (Action::Files(_), Action::Proxy(_)) if missing.uri.path == test.path => {
+                line.note(
+                    LineStatus::Changed,
+                    "the target gets all methods but GET and HEAD, even if the file exists",
+                );
                 self.before_target(missing, site)?
             }
             (Action::Files(_), Action::Script(_)) if missing.uri.names_file() => {
@@ -109,6 +113,7 @@ impl Outcome {
         };
 
         if route.has("files") {
+            line.note(LineStatus::Changed, "the path itself is tried first, and a folder gets its index page after a redirect; a candidate with guards of its own gets 403");
             set_candidates(test, &mut route).ok_or_else(closed)?;
         }
         route.cite(line);

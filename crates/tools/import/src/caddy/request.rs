@@ -14,7 +14,7 @@ use crate::table::{HeaderChange, Table};
 use crate::values::verbatim;
 
 /// A root without files.
-pub(super) const EMPTY_ROOT: &str = "/dev/null";
+pub(super) const EMPTY_ROOT: &str = "/nonexistent";
 
 /// The site that a request is for.
 pub(super) struct SiteContext<'a> {

@@ -13,8 +13,7 @@ use crate::comparison::{Invocation, Sandbox, SandboxedConfig};
 use crate::pattern::Pattern;
 use crate::statement::{Error, Line, Statement, flattened};
 
-const GLOBAL_OPTIONS: [&str; 4] =
-    ["admin off", "persist_config off", "auto_https off", "default_bind 127.0.0.1"];
+const GLOBAL_OPTIONS: [&str; 3] = ["admin off", "persist_config off", "auto_https off"];
 
 const ALLOWED_DIRECTIVES: &str = "@*, header, request_header, redir, rewrite, uri, method, try_files, basic_auth, basicauth, \
     respond, error, abort, vars, map";
@@ -44,17 +43,21 @@ pub(crate) fn sandboxed_copy(
             && line.rest(3).into_iter().all(DirectiveOrder::is_standard)
     };
     let orders = options.all("order").into_iter().filter(is_standard).cloned();
-    let mut copy = vec![block("", GLOBAL_OPTIONS.map(added).into_iter().chain(orders).collect())];
+    let mut global: Vec<_> = GLOBAL_OPTIONS.map(added).into_iter().chain(orders).collect();
 
+    let mut copy = Vec::new();
+    let mut ip = String::new();
     let mut takes_any_host = BTreeMap::new();
     let mut copier = Copier { to, routes: Vec::new() };
     for site in sites(lines) {
         let mut addresses = Vec::new();
         for Address { host, port, is_tls } in Address::all(site, &options)? {
             let moved = copier.to.listener(&binds(site, port, &options).join(" "), site)?;
-            let port = moved.rsplit(':').next().unwrap_or_default().to_owned();
+            let (moved_ip, port) = moved.rsplit_once(':').unwrap_or_default();
             addresses.push(format!("http://{host}:{port}"));
-            *takes_any_host.entry(port).or_default() |= host.is_empty();
+            // All listeners have the same IP address.
+            moved_ip.clone_into(&mut ip);
+            *takes_any_host.entry(port.to_owned()).or_default() |= host.is_empty();
 
             copier.to.omitted.extend(is_tls.then_some("TLS, and the redirect to it"));
             if let Some(parent) = host.strip_prefix('*') {
@@ -75,6 +78,9 @@ pub(crate) fn sandboxed_copy(
     for (port, _) in takes_any_host.iter().filter(|(_, is_taken): &(_, &bool)| !**is_taken) {
         copy.push(block(&format!("http://:{port}"), vec![added("respond 404")]));
     }
+
+    global.push(added(&format!("default_bind {ip}")));
+    copy.insert(0, block("", global));
 
     let mut text = String::new();
     write(&[&copy[..1], &copier.routes, &copy[1..]].concat(), &mut text);
@@ -149,7 +155,7 @@ impl Copier<'_, '_> {
             .chain(line.children().iter().map(|inner| inner.word(0)));
         let fields =
             fields.map(|name| name.trim_matches(['+', '-', '>', ':']).to_ascii_lowercase());
-        let fields = fields.filter(|name| !name.contains(['*', '?']));
+        let fields = fields.filter(|name| !name.contains(['*', '?']) && name != "alt-svc");
         if line.is("header, header_down") {
             self.to.response_headers.extend(fields);
         } else if line.is("request_header, header_up") {

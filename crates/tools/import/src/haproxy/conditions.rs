@@ -3,18 +3,23 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::conditions::{Conditions, Field};
+use crate::conditions::{Conditions, Field, MAX_NETWORKS};
 use crate::networks::network;
 use crate::pattern::Pattern;
 use crate::routes::RequestCase;
 use crate::statement::{Line, LineStatus, Source};
 use crate::values::number;
 
+/// Together, these stay within the length of a regular expression.
+const VALUES_PER_ROUTE: usize = 20;
+const MAX_JOINED_VALUE_BYTES: usize = 48;
+
 /// What one ACL line tests.
 #[derive(Debug)]
 enum AclTest {
     /// Whether the request is in one of these sets, as seen at this layer.
     Request(Layer, Vec<Conditions>),
+    Not(Box<Self>),
     IsTls,
     /// The value of an environment variable.
     Env(bool),
@@ -73,7 +78,13 @@ impl<'a> Acls<'a> {
                 line.note(LineStatus::Missing, "routes have no such condition");
                 AclTest::Unknown
             });
-            acls.entry(line.word(1).to_owned()).or_default().push((test.into(), line.clone()));
+            let acl = acls.entry(line.word(1).to_owned()).or_default();
+            if acl.last_mut().and_then(|(last, _)| Rc::get_mut(last)?.add_networks(&test)).is_some()
+            {
+                drop(line.cite());
+            } else {
+                acl.push((test.into(), line.clone()));
+            }
         }
         Self { named: acls, source }
     }
@@ -157,6 +168,21 @@ fn any<T>(all: &[T], mut holds: impl FnMut(&T) -> Option<bool>) -> Option<bool> 
 }
 
 impl AclTest {
+    /// Joins two lists of networks if one route can hold both.
+    fn add_networks(&mut self, other: &Self) -> Option<()> {
+        let (Self::Request(Layer::Address, own), Self::Request(Layer::Address, more)) =
+            (self, other)
+        else {
+            return None;
+        };
+        let ([own], [more]) = (&mut own[..], &more[..]) else { return None };
+
+        let fits = !own.from.is_empty()
+            && !more.from.is_empty()
+            && own.from.len() + more.from.len() <= MAX_NETWORKS;
+        fits.then(|| own.from.extend(&more.from))
+    }
+
     fn holds(&self, case: &mut RequestCase, context: &RuleContext, line: &Line) -> Option<bool> {
         match self {
             Self::Request(layer, sets) => {
@@ -173,6 +199,7 @@ impl AclTest {
                 ([Layer::Address, context.layer].contains(layer) && !differs)
                     .then(|| case.holds(sets, line))
             }
+            Self::Not(inner) => inner.holds(case, context, line).map(|holds| !holds),
             Self::Env(value) => {
                 line.note(LineStatus::Changed, "the variable keeps the value that it has now");
                 Some(*value)
@@ -209,6 +236,10 @@ fn test(words: &[&str], source: &dyn Source) -> Option<AclTest> {
             if !values.concat().contains([' ', '@', ';', ':', '&', '=', ',', '#']) =>
         {
             text_test("path", method, ignore_case, values)?
+        }
+        (_, None, [operator @ ("eq" | "gt"), "0"]) if fetch.contains("hdr_cnt(") => {
+            let found = text_test(&fetch.replacen("_cnt", "", 1), Some("found"), false, &[])?;
+            if *operator == "eq" { AclTest::Not(found.into()) } else { found }
         }
         ("ssl_fc", None, []) => AclTest::IsTls,
         ("src", None | Some("ip"), _) => AclTest::Request(
@@ -279,6 +310,20 @@ fn text_test(
     let patterns = match method {
         "found" if field == Field::Host => vec![Pattern::search(".", false)?],
         "found" => vec![Pattern::around("", "", false)],
+        // No index tells such routes apart, so a long list shares them.
+        "sub"
+            if matches!(field, Field::Header(_))
+                && values.len() > VALUES_PER_ROUTE
+                && values
+                    .iter()
+                    .all(|value| regex_syntax::escape(value).len() <= MAX_JOINED_VALUE_BYTES) =>
+        {
+            let escaped: Vec<_> = values.iter().map(|value| regex_syntax::escape(value)).collect();
+            let joined = escaped
+                .chunks(VALUES_PER_ROUTE)
+                .map(|some| Pattern::search(&some.join("|"), ignore_case));
+            joined.collect::<Option<_>>()?
+        }
         _ => values
             .iter()
             .map(|value| pattern(&field, method, ignore_case, value))

@@ -93,7 +93,7 @@ pub(super) fn redirect(view: &RuleContext, mut options: &[&str], line: &Line) ->
     loop {
         match options {
             [kind @ ("location" | "prefix" | "scheme"), to, rest @ ..] => {
-                (destination, options) = (Some((*kind, *to)), rest)
+                (destination, options) = (Some((*kind, *to)), rest);
             }
             ["code", code, rest @ ..] => (status, options) = (number(code)?, rest),
             ["drop-query", rest @ ..] => (query, options) = ("", rest),

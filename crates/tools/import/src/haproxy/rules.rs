@@ -192,14 +192,20 @@ impl<'a> RuleInterpreter<'a> {
         let mut chosen =
             front.last("default_backend").or(front.head.is("listen").then_some(&front.head));
         let mut undecided = Vec::new();
-        for (line, condition) in front.rules("use_backend") {
+        let rules = front.positions("use_backend");
+        let mut search = self.case.search(0..rules.len());
+        while let Some(at) = search.next(self.case) {
+            let (line, condition) = &front.rules[rules[at]];
             match condition.holds(self.case, &self.view) {
                 Some(true) => {
                     chosen = Some(line);
                     break;
                 }
                 Some(false) => {}
-                None => undecided.push(line),
+                None => {
+                    undecided.push(line);
+                    search = self.case.search(at + 1..rules.len());
+                }
             }
         }
         // A condition does not matter if the same backend is used either way.
@@ -231,12 +237,15 @@ impl<'a> RuleInterpreter<'a> {
         if keyword.starts_with("http-") && self.view.layer != Layer::Http {
             return Ok(());
         }
-        let mut rules = proxy.rules(keyword).peekable();
-        while let Some((line, condition)) = rules.next() {
+        let rules = proxy.positions(keyword);
+        let mut search = self.case.search(0..rules.len());
+        while let Some(at) = search.next(self.case) {
+            let (line, condition) = &proxy.rules[rules[at]];
             let words = line.words();
             let skipped = if line.is("redirect") { 0 } else { keyword.split(' ').count() };
             let action = words.get(skipped..condition.start).unwrap_or_default();
             if action == ["track-sc0", "src"] || self.rate_limit(proxy, line, condition).is_some() {
+                search = self.case.search(at + 1..rules.len());
                 continue;
             }
             if line.is(HARMLESS_ACTIONS) {
@@ -254,12 +263,12 @@ impl<'a> RuleInterpreter<'a> {
             let holds = condition.holds(self.case, &self.view);
             self.view.is_rejection = false;
             match (action, holds) {
-                (_, Some(false)) => {}
+                (_, Some(false)) => continue,
                 (["allow" | "accept"], Some(true)) => {
                     self.case.cite(line);
                     break;
                 }
-                (["allow" | "accept"], None) if rules.peek().is_none() => {}
+                (["allow" | "accept"], None) if at + 1 == rules.len() => {}
                 (["allow" | "accept"], None) => {
                     line.note(
                         LineStatus::Closed,
@@ -300,6 +309,7 @@ impl<'a> RuleInterpreter<'a> {
                         .unwrap_or_else(|| Err(Table::closed(line, UNKNOWN_DIRECTIVE_NOTE)))?;
                 }
             }
+            search = self.case.search(at + 1..rules.len());
         }
         Ok(())
     }

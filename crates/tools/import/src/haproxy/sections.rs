@@ -209,7 +209,12 @@ impl Proxy {
 
     /// The rules with one of the keywords in [`RULES`].
     pub(super) fn rules(&self, keyword: &str) -> impl Iterator<Item = &(Line, Condition)> {
-        self.keywords.get(keyword).into_iter().flatten().map(|at| &self.rules[*at])
+        self.positions(keyword).iter().map(|at| &self.rules[*at])
+    }
+
+    /// The positions of those in [`Self::rules`].
+    pub(super) fn positions(&self, keyword: &str) -> &[usize] {
+        self.keywords.get(keyword).map_or(&[], Vec::as_slice)
     }
 
     pub(super) fn all(&self, phrases: &str) -> Vec<&Line> {

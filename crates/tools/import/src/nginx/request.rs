@@ -177,7 +177,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         match (blocks.find_map(|block| block.all(HANDLERS).pop()), tries) {
             (None, _) => return self.serve_files(tries, draft, route),
             (Some(pass), _) if pass.is("fastcgi_pass") => {
-                fastcgi::pass(pass, &self.scope, variables, draft, route)?
+                fastcgi::pass(pass, &self.scope, variables, draft, route)?;
             }
             (Some(other), _) if !other.is("proxy_pass, grpc_pass") => {
                 return Err(Table::response(404, other));

@@ -11,7 +11,6 @@ use crate::statement::{Line, LineStatus};
 use crate::table::{RuleResult, Table};
 use crate::values::{number, replacement, text};
 
-const STATEMENTS: &str = "return, rewrite, if, break, set";
 const ALLOWED_WITHIN_IF: &str = "return, rewrite, break, set, add_header, proxy_pass, fastcgi_pass, expires, gzip, access_log, limit_rate*, error_page";
 
 /// Runs the directives of nginx's rewrite module.
@@ -42,6 +41,7 @@ pub(super) struct FileTest<'l> {
 #[derive(PartialEq)]
 enum Flow {
     Continue,
+    NoMatch,
     Stop,
 }
 
@@ -87,8 +87,13 @@ impl<'a, 'l> RewriteInterpreter<'a, 'l> {
     }
 
     fn run_block(&mut self, scope: &Scope<'l>, block: &'l Line) -> RuleResult<Flow> {
-        let mut lines = block.all(STATEMENTS).into_iter().peekable();
-        while let Some(line) = lines.next() {
+        let lines = scope.site.rewrite_statements(block);
+        let mut search = self.variables.case.search(0..lines.len());
+        while let Some(at) = search.next(self.variables.case) {
+            let line = &block.children()[lines[at]];
+            // A `rewrite` that does not match only clears the groups, as the next one does too.
+            let precedes_rewrite =
+                lines.get(at + 1).is_some_and(|next| block.children()[*next].is("rewrite"));
             let flow = match line.word(0) {
                 "break" => {
                     self.variables.case.cite(line);
@@ -105,7 +110,7 @@ impl<'a, 'l> RewriteInterpreter<'a, 'l> {
                     }));
                 }
                 "if" => self.branch(scope, line)?,
-                _ if lines.peek().is_none()
+                _ if at + 1 == lines.len()
                     && self.rewrite_untested(scope, block, line).is_some() =>
                 {
                     Flow::Stop
@@ -114,6 +119,9 @@ impl<'a, 'l> RewriteInterpreter<'a, 'l> {
             };
             if flow == Flow::Stop {
                 return Ok(flow);
+            }
+            if flow != Flow::NoMatch || !precedes_rewrite {
+                search = self.variables.case.search(at + 1..lines.len());
             }
         }
         Ok(Flow::Continue)
@@ -154,7 +162,7 @@ impl<'a, 'l> RewriteInterpreter<'a, 'l> {
             .ok_or_else(|| closed("routes cannot match exactly these paths"))?;
         self.variables.groups = None;
         if !self.variables.case.has_path(&pattern, line) {
-            return Ok(Flow::Continue);
+            return Ok(Flow::NoMatch);
         }
 
         self.variables.groups = Some(pattern);

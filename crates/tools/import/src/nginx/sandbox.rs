@@ -49,7 +49,10 @@ pub(crate) fn sandboxed_copy(
     for top in lines.iter().filter(|line| line.is("http, stream")) {
         let upstreams = top.all("upstream").into_iter();
         let upstreams = upstreams.map(|block| block.word(1).to_ascii_lowercase()).collect();
-        let mut copier = Copier { to, is_http: top.is("http"), upstreams, maps: Vec::new() };
+        let passes = flattened(top.children()).into_iter().filter(|line| line.is("fastcgi_pass"));
+        let script_upstreams = passes.map(|line| line.word(1).to_owned()).collect();
+        let mut copier =
+            Copier { to, is_http: top.is("http"), upstreams, script_upstreams, maps: Vec::new() };
         let mut lines = copier.children(top)?;
         lines.append(&mut copier.maps);
         copy.push(Statement::new(&top.location, &top.words(), Some(lines)));
@@ -65,6 +68,8 @@ struct Copier<'s, 'a> {
     is_http: bool,
     /// In lower case.
     upstreams: BTreeSet<String>,
+    /// Those of `fastcgi_pass`, which no request of the copy reaches.
+    script_upstreams: BTreeSet<String>,
     /// One for each destination with variables.
     maps: Vec<Line>,
 }
@@ -102,6 +107,7 @@ impl Copier<'_, '_> {
                 let name = format!("{} {}", outer.word(1), role.unwrap_or(&""));
                 with(&self.to.target(name.trim(), line)?.to_string(), &["weight", "backup", "down"])
             }
+            "upstream" if self.script_upstreams.contains(first) => return Ok(Vec::new()),
             "server" | "upstream" | "location" | "limit_except" | "if" => {
                 Statement::new(&line.location, &line.words(), Some(self.children(line)?))
             }

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use super::directives::note_untranslated;
 use super::locations::{IndexFolder, Locations, index_folders, parts};
+use super::map::MapTest;
 use crate::networks::{AccessRules, network};
 use crate::pattern::{Pattern, path_regex};
 use crate::statement::{Line, LineStatus, Source, UNKNOWN_DIRECTIVE_NOTE, flattened};
@@ -26,6 +27,8 @@ pub(super) struct Site<'l> {
     /// By the address of the server, and the name of the page.
     index_folders: RefCell<BTreeMap<(usize, String), Vec<IndexFolder>>>,
     rewrite_patterns: RefCell<BTreeMap<usize, Option<Pattern>>>,
+    rewrite_statements: RefCell<BTreeMap<usize, Rc<[usize]>>>,
+    map_tests: RefCell<BTreeMap<usize, Rc<[MapTest]>>>,
     /// The addresses of [`Scope::accel_locations`], by that of their server.
     accel_locations: RefCell<BTreeMap<usize, Rc<BTreeSet<usize>>>>,
 }
@@ -47,6 +50,8 @@ impl<'l> Site<'l> {
             locations: RefCell::default(),
             index_folders: RefCell::default(),
             rewrite_patterns: RefCell::default(),
+            rewrite_statements: RefCell::default(),
+            map_tests: RefCell::default(),
             accel_locations: RefCell::default(),
         }
     }
@@ -55,6 +60,21 @@ impl<'l> Site<'l> {
         let mut known = self.index_folders.borrow_mut();
         let key = (Rc::as_ptr(server).addr(), name.to_owned());
         known.entry(key).or_insert_with(|| index_folders(server, name)).clone()
+    }
+
+    /// The positions of the directives of the rewrite module in a block.
+    pub(super) fn rewrite_statements(&self, block: &Line) -> Rc<[usize]> {
+        let lines = block.children();
+        let positions =
+            (0..lines.len()).filter(|at| lines[*at].is("return, rewrite, if, break, set"));
+
+        let mut known = self.rewrite_statements.borrow_mut();
+        Rc::clone(known.entry(Rc::as_ptr(block).addr()).or_insert_with(|| positions.collect()))
+    }
+
+    pub(super) fn map_tests(&self, map: &Line) -> Rc<[MapTest]> {
+        let mut known = self.map_tests.borrow_mut();
+        Rc::clone(known.entry(Rc::as_ptr(map).addr()).or_insert_with(|| MapTest::all(map).into()))
     }
 
     pub(super) fn rewrite_pattern(&self, rewrite: &Line) -> Option<Pattern> {

@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use super::joined;
 use super::locations::has_one_spelling;
+use super::map::MapTest;
 use super::scope::{Scope, Site};
 use super::syntax::{condition_words, variable};
 use super::uri::{NewUri, UriParts};
@@ -270,38 +271,18 @@ impl<'a, 'l> Variables<'a, 'l> {
 
     fn map(&mut self, map: &Line, end: usize) -> Option<String> {
         let subject = self.expand_before(map.word(1), end)?;
-        let has_wildcards = !map.all("hostnames").is_empty();
-        let entries = map.children().iter().filter(|entry| entry.words().len() == 2);
-        let mut tests = Vec::new();
-        for entry in entries {
-            let key = entry.word(0);
-            let mut add = |rank, operator, value| tests.push((rank, operator, value, entry));
-            let wildcard = |regex: &str, name| regex.replace('@', &regex_syntax::escape(name));
-            match key {
-                "default" => add((5, 0), "", String::new()),
-                // It is tested last, because the opposite becomes the condition.
-                "" => add((4, 0), "=", String::new()),
-                _ if let Some(regex) = key.strip_prefix("~*") => {
-                    add((3, 0), "~*", regex.to_owned());
-                }
-                _ if let Some(regex) = key.strip_prefix('~') => add((3, 0), "~", regex.to_owned()),
-                _ if has_wildcards && let Some(tail) = key.strip_prefix('*') => {
-                    add((1, usize::MAX - tail.len()), "~*", wildcard("@$", tail));
-                }
-                _ if has_wildcards && let Some(parent) = key.strip_prefix('.') => {
-                    add((1, usize::MAX - key.len()), "~*", wildcard(r"^(?:.*\.)?@$", parent));
-                }
-                _ if has_wildcards && let Some(head) = key.strip_suffix('*') => {
-                    add((2, usize::MAX - head.len()), "~*", wildcard("^@", head));
-                }
-                _ => add((0, 0), "=*", key.strip_prefix('\\').unwrap_or(key).to_owned()),
-            }
-        }
-        tests.sort_by_key(|(rank, ..)| *rank);
-        for (_, operator, value, entry) in tests {
-            if operator.is_empty() || self.test(&subject, operator, &value, entry)? {
+        let tests = self.site.map_tests(map);
+
+        let mut search = self.case.search(0..tests.len());
+        while let Some(at) = search.next(self.case) {
+            let MapTest { operator, value, entry } = &tests[at];
+            let was_inexact = self.has_inexact_test;
+            if operator.is_empty() || self.test(&subject, operator, value, entry)? {
                 self.case.cite(entry);
                 return self.expand_before(entry.word(1), end).filter(|value| !has_group(value));
+            }
+            if self.has_inexact_test != was_inexact {
+                search = self.case.search(at + 1..tests.len());
             }
         }
         Some(String::new())
@@ -338,6 +319,14 @@ impl<'a, 'l> Variables<'a, 'l> {
         let is_host = matches!(name, Some("host" | "ssl_preread_server_name"));
         let ignore_case = operator.ends_with('*') || is_host;
         let is_equality = operator.starts_with('=');
+        if name == Some("request_method")
+            && !is_equality
+            && let Some(rest) = value.strip_prefix("^(?!")
+            && let Some(excluded) = rest.trim_end_matches(".*$").strip_suffix(')')
+        {
+            return self.test(subject, operator, &format!("^{excluded}"), line).map(|holds| !holds);
+        }
+
         let pattern = match operator {
             "=" | "=*" => Pattern::exact(value, ignore_case),
             "~" | "~*" => Pattern::search(value, ignore_case)?,

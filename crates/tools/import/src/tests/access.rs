@@ -239,3 +239,45 @@ fn routes_match_the_rules_or_note_that_they_reject_more() {
         }
     }
 }
+
+#[test]
+fn each_entry_of_a_long_list_keeps_its_effect() {
+    let list = |line: &str| {
+        (0..30).map(|at| line.replace('N', &at.to_string())).collect::<Vec<_>>().join("\n")
+    };
+    let map = format!("map $uri $bad {{ {} }}", list("/pN 1;"));
+    let denials = list("http-request deny if { path /pN }");
+
+    for (dialect, original) in [
+        (Nginx, around(Nginx, &list("rewrite ^/pN$ /q redirect;"))),
+        (Nginx, map + &around(Nginx, "if ($bad) { return 403; }")),
+        (
+            Haproxy,
+            around(
+                Haproxy,
+                &format!("{}\n{denials}", list("http-request set-header x N if { path /pN }")),
+            ),
+        ),
+        (
+            Haproxy,
+            around(Haproxy, &list("use_backend closed if { path /pN }"))
+                + "backend closed\nmode http\nhttp-request deny",
+        ),
+        (
+            Haproxy,
+            around(
+                Haproxy,
+                &format!(
+                    "http-request deny if {{ hdr_sub(x-tag) {} }}",
+                    list("pN").replace('\n', " ")
+                ),
+            ),
+        ),
+        (Caddy, around(Caddy, &list("respond /pN 403"))),
+    ] {
+        let (translation, config) = checked(dialect, &original);
+        let passes = ["/p0", "/p9", "/p29", "/x"]
+            .map(|path| reaches_pool(&config)(TestRequest { path, tag: path, ..GET }));
+        assert_eq!(passes, [false, false, false, true], "{}", translation.toml);
+    }
+}

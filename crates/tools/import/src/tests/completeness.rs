@@ -76,6 +76,14 @@ fn files_constants_and_harmless_directives_of_nginx_are_translated() {
             "location /a { set $b b; if ($arg_c = 1) { set $b c; } proxy_pass http://$b; }",
             &["query.c = \"1\"", "\"b:80\"", "\"c:80\""],
         ),
+        (
+            "set $a $request_method:$http_accept; if ($a ~ '^(?!(GET|HEAD)).*:') { return 302 /b; }",
+            &["method = [\"GET\", \"HEAD\"] }\npool"],
+        ),
+        (
+            "location /a { root /srv; try_files $uri @b; } location @b { deny all; proxy_pass http://b; }",
+            &["a missing file may get another status", "#   f:2: proxy_pass http://b"],
+        ),
         ("proxy_read_timeout 1h;", &["idle_timeout = \"1h\""]),
         ("rewrite ^(.+)/$ $1 permanent;", &["http://{header:host}${1}{query}"]),
     ] {
@@ -209,7 +217,6 @@ fn what_is_needed_and_not_translated_fails_the_import() {
         "location /a { fastcgi_pass a:9000; }",
         "location /a { root /srv/$host; }",
         "location /a { root /srv; try_files $uri /index.php?$args; }",
-        "location /a { try_files $uri @b; } location @b { deny all; proxy_pass http://b; }",
         "location /a { root /srv; try_files $uri /index.html; }",
         "location /a { proxy_pass http://$arg_b; }",
         "add_header Content-Disposition $disposition always;",
@@ -232,7 +239,8 @@ fn the_source_of_scripts_is_not_served() {
         r"server { root /srv; index index.php a.html; location ~ \.php$ { fastcgi_pass a:1; } }";
     let toml = checked(Nginx, original).0.toml;
     assert!(
-        toml.contains("files.index = [\"a.html\"]") && toml.contains("respond.status = 404"),
+        toml.contains("files.index = [\"a.html\"]")
+            && toml.contains("\\.php' }\nrespond.status = 403"),
         "{toml}"
     );
     assert_eq!(toml.matches("files.root").count(), 1, "{toml}");
@@ -241,24 +249,28 @@ fn the_source_of_scripts_is_not_served() {
 #[test]
 fn the_addresses_of_caddy_give_valid_listeners() {
     for (original, wanted) in [
+        ("a.localhost\nrespond 204", &["[site.\"a.localhost\"]", "tls.automatic = true"][..]),
         (
-            "a.example.com\nrespond 204",
-            &["[site.\"a.example.com\"]", "# changed: `accept_terms`"][..],
+            "a.localhost, a.localhost:8448 {\n}\n:80 {\n}",
+            &["name = \"a.localhost_8448\"", "[site.\"http://a.localhost\"]"],
         ),
         (
-            "a.example.com, a.example.com:8448 {\n}\n:80 {\n}",
-            &["name = \"a.example.com_8448\"", "[site.\"http://a.example.com\"]"],
-        ),
-        (
-            "{\nhttp_port 81\nhttps_port 444\n}\na.example.com {\n}",
+            "{\nhttp_port 81\nhttps_port 444\n}\na.localhost {\n}",
             &["[\":81\"]", "[\":444\"]", "https://{host}{path}"],
         ),
-        ("a.example.com {\nbind 10.0.0.1\n}", &["[\"10.0.0.1:443\"]", "[\"10.0.0.1:80\"]"]),
+        ("a.localhost {\nbind 10.0.0.1\n}", &["[\"10.0.0.1:443\"]", "[\"10.0.0.1:80\"]"]),
         ("http://a.test {\n}\n:8080 {\n}", &["[listener.http]", "[listener.http-8080]"]),
     ] {
         assert_complete(Caddy, original, wanted);
     }
 
-    let without_redirect = "{\nauto_https disable_redirects\n}\na.example.com {\n}";
+    let public = translate(Caddy, "example.com\ntls ops@example.com").unwrap().toml;
+    for wanted in
+        ["accept_terms = true", "email = \"ops@example.com\"", "# changed: `accept_terms`"]
+    {
+        assert!(public.contains(wanted), "{public}");
+    }
+
+    let without_redirect = "{\nauto_https disable_redirects\n}\na.localhost {\n}";
     assert_eq!(checked(Caddy, without_redirect).1.listeners.len(), 1);
 }

@@ -121,6 +121,8 @@ fn the_settings_of_nginx_keep_their_values() {
         pool = 'app'
         rate_limit = { key = 'header:x-key', rate = '30/m', burst = 5 }
         max_body_bytes = '2MiB'
+        buffer = true
+        headers.response.replace = [{ name = 'location', match = '^http://app/v1/', to = '{scheme}://{header:host}/' }]
         rewrite = { add_prefix = '/v1', host = 'app' }
         [pool.app]
         algorithm = 'ip-hash'
@@ -182,14 +184,14 @@ fn a_tiny_affinity_table_is_raised_to_the_minimum() {
 }
 
 pub(super) const CADDY: &str = "{
-    email ops@example.com
+    grace_period 5s
 }
 (limit) {
     request_body {
         max_size {args[0]}
     }
 }
-example.com, www.example.com {
+a.localhost, b.localhost {
     import limit 1.5MB
     encode gzip
     @old `path('/old') && !method('POST')`
@@ -207,17 +209,16 @@ example.com, www.example.com {
 
 #[test]
 fn the_settings_of_caddy_keep_their_values() {
-    let ours = "issuer.acme = { accept_terms = true, email = 'ops@example.com' }
+    let ours = "grace = '5s'
         [listener.https]
         bind = ':443'
         protocol = 'http'
         tls.automatic = true
         http3 = true
-        http.path = 'as-received'
         timeouts.response = '1d'
         idle_timeout = '1d'
-        [site.'example.com']
-        aliases = 'www.example.com'
+        [site.'a.localhost']
+        aliases = 'b.localhost'
         pool = '10-0-0-1-81'
         max_body_bytes = 1_500_000
         compress.algorithms = 'gzip'

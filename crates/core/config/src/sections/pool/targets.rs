@@ -41,17 +41,20 @@ section! {
     /// Why this default: Targets get equal shares.
     weight: u16 = count(0, Weight::MAX as u64).or(1),
         print |target, out| out.put(TARGET.weight, &target.weight.as_u16());
-    let weight = reader.get(TARGET.weight);
+    let weight = read_count(reader, TARGET.weight);
     /// Its share of the traffic.
-    pub weight: Weight => Weight::new(weight).unwrap_or(Weight::ONE);
+    pub weight: Weight => weight.and_then(Weight::new).unwrap_or(Weight::ONE);
     /// Lower numbers are preferred: a higher one is used only if all lower ones are unavailable.
     /// Why this default: No target is a backup.
-    pub priority: u16 = count(0, MAX_PRIORITY).or(0);
+    pub priority: u16 = count(0, MAX_PRIORITY).or(0),
+        read read_count(reader, TARGET.priority).unwrap_or(0);
     /// The most concurrent connections (TCP) or requests (HTTP) over all workers. Without this key,
     /// there is no limit.
-    pub max_connections: Option<u32> = count(1, MAX_CONNECTIONS);
+    pub max_connections: Option<u32> = count(1, MAX_CONNECTIONS),
+        read read_count(reader, TARGET.max_connections);
     /// Probes of this target use this port, even if `health.port` is set.
-    pub health_port: Option<u16> = count(1, 65_535);
+    pub health_port: Option<u16> = count(1, 65_535),
+        read read_count::<_, u16>(reader, TARGET.health_port);
     let () = if health_port.is_some() && matches!(address, Some(TargetAddr::Unix(_))) {
         reader.conflict(TARGET.health_port, "a unix socket has no port", "remove `health_port`");
     };
@@ -134,4 +137,12 @@ pub(crate) fn target<'a>(
         return schemes.address(item).map(Target::new);
     }
     Target::read(&item.table(title.to_owned())?, schemes)
+}
+
+/// Lists of targets often come from templates and key-value stores, which quote every value.
+fn read_count<K, N: TryFrom<u64>>(
+    reader: &Reader<'_, TargetKeys>,
+    key: Key<TargetKeys, K>,
+) -> Option<N> {
+    reader.item(key)?.lenient_count()?.try_into().ok()
 }

@@ -321,3 +321,10 @@ fn parses_completions_and_man() {
     assert!(man.dir.is_some());
     assert!(parse_error("completions tcsh").contains("bash"));
 }
+
+#[test]
+fn the_numbers_of_a_target_may_be_whole_floats() {
+    let set = |n| format!("target set app a:1 --weight {n} --priority {n} --max-connections {n}");
+    assert_eq!(format!("{:?}", subcommand(&set("3.0"))), format!("{:?}", subcommand(&set("3"))));
+    assert!(parse_error(&set("3.5")).contains("--weight"));
+}

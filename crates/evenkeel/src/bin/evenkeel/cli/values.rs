@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::builder::{PossibleValue, RangedI64ValueParser, TypedValueParser};
 use evenkeel_admin_api::{NodeState, Target, TargetState};
 use evenkeel_config::{bind_address, limits, read_duration, target_address, with_default_host};
-use evenkeel_types::{BindAddr, TargetAddr, TargetName, Weight};
+use evenkeel_types::{BindAddr, TargetAddr, TargetName, Weight, whole_number};
 
 /// The maximum number of data workers, as in a configuration.
 pub(super) const MAX_WORKERS: u16 = limits::MAX_WORKERS as u16;
@@ -177,19 +177,41 @@ impl FromStr for ConnectionLimit {
             return Ok(Self(None));
         }
         let max = u32::try_from(limits::MAX_CONNECTIONS).unwrap_or(u32::MAX);
-        let number = text.parse().ok().filter(|n| (1..=max).contains(n));
+        let number = whole_number(text).and_then(|n| u32::try_from(n).ok());
         number
+            .filter(|n| (1..=max).contains(n))
             .map(|n| Self(Some(n)))
             .ok_or_else(|| format!("write a number from 1 to {max}, or none"))
     }
 }
 
-pub(super) fn weight() -> RangedI64ValueParser<u16> {
-    RangedI64ValueParser::new().range(0..=i64::from(Weight::MAX))
+pub(super) fn weight() -> CountParser {
+    CountParser { max: Weight::MAX.into() }
 }
 
-pub(super) fn priority() -> RangedI64ValueParser<u16> {
-    RangedI64ValueParser::new().range(0..=i64::try_from(limits::MAX_PRIORITY).unwrap_or(i64::MAX))
+pub(super) fn priority() -> CountParser {
+    CountParser { max: i64::try_from(limits::MAX_PRIORITY).unwrap_or(i64::MAX) }
+}
+
+/// Reads a number of a target, which a script may have printed as `3.0`.
+#[derive(Debug, Clone)]
+pub(super) struct CountParser {
+    max: i64,
+}
+
+impl TypedValueParser for CountParser {
+    type Value = u16;
+
+    fn parse_ref(
+        &self,
+        command: &clap::Command,
+        arg: Option<&clap::Arg>,
+        value: &OsStr,
+    ) -> Result<u16, clap::Error> {
+        let whole = value.to_str().and_then(whole_number).map(|number| number.to_string());
+        let value = whole.as_ref().map_or(value, OsStr::new);
+        RangedI64ValueParser::new().range(0..=self.max).parse_ref(command, arg, value)
+    }
 }
 
 /// Offers the values of `--status` for completions. It accepts any value, since the valid ones

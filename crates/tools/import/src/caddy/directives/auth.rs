@@ -70,7 +70,7 @@ pub(in crate::caddy) fn forward(
         guard.cite(option);
         match option.words()[..] {
             ["uri", path] if let Some(path) = request.constant(path, option) => {
-                guard.set("forward_auth.path", text(path), option)
+                guard.set("forward_auth.path", text(path), option);
             }
             ["copy_headers", ref names @ ..] => {
                 let names = names

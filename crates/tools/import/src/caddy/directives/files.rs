@@ -37,9 +37,21 @@ pub(in crate::caddy) fn file_server(
         return if passes_on { Ok(()) } else { Err(Table::response(404, line).into()) };
     }
 
+    // These candidates name files that the request does not.
+    let suffixes = request.file_test.iter().flat_map(|test| &test.suffixes);
+    let mut pages = suffixes
+        .filter(|suffix| !suffix.ends_with(".php"))
+        .filter_map(|suffix| suffix.rsplit_once('.'));
+    let hidden: Vec<_> = line.all("hide").into_iter().flat_map(|option| option.rest(1)).collect();
+    if pages.any(|(_, extension)| {
+        hidden.iter().any(|name| name.ends_with(extension) || name.ends_with(['*', '?']))
+    }) {
+        return Err(Table::closed(line, "a candidate of `try_files` may be hidden").into());
+    }
+
     let mut route = Table::default();
     route.set("files.root", text(root), line);
-    route.set("files.index", list(["index.html", "index.txt"]), line);
+    route.set("files.index", list(index_pages(line)), line);
     route.set("files.precompressed", false, line);
     if arguments == ["browse"] {
         route.set("files.listing", true, line);
@@ -47,26 +59,48 @@ pub(in crate::caddy) fn file_server(
 
     for option in line.children() {
         match option.words()[..] {
-            ["index", ref names @ ..] => route.set(
-                "files.index",
-                list(names.iter().filter(|name| !name.ends_with(".php"))),
-                option,
-            ),
             ["precompressed", ..] => route.set("files.precompressed", true, option),
             ["browse", ..] => {
                 route.set("files.listing", true, option);
                 option.note(LineStatus::Changed, "the listing has Evenkeel's layout");
             }
-            ["root" | "hide" | "pass_thru", ..] => route.cite(option),
+            ["root" | "index" | "hide" | "pass_thru", ..] => route.cite(option),
             ["disable_canonical_uris" | "etag_file_extensions", ..] => {
-                option.note(LineStatus::Missing, "there is no such setting")
+                option.note(LineStatus::Missing, "there is no such setting");
             }
             _ => return Err(unsupported(option).into()),
         }
     }
 
     line.note(LineStatus::Changed, "names with a leading dot, and links out of the root, are not served; see docs/guides/static-files.md");
+    if !request.uri.has_original_path() && !request.uri.names_file() {
+        line.note(
+            LineStatus::Changed,
+            "after a rewrite, a folder is served without a redirect to its final slash",
+        );
+    }
     Err(Action::Files(route))
+}
+
+/// Without scripts, and without the names that `hide` has for any folder.
+fn index_pages(line: &Line) -> Vec<&str> {
+    let hidden = line.all("hide").into_iter().flat_map(|option| option.rest(1));
+    let hidden: Vec<_> = hidden
+        .filter_map(|path| path_regex(&format!("^{}$", glob(path.rsplit('/').next()?)), false))
+        .collect();
+
+    let mut names =
+        line.all("index").pop().map_or(vec!["index.html", "index.txt"], |option| option.rest(1));
+    if names.extract_if(.., |name| hidden.iter().any(|pattern| pattern.matches(name))).count() > 0 {
+        line.note(LineStatus::Changed, "a name that may be hidden is the index page of no folder");
+    }
+    names.retain(|name| !name.ends_with(".php"));
+    names
+}
+
+/// As a regular expression.
+fn glob(name: &str) -> String {
+    regex_syntax::escape(name).replace(r"\*", "[^/]*").replace(r"\?", "[^/]")
 }
 
 /// Caddy also hides its own configuration.
@@ -76,8 +110,6 @@ fn is_hidden(root: &str, line: &Line, request: &mut Request<'_>) -> Flow<bool> {
     let listed = line.all("hide").into_iter().flat_map(|option| option.rest(1));
 
     for name in listed.chain(own_files.iter().map(String::as_str)) {
-        let glob =
-            |name: &str| regex_syntax::escape(name).replace(r"\*", "[^/]*").replace(r"\?", "[^/]");
         let path = source.absolute(name).replace("/./", "/");
         let regex = match path.strip_prefix(root.trim_end_matches('/')) {
             _ if name.contains(['[', '{', '\\']) || name.contains("..") => {

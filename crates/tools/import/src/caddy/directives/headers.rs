@@ -141,6 +141,10 @@ pub(in crate::caddy) fn request(words: &[&str], line: &Line, request: &mut Reque
             request.changed_headers.insert(name);
             return Ok(());
         }
+        ("", [_, "{http.auth.user.id}"]) if !request.guards.has("basic_auth") => {
+            line.note(LineStatus::Changed, "where no password is required, the header is removed");
+            Some(HeaderChange::Remove)
+        }
         ("", [_, value]) => request.template(value, line).map(HeaderChange::Set),
         ("+", [_, value]) => request.template(value, line).map(HeaderChange::Add),
         _ => None,
@@ -149,10 +153,10 @@ pub(in crate::caddy) fn request(words: &[&str], line: &Line, request: &mut Reque
     let own_value = format!("{{header:{name}}}");
     match (&*name, change) {
         ("connection" | "upgrade", Some(HeaderChange::Remove)) => {
-            line.note(LineStatus::Required, "upgrades reach the target")
+            line.note(LineStatus::Required, "upgrades reach the target");
         }
         ("connection" | "upgrade", _) => {
-            line.note(LineStatus::Changed, "upgrades are passed on if the client asks for one")
+            line.note(LineStatus::Changed, "upgrades are passed on if the client asks for one");
         }
         ("host", Some(HeaderChange::Set(value))) if value == own_value => {
             request.forwarding.unset("rewrite.host");

@@ -79,7 +79,7 @@ pub(super) fn is_script(line: &Line, request: &mut Request<'_>) -> bool {
 fn setting(line: &Line, request: &mut Request<'_>, route: &mut Table) -> Option<()> {
     match line.words()[..] {
         ["root", folder] => {
-            route.set("fastcgi.root", text(request.root(Some(folder), line)?), line)
+            route.set("fastcgi.root", text(request.root(Some(folder), line)?), line);
         }
         ["env", name, value] => route.set(
             &format!("fastcgi.params.{}", key(name)),

@@ -44,10 +44,10 @@ pub(super) fn route(
             ["read_timeout" | "response_header_timeout", value]
                 if let Some(value) = time(value) =>
             {
-                route.set("timeouts.response", value, option)
+                route.set("timeouts.response", value, option);
             }
             ["write_timeout", value] if let Some(value) = time(value) => {
-                route.set("timeouts.send", value, option)
+                route.set("timeouts.send", value, option);
             }
             _ if option.is("request_buffers, response_buffers, buffer_*, max_buffer_size") => {
                 option.note(

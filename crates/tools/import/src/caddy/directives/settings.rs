@@ -88,7 +88,7 @@ pub(in crate::caddy) fn request_body(line: &Line, request: &mut Request<'_>) -> 
                 request.forwarding.set("max_body_bytes", size.min(earlier.unwrap_or(size)), option);
             }
             ["read_timeout" | "write_timeout", _] => {
-                option.note(LineStatus::Missing, "see docs/guides/timeouts.md")
+                option.note(LineStatus::Missing, "see docs/guides/timeouts.md");
             }
             _ => return Err(unsupported(option).into()),
         }

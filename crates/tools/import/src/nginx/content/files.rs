@@ -74,10 +74,10 @@ impl Candidates {
             None => self.has_uri = true,
             Some(("/", "")) => self.has_folder = true,
             Some(("/", name)) if is_page(name) && !name.contains('/') => {
-                self.index.push(name.to_owned())
+                self.index.push(name.to_owned());
             }
             Some((".", name)) if name != "php" && name.chars().all(char::is_alphanumeric) => {
-                self.extensions.push(name.to_owned())
+                self.extensions.push(name.to_owned());
             }
             _ => return None,
         }
@@ -177,7 +177,7 @@ pub(super) fn set_root(
             is_usable = subfolder.is_empty() && (folder.ends_with('/') || !prefix.ends_with('/'));
             match &mut uri {
                 Some(uri) => {
-                    uri.path = uri.path.strip_prefix(&stem).unwrap_or(&uri.path).to_owned()
+                    uri.path = uri.path.strip_prefix(&stem).unwrap_or(&uri.path).to_owned();
                 }
                 None if folder.rsplit('/').next().is_some_and(|name| {
                     name.contains('.') && prefix.ends_with(name.rsplit('.').next().unwrap_or(name))

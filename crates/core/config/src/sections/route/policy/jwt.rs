@@ -319,6 +319,16 @@ fn parse_keys(item: &Item<'_>, location: &JwksLocation, text: &[u8]) -> Option<A
 
 /// A claim, and the value that it must have.
 fn required_claim(claim: &str, item: &Item<'_>, value: &str) -> Option<(String, ValueMatcher)> {
+    // A token's scopes are compared one by one (RFC 8693 §4.2).
+    if matches!(claim, "scope" | "scp") && !value.starts_with('~') && value.contains([' ', ',']) {
+        let scopes: Vec<_> = value.split([' ', ',']).filter(|scope| !scope.is_empty()).collect();
+        item.cx.hint(
+            &item.position,
+            format!("{value:?} is taken as a single scope"),
+            format!("to require each, write {claim} = {scopes:?}"),
+        );
+    }
+
     let rejected = |error: evenkeel_types::RegexError| item.problem(error.to_string(), None);
     Some((claim.to_owned(), value.parse().map_err(rejected).ok()?))
 }

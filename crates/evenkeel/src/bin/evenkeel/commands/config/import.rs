@@ -133,6 +133,6 @@ impl Source for TempDir {
     }
 
     fn is_local_host(&self, host: &str) -> bool {
-        CertificateName::parse(host).is_ok_and(|name| name.is_local())
+        CertificateName::new(host).is_some_and(|name| name.is_local())
     }
 }

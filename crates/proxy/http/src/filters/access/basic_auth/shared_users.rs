@@ -20,8 +20,9 @@ pub(super) struct SharedUsers {
 impl SharedUsers {
     /// The users of a route. A changed file gets an empty cache, so that old passwords end.
     pub(super) fn of(config: &BasicAuth) -> Arc<Self> {
+        let name = config.file.clone().unwrap_or_else(|| format!("{:?}", config.hashes));
         let mut by_file = BY_FILE.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = by_file.get(&config.file).and_then(Weak::upgrade);
+        let known = by_file.get(&name).and_then(Weak::upgrade);
         if let Some(known) = known.filter(|known| known.users == config.users) {
             return known;
         }
@@ -32,7 +33,7 @@ impl SharedUsers {
         if by_file.len().is_power_of_two() {
             by_file.retain(|_, known| known.strong_count() > 0);
         }
-        by_file.insert(config.file.clone(), Arc::downgrade(&shared));
+        by_file.insert(name, Arc::downgrade(&shared));
         shared
     }
 }

@@ -146,12 +146,8 @@ impl Observation {
             add("responds with the body".to_owned(), &body);
         }
         // nginx makes redirects absolute.
-        let own = format!(
-            "{}://{}:{}",
-            if sample.is_tls { "https" } else { "http" },
-            sample.host,
-            sample.address.port()
-        );
+        let origin = format!("{}://{}", if sample.is_tls { "https" } else { "http" }, sample.host);
+        let own = [format!("{origin}:{}", sample.address.port()), origin];
         for (name, value) in &headers {
             match (&**name, value.split_once(':')) {
                 (ECHO_HEADER, Some((name, value))) if !IGNORED_HEADERS.contains(&name) => {
@@ -162,17 +158,30 @@ impl Observation {
                 ("vary", _) if target.is_none() && value == "host" => {}
                 (name, _) if name == ECHO_HEADER || IGNORED_HEADERS.contains(&name) => {}
                 _ => {
-                    add(format!("responds with {name}"), value.strip_prefix(&own).unwrap_or(value));
+                    let path = own.iter().find_map(|own| value.strip_prefix(own));
+                    add(format!("responds with {name}"), path.unwrap_or(value));
                 }
             }
         }
         observation
     }
 
-    /// Makes the order of a response header's lines irrelevant.
-    pub(super) fn sort_response_values(&mut self) {
+    /// Removes differences from Caddy that the manual lists.
+    pub(super) fn normalize_for_caddy(&mut self) {
+        // We send no empty values.
+        self.details.values_mut().for_each(|values| values.retain(|value| !value.is_empty()));
+        self.details.retain(|_, values| !values.is_empty());
+
+        // Caddy puts its own value of a header before the target's, and we put ours after it.
         let of_response = self.details.iter_mut().filter(|(what, _)| !what.starts_with(SENT));
         of_response.for_each(|(_, values)| values.sort());
+
+        // Without the prefix `/a`, it sends `/ab` as `b`, which is no valid path.
+        for request in self.details.get_mut(&format!("{SENT}request")).into_iter().flatten() {
+            if !request.contains(" /") {
+                *request = request.replacen(' ', " /", 1);
+            }
+        }
     }
 
     /// Several lines of a field mean the same as a list.

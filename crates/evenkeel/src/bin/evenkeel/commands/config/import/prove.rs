@@ -50,15 +50,14 @@ pub(super) fn run(original: &SourceConfig<'_>, folder: &Path) -> Result<(), CliE
     let mut ours = observe_all("evenkeel", &trial.samples).map_err(|why| failed(&why))?;
     balancer.stop();
 
-    // Caddy puts its own value of a header before the target's, and we put ours after it.
     if original.dialect == Dialect::Caddy {
-        theirs.iter_mut().chain(&mut ours).for_each(Observation::sort_response_values);
+        theirs.iter_mut().chain(&mut ours).for_each(Observation::normalize_for_caddy);
     }
 
     let mut omitted = trial.omitted;
     omitted.extend(targets.lacks_ipv6.then_some("IPv6, which this machine lacks"));
     if trial.pools.iter().any(|pool| pool.needs_credentials) {
-        omitted.insert("pools behind passwords or client certificates");
+        omitted.insert("pools behind passwords, client certificates or `internal`");
     }
     if !omitted.is_empty() {
         output::eprint(&format!("not compared: {}\n", Vec::from_iter(omitted).join("; ")));
