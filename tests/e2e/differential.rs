@@ -74,11 +74,21 @@ impl TestRequest {
         response
     }
 
-    /// The same request, with the slash that RFC 3986 §5.2.4 puts after a final dot segment.
-    pub(crate) fn with_final_slash(&self) -> Self {
+    /// The same request after RFC 3986 §5.2.4, as our routes and targets see it.
+    pub(crate) fn without_dot_segments(&self) -> Self {
         let (path, query) = self.path.split_at(self.path.find('?').unwrap_or(self.path.len()));
-        let slash = if path.ends_with('.') || path.ends_with("%2e") { "/" } else { "" };
-        Self { path: format!("{path}{slash}{query}"), ..self.clone() }
+        let mut segments = Vec::new();
+        let mut ends_with_dots = false;
+
+        for segment in path.split('/').skip(1) {
+            let decoded = segment.to_lowercase().replace("%2e", ".");
+            ends_with_dots = matches!(&*decoded, "." | "..");
+            segments.pop_if(|_| decoded == "..");
+            segments.extend((!ends_with_dots).then_some(segment));
+        }
+
+        segments.extend(ends_with_dots.then_some(""));
+        Self { path: format!("/{}{query}", segments.join("/")), ..self.clone() }
     }
 
     /// The request as [`path_echo`] got it.

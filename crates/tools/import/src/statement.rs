@@ -190,7 +190,8 @@ impl Statement {
     }
 
     fn quote(&self) -> String {
-        let mut words = self.words();
+        let mut words: Vec<_> =
+            self.words.iter().take(MAX_QUOTED_CHARS).map(String::as_str).collect();
         let password =
             words.iter().position(|word| matches!(*word, "password" | "insecure-password"));
         if let Some(last) = password.or(self

@@ -90,7 +90,11 @@ fn chromium_arrives_through_alt_svc() {
     wait_until("a request over HTTP/3", WAIT_TIMEOUT, || {
         proxy.access_log().iter().any(|line| line["protocol"] == "http3" && line["status"] == 200)
     });
-    assert_eq!(proxy.access_log()[0]["protocol"], "http2");
+
+    // Each worker writes its lines by itself, so the page need not come first.
+    let page = || proxy.access_log().into_iter().find(|line| line["path"] == "/");
+    wait_until("the line of the page", WAIT_TIMEOUT, || page().is_some());
+    assert_eq!(page().unwrap()["protocol"], "http2");
 }
 
 /// Chromium uses QUIC only with a public authority, or a key whose hash it is told to accept.

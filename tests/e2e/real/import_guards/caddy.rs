@@ -210,7 +210,7 @@ fn nothing_is_served_that_caddy_denies() {
 
                 served += 1;
                 // 308 comes from no guard: Caddy adds or removes a slash.
-                let status = request.with_final_slash().send(theirs).status;
+                let status = request.without_dot_segments().send(theirs).status;
                 // For `/a.txt/`, Caddy finds the file, and we send the page for missing files.
                 let is_public_fallback = || {
                     let missing = TestRequest::get(&format!("{at}.test"), "/missing");

@@ -18,7 +18,7 @@ impl MapTest {
         for entry in entries {
             let key = entry.word(0);
             let mut add = |rank, operator, value| {
-                tests.push((rank, Self { operator, value, entry: entry.clone() }))
+                tests.push((rank, Self { operator, value, entry: entry.clone() }));
             };
             let wildcard = |regex: &str, name| regex.replace('@', &regex_syntax::escape(name));
             match key {

@@ -160,10 +160,10 @@ impl Snippet {
                 }
             }
             ["add_header", name, value] => {
-                self.add_header(HeaderChange::AddOnSuccess, name, templates(value)?)?
+                self.add_header(HeaderChange::AddOnSuccess, name, templates(value)?)?;
             }
             ["add_header", name, value, "always"] => {
-                self.add_header(HeaderChange::Add, name, templates(value)?)?
+                self.add_header(HeaderChange::Add, name, templates(value)?)?;
             }
             ["proxy_hide_header", name] => {
                 // It hides only the target's value, so any other rule for the header wins.
