@@ -290,7 +290,7 @@ impl<'s> Controller<'s> {
         addresses.extend(settings.addresses.iter().cloned());
         let Some(former_addresses) = writer.poll(&addresses) else { return };
 
-        let updates = translation.status_updates(StatusContext {
+        let context = StatusContext {
             objects: &self.objects,
             settings,
             rejections: &self.rejections,
@@ -298,7 +298,10 @@ impl<'s> Controller<'s> {
             former_addresses: &former_addresses,
             former_ingresses: &self.former_ingresses,
             now: &crate::writer::now(),
-        });
+        };
+        let updates = translation.status_updates(context);
+        let mut notices = translation.notices(&self.rejections);
+        notices.extend(translation.foreign_addresses(context));
 
         // An Ingress that is no longer ours is remembered until our address has left its status.
         self.former_ingresses
@@ -307,7 +310,7 @@ impl<'s> Controller<'s> {
         writer.write(
             updates,
             translation.service_changes(),
-            translation.notices(&self.rejections),
+            notices,
             &self.objects,
             &self.api_versions,
         );

@@ -12,8 +12,11 @@ ingress:
   className: evenkeel
   # Set it to false if the class exists already, as when you take over the class "nginx".
   createClass: true
-  # Also serve Ingresses without a class.
+  # Also serve Ingresses without a class. Without createClass, the existing class decides.
   default: false
+  # The addresses in the status of Ingresses: "keep" them as they are, "add" Evenkeel's, or "replace"
+  # them with Evenkeel's.
+  status: add
   # "nginx" translates the annotations of ingress-nginx, and "none" no annotations.
   annotations: nginx
   # Annotations to treat as absent, such as enable-modsecurity.

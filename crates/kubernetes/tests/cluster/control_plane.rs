@@ -153,6 +153,12 @@ impl Cluster {
         self.write_kubeconfig("pod", self.kubectl("-n edge create token evenkeel").trim());
     }
 
+    /// `values` is the argument of `--set`.
+    pub(crate) fn upgrade(&self, values: &str) {
+        let args = ["upgrade", "evenkeel", CHART, "-n", "edge", "--reuse-values", "--set", values];
+        self.try_run("helm", &args).unwrap();
+    }
+
     /// As the cloud does for a Service of type `LoadBalancer` in the namespace `edge`.
     pub(crate) fn assign_address(&self, service: &str, address: &str) {
         self.patch_status(

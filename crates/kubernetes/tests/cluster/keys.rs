@@ -62,7 +62,8 @@ pub(crate) fn reload_each(cluster: &Cluster, replica: &Evenkeel) {
         |address: &str| cluster.get("ingress/later")["status"].to_string().contains(address);
     let has_pool = |name: &str| replica.admin.pools().iter().any(|pool| pool.name == name);
     let own_address: Json = cluster.get("service/web")["spec"]["clusterIP"].clone();
-    let effects: [(&str, &str, Effect<'_>); 7] = [
+    let effects: [(&str, &str, Effect<'_>); 8] = [
+        ("kubernetes.ingress.status", "'replace'", &|| !has_address("foreign.test")),
         ("kubernetes.addresses", "'more.test'", &|| has_address("more.test")),
         ("kubernetes.address_from", "'default/web'", &|| {
             has_address(own_address.as_str().unwrap())
@@ -81,9 +82,7 @@ pub(crate) fn reload_each(cluster: &Cluster, replica: &Evenkeel) {
             replica.admin.targets("default_a_80").iter().all(|target| target.priority == 0)
         }),
     ];
-    // The node is in zone `a`.
-    let endpoint = json!([{ "op": "add", "path": "/endpoints/0/hints", "value": { "forZones": [{ "name": "b" }] } }]);
-    cluster.kubectl(&format!("patch endpointslice/a --type=json -p {endpoint}"));
+    hint_at_other_zone(cluster);
     for (key, value, is_seen) in effects {
         wait_until(&format!("no effect of {key}"), TIMEOUT, || !is_seen());
         reload(key, value);
@@ -134,4 +133,10 @@ fn add_objects(cluster: &Cluster) {
         ingress("default/outside", "outside.test", "Prefix / outside", ""),
         "---\n{apiVersion: v1, kind: Service, metadata: {name: outside}, spec: {type: ExternalName, externalName: outside.test}}".to_owned(),
     ].concat());
+}
+
+/// The node is in zone `a`.
+fn hint_at_other_zone(cluster: &Cluster) {
+    let endpoint = json!([{ "op": "add", "path": "/endpoints/0/hints", "value": { "forZones": [{ "name": "b" }] } }]);
+    cluster.kubectl(&format!("patch endpointslice/a --type=json -p {endpoint}"));
 }

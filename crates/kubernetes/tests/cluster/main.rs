@@ -17,6 +17,7 @@ mod operation;
 mod owners;
 mod released;
 mod requests;
+mod takeover;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_evenkeel-kubernetes");
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/helm/evenkeel");

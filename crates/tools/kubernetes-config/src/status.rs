@@ -8,11 +8,12 @@ use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 
 use evenkeel_config::contribution::Rejection;
-use evenkeel_config::{Kubernetes, ObjectName};
+use evenkeel_config::{IngressStatus, Kubernetes, ObjectName};
 use serde_json::{Value as Json, json};
 
 use crate::Translation;
 use crate::kind::ObjectId;
+use crate::notice::Notice;
 use crate::objects::Objects;
 
 /// What a status depends on, besides the translation.
@@ -61,6 +62,10 @@ impl Translation {
         }
         updates.gateways(&self.gateways);
         updates.routes(&self.gateways);
+        if cx.ingress_mode() == IngressStatus::Keep {
+            return updates.list;
+        }
+
         for ingress in self
             .ingresses
             .union(cx.former_ingresses)
@@ -71,6 +76,36 @@ impl Translation {
             updates.change(&ingress.id, |status| ingress_status(status, addresses, cx));
         }
         updates.list
+    }
+
+    /// Reports the Ingresses whose status would list other addresses beside ours.
+    pub fn foreign_addresses(&self, cx: StatusContext<'_>) -> Vec<Notice> {
+        if cx.ingress_mode() != IngressStatus::Add || cx.addresses.is_empty() {
+            return Vec::new();
+        }
+
+        let notice = |name: &ObjectName| {
+            let id = &cx.objects.ingresses.get(name)?.id;
+            let status = cx.objects.version(id)?.status();
+            let mut addresses = list(&status["loadBalancer"]["ingress"]).iter().map(address);
+            let foreign = addresses.find(|address| cx.is_foreign(address))?;
+
+            let message = format!(
+                "its status also has the address {foreign}, so DNS may point to both; set ingress.status to \"replace\" to remove it"
+            );
+            Some(Notice { object: id.clone(), reason: "ForeignAddress", message })
+        };
+        self.ingresses.iter().filter_map(notice).collect()
+    }
+}
+
+impl StatusContext<'_> {
+    fn ingress_mode(&self) -> IngressStatus {
+        self.settings.ingress.as_ref().map_or(IngressStatus::Keep, |ingress| ingress.status)
+    }
+
+    fn is_foreign(&self, address: &str) -> bool {
+        self.addresses.iter().chain(self.former_addresses).all(|own| own != address)
     }
 }
 
@@ -91,18 +126,18 @@ impl Updates<'_> {
 }
 
 fn ingress_status(status: &mut Json, addresses: &[String], cx: StatusContext<'_>) {
-    let address = |entry: &Json| {
-        entry["ip"].as_str().or(entry["hostname"].as_str()).unwrap_or_default().to_owned()
-    };
+    // An empty status would make external-dns delete the records.
+    let keeps_foreign = cx.ingress_mode() != IngressStatus::Replace || addresses.is_empty();
+
     let old = list(&status["loadBalancer"]["ingress"]).to_vec();
     let mut entries = old.clone();
     entries.retain(|entry| {
         let address = address(entry);
-        addresses.contains(&address)
-            || !cx.addresses.contains(&address) && !cx.former_addresses.contains(&address)
+        addresses.iter().any(|own| own == address) || keeps_foreign && cx.is_foreign(address)
     });
+
     for own in addresses {
-        if !entries.iter().any(|entry| address(entry) == *own) {
+        if !entries.iter().any(|entry| address(entry) == own) {
             entries.push(if is_ip(own) {
                 json!({ "ip": own })
             } else {
@@ -113,6 +148,10 @@ fn ingress_status(status: &mut Json, addresses: &[String], cx: StatusContext<'_>
     if entries != old {
         status["loadBalancer"] = json!({ "ingress": entries });
     }
+}
+
+fn address(entry: &Json) -> &str {
+    entry["ip"].as_str().or(entry["hostname"].as_str()).unwrap_or_default()
 }
 
 fn is_ip(address: &str) -> bool {

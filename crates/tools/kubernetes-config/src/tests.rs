@@ -12,6 +12,7 @@ mod listeners;
 mod requests;
 mod routes;
 mod services;
+mod takeover;
 
 use std::collections::BTreeSet;
 

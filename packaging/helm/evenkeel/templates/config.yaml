@@ -41,6 +41,9 @@ data:
     class = {{ toJson .Values.ingress.className }}
     listeners = ["http", "https"]
     annotations = {{ toJson .Values.ingress.annotations }}
+    {{- with .Values.ingress.status }}
+    status = {{ toJson . }}
+    {{- end }}
     {{- with .Values.ingress.ignoredAnnotations }}
     ignored_annotations = {{ toJson . }}
     {{- end }}

@@ -84,7 +84,7 @@ pub use super::route::routes::Route;
 pub use super::route::routes::SiteMembership;
 pub use super::secret::{Secret, SecretSource};
 pub use super::sources::{
-    Docker, GatewayServices, Ingress, IngressAnnotations, Kubernetes, ObjectName, ServicePort,
-    ServiceType, TrafficPolicy,
+    Docker, GatewayServices, Ingress, IngressAnnotations, IngressStatus, Kubernetes, ObjectName,
+    ServicePort, ServiceType, TrafficPolicy,
 };
 pub use super::top_level::Config;

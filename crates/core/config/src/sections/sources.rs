@@ -110,6 +110,11 @@ section! {
     /// The TLS Secret for hosts that have none. Without this key, the listener's own certificates,
     /// or else a self-signed one if `annotations` is `nginx`.
     pub default_certificate: Option<ObjectName> = form(OBJECT);
+    /// What happens to the addresses in the status of an Ingress, which external-dns publishes.
+    /// `keep`: nothing. `add`: Evenkeel's are added to those of other controllers. `replace`: once
+    /// Evenkeel has an address, all others are removed.
+    /// Why this default: Two controllers that replace each other's addresses never stop writing.
+    pub status: IngressStatus = word().or_text("add");
 }
 
 section! {
@@ -160,6 +165,18 @@ keyword_enum! {
         Nginx = "nginx",
         /// None.
         None = "none",
+    }
+}
+
+keyword_enum! {
+    /// What happens to the addresses in the status of an Ingress.
+    pub enum IngressStatus {
+        /// They are not changed.
+        Keep = "keep",
+        /// Ours are added.
+        Add = "add",
+        /// Ours replace all others.
+        Replace = "replace",
     }
 }
 
