@@ -282,12 +282,7 @@ impl<'s> Controller<'s> {
         };
         writer.is_outdated |= std::mem::take(&mut self.needs_status);
 
-        let mut addresses = settings
-            .address_from
-            .as_ref()
-            .map(|name| self.objects.addresses_of(name))
-            .unwrap_or_default();
-        addresses.extend(settings.addresses.iter().cloned());
+        let addresses = self.objects.own_addresses(settings);
         let Some(former_addresses) = writer.poll(&addresses) else { return };
 
         let context = StatusContext {

@@ -6,6 +6,24 @@ image:
   pullSecrets: []
 
 replicas: 2
+# Run one pod on each node that nodeSelector matches, instead of `replicas`.
+daemonSet: false
+
+# Forward ports 80 and 443 of the node, the agents' port and service.extraPorts to the pod.
+hostPorts: false
+# Listen directly in the node's network. The pod then runs as root, with only NET_BIND_SERVICE.
+hostNetwork: false
+
+# IP addresses or host names for the status of Ingresses and Gateways, besides the external ones of
+# the Service. Set them if its type is not LoadBalancer.
+addresses: []
+
+# PROXY headers from the load balancer in front, on all TCP ports of Ingresses, Gateways and agents.
+proxyProtocol:
+  # The addresses of that load balancer, such as 10.0.0.0/16. Empty: no headers are read.
+  trusted: []
+  # Reject connections without a header, even from pods. Needed if a server speaks first, as in SMTP.
+  required: false
 
 ingress:
   enabled: true
@@ -45,12 +63,18 @@ externalNames: false
 
 service:
   type: LoadBalancer
+  labels: {}
   annotations: {}
   # Local keeps the addresses of clients.
   externalTrafficPolicy: Local
   # Ports of Gateways other than 80 and 443, such as {name: dns, port: 53, protocol: UDP}. Not
   # needed with gateway.separateAddresses.
   extraPorts: []
+  # Fixed node ports, such as {http: 30080, https: 30443, agents: 30801}.
+  nodePorts: {}
+  # These fields of a Service can be set too: loadBalancerClass, loadBalancerSourceRanges,
+  # loadBalancerIP, allocateLoadBalancerNodePorts, healthCheckNodePort, externalIPs, clusterIP,
+  # ipFamilyPolicy and ipFamilies.
 
 # Runs the replicas as a StatefulSet that forms a cluster and accepts agents.
 cluster:
@@ -88,6 +112,7 @@ resources:
   requests: {cpu: 100m, memory: 64Mi}
   limits: {memory: 512Mi}
 
+podLabels: {}
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []

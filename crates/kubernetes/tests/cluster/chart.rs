@@ -1,9 +1,30 @@
-//! What the chart renders, without a cluster.
+//! What the chart renders, and whether the API server admits it.
 
 use evenkeel_testkit::{TempDir, command, need};
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 
+use crate::control_plane::Cluster;
 use crate::{BINARY, CHART};
+
+const CLOUD: &str = "
+podLabels: {team: edge, app.kubernetes.io/name: other}
+gateway: {enabled: true, separateAddresses: true}
+ingress: {enabled: false}
+service:
+  labels: {team: edge}
+  loadBalancerClass: a.test/lb
+  loadBalancerSourceRanges: [10.0.0.0/8]
+  loadBalancerIP: 192.0.2.7
+  allocateLoadBalancerNodePorts: false
+  healthCheckNodePort: 30001
+  ipFamilyPolicy: PreferDualStack
+  ipFamilies: [IPv4]";
+/// The API server allocates no port at the start of the range, while it has others.
+const NODE_PORTS: &str =
+    "service: {type: NodePort, nodePorts: {http: 30080, https: '30043'}, externalIPs: [192.0.2.7]}";
+const HOST_NETWORK: &str =
+    "{hostNetwork: true, daemonSet: true, addresses: [192.0.2.7], service: {type: ClusterIP}}";
+const HOST_PORTS: &str = "{hostPorts: true, service: {type: ClusterIP, extraPorts: [{name: dns, port: 53, protocol: UDP}]}}";
 
 pub(crate) fn render(values: &str) -> Result<Vec<Json>, String> {
     let dir = TempDir::new();
@@ -42,6 +63,18 @@ fn every_mode_has_a_valid_configuration() {
             "Deployment",
         ),
         (&cluster, "StatefulSet"),
+        (
+            &format!(
+                "{cluster}\nproxyProtocol: {{trusted: [10.0.0.0/8]}}\ngateway: {{enabled: true}}"
+            ),
+            "StatefulSet",
+        ),
+        (HOST_NETWORK, "DaemonSet"),
+        // `helm upgrade --reuse-values` has no defaults for values that are new.
+        (
+            "{proxyProtocol: null, podLabels: null, daemonSet: null, hostNetwork: null, hostPorts: null, addresses: null, ingress: {status: null}, service: {labels: null, nodePorts: null}}",
+            "Deployment",
+        ),
     ] {
         let objects = render(values).unwrap();
         assert!(find(&objects, workload).is_some(), "{values}");
@@ -67,6 +100,10 @@ fn wrong_values_are_rejected() {
     need!("helm");
     for (values, named) in [
         ("replica: 3", "replica"),
+        ("service: {nodePorts: {htp: 30080}}", "htp"),
+        ("service: {type: NodePort, loadBalancerSourceRanges: [10.0.0.0/8]}", "needs the type"),
+        ("proxyProtocol: {required: true}", "proxyProtocol.trusted"),
+        ("{proxyProtocol: {trusted: ['::1']}, config: {https: 'trusted = []'}}", "remove them"),
         ("ingress: {annotations: traefik}", "annotations"),
         ("cluster: {enabled: true}", "agentTokenHashes"),
     ] {
@@ -80,4 +117,63 @@ fn chart_has_the_version_of_the_program() {
         serde_saphyr::from_str(&std::fs::read_to_string(format!("{CHART}/Chart.yaml")).unwrap())
             .unwrap();
     assert_eq!(chart["appVersion"], env!("CARGO_PKG_VERSION"));
+}
+
+#[test]
+fn a_parent_chart_can_switch_it_on_and_off() {
+    need!("helm");
+    let dir = TempDir::new();
+    dir.write("Chart.yaml", "{apiVersion: v2, name: parent, version: 1.0.0, dependencies: [{name: evenkeel, version: '*', condition: evenkeel.enabled}]}");
+    std::fs::create_dir(dir.path().join("charts")).unwrap();
+    std::os::unix::fs::symlink(CHART, dir.path().join("charts/evenkeel")).unwrap();
+
+    for is_enabled in [true, false] {
+        let mut helm = command("helm");
+        helm.args(["template", "--kube-version=1.34.0"]).arg(dir.path()).env("HOME", dir.path());
+
+        let output = helm.arg(format!("--set=evenkeel.enabled={is_enabled}")).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(String::from_utf8_lossy(&output.stdout).contains("Deployment"), is_enabled);
+    }
+}
+
+/// The first object of a kind, as the API server would store it.
+fn admitted(cluster: &Cluster, values: &str, kind: &str) -> Json {
+    let objects = render(values).unwrap();
+    let file = cluster.dir.write("object.json", &find(&objects, kind).unwrap().to_string());
+    let stored = cluster.kubectl(&format!("create --dry-run=server -o json -f {}", file.display()));
+    serde_json::from_str(&stored).unwrap()
+}
+
+pub(crate) fn fits_a_cloud_and_bare_metal(cluster: &Cluster) {
+    let service = admitted(cluster, CLOUD, "Service");
+    let values: Json = serde_saphyr::from_str(CLOUD).unwrap();
+    for (field, value) in values["service"].as_object().unwrap() {
+        assert!(field == "labels" || service["spec"][field] == *value, "{field}: {service}");
+    }
+    assert_eq!(service["metadata"]["labels"]["team"], "edge");
+    let deployment = admitted(cluster, CLOUD, "Deployment");
+    assert_eq!(deployment["spec"]["template"]["metadata"]["labels"]["team"], "edge");
+
+    let spec = &admitted(cluster, NODE_PORTS, "Service")["spec"];
+    assert_eq!(spec["ports"][0]["nodePort"], 30080);
+    assert_eq!(spec["ports"][1]["nodePort"], 30043);
+    assert_eq!(spec["externalIPs"][0], "192.0.2.7");
+
+    let spec = &admitted(cluster, HOST_NETWORK, "DaemonSet")["spec"];
+    let pod = &spec["template"]["spec"];
+    let container = &pod["containers"][0];
+    assert_eq!(spec["updateStrategy"]["rollingUpdate"]["maxSurge"], 0);
+    assert_eq!(pod["hostNetwork"], true);
+    assert_eq!(pod["dnsPolicy"], "ClusterFirstWithHostNet");
+    assert!(pod["securityContext"]["sysctls"].is_null());
+    assert_eq!(container["securityContext"]["capabilities"]["add"], json!(["NET_BIND_SERVICE"]));
+    assert_eq!(container["readinessProbe"]["httpGet"]["host"], "127.0.0.1");
+    assert!(admitted(cluster, HOST_NETWORK, "ConfigMap").to_string().contains("127.0.0.1:9900"));
+
+    let spec = &admitted(cluster, HOST_PORTS, "Deployment")["spec"];
+    let ports = spec["template"]["spec"]["containers"][0]["ports"].as_array().unwrap();
+    let on_host: Json = ports.iter().map(|port| port["hostPort"].clone()).collect();
+    assert_eq!(on_host, json!([80, 443, null, 53]));
+    assert_eq!(spec["strategy"]["rollingUpdate"]["maxSurge"], 0);
 }

@@ -61,9 +61,9 @@ fn wait_programmed(cluster: &Cluster, name: &str, expected: &str) -> Json {
 fn each_gateway_has_its_own_address_and_routes() {
     with_cluster(|cluster| {
         install_definitions(cluster);
-        cluster.install("{gateway: {enabled: true, separateAddresses: true}, namespaces: [default], service: {annotations: {a.test/scheme: internal}}}");
+        cluster.install("{gateway: {enabled: true, separateAddresses: true}, namespaces: [default], service: {loadBalancerClass: a.test/lb, loadBalancerSourceRanges: [10.0.0.0/8], annotations: {a.test/scheme: internal}}}");
         let replica = cluster.replica(0).start();
-        let _backends = ["a", "b", "c"].map(|name| cluster.backend("default", name));
+        let backends = ["a", "b", "c"].map(|name| cluster.backend("default", name));
         let tagged = "infrastructure: {labels: {team: one}, annotations: {a.test/scheme: public}}";
         cluster.apply(
             &[
@@ -85,6 +85,8 @@ fn each_gateway_has_its_own_address_and_routes() {
                 cluster.get("-n edge service/evenkeel")["spec"]["selector"]
             );
             assert_eq!(service["metadata"]["annotations"]["a.test/scheme"], "internal");
+            assert_eq!(service["spec"]["loadBalancerClass"], "a.test/lb");
+            assert_eq!(service["spec"]["loadBalancerSourceRanges"][0], "10.0.0.0/8");
             wait_programmed(cluster, name, "False AddressNotAssigned");
             cluster.assign_address(service["metadata"]["name"].as_str().unwrap(), address);
             let gateway = wait_programmed(cluster, name, "True Programmed");
@@ -123,6 +125,8 @@ fn each_gateway_has_its_own_address_and_routes() {
         crate::keys::reload_gateway_services(cluster, &replica);
         assert_permitted(&replica);
         a_service_that_cannot_be_written_is_reported(cluster);
+        crate::keys::reload_proxy_protocol(cluster, &replica, ports[0], &backends[1]);
+        crate::chart::fits_a_cloud_and_bare_metal(cluster);
     });
 }
 

@@ -1,12 +1,12 @@
 //! What a reload does to each key for Kubernetes.
 
-use evenkeel_testkit::{Evenkeel, TlsClient, wait_until};
+use evenkeel_testkit::{Evenkeel, Origin, TlsClient, wait_until};
 use serde_json::{Value as Json, json};
 
 use crate::control_plane::{Cluster, TIMEOUT, tls_secret};
 use crate::gateway_services::service_of;
 use crate::ingress::ingress;
-use crate::requests::{expect, https};
+use crate::requests::{expect, https, status_after};
 
 /// Whether the effect of a key can be seen yet.
 type Effect<'e> = &'e dyn Fn() -> bool;
@@ -123,6 +123,34 @@ pub(crate) fn reload_gateway_services(cluster: &Cluster, replica: &Evenkeel) {
         config = config.replace(&format!("\"{old}\""), &format!("\"{new}\""));
         assert!(!replica.reload(&config).changes.is_empty(), "{key}");
         service_of(cluster, "one", |service| service.pointer(pointer) == Some(&json!(new)));
+    }
+}
+
+/// For replica 0, with a Gateway on `port` that forwards to `backend`.
+pub(crate) fn reload_proxy_protocol(
+    cluster: &Cluster,
+    replica: &Evenkeel,
+    port: u16,
+    backend: &Origin,
+) {
+    const HEADER: &str = "PROXY TCP4 192.0.2.77 192.0.2.21 5000 80\r\n";
+
+    for (key, values, with_header, without) in [
+        ("kubernetes.proxy_protocol", "proxyProtocol.trusted={127.0.0.1}", true, true),
+        ("kubernetes.proxy_protocol", "proxyProtocol.required=true", true, false),
+        ("kubernetes.trusted", "proxyProtocol.trusted={10.0.0.0/8}", false, false),
+    ] {
+        cluster.upgrade(values);
+        replica.reload(cluster.config(0));
+
+        // Port 80 is that of Ingresses.
+        for (port, status) in [(80, 404), (port, 200)] {
+            let is_served = |prefix| status_after(port, prefix, "x.test/") == Some(status);
+            wait_until(key, TIMEOUT, || {
+                is_served("") == without && is_served(HEADER) == with_header
+            });
+        }
+        assert_eq!(backend.journal().last().unwrap().header("x-forwarded-for"), Some("192.0.2.77"));
     }
 }
 

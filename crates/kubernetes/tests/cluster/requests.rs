@@ -27,6 +27,16 @@ pub(crate) fn http(port: u16, request: &str) -> Response {
     client.response("GET")
 }
 
+/// Sends `prefix` before the request. `None` if there is no response.
+pub(crate) fn status_after(port: u16, prefix: &str, request: &str) -> Option<u16> {
+    let socket = TcpStream::connect(local(port)).ok()?;
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+
+    let mut stream = Stream::from(socket);
+    std::io::Write::write_all(&mut stream, format!("{prefix}{}", head(request)).as_bytes()).ok()?;
+    Some(read_response(&mut stream, "GET").ok()?.status)
+}
+
 /// `None` if the handshake or the request fails.
 pub(crate) fn https(
     client: &TlsClient,

@@ -137,7 +137,7 @@ impl<'o> Gateways<'o> {
             outcome.policies = backends.into_policies();
         }
 
-        ports::contribute(&ports, &listeners, output);
+        ports::contribute(self.config, &ports, &listeners, output);
         for listener in listeners {
             outcome.parents[listener.outcome].listeners.push(listener.state);
         }

@@ -167,9 +167,20 @@ impl Objects {
         self.versions.get(id)
     }
 
-    /// The addresses at which clients reach a Service.
-    pub fn addresses_of(&self, service: &ObjectName) -> Vec<String> {
-        self.services.get(service).map(|service| service.spec.addresses()).unwrap_or_default()
+    /// The addresses at which clients reach us.
+    pub fn own_addresses(&self, settings: &evenkeel_config::Kubernetes) -> Vec<String> {
+        let service = settings.address_from.as_ref().and_then(|name| self.services.get(name));
+        let Some(service) = service else { return settings.addresses.clone() };
+
+        // The cluster IP is a last resort, since clients outside cannot reach it.
+        let mut addresses = service.spec.addresses();
+        if !settings.addresses.is_empty() {
+            addresses
+                .retain(|one| *one != service.spec.cluster_ip && !settings.addresses.contains(one));
+        }
+
+        addresses.extend(settings.addresses.iter().cloned());
+        addresses
     }
 
     pub(crate) fn unreadable(&self) -> impl Iterator<Item = Notice> {

@@ -13,6 +13,28 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 
+{{/* Takes the context and further labels. These cannot change ours, on which selectors depend. */}}
+{{- define "evenkeel.labelsWith" -}}
+{{ merge (include "evenkeel.labels" (first .) | fromYaml) (last . | default dict) | toYaml }}
+{{- end }}
+
+{{- define "evenkeel.workload" -}}
+{{ if .Values.cluster.enabled }}StatefulSet{{ else if .Values.daemonSet }}DaemonSet{{ else }}Deployment{{ end }}
+{{- end }}
+
+{{/* Empty for all addresses. The node's may be public, so they are used only if Prometheus needs them. */}}
+{{- define "evenkeel.adminHost" -}}
+{{ if and .Values.hostNetwork (not .Values.serviceMonitor.enabled) }}127.0.0.1{{ end }}
+{{- end }}
+
+{{/* The keys of a listener, indented for the ConfigMap. */}}
+{{- define "evenkeel.proxyProtocol" }}
+    {{- if (.Values.proxyProtocol).trusted }}
+    proxy_protocol = "{{ if .Values.proxyProtocol.required }}require{{ else }}accept{{ end }}"
+    trusted = {{ toJson .Values.proxyProtocol.trusted }}
+    {{- end }}
+{{- end }}
+
 {{- define "evenkeel.secret" -}}
 {{ .Values.existingSecret | default (include "evenkeel.name" .) }}
 {{- end }}

@@ -10,18 +10,22 @@ data:
     state_dir = "/var/lib/evenkeel"
 
     [admin]
-    bind = ":9900"
+    bind = "{{ include "evenkeel.adminHost" . }}:9900"
     token.env = "EVENKEEL_ADMIN_TOKEN"
 
     [kubernetes]
     address_from = "{{ .Release.Namespace }}/{{ $name }}"
     lease = "{{ .Release.Namespace }}/{{ $name }}"
     external_names = {{ .Values.externalNames }}
+    {{- with .Values.addresses }}
+    addresses = {{ toJson . }}
+    {{- end }}
     {{- with .Values.namespaces }}
     namespaces = {{ toJson . }}
     {{- end }}
     {{- if .Values.gateway.enabled }}
     gateway_class = {{ toJson .Values.gateway.className }}
+    {{- include "evenkeel.proxyProtocol" . }}
     {{- with .Values.gateway.only }}
     gateway = {{ toJson . }}
     {{- end }}
@@ -58,12 +62,14 @@ data:
     bind = ":80"
     protocol = "http"
     http.h2c = true
+    {{- include "evenkeel.proxyProtocol" . }}
     {{- .Values.config.http | nindent 4 }}
 
     [listener.https]
     bind = ":443"
     protocol = "http"
     tls.min_version = "1.2"
+    {{- include "evenkeel.proxyProtocol" . }}
     {{- .Values.config.https | nindent 4 }}
     {{- end }}
     {{- if .Values.cluster.enabled }}
@@ -75,6 +81,7 @@ data:
     [listener.agents]
     bind = ":{{ .Values.cluster.agentPort }}"
     protocol = "tunnel"
+    {{- include "evenkeel.proxyProtocol" . }}
     {{- if .Values.cluster.agentTlsSecret }}
     tls.certificates = { cert = "/etc/evenkeel-agents/tls.crt", key = "/etc/evenkeel-agents/tls.key" }
     {{- end }}

@@ -1,23 +1,32 @@
 {{- $name := include "evenkeel.name" . }}
+{{- $hasHostPorts := or .Values.hostNetwork .Values.hostPorts }}
+{{- $adminHost := include "evenkeel.adminHost" . }}
 apiVersion: apps/v1
-kind: {{ .Values.cluster.enabled | ternary "StatefulSet" "Deployment" }}
+kind: {{ include "evenkeel.workload" . }}
 metadata:
   name: {{ $name }}
   labels: {{- include "evenkeel.labels" . | nindent 4 }}
 spec:
+  {{- if not .Values.daemonSet }}
   replicas: {{ .Values.replicas }}
+  {{- end }}
   {{- if .Values.cluster.enabled }}
   serviceName: {{ $name }}-nodes
   podManagementPolicy: Parallel
   {{- else }}
-  strategy:
+  {{ if .Values.daemonSet }}updateStrategy{{ else }}strategy{{ end }}:
+    {{- if $hasHostPorts }}
+    # A new pod cannot start on a node while the old one has its ports.
+    rollingUpdate: {maxUnavailable: 1, maxSurge: 0}
+    {{- else }}
     rollingUpdate: {maxUnavailable: 0, maxSurge: 1}
+    {{- end }}
   {{- end }}
   selector:
     matchLabels: {{- include "evenkeel.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "evenkeel.labels" . | nindent 8 }}
+      labels: {{- include "evenkeel.labelsWith" (list . .Values.podLabels) | nindent 8 }}
       annotations:
         checksum/config: {{ include (print .Template.BasePath "/config.yaml") . | sha256sum }}
         {{- with .Values.podAnnotations }}
@@ -28,14 +37,23 @@ spec:
       # Its variables, such as EVENKEEL_PORT, are not needed.
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ add .Values.preStopSeconds .Values.graceSeconds 5 }}
+      {{- if .Values.hostNetwork }}
+      hostNetwork: true
+      dnsPolicy: ClusterFirstWithHostNet
+      {{- end }}
       securityContext:
+        {{- if .Values.hostNetwork }}
+        # The node's sysctls cannot be set, and Kubernetes gives capabilities only to root.
+        runAsUser: 0
+        {{- else }}
         runAsNonRoot: true
         runAsUser: 65532
+        # Gateways name the ports to listen on. This setting is safe, and affects only the pod.
+        sysctls: [{name: net.ipv4.ip_unprivileged_port_start, value: "0"}]
+        {{- end }}
         runAsGroup: 65532
         fsGroup: 65532
         seccompProfile: {type: RuntimeDefault}
-        # Gateways name the ports to listen on. This setting is safe, and affects only the pod.
-        sysctls: [{name: net.ipv4.ip_unprivileged_port_start, value: "0"}]
       containers:
         - name: evenkeel
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
@@ -48,18 +66,27 @@ spec:
             - {name: EVENKEEL_CLUSTER_KEY, valueFrom: {secretKeyRef: {name: {{ include "evenkeel.secret" . }}, key: cluster-key}}}
             {{- end }}
           ports:
-            - {name: http, containerPort: 80}
-            - {name: https, containerPort: 443}
+            - {name: http, containerPort: 80{{ if $hasHostPorts }}, hostPort: 80{{ end }}}
+            - {name: https, containerPort: 443{{ if $hasHostPorts }}, hostPort: 443{{ end }}}
             - {name: admin, containerPort: 9900}
-          readinessProbe: {httpGet: {path: /ready, port: admin}, periodSeconds: 2}
-          livenessProbe: {httpGet: {path: /health, port: admin}, periodSeconds: 10, timeoutSeconds: 5}
+            {{- if .Values.hostPorts }}
+            {{- if .Values.cluster.enabled }}
+            - {containerPort: {{ .Values.cluster.agentPort }}, hostPort: {{ .Values.cluster.agentPort }}}
+            {{- end }}
+            {{- range .Values.service.extraPorts }}
+            {{- $target := .targetPort | default .port }}
+            - {containerPort: {{ get (dict "http" 80 "https" 443) (toString $target) | default $target }}, hostPort: {{ .port }}, protocol: {{ .protocol | default "TCP" }}}
+            {{- end }}
+            {{- end }}
+          readinessProbe: {httpGet: {path: /ready, port: admin{{ with $adminHost }}, host: {{ . }}{{ end }}}, periodSeconds: 2}
+          livenessProbe: {httpGet: {path: /health, port: admin{{ with $adminHost }}, host: {{ . }}{{ end }}}, periodSeconds: 10, timeoutSeconds: 5}
           lifecycle:
             # Until the nodes and the cloud's load balancer have stopped sending new connections.
             preStop: {sleep: {seconds: {{ .Values.preStopSeconds }}}}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+            capabilities: {drop: [ALL]{{ if .Values.hostNetwork }}, add: [NET_BIND_SERVICE]{{ end }}}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - {name: config, mountPath: /etc/evenkeel, readOnly: true}
@@ -86,7 +113,8 @@ spec:
       tolerations: {{ toJson .Values.tolerations }}
       affinity: {{ toJson .Values.affinity }}
       priorityClassName: {{ quote .Values.priorityClassName }}
-{{- if .Values.podDisruptionBudget.enabled }}
+{{- /* Draining a node does not evict the pods of a DaemonSet. */}}
+{{- if and .Values.podDisruptionBudget.enabled (not .Values.daemonSet) }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -195,9 +195,12 @@ section! {
 
 keyword_enum! {
     /// How a listener handles PROXY headers.
-    pub(crate) enum ProxyMode {
+    pub enum ProxyMode {
+        /// It reads none.
         Off = "off",
+        /// Trusted addresses may send one.
         Accept = "accept",
+        /// Connections without one are rejected.
         Require = "require",
     }
 }

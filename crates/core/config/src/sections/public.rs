@@ -11,7 +11,6 @@ pub use super::extension::{
 pub use super::issuer::{
     ChallengeKind, DnsChallenge, ExternalAccount, Issuer, IssuerChoice, TsigAlgorithm,
 };
-pub use super::listener::Listener;
 pub use super::listener::access::{AccessList, TrustedProxies};
 pub use super::listener::agent::Agent;
 pub use super::listener::automatic::{AskService, AutomaticTls, OnDemand};
@@ -30,6 +29,7 @@ pub use super::listener::tls::{
 };
 pub use super::listener::tunnel::{StaticToken, Tenant, TunnelService};
 pub use super::listener::udp::{FlowKeyMode, OnDown, ProxyHeaderMode, ReplyPort, UdpService};
+pub use super::listener::{Listener, ProxyMode};
 pub use super::pool::affinity::{Affinity, AffinityCookie, AffinitySource, SameSite};
 pub use super::pool::breaker::Breaker;
 pub use super::pool::discovery::{Discovery, DiscoverySource};

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use evenkeel_auth::Users;
 use evenkeel_route::RouteConditions;
 use evenkeel_types::TargetAddr;
+use ipnet::IpNet;
 
 use crate::diagnostics::problem::Position;
 use crate::schema::prelude::*;
+use crate::sections::networks::NETWORK;
 use crate::sections::route::policy::basic_auth::read_users;
 use crate::values::address;
-use crate::{Action, ForwardedTrust, Listener, Protocol};
+use crate::{Action, ForwardedTrust, Listener, Protocol, ProxyMode};
 
 const LISTENER: ValueKind = ValueKind::Text { what: "the name of a listener", max: 64 };
 const OBJECT: &str = "a namespace and a name, such as \"edge/public\"";
@@ -66,9 +68,14 @@ section! {
     pub gateway_class: Option<String> = text("the name of a GatewayClass", MAX_NAME_BYTES);
     /// Serve only this Gateway, so that it has a process and an address of its own.
     pub gateway: Option<ObjectName> = form(OBJECT);
+    /// The `proxy_protocol` of the listeners that are opened for Gateways, except those for UDP.
+    /// Why this default: A client that may send a PROXY header can claim any address.
+    pub proxy_protocol: ProxyMode = word().or_text("off");
+    /// The addresses of the proxies whose headers these listeners trust. Required for `proxy_protocol`.
+    pub trusted: Vec<IpNet> = one_or_list(&NETWORK, MAX_NETWORKS);
     /// The Service whose addresses are written to the status of Ingresses and Gateways.
     pub address_from: Option<ObjectName> = form(OBJECT);
-    /// Further IP addresses or host names for that status.
+    /// Further IP addresses or host names for that status. They replace the Service's cluster IP.
     pub addresses: Vec<String> = one_or_list(&ValueKind::Text { what: "an IP address or a host name", max: MAX_NAME_BYTES }, 16);
     /// The Lease whose holder writes status and Events. Without this key, `evenkeel` in the pod's
     /// namespace. Deployments that serve different classes need different Leases.
@@ -182,6 +189,20 @@ keyword_enum! {
 
 impl Kubernetes {
     fn validate(&self, reader: &Reader<'_, KubernetesKeys>) {
+        match (reader.has(KUBERNETES.trusted), self.proxy_protocol) {
+            (true, ProxyMode::Off) => reader.conflict(
+                KUBERNETES.trusted,
+                "`trusted` has no effect without `proxy_protocol`",
+                "add proxy_protocol = \"accept\" or \"require\", or remove `trusted`",
+            ),
+            (false, ProxyMode::Accept | ProxyMode::Require) => reader.conflict(
+                KUBERNETES.proxy_protocol,
+                "`proxy_protocol` needs `trusted`",
+                "add trusted = [\"10.0.0.0/8\"] with the addresses of your proxies",
+            ),
+            _ => {}
+        }
+
         if self.gateway_services.is_some() && !reader.has(KUBERNETES.address_from) {
             let message = "`gateway_services` needs `address_from`";
             reader.conflict(

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use evenkeel_config::contribution::{ContributedListener, ContributedPool, object_name};
-use evenkeel_config::{Config, ObjectName, Protocol, Table};
+use evenkeel_config::{Config, ObjectName, Protocol, ProxyMode, Table};
 
 use super::attach::host;
 use super::listeners::{Listener, Mode, covers};
@@ -174,12 +174,17 @@ fn open(config: &Config, listener: &Listener<'_>, mode: Mode) -> Result<Port, Co
     Ok(port(file.name.to_string(), true))
 }
 
-pub(super) fn contribute<'o>(ports: &Ports, listeners: &[Listener<'o>], output: &mut Output<'o>) {
+pub(super) fn contribute<'o>(
+    config: &Config,
+    ports: &Ports,
+    listeners: &[Listener<'o>],
+    output: &mut Output<'o>,
+) {
     for ((number, _), port) in ports {
         let members: Vec<_> = port.members.iter().map(|index| &listeners[*index]).collect();
         if !port.is_in_file {
             let listener = balancer_listener(*number, port, &members, output);
-            output.add_listener(listener);
+            output.add_listener(with_proxy_protocol(config, port.mode, listener));
         }
         if members.iter().any(|member| member.own_port.is_some()) {
             output.separate_listeners.insert(port.name.clone());
@@ -210,6 +215,21 @@ pub(super) fn contribute<'o>(ports: &Ports, listeners: &[Listener<'o>], output: 
 
 fn offer<'o>(listener: &Listener<'o>, host: &'o str, secret: &'o Object<Credentials>) -> Offer<'o> {
     Offer { host, secret, group: &listener.owner.id, tenant: Some(listener.tenant()) }
+}
+
+/// Most load balancers send no header in UDP, and the others differ in which datagrams have it.
+fn with_proxy_protocol(
+    config: &Config,
+    mode: Mode,
+    listener: ContributedListener,
+) -> ContributedListener {
+    let Some(settings) = &config.kubernetes else { return listener };
+    if mode == Mode::Udp || settings.proxy_protocol == ProxyMode::Off {
+        return listener;
+    }
+
+    let trusted = Vec::from_iter(settings.trusted.iter().map(ToString::to_string));
+    listener.set("proxy_protocol", settings.proxy_protocol.as_str()).set("trusted", trusted)
 }
 
 fn balancer_listener(

@@ -1,5 +1,6 @@
 //! The status of Gateways, ListenerSets and their listeners.
 
+use evenkeel_config::{EmptySource, load};
 use serde_json::json;
 
 use super::{Cluster, problems};
@@ -154,4 +155,31 @@ fn a_listener_that_loses_to_an_older_one_harms_no_sibling() {
     assert!(problems(&status["listeners"][0]).contains("Conflicted:ProtocolConflict"));
     assert_eq!(problems(&status["listeners"][1]), "");
     assert_eq!(cluster.status("Gateway a/old")["attachedListenerSets"], 1);
+}
+
+#[test]
+fn all_listeners_but_those_for_udp_read_proxy_headers() {
+    let keys = ["proxy_protocol = 'require'", "trusted = '10.0.0.0/8'"];
+    for key in keys {
+        assert!(
+            load(&format!("{}\nkubernetes.{key}", super::CONFIG), "test", &EmptySource).is_err()
+        );
+    }
+
+    for protocol in [
+        "HTTP",
+        "HTTPS, tls: {certificateRefs: [{name: tls}]}",
+        "TLS, tls: {certificateRefs: [{name: tls}]}",
+        "TLS, tls: {mode: Passthrough}",
+        "TCP",
+        "UDP",
+    ] {
+        let mut cluster = Cluster::with_ingresses(&keys.join("\n"));
+        cluster.gateway("a/g", &format!("{{name: l, port: 81, protocol: {protocol}}}"));
+
+        let config = cluster.evaluate("").1.config;
+        let listener = config.listeners.iter().find(|one| one.origin.is_some()).unwrap();
+        let is_required = listener.proxies.as_ref().map(|proxies| proxies.is_required);
+        assert_eq!(is_required, (protocol != "UDP").then_some(true), "{protocol}");
+    }
 }

@@ -232,3 +232,21 @@ fn a_service_of_an_unknown_format_is_left_alone() {
     cluster.all.last_mut().unwrap()["metadata"]["annotations"]["gateway.evenkeel/name"].take();
     assert_ne!(listeners(cluster.gateway("a/g", HTTP))[0], before[1]);
 }
+
+#[test]
+fn listed_addresses_replace_only_the_cluster_ip() {
+    for (keys, external, expected) in [
+        ("", "", "10.0.0.1"),
+        ("addresses = 'lb.test'", "", "lb.test"),
+        ("addresses = 'lb.test'", "192.0.2.1", "192.0.2.1 lb.test"),
+        ("addresses = '192.0.2.1'", "192.0.2.1", "192.0.2.1"),
+    ] {
+        let mut cluster = Cluster::with_ingresses(&format!("address_from = 'edge/ek'\n{keys}"));
+        let spec =
+            format!("spec: {{type: NodePort, clusterIP: 10.0.0.1, externalIPs: [{external}]}}");
+        cluster.add("Service edge/ek", &spec);
+
+        let settings = cluster.config.kubernetes.as_ref().unwrap();
+        assert_eq!(cluster.objects().own_addresses(settings).join(" "), expected);
+    }
+}
