@@ -10,8 +10,9 @@ use kube::{Api, Client, Config};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::object_text::ObjectText;
+use crate::proxy::{self, InvalidProxy};
 
-/// For all requests but watches.
+/// For all requests but lists and watches.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why there is no client for the API server.
@@ -25,6 +26,8 @@ pub(crate) enum ClientError {
     Kubeconfig(Box<KubeconfigError>),
     #[error("there are no credentials for Kubernetes: {0}")]
     Credentials(#[source] Box<dyn Error + Send + Sync>),
+    #[error(transparent)]
+    Proxy(#[from] InvalidProxy),
     #[error("{}", describe(.0))]
     Settings(#[source] Box<kube::Error>),
 }
@@ -45,7 +48,8 @@ pub(crate) async fn client(kubeconfig: Option<&str>) -> Result<Client, ClientErr
         None => Config::infer().await.map_err(Box::from),
     };
 
-    let config = config.map_err(ClientError::Credentials)?;
+    let mut config = config.map_err(ClientError::Credentials)?;
+    proxy::correct(&mut config)?;
     Client::try_from(config).map_err(|error| ClientError::Settings(error.into()))
 }
 
@@ -78,7 +82,14 @@ pub(crate) struct RequestError {
 pub(crate) async fn request<T>(
     request: impl Future<Output = kube::Result<T>>,
 ) -> Result<T, RequestError> {
-    match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
+    request_within(REQUEST_TIMEOUT, request).await
+}
+
+pub(crate) async fn request_within<T>(
+    timeout: Duration,
+    request: impl Future<Output = kube::Result<T>>,
+) -> Result<T, RequestError> {
+    match tokio::time::timeout(timeout, request).await {
         Ok(result) => result
             .map_err(|error| RequestError { status: status_of(&error), message: describe(&error) }),
         Err(_) => Err(RequestError { status: None, message: "the request timed out".to_owned() }),

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use evenkeel_config::Source;
 use evenkeel_config::contribution::Contributions;
@@ -18,6 +19,9 @@ const KINDS: [Kind; 3] = [Kind::Ingress, Kind::Service, Kind::Secret];
 
 /// The parser's default is too small for the objects of a whole cluster.
 const MAX_NODES: usize = 20_000_000;
+
+/// A page of Secrets may be large, and the cluster far away.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Like the Helm chart's.
 const CONFIG: &str = r#"
@@ -169,9 +173,10 @@ async fn from_cluster() -> Result<Vec<(Kind, Json)>, String> {
     let client = api::client(None).await.map_err(|error| error.to_string())?;
     let mut objects = Vec::new();
     for kind in KINDS {
+        let all = api::objects(&client, kind, "v1", None);
         let mut page = ListParams::default().limit(100);
         loop {
-            let list = api::request(api::objects(&client, kind, "v1", None).list(&page)).await;
+            let list = api::request_within(PAGE_TIMEOUT, all.list(&page)).await;
             let list =
                 list.map_err(|error| format!("cannot list {}: {}", kind.plural(), error.message))?;
             objects.extend(list.items.into_iter().map(|object| (kind, object.to_json())));

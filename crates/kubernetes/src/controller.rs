@@ -209,6 +209,10 @@ impl<'s> Controller<'s> {
                 self.api_versions.insert(scope.kind, version);
                 self.unlisted.remove(&scope);
             }
+            Change::Absent(scope) => {
+                self.objects.retain(scope.kind, scope.namespace.as_deref(), &HashSet::new());
+                self.unlisted.remove(&scope);
+            }
             Change::Applied(kind, object) => {
                 // Some kinds change all the time, in fields that nothing depends on.
                 self.needs_status |= kind.is_custom() || kind == Kind::Ingress;

@@ -16,6 +16,7 @@ mod controller;
 mod lease;
 mod object_text;
 mod owner_store;
+mod proxy;
 mod report;
 mod serve;
 mod watches;

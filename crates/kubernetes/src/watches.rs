@@ -1,7 +1,9 @@
 //! Watches the objects that a configuration needs.
 //!
 //! ```text
-//! listing ──complete──▶ watching ──410, the version has expired──▶ listing
+//! listing ──complete──▶ watching ──410 or 504, the version is unknown──▶ listing
+//!    ├──no response in time──▶ listing, with twice the time
+//!    ├──403, and the namespace is deleted──▶ an empty list, and a wait for its return
 //!    └──404──▶ the kind's next API version, or a wait for its definition
 //! ```
 //!
@@ -15,19 +17,22 @@ use std::time::Duration;
 use evenkeel_config::{Config, DiscoverySource, ObjectName};
 use evenkeel_kubernetes_config::{Kind, ObjectId, Owners};
 use futures_util::StreamExt;
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Namespace, Node};
 use kube::runtime::watcher::{self, Error, Event};
 use kube::{Api, Client};
 use serde_json::Value as Json;
 use tokio::sync::mpsc::Sender;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::api;
 
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(3);
-/// How often to look for a kind whose definition is not installed.
-const DEFINITION_INTERVAL: Duration = Duration::from_secs(5);
+/// How often to look for a kind whose definition is not installed, or for a deleted namespace.
+const ABSENCE_INTERVAL: Duration = Duration::from_secs(5);
+/// For each page of a list. It doubles after a timeout, so that a slow list completes too.
+const FIRST_LIST_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_LIST_TIMEOUT: Duration = Duration::from_secs(160);
 /// The server ends a watch after this time, so a dead connection is noticed soon after it.
 const WATCH_SECONDS: u32 = 60;
 /// These Secrets are large, and never hold a certificate.
@@ -45,6 +50,8 @@ pub(crate) struct Scope {
 pub(crate) enum Change {
     /// A complete list in this API version. As text, objects take far less memory.
     Listed(Scope, &'static str, Vec<String>),
+    /// The namespace or the definition does not exist.
+    Absent(Scope),
     Applied(Kind, Json),
     Deleted(ObjectId),
     Zone(String),
@@ -96,7 +103,16 @@ fn named_objects(config: &Config, kind: Kind) -> Vec<&ObjectName> {
 
 /// Never gives up, and reports nothing while the API server is away.
 pub(crate) async fn watch(client: Client, scope: Scope, changes: Sender<Change>) {
-    let mut watch = Watch { client, scope, changes, has_listed: false, error: None };
+    let mut watch = Watch {
+        client,
+        scope,
+        changes,
+        has_listed: false,
+        is_namespace_absent: false,
+        error: None,
+        retry_delay: FIRST_RETRY_DELAY,
+        list_timeout: FIRST_LIST_TIMEOUT,
+    };
     loop {
         for version in watch.scope.kind.versions() {
             watch.until_not_found(version).await;
@@ -106,10 +122,10 @@ pub(crate) async fn watch(client: Client, scope: Scope, changes: Sender<Change>)
         if !std::mem::replace(&mut watch.has_listed, true) {
             let kind = watch.scope.kind.name();
             tracing::info!(kind, "the cluster has no definition of {kind}");
-            let _ = watch.changes.send(Change::Listed(watch.scope.clone(), "v1", Vec::new())).await;
+            let _ = watch.changes.send(Change::Absent(watch.scope.clone())).await;
         }
 
-        sleep(DEFINITION_INTERVAL).await;
+        sleep(ABSENCE_INTERVAL).await;
     }
 }
 
@@ -118,30 +134,52 @@ struct Watch {
     scope: Scope,
     changes: Sender<Change>,
     has_listed: bool,
+    /// Whether the last list stands for a namespace that does not exist.
+    is_namespace_absent: bool,
     /// The last one that was logged.
     error: Option<String>,
+    retry_delay: Duration,
+    list_timeout: Duration,
+}
+
+/// Why a watch cannot resume where it was.
+#[derive(PartialEq, Eq)]
+enum Interruption {
+    NeedsList,
+    NoDefinition,
 }
 
 impl Watch {
     async fn until_not_found(&mut self, version: &'static str) {
+        while self.list_and_watch(version).await == Interruption::NeedsList {}
+    }
+
+    async fn list_and_watch(&mut self, version: &'static str) -> Interruption {
         let kind = self.scope.kind;
         let objects = api::objects(&self.client, kind, version, self.scope.namespace.as_deref());
-        let start =
-            |is_cached| watcher::watcher(objects.clone(), settings(kind, is_cached)).boxed();
+        // A cache may be older than what is known already.
+        let is_cached = !self.has_listed && is_listed_from_cache(kind);
+        let mut events = watcher::watcher(objects, settings(kind, is_cached)).boxed();
 
-        let mut is_cached = !self.has_listed && is_listed_from_cache(kind);
-        let mut events = start(is_cached);
         let mut listed = Vec::new();
-        let mut delay = FIRST_RETRY_DELAY;
-        while let Some(event) = events.next().await {
+        let mut is_listing = true;
+        loop {
+            // `kube` has a timeout for watches, but none for lists.
+            let next = if is_listing {
+                timeout(self.list_timeout, events.next()).await
+            } else {
+                Ok(events.next().await)
+            };
+            let Ok(Some(event)) = next else {
+                self.report(format!("no complete list within {} s", self.list_timeout.as_secs()));
+                self.list_timeout = (2 * self.list_timeout).min(MAX_LIST_TIMEOUT);
+                return Interruption::NeedsList;
+            };
+
             let change = match event {
+                Ok(Event::Init) if !is_listing => return Interruption::NeedsList,
                 Ok(Event::Init) => {
                     listed.clear();
-                    // A cache may be older than what is known already.
-                    if is_cached && self.has_listed {
-                        is_cached = false;
-                        events = start(is_cached);
-                    }
                     continue;
                 }
                 Ok(Event::InitApply(object)) => {
@@ -149,6 +187,10 @@ impl Watch {
                     continue;
                 }
                 Ok(Event::InitDone) => {
+                    is_listing = false;
+                    self.has_listed = true;
+                    self.is_namespace_absent = false;
+                    self.list_timeout = FIRST_LIST_TIMEOUT;
                     Change::Listed(self.scope.clone(), version, std::mem::take(&mut listed))
                 }
                 Ok(Event::Apply(object)) => Change::Applied(kind, object.to_json()),
@@ -157,23 +199,62 @@ impl Watch {
                     let name = object.metadata.name.unwrap_or_default();
                     Change::Deleted(ObjectId { kind, name: ObjectName { namespace, name } })
                 }
-                Err(error) => {
-                    match describe(&error) {
-                        (Some(404), _) if kind.is_custom() => return,
-                        (Some(410), _) => tracing::info!(
-                            "{}: the watch has expired; listing again",
-                            kind.plural()
-                        ),
-                        (_, message) => self.report(message),
-                    }
-                    sleep(delay).await;
-                    delay = (2 * delay).min(MAX_RETRY_DELAY);
-                    continue;
-                }
+                Err(error) => match self.handle_error(error).await {
+                    Some(interruption) => return interruption,
+                    None => continue,
+                },
             };
-            (self.has_listed, self.error, delay) = (true, None, FIRST_RETRY_DELAY);
+
+            self.error = None;
+            self.retry_delay = FIRST_RETRY_DELAY;
             let _ = self.changes.send(change).await;
         }
+    }
+
+    /// Waits until the next attempt is due.
+    async fn handle_error(&mut self, error: Error) -> Option<Interruption> {
+        let kind = self.scope.kind;
+        let (status, message) = describe(&error);
+
+        // Our Role is deleted with its namespace.
+        if status == Some(403) && self.is_namespace_deleted().await {
+            self.report_absent_namespace().await;
+            sleep(ABSENCE_INTERVAL).await;
+            return Some(Interruption::NeedsList);
+        }
+
+        match status {
+            Some(404) if kind.is_custom() => return Some(Interruption::NoDefinition),
+            Some(410) => tracing::info!("{}: the watch has expired; listing again", kind.plural()),
+            _ => self.report(message),
+        }
+        sleep(self.retry_delay).await;
+        self.retry_delay = (2 * self.retry_delay).min(MAX_RETRY_DELAY);
+
+        // 504 also means that our version is newer than the server's, as after a restore of etcd.
+        matches!(status, Some(410 | 504)).then_some(Interruption::NeedsList)
+    }
+
+    /// `false` if that is unknown: objects that we may not read can still own hosts or guard paths.
+    async fn is_namespace_deleted(&self) -> bool {
+        let Some(name) = &self.scope.namespace else { return false };
+        let namespaces = Api::<Namespace>::all(self.client.clone());
+
+        let found = api::request(namespaces.get_opt(name)).await;
+        found.is_ok_and(|found| found.is_none_or(|one| one.metadata.deletion_timestamp.is_some()))
+    }
+
+    async fn report_absent_namespace(&mut self) {
+        if std::mem::replace(&mut self.is_namespace_absent, true) {
+            return;
+        }
+
+        let kind = self.scope.kind.plural();
+        let namespace = self.scope.namespace.as_deref().unwrap_or_default();
+        tracing::warn!(kind, "the namespace {namespace} is deleted, so it has no {kind}");
+
+        self.has_listed = true;
+        let _ = self.changes.send(Change::Absent(self.scope.clone())).await;
     }
 
     fn report(&mut self, error: String) {

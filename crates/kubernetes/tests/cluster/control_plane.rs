@@ -203,7 +203,7 @@ impl Cluster {
     }
 }
 
-fn spawn(dir: &TempDir, program: &str, flags: &str) -> ExternalProcess {
+pub(crate) fn spawn(dir: &TempDir, program: &str, flags: &str) -> ExternalProcess {
     ExternalProcess::start(
         program,
         &dir.expand(flags).split(' ').collect::<Vec<_>>(),

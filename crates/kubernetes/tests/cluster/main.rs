@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "test code")]
 
+mod api_faults;
 mod chart;
 mod check_ingress;
 mod control_plane;

@@ -1,5 +1,10 @@
 {{- $name := include "evenkeel.name" . }}
 {{- $unique := printf "%s-%s" .Release.Namespace $name }}
+{{- $certificates := dir .Values.ingress.defaultCertificate }}
+{{- $others := .Values.namespaces }}
+{{- if and $others (ne $certificates ".") }}
+{{- $others = append $others $certificates }}
+{{- end }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -22,7 +27,10 @@ rules:
   - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses], verbs: [list, watch]}
   - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses/status], verbs: [patch]}
   {{- end }}
-  {{- if not .Values.namespaces }}
+  {{- if .Values.namespaces }}
+  # To tell a deleted namespace from a missing permission.
+  - {apiGroups: [""], resources: [namespaces], resourceNames: {{ uniq $others | toJson }}, verbs: [get]}
+  {{- else }}
   {{- include "evenkeel.namespacedRules" . | nindent 2 }}
   {{- end }}
 ---
@@ -33,11 +41,6 @@ metadata:
   labels: {{- include "evenkeel.labels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $unique }}}
 {{ include "evenkeel.subjects" . }}
-{{- $certificates := dir .Values.ingress.defaultCertificate }}
-{{- $others := .Values.namespaces }}
-{{- if and $others (ne $certificates ".") }}
-{{- $others = append $others $certificates }}
-{{- end }}
 {{- range append $others .Release.Namespace | uniq }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

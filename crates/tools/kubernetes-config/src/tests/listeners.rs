@@ -183,3 +183,50 @@ fn all_listeners_but_those_for_udp_read_proxy_headers() {
         assert_eq!(is_required, (protocol != "UDP").then_some(true), "{protocol}");
     }
 }
+
+/// The conformance case `ListenerSetProtocolConflict`.
+#[test]
+fn tcp_listeners_of_sets_lose_to_the_http_listeners_of_their_gateway() {
+    const CONFLICT: &str =
+        "Accepted:ProtocolConflict Programmed:ProtocolConflict Conflicted:ProtocolConflict";
+    const PARTLY: &str = "Accepted:ListenersNotValid(true)";
+    const INVALID: &str = "Accepted:ListenersNotValid Programmed:ListenersNotValid";
+    let listeners = |names: &str| {
+        let listener = |name: &str| match name {
+            "tcp" => TCP.to_owned(),
+            _ => format!("{{name: {name}, port: 80, protocol: HTTP, hostname: {name}.test}}"),
+        };
+        Vec::from_iter(names.split(' ').map(listener)).join(", ")
+    };
+    let sets = [
+        ("ListenerSet a/one", "c tcp d", PARTLY),
+        ("ListenerSet a/two", "tcp", INVALID),
+        ("ListenerSet a/three", "e tcp", PARTLY),
+        ("ListenerSet a/four", "tcp", INVALID),
+    ];
+
+    let separate = Cluster::with_ingresses("address_from = 'a/web'\ngateway_services = {}");
+    for mut cluster in [Cluster::new(), Cluster::with_ingresses(""), separate] {
+        cluster.gateway("a/g", &listeners("a b"));
+        for (id, names, _) in sets {
+            cluster.add(
+                id,
+                &format!("spec: {{parentRef: {{name: g}}, listeners: [{}]}}", listeners(names)),
+            );
+        }
+
+        let gateway = cluster.status("Gateway a/g");
+        assert!(!problems(&gateway).contains("Accepted"));
+        assert_eq!(problems(&gateway["listeners"][0]) + &problems(&gateway["listeners"][1]), "");
+        assert_eq!(gateway["attachedListenerSets"], 2);
+
+        for (id, names, expected) in sets {
+            let status = cluster.status(id);
+            assert_eq!(problems(&status), expected, "{id}");
+            for (index, name) in names.split(' ').enumerate() {
+                let expected = if name == "tcp" { CONFLICT } else { "" };
+                assert_eq!(problems(&status["listeners"][index]), expected, "{id} {name}");
+            }
+        }
+    }
+}
