@@ -36,6 +36,7 @@ const DEFAULTS: &str = "For every Ingress, these defaults differ:
   headers with _ in their names are forwarded, and a request head may have 16 KiB (32 KiB there)
   2 s to connect to a pod (5 s there), and no retry after a response timeout
   WebSockets may be idle for 10 minutes, and event streams for an hour (60 s there)
+  proxy-redirect-from does not change Refresh headers
   status 429 for limit-rps (503 there)
   the certificate of an auth-url is verified
   ssl-passthrough and snippets need no switch, and auth-tls-verify-depth limits nothing

@@ -19,6 +19,7 @@ pub(crate) fn steps(cluster: &Cluster) {
     passthrough(cluster, &side);
     satisfy(cluster, &app);
     snippets(cluster, &app);
+    proxy_redirects(cluster);
 }
 
 fn examples(cluster: &Cluster, app: &Origin, auth: &Origin) {
@@ -290,4 +291,22 @@ fn passthrough(cluster: &Cluster, side: &Origin) {
 fn secure(client: &TlsClient, server_name: &str, request: &str) -> String {
     https(client, 443, server_name, request)
         .map_or_else(|| "failed".to_owned(), |response| outcome(&response))
+}
+
+fn proxy_redirects(cluster: &Cluster) {
+    let app = cluster.backend("default", "login");
+    app.set(|origin| {
+        origin.status = 302;
+        origin.headers = vec![("location".to_owned(), "http://app:8080/login?a".to_owned())];
+    });
+
+    for (from, to, expected) in [
+        ("http://app:8080/", "https://$host/v1/", "302 https://mapped.test/v1/login?a"),
+        ("~*:8080/(LOG)", "/$1out", "302 /logout"),
+        ("/login", "/other", "302 http://app:8080/login?a"),
+    ] {
+        let annotations = format!("proxy-redirect-from: '{from}', proxy-redirect-to: '{to}'");
+        cluster.apply(&ingress("default/mapped", "mapped.test", "Prefix / login", &annotations));
+        expect(80, &[("mapped.test/", expected)]);
+    }
 }

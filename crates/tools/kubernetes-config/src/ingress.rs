@@ -10,6 +10,7 @@ mod defaults;
 mod paths;
 mod policies;
 mod pools;
+mod proxy_redirect;
 mod routes;
 mod served;
 mod servers;

@@ -22,6 +22,7 @@ const TRANSLATED: &str = "affinity allowlist-source-range app-root auth-realm au
     cors-allow-headers cors-allow-methods cors-allow-origin cors-expose-headers cors-max-age denylist-source-range \
     enable-cors force-ssl-redirect limit-burst-multiplier limit-rpm limit-rps load-balance permanent-redirect \
     permanent-redirect-code proxy-body-size proxy-buffer-size proxy-connect-timeout proxy-read-timeout \
+    proxy-redirect-from proxy-redirect-to \
     proxy-send-timeout rewrite-target satisfy server-snippet session-cookie-domain session-cookie-expires \
     session-cookie-max-age session-cookie-name session-cookie-path session-cookie-samesite ssl-passthrough \
     ssl-redirect temporal-redirect temporal-redirect-code upstream-hash-by upstream-vhost use-regex \
@@ -39,6 +40,10 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("preserve-trailing-slash", "true"),
     ("proxy-buffering", "off"),
     ("proxy-http-version", "1.1"),
+    // It maps only the internal name of nginx's upstream, which pods do not see.
+    ("proxy-redirect-from", "default"),
+    ("proxy-redirect-from", "off"),
+    ("proxy-redirect-to", "off"),
     ("proxy-request-buffering", "off"),
     ("proxy-ssl-verify", "off"),
     ("satisfy", "all"),

@@ -4,6 +4,7 @@ use evenkeel_config::contribution::ContributedRoute;
 
 use super::annotations::Annotations;
 use super::pools::protocol;
+use super::proxy_redirect;
 use super::values::{bytes, is_made_of, split_list};
 use super::variables::template;
 use crate::output::Output;
@@ -67,6 +68,7 @@ pub(super) fn route(
         route =
             route.set("rate_limit.rate", format!("{rate}/{unit}")).set("rate_limit.burst", burst);
     }
+    route = proxy_redirect::route(annotations, route, output);
     if protocol(annotations).is_none() {
         route = route.invalid("backend-protocol", "only HTTP, HTTPS, GRPC and GRPCS are supported");
     }

@@ -228,3 +228,24 @@ fn a_guard_that_would_not_apply_rejects_requests() {
         assert_ne!(notices, "");
     }
 }
+
+#[test]
+fn a_proxy_redirect_that_is_not_translated_is_reported_and_served() {
+    for (from, to, rules, is_reported) in [
+        ("http://", "https://", 1, false),
+        ("~^http://([^:]+):8080(/.*)$", "$scheme://$1$2", 1, false),
+        ("default", "/", 0, false),
+        ("http://", "off", 0, false),
+        ("http://$host/", "/", 0, true),
+        ("~(", "/", 0, true),
+        ("~(a)", "/$2", 0, true),
+        ("/", "/$remote_user", 0, true),
+    ] {
+        let annotations = format!("proxy-redirect-from: '{from}', proxy-redirect-to: '{to}'");
+        let (merged, notices) = single(&annotations).checked();
+
+        assert_eq!(merged.rejected, []);
+        assert_eq!(policies(&merged, "a.test/").response.replace.len(), rules, "{annotations}");
+        assert_eq!(!notices.is_empty(), is_reported, "{annotations}: {notices}");
+    }
+}
