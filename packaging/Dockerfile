@@ -1,7 +1,7 @@
 # Evenkeel in a container. In the root of the repository:
 #
 #   docker build -t evenkeel -f packaging/Dockerfile .
-#   docker run -p 80:8080 -v "$PWD/evenkeel.toml":/etc/evenkeel/evenkeel.toml:ro evenkeel
+#   docker run -p 80:8080 -v "$PWD/config":/etc/evenkeel:ro evenkeel
 #   docker stop -t 40 CONTAINER      # must be longer than `grace`; by default, Docker kills after 10 s
 
 # Both stages use the same Debian release, and so the same C library.

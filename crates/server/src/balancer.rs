@@ -22,6 +22,7 @@ use tracing::{debug, warn};
 
 use crate::config::file_state::FileState;
 use crate::config::loader::reload_file;
+use crate::config::mounts;
 use crate::config::reload_error::ReloadError;
 use crate::config::revisions::Revisions;
 use crate::config::served_files::hide_own_files;
@@ -309,6 +310,9 @@ async fn load_in_background(
     let (sender, loaded) = tokio::sync::oneshot::channel();
     let thread = std::thread::Builder::new().name("load-config".into()).spawn(inherit(move || {
         evenkeel_net::lower_thread_priority();
+        for warning in mounts::warnings(&path) {
+            tracing::warn!("{warning}");
+        }
         let _ = sender.send(reload_file(&path, &running));
     }));
     let unreadable =

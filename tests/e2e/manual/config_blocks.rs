@@ -1,6 +1,7 @@
 //! Every `toml` block in the README and the hand-written pages is a complete, valid configuration.
 //!
-//! Blocks may name only the files that [`example_folder`] creates, and no environment variables.
+//! Blocks may name only the files that [`example_folder`] creates, and no environment variable
+//! but that of the admin token.
 
 use std::fs;
 use std::process::Command;
@@ -35,6 +36,7 @@ fn check(folder: &TempDir, config: &str) -> Result<(), String> {
     fs::write(folder.path().join("evenkeel.toml"), config).unwrap();
     let mut command = Command::new(binary());
     command.args(["check", "evenkeel.toml"]).current_dir(folder.path()).env_clear();
+    command.env("EVENKEEL_ADMIN_TOKEN", "0123456789abcdef".repeat(2));
     let output = command.output().unwrap();
     if output.status.success() {
         Ok(())

@@ -98,3 +98,22 @@ fn under_the_unit_doctor_prints_a_drop_in_instead_of_setcap() {
     );
     assert!(doctor().expect_success().contains("nothing is missing"));
 }
+
+#[test]
+fn the_manual_mounts_folders_and_publishes_the_dashboard_only_locally_with_a_token() {
+    let guide = include_str!("../../../docs/guides/docker.md");
+    for text in [guide, DOCKERFILE, include_str!("../../../docs/getting-started/install.md")] {
+        assert!(text.contains(":/etc/evenkeel:ro") && !text.contains(":/etc/evenkeel/"));
+    }
+    assert!(guide.contains("\"127.0.0.1:9900:9900\""));
+
+    let table = guide.split("\n\n").find(|table| table.starts_with("[admin]")).unwrap();
+    let dir = TempDir::new();
+    let listener = "[listener.web]\nbind = ':80'\nprotocol = 'tcp'\npool = 'a'";
+    let file = dir.write("a.toml", &format!("pool.a.targets = ['unix:/a']\n{listener}\n{table}"));
+    let check = |token| {
+        run_cli_with_env(&["check", file.to_str().unwrap()], &[("EVENKEEL_ADMIN_TOKEN", token)])
+    };
+    check("0123456789abcdef0123456789abcdef").expect_success();
+    assert_eq!(check("").code, Some(78));
+}

@@ -100,6 +100,7 @@ pub use pools::affinity_table::{AffinityTables, ClientAffinity, flow_affinity_ke
 pub use pools::deployed::{DeployedPools, DeployedTargets, follow_renames};
 pub use pools::identity::PoolIdentity;
 pub use pools::pool::{Observation, Pool, PoolAdminState, PoolEdit, PoolLive, TargetReport};
+pub use pools::restart::{CONTAINER_RESTART_TIMEOUT, DOCKER_SOURCE};
 pub use pools::sites::pools_of_site;
 pub use pools::target::{StaleAddresses, Target, TargetLive, TargetOrigin, TargetStatus};
 pub use registry::{Registry, ServiceTargets};

@@ -8,6 +8,7 @@ pub(crate) mod file_state;
 pub(crate) mod file_watcher;
 pub(crate) mod impact;
 pub(crate) mod loader;
+pub(crate) mod mounts;
 pub(crate) mod paths;
 pub(crate) mod relative_paths;
 pub(crate) mod reload_error;

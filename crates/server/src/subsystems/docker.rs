@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use evenkeel_discovery::DockerRoutes;
+use evenkeel_state::DOCKER_SOURCE;
 use tokio::runtime::Handle;
 
 use crate::balancer::Balancer;
 use crate::config::contributions::ContributionSource;
-
-const DOCKER: &str = "docker";
 
 /// Follows `[docker]`, also if a reload adds it later. Returns the name of the source if a first
 /// contribution is to be expected.
@@ -16,14 +15,14 @@ pub(super) fn start(balancer: &Arc<Balancer>) -> Option<&'static str> {
     let registry = Arc::clone(&balancer.registry);
     let is_configured = registry.snapshot().base.docker.is_some();
     if is_configured {
-        registry.await_source(DOCKER);
+        registry.await_source(DOCKER_SOURCE);
     }
-    let source = ContributionSource::new(DOCKER, balancer, Handle::current());
+    let source = ContributionSource::new(DOCKER_SOURCE, balancer, Handle::current());
     balancer.tasks.spawn("Docker labels", async move {
         let mut routes = DockerRoutes::new(registry);
         loop {
             source.replace(routes.next().await).await;
         }
     });
-    is_configured.then_some(DOCKER)
+    is_configured.then_some(DOCKER_SOURCE)
 }

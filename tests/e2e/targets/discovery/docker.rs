@@ -4,6 +4,7 @@ mod beside_traefik;
 mod compose;
 mod guards;
 mod labels;
+mod restarts;
 
 use std::io::Write;
 use std::sync::{Arc, Mutex};
@@ -190,7 +191,7 @@ fn stopped_container_gets_no_requests_when_another_takes_its_address() {
     let origin = Origin::start("web");
     let web = container("web", &origin.to_string());
     let daemon = Daemon::start(Engine::Docker, std::slice::from_ref(&web));
-    let proxy = daemon.start_proxy(Config::http());
+    let proxy = daemon.start_proxy(Config::http().pool("limits.pending = 0"));
     wait_addresses(&proxy, "app", &[&origin.to_string()]);
     assert_eq!(get(proxy.web()).status, 200);
     let other = with(&web, "/Labels/evenkeel.pool", "other".into());

@@ -4,9 +4,11 @@ mod containers;
 mod daemon;
 mod definition;
 mod labels;
+mod networks;
 mod own_labels;
 mod report;
 mod routes;
+mod stopped;
 #[cfg(test)]
 mod tests;
 mod traefik;

@@ -35,6 +35,12 @@ impl Drop for QueueEntry {
 }
 
 impl PoolRef {
+    /// A place in the queue for a request that waits for a container instead of a permit.
+    pub(super) fn hold(&self) -> QueueEntry {
+        self.live.waiting.fetch_add(1, SeqCst);
+        QueueEntry { pool: self.clone() }
+    }
+
     /// A lease or a place in the queue.
     pub fn lease(
         &self,

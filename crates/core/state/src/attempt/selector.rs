@@ -16,6 +16,7 @@ use crate::attempt::queue::{Availability, LeaseGrant, QueueEntry};
 use crate::attempt::retry::{AttemptFailure, RetryDecision, SendState, decide_retry};
 use crate::clock::uptime;
 use crate::pools::pool::AGENT_RECONNECT_TIMEOUT;
+use crate::pools::restart::hold_timeout;
 use crate::pools::target::{Target, TargetLive, TargetStatus};
 use crate::select::selection::{AffinityKey, SelectionContext, TriedTargets};
 use crate::worker::{PoolRef, Worker};
@@ -23,6 +24,8 @@ use crate::worker::{PoolRef, Worker};
 /// As long as a start waits for names.
 const MAX_LOOKUP_WAIT: Duration = Duration::from_secs(1);
 const LOOKUP_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// No event tells when a container begins to listen, so held requests try again.
+const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The state of target selection: which targets were tried, with what result, and how long the
 /// request was queued.
@@ -202,7 +205,8 @@ impl TargetSelector {
         mut gone: impl FnMut(&mut Context<'_>) -> Poll<()>,
     ) -> Result<Option<Lease>, Reason> {
         // Boxed: see below.
-        if std::mem::take(&mut self.pauses) && Box::pin(self.pause(worker, &sleep, &mut gone)).await
+        if std::mem::take(&mut self.pauses)
+            && Box::pin(self.pause(worker, &sleep, &mut gone)).await?
         {
             return Ok(None);
         }
@@ -215,6 +219,12 @@ impl TargetSelector {
                 Err(_) if self.awaits_lookup() => {
                     self.queued += LOOKUP_POLL_INTERVAL;
                     Box::pin(sleep(LOOKUP_POLL_INTERVAL)).await;
+                }
+                Err(Reason::NoTarget) if self.awaits_container(self.last_failure) => {
+                    if Box::pin(self.hold(worker, &sleep, &mut gone)).await? {
+                        return Ok(None);
+                    }
+                    continue;
                 }
                 Err(reason) => return Err(self.last_failure.unwrap_or(reason)),
                 Ok(LeaseGrant::Now(lease)) => return Ok(Some(self.granted(lease))),
@@ -278,21 +288,63 @@ impl TargetSelector {
         lease
     }
 
-    /// Returns whether the client has disconnected meanwhile.
-    async fn pause<S: Future<Output = ()>>(
-        &self,
+    /// Whether to hold a request that has no target left, because a container may be restarting.
+    #[cold]
+    fn awaits_container(&self, failure: Option<Reason>) -> bool {
+        let Some(timeout) = hold_timeout(&self.pool.config) else { return false };
+        let live = &self.pool.live;
+        let now = uptime();
+        match failure {
+            Some(reason) if reason.is_dial_failure() => {
+                live.restart.handle_failed_dial(now, timeout);
+            }
+            // The request itself may have crashed the container.
+            Some(_) => return false,
+            None => {}
+        }
+
+        self.queued < timeout
+            && live.waiting() < self.pool.config.limits.pending
+            && live.restart.is_open(now)
+    }
+
+    /// Waits a moment, and starts over with the current pool. Returns whether the client has
+    /// disconnected meanwhile.
+    async fn hold<S: Future<Output = ()>>(
+        &mut self,
         worker: &Worker,
         sleep: impl Fn(Duration) -> S,
         gone: &mut impl FnMut(&mut Context<'_>) -> Poll<()>,
-    ) -> bool {
-        let delay =
-            retry_delay(self.pool.config.retry.backoff, self.failed.into(), worker.random());
-        let mut sleep = pin!(sleep(delay));
-        poll_fn(|cx| match gone(cx) {
-            Poll::Ready(()) => Poll::Ready(true),
-            Poll::Pending => sleep.as_mut().poll(cx).map(|()| false),
-        })
-        .await
+    ) -> Result<bool, Reason> {
+        let _entry = self.pool.hold();
+        if is_gone_during(sleep(HOLD_POLL_INTERVAL), gone).await {
+            return Ok(true);
+        }
+        self.queued += HOLD_POLL_INTERVAL;
+
+        // The pool's name may have passed to an unrelated container, whose route has the same name.
+        let current = worker.pool(self.pool.name());
+        let current = current.filter(|pool| pool.config.origin == self.pool.config.origin);
+        self.pool = current.ok_or(Reason::NoTarget)?;
+
+        self.reset_attempts();
+        Ok(false)
+    }
+
+    /// Returns whether the client has disconnected meanwhile.
+    async fn pause<S: Future<Output = ()>>(
+        &mut self,
+        worker: &Worker,
+        sleep: impl Fn(Duration) -> S,
+        gone: &mut impl FnMut(&mut Context<'_>) -> Poll<()>,
+    ) -> Result<bool, Reason> {
+        let retry = &self.pool.config.retry;
+        if self.failed > retry.attempts {
+            return self.hold(worker, sleep, gone).await;
+        }
+
+        let delay = retry_delay(retry.backoff, self.failed.into(), worker.random());
+        Ok(is_gone_during(sleep(delay), gone).await)
     }
 
     async fn wait<S: Future<Output = ()>>(
@@ -361,7 +413,12 @@ impl TargetSelector {
         let retry = &self.pool.config.retry;
         let failed = self.failed.saturating_add(1);
         let has_response = matches!(failure, AttemptFailure::Status(_));
-        let others = || failed <= retry.attempts;
+
+        // More replicas may be restarting than a request has attempts.
+        let is_held = failure == AttemptFailure::Dial
+            && (1..failed).contains(&retry.attempts)
+            && self.awaits_container(Some(reason));
+        let others = || failed <= retry.attempts || is_held;
         let next = decide_retry(retry, sent, failure, others, || {
             self.is_over_budget = !self.pool.live.admits_retry(uptime());
             lease.counters().retries_over_budget.add(self.is_over_budget.into());
@@ -378,12 +435,25 @@ impl TargetSelector {
             // may one that closed the connection without reading the request, as servers do while
             // they reload.
             self.may_repeat = has_response || (sent.is_unread && failure == AttemptFailure::Broken);
-            self.pauses = has_response && !retry.backoff.is_zero();
+            self.pauses = is_held || has_response && !retry.backoff.is_zero();
             self.last_failure = Some(reason);
             self.repeats = Some(Arc::clone(lease.live()));
         }
         next
     }
+}
+
+/// Waits until `sleep` ends or the client disconnects, and returns whether it was the latter.
+async fn is_gone_during(
+    sleep: impl Future<Output = ()>,
+    gone: &mut impl FnMut(&mut Context<'_>) -> Poll<()>,
+) -> bool {
+    let mut sleep = pin!(sleep);
+    poll_fn(|cx| match gone(cx) {
+        Poll::Ready(()) => Poll::Ready(true),
+        Poll::Pending => sleep.as_mut().poll(cx).map(|()| false),
+    })
+    .await
 }
 
 /// How waiting ended.

@@ -8,6 +8,7 @@ pub(crate) mod down_signal;
 pub(crate) mod identity;
 pub(crate) mod pool;
 pub(crate) mod request_errors;
+pub(crate) mod restart;
 pub(crate) mod shared_limit;
 pub(crate) mod sites;
 pub(crate) mod target;

@@ -18,6 +18,7 @@ use crate::counters::{Counter, PoolCounters};
 use crate::pools::affinity_cookies::AffinityCookies;
 use crate::pools::affinity_table::AffinityTables;
 use crate::pools::request_errors::RequestErrors;
+use crate::pools::restart::RestartWindow;
 use crate::pools::shared_limit::SharedLimit;
 use crate::pools::target::{Target, TargetLive, TargetStatus};
 use crate::stats::request_record::RequestSampler;
@@ -420,6 +421,7 @@ pub struct PoolLive {
     /// The budget's percentage, which the control plane sets.
     budget_percent: AtomicU8,
     worker_counters: Box<[CachePadded<PoolCounters>]>,
+    pub(crate) restart: RestartWindow,
 }
 
 /// Retries that are always allowed, so that a pool with little traffic can still fail over.
@@ -440,6 +442,7 @@ impl PoolLive {
             adaptive: AtomicU32::new(AdaptiveLimit::default().limit()),
             exempt: CachePadded::default(),
             request_errors: RequestErrors::default(),
+            restart: RestartWindow::default(),
             waiting: CachePadded::default(),
             freed: Notify::new(),
             wakeups: AtomicU64::new(0),

@@ -67,6 +67,9 @@ impl RoutingState {
             state.built = None;
         }
         let has_changed = state.config != *config;
+        if state.config.targets != config.targets {
+            state.handle_target_change(now);
+        }
         if has_changed {
             state.keep_busy_targets(config, now);
             state.built = None;

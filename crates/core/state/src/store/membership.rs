@@ -10,6 +10,7 @@ use evenkeel_config::{AffinitySource, Pool, Target};
 use evenkeel_types::{Backoff, PoolName, TargetAddr};
 
 use super::{PoolState, RoutingState, TargetState};
+use crate::pools::restart::hold_timeout;
 use crate::pools::target::TargetOrigin;
 
 /// The delay before first checking whether a delisted target has drained. By then, every worker
@@ -71,6 +72,8 @@ impl RoutingState {
         let Some((name, mut state)) = self.pools.remove_entry(pool) else { return };
         // A reload may have removed the discovery source while its query was in flight.
         if state.config.discover.is_some() && state.discovered.listed != targets {
+            state.handle_target_change(now);
+
             let before = std::mem::replace(&mut state.discovered.listed, targets);
             state.discovered.leaving.extend(before);
             let listed: HashSet<&TargetAddr> =
@@ -170,6 +173,13 @@ impl RoutingState {
 }
 
 impl PoolState {
+    /// Lets requests wait if a container may be restarting.
+    pub(super) fn handle_target_change(&self, now: Duration) {
+        if let Some(timeout) = hold_timeout(&self.config) {
+            self.live.restart.handle_change(now, timeout);
+        }
+    }
+
     /// Delists the targets that the next configuration removes while they have work, so that
     /// operators can still see them and close their connections.
     pub(super) fn keep_busy_targets(&mut self, next: &Pool, now: Duration) {

@@ -23,6 +23,7 @@ use crate::config::edit_route::{self, EditedConfig};
 use crate::config::file_watcher::run_in_background;
 use crate::config::impact::effects;
 use crate::config::loader::reload_text;
+use crate::config::mounts;
 use crate::config::reload_error::ReloadError;
 use crate::config::rollback;
 use crate::config::save::save;
@@ -51,14 +52,20 @@ impl BalancerControl {
         }
         Ok(Plan {
             effects: effects(&now, &now.with_deployed(config)),
-            warnings: warnings::of_plan(&now, config),
+            warnings: [self.mount_warnings().await, warnings::of_plan(&now, config)].concat(),
             ..plan(&evenkeel_config::diff(&now.running_config(), config), hints)
         })
     }
 
+    async fn mount_warnings(&self) -> Vec<String> {
+        let Some(file) = self.balancer.file.clone() else { return Vec::new() };
+        tokio::task::spawn_blocking(move || mounts::warnings(&file)).await.unwrap_or_default()
+    }
+
     /// What applying a configuration has changed.
     async fn applied_plan(&self, before: &Snapshot, changes: &[Change], hints: &Hints) -> Plan {
-        let warnings = warnings::of_change(before, &self.balancer.registry).await;
+        let mut warnings = warnings::of_change(before, &self.balancer.registry).await;
+        warnings.extend(self.mount_warnings().await);
         Plan {
             warnings,
             rollback_in_s: self.balancer.revisions().rollback_in_s(),

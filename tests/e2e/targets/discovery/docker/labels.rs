@@ -11,7 +11,8 @@ use serde_json::{Value as Json, json};
 use super::{Daemon, Engine, container, with};
 use crate::support::{launch, run_in, start};
 
-const SHOP: &str = "evenkeel.route.shop.when.host=shop.test";
+pub(super) const SHOP: &str = "evenkeel.route.shop.when.host=shop.test";
+const NO_HOLD: &str = "evenkeel.pool.limits.pending=0";
 
 /// `labels` are `KEY=VALUE`.
 pub(super) fn labelled(origin: &Origin, labels: &[&str]) -> Json {
@@ -51,8 +52,12 @@ fn wait_outcome(proxy: &Evenkeel, url: &str, expected: &str) {
 #[test]
 fn replicas_share_a_route_that_stays_while_they_are_unhealthy() {
     let [web, spare] = ["web", "spare"].map(Origin::start);
-    let labels =
-        [SHOP, "evenkeel.route.shop.headers.request.set.x-id=7", "evenkeel.pool.algorithm=random"];
+    let labels = [
+        SHOP,
+        NO_HOLD,
+        "evenkeel.route.shop.headers.request.set.x-id=7",
+        "evenkeel.pool.algorithm=random",
+    ];
     let mut containers = [&web, &spare].map(|origin| labelled(origin, &labels));
     let daemon = Daemon::start(Engine::Docker, &containers);
     let proxy = start(config(&daemon, ""));
@@ -66,7 +71,9 @@ fn replicas_share_a_route_that_stays_while_they_are_unhealthy() {
     daemon.change(&containers, "container health_status: unhealthy");
     wait_outcome(&proxy, "shop.test/", "no-target");
     daemon.change(&[], "container die");
-    wait_outcome(&proxy, "shop.test/", "no-route");
+    wait_until("the route to expire", 3 * WAIT_TIMEOUT, || {
+        outcome(proxy.web(), "shop.test/") == "no-route"
+    });
 }
 
 #[test]
@@ -168,7 +175,7 @@ fn longest_traefik_prefix_wins() {
 #[test]
 fn every_key_takes_effect_in_a_reload() {
     let web = Origin::start("web");
-    let mut own = labelled(&web, &[SHOP]);
+    let mut own = labelled(&web, &[SHOP, NO_HOLD]);
     own["NetworkSettings"]["Networks"]["unreachable"] = json!({ "IPAddress": "127.0.9.9" });
     let traefik = with(
         &labelled(&web, &["traefik.enable=true", "traefik.http.routers.t.rule=Host(`t.test`)"]),
@@ -358,4 +365,25 @@ fn a_reload_exposes_containers_by_default() {
     proxy.reload(config(&daemon, &format!("traefik_labels = true\n{key} = true")));
     wait_outcome(&proxy, "t.test/", "web");
     wait_outcome(&proxy, "o.test/", "no-route");
+}
+
+#[test]
+fn a_shared_network_is_preferred_and_the_lack_of_one_is_logged() {
+    let [web, apart] = ["web", "apart"].map(Origin::start);
+    // Our source address, 127.0.0.1, is outside of this subnet.
+    let backend = json!({ "IPAddress": "127.0.9.9", "IPPrefixLen": 24 });
+
+    let mut in_both = labelled(&web, &[SHOP, "evenkeel.pool=app"]);
+    in_both["NetworkSettings"]["Networks"]["bridge"]["IPPrefixLen"] = 8.into();
+    in_both["NetworkSettings"]["Networks"]["backend"] = backend.clone();
+    let mut in_one = labelled(&apart, &["evenkeel.route.apart.when.host=apart.test"]);
+    in_one["NetworkSettings"]["Networks"] = json!({ "backend": backend });
+    let daemon = Daemon::start(Engine::Docker, &[in_both, in_one]);
+
+    let proxy = start(config(&daemon, ""));
+    wait_outcome(&proxy, "shop.test/", "web");
+    assert!(proxy.wait_stderr("\"apart\" may be unreachable", WAIT_TIMEOUT).is_some());
+
+    let discovering = daemon.start_proxy(evenkeel_testkit::Config::http());
+    super::wait_addresses(&discovering, "app", &[&web.to_string()]);
 }

@@ -10,6 +10,8 @@ use crate::sources::listing::{at, collect, weight_of};
 
 /// The prefix of container labels.
 const LABEL_PREFIX: &str = "evenkeel";
+/// IPv4 is preferred, because many servers listen only there.
+const ADDRESS_KEYS: [&str; 2] = ["IPAddress", "GlobalIPv6Address"];
 
 /// The running containers of a pool.
 #[derive(Debug, Default)]
@@ -38,6 +40,7 @@ impl PoolContainers {
 }
 
 /// What is needed to interpret a container's entry.
+#[derive(Default)]
 pub(super) struct ContainerReader<'a> {
     /// Whether the pool receives datagrams.
     pub(super) is_udp: bool,
@@ -47,6 +50,8 @@ pub(super) struct ContainerReader<'a> {
     pub(super) unhealthy: &'a [Json],
     /// The containers whose networks others may share.
     pub(super) all: &'a [Json],
+    /// The networks in which this process has no address.
+    pub(super) unshared_networks: &'a [String],
 }
 
 impl ContainerReader<'_> {
@@ -85,7 +90,7 @@ impl ContainerReader<'_> {
             || self.unhealthy.iter().any(|other| other["Id"] == container["Id"]))
     }
 
-    /// Without a port, its only one; without a network, its first.
+    /// Without a port, its only one; without a network, the first that we share.
     pub(super) fn target(
         &self,
         container: &Json,
@@ -104,6 +109,35 @@ impl ContainerReader<'_> {
     pub(super) fn is_attached(&self, container: &Json, network: &str) -> bool {
         self.owner(container)
             .is_some_and(|owner| owner["NetworkSettings"]["Networks"][network].is_object())
+    }
+
+    pub(super) fn is_unshared(&self, network: &str) -> bool {
+        self.unshared_networks.iter().any(|name| name == network)
+    }
+
+    /// The network of a container's target, if we are not in it.
+    pub(super) fn unshared_network_of(
+        &self,
+        container: &Json,
+        chosen: Option<&str>,
+    ) -> Option<&String> {
+        let networks = &self.owner(container)?["NetworkSettings"]["Networks"];
+        let ip = self.network_ip(networks, chosen)?;
+        self.unshared_networks
+            .iter()
+            .find(|name| ADDRESS_KEYS.iter().any(|key| networks[name][key] == ip))
+    }
+
+    /// The address in the chosen network, or else in the first that has one. Shared networks come first.
+    fn network_ip<'c>(&self, networks: &'c Json, chosen: Option<&str>) -> Option<&'c str> {
+        let networks = networks.as_object()?.iter();
+        let allowed = networks.filter(|(name, _)| chosen.is_none_or(|only| only == *name));
+
+        let addresses = ADDRESS_KEYS.iter().flat_map(|key| {
+            allowed.clone().filter_map(move |(name, network)| Some((name, network[key].as_str()?)))
+        });
+        let assigned = addresses.filter(|(_, ip)| !ip.is_empty());
+        assigned.min_by_key(|(name, _)| self.is_unshared(name)).map(|(_, ip)| ip)
     }
 
     /// The container whose networks it uses; `None` if that is not running.
@@ -130,7 +164,7 @@ impl ContainerReader<'_> {
         };
         // `HostConfig.NetworkMode` is of no use here: Podman always reports "host".
         let networks = &owner["NetworkSettings"]["Networks"];
-        let host = if let Some(ip) = network_ip(networks, chosen) {
+        let host = if let Some(ip) = self.network_ip(networks, chosen) {
             ip
         } else if networks["host"].is_object() {
             self.daemon_host
@@ -207,16 +241,6 @@ fn ports(container: &Json) -> impl Iterator<Item = &Json> {
     container["Ports"].as_array().into_iter().flatten()
 }
 
-/// The address in the chosen network, or else in the first that has one. IPv4 is preferred, because
-/// many servers listen only there.
-fn network_ip<'c>(networks: &'c Json, chosen: Option<&str>) -> Option<&'c str> {
-    let networks = networks.as_object()?;
-    ["IPAddress", "GlobalIPv6Address"].into_iter().find_map(|family| {
-        let allowed = networks.iter().filter(|(name, _)| chosen.is_none_or(|only| only == *name));
-        allowed.filter_map(|(_, network)| network[family].as_str()).find(|ip| !ip.is_empty())
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -248,6 +272,7 @@ mod tests {
             daemon_host: "192.0.2.1",
             unhealthy: &[json!({ "Id": "sick" })],
             all: &[owner],
+            unshared_networks: &[],
         };
         let found = reader.read(&PoolName::new("app").unwrap(), &[container]);
         let TargetList { targets, skipped } = found.list();
@@ -306,7 +331,7 @@ mod tests {
     #[test]
     fn a_shared_network_counts_as_attached() {
         let all = [json!({ "Id": "77aa", "NetworkSettings": { "Networks": { "proxy": {} } } })];
-        let reader = ContainerReader { is_udp: false, daemon_host: "", unhealthy: &[], all: &all };
+        let reader = ContainerReader { all: &all, ..ContainerReader::default() };
         let sidecar = json!({ "HostConfig": { "NetworkMode": "container:77aa" } });
         assert!(reader.is_attached(&sidecar, "proxy"));
         assert!(!reader.is_attached(&sidecar, "other"));

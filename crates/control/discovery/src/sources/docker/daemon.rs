@@ -10,6 +10,7 @@ use serde_json::{Value as Json, json};
 use tokio::time::{Instant, timeout_at};
 
 use super::containers::{self, ContainerReader};
+use super::networks;
 use crate::sources::listing::json_list;
 use crate::sources::remote_service::{FetchError, RemoteService};
 
@@ -45,6 +46,7 @@ pub(super) struct Listing {
     pub(super) members: Vec<Json>,
     unhealthy: Vec<Json>,
     all: Vec<Json>,
+    unshared_networks: Vec<String>,
     daemon_host: String,
 }
 
@@ -120,7 +122,9 @@ impl Daemon {
         }
         let has_event = std::mem::take(&mut self.has_event);
         self.due = Instant::now() + if has_event { RECHECK_DELAY } else { RESYNC_INTERVAL };
-        Ok(Listing { members, unhealthy, all, daemon_host: self.host.clone() })
+
+        let unshared_networks = networks::unshared(members.iter().chain(&all));
+        Ok(Listing { members, unhealthy, all, unshared_networks, daemon_host: self.host.clone() })
     }
 
     async fn get_filtered(&self, filters: &Json) -> Result<Response, Error> {
@@ -140,6 +144,7 @@ impl Listing {
             daemon_host: &self.daemon_host,
             unhealthy: &self.unhealthy,
             all: &self.all,
+            unshared_networks: &self.unshared_networks,
         }
     }
 }

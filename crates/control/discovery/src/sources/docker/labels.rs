@@ -11,6 +11,7 @@ use serde_json::Value as Json;
 
 use super::containers::{ContainerReader, label, name};
 use super::definition::{Definition, Findings, object};
+use super::stopped::STOPPED;
 use super::{own_labels, traefik};
 
 struct Service<'c> {
@@ -19,6 +20,8 @@ struct Service<'c> {
     pool: Option<&'c str>,
     oldest: &'c str,
     targets: Vec<Target>,
+    /// All its containers have stopped, so it loses every conflict.
+    is_stopped: bool,
 }
 
 pub(super) fn translate(
@@ -65,6 +68,10 @@ pub(super) fn translate(
                 .or_else(|| traefik::lowest_port(container));
         }
         let network = network.or(docker.network.as_deref().filter(is_attached));
+        if definitions.iter().any(|one| !one.has_action) {
+            findings.problems.extend(network_problem(reader, container, network));
+        }
+
         let pool = label(container, "pool");
         for definition in definitions {
             let serves = !definition.has_action && reader.is_ready(container);
@@ -87,9 +94,12 @@ pub(super) fn translate(
                     pool,
                     oldest: name(container),
                     targets: Vec::new(),
+                    is_stopped: true,
                 });
                 services.len() - 1
             });
+            services[index].is_stopped &= container["State"] == STOPPED;
+
             match target {
                 Some(Ok(target)) => services[index].targets.push(target),
                 Some(Err(why)) => {
@@ -99,8 +109,21 @@ pub(super) fn translate(
             }
         }
     }
-    services.sort_by_key(|service| !service.definition.is_closed);
+    services.sort_by_key(|service| (service.is_stopped, !service.definition.is_closed));
     (contribution(config, &services), findings)
+}
+
+/// Only a warning, since a router may connect the networks.
+fn network_problem(
+    reader: &ContainerReader<'_>,
+    container: &Json,
+    chosen: Option<&str>,
+) -> Option<String> {
+    let network = reader.unshared_network_of(container, chosen)?;
+    Some(format!(
+        "the container {:?} may be unreachable; connect Evenkeel to its network {network:?}",
+        name(container)
+    ))
 }
 
 fn contribution(config: &Config, services: &[Service<'_>]) -> Contribution {

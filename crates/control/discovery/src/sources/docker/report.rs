@@ -38,6 +38,7 @@ impl LabelReport {
             daemon_host: "localhost",
             unhealthy: &[],
             all: containers,
+            unshared_networks: &[],
         };
         let (contribution, mut findings) = translate(config, docker, &reader, containers);
         sources.set("docker", contribution);

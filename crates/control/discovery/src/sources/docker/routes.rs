@@ -6,10 +6,11 @@ use std::time::Duration;
 use evenkeel_config::Config;
 use evenkeel_config::contribution::Contribution;
 use evenkeel_state::Registry;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::daemon::{Daemon, Listing};
 use super::labels::translate;
+use super::stopped::StoppedContainers;
 use crate::sources::remote_service::{NameResolver, RemoteService};
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -23,6 +24,7 @@ pub struct DockerRoutes {
     daemon: Option<Daemon>,
     /// `None` until the daemon has responded.
     listing: Option<Listing>,
+    stopped: StoppedContainers,
     last: Option<Contribution>,
     /// The problems that have been logged, and still exist.
     problems: Vec<String>,
@@ -36,6 +38,7 @@ impl DockerRoutes {
             config: None,
             daemon: None,
             listing: None,
+            stopped: StoppedContainers::default(),
             last: None,
             problems: Vec::new(),
         }
@@ -49,8 +52,9 @@ impl DockerRoutes {
                 (None, _) => None,
                 (Some(_), None) => continue,
                 (Some(docker), Some(listing)) => {
+                    let containers = self.stopped.handle_listing(&listing.members, Instant::now());
                     let (contribution, findings) =
-                        translate(&config, docker, &listing.reader(false), &listing.members);
+                        translate(&config, docker, &listing.reader(false), &containers);
                     self.report(findings.messages());
                     Some(contribution)
                 }
@@ -78,7 +82,12 @@ impl DockerRoutes {
                     }
                 }
             };
+
+            let expiry = self.stopped.next_expiry();
             tokio::select! {
+                () = sleep_until(expiry.unwrap_or_else(Instant::now)), if expiry.is_some() => {
+                    return config;
+                }
                 () = reloaded => {}
                 () = self.update_listing() => return config,
             }
@@ -93,6 +102,7 @@ impl DockerRoutes {
             self.daemon =
                 new.map(|address| Daemon::new(RemoteService::at(&address, names), &address));
             self.listing = None;
+            self.stopped = StoppedContainers::default();
         }
     }
 

@@ -85,7 +85,7 @@ fn admitted(file: &Config, containers: &[Vec<String>]) -> Vec<Outsider> {
         json!({ "Names": [format!("/c{number}")], "State": "running", "Labels": labels })
     };
     let containers: Vec<_> = containers.iter().enumerate().map(container).collect();
-    let reader = ContainerReader { is_udp: false, daemon_host: "", unhealthy: &[], all: &[] };
+    let reader = ContainerReader::default();
     let mut sources = Contributions::default();
     sources.set("docker", translate(file, file.docker.as_ref().unwrap(), &reader, &containers).0);
     let config = sources.merge(file).config;

@@ -130,8 +130,13 @@ fn reachable_containers(
     let networks = author["NetworkSettings"]["Networks"].as_object().into_iter().flatten();
     let mut networks: Vec<_> = networks.map(|(name, _)| name.as_str()).collect();
     let preferred = author["Labels"]["traefik.docker.network"].as_str();
-    networks
-        .sort_by_key(|name| (Some(*name) != preferred, Some(*name) != docker.network.as_deref()));
+    networks.sort_by_key(|name| {
+        (
+            Some(*name) != preferred,
+            Some(*name) != docker.network.as_deref(),
+            reader.is_unshared(name),
+        )
+    });
 
     let project = "com.docker.compose.project";
     let is_service = |one: &Json| {
