@@ -44,6 +44,7 @@ mod explain;
 mod lifecycle;
 mod log;
 mod process;
+mod service;
 mod startup;
 mod subsystems;
 #[cfg(test)]
@@ -57,7 +58,10 @@ pub use config::loader::{
     FileSource, LoadError, load_file, load_file_with, load_stdin, load_text, read_config_text,
 };
 pub use config::reload_error::ReloadError;
-pub use doctor::{MissingRequirement, advice_for_targets, doctor, doctor_of_issuers, needs_doctor};
+pub use doctor::{
+    MissingRequirement, advice_for_targets, doctor, doctor_of_issuers, doctor_of_service,
+    needs_doctor,
+};
 pub use evenkeel_acme::{local_root, stored_local_roots};
 pub use evenkeel_config::{Change, Config, Problems};
 pub use evenkeel_discovery::LabelReport;
@@ -67,6 +71,7 @@ pub use explain::explain;
 pub use process::health_socket::{HealthError, query_health, serve_health};
 pub use process::shutdown::ShutdownOutcome;
 pub use process::state_dir::certificate_folder;
+pub use service::Service;
 pub use startup::error::StartError;
 pub use startup::handle::{Server, ServerHandle, run};
 pub use startup::options::Options;

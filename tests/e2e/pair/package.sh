@@ -50,6 +50,12 @@ exec chroot "$root" env -i PATH=/run/bin:/usr/sbin:/usr/bin:/sbin:/bin sh -euxc 
     printf "[site.localhost]\nlistener = \"web\"\nrespond.status = 204\n" >/etc/evenkeel/sites/a.toml
     evenkeel reload
     evenkeel route list web | grep localhost
+    evenkeel route add web old site=localhost when.path=/old respond.status=410 --save
+    grep 410 /etc/evenkeel/sites/a.toml
+    evenkeel target add app 127.0.0.1:2 --save
+    grep 127.0.0.1:2 /etc/evenkeel/evenkeel.toml
+    grep -x "ReadWritePaths=-/etc/evenkeel" /usr/lib/systemd/system/evenkeel.service
+    [ "$(stat -c %U:%a /etc/evenkeel)" = root:755 ]
     rm /etc/evenkeel/sites/a.toml
 
     echo "# mine" >>/etc/evenkeel/evenkeel.toml

@@ -1,5 +1,7 @@
 //! What is shipped beside the program.
 
+mod service;
+
 use evenkeel_testkit::{
     ChildProcess, Config, NewProcess, TempDir, WAIT_TIMEOUT, command, need, reserve_port,
     wait_until,

@@ -5,6 +5,7 @@
 //!
 //! Does not know: HTTP, what a file contains, or which system calls a platform has (`evenkeel-net`).
 
+mod acl;
 mod folder;
 mod private;
 mod reader;
@@ -12,9 +13,10 @@ mod replace;
 mod spool;
 mod threads;
 
+pub use acl::has_acl;
 pub use folder::{Folder, FolderEntry, leaves_folder, read_folder};
 pub use private::{PrivatePath, is_private, mark_private};
 pub use reader::{FileReader, SendFile, SharedFile};
-pub use replace::{FileAccess, ReplaceOptions, replace_file};
+pub use replace::{FileAccess, ReplaceOptions, overwrite_file, replace_file};
 pub use spool::{Spool, SpoolLimits};
 pub use threads::{DiskTask, spawn};

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
 /// How [`replace_file`] writes.
@@ -55,6 +55,23 @@ pub fn replace_file(path: &Path, text: &str, options: &ReplaceOptions) -> io::Re
         File::open(path.with_file_name("."))?.sync_all()?;
     }
     Ok(())
+}
+
+/// Writes into a file that cannot be replaced. Unlike [`replace_file`], this is not atomic.
+///
+/// # Errors
+/// If it cannot be written. The old content is then restored, if possible.
+pub fn overwrite_file(path: &Path, text: &str) -> io::Result<()> {
+    let old = fs::read(path)?;
+    let file = File::options().write(true).open(path)?;
+
+    // Truncating comes last, so that a full disk still has room for the old content.
+    let write = |content: &[u8]| {
+        file.write_all_at(content, 0)?;
+        file.set_len(content.len() as u64)?;
+        file.sync_all()
+    };
+    write(text.as_bytes()).inspect_err(|_| drop(write(&old)))
 }
 
 fn write_new(path: &Path, text: &str, options: &ReplaceOptions) -> io::Result<()> {

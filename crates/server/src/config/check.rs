@@ -18,7 +18,7 @@ use crate::process::{pid_file, platform};
 pub fn check(path: &Path) -> Result<(Config, Hints), LoadError> {
     let (text, path) = read_config_text(path)?;
     let name = path.to_string_lossy();
-    let files = FileSource::beside(&path);
+    let files = FileSource::as_service(&path);
     let (config, mut hints) = load_with_hints(&text, &name, &files).map_err(LoadError::Problems)?;
     let unsupported = platform::unsupported(&config);
     let mut found = unwritable(&config);

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs::{File, FileType, OpenOptions};
 use std::io::{self, Read};
 use std::net::IpAddr;
@@ -25,6 +25,7 @@ use evenkeel_tls::pem_text;
 use evenkeel_types::decode_text;
 
 use super::served_files::{find_php_script, hide_if_secret};
+use crate::service::Service;
 
 /// Why a configuration file could not be loaded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -58,7 +59,7 @@ pub fn load_file(path: &Path) -> Result<(Config, Hints), LoadError> {
 pub fn load_file_with(path: &Path, extensions: Extensions) -> Result<(Config, Hints), LoadError> {
     let text =
         read_main(path).map_err(|cause| LoadError::Unreadable { path: path.to_owned(), cause })?;
-    load_beside(&text, path, &FileSource::beside(path).with(extensions))
+    load_beside(&text, path, &FileSource::as_service(path).with(extensions))
 }
 
 /// [`load_file`] with the certificates of the old process, if this is an upgrade.
@@ -163,12 +164,14 @@ pub(crate) struct ReferencedFiles {
     pub(crate) others: Vec<PathBuf>,
     /// Certificate files and what belongs to them.
     pub(crate) certificates: Vec<PathBuf>,
+    /// The folders of `files`.
+    pub(crate) served: Vec<PathBuf>,
 }
 
 /// What a configuration file refers to now, even if it has problems. A pipe is not read again.
 pub(crate) fn included_by(path: &Path) -> ReferencedFiles {
     let Ok(text) = read_regular(path, MAX_FILE_BYTES) else { return ReferencedFiles::default() };
-    let files = FileSource::beside(path);
+    let files = FileSource::as_service(path);
     // The result does not matter, only which files the loader reads.
     let loaded = evenkeel_config::load(&text, &path.to_string_lossy(), &files);
     let mut included = files.into_included();
@@ -193,6 +196,8 @@ pub struct FileSource {
     /// See [`Source::inherited`].
     inherited: Option<InheritedFiles>,
     extensions: Extensions,
+    /// These take precedence over the environment.
+    variables: BTreeMap<String, String>,
 }
 
 impl FileSource {
@@ -219,7 +224,17 @@ impl FileSource {
             is_lossy: false,
             inherited: None,
             extensions: Extensions::new(),
+            variables: BTreeMap::new(),
         }
+    }
+
+    /// With the variables of the systemd service, if this is its file.
+    pub(crate) fn as_service(path: &Path) -> Self {
+        // The service itself keeps those that it was started with.
+        let is_inside = std::env::var_os("NOTIFY_SOCKET").is_some();
+        let service = if is_inside { None } else { Service::of_file(path) };
+        let variables = service.map(|service| service.variables()).unwrap_or_default();
+        Self { variables, ..Self::beside(path) }
     }
 
     fn for_edit(path: &Path, running: &Arc<Config>) -> Self {
@@ -299,6 +314,10 @@ impl Source for FileSource {
     }
 
     fn env(&self, name: &str) -> Option<String> {
+        if let Some(value) = self.variables.get(name) {
+            return Some(value.clone());
+        }
+
         // Names that are empty or contain '=' or NUL cannot be looked up.
         let is_valid_name = !name.is_empty() && !name.contains(['=', '\0']);
         let value = if is_valid_name { std::env::var(name).ok()? } else { return None };
@@ -314,6 +333,7 @@ impl Source for FileSource {
 
     fn served_folder(&self, path: &str) -> Result<ServedFolder, String> {
         let path = self.folder.join(path);
+        self.included.borrow_mut().served.push(path.clone());
         match path.metadata() {
             Ok(found) if !found.is_dir() => Err("it is not a folder".into()),
             found => Ok(ServedFolder { problem: found.err().map(|error| cause(&error)), path }),

@@ -43,7 +43,12 @@ fn paths(config: &Config) -> Vec<(String, &Path)> {
     if let Some(root) = config.privileges.as_ref().and_then(|all| all.chroot.as_deref()) {
         return vec![("privileges.chroot".to_owned(), root)];
     }
-    let mut all = vec![
+    [written_files(config), programs(config)].concat()
+}
+
+/// The logs and the pid file, with their keys.
+pub(crate) fn written_files(config: &Config) -> Vec<(String, &Path)> {
+    let all = [
         (
             "access_log.path".to_owned(),
             config.access_log.as_ref().and_then(|log| log.path.as_deref()),
@@ -54,6 +59,12 @@ fn paths(config: &Config) -> Vec<(String, &Path)> {
         ),
         ("pid_file".to_owned(), config.pid_file.as_deref()),
     ];
+    all.into_iter().filter_map(|(key, path)| Some((key, path?))).collect()
+}
+
+/// The programs that are named by a path, with their keys.
+pub(crate) fn programs(config: &Config) -> Vec<(String, &Path)> {
+    let mut all = Vec::new();
     for pool in &config.pools {
         for probe in pool.health.iter().flat_map(|health| &health.probes) {
             if let Check::Exec { command } = &probe.check {

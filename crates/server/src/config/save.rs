@@ -12,7 +12,7 @@ use evenkeel_config::edit::{
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{Config, Php, expands_all, parse_tree};
 use evenkeel_config_tools::edit;
-use evenkeel_disk::{FileAccess, ReplaceOptions, replace_file};
+use evenkeel_disk::{FileAccess, ReplaceOptions, overwrite_file, replace_file};
 use evenkeel_types::PoolName;
 
 use crate::config::loader::{FileSource, LoadError, load_for_edit, read_regular};
@@ -25,6 +25,8 @@ pub(crate) enum SaveError {
     Read { file: PathBuf, cause: String },
     #[error("{}: {source}", file.display())]
     Write { file: PathBuf, source: io::Error },
+    #[error("{}: {source}; the balancer writes this file itself, so its user needs write access", file.display())]
+    Protected { file: PathBuf, source: io::Error },
     #[error("{}: {source}", file.display())]
     Edit { file: PathBuf, source: EditError },
     #[error("neither {} nor an included file has this pool", .0.display())]
@@ -117,10 +119,27 @@ impl File {
         let written = std::fs::metadata(&self.path).and_then(|metadata| {
             let access = FileAccess::Exactly(metadata.permissions());
             let options = ReplaceOptions { access, ..ReplaceOptions::default() };
-            replace_file(&paths::resolve_path(&self.path)?, text, &options)
+            match replace_file(&paths::resolve_path(&self.path)?, text, &options) {
+                // The service may write its file but not the folder, and a mount cannot be replaced.
+                Err(error) if is_protected(&error) => overwrite_file(&self.path, text),
+                replaced => replaced,
+            }
         });
-        written.map_err(|source| SaveError::Write { file: self.path.clone(), source })
+
+        let file = self.path.clone();
+        written.map_err(|source| {
+            if is_protected(&source) {
+                SaveError::Protected { file, source }
+            } else {
+                SaveError::Write { file, source }
+            }
+        })
     }
+}
+
+fn is_protected(error: &io::Error) -> bool {
+    use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
+    matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | ResourceBusy)
 }
 
 fn edit_pool<'f>(

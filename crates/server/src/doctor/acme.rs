@@ -6,13 +6,17 @@ use evenkeel_config::Config;
 
 use super::MissingRequirement;
 use crate::process::state_dir::certificate_folder;
+use crate::service::Service;
 
 /// Examines the issuers of a configuration in this file. Queries DNS and the CAs' directories.
 pub fn doctor_of_issuers(config: &Config, file: &Path) -> Vec<MissingRequirement> {
     if config.issuers.is_empty() {
         return Vec::new();
     }
-    let storage = certificate_folder(config, Some(file));
+    let storage = match Service::of_file(file) {
+        Some(service) => service.certificate_folder(config),
+        None => certificate_folder(config, Some(file)),
+    };
     let findings = evenkeel_net::rt::run_worker(evenkeel_acme::diagnose(config, &storage));
     let findings =
         findings.unwrap_or_else(|error| vec![format!("cannot examine the issuers: {error}")]);

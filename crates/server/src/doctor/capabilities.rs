@@ -4,10 +4,6 @@
 //! File capabilities break the service. The kernel refuses to execute a file whose capabilities
 //! exceed the unit's `CapabilityBoundingSet`, and clears `AmbientCapabilities` for any other.
 
-use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::fs;
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use evenkeel_config::Config;
@@ -15,12 +11,7 @@ use evenkeel_types::Capability;
 
 use super::MissingRequirement;
 use crate::process::privileges;
-
-const UNIT: &str = "evenkeel.service";
-const DROP_IN_FOLDER: &str = "evenkeel.service.d";
-/// Where systemd looks for units, in order of precedence, unless `SYSTEMD_UNIT_PATH` says otherwise.
-const UNIT_PATH: &str = "/etc/systemd/system:/run/systemd/system:/usr/local/lib/systemd/system:\
-                         /usr/lib/systemd/system:/lib/systemd/system";
+use crate::service::{Service, UNIT, quoted};
 
 /// Adapts the `setcap` commands among the requirements to how `program` is run.
 pub(super) fn adapt(
@@ -32,7 +23,7 @@ pub(super) fn adapt(
         one.commands.first().is_some_and(|command| command.starts_with("setcap "))
     };
     let needed = privileges::needed(config);
-    if let Some(service) = Service::find().filter(|service| service.runs(program)) {
+    if let Some(service) = Service::running(program.as_ref()) {
         // The capabilities of this process say nothing about those of the service.
         all.retain(|one| !is_setcap(one));
         let own = file_capabilities(program).into_iter().chain(service.examine(config, &needed));
@@ -59,62 +50,7 @@ fn file_capabilities(program: &str) -> Option<MissingRequirement> {
     })
 }
 
-/// The installed service.
-struct Service {
-    /// The unit and its drop-ins, in the order in which they apply.
-    text: String,
-    /// The folder for local drop-ins.
-    folder: PathBuf,
-}
-
 impl Service {
-    fn find() -> Option<Self> {
-        let path = std::env::var_os("SYSTEMD_UNIT_PATH").filter(|path| !path.is_empty());
-        let mut path = path.unwrap_or_else(|| UNIT_PATH.into());
-        if path.as_encoded_bytes().ends_with(b":") {
-            path.push(UNIT_PATH);
-        }
-        let folders: Vec<PathBuf> = std::env::split_paths(&path).collect();
-        let mut text = folders.iter().find_map(|at| fs::read_to_string(at.join(UNIT)).ok())?;
-        let files =
-            folders.iter().rev().filter_map(|at| fs::read_dir(at.join(DROP_IN_FOLDER)).ok());
-        // Of two files with the same name, the map keeps the later one.
-        let drop_ins: BTreeMap<OsString, PathBuf> = files
-            .flatten()
-            .flatten()
-            .map(|file| (file.file_name(), file.path()))
-            .filter(|(_, path)| path.extension().is_some_and(|extension| extension == "conf"))
-            .collect();
-        for drop_in in drop_ins.values().filter_map(|path| fs::read_to_string(path).ok()) {
-            text = format!("{text}\n{drop_in}");
-        }
-        Some(Self { text, folder: folders.first()?.join(DROP_IN_FOLDER) })
-    }
-
-    fn runs(&self, program: &str) -> bool {
-        let words = self.words("ExecStart");
-        let start = words.first().map_or("", |word| word.trim_matches(['"', '@', '-', ':']));
-        let real = |path: &str| Path::new(path).canonicalize().ok();
-        real(start).is_some_and(|start| Some(start) == real(program))
-    }
-
-    /// The words of a setting. Assignments add up, and an empty one resets it.
-    fn words(&self, key: &str) -> Vec<&str> {
-        let mut words = Vec::new();
-        let assignments = self.text.lines().filter_map(|line| line.split_once('='));
-        for (_, value) in assignments.filter(|(name, _)| name.trim() == key) {
-            if value.trim().is_empty() {
-                words.clear();
-            }
-            words.extend(value.split_whitespace());
-        }
-        words
-    }
-
-    fn is_on(&self, key: &str) -> bool {
-        matches!(self.words(key).last().copied(), Some("yes" | "true" | "on" | "1"))
-    }
-
     /// Whether a setting is a list of what is allowed. Adding to any other would restrict the
     /// service.
     fn is_allow_list(&self, key: &str) -> bool {
@@ -153,22 +89,11 @@ impl Service {
 
     fn examine(&self, config: &Config, needed: &[Capability]) -> Option<MissingRequirement> {
         let lines = self.missing_lines(needed, config.routers.iter().any(|one| one.virtual_mac));
-        let words: Vec<String> = lines.iter().map(|line| quoted(line)).collect();
-        let file = quoted(&self.folder.join("capabilities.conf").to_string_lossy());
         (!lines.is_empty()).then(|| MissingRequirement {
             what: format!("{UNIT} does not allow all that is needed; restart it after this change"),
-            commands: vec![
-                format!("mkdir -p {}", quoted(&self.folder.to_string_lossy())),
-                format!("printf '%s\\n' '[Service]' {} >>{file}", words.join(" ")),
-                "systemctl daemon-reload".to_owned(),
-            ],
+            commands: self.drop_in_commands("capabilities.conf", &lines),
         })
     }
-}
-
-/// A word for a shell.
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "'\\''"))
 }
 
 #[cfg(test)]
@@ -196,7 +121,7 @@ mod tests {
                 &["AmbientCapabilities=CAP_NET_BIND_SERVICE CAP_NET_ADMIN CAP_BPF"][..],
             ),
         ] {
-            let service = Service { text: text.to_owned(), folder: PathBuf::new() };
+            let service = Service::of_text(text);
             assert_eq!(service.missing_lines(Capability::ALL, true), expected, "{text}");
         }
     }

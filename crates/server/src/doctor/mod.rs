@@ -9,6 +9,7 @@ mod acme;
 mod capabilities;
 mod dsr;
 mod http3;
+mod paths;
 mod portless;
 mod system;
 #[cfg(not(portable))]
@@ -25,6 +26,7 @@ use tracing::warn;
 
 pub use self::acme::doctor_of_issuers;
 pub use self::dsr::advice_for_targets;
+pub use self::paths::doctor_of_service;
 use self::system::{LocalSystem, System};
 use crate::balancer::Balancer;
 

@@ -135,7 +135,7 @@ const OTHER_READERS: [&str; 10] = [
     "proxy/dsr/src/pins.rs",
     "proxy/http/src/files/lookup.rs",
     "sdk/src/client.rs",
-    "server/src/doctor/capabilities.rs",
+    "server/src/service/unit.rs",
     "server/src/process/cgroup.rs",
 ];
 

@@ -14,7 +14,7 @@ pub use children::{
     signal_process,
 };
 pub use socket_owner::{SocketOwner, has_socket, tcp_socket_owner};
-pub use users::{find_group, find_user, is_in_group};
+pub use users::{find_group, find_home, find_user, is_in_group};
 
 pub use crate::sys::privileges::{
     drop_privileges, raise_ambient_capabilities, restrict_system_calls,

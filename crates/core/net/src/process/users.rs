@@ -1,7 +1,9 @@
 //! Looks up users and groups.
 
-use std::ffi::{CStr, CString, c_char, c_int};
+use std::ffi::{CStr, CString, OsString, c_char, c_int};
 use std::mem::MaybeUninit;
+use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
 
 /// Room for an entry of the user database, such as a group with thousands of members.
 const ENTRY_BUFFER_BYTES: usize = 1 << 20;
@@ -16,6 +18,15 @@ pub fn find_user(name: &str) -> Option<(u32, Option<u32>)> {
     let name = CString::new(name).ok()?;
     // SAFETY: the name is terminated, and outlives the call.
     unsafe { lookup(libc::getpwnam_r, name.as_ptr(), read) }
+}
+
+/// The home folder of a user.
+pub fn find_home(user: u32) -> Option<PathBuf> {
+    // SAFETY: an entry's folder is terminated.
+    let read = |user: &libc::passwd| unsafe { CStr::from_ptr(user.pw_dir) }.to_bytes().to_vec();
+    // SAFETY: any number may be looked up.
+    let home = unsafe { lookup(libc::getpwuid_r, user, read) }?;
+    Some(OsString::from_vec(home).into())
 }
 
 /// The gid of the group with this name or number.

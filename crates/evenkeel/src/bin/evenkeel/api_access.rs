@@ -7,6 +7,7 @@ use std::str::FromStr;
 use evenkeel_config::{unwrap_secret, with_default_host};
 use evenkeel_http_client::Uri;
 use evenkeel_http_client::header::HeaderValue;
+use evenkeel_server::Service;
 use evenkeel_types::BindAddr;
 
 /// The environment variable with the address, if the command line has none.
@@ -31,12 +32,19 @@ pub(crate) enum ApiUrl {
 }
 
 impl ApiUrl {
-    /// From the environment, or else the default.
+    /// From our environment, or that of the systemd service, or else the default.
     ///
     /// # Errors
     /// If the variable is invalid.
     pub(crate) fn from_environment() -> Result<Self, String> {
-        let text = std::env::var(ADDRESS_VARIABLE).unwrap_or_default();
+        let own = std::env::var(ADDRESS_VARIABLE).ok();
+        Self::from_variable(
+            own.or_else(|| Service::installed()?.variables().remove(ADDRESS_VARIABLE)),
+        )
+    }
+
+    fn from_variable(text: Option<String>) -> Result<Self, String> {
+        let text = text.unwrap_or_default();
         let text = if text.is_empty() { DEFAULT_API_URL } else { &text };
         // Do not repeat the text, since people put passwords into addresses.
         text.parse().map_err(|error| {
@@ -125,6 +133,13 @@ impl AdminToken {
         // A value that is not valid text gets a replacement character and is rejected later,
         // because HTTP cannot carry it.
         evenkeel_types::decode_text_lossy(value.as_encoded_bytes()).parse().ok()
+    }
+
+    /// From the environment of the systemd service, if this is the address of its API.
+    pub(crate) fn of_service(url: &ApiUrl) -> Option<Self> {
+        let mut variables = Service::installed()?.variables();
+        let own = ApiUrl::from_variable(variables.remove(ADDRESS_VARIABLE)).ok()?;
+        variables.get(TOKEN_VARIABLE).filter(|_| own == *url)?.parse().ok()
     }
 
     /// The value of the Authorization header; `None` if HTTP cannot carry it.

@@ -21,7 +21,7 @@ mod values;
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
@@ -54,6 +54,13 @@ pub(crate) use values::{
 
 /// The configuration file of a command that is given none.
 const DEFAULT_FILE: &str = "evenkeel.toml";
+
+/// The same for a command that only examines it: without that file, the one of the systemd service.
+fn examined_file() -> PathBuf {
+    let own = PathBuf::from(DEFAULT_FILE);
+    let service = evenkeel_server::Service::installed().filter(|_| !own.exists());
+    service.and_then(|service| service.file()).unwrap_or(own)
+}
 
 /// The names of algorithms, for help and completions.
 fn algorithms() -> impl Iterator<Item = &'static str> {
@@ -359,6 +366,11 @@ impl Run {
     pub(crate) fn file(self) -> PathBuf {
         self.file.or(self.config).unwrap_or_else(|| PathBuf::from(DEFAULT_FILE))
     }
+
+    /// The same for `doctor`.
+    pub(crate) fn examined_file(self) -> PathBuf {
+        self.file.or(self.config).unwrap_or_else(examined_file)
+    }
 }
 
 /// A listener and a pool in one line.
@@ -444,9 +456,9 @@ pub(crate) struct Check {
 
 impl Check {
     /// The file, however it was given; `None` if the schema is requested.
-    pub(crate) fn file(&self) -> Option<&Path> {
-        let file = self.file.as_deref().or(self.config.as_deref());
-        (!self.schema).then(|| file.unwrap_or(Path::new(DEFAULT_FILE)))
+    pub(crate) fn file(&self) -> Option<PathBuf> {
+        let file = self.file.as_ref().or(self.config.as_ref());
+        (!self.schema).then(|| file.cloned().unwrap_or_else(examined_file))
     }
 }
 

@@ -75,6 +75,7 @@ impl ApiClient {
     /// Like [`ApiClient::new`], for this address.
     pub(crate) fn at(url: ApiUrl, global: &GlobalArgs) -> Result<Self, CliError> {
         let token = global.token.clone().or_else(AdminToken::from_environment);
+        let token = token.or_else(|| AdminToken::of_service(&url));
         if token.as_ref().is_some_and(|token| token.bearer().is_none()) {
             return Err(CliError::usage(
                 "the admin token has characters that are not allowed in an HTTP header; see --token and EVENKEEL_ADMIN_TOKEN",

@@ -192,7 +192,7 @@ fn algorithms_are_those_of_the_configuration() {
 fn check_takes_a_file_or_prints_the_schema() {
     for line in ["check -", "check -c -"] {
         let CliCommand::Check(check) = subcommand(line) else { panic!() };
-        assert_eq!(check.file(), Some(Path::new("-")));
+        assert_eq!(check.file(), Some(PathBuf::from("-")));
     }
     let CliCommand::Check(check) = subcommand("check --schema") else { panic!() };
     assert_eq!(check.file(), None);

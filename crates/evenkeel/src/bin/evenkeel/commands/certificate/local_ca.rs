@@ -1,12 +1,13 @@
 //! Puts the root of the issuer `local` into trust stores.
 
 use std::fs;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use evenkeel_config::Config;
-use evenkeel_net::process::is_root;
-use evenkeel_server::{certificate_folder, check, local_root, stored_local_roots};
+use evenkeel_net::process::{find_home, find_user, is_root};
+use evenkeel_server::{Service, certificate_folder, check, local_root, stored_local_roots};
 use evenkeel_tls::sha256;
 use evenkeel_types::decode_text;
 
@@ -64,6 +65,24 @@ fn apply(command: &LocalCaCommand, file: &Path) -> Result<Exit, CliError> {
 fn root_files(args: &LocalCaArgs, config: &Config) -> Result<Vec<PathBuf>, CliError> {
     let folder = certificate_folder(config, args.config.as_deref());
     let existing = stored_local_roots(&folder);
+
+    if let Some(of_service) = service_folder(args, config) {
+        let roots = stored_local_roots(&of_service);
+        if !roots.is_empty() {
+            return Ok(roots);
+        }
+
+        // A user may also run a balancer of their own.
+        if existing.is_empty() || args.config.is_some() || is_root() {
+            let advice = if is_root() { "start it with a local name first" } else { "use sudo" };
+            return Err(CliError::failed(format!(
+                "found no local CA of evenkeel.service in {}; {advice}",
+                of_service.display()
+            )));
+        }
+        output::warning("this is your own root; for that of evenkeel.service, use sudo");
+    }
+
     if !existing.is_empty() {
         return Ok(existing);
     }
@@ -75,6 +94,38 @@ fn root_files(args: &LocalCaArgs, config: &Config) -> Result<Vec<PathBuf>, CliEr
     local_root(&folder)
         .map(|file| vec![file])
         .map_err(|error| CliError::failed(format!("cannot create the local CA: {error}")))
+}
+
+/// The certificate folder of the systemd service, if its file is named, or if none is and it may
+/// have automatic certificates.
+fn service_folder(args: &LocalCaArgs, config: &Config) -> Option<PathBuf> {
+    if let Some(file) = &args.config {
+        return Some(Service::of_file(file)?.certificate_folder(config));
+    }
+
+    let service = Service::installed()?;
+    // This user may be unable to read its secrets.
+    let Ok((config, _)) = evenkeel_server::load_file(&service.file()?) else {
+        return Some(service.certificate_folder(config));
+    };
+
+    let folder = service.certificate_folder(&config);
+    let is_used = config.listeners.iter().any(|listener| listener.automatic_tls().is_some());
+    (is_used || !stored_local_roots(&folder).is_empty()).then_some(folder)
+}
+
+/// The user who has called sudo, and whose browsers are meant.
+struct SudoCaller {
+    user: u32,
+    group: u32,
+}
+
+impl SudoCaller {
+    fn find() -> Option<Self> {
+        let name = std::env::var("SUDO_USER").ok().filter(|_| is_root())?;
+        let (user, group) = find_user(&name)?;
+        Some(Self { user, group: group? })
+    }
 }
 
 struct RootFile<'r> {
@@ -90,8 +141,15 @@ impl RootFile<'_> {
         for database in browser_databases() {
             let mut certutil = Command::new("certutil");
             certutil.args(["-d", &format!("sql:{}", database.display()), "-n", &self.name]);
+            if let Some(caller) = SudoCaller::find() {
+                certutil.uid(caller.user).gid(caller.group);
+            }
+
+            // That user may be unable to open the file.
+            let pem = fs::File::open(self.path)
+                .map_err(|error| CliError::failed(format!("cannot read {path}: {error}")))?;
             match is_trusted {
-                true => certutil.args(["-A", "-t", "C,,", "-i"]).arg(self.path),
+                true => certutil.args(["-A", "-a", "-t", "C,,"]).stdin(pem),
                 false => certutil.arg("-D"),
             };
             output::print(&match execute(&mut certutil) {
@@ -123,7 +181,8 @@ impl RootFile<'_> {
 }
 
 fn browser_databases() -> Vec<PathBuf> {
-    let Some(home) = std::env::home_dir() else { return Vec::new() };
+    let home = SudoCaller::find().map_or_else(std::env::home_dir, |caller| find_home(caller.user));
+    let Some(home) = home else { return Vec::new() };
     let folders = BROWSER_FOLDERS.iter().filter_map(|folder| fs::read_dir(home.join(folder)).ok());
     let candidates = folders.flatten().flatten().map(|entry| entry.path());
     candidates.filter(|folder| folder.join("cert9.db").exists()).collect()

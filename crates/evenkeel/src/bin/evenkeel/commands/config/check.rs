@@ -14,7 +14,7 @@ use crate::output::{self, CliError};
 
 /// Prints that everything is fine, or every problem; or the schema.
 pub(crate) fn run(global: &GlobalArgs, check: &Check) -> Result<Exit, CliError> {
-    let Some(file) = check.file() else {
+    let Some(file) = &check.file() else {
         return output::print(&format!("{:#}\n", evenkeel_config_tools::json_schema()));
     };
     match evenkeel_server::check(file) {
@@ -25,6 +25,15 @@ pub(crate) fn run(global: &GlobalArgs, check: &Check) -> Result<Exit, CliError> 
             }
             if check.expand {
                 return output::print(&evenkeel_config::to_toml(&config));
+            }
+
+            let denied = evenkeel_server::doctor_of_service(&config, file);
+            if !denied.is_empty() {
+                for missing in &denied {
+                    output::eprint(&format!("error: {}\n", missing.what));
+                }
+                output::eprint("hint: `evenkeel doctor` prints the settings that the unit lacks\n");
+                return Ok(Exit::BadConfig);
             }
 
             let name =

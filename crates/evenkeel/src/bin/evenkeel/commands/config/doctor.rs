@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use evenkeel_server::{advice_for_targets, check, doctor, doctor_of_issuers, needs_doctor};
+use evenkeel_server::{
+    Service, advice_for_targets, check, doctor, doctor_of_issuers, doctor_of_service, needs_doctor,
+};
 
 use crate::cli::Run;
 use crate::exit::Exit;
@@ -10,19 +12,24 @@ use crate::output::{self, CliError};
 
 /// Prints the missing commands. Everything else is a comment.
 pub(crate) fn run(of: Run) -> Result<Exit, CliError> {
-    let file: PathBuf = of.file();
+    let file: PathBuf = of.examined_file();
     let config = match check(&file) {
         Ok((config, _)) => config,
         Err(error) => return output::config_error(error),
     };
-    let missing = [doctor(&config), doctor_of_issuers(&config, &file)].concat();
+    let missing =
+        [doctor(&config), doctor_of_service(&config, &file), doctor_of_issuers(&config, &file)]
+            .concat();
     if missing.is_empty() {
-        let why =
-            if needs_doctor(&config) || !config.routers.is_empty() || !config.issuers.is_empty() {
-                "nothing is missing"
-            } else {
-                "no pool has source = \"client\""
-            };
+        let why = if Service::of_file(&file).is_some()
+            || needs_doctor(&config)
+            || !config.routers.is_empty()
+            || !config.issuers.is_empty()
+        {
+            "nothing is missing"
+        } else {
+            "no pool has source = \"client\""
+        };
         return output::print(&format!(
             "# {}: ok, {why}\n{}",
             file.display(),

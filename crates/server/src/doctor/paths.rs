@@ -1,0 +1,92 @@
+//! The files, folders and sockets of a configuration that the systemd service cannot use.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use evenkeel_config::{Config, DiscoverySource};
+use evenkeel_types::{BindAddr, TargetAddr};
+
+use super::MissingRequirement;
+use crate::config::loader::included_by;
+use crate::config::relative_paths;
+use crate::service::{Access, Denial, Service, UNIT};
+
+/// What the service cannot open; nothing unless `file` is its configuration.
+pub fn doctor_of_service(config: &Config, file: &Path) -> Vec<MissingRequirement> {
+    let Some(service) = Service::of_file(file) else { return Vec::new() };
+    if config.privileges.as_ref().is_some_and(|privileges| privileges.chroot.is_some()) {
+        return Vec::new();
+    }
+
+    let examine = |(path, access): (PathBuf, Access)| {
+        let Denial { cause, settings } = service.denial(&path, access)?;
+        let verb = match access {
+            Access::Read => "read",
+            Access::Run => "run",
+            Access::Connect => "connect to",
+            Access::Write => "write to",
+        };
+        // The output is a shell script, so a name must not leave its comment.
+        let what = format!("{UNIT} cannot {verb} {}: {cause}", path.display())
+            .replace(char::is_control, " ");
+
+        let mut commands = Vec::new();
+        if !settings.is_empty() {
+            commands = service.drop_in_commands("paths.conf", &settings);
+            commands.push("# then: systemctl restart evenkeel".to_owned());
+        }
+        Some(MissingRequirement { what, commands })
+    };
+    used_paths(config, file, &service).into_iter().filter_map(examine).collect()
+}
+
+fn used_paths(config: &Config, file: &Path, service: &Service) -> BTreeSet<(PathBuf, Access)> {
+    let mut used = BTreeSet::new();
+    let mut add =
+        |path: &Path, access| used.extend(std::path::absolute(path).map(|path| (path, access)));
+    let folder = file.parent().unwrap_or(Path::new(""));
+
+    let named = included_by(file);
+    let read = [vec![file.to_owned()], named.files, named.others, named.certificates].concat();
+    // The loader also looks for optional files.
+    for path in read.iter().filter(|path| path.exists()).chain(&named.served) {
+        add(path, Access::Read);
+    }
+
+    for (_, path) in relative_paths::written_files(config) {
+        add(&service.resolve(path), Access::Write);
+    }
+    for (_, path) in relative_paths::programs(config) {
+        add(&service.resolve(path), Access::Run);
+    }
+    if let Some(path) = &config.buffers.folder {
+        add(&service.resolve(path), Access::Write);
+    }
+    if let Some(path) = &config.state_dir {
+        add(&folder.join(path), Access::Write);
+    }
+
+    let listening = config.listeners.iter().flat_map(|listener| &listener.bind);
+    for address in listening.chain(config.admin.iter().map(|admin| &admin.bind)) {
+        if let BindAddr::Unix(path) = address {
+            add(&service.resolve(path), Access::Write);
+        }
+    }
+
+    let daemon = config.docker.as_ref().and_then(|docker| docker.daemon());
+    let mut dialed = Vec::from_iter(&daemon);
+    for pool in &config.pools {
+        dialed.extend(pool.targets.iter().map(|target| &target.address).chain(&pool.emergency));
+        match pool.discover.as_ref().map(|discover| &discover.discovery_source) {
+            Some(DiscoverySource::Docker(address)) => dialed.push(address),
+            Some(DiscoverySource::File(name)) => add(&folder.join(name), Access::Read),
+            _ => {}
+        }
+    }
+    for address in dialed {
+        if let TargetAddr::Unix(path) = address {
+            add(&service.resolve(path), Access::Connect);
+        }
+    }
+    used
+}

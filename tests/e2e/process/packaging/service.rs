@@ -1,0 +1,128 @@
+//! Commands speak about the installed service, not about the user who runs them.
+
+use std::fs::{Permissions, set_permissions};
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::net::UnixListener;
+use std::process::Output;
+
+use evenkeel_testkit::{TempDir, WAIT_TIMEOUT, command, skip, wait_until};
+
+use super::UNIT;
+use crate::support::{binary, launch};
+
+const LISTENER: &str = "[listener.web]\nbind = '127.0.0.1:0'\nprotocol = 'http'\n";
+const ROUTE: &str = "[[listener.web.route]]\nwhen.host = 'shop.localhost'\n";
+
+/// The shipped unit, with a temporary folder in place of `/etc/evenkeel`.
+struct Installation(TempDir);
+
+impl Installation {
+    fn new(config: &str) -> Self {
+        let dir = TempDir::new();
+        let unit =
+            UNIT.replace("/usr/local/bin/evenkeel", binary()).replace("/etc/evenkeel", "{dir}");
+        dir.write(
+            "evenkeel.service",
+            &dir.expand(&format!("{unit}[Service]\nBindPaths={{dir}}\n")),
+        );
+
+        let file = dir.write("evenkeel.toml", &dir.expand(config));
+        for path in [dir.path(), &file] {
+            set_permissions(path, Permissions::from_mode(0o755)).unwrap();
+        }
+        Self(dir)
+    }
+
+    fn run(&self, line: &str) -> Output {
+        let mut program = command(binary());
+        program.env_clear().env("SYSTEMD_UNIT_PATH", self.0.path());
+        program.env("XDG_STATE_HOME", self.0.path().join("user"));
+        program.args(self.0.expand(line).split(' ')).output().unwrap()
+    }
+
+    /// `check` and `doctor` report the problem, and the commands of `doctor` solve it.
+    fn assert_is_repaired(&self, problem: &str) {
+        let problem = self.0.expand(problem);
+        let check = self.run("check");
+        assert_eq!(check.status.code(), Some(78), "{check:?}");
+        assert!(String::from_utf8_lossy(&check.stderr).contains(&problem), "{check:?}");
+
+        let script = String::from_utf8(self.run("doctor").stdout).unwrap();
+        assert!(script.contains(&problem), "{script}");
+        let script = script.replace("systemctl daemon-reload", "");
+        assert!(command("sh").args(["-ec", &script]).status().unwrap().success());
+
+        for output in [self.run("check"), self.run("doctor")] {
+            assert!(output.status.success(), "{output:?}");
+        }
+    }
+}
+
+#[test]
+fn a_root_under_home_is_a_problem_only_for_the_file_of_the_service() {
+    let config = format!("{LISTENER}{ROUTE}files.root = '/home'");
+    let service = Installation::new(&config);
+    service.0.write("other.toml", &config);
+
+    assert!(service.run("check {dir}/other.toml").status.success());
+    service.assert_is_repaired("cannot read /home: ProtectHome=");
+}
+
+#[test]
+fn sockets_need_their_group() {
+    for keys in [
+        "docker.address = 'unix:{dir}/a.sock'\npool.a.targets = ['127.0.0.1:1']",
+        "pool.a.discover.docker = 'unix:{dir}/a.sock'",
+        "pool.a.targets = ['unix:{dir}/a.sock']",
+    ] {
+        let service = Installation::new(&format!("{keys}\n{LISTENER}pool = 'a'"));
+        let socket = service.0.path().join("a.sock");
+        let _listener = UnixListener::bind(&socket).unwrap();
+        set_permissions(&socket, Permissions::from_mode(0o660)).unwrap();
+        if chown(&socket, None, Some(54_321)).is_err() {
+            skip!("changing the group of a socket needs root");
+        }
+
+        service.assert_is_repaired("cannot connect to {dir}/a.sock");
+    }
+}
+
+#[test]
+fn commands_use_its_variables() {
+    let token = "0123456789abcdef0123456789abcdef";
+    let config = format!(
+        "{LISTENER}{ROUTE}respond.status = 204\n[admin]\ntoken.env = 'EVENKEEL_ADMIN_TOKEN'\nbind = 'unix:{{dir}}/api'"
+    );
+    let service = Installation::new(&config);
+    assert_eq!(service.run("check").status.code(), Some(78));
+
+    let variables = format!("EVENKEEL_ADMIN=unix:{{dir}}/api\nEVENKEEL_ADMIN_TOKEN='{token}'");
+    service.0.write("environment", &service.0.expand(&variables));
+    assert!(service.run("check --expand").status.success());
+
+    let mut serving = command(binary());
+    serving.arg("run").current_dir(service.0.path()).env("EVENKEEL_ADMIN_TOKEN", token);
+    let _process = evenkeel_testkit::ChildProcess::spawn(serving).unwrap();
+    wait_until("a reload", WAIT_TIMEOUT, || service.run("reload").status.success());
+
+    // Its token is sent to no other address.
+    std::os::unix::fs::symlink("api", service.0.path().join("other")).unwrap();
+    assert!(!service.run("reload --api unix:{dir}/other").status.success());
+}
+
+#[test]
+fn the_local_root_is_that_of_the_service() {
+    let config = format!(
+        "state_dir = '{{dir}}/state'\n{LISTENER}tls.automatic = true\n{ROUTE}respond.status = 204"
+    );
+    let service = Installation::new(&config);
+    let early = service.run("certificate root");
+    assert!(String::from_utf8_lossy(&early.stderr).contains("no local CA of evenkeel.service"));
+
+    let _proxy = launch(service.0.expand(&config)).start();
+    wait_until("its root", WAIT_TIMEOUT, || service.run("certificate root").status.success());
+
+    service.0.write("copy.toml", &service.0.expand(&config));
+    assert_eq!(service.run("certificate root"), service.run("certificate root -c {dir}/copy.toml"));
+    assert!(!service.0.path().join("user").exists());
+}
