@@ -239,3 +239,28 @@ fn a_proof_sends_requests_over_ipv6() {
     ImportResult::proved("nginx", text)
         .assert(1, "at [::]:80\n  nginx     sends the target x-address: ::1\n");
 }
+
+#[test]
+fn a_proof_needs_further_loopback_addresses_only_for_rules_about_clients() {
+    need!("nginx", "unshare", "ip");
+    let isolated = |script: &str| {
+        let mut shell = evenkeel_testkit::command("unshare");
+        shell.args(["--net", "sh", "-ec", script, crate::support::binary()]).output().unwrap()
+    };
+    // As on macOS and FreeBSD.
+    let setup = "ip link set lo up; ip route del local 127.0.0.0/8 table local";
+    if !isolated(setup).status.success() {
+        evenkeel_testkit::skip!("a network namespace needs root");
+    }
+
+    let dir = TempDir::new();
+    for (rule, expected) in [("", " alike"), ("deny 10.0.0.0/8;", "ifconfig lo0 alias 127.")] {
+        let location = format!("location / {{ {rule} proxy_pass http://127.0.0.1:81; }}");
+        dir.write("a.conf", &format!("events {{}} http {{ server {{ listen 80; {location} }} }}"));
+
+        let output =
+            isolated(&dir.expand(&format!("{setup}; \"$0\" import nginx {{dir}}/a.conf --prove")));
+        assert!(String::from_utf8_lossy(&output.stderr).contains(expected), "{output:?}");
+        assert_eq!(output.status.success(), rule.is_empty());
+    }
+}

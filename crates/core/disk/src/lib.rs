@@ -10,6 +10,7 @@ mod folder;
 mod private;
 mod reader;
 mod replace;
+mod spelling;
 mod spool;
 mod threads;
 
@@ -18,5 +19,6 @@ pub use folder::{Folder, FolderEntry, leaves_folder, read_folder};
 pub use private::{PrivatePath, is_private, mark_private};
 pub use reader::{FileReader, SendFile, SharedFile};
 pub use replace::{FileAccess, ReplaceOptions, overwrite_file, replace_file};
+pub use spelling::is_spelled_exactly;
 pub use spool::{Spool, SpoolLimits};
 pub use threads::{DiskTask, spawn};

@@ -359,7 +359,8 @@ impl Source for FileSource {
     fn authorities(&self, path: Option<&str>) -> Result<String, String> {
         let path = match path {
             Some(path) => self.folder.join(path),
-            None => system_ca_bundle().ok_or("no CA bundle was found in the usual locations")?,
+            None if let Some(bundle) = system_ca_bundle() => bundle,
+            None => return read_ca_folder(Path::new(CA_FOLDER)),
         };
         self.included.borrow_mut().others.push(path.clone());
         let text = read_bytes(&path, MAX_AUTHORITIES_BYTES).and_then(|bytes| {
@@ -468,11 +469,37 @@ const CA_BUNDLE_PATHS: [&str; 5] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// This system's list; the variable `SSL_CERT_FILE` overrides it, as for OpenSSL.
+/// FreeBSD before 15 has no bundle, only one file for each authority in this folder.
+const CA_FOLDER: &str = "/etc/ssl/certs";
+
+/// This system's list. `SSL_CERT_FILE` overrides it, as for OpenSSL.
 fn system_ca_bundle() -> Option<PathBuf> {
     let named =
         std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty()).map(PathBuf::from);
     named.or_else(|| CA_BUNDLE_PATHS.iter().map(PathBuf::from).find(|path| path.exists()))
+}
+
+/// Joins the certificates that are named by their hash, such as `4042bcee.0`. OpenSSL trusts no
+/// other file in such a folder either.
+fn read_ca_folder(folder: &Path) -> Result<String, String> {
+    let is_hashed = |path: &&PathBuf| {
+        let hash = path.file_stem().unwrap_or_default().as_encoded_bytes();
+        let number = path.extension().unwrap_or_default().to_string_lossy();
+        hash.len() == 8 && hash.iter().all(u8::is_ascii_hexdigit) && number.parse::<u8>().is_ok()
+    };
+
+    let mut bundle = String::new();
+    // A link remains after its certificate was removed.
+    for path in matching(folder, "*")?.iter().filter(is_hashed).filter(|path| path.exists()) {
+        let bytes = read_bytes(path, MAX_AUTHORITIES_BYTES.saturating_sub(bundle.len()));
+        let bytes = bytes.map_err(|cause| format!("{}: {cause}", path.display()))?;
+        bundle.extend([&*evenkeel_types::decode_text_lossy(&bytes), "\n"]);
+    }
+
+    if bundle.is_empty() {
+        return Err("no CA bundle was found in the usual locations".to_owned());
+    }
+    Ok(bundle)
 }
 
 /// The files in a folder whose names match, sorted by name. Hidden files, such as editors' lock and

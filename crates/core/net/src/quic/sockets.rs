@@ -8,11 +8,12 @@
 //! until the old one is done with it.
 
 use std::io;
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixListener;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use evenkeel_types::SplitMix64;
 use tokio::sync::mpsc;
 
 use super::steering::Steering;
@@ -74,8 +75,7 @@ impl QuicSockets {
         let mut claim = self.claim.lock().unwrap_or_else(PoisonError::into_inner);
         let first = self.sockets.first().ok_or(io::ErrorKind::NotFound)?;
         #[allow(clippy::unnecessary_cast, reason = "its type depends on the system")]
-        let group =
-            (rustix::fs::fstat(first)?.st_ino as u64) << 16 | u64::from(first.local_addr()?.port());
+        let group = group_id(rustix::fs::fstat(first)?.st_ino as u64, first.local_addr()?);
         let (total, workers) = (self.sockets.len() as u32, self.queues.len() as u32);
         let mut banks = 0..total / workers;
         while claim.is_none()
@@ -114,5 +114,30 @@ impl QuicShare {
     /// Whether a new process can serve while this one still does.
     pub fn has_banks(&self) -> bool {
         self.group.sockets.len() > 1
+    }
+}
+
+/// Identifies the sockets of an address in all processes that share them.
+fn group_id(inode: u64, address: SocketAddr) -> u64 {
+    if inode != 0 {
+        return inode << 16 | u64::from(address.port());
+    }
+
+    // On macOS and FreeBSD, UDP sockets have no inode. The lock is a file there, which another user
+    // could not remove.
+    let user = u64::from(rustix::process::geteuid().as_raw());
+    let mix = |hash: u64, byte: u8| SplitMix64::new(hash ^ u64::from(byte)).next_u64();
+    address.to_string().bytes().fold(user, mix)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_inodes_addresses_with_one_port_have_different_locks() {
+        let id = |inode, address: &str| group_id(inode, address.parse().unwrap());
+        assert_ne!(id(0, "192.0.2.1:443"), id(0, "192.0.2.2:443"));
+        assert_eq!(id(7, "192.0.2.1:443"), 0x7_01bb, "as in earlier releases");
     }
 }

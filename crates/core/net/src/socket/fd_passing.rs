@@ -61,7 +61,7 @@ impl FdChannel {
             if !now.is_empty() {
                 control.push(SendAncillaryMessage::ScmRights(now));
             }
-            self.0.send(message.as_ref(), &mut control)?;
+            self.0.send(message.as_ref(), now, &mut control)?;
             rest = later;
             if rest.is_empty() {
                 return Ok(());

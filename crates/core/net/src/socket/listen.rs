@@ -21,6 +21,7 @@ use tokio::io::unix::AsyncFd;
 
 use crate::fd_reserve::ParkedClient;
 use crate::socket::bind_options::BindOptions;
+use crate::socket::overlap::has_listener;
 use crate::stream::byte_stream::Stream;
 use crate::{datagram, fd_reserve, rt, socket::connected, sys};
 
@@ -172,6 +173,13 @@ fn bind_ip(
         // Binding without SO_REUSEPORT fails if another process listens there. The socket is
         // dropped at once.
         socket(addr, false)?;
+
+        if cfg!(portable)
+            && transport == Transport::Stream
+            && has_listener(addr, options.dual_stack)
+        {
+            return Err(io::Error::from_raw_os_error(libc::EADDRINUSE));
+        }
     }
     let mut sockets: Vec<BoundSocket> = Vec::with_capacity(workers);
     let mut bound = addr;

@@ -7,5 +7,6 @@ pub(crate) mod dial;
 pub mod failed_addrs;
 pub(crate) mod fd_passing;
 pub(crate) mod listen;
+mod overlap;
 pub(crate) mod preauth;
 pub(crate) mod proxy_protocol;

@@ -7,6 +7,10 @@ mod linux;
 pub(crate) mod option;
 #[cfg(portable)]
 mod posix;
+// Its tests need no portable build.
+#[cfg(all(test, not(portable)))]
+#[path = "posix/channel.rs"]
+mod posix_channel;
 
 use std::ffi::CString;
 use std::io;

@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use evenkeel_config::StaticFiles;
-use evenkeel_disk::{Folder, is_private, leaves_folder};
+use evenkeel_disk::{Folder, is_private, is_spelled_exactly, leaves_folder};
 
 use super::php_source::is_php_source;
 
@@ -67,7 +67,10 @@ impl<'c> Root<'c> {
         };
 
         let metadata = file.metadata()?;
-        if !is_wanted(&metadata) || is_private(&self.config.folder, path, &file, &metadata)? {
+        if !is_wanted(&metadata)
+            || is_private(&self.config.folder, path, &file, &metadata)?
+            || !is_spelled_exactly(&self.config.folder, path)?
+        {
             return Err(ErrorKind::NotFound.into());
         }
         Ok((file, metadata))

@@ -199,3 +199,16 @@ fn a_missing_file_is_named_in_the_error() {
         "cannot read the configuration /nowhere/evenkeel.toml: no such file"
     );
 }
+
+#[test]
+fn only_hashed_files_of_a_folder_are_authorities() {
+    let dir = TempDir::new();
+    dir.write("server.pem", "not trusted");
+    dir.write("4042bcee.r0", "a revocation list");
+    std::os::unix::fs::symlink("removed", dir.path().join("00000000.0")).unwrap();
+    assert!(read_ca_folder(dir.path()).is_err());
+
+    dir.write("4042bcee.0", "first");
+    dir.write("4042bcee.1", "second");
+    assert_eq!(read_ca_folder(dir.path()).unwrap(), "first\nsecond\n");
+}

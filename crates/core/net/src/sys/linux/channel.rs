@@ -1,7 +1,7 @@
 //! Messages between two processes, on a `SOCK_SEQPACKET` socket.
 
 use std::io::{self, IoSlice, IoSliceMut};
-use std::os::fd::OwnedFd;
+use std::os::fd::{BorrowedFd, OwnedFd};
 
 use rustix::io::retry_on_intr;
 use rustix::net::{
@@ -33,6 +33,7 @@ impl Channel {
     pub(crate) fn send(
         &self,
         message: &[u8],
+        _sockets: &[BorrowedFd<'_>],
         control: &mut SendAncillaryBuffer<'_, '_, '_>,
     ) -> io::Result<()> {
         retry_on_intr(|| {

@@ -2,6 +2,7 @@
 
 mod export;
 mod local_ca;
+mod trust_store;
 
 use evenkeel_admin_api::{Certificate, PREFIX, Revoked, segment};
 use serde::de::DeserializeOwned;

@@ -11,20 +11,14 @@ use evenkeel_server::{Service, certificate_folder, check, local_root, stored_loc
 use evenkeel_tls::sha256;
 use evenkeel_types::decode_text;
 
+use super::trust_store::TrustStore;
 use crate::cli::{LocalCaArgs, LocalCaCommand};
 use crate::exit::Exit;
 use crate::output::{self, CliError};
 
-/// The folder for added roots and the program that applies it: Debian and Alpine, Fedora, Arch, SUSE.
-const SYSTEM_STORES: [(&str, &str); 4] = [
-    ("/usr/local/share/ca-certificates", "update-ca-certificates"),
-    ("/etc/pki/ca-trust/source/anchors", "update-ca-trust"),
-    ("/etc/ca-certificates/trust-source/anchors", "update-ca-trust"),
-    ("/etc/pki/trust/anchors", "update-ca-certificates"),
-];
-
 /// The folders below the home that contain the NSS databases of Chromium and Firefox.
-const BROWSER_FOLDERS: [&str; 6] = [
+const BROWSER_FOLDERS: [&str; 7] = [
+    "Library/Application Support/Firefox/Profiles",
     ".pki",
     ".local/share/pki",
     ".mozilla/firefox",
@@ -162,20 +156,17 @@ impl RootFile<'_> {
                 ),
             })?;
         }
-        let store = SYSTEM_STORES.iter().find(|(folder, _)| Path::new(folder).is_dir());
-        let (folder, update) = store.ok_or_else(|| {
+
+        let store = TrustStore::of(std::env::consts::OS).ok_or_else(|| {
             CliError::failed(format!(
                 "this system has no known trust store; the root certificate is {path}"
             ))
         })?;
-        let installed = format!("{folder}/{}.crt", self.name);
-        let changed = match is_trusted {
-            true => execute(as_root("install").args(["-m", "644"]).arg(self.path).arg(&installed)),
-            false => execute(as_root("rm").args(["-f", &installed])),
-        };
-        changed.and_then(|()| execute(&mut as_root(update))).map_err(|cause| {
-            CliError::failed(format!("{path} was not {done} {folder}: {cause}"))
-        })?;
+        for words in store.commands(&self.name, self.path, is_trusted) {
+            execute(as_root(&words[0]).args(&words[1..])).map_err(|cause| {
+                CliError::failed(format!("{path} was not {done} {}: {cause}", store.location()))
+            })?;
+        }
         output::print(&format!("{path} was {done} the system's trust store\n"))
     }
 }

@@ -12,7 +12,7 @@ use evenkeel_telemetry::humanize::plural;
 use super::observe::{Observation, observe};
 use super::original::{OriginalProcesses, find_program};
 use super::probes::{self, ProbeDifference, ProbeReport};
-use super::targets::StubTargets;
+use super::targets::{StubTargets, is_missing};
 use super::visits::Visit;
 use crate::output::{self, CliError};
 use crate::progress::Progress;
@@ -36,6 +36,8 @@ pub(super) fn run(original: &SourceConfig<'_>, folder: &Path) -> Result<(), CliE
     if trial.samples.is_empty() {
         return Err(failed(&"the original configuration has no listener"));
     }
+    check_clients(&trial.samples)?;
+
     let config = load(&trial.toml).map_err(|why| failed(&why))?;
     let has_targets = !targets.is_empty();
     let log = targets.serve(&trial.response_headers).map_err(|why| failed(&why))?;
@@ -75,6 +77,21 @@ pub(super) fn run(original: &SourceConfig<'_>, folder: &Path) -> Result<(), CliE
 fn load(tables: &str) -> Result<Config, Box<dyn Error>> {
     let config = load_text(&format!("{SETTINGS}{tables}"), Path::new("<copy on loopback>"));
     Ok(config.map_err(|problems| problems.to_string())?)
+}
+
+/// Leaving out the requests from missing addresses would leave access rules unproved.
+fn check_clients(samples: &[SampleRequest]) -> Result<(), CliError> {
+    let mut missing: BTreeSet<_> = samples.iter().map(|sample| sample.from).collect();
+    missing.retain(|address| is_missing(*address));
+    if missing.is_empty() {
+        return Ok(());
+    }
+
+    let commands: Vec<_> = missing.iter().map(|ip| format!("ifconfig lo0 alias {ip}/32")).collect();
+    Err(CliError::failed(format!(
+        "nothing was proved: rules for client addresses need further loopback addresses; as root, run: {}",
+        commands.join("; ")
+    )))
 }
 
 fn check_reached(pools: &[ComparedPool], visits: &[Visit]) -> Result<(), CliError> {

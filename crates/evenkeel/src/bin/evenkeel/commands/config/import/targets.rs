@@ -2,7 +2,7 @@
 //! it received.
 
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::ops::Range;
 use std::sync::Arc;
 use std::thread::Builder;
@@ -36,7 +36,7 @@ impl StubTargets {
         let address =
             Ipv4Addr::new(127, 64, 0, 0) | Ipv4Addr::from_bits(std::process::id() % (1 << 22));
         Self {
-            address,
+            address: or_localhost(address),
             ports: PORTS,
             sockets: Vec::new(),
             reservations: Vec::new(),
@@ -110,7 +110,7 @@ impl LoopbackProvider for StubTargets {
 
     fn ipv6_listener(&mut self) -> Result<SocketAddr, Box<dyn std::error::Error>> {
         loop {
-            let (reserved, reservation, _) = self.bind(RESERVATIONS)?;
+            let (reserved, reservation, _) = self.bind(or_localhost(RESERVATIONS))?;
             let address = SocketAddr::from((Ipv6Addr::LOCALHOST, reserved.port()));
             match TcpListener::bind(address).and_then(|_| UdpSocket::bind(address)) {
                 Ok(_) => {
@@ -131,6 +131,16 @@ impl LoopbackProvider for StubTargets {
         self.sockets.push((name.to_owned(), tcp, udp));
         Ok(address)
     }
+}
+
+/// Linux has all of 127.0.0.0/8, but macOS and FreeBSD only 127.0.0.1 and its aliases.
+pub(super) fn is_missing(address: IpAddr) -> bool {
+    UdpSocket::bind((address, 0))
+        .is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
+}
+
+fn or_localhost(address: Ipv4Addr) -> Ipv4Addr {
+    if is_missing(address.into()) { Ipv4Addr::LOCALHOST } else { address }
 }
 
 #[derive(Clone)]
