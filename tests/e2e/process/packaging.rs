@@ -119,3 +119,20 @@ fn the_manual_mounts_folders_and_publishes_the_dashboard_only_locally_with_a_tok
     check("0123456789abcdef0123456789abcdef").expect_success();
     assert_eq!(check("").code, Some(78));
 }
+
+#[test]
+fn workflows_are_valid_and_run_only_our_scripts() {
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let entries = root.join(".github/workflows").read_dir().unwrap();
+    let workflows: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
+    for workflow in &workflows {
+        for step in std::fs::read_to_string(workflow).unwrap().split(" run: ").skip(1) {
+            let script = step.split_whitespace().next().unwrap();
+            assert!(script.starts_with(".ci/") && root.join(script).is_file(), "{script}");
+        }
+    }
+
+    need!("actionlint");
+    let output = command("actionlint").args(workflows).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+}

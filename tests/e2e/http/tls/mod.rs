@@ -1,6 +1,8 @@
 //! TLS with clients that behave unusually: they present tickets of other hosts or listeners, or
 //! stall in the handshake.
 
+// It watches files with inotify.
+#[cfg(target_os = "linux")]
 mod cert_reload;
 mod client_certs;
 mod floods;

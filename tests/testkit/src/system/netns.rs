@@ -1,6 +1,6 @@
 //! Network namespaces and veth pairs, for tests that really cut, route or filter links.
 
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -85,8 +85,7 @@ impl Netns {
         let file =
             std::fs::File::open(format!("/var/run/netns/{}", self.name)).expect("the namespace");
         let inside = || {
-            rustix::thread::move_into_link_name_space(file.as_fd(), None)
-                .expect("entering the namespace");
+            move_into(file.as_fd()).expect("entering the namespace");
             work()
         };
         std::thread::scope(|threads| threads.spawn(inside).join())
@@ -132,4 +131,14 @@ fn ip(args: &[&str]) -> Result<String, String> {
     } else {
         Err(format!("ip {}: {}", args.join(" "), String::from_utf8_lossy(&output.stderr).trim()))
     }
+}
+
+#[cfg(target_os = "linux")]
+fn move_into(namespace: BorrowedFd<'_>) -> rustix::io::Result<()> {
+    rustix::thread::move_into_link_name_space(namespace, None)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn move_into(_: BorrowedFd<'_>) -> rustix::io::Result<()> {
+    Err(rustix::io::Errno::NOSYS)
 }

@@ -11,11 +11,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::io::Errno;
-use rustix::process::{
-    Pid, PidfdFlags, PidfdGetfdFlags, Signal, kill_process, kill_process_group, pidfd_getfd,
-    pidfd_open,
-};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use crate::wait::WAIT_TIMEOUT;
 
@@ -175,7 +171,11 @@ impl ChildProcess {
 
     /// Copies of its TCP connections, whose options can be read. An error if we may not debug it
     /// (`pidfd_getfd(2)`).
+    #[cfg(target_os = "linux")]
     pub fn tcp_connections(&self) -> std::io::Result<Vec<TcpStream>> {
+        use rustix::io::Errno;
+        use rustix::process::{PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
+
         let process =
             pidfd_open(Pid::from_child(&self.child.lock().unwrap()), PidfdFlags::empty())?;
         let mut connections = Vec::new();
@@ -190,6 +190,12 @@ impl ChildProcess {
         }
         connections.retain(|copy| copy.peer_addr().is_ok() && copy.nodelay().is_ok());
         Ok(connections)
+    }
+
+    /// Only Linux can copy the sockets of another process.
+    #[cfg(not(target_os = "linux"))]
+    pub fn tcp_connections(&self) -> std::io::Result<Vec<TcpStream>> {
+        Err(std::io::ErrorKind::Unsupported.into())
     }
 
     /// The ids of all its running processes, including descendants that outlived the first.
