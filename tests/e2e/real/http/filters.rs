@@ -190,11 +190,11 @@ fn split_distributes_requests_and_keeps_clients_sticky() {
             .route("path = '/same'", format!("{split}\nsplit_by = 'cookie:user'")),
     );
     let mut client = Client::connect(proxy.web());
-    for _ in 0..200 {
+    for _ in 0..700 {
         assert_eq!(client.get("/any").status, 200);
     }
     let shares = (old.journal().take().len(), new.journal().take().len());
-    assert!(shares.0 > shares.1 && shares.1 > 20, "{shares:?}");
+    assert!(shares.0 > shares.1 && shares.1 > 70, "{shares:?}");
     for user in 0..6 {
         let cookie = format!("cookie: user={user}");
         let responses = [0, 1].map(|_| curl_both_versions(&proxy, "/same", &["-H", &cookie]));

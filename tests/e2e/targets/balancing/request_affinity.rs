@@ -130,7 +130,7 @@ fn a_header_leads_to_the_same_server_also_after_a_restart() {
     let origins = ["a", "b", "c"].map(Origin::start);
     let config = Config::http().targets(&origins).pool("affinity = { by = 'header:X-Tenant' }");
     let homes = |proxy: &Evenkeel| -> BTreeMap<usize, String> {
-        (0..30)
+        (0..45)
             .map(|n| (n, get_with_header(proxy, &format!("x-tenant: {n}")).origin().to_owned()))
             .collect()
     };
@@ -139,7 +139,7 @@ fn a_header_leads_to_the_same_server_also_after_a_restart() {
     let of = |name: &str| first.values().filter(|home| *home == name).count();
     assert!(["a", "b", "c"].iter().all(|name| of(name) > 0), "{first:?}");
     assert_eq!(homes(&proxy), first);
-    assert_eq!(proxy.admin.pool("app").clients, Some(30));
+    assert_eq!(proxy.admin.pool("app").clients, Some(45));
     // Known ones stay while their server is drained, and new ones go elsewhere.
     set_admin_state(&proxy, &origins[0], Duty::Draining);
     assert_eq!(homes(&proxy), first);
