@@ -12,6 +12,7 @@
 
 mod acme;
 mod agents;
+mod cache;
 mod differential;
 mod http;
 mod manual;

@@ -22,6 +22,7 @@ mod report;
 mod rows;
 mod run_setup;
 mod runs;
+mod site;
 mod stats;
 mod stress;
 mod syscalls;

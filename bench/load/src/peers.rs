@@ -12,6 +12,7 @@ use minijinja::{Value, context};
 use crate::check_client::HOST;
 use crate::environment::{BenchEnv, Process, TUNNEL_IP, installed, output};
 use crate::rows::{OriginKind, Workload};
+use crate::site;
 use crate::template::{render, workspace_root};
 
 /// One program to measure.
@@ -152,7 +153,7 @@ impl Peer {
             _ if work.flows > 0 => self.is_ours(),
             _ if work.dsr.is_some() || work.automatic.is_some() => self.is_ours(),
             _ if work.round_trip_ms > 0 => self.is_ours(),
-            _ if work.viewers.is_some() => self.is_ours(),
+            _ if work.viewers.is_some() || work.distinct_urls => self.is_ours(),
             "rathole" => {
                 work.tunnel == Some(true)
                     && !work.tunnel_tls
@@ -181,6 +182,7 @@ impl Peer {
     ) -> Result<()> {
         if work.files {
             bench_env.write("static.bin", &"x".repeat(work.body))?;
+            site::write_files(bench_env, work.site_files)?;
         }
         let usual = if work.scenario.is_some() { "auto" } else { "round-robin" };
         let algorithm = if self.is_other_algorithm() { &self.name } else { usual };

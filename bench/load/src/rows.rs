@@ -131,6 +131,12 @@ pub(crate) struct Workload {
     pub(crate) access_log: bool,
     /// The proxy itself serves the body, from a file.
     pub(crate) files: bool,
+    /// With `files`: clients request so many files of different sizes instead.
+    pub(crate) site_files: usize,
+    /// The origin lets its responses be stored, and the proxy has a cache of this size.
+    pub(crate) cache_mib: u32,
+    /// No URL is requested twice; only Evenkeel takes part.
+    pub(crate) distinct_urls: bool,
     /// Targets are probed.
     pub(crate) probes: bool,
     /// The size of a response body in bytes.
@@ -231,6 +237,9 @@ impl Default for Workload {
             streams: 1,
             access_log: false,
             files: false,
+            site_files: 0,
+            cache_mib: 0,
+            distinct_urls: false,
             probes: true,
             body: 128,
             upload: 0,

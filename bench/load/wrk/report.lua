@@ -1,5 +1,6 @@
 -- What wrk is told behind the address: `upload=BYTES` makes every request a POST of so many, `routes=N` asks for N path
--- prefixes in turn. `clients=N` asks for the first of them, with one of N values of x-client in turn. All 0: GET /.
+-- prefixes in turn. `clients=N` asks for the first of them, with one of N values of x-client in turn.
+-- `distinct=1` asks for a new URL each time. All 0: GET /.
 function init(args)
   local told = {}
   for _, word in ipairs(args) do
@@ -10,7 +11,13 @@ function init(args)
     wrk.method = 'POST'
     wrk.body = string.rep('x', told.upload)
   end
-  if (told.clients or 0) > 0 then
+  if (told.distinct or 0) > 0 then
+    local form, turn = wrk.format(nil, '/' .. os.time() .. '/%d'), 0
+    request = function()
+      turn = turn + 1
+      return string.format(form, turn)
+    end
+  elseif (told.clients or 0) > 0 then
     local form, count = wrk.format(nil, '/r00000/x', { ['x-client'] = '%07d' }), told.clients
     -- Not the same ones as while warming up.
     math.randomseed(os.time())

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use evenkeel_admin::ConnectionSelector;
 
+use evenkeel_cache_purge::CachePurger;
 use evenkeel_config::contribution::Rejection;
 use evenkeel_config::{Change, Config, Hints, effective_config};
 use evenkeel_drift::DriftMonitor;
@@ -64,6 +65,7 @@ pub(crate) struct Balancer {
     pub(crate) old_processes: Arc<OldProcesses>,
     pub(crate) peers: Arc<PeerChannel>,
     pub(crate) drift: Arc<DriftMonitor>,
+    pub(crate) purger: Arc<CachePurger>,
 }
 
 /// Where a configuration comes from.
@@ -103,6 +105,7 @@ impl Balancer {
             upgrade: UpgradeProgress::default(),
             peers: peer_channel(&registry),
             drift: Arc::default(),
+            purger: Arc::new(CachePurger::new(Arc::clone(registry.cache()))),
             old_processes: Arc::new(OldProcesses::new(Arc::clone(&registry))),
             registry,
             file,

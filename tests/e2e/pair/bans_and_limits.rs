@@ -9,58 +9,10 @@ use evenkeel_testkit::{
 };
 
 use super::helpers::{LONG_TIMEOUT, client_address, upgrade};
+use super::machines::{Machines, wait_peers};
 use crate::process::helpers::run_cli_on;
 use crate::stalls::retry_if_stalled;
 use crate::support::{launch, start};
-
-/// Three machines, which reach each other through links.
-struct Machines {
-    ports: [ReservedPort; 3],
-    links: [Link; 3],
-}
-
-impl Machines {
-    fn new() -> Self {
-        let ports = [(); 3].map(|()| reserve_port());
-        Self {
-            links: ports.each_ref().map(|port| Link::start(port.addr(), LinkPlan::default())),
-            ports,
-        }
-    }
-
-    fn config(&self, config: &Config, own: usize) -> Config {
-        let peers = self.links.each_ref().map(ToString::to_string);
-        config.clone().append(format!(
-            "[sync]\nbind = '{}'\npeers = {peers:?}\nsecret.env = 'SECRET'",
-            self.ports[own]
-        ))
-    }
-
-    fn start_one(&self, config: &Config, own: usize) -> Evenkeel {
-        launch(self.config(config, own)).env("SECRET", &"secret".repeat(6)).start()
-    }
-
-    fn start(&self, config: &Config) -> [Evenkeel; 3] {
-        let nodes = [0, 1, 2].map(|own| self.start_one(config, own));
-        wait_peers(&nodes, 2.0);
-        nodes
-    }
-
-    fn set_partitioned(&self, nodes: &[Evenkeel], is_partitioned: bool) {
-        for link in &self.links {
-            link.set(|plan| plan.up.cut_after_bytes = is_partitioned.then_some(0));
-        }
-        self.links.iter().filter(|_| is_partitioned).for_each(|link| link.cut(true));
-        wait_peers(nodes, if is_partitioned { 0.0 } else { 2.0 });
-    }
-}
-
-#[track_caller]
-fn wait_peers(nodes: &[Evenkeel], count: f64) {
-    wait_until("the peers", LONG_TIMEOUT, || {
-        nodes.iter().all(|node| node.admin.metric("evenkeel_peers_connected", &[]) == count)
-    });
-}
 
 fn site(listener: &str) -> Config {
     Config::http()

@@ -5,6 +5,7 @@ mod affinity_sync;
 mod bans_and_limits;
 mod drift;
 pub(crate) mod helpers;
+pub(crate) mod machines;
 mod package;
 mod privileges;
 mod reload_parity;

@@ -32,6 +32,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
         "annotate-snippets aws-lc-rs data-encoding foldhash ipnet serde serde_json strsim toml toml_edit utoipa",
     ),
     ("bans", "arc-swap ipnet tokio xxhash-rust"),
+    ("cache", "httpdate percent-encoding quick_cache tokio"),
     ("config-tools", "serde_json toml_edit"),
     (
         "kubernetes-config",
@@ -65,6 +66,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
         "aws-lc-rs data-encoding hickory-proto http http-body-util httpdate instant-acme ipnet rcgen rustix serde serde_json time tokio",
     ),
     ("deploy", "serde_json tokio"),
+    ("cache-purge", "serde serde_json tokio"),
     ("drift", "aws-lc-rs serde serde_json tokio toml_edit"),
     ("discovery", "hickory-resolver ipnet regex-syntax serde_json tokio"),
     ("http-client", "http-body-util hyper hyper-util tokio"),

@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 
 use super::LoadReport;
 use crate::run_setup::{Proxy, RunSetup};
+use crate::site;
 use crate::stats::histogram::LatencyHistogram;
 
 /// How much longer than planned it may take.
@@ -15,19 +16,35 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) fn load(setup: &RunSetup<'_>, proxy: &Proxy, seconds: u32) -> Result<LoadReport> {
     let work = setup.work;
     let log = setup.bench_env.write("h2load.log", "")?;
-    let words = [
+    let mut words = vec![
         format!("--threads={}", setup.bench_env.cores.load.len()),
         format!("--clients={}", work.connections),
         format!("--max-concurrent-streams={}", work.streams),
         format!("--duration={seconds}"),
         format!("--log-file={log}"),
-        work.url(proxy.address),
     ];
+    if work.upload > 0 {
+        words.push(format!(
+            "--data={}",
+            setup.bench_env.write("upload.bin", &"x".repeat(work.upload))?
+        ));
+    }
+
+    let url = work.url(proxy.address);
+    match work.site_files {
+        0 => words.push(url),
+        count => words.extend((0..count).map(|number| format!("{url}{}", site::file_name(number)))),
+    }
+
     let words = work.headers().map(|line| format!("--header={line}")).chain(words);
     let length = Duration::from_secs(seconds.into());
     let printed =
         setup.bench_env.start_on_load_cores("h2load", words)?.finish(length + EXIT_TIMEOUT)?;
-    let loaded = parse(&fs::read_to_string(log)?, length, work.body);
+    let loaded = parse(
+        &fs::read_to_string(log)?,
+        length,
+        site::mean_bytes(work.site_files).unwrap_or(work.body),
+    );
     loaded.with_context(|| format!("h2load: {printed}"))
 }
 

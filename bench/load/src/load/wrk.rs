@@ -34,6 +34,7 @@ pub(super) fn load(setup: &RunSetup<'_>, proxy: &Proxy, seconds: u32) -> Result<
     // The arguments after the address are for the script.
     words.extend([format!("upload={}", work.upload), format!("routes={}", work.routes)]);
     words.push(format!("clients={}", work.clients));
+    words.push(format!("distinct={}", u8::from(work.distinct_urls)));
     let wrk = setup.bench_env.start_on_load_cores("wrk", words)?;
     parse(&wrk.finish(Duration::from_secs(seconds.into()) + EXIT_TIMEOUT)?)
 }

@@ -3,6 +3,7 @@
 //! If a field is present, it must have a value: null is rejected, unless it has a meaning of its
 //! own. Silently treating an empty field as "not set" can cause an outage.
 
+pub(crate) mod cache;
 pub(crate) mod deployment;
 
 use serde::{Deserialize, Deserializer, Serialize};

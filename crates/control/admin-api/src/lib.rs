@@ -28,6 +28,7 @@ mod target;
 
 pub use ban::{Ban, NewBan};
 pub use certificate::{ExportedCertificate, RevocationReason, Revoked};
+pub use change::cache::{CachePurge, CacheUsage, Purged};
 pub use change::deployment::{
     Deployment, DeploymentState, EditDeployment, FailedProbe, NewCanary, NewDeployment, PausePool,
     ResumePool, Resumed,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::change::cache::CacheUsage;
 use crate::history::Traffic;
 use crate::problem::Problem;
 
@@ -74,6 +75,9 @@ pub struct Status {
     pub access_log_dropped: u64,
     /// Resident memory of the process in bytes; null if unknown.
     pub resident_bytes: Option<u64>,
+    /// The use of the cache; null until a request has reached it.
+    #[serde(default)]
+    pub cache: Option<CacheUsage>,
     /// What needs attention, worst first; at most 100.
     #[serde(default)]
     pub problems: Vec<Problem>,

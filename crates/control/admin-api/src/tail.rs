@@ -39,6 +39,12 @@ pub struct EndedRequest {
     pub pool: Option<String>,
     /// The target that was tried last.
     pub target: Option<String>,
+    /// The result of the cache, such as `hit`; null if the route has none.
+    #[serde(default)]
+    pub cache: Option<String>,
+    /// Why the response was not stored, or a stale one was sent.
+    #[serde(default)]
+    pub cache_detail: Option<String>,
     /// How many attempts it took.
     pub attempts: u32,
     /// The bytes from the client, including the head.

@@ -9,8 +9,9 @@ use std::time::{Duration, SystemTime};
 
 use evenkeel_admin_api::{
     Connection, Deployment, EditDeployment, Explain, Explanation, NewDeployment, OldProcess, Plan,
-    Resumed,
+    Purged, Resumed,
 };
+use evenkeel_cache::Purge;
 use evenkeel_config::edit::{RouteChange, RouteKeys, TargetEdit};
 use evenkeel_state::ConnectionId;
 use evenkeel_types::{PoolName, Reason, TargetAddr};
@@ -104,6 +105,9 @@ pub trait ProcessControl: Send + Sync + 'static {
 
     /// How the running configuration relates to the file.
     fn file_status(&self) -> FileStatus;
+
+    /// Removes stored responses, on all nodes.
+    fn purge_cache(&self, purge: Purge) -> ControlFuture<'_, Purged>;
 
     /// For each other node that can be compared, the listeners and routes in which it differs.
     fn node_differences(&self) -> BTreeMap<String, Vec<String>> {

@@ -130,6 +130,7 @@ api_routes! {
     "/api/v1/connections" => get(traffic::connections), delete(traffic::close_served);
     "/api/v1/connections/{id}" => delete(traffic::close);
     "/api/v1/bans" => get(bans::list), post(bans::add), delete(bans::remove);
+    "/api/v1/cache/purge" => post(traffic::cache::purge);
     "/api/v1/slow" => get(slow_requests::slow);
     "/api/v1/tail" => get(events::tail::tail);
     "/api/v1/explain" => post(explain::explain);

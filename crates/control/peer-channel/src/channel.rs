@@ -33,6 +33,8 @@ pub enum Topic {
     Bans = 3,
     /// Digests of routes and guards.
     Drift = 4,
+    /// Purges of the cache.
+    Purges = 5,
 }
 
 /// How two nodes have found each other.

@@ -183,6 +183,8 @@ enum Accounting {
     /// One of the many requests that a connection may carry at once; see
     /// [`AdmittedConnection::clone_for_stream`].
     Stream(#[expect(dead_code, reason = "counts until it is dropped")] OpenStream),
+    /// Nothing: it is work for a client that may have left.
+    Detached,
 }
 
 #[derive(Debug)]
@@ -376,7 +378,7 @@ impl AdmittedConnection {
     pub fn reason(&self) -> Reason {
         match &self.accounting {
             Accounting::Connection(permit) => permit.reason(),
-            Accounting::Stream(_) => Reason::ClosedByAdmin,
+            Accounting::Stream(_) | Accounting::Detached => Reason::ClosedByAdmin,
         }
     }
 
@@ -392,16 +394,26 @@ impl AdmittedConnection {
     /// itself.
     #[must_use]
     pub fn clone_for_stream(&self) -> Self {
+        self.clone_as(Accounting::Stream(self.view.hold().into()))
+    }
+
+    /// The same client, for a task that may outlive its connection.
+    #[must_use]
+    pub fn clone_detached(&self) -> Self {
+        self.clone_as(Accounting::Detached)
+    }
+
+    #[inline]
+    fn clone_as(&self, accounting: Accounting) -> Self {
         let worker = Rc::clone(&self.worker);
         let view = self.view.clone();
-        let accounting = Accounting::Stream(view.hold().into());
         Self { worker, view, live: self.live.share(), tls_info: self.tls_info.clone(), accounting }
     }
 
     /// Records how many bytes have passed on the client's stream, as totals.
     #[inline]
     pub fn count_bytes(&self, received: u64, sent: u64) {
-        if matches!(self.accounting, Accounting::Stream(_)) {
+        if !matches!(self.accounting, Accounting::Connection(_)) {
             return;
         }
         let (received, sent) = self.live.meter.update(received, sent);

@@ -270,6 +270,8 @@ pub struct ListenerCounters {
     pub compressed_from: Counter,
     /// Response bytes after compression.
     pub compressed_to: Counter,
+    /// Requests on routes with a cache, by their result.
+    pub cache_results: [Counter; evenkeel_cache::CacheResult::ALL.len()],
     /// Tasks that panicked and were contained.
     pub panics: Counter,
     /// Failed attempts to accept, for lack of file descriptors or memory. The client keeps waiting

@@ -97,6 +97,7 @@ pub use events::{Event, EventKind, Events};
 pub use flight_recorder::{FlightRecorder, RecorderEntry};
 pub use pools::affinity_cookies::AffinityCookies;
 pub use pools::affinity_table::{AffinityTables, ClientAffinity, flow_affinity_key};
+pub use pools::content_version::ContentVersion;
 pub use pools::deployed::{DeployedPools, DeployedTargets, follow_renames};
 pub use pools::identity::PoolIdentity;
 pub use pools::pool::{Observation, Pool, PoolAdminState, PoolEdit, PoolLive, TargetReport};

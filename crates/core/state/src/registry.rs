@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use evenkeel_auth::jwt::VerifyingKeys;
 use evenkeel_bans::{Bans, Clock};
+use evenkeel_cache::ResponseCache;
 use evenkeel_config::contribution::{Contribution, Contributions, Rejection};
 use evenkeel_config::edit::TargetEdit;
 use evenkeel_config::{Change, Config, ExpiryWarning, ServicePort};
@@ -33,6 +34,7 @@ use crate::connections::Connections;
 use crate::events::{EventKind, Events};
 use crate::flight_recorder::FlightRecorder;
 use crate::pools::affinity_cookies::random_key;
+use crate::pools::content_version::is_replaced;
 use crate::pools::deployed::{DeployedPools, DeployedTargets};
 use crate::pools::pool::{Observation, PoolEdit, TargetReport};
 use crate::pools::target::StaleAddresses;
@@ -67,6 +69,7 @@ pub struct Registry {
     tail: Arc<RequestTail>,
     automatic_certificates: Arc<AutomaticCertificates>,
     bans: Arc<Bans>,
+    cache: Arc<ResponseCache>,
     sharing: Arc<Sharing>,
     changes: watch::Sender<u64>,
     signals: Mutex<Option<mpsc::Receiver<TargetReport>>>,
@@ -99,6 +102,7 @@ impl Registry {
         compile: FilterCompiler,
     ) -> Self {
         let own_key = key.unwrap_or_else(random_key);
+        let cache = Arc::new(ResponseCache::new(config.cache.memory, RandomState::new()));
         let (signals, received) = mpsc::channel(MAX_PENDING_REPORTS);
         let store =
             RoutingState::new(workers, config, seed, signals, own_key.clone(), compile, uptime());
@@ -113,6 +117,7 @@ impl Registry {
             tail: Arc::default(),
             automatic_certificates: Arc::default(),
             bans: Arc::new(Bans::new(RandomState::new().hash_one(()), Clock { uptime, unix_time })),
+            cache,
             sharing: Arc::new(Sharing::new(workers)),
             changes: watch::channel(0).0,
             signals: Mutex::new(Some(received)),
@@ -131,6 +136,11 @@ impl Registry {
     /// What cookies are signed with if no secret is configured.
     pub fn own_key(&self) -> &TokenKey {
         &self.own_key
+    }
+
+    /// The stored responses.
+    pub fn cache(&self) -> &Arc<ResponseCache> {
+        &self.cache
     }
 
     /// Who is banned.
@@ -237,6 +247,20 @@ impl Registry {
         self.apply_and_report(Command::RollBack(Arc::new(config)))
     }
 
+    /// It follows the swap, so that no old target can respond for the new content version.
+    fn update_cache(&self, before: &Snapshot, after: &Snapshot) {
+        if Arc::ptr_eq(&before.config, &after.config) {
+            return;
+        }
+
+        self.cache.set_limit(after.config.cache.memory);
+        for (name, pool) in &after.pools {
+            if before.pools.get(name).is_some_and(|old| is_replaced(&old.config, &pool.config)) {
+                pool.live.content_version.advance();
+            }
+        }
+    }
+
     fn apply_and_report(&self, command: Command<'_>) -> Vec<Change> {
         // Only commands about a single target can fail.
         let effects = self.change(command, ChangeOrigin::Operator).unwrap_or_default();
@@ -333,6 +357,11 @@ impl Registry {
     /// Replaces the targets of a pool in one swap. The old ones are removed once they have drained.
     pub fn switch(&self, pool: &PoolName, deployed: DeployedTargets) {
         let _ = self.change(Command::Switch { pool, deployed }, ChangeOrigin::Operator);
+
+        // A new version may run at the addresses of the old one.
+        if let Some(pool) = self.snapshot().pools.get(pool) {
+            pool.live.content_version.advance();
+        }
     }
 
     /// Continues the deployments of an earlier process, for the pools that they still apply to.
@@ -529,7 +558,9 @@ impl Registry {
         let mut effects = store.handle(command, origin, uptime())?;
         if let Some(snapshot) = effects.snapshot.take() {
             let generation = snapshot.generation;
-            self.published.swap(snapshot);
+            let before = self.published.load();
+            self.published.swap(Arc::clone(&snapshot));
+            self.update_cache(&before, &snapshot);
             self.changes.send_replace(generation);
             for (kind, reason) in effects.events.drain(..) {
                 self.events.emit(kind, reason);

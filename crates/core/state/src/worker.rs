@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_bans::{Bans, Offender};
+use evenkeel_cache::ResponseCache;
 use evenkeel_config::Config;
 use evenkeel_rate_limit::RateLimitKey;
 use evenkeel_types::{ClientAddr, ListenerName, PoolName, Reason, SplitMix64, WorkerId};
@@ -98,6 +99,8 @@ pub struct Worker {
     pub automatic_certificates: Arc<AutomaticCertificates>,
     /// Who is banned.
     pub bans: Arc<Bans>,
+    /// The stored responses.
+    pub cache: Arc<ResponseCache>,
     sharing: Arc<Sharing>,
     published: Arc<SnapshotHolder>,
     random: RefCell<SplitMix64>,
@@ -144,6 +147,7 @@ impl Worker {
             tail: Arc::clone(registry.tail()),
             automatic_certificates: Arc::clone(registry.automatic_certificates()),
             bans: Arc::clone(registry.bans()),
+            cache: Arc::clone(registry.cache()),
             sharing: Arc::clone(registry.sharing()),
             published: Arc::clone(registry.published()),
             random: RefCell::new(SplitMix64::new(seed ^ (u64::from(id.0) << 48))),

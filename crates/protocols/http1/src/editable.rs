@@ -100,6 +100,13 @@ impl Head {
         self.lines.clear();
     }
 
+    /// Makes this a copy of `other`, and keeps the memory.
+    #[inline]
+    pub fn copy_from(&mut self, other: &Self) {
+        self.text.clone_from(&other.text);
+        self.lines.clone_from(&other.lines);
+    }
+
     /// Makes this a request head without fields. Both parts must come from a parsed head, or be as
     /// strict.
     #[inline]

@@ -15,6 +15,7 @@ use evenkeel_state::{
 };
 use evenkeel_types::{Reason, TargetId};
 
+use self::cache::FetchState;
 use self::timeouts::head_timeout;
 use crate::body::framing::{BodyDecoder, FramingMode};
 use crate::body::transfer::Transfer;
@@ -87,6 +88,8 @@ pub(crate) struct Exchange<'a> {
     /// When the response was complete. The clock is read once for all timers that start then.
     pub(crate) ended: Instant,
     pub(crate) stats: RequestStats,
+    /// Set while the outcome of the attempts goes to the cache instead of the client.
+    pub(crate) fetch: Option<Box<FetchState>>,
 }
 
 /// A connection to a target that is reserved for this client, because it was authenticated as a
@@ -186,7 +189,9 @@ impl Exchange<'_> {
                 drop(lease);
                 return self.reject(Reason::DowngradeRequired).await;
             }
-            self.admitted.live.set_target(Some(lease.id()));
+            if !self.is_detached() {
+                self.admitted.live.set_target(Some(lease.id()));
+            }
             if self.request.logged.is_some() {
                 self.stats.target = Some(Arc::clone(lease.target()));
             }
@@ -197,6 +202,9 @@ impl Exchange<'_> {
                 true => Box::pin(self.attempt_until_down(&mut selector, &lease)).await,
             };
             if let Some(next) = next {
+                if let Some(fetch) = &mut self.fetch {
+                    fetch.keep_lease(lease);
+                }
                 return next;
             }
         }
@@ -248,7 +256,10 @@ impl Exchange<'_> {
             self.stats.reused = target.reused;
             self.update_grpc_timeout();
             let outcome = self.run_attempt(selector, lease, &mut target).await;
-            self.release_upstream(lease, target);
+            match &mut self.fetch {
+                Some(fetch) if fetch.head.is_some() => fetch.target = Some(target),
+                _ => self.release_upstream(lease, target),
+            }
             match outcome {
                 AttemptOutcome::Done(next) => return Some(next),
                 AttemptOutcome::RetrySameTarget => fresh = true,
@@ -395,7 +406,7 @@ impl Exchange<'_> {
                     RaceOutcome::HedgedResponse(second, error) => {
                         hedging::record_lost_race(lease, error, begun);
                         self.report_sent(&upload);
-                        return AttemptOutcome::Done(Box::pin(self.deliver_hedged(*second)).await);
+                        return AttemptOutcome::Done(Box::pin(self.deliver_hedged(second)).await);
                     }
                 }
             }
@@ -420,7 +431,10 @@ impl Exchange<'_> {
                 self.stats.first_byte = if is_at_once { waited } else { now - self.started };
                 self.report_sent(&upload);
                 self.add_attempts_header(lease, &mut response);
-                self.set_affinity_cookie(lease, &mut response.head);
+                if let Some(fetch) = &mut self.fetch {
+                    return fetch.keep_head(response, recv_buffer, &upload);
+                }
+                self.set_affinity_cookie(lease.pool(), lease.id(), &mut response.head);
                 let source = PoolSource::new(lease, target, &mut recv_buffer, Some(&mut upload));
                 let source = &mut ResponseBody::Pool(source);
                 AttemptOutcome::Done(self.deliver(&mut response, source, now).await)
@@ -482,12 +496,12 @@ impl Exchange<'_> {
     }
 
     /// Adds the affinity cookie for this target, unless the client already has it.
-    fn set_affinity_cookie(&self, lease: &Lease, head: &mut Head) {
-        let Some(cookies) = &lease.pool().cookies else { return };
-        if self.request.affinity_key == Some(AffinityKey::Target(lease.id())) {
+    fn set_affinity_cookie(&self, pool: &Pool, target: TargetId, head: &mut Head) {
+        let Some(cookies) = &pool.cookies else { return };
+        if self.request.affinity_key == Some(AffinityKey::Target(target)) {
             return;
         }
-        if let Some(cookie) = cookies.set_cookie_value(lease.id(), self.request.client.is_secure) {
+        if let Some(cookie) = cookies.set_cookie_value(target, self.request.client.is_secure) {
             head.add("set-cookie", cookie);
         }
     }
@@ -571,6 +585,7 @@ impl Exchange<'_> {
 }
 
 mod buffering;
+mod cache;
 mod cgi_params;
 mod files;
 mod filtering;

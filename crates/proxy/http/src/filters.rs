@@ -24,6 +24,7 @@ use evenkeel_state::{FilterInput, RouteFilters};
 pub(crate) use self::chain::FilterChain;
 use self::compile::{Compile, CompileContext};
 pub(crate) use self::context::RequestContext;
+pub(crate) use self::edit::compression::negotiated_compression;
 pub(crate) use self::edit::cors::preflight::route_options_request;
 pub(crate) use self::edit::error_pages::{error_page, page_without_request};
 pub use self::filter::RouteRequirement;
@@ -32,6 +33,7 @@ pub(crate) use self::filter::{
 };
 pub(crate) use self::request_body::{ReadError, RequestBody};
 pub(crate) use self::services::buffer::buffering;
+pub(crate) use self::services::cache::{CacheRequest, cache_policy};
 pub(crate) use self::services::cgi::CgiRequest;
 pub(crate) use self::services::files::FileRequest;
 pub(crate) use self::services::internal_redirect::RedirectingResponse;
@@ -74,6 +76,7 @@ const FILTERS: &[Compile] = &[
     services::cgi::compile,
     services::buffer::compile,
     services::internal_redirect::compile,
+    services::cache::compile,
 ];
 
 const _: () = assert!(FILTERS.len() <= FilterChain::MAX_FILTERS);

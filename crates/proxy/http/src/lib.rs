@@ -17,6 +17,7 @@
 //! `downstream::h2` or `upstream::h2`, which sends and receives heads and frames.
 
 mod body;
+mod cache;
 mod downstream;
 mod exchange;
 mod failpoint;

@@ -21,6 +21,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use evenkeel_net::{FdChannel, WorkerDialer};
+use evenkeel_peer_channel::Topic;
 use evenkeel_tunnel_server::WorkerRouter;
 use evenkeel_types::BindAddr;
 
@@ -81,6 +82,7 @@ pub(crate) async fn create(
     // Like the certificates, these subscribe to the peer channel before any peer connects.
     let sharing = evenkeel_shared_limits::run(registry(), Arc::clone(&balancer.peers));
     let drift = drift::compare(own());
+    let purges = Arc::clone(&balancer.purger).run(balancer.peers.subscribe(Topic::Purges));
     let to_workers = router.clone();
     let dialer = WorkerDialer::new(move |request| to_workers.send_dial_request(request));
     // These four learn the targets, so that the first client finds them.
@@ -104,6 +106,7 @@ pub(crate) async fn create(
         Box::new(cluster),
         task("shared limits and bans", sharing),
         finite_task("configuration drift", drift),
+        task("cache purges", purges),
         task("health checks", evenkeel_health_check::run(registry(), seed(), dialer)),
         Box::new(discovery),
         // Drains before the listeners, so that new clients go to another machine.

@@ -37,6 +37,9 @@ impl KeySuite {
         {
             // php-fpm.
             Some(suite!("real/php/keys.rs"))
+        } else if key.starts_with("cache.") || key.contains(".route.cache") {
+            // A target that says how its responses may be stored.
+            Some(suite!("cache/keys.rs"))
         } else if key.starts_with("docker.") {
             // A daemon.
             Some(suite!("targets/discovery/docker/labels.rs"))

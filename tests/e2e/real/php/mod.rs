@@ -1,6 +1,7 @@
 //! FastCGI, `php`, buffering and `X-Accel-Redirect`, with php-fpm.
 
 mod buffering;
+mod cache;
 mod commands;
 mod internal_redirect;
 mod keys;

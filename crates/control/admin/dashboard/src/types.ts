@@ -20,6 +20,13 @@ export interface History {
   seconds: Traffic[];
 }
 
+export interface CacheUsage {
+  requests: number;
+  hits: number;
+  memory_bytes: number;
+  max_memory_bytes: number;
+}
+
 export interface Status {
   version: string;
   uptime_s: number;
@@ -33,6 +40,7 @@ export interface Status {
   panics: number;
   access_log_dropped: number;
   resident_bytes: number | null;
+  cache: CacheUsage | null;
 }
 
 export type Counts = Record<string, number>;
@@ -274,6 +282,8 @@ export interface EndedRequest {
   route: string | null;
   pool: string | null;
   target: string | null;
+  cache: string | null;
+  cache_detail: string | null;
   attempts: number;
   status: number | null;
   reason: string;

@@ -1,5 +1,7 @@
 //! Current clients: affinity entries and open connections.
 
+pub(crate) mod cache;
+
 use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -1,6 +1,7 @@
 //! Collects the metrics, and serves them at `/metrics`.
 
 mod acme;
+mod cache;
 mod cluster;
 mod listeners;
 mod pools;
@@ -95,6 +96,7 @@ pub(crate) fn collect(app: &AppState, snapshot: &Snapshot, sink: &mut dyn Metric
     pools::collect(sink, snapshot);
     problems::collect(sink, app, snapshot);
     cluster::collect(sink, &app.registry);
+    cache::collect(sink, snapshot, app.registry.cache());
     sharing::collect(sink, &app.registry);
     vrrp::collect(sink, app.registry.routers());
     targets::collect(sink, snapshot);

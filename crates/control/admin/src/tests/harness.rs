@@ -95,6 +95,13 @@ impl FakeProcess {
 }
 
 impl ProcessControl for FakeProcess {
+    fn purge_cache(
+        &self,
+        _: evenkeel_cache::Purge,
+    ) -> ControlFuture<'_, evenkeel_admin_api::Purged> {
+        Box::pin(async { Ok(evenkeel_admin_api::Purged::default()) })
+    }
+
     fn deployment(
         &self,
         _: &str,

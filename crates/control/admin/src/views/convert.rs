@@ -284,6 +284,7 @@ pub(crate) struct ListenerCounts {
     pub(crate) bytes_out: u64,
     /// Response bytes before and after compression.
     pub(crate) compressed: [u64; 2],
+    pub(crate) cache: [u64; evenkeel_cache::CacheResult::ALL.len()],
     pub(crate) log_dropped: u64,
     pub(crate) panics: u64,
     pub(crate) accept_errors: u64,
@@ -309,6 +310,9 @@ pub(crate) fn listener_counts(view: &ListenerView) -> ListenerCounts {
         sum.bytes_out += cell.bytes_out.read();
         sum.compressed[0] += cell.compressed_from.read();
         sum.compressed[1] += cell.compressed_to.read();
+        for (sum, counter) in sum.cache.iter_mut().zip(&cell.cache_results) {
+            *sum += counter.read();
+        }
         sum.panics += cell.panics.read();
         sum.accept_errors += cell.accept_errors.read();
     }

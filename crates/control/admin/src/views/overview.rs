@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::PoisonError;
 
 use axum::body::Bytes;
-use evenkeel_admin_api::{Listener, ListenerRoute, Overview, Status, Target, TargetState};
+use evenkeel_admin_api::{
+    CacheUsage, Listener, ListenerRoute, Overview, Status, Target, TargetState,
+};
+use evenkeel_cache::CacheResult;
 use evenkeel_config::{Action, route_texts};
 use evenkeel_net::process::resident_bytes;
 use evenkeel_state::{Snapshot, TargetStatus, uptime};
@@ -105,8 +108,27 @@ impl AppState {
             panics: counts.iter().map(|counts| counts.panics).sum(),
             access_log_dropped: counts.iter().map(|counts| counts.log_dropped).sum(),
             resident_bytes: resident_bytes(),
+            cache: self.cache_usage(&counts),
             problems: self.problems(snapshot).into_iter().take(MAX_PROBLEMS).collect(),
         }
+    }
+
+    fn cache_usage(&self, listeners: &[convert::ListenerCounts]) -> Option<CacheUsage> {
+        let sum = |results: &[CacheResult]| -> u64 {
+            let counts = listeners
+                .iter()
+                .flat_map(|counts| results.iter().map(|result| counts.cache[*result as usize]));
+            counts.sum()
+        };
+
+        let cache = self.registry.cache();
+        let requests = sum(&CacheResult::ALL);
+        (requests > 0).then(|| CacheUsage {
+            requests,
+            hits: sum(&[CacheResult::Hit, CacheResult::Stale, CacheResult::Collapsed]),
+            memory_bytes: cache.used(),
+            max_memory_bytes: cache.limit(),
+        })
     }
 
     /// Every listener, in the order of the configuration.

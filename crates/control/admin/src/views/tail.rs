@@ -31,6 +31,11 @@ fn request(record: TailRecord) -> TailMessage {
         route: record.route,
         pool: record.pool,
         target: record.target,
+        cache: record.cache.map(|status| status.result.as_str().to_owned()),
+        cache_detail: record
+            .cache
+            .and_then(|status| status.detail)
+            .map(|detail| detail.as_str().to_owned()),
         attempts: record.attempts,
         bytes_in: record.bytes_in,
         bytes_out: record.bytes_out,

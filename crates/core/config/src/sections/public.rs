@@ -51,6 +51,7 @@ pub use super::pool::tls::PoolTls;
 pub use super::process::access_log::{AccessLog, LineFormat, LogField, LogFields, LogHeader};
 pub use super::process::admin::{Admin, FileMode};
 pub use super::process::buffers::BufferStorage;
+pub use super::process::cache::CacheStorage;
 pub use super::process::log::{Log, LogFormat, LogTime};
 pub use super::process::privileges::Privileges;
 pub use super::process::resolver::{OnNxdomain, Resolver};
@@ -58,6 +59,7 @@ pub use super::process::telemetry::{Collector, MetricsExport, Tracing, percent_d
 pub use super::process::workers::WorkerCount;
 pub use super::route::action::Action;
 pub use super::route::buffer::{Buffering, DEFAULT_BUFFER_BYTES};
+pub use super::route::cache::{CacheOverride, Caching, NamePattern, NamePatternError};
 pub use super::route::handshake::{ClientAuth, Handshake, HostHandshake};
 pub use super::route::identity_headers::{HeaderPatterns, IdentityHeaders};
 pub use super::route::php::{FastCgi, FrontScript, Php};

@@ -30,6 +30,7 @@ use crate::diagnostics::problem::Position;
 use crate::schema::field::ReadField;
 use crate::schema::prelude::*;
 use crate::sections::process::buffers::BufferStorage;
+use crate::sections::process::cache::CacheStorage;
 use crate::tree;
 use crate::{Action, Pool, Protocol, Route, TlsFiles};
 
@@ -111,6 +112,7 @@ section! {
     pub sync: Option<Arc<AffinitySyncConfig>> = one();
     pub resolver: Resolver = one();
     pub buffers: BufferStorage = one();
+    pub cache: CacheStorage = one();
     pub access_log: Option<AccessLog> = switch(false);
     pub log: Log = one();
     pub tracing: Option<Arc<Tracing>> = one();

@@ -99,6 +99,7 @@ impl NamedCounters for ListenerCounters {
         visit("bytes_out", &"", &self.bytes_out);
         visit("compressed_from", &"", &self.compressed_from);
         visit("compressed_to", &"", &self.compressed_to);
+        numbered(visit, "cache.", &self.cache_results);
         visit("panics", &"", &self.panics);
         visit("accept_errors", &"", &self.accept_errors);
         visit("copies", &"", &self.mirrored);

@@ -3,6 +3,7 @@
 pub(crate) mod affinity_cookies;
 pub(crate) mod affinity_table;
 mod broken_page;
+pub(crate) mod content_version;
 pub(crate) mod deployed;
 pub(crate) mod down_signal;
 pub(crate) mod identity;

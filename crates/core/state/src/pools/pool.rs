@@ -17,6 +17,7 @@ use crate::atomic::{AtomicU32, AtomicU64};
 use crate::counters::{Counter, PoolCounters};
 use crate::pools::affinity_cookies::AffinityCookies;
 use crate::pools::affinity_table::AffinityTables;
+use crate::pools::content_version::ContentVersion;
 use crate::pools::request_errors::RequestErrors;
 use crate::pools::restart::RestartWindow;
 use crate::pools::shared_limit::SharedLimit;
@@ -415,6 +416,8 @@ pub struct PoolLive {
     pub discovery: DiscoveryState,
     /// Which of its requests the flight recorder wants.
     pub sampler: RequestSampler,
+    /// Which cached responses are its own.
+    pub content_version: ContentVersion,
     pub(crate) request_errors: RequestErrors,
     /// Only workers take this lock.
     budget: Mutex<RetryBudget>,
@@ -450,6 +453,7 @@ impl PoolLive {
             signals,
             discovery: DiscoveryState::default(),
             sampler: RequestSampler::default(),
+            content_version: ContentVersion::default(),
             budget: Mutex::new(RetryBudget::new(budget_percent, FREE_RETRIES_PER_SECOND)),
             budget_percent: AtomicU8::new(budget_percent),
             worker_counters: (0..workers).map(|_| CachePadded::default()).collect(),

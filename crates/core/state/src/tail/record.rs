@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use evenkeel_cache::CacheStatus;
 use evenkeel_types::{ClientAddr, ListenerName, Reason};
 
 /// An HTTP request that has ended. All times count from its beginning.
@@ -27,6 +28,8 @@ pub struct TailRecord {
     pub pool: Option<String>,
     /// The target that was tried last.
     pub target: Option<String>,
+    /// What the cache has done, if the route has one.
+    pub cache: Option<CacheStatus>,
     /// How many attempts it took.
     pub attempts: u32,
     /// The bytes from the client, including the head.

@@ -19,6 +19,7 @@ fn submit(tail: &RequestTail, status: u16) {
         route: None,
         pool: None,
         target: None,
+        cache: None,
         attempts: 0,
         bytes_in: 0,
         bytes_out: 0,

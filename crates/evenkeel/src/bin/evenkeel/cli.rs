@@ -2,6 +2,7 @@
 //! help, the man pages and the shell completions.
 
 mod ban;
+mod cache;
 mod certificate;
 mod cluster;
 mod config_changes;
@@ -36,6 +37,7 @@ use evenkeel_types::{
 use crate::api_access::{AdminToken, ApiUrl};
 use crate::output::CliError;
 pub(crate) use ban::BanCommand;
+pub(crate) use cache::CacheCommand;
 pub(crate) use certificate::{
     AcmeArgs, CertificateCommand, ExportArgs, LocalCaArgs, LocalCaCommand,
 };
@@ -222,6 +224,9 @@ pub(crate) enum CliCommand {
     /// Ban an address or network, or lift a ban
     #[command(subcommand, after_help = ban::EXAMPLES)]
     Ban(BanCommand),
+    /// Purge responses from the cache
+    #[command(subcommand, after_help = cache::EXAMPLES)]
+    Cache(CacheCommand),
     /// Show or change the routes of a listener at run time
     #[command(subcommand, after_help = examples::ROUTE)]
     Route(Route),
@@ -263,6 +268,7 @@ const API_SUBCOMMANDS: &[&str] = &[
     "pool",
     "maintenance",
     "ban",
+    "cache",
     "certificate",
     "route",
     "connection",
@@ -293,6 +299,7 @@ impl CliCommand {
                 | Self::Pool(_)
                 | Self::Maintenance(_)
                 | Self::Ban(_)
+                | Self::Cache(_)
                 | Self::Certificate(
                     CertificateCommand::Renew { .. }
                         | CertificateCommand::Revoke { .. }

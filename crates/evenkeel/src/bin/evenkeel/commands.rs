@@ -2,6 +2,7 @@
 
 pub(crate) mod agent;
 pub(crate) mod ban;
+pub(crate) mod cache;
 pub(crate) mod certificate;
 pub(crate) mod config;
 pub(crate) mod connection;
@@ -9,7 +10,6 @@ mod drain;
 pub(crate) mod forward;
 pub(crate) mod health;
 pub(crate) mod help;
-mod last_target;
 pub(crate) mod log;
 pub(crate) mod node;
 pub(crate) mod one_line;

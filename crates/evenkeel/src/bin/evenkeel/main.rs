@@ -81,6 +81,7 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
         CliCommand::Target(target) => commands::target::run(&global, &target),
         CliCommand::Pool(command) => commands::pool::run(&global, &command),
         CliCommand::Ban(command) => commands::ban::run(&global, &command),
+        CliCommand::Cache(command) => commands::cache::run(&global, command),
         CliCommand::Maintenance(command) => commands::pool::maintenance(&global, &command),
         CliCommand::Route(route) => commands::route::run(&global, &route),
         CliCommand::Connection(connection) => commands::connection::run(&global, &connection),

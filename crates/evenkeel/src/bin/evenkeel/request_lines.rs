@@ -77,6 +77,7 @@ fn details(request: &EndedRequest) -> String {
         ("route", request.route.clone()),
         ("pool", request.pool.clone()),
         ("target", request.target.clone()),
+        ("cache", cache_result(request)),
         ("attempts", (request.attempts > 1).then(|| request.attempts.to_string())),
         ("queue", time(request.queue_us)),
         ("connect", time(request.connect_us)),
@@ -87,6 +88,14 @@ fn details(request: &EndedRequest) -> String {
         }
     }
     text
+}
+
+fn cache_result(request: &EndedRequest) -> Option<String> {
+    let result = request.cache.as_ref()?;
+    Some(match &request.cache_detail {
+        Some(detail) => format!("{result} ({detail})"),
+        None => result.clone(),
+    })
 }
 
 #[cfg(test)]

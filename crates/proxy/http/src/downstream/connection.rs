@@ -323,6 +323,7 @@ impl Connection {
                 started,
                 ended: started,
                 stats: RequestStats::default(),
+                fetch: None,
             };
             let next = exchange.run().await;
             (next, *exchange.stats.reason.get_or_insert(Reason::Finished), exchange.ended)

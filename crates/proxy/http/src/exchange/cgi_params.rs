@@ -53,7 +53,7 @@ impl Exchange<'_> {
     }
 
     fn add_connection(&self, params: &mut Params<'_>, value: &mut Vec<u8>) {
-        let protocol = match (self.client.version(), self.request.version) {
+        let protocol = match (self.client_version(), self.request.version) {
             (ClientVersion::Http1, Version::Http10) => "HTTP/1.0",
             (ClientVersion::Http1, _) => "HTTP/1.1",
             (ClientVersion::Http2, _) => "HTTP/2.0",

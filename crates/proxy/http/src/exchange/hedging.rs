@@ -11,8 +11,7 @@ use super::{ConnectionNext, Exchange};
 use crate::sources::delivery::ResponseBody;
 use crate::sources::pool::PoolSource;
 use crate::upstream::attempt::AttemptError;
-use crate::upstream::hedge::HedgedResponse;
-use crate::upstream::subrequest::PendingResponse;
+use crate::upstream::subrequest::{LeasedResponse, PendingResponse};
 
 impl Exchange<'_> {
     /// How long to wait for this target before sending a hedged request to another one; `None` if
@@ -34,20 +33,28 @@ impl Exchange<'_> {
     }
 
     /// Forwards the response of a hedged request that won the race.
-    pub(super) async fn deliver_hedged(&mut self, second: HedgedResponse) -> ConnectionNext {
-        let HedgedResponse {
-            lease,
-            pending: PendingResponse { mut target, mut recv_buffer, mut response },
-        } = second;
+    pub(super) async fn deliver_hedged(&mut self, second: Box<LeasedResponse>) -> ConnectionNext {
+        self.stats.attempts += 1;
+        self.stats.last_target = Some(second.lease.id());
+        self.stats.first_byte = self.started.elapsed();
+
+        match &mut self.fetch {
+            Some(fetch) => fetch.end(Ok(second)),
+            None => self.deliver_leased(*second).await,
+        }
+    }
+
+    /// Forwards a response that another attempt or task has received.
+    pub(super) async fn deliver_leased(&mut self, leased: LeasedResponse) -> ConnectionNext {
+        let LeasedResponse { lease, pending } = leased;
+        let PendingResponse { mut target, mut recv_buffer, mut response } = pending;
         self.admitted.live.set_target(Some(lease.id()));
         if self.request.logged.is_some() {
             self.stats.target = Some(Arc::clone(lease.target()));
         }
-        self.stats.attempts += 1;
-        self.stats.last_target = Some(lease.id());
+
         let now = Instant::now();
-        self.stats.first_byte = now - self.started;
-        self.set_affinity_cookie(&lease, &mut response.head);
+        self.set_affinity_cookie(lease.pool(), lease.id(), &mut response.head);
         let source = PoolSource::new(&lease, &mut target, &mut recv_buffer, None);
         let next = self.deliver(&mut response, &mut ResponseBody::Pool(source), now).await;
         self.release_upstream(&lease, target);

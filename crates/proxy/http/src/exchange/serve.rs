@@ -9,7 +9,9 @@
 use evenkeel_http1::Framing;
 use evenkeel_types::Reason;
 
+use super::cache::CacheQuery;
 use super::{ConnectionNext, Exchange, Served};
+use crate::filters::cache_policy;
 use crate::message::response::Response;
 use crate::sources::pool::PoolSource;
 use crate::sources::source::Source;
@@ -18,6 +20,12 @@ use crate::sources::{file, local};
 impl Exchange<'_> {
     pub(super) async fn serve(&mut self, source: Source<'_>) -> Served {
         Served::Done(match source {
+            Source::Pool(pool)
+                if let Some(policy) = self.chain().and_then(cache_policy)
+                    && let Some(key) = self.cache_key(policy, pool) =>
+            {
+                return self.serve_cached(CacheQuery { policy, pool, key }).await;
+            }
             Source::Pool(pool) if let Some(max_bytes) = self.request_buffer_limit(pool) => {
                 Box::pin(self.forward_buffered(pool, max_bytes)).await
             }

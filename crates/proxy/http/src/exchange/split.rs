@@ -20,6 +20,11 @@ impl Exchange<'_> {
     /// `false` if there is none, or if a target may have seen the request.
     #[cold]
     pub(super) fn change_pool(&mut self, selector: &mut TargetSelector, reason: Reason) -> bool {
+        // The pool is part of the cache's key, so the request moves after its fetch.
+        if self.fetch.is_some() {
+            return false;
+        }
+
         let retry = &selector.pool().config.retry;
         let is_unreached =
             reason.is_dial_failure() && reason != Reason::Loop && !reason.is_local_exhaustion();

@@ -66,6 +66,7 @@ fn outcome_of(method: Method, is_complete: bool, error: AttemptError) -> Outcome
             started: now,
             ended: now,
             stats: RequestStats::default(),
+            fetch: None,
         };
         let outcome = exchange.handle_attempt_error(&mut search, &lease, error).await;
         let status = exchange.stats.status;

@@ -63,11 +63,26 @@ pub(crate) enum Selection {
 impl Selection {
     /// Evaluates the conditions of a `GET` or `HEAD` in the order of RFC 9110 §13.2.2.
     pub(crate) fn of(request: &Head, validators: Option<&Validators>, length: u64) -> Self {
-        if !request.iter().any(|(name, _)| name.begins_with("if-") || name.is("range")) {
+        if !has_conditions(request) {
             return Self::Whole;
         }
 
-        let conditions = Conditions { request, validators };
+        let etag = validators.map(|own| own.etag.as_bytes());
+        let modified = validators.map(|own| own.modified);
+        Self::evaluate(&Conditions { request, etag, modified }, length)
+    }
+
+    /// The same for a response from the cache (RFC 9111 §4.3.2).
+    pub(crate) fn of_stored(request: &Head, response: &Head, length: u64) -> Self {
+        if response.status() != 200 || !has_conditions(request) {
+            return Self::Whole;
+        }
+
+        let modified = date_of(response, "last-modified");
+        Self::evaluate(&Conditions { request, etag: response.get("etag"), modified }, length)
+    }
+
+    fn evaluate(conditions: &Conditions<'_>, length: u64) -> Self {
         if conditions.precondition_fails() {
             return Self::PreconditionFailed;
         }
@@ -78,7 +93,7 @@ impl Selection {
             return Self::Whole;
         }
 
-        match request.get("range").and_then(|range| single_range(range, length)) {
+        match conditions.request.get("range").and_then(|range| single_range(range, length)) {
             None => Self::Whole,
             Some(range) if range.is_empty() => Self::Unsatisfiable,
             Some(range) => Self::Part(range),
@@ -99,7 +114,8 @@ impl Selection {
 /// The conditions of a request, applied to one version of a file.
 struct Conditions<'c> {
     request: &'c Head,
-    validators: Option<&'c Validators>,
+    etag: Option<&'c [u8]>,
+    modified: Option<HttpDate>,
 }
 
 /// How tags are compared (§8.8.3.2).
@@ -138,20 +154,31 @@ impl Conditions<'_> {
         let mut tags = lists.flat_map(|list| list.split(|byte| *byte == b','));
         Some(tags.any(|tag| match (tag.trim_ascii(), comparison) {
             (b"*", _) => true,
-            ([b'W', b'/', tag @ ..], Comparison::Weak) | (tag, _) => self.is_own_tag(tag),
+            (tag, Comparison::Weak) => self.etag.map(opaque_tag) == Some(opaque_tag(tag)),
+            (tag, Comparison::Strong) => self.is_own_tag(tag),
         }))
     }
 
     fn is_own_tag(&self, tag: &[u8]) -> bool {
-        self.validators.is_some_and(|own| own.etag.as_bytes() == tag)
+        self.etag == Some(tag) && !tag.starts_with(b"W/")
     }
 
     /// Compares the file's date to that of a field. An invalid date counts as absent (§13.1.3).
     fn compare_modified(&self, field: &str) -> Option<Ordering> {
-        let text = str::from_utf8(self.request.get(field)?).ok()?;
-        let date: HttpDate = text.parse().ok()?;
-        Some(self.validators?.modified.cmp(&date))
+        Some(self.modified?.cmp(&date_of(self.request, field)?))
     }
+}
+
+fn has_conditions(request: &Head) -> bool {
+    request.iter().any(|(name, _)| name.begins_with("if-") || name.is("range"))
+}
+
+fn date_of(head: &Head, field: &str) -> Option<HttpDate> {
+    str::from_utf8(head.get(field)?).ok()?.parse().ok()
+}
+
+fn opaque_tag(tag: &[u8]) -> &[u8] {
+    tag.strip_prefix(b"W/").unwrap_or(tag)
 }
 
 /// `None` for an invalid range and for several, which a server may ignore.

@@ -117,6 +117,8 @@ pub(crate) enum Phase {
     Rejection,
     /// Has no method: the exchange buffers bodies as the filter says.
     Buffering,
+    /// Has no method either: the exchange asks the cache before the pool.
+    Caching,
     RequestBody,
     RequestTrailers,
     RequestSent,

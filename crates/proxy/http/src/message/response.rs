@@ -262,7 +262,7 @@ fn write_downstream_head(
     }
 }
 
-fn write_persistence(out: &mut Head, close: bool, version: Version) {
+pub(crate) fn write_persistence(out: &mut Head, close: bool, version: Version) {
     if close {
         out.add("connection", b"close");
     } else if version == Version::Http10 {

@@ -305,7 +305,7 @@ pub(super) fn finish_head(out: &mut LocalResponse, options: ResponseOptions<'_>)
     }
 }
 
-pub(super) fn reason_phrase(status: u16) -> &'static str {
+pub(crate) fn reason_phrase(status: u16) -> &'static str {
     match status {
         // RFC 9110 has renamed these.
         413 => "Content Too Large",

@@ -7,6 +7,7 @@ use evenkeel_types::Reason;
 
 use crate::downstream::client::Downstream;
 use crate::exchange::Exchange;
+use crate::filters::CacheRequest;
 use crate::message::malformed::MalformedHead;
 use crate::message::request::{LoggedRequest, header_name};
 use crate::sources::source::Source;
@@ -18,7 +19,7 @@ use crate::telemetry::{span, tail};
 /// panic, the error response that the client gets is counted instead.
 impl Drop for Exchange<'_> {
     fn drop(&mut self) {
-        if std::thread::panicking() {
+        if std::thread::panicking() || self.is_detached() {
             return;
         }
         let reason = self.stats.reason.unwrap_or_else(|| self.admitted.reason());
@@ -113,6 +114,7 @@ impl Exchange<'_> {
             route: request.route_match.route(self.view).map(|route| &*route.label),
             pool: stats.pool.as_ref().map(|pool| pool.name().as_str()),
             target: stats.target.as_ref().map(|target| LoggedTarget::Address(&target.address)),
+            cache: CacheRequest::of(&request.filter_state).and_then(|request| request.status),
             status: stats.status,
             timings: Some(Timings {
                 attempts: stats.attempts,

@@ -1,7 +1,9 @@
-//! The access log line of a request. Every line has the same keys, even those without a value.
+//! The access log line of a request. Every line has the same keys, even those without a value. Only
+//! those of the cache are limited to routes that have one.
 
 use std::time::Duration;
 
+use evenkeel_cache::CacheStatus;
 use evenkeel_config::{LineFormat, LogField};
 use evenkeel_state::ClientInfo;
 use evenkeel_telemetry::access_log::LineWriter;
@@ -32,6 +34,7 @@ pub(crate) struct LogLine<'a> {
     pub(crate) route: Option<&'a str>,
     pub(crate) pool: Option<&'a str>,
     pub(crate) target: Option<LoggedTarget<'a>>,
+    pub(crate) cache: Option<CacheStatus>,
     pub(crate) status: u16,
     /// `None` for a request that was rejected before it was routed.
     pub(crate) timings: Option<Timings>,
@@ -108,6 +111,10 @@ impl<'a> LogLine<'a> {
                 Some(LoggedTarget::Address(address)) => line.display("target", address),
                 Some(LoggedTarget::Text(address)) => line.text("target", address),
                 None => line.absent("target"),
+            }
+            if let Some(CacheStatus { result, detail, .. }) = self.cache {
+                line.text("cache", result.as_str());
+                line.maybe_bytes("cache_detail", detail.map(|detail| detail.as_str().as_bytes()));
             }
             line.number("status", u64::from(self.status));
             write_timings(&mut line, self.timings);

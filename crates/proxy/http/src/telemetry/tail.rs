@@ -47,6 +47,7 @@ pub(crate) fn report(line: &LogLine<'_>, client_info: &ClientInfo, reason: Reaso
             LoggedTarget::Address(address) => address.to_string(),
             LoggedTarget::Text(address) => address.to_owned(),
         }),
+        cache: line.cache,
         attempts: timings.attempts,
         bytes_in: line.bytes_in,
         bytes_out: line.bytes_out,

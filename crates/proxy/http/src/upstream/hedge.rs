@@ -16,7 +16,7 @@ use evenkeel_state::{Lease, TargetSelector, Worker};
 use crate::body::endpoints::Message;
 use crate::message::response::{Response, ResponseContext};
 use crate::upstream::attempt::AttemptError;
-use crate::upstream::subrequest::PendingResponse;
+use crate::upstream::subrequest::LeasedResponse;
 use crate::worker_context::WorkerContext;
 
 /// The inputs of a hedged attempt.
@@ -37,18 +37,12 @@ pub(crate) struct Hedge<'h> {
     pub(crate) limit: Option<Duration>,
 }
 
-/// The response of the second target.
-pub(crate) struct HedgedResponse {
-    pub(crate) lease: Lease,
-    pub(crate) pending: PendingResponse,
-}
-
 /// Which attempt won the race.
 pub(crate) enum RaceOutcome {
     /// The first target's response or error.
     First(Result<Response, AttemptError>),
     /// The second target's response, and the first one's error if it has failed meanwhile.
-    HedgedResponse(Box<HedgedResponse>, Option<AttemptError>),
+    HedgedResponse(Box<LeasedResponse>, Option<AttemptError>),
 }
 
 impl Hedge<'_> {
@@ -91,7 +85,7 @@ impl Hedge<'_> {
     }
 
     /// Returns `None` if no second target is available, or if it fails or responds with 5xx.
-    async fn send(&mut self, is_in_flight: &Cell<bool>) -> Option<HedgedResponse> {
+    async fn send(&mut self, is_in_flight: &Cell<bool>) -> Option<LeasedResponse> {
         rt::sleep(self.delay).await;
         let lease = self.selector.try_hedge(self.worker, self.first, Instant::now().into_std())?;
         is_in_flight.set(true);
@@ -101,7 +95,7 @@ impl Hedge<'_> {
         match rt::timeout(self.timeout.min(left), sending).await {
             Some(Ok(pending)) => {
                 return (pending.response.status < 500)
-                    .then_some(HedgedResponse { lease, pending });
+                    .then_some(LeasedResponse { lease, pending });
             }
             Some(Err(error)) => error.record(&lease),
             None if left < self.timeout => {}

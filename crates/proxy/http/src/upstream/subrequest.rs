@@ -54,6 +54,13 @@ pub(crate) struct PendingResponse {
     pub(crate) response: Response,
 }
 
+/// Such a response, with the lease of its target.
+#[derive(Debug)]
+pub(crate) struct LeasedResponse {
+    pub(crate) lease: Lease,
+    pub(crate) pending: PendingResponse,
+}
+
 /// Why a target sent no valid response.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SubrequestError {

@@ -37,7 +37,7 @@ const CHUNKED: [&[u8]; 2] = [
 const LAST_CHUNK: &[u8] = b"0\r\n\r\n";
 
 /// Listener settings in addition to the common keys.
-const SETTINGS: [&str; 3] = [
+const SETTINGS: [&str; 4] = [
     // HTTP/1 clients are served all the same.
     "http.h2c = true",
     "[tracing]\notlp = \"http://127.0.0.1:9\"\nsample = \"0%\"",
@@ -45,10 +45,12 @@ const SETTINGS: [&str; 3] = [
      rate_limit = { rate = '1000000/s' }\nheaders.request.set = { x-client = '{client_ip}' }\n\
      route = [{ split = { app = 1 }, split_by = 'client-ip', allow = '127.0.0.0/8', max_requests = 9, rewrite = { \
      strip_prefix = '/some', add_prefix = '/some', host = 'a', query = { set = { p = '{path}' }, remove = 'q' } } }]",
+    "route = [{ pool = 'app', cache.ttl = '1h' }]",
 ];
 /// With tracing enabled, but no request sampled.
 type TracedProxy = TestProxy<1>;
 type FilteredProxy = TestProxy<2>;
+type CachingProxy = TestProxy<3>;
 
 /// The proxy with one of [`SETTINGS`].
 struct TestProxy<const WITH: usize = 0>(evenkeel_http::HttpProxy);
@@ -277,4 +279,25 @@ fn a_get_over_http_2_allocates_two_boxes_and_no_task() {
         extra / MEASURED as u64 <= ALLOCATIONS_PER_STREAM,
         "{extra} allocations for {MEASURED} requests"
     );
+}
+
+#[test]
+fn a_cache_hit_allocates_nothing() {
+    let [short, long] = [WARM_UP, WARM_UP + MEASURED].map(|times| {
+        steady_state::run::<CachingProxy>(LogBatch::new(None), |outside| {
+            let mut space = vec![0; 4096];
+            for number in 0..times {
+                outside.client.write_all(GET).unwrap();
+                if number == 0 {
+                    let mut target = outside.accept();
+                    read_to(&mut target, &[GET], &mut space);
+                    target.write_all(SMALL).unwrap();
+                }
+                read_to(&mut outside.client, &[SMALL], &mut space);
+            }
+        })
+    });
+
+    let extra = long.extra_allocations_over(&short);
+    assert!(extra <= NOISE_ALLOCATIONS, "{extra} allocations for {MEASURED} hits");
 }

@@ -10,7 +10,11 @@ use evenkeel_admin::{
     ApiRejection, ConnectionSelector, ControlFuture, DeploymentCommand, ExplainError, FileStatus,
     ProcessControl, ProcessInfo, ReloadMode, RouteLocator, SavedEdit,
 };
-use evenkeel_admin_api::{Connection, Deployment, Explain, Explanation, OldProcess, Plan, Resumed};
+use evenkeel_admin_api::{
+    Connection, Deployment, Explain, Explanation, OldProcess, Plan, Purged, Resumed,
+};
+use evenkeel_cache::Purge;
+use evenkeel_cache_purge::PurgeOutcome;
 use evenkeel_config::edit::{RouteChange, RouteKeys};
 use evenkeel_config::{Change, Check, Config, Hints, effective_config};
 use evenkeel_deploy::{DeployError, Deployer};
@@ -279,6 +283,17 @@ impl ProcessControl for BalancerControl {
 
     fn bound_addrs(&self) -> Vec<(String, Vec<String>)> {
         self.balancer.addresses().into_iter().collect()
+    }
+
+    fn purge_cache(&self, purge: Purge) -> ControlFuture<'_, Purged> {
+        Box::pin(async move {
+            let PurgeOutcome { removed, confirmed, late } = self.balancer.purger.purge(purge).await;
+
+            // A connected node without the topic runs a release that has no cache.
+            let (connected, expected) = self.balancer.peers.counts();
+            let unconfirmed_nodes = late + expected.saturating_sub(connected);
+            Ok(Purged { removed, confirmed_nodes: confirmed, unconfirmed_nodes })
+        })
     }
 
     fn node_differences(&self) -> BTreeMap<String, Vec<String>> {

@@ -1,11 +1,12 @@
 // The overview: status, traffic, recent events and rejections.
 import { useState } from "preact/hooks";
+import { bytes, count, percent } from "../format";
 import { Charts } from "../parts/charts";
 import { Events } from "../parts/events";
 import { Flow } from "../parts/flow/flow";
 import { Placement } from "../parts/placement";
 import { Reason } from "../parts/reason";
-import type { Change, Overview } from "../types";
+import type { CacheUsage, Change, Overview } from "../types";
 import { type Rejection, rejections, SEVERITY_TONES, summary } from "../status";
 
 interface Props {
@@ -34,6 +35,7 @@ export function OverviewPage({ overview, events }: Props) {
         )}
       </section>
       <Charts of="" events={events} uptime={overview.status.uptime_s} />
+      {overview.status.cache && <CacheCard usage={overview.status.cache} />}
       <Placement />
       <Flow overview={overview} />
       <div class="pair">
@@ -44,6 +46,17 @@ export function OverviewPage({ overview, events }: Props) {
         </section>
       </div>
     </>
+  );
+}
+
+function CacheCard({ usage }: { usage: CacheUsage }) {
+  return (
+    <section class="card" aria-labelledby="cache">
+      <h2 id="cache">Cache</h2>
+      <p>
+        <b>{percent(usage.hits, usage.requests)}</b> hits in {count(usage.requests, "request")}; <b>{bytes(usage.memory_bytes)}</b> of {bytes(usage.max_memory_bytes)} in use
+      </p>
+    </section>
   );
 }
 

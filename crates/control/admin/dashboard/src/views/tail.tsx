@@ -74,8 +74,8 @@ const COLUMNS: Column<Row>[] = [
   { name: "Request", cell: ({ method, path, host, client }) => twoLines(`${method ?? "–"} ${path ?? ""}`, [host, `from ${client.replace(/:0$/, "")}`]) },
   {
     name: "Target",
-    cell: ({ target, route, pool, attempts }) =>
-      twoLines(target ?? "–", [route && `route ${route}`, pool && `pool ${pool}`, attempts > 1 && `${attempts} attempts`]),
+    cell: ({ target, route, pool, attempts, cache, cache_detail }) =>
+      twoLines(target ?? "–", [route && `route ${route}`, pool && `pool ${pool}`, attempts > 1 && `${attempts} attempts`, cache && `cache ${cache}`, cache_detail]),
     isExtra: true,
   },
   phase("Queue", ({ queue_us }) => queue_us),

@@ -3,6 +3,7 @@
 pub(crate) mod access_log;
 pub(crate) mod admin;
 pub(crate) mod buffers;
+pub(crate) mod cache;
 pub(crate) mod log;
 pub(crate) mod privileges;
 pub(crate) mod resolver;

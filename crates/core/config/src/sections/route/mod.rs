@@ -2,6 +2,7 @@
 
 pub(crate) mod action;
 pub(crate) mod buffer;
+pub(crate) mod cache;
 pub(crate) mod conditions;
 pub(crate) mod guards;
 pub(crate) mod handshake;

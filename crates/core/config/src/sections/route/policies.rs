@@ -9,6 +9,7 @@ use evenkeel_types::{PoolName, Regex, RouteName};
 
 use super::action::{RedirectKeys, RespondKeys};
 use super::buffer::Buffering;
+use super::cache::Caching;
 use super::conditions::WhenKeys;
 use super::handshake::HostHandshake;
 use super::php::{FastCgi, PHP, Php};
@@ -87,6 +88,7 @@ section! {
     pub fastcgi: Option<Arc<FastCgi>> = one().privileged(),
         read reader.table(ROUTE.fastcgi).and_then(|table| FastCgi::read(&table, regex)).map(Arc::new);
     pub buffer: InheritedSetting<Arc<Buffering>> = inherited_switch();
+    pub cache: InheritedSetting<Arc<Caching>> = inherited_switch();
     /// If a target's response has `X-Accel-Redirect`, respond with what an `internal` route has under
     /// that path instead. It is off unless the route's site sets it.
     pub accel_redirect: Option<bool> = inherited_flag();

@@ -197,6 +197,7 @@ impl Inheritance {
 
         all.internal |= site.internal;
         all.buffer = own.buffer.or(&site.buffer).clone();
+        all.cache = own.cache.or(&site.cache).clone();
         if own.php.is_some() {
             fill(&mut all.files, site.files.as_ref());
         }

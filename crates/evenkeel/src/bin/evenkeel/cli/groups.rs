@@ -22,6 +22,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
             "pool",
             "maintenance",
             "ban",
+            "cache",
             "route",
             "certificate",
             "connection",

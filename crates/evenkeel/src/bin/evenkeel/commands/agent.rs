@@ -10,7 +10,7 @@ use evenkeel_types::{AgentId, MAX_NAME_BYTES, PoolName, Reason, TargetName};
 use super::one_line::check;
 use crate::cli::{AgentArgs, AgentCommand, ConnectArgs, GlobalArgs};
 use crate::client::{ApiClient, ChangeRequest};
-use crate::commands::last_target;
+use crate::commands::target::last_target;
 use crate::exit::Exit;
 use crate::output::{self, CliError, sanitize};
 use crate::serve;

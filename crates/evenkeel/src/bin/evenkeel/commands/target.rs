@@ -1,5 +1,6 @@
 //! `evenkeel target`: change the targets of a pool while it serves.
 
+pub(super) mod last_target;
 use std::io::IsTerminal;
 
 use evenkeel_admin_api::{
@@ -12,7 +13,6 @@ use evenkeel_types::TargetName;
 use crate::cli::{DrainAction, GlobalArgs, SaveArgs, Target, TargetArgs, TargetSettingsArgs};
 use crate::client::{ApiClient, ChangeRequest};
 use crate::commands::drain::{Drain, DrainReporter, WaitOptions, drain_report};
-use crate::commands::last_target;
 use crate::exit::Exit;
 use crate::output::{self, CliError};
 

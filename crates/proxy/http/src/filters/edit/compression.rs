@@ -9,12 +9,21 @@ use evenkeel_http1::Head;
 
 use self::compressor::CompressorPool;
 use crate::filters::{
-    CompileContext, Explanation, Filter, FilterState, Flow, Phase, RequestContext,
+    CompileContext, Explanation, Filter, FilterChain, FilterState, Flow, Phase, RequestContext,
     ResponseBodyPlan, Stop,
 };
 
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
     Some(Box::new(CompressionFilter(Arc::clone(ctx.policies()?.compress.on()?))))
+}
+
+/// The settings of a route that compresses, and what its client accepts.
+pub(crate) fn negotiated_compression<'c>(
+    chain: &'c FilterChain,
+    state: &FilterState,
+) -> Option<(&'c Compression, AcceptedEncoding)> {
+    let accepted = *state.get()?;
+    chain.find().map(|CompressionFilter(config)| (&**config, accepted))
 }
 
 #[derive(Debug)]

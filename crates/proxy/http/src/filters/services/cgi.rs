@@ -18,6 +18,7 @@ use crate::filters::access::{basic_auth, credentials};
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Phase, RequestContext, Stop,
 };
+use crate::worker_context::WorkerContext;
 
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
     let policies = ctx.policies()?;
@@ -62,6 +63,32 @@ pub(crate) struct CgiRequest {
 impl CgiRequest {
     pub(crate) fn of(state: &FilterState) -> Option<&Self> {
         state.get()
+    }
+
+    /// What a response may depend on. The script follows from these and from the head.
+    pub(crate) fn parts(&self) -> [&[u8]; 5] {
+        let user = self.user.as_deref().unwrap_or_default();
+        [&self.own_params, &self.uri, &self.root, &self.suffix, user.as_bytes()]
+    }
+
+    /// Keeps a copy in the state of another request.
+    pub(crate) fn copy_to(&self, state: &mut FilterState, shared: &WorkerContext) {
+        let copy = |bytes: &Pooled<Vec<u8>>| {
+            let mut copy = shared.buffers.byte_vec();
+            copy.extend_from_slice(bytes);
+            copy
+        };
+
+        let request = Self {
+            own_params: copy(&self.own_params),
+            uri: copy(&self.uri),
+            prefix_length: self.prefix_length,
+            root: Arc::clone(&self.root),
+            script: self.script.as_ref().map(copy),
+            suffix: copy(&self.suffix),
+            user: self.user.clone(),
+        };
+        state.insert(&shared.state, request);
     }
 
     pub(crate) fn set_script(state: &mut FilterState, script: Pooled<Vec<u8>>, role: Role) {

@@ -1,6 +1,7 @@
 //! Filters that involve other services, or the embedding application.
 
 pub(super) mod buffer;
+pub(super) mod cache;
 pub(super) mod cgi;
 pub(super) mod external;
 pub(super) mod files;

@@ -126,8 +126,9 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
     let route =
         route.or_else(|| view.config.find_route(&view.table, &routed, &target.path).ok()?).or(own);
     let mismatches = view.table.mismatches(&routed, route, max_routes);
-    let ctx =
+    let mut ctx =
         RequestContext::new(&parse_ctx, &request, &target, parsed.client, parsed.route_match, None);
+    ctx.pool_index = parsed.pool_index;
     let mut filters = Explanation::default();
     let mut response = Head::default();
     if let Some(chain) = FilterChain::of(parsed.route_match, view) {

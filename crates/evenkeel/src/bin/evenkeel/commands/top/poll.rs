@@ -8,7 +8,7 @@ use evenkeel_admin_api::{PREFIX, Plan};
 use super::action::Action;
 use super::views::{Page, ViewQuery};
 use crate::client::{ApiClient, ApiError, ChangeRequest};
-use crate::commands::last_target;
+use crate::commands::target::last_target;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 

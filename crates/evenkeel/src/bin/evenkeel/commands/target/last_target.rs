@@ -8,7 +8,11 @@ use crate::output::sanitize;
 
 /// The warning, if no other target of the pool is available. Errors are left to the change that
 /// follows, which reports them.
-pub(super) fn warning(client: &mut ApiClient, pool: &str, address: &str) -> Option<String> {
+pub(in crate::commands) fn warning(
+    client: &mut ApiClient,
+    pool: &str,
+    address: &str,
+) -> Option<String> {
     let counts: Pool = client.read(&pool_path(pool)).ok()?;
     if counts.available > 1 {
         return None;
@@ -17,7 +21,7 @@ pub(super) fn warning(client: &mut ApiClient, pool: &str, address: &str) -> Opti
 }
 
 /// The warnings for all pools that have this agent.
-pub(super) fn agent_warnings(client: &mut ApiClient, agent: AgentId) -> Vec<String> {
+pub(in crate::commands) fn agent_warnings(client: &mut ApiClient, agent: AgentId) -> Vec<String> {
     let address = TargetAddr::Agent(agent).to_string();
     let mut targets: Vec<Target> = client.read(&format!("{PREFIX}/targets")).unwrap_or_default();
     targets.retain(|target| target.address == address);

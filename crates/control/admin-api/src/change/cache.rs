@@ -1,0 +1,53 @@
+//! The cache and its purges.
+
+use serde::{Deserialize, Serialize};
+
+use super::non_null;
+
+/// The body of `POST cache/purge`. It must have exactly one field.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct CachePurge {
+    /// A URL with its query. Scheme and port do not matter, and a path alone applies to all hosts.
+    #[serde(default, deserialize_with = "non_null", skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(
+        feature = "openapi",
+        schema(nullable = false, examples("https://example.com/news"))
+    )]
+    pub url: Option<String>,
+    /// The beginning of such URLs; `/` for everything.
+    #[serde(default, deserialize_with = "non_null", skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub prefix: Option<String>,
+    /// A tag in `Cache-Tag` or `Surrogate-Key`.
+    #[serde(default, deserialize_with = "non_null", skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub tag: Option<String>,
+}
+
+/// The result of a purge.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Purged {
+    /// How many responses this node has removed.
+    pub removed: usize,
+    /// The other nodes that have applied it.
+    pub confirmed_nodes: Vec<String>,
+    /// How many have not. They apply it when they reach this process again.
+    pub unconfirmed_nodes: usize,
+}
+
+/// The use of the cache.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct CacheUsage {
+    /// Requests on routes with a cache.
+    pub requests: u64,
+    /// Those with the result `hit`, `stale` or `collapsed`.
+    pub hits: u64,
+    /// The memory in use.
+    pub memory_bytes: u64,
+    /// `cache.memory`.
+    pub max_memory_bytes: u64,
+}

@@ -1,0 +1,312 @@
+//! A body that one fetch writes while any number of clients read it, each at its own pace.
+//!
+//! ```text
+//! growing ──ends──▶ complete: immutable, and read without a lock
+//!    ├──exceeds its limit──▶ overflowed: a window that moves on with the slowest reader
+//!    └──fails──▶ readers get what has arrived, and then the error
+//! ```
+//!
+//! Only a body of unknown length can overflow. It is not kept then, but its readers have begun their
+//! responses, and must get the rest.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use evenkeel_types::{ContentCoding, Reason};
+
+use crate::memory::{Memory, Reservation};
+use crate::status::CacheDetail;
+
+/// The body of a stored response.
+#[derive(Debug)]
+pub struct Body {
+    complete: OnceLock<Box<[u8]>>,
+    declared_length: Option<u64>,
+    progress: Mutex<Progress>,
+    encoded: [OnceLock<Arc<Self>>; ContentCoding::ALL.len()],
+    is_encoding: [AtomicBool; ContentCoding::ALL.len()],
+    reservation: Reservation,
+}
+
+#[derive(Debug, Default)]
+struct Progress {
+    bytes: VecDeque<u8>,
+    /// The position of the first of them, which is 0 until the body overflows.
+    start: u64,
+    end: Option<Result<(), Reason>>,
+    readers: Vec<Option<ReaderState>>,
+    writer: Option<Waker>,
+}
+
+#[derive(Debug)]
+struct ReaderState {
+    position: u64,
+    waker: Option<Waker>,
+}
+
+impl Body {
+    /// All bytes, once they have arrived.
+    pub fn complete(&self) -> Option<&[u8]> {
+        self.complete.get().map(|bytes| &**bytes)
+    }
+
+    /// Its final length, if that is known.
+    pub fn length(&self) -> Option<u64> {
+        self.complete().map(|bytes| bytes.len() as u64).or(self.declared_length)
+    }
+
+    /// Begins to read it; `None` if it has failed, or its beginning is gone.
+    pub fn cursor(self: &Arc<Self>) -> Option<BodyCursor> {
+        let mut cursor = BodyCursor { body: Arc::clone(self), range: 0..u64::MAX, number: None };
+        if self.complete().is_some() {
+            return Some(cursor);
+        }
+
+        let mut progress = self.progress();
+        if progress.start > 0 || matches!(progress.end, Some(Err(_))) {
+            return None;
+        }
+
+        let readers = &mut progress.readers;
+        let number = readers.iter().position(Option::is_none).unwrap_or(readers.len());
+        if number == readers.len() {
+            readers.push(None);
+        }
+        readers[number] = Some(ReaderState { position: 0, waker: None });
+        cursor.number = Some(number);
+        Some(cursor)
+    }
+
+    /// Its compressed form, if that has been made.
+    pub fn encoded(&self, coding: ContentCoding) -> Option<&[u8]> {
+        self.encoded[coding as usize].get()?.complete()
+    }
+
+    /// Returns `true` for the one caller that should make the compressed form.
+    pub fn claim_encoding(&self, coding: ContentCoding) -> bool {
+        self.complete().is_some() && !self.is_encoding[coding as usize].swap(true, Relaxed)
+    }
+
+    /// Keeps the compressed form.
+    pub fn set_encoded(&self, coding: ContentCoding, form: Arc<Self>) {
+        self.encoded[coding as usize].get_or_init(|| form);
+    }
+
+    pub(crate) fn weight(&self) -> u64 {
+        let forms = self.encoded.iter().filter_map(OnceLock::get);
+        self.reservation.bytes() + forms.map(|form| form.weight()).sum::<u64>()
+    }
+
+    /// No change can panic halfway, so a poisoned state is still usable.
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Progress {
+    fn wake_readers(&mut self) {
+        let wakers = self.readers.iter_mut().flatten().filter_map(|reader| reader.waker.take());
+        wakers.for_each(Waker::wake);
+    }
+
+    fn update_reader(&mut self, number: Option<usize>, state: Option<ReaderState>) {
+        if let Some(reader) = number.and_then(|number| self.readers.get_mut(number)) {
+            *reader = state;
+        }
+        if let Some(writer) = self.writer.take() {
+            writer.wake();
+        }
+    }
+
+    /// The contiguous bytes from this position on.
+    fn bytes_at(&self, position: u64) -> &[u8] {
+        let at = (position - self.start) as usize;
+        let (first, second) = self.bytes.as_slices();
+        match at.checked_sub(first.len()) {
+            None => &first[at..],
+            Some(at) => second.get(at..).unwrap_or_default(),
+        }
+    }
+}
+
+/// Writes a [`Body`]. If it is dropped before the end, the body fails.
+#[derive(Debug)]
+pub struct BodyWriter {
+    body: Arc<Body>,
+    max_bytes: usize,
+    overflow: Option<CacheDetail>,
+}
+
+impl BodyWriter {
+    pub(crate) fn new(
+        memory: &Arc<Memory>,
+        length: Option<u64>,
+        max_bytes: u64,
+    ) -> Result<Self, CacheDetail> {
+        if length.is_some_and(|length| length > max_bytes) {
+            return Err(CacheDetail::TooLarge);
+        }
+
+        let capacity = length.unwrap_or(0) as usize;
+        let reservation = Reservation::new(memory, 0);
+        if !reservation.try_resize(capacity) {
+            return Err(CacheDetail::Memory);
+        }
+
+        let progress = Progress { bytes: VecDeque::with_capacity(capacity), ..Progress::default() };
+        let body = Arc::new(Body {
+            complete: OnceLock::new(),
+            declared_length: length,
+            progress: Mutex::new(progress),
+            encoded: Default::default(),
+            is_encoding: Default::default(),
+            reservation,
+        });
+        Ok(Self { body, max_bytes: max_bytes as usize, overflow: None })
+    }
+
+    /// What it writes.
+    pub fn body(&self) -> &Arc<Body> {
+        &self.body
+    }
+
+    /// Why the body cannot be kept, once it has overflowed.
+    pub fn overflow(&self) -> Option<CacheDetail> {
+        self.overflow
+    }
+
+    /// Appends all of `data` or nothing. Only an overflowed body makes it wait. `false`: nobody needs
+    /// the rest.
+    pub fn poll_write(&mut self, cx: &mut Context<'_>, data: &[u8]) -> Poll<bool> {
+        let reservation = &self.body.reservation;
+        let progress = &mut *self.body.progress();
+        let bytes = &mut progress.bytes;
+
+        let needed = bytes.len() + data.len();
+        if needed > bytes.capacity() && self.overflow.is_none() {
+            let capacity = needed.max(bytes.capacity() * 2).min(self.max_bytes);
+            if needed > capacity {
+                self.overflow = Some(CacheDetail::TooLarge);
+            } else if reservation.try_resize(capacity) {
+                bytes.reserve_exact(capacity - bytes.len());
+            } else {
+                self.overflow = Some(CacheDetail::Memory);
+            }
+        }
+
+        if self.overflow.is_some() {
+            let positions = progress.readers.iter().flatten().map(|reader| reader.position);
+            let Some(slowest) = positions.min() else {
+                progress.end = Some(Err(Reason::BodyTooLarge));
+                return Poll::Ready(false);
+            };
+
+            let consumed = bytes.len().min((slowest - progress.start) as usize);
+            bytes.drain(..consumed);
+            progress.start += consumed as u64;
+
+            if !bytes.is_empty() && bytes.len() + data.len() > bytes.capacity() {
+                progress.writer = Some(cx.waker().clone());
+                return Poll::Pending;
+            }
+        }
+
+        bytes.extend(data);
+        progress.wake_readers();
+        Poll::Ready(true)
+    }
+
+    /// Ends the body, unless it has ended.
+    pub fn finish(&mut self, result: Result<(), Reason>) {
+        let mut progress = self.body.progress();
+        if progress.end.is_some() {
+            return;
+        }
+
+        progress.end = Some(result);
+        progress.wake_readers();
+        if result.is_err() || self.overflow.is_some() {
+            return;
+        }
+
+        // Shrinking in place might not return the spare capacity to the allocator.
+        let bytes = Vec::from(std::mem::take(&mut progress.bytes));
+        let bytes: Box<[u8]> =
+            if bytes.len() < bytes.capacity() { bytes[..].into() } else { bytes.into() };
+        self.body.reservation.resize(bytes.len());
+        self.body.complete.get_or_init(|| bytes);
+        progress.readers = Vec::new();
+    }
+}
+
+impl Drop for BodyWriter {
+    fn drop(&mut self) {
+        self.finish(Err(Reason::Internal));
+    }
+}
+
+/// One client's position in a [`Body`].
+#[derive(Debug)]
+pub struct BodyCursor {
+    body: Arc<Body>,
+    /// What is left to read.
+    range: Range<u64>,
+    /// Its place among the readers of an incomplete body.
+    number: Option<usize>,
+}
+
+impl BodyCursor {
+    /// Reads only this part. It must be called before the first read.
+    pub fn select(&mut self, range: Range<u64>) {
+        self.range = range;
+    }
+
+    /// Copies the next bytes to `space`, and returns their number; 0 at the end.
+    pub fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        space: &mut [u8],
+    ) -> Poll<Result<usize, Reason>> {
+        let Self { body, range, number } = self;
+
+        // It may become complete while this waits for the lock.
+        if body.complete().is_none()
+            && let mut progress = body.progress()
+            && body.complete().is_none()
+        {
+            let length = copy(progress.bytes_at(range.start), range, space);
+            let polled = match progress.end {
+                _ if length > 0 || range.is_empty() => Poll::Ready(Ok(length)),
+                Some(end) => Poll::Ready(end.map(|()| 0)),
+                None => Poll::Pending,
+            };
+
+            let waker = polled.is_pending().then(|| cx.waker().clone());
+            progress.update_reader(*number, Some(ReaderState { position: range.start, waker }));
+            return polled;
+        }
+
+        let rest = body.complete().and_then(|bytes| bytes.get(range.start as usize..));
+        Poll::Ready(Ok(copy(rest.unwrap_or_default(), range, space)))
+    }
+}
+
+impl Drop for BodyCursor {
+    fn drop(&mut self) {
+        if self.number.is_some() {
+            self.body.progress().update_reader(self.number, None);
+        }
+    }
+}
+
+/// Copies as much as possible, and takes it from the front of `range`.
+fn copy(bytes: &[u8], range: &mut Range<u64>, space: &mut [u8]) -> usize {
+    let length = (range.end - range.start).min(bytes.len().min(space.len()) as u64) as usize;
+    space[..length].copy_from_slice(&bytes[..length]);
+    range.start += length as u64;
+    length
+}

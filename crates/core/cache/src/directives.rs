@@ -1,0 +1,86 @@
+//! Parses `Cache-Control` (RFC 9111 §5.2, RFC 5861).
+
+use std::time::Duration;
+
+use evenkeel_http1::Head;
+
+/// What larger numbers stand for (§1.2.2).
+const MAX_SECONDS: u64 = 1 << 31;
+
+/// The directives of a response. `private` and `no-cache` count for all of it even if they name fields.
+#[derive(Debug, Default)]
+pub(crate) struct Directives {
+    pub(crate) no_store: bool,
+    pub(crate) no_cache: bool,
+    pub(crate) private: bool,
+    pub(crate) public: bool,
+    pub(crate) must_revalidate: bool,
+    pub(crate) proxy_revalidate: bool,
+    pub(crate) must_understand: bool,
+    pub(crate) max_age: Option<Duration>,
+    pub(crate) s_maxage: Option<Duration>,
+    pub(crate) stale_while_revalidate: Option<Duration>,
+    pub(crate) stale_if_error: Option<Duration>,
+}
+
+impl Directives {
+    pub(crate) fn of(head: &Head) -> Self {
+        let mut all = Self::default();
+        for (name, value) in head.get_all("cache-control").flat_map(split) {
+            let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
+            all.no_store |= is("no-store");
+            all.no_cache |= is("no-cache");
+            all.private |= is("private");
+            all.public |= is("public");
+            all.must_revalidate |= is("must-revalidate");
+            all.proxy_revalidate |= is("proxy-revalidate");
+            all.must_understand |= is("must-understand");
+
+            for (known, time) in [
+                ("max-age", &mut all.max_age),
+                ("s-maxage", &mut all.s_maxage),
+                ("stale-while-revalidate", &mut all.stale_while_revalidate),
+                ("stale-if-error", &mut all.stale_if_error),
+            ] {
+                // An invalid time is none at all, and of several the shortest counts (§4.2.1).
+                if is(known) {
+                    let own = parse_seconds(value).unwrap_or_default();
+                    *time = Some(time.map_or(own, |earlier| earlier.min(own)));
+                }
+            }
+        }
+        all
+    }
+}
+
+/// Whether a value of `Cache-Control` has `no-store`.
+pub fn forbids_storing(value: &[u8]) -> bool {
+    split(value).any(|(name, _)| name.eq_ignore_ascii_case(b"no-store"))
+}
+
+pub(crate) fn parse_seconds(digits: &[u8]) -> Option<Duration> {
+    if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+
+    let append = |sum: u64, digit: &u8| (sum * 10 + u64::from(digit - b'0')).min(MAX_SECONDS);
+    Some(Duration::from_secs(digits.iter().fold(0, append)))
+}
+
+/// Names and unquoted values. People also write `private; max-age=60`, which must stay private.
+fn split(list: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let mut is_quoted = false;
+    let mut is_escaped = false;
+    let items = list.split(move |byte| {
+        is_quoted ^= *byte == b'"' && !is_escaped;
+        is_escaped = is_quoted && *byte == b'\\' && !is_escaped;
+        !is_quoted && matches!(byte, b',' | b';' | b' ' | b'\t')
+    });
+
+    items.map(|item| {
+        let mut parts = item.splitn(2, |byte| *byte == b'=');
+        let name = parts.next().unwrap_or_default();
+        let ([b'"', value @ .., b'"'] | value) = parts.next().unwrap_or_default();
+        (name, value)
+    })
+}

@@ -1,0 +1,90 @@
+//! One stored response.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use evenkeel_http1::Head;
+
+use crate::body::Body;
+use crate::fields::{varying_names, write_selector};
+use crate::memory::{Memory, Reservation};
+use crate::policy::Freshness;
+
+/// What the index of a head and a small allocation take, roughly.
+const BYTES_PER_FIELD: usize = 16;
+const ALLOCATION_OVERHEAD: usize = 128;
+
+/// The parts of a response that is to be stored.
+#[derive(Debug)]
+pub struct NewEntry {
+    /// Only its [stored fields](crate::copy_stored_fields).
+    pub head: Head,
+    /// Its body, which may still be growing.
+    pub body: Arc<Body>,
+    /// For how long it may be used.
+    pub freshness: Freshness,
+    /// The target that has sent it, whose type only the proxy knows.
+    pub target: Arc<dyn Any + Send + Sync>,
+}
+
+/// A response, and the requests that it is for.
+#[derive(Debug)]
+pub struct Entry {
+    response: NewEntry,
+    pub(crate) url: Arc<[u8]>,
+    pub(crate) context: Arc<[u8]>,
+    pub(crate) varying: Box<[Box<str>]>,
+    /// The values that its request had for those fields.
+    selector: Box<[u8]>,
+    reservation: Reservation,
+}
+
+impl Entry {
+    pub(crate) fn new(
+        response: NewEntry,
+        url: Arc<[u8]>,
+        context: Arc<[u8]>,
+        request: &Head,
+        memory: &Arc<Memory>,
+    ) -> Self {
+        let varying = varying_names(&response.head);
+        let mut selector = Vec::new();
+        write_selector(&mut selector, &varying, request);
+
+        let fixed = size_of::<Self>() + size_of::<Body>() + ALLOCATION_OVERHEAD;
+        let head = response.head.capacity() + response.head.iter().len() * BYTES_PER_FIELD;
+        let names: usize = varying.iter().map(|name| name.len() + 2 * BYTES_PER_FIELD).sum();
+        let key = url.len() + context.len() + selector.len() + names;
+        let reservation = Reservation::new(memory, fixed + head + key);
+
+        Self { response, url, context, varying, selector: selector[..].into(), reservation }
+    }
+
+    pub(crate) fn is_selected_by(&self, request: &Head, scratch: &mut Vec<u8>) -> bool {
+        write_selector(scratch, &self.varying, request);
+        **scratch == *self.selector
+    }
+
+    /// Whether an older response is of no more use beside this one. That includes all that vary in
+    /// another way, since the target has changed its mind.
+    pub(crate) fn supersedes(&self, older: &Self) -> bool {
+        let is_other_variant = self.varying == older.varying && self.selector != older.selector;
+        // A target may add `Vary` only if it compresses.
+        let differs_by_coding = self.head.get("content-encoding").is_some()
+            != older.head.get("content-encoding").is_some()
+            && self.selector != older.selector;
+        self.context == older.context && !is_other_variant && !differs_by_coding
+    }
+
+    pub(crate) fn weight(&self) -> u64 {
+        self.reservation.bytes() + self.body.weight()
+    }
+}
+
+impl std::ops::Deref for Entry {
+    type Target = NewEntry;
+
+    fn deref(&self) -> &NewEntry {
+        &self.response
+    }
+}

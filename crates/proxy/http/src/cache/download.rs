@@ -1,0 +1,191 @@
+//! Reads a body from its target into the cache, whatever its clients do.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use evenkeel_cache::{BodyWriter, Entry};
+use evenkeel_http1::Head;
+use evenkeel_net::rt::{self, Deadline, Instant};
+use evenkeel_state::AdmittedConnection;
+use evenkeel_types::Reason;
+
+use crate::body::reader::{BodyReader, ReadOptions, TransferError};
+use crate::sources::pool::PoolSource;
+use crate::upstream::idle_pool::ReuseCheck;
+use crate::upstream::subrequest::{LeasedResponse, PendingResponse};
+use crate::worker_context::WorkerContext;
+
+/// The request that a response was fetched with.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FetchContext<'c> {
+    pub(crate) shared: &'c WorkerContext,
+    pub(crate) admitted: &'c AdmittedConnection,
+    pub(crate) request: &'c Head,
+    /// How long the target may pause in the body.
+    pub(crate) idle_timeout: Duration,
+}
+
+/// A body that is being read.
+#[derive(Debug)]
+pub(crate) struct Download {
+    leased: Box<LeasedResponse>,
+    reader: BodyReader,
+    /// `None` for a response without a body.
+    writer: Option<BodyWriter>,
+}
+
+impl Download {
+    /// Takes what has arrived with the head. Returns `None` if that was all.
+    pub(crate) fn begin(
+        ctx: FetchContext<'_>,
+        mut leased: Box<LeasedResponse>,
+        writer: Option<BodyWriter>,
+    ) -> Result<Option<Self>, Reason> {
+        let LeasedResponse { lease, pending: PendingResponse { target, recv_buffer, response } } =
+            &mut *leased;
+        lease.set_awaits_head(false);
+        let decoder = PoolSource::new(lease, target, recv_buffer, None).decoder(response.framing);
+        let mut download = Self { leased, reader: BodyReader::new(decoder, 0), writer };
+
+        // Its task polls again, with a real waker.
+        let result = match download.poll_step(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(Ok(true)) if !download.has_overflowed() => Ok(()),
+            Poll::Ready(Err(reason)) => Err(reason),
+            _ => return Ok(Some(download)),
+        };
+
+        download.finish(ctx, result);
+        result.map(|()| None)
+    }
+
+    /// Reads the rest of the body of `entry` in a task.
+    pub(crate) fn spawn(mut self, ctx: FetchContext<'_>, entry: Arc<Entry>) {
+        let Some(shared) = ctx.shared.this.upgrade() else { return };
+        let admitted = ctx.admitted.clone_detached();
+        let request = ctx.request.clone();
+        let idle_timeout = ctx.idle_timeout;
+
+        drop(rt::spawn_local(async move {
+            let ctx = FetchContext {
+                shared: &shared,
+                admitted: &admitted,
+                request: &request,
+                idle_timeout,
+            };
+            let result = self.read(ctx, &entry).await;
+
+            let cache = &admitted.worker.cache;
+            if result.is_err() {
+                cache.remove(&entry);
+            }
+            self.finish(ctx, result);
+            if entry.body.complete().is_some() {
+                cache.update_body(&entry);
+            }
+        }));
+    }
+
+    async fn read(&mut self, ctx: FetchContext<'_>, entry: &Arc<Entry>) -> Result<(), Reason> {
+        let mut deadline = Deadline::after(ctx.idle_timeout);
+        let mut is_refused = false;
+        loop {
+            let step = poll_fn(|cx| {
+                let polled = self.poll_step(cx);
+                if !is_refused
+                    && let Some(detail) = self.writer.as_ref().and_then(BodyWriter::overflow)
+                {
+                    ctx.admitted.worker.cache.refuse(entry, detail, Instant::now().into_std());
+                    is_refused = true;
+                }
+
+                // With data at hand, it waits for clients, which have their own timeouts.
+                if polled.is_ready() || self.reader.ready() > 0 {
+                    return polled;
+                }
+                deadline.poll_expired(cx).map(|()| Err(Reason::RequestTimeout))
+            });
+
+            if step.await? {
+                return Ok(());
+            }
+            deadline.set(ctx.idle_timeout);
+        }
+    }
+
+    /// Moves the next data. `true`: that was the last.
+    fn poll_step(&mut self, cx: &mut Context<'_>) -> Poll<Result<bool, Reason>> {
+        let moved = ready!(self.poll_data(cx));
+        Poll::Ready(moved.map_err(|error| self.leased.pending.target.body_error_reason(error)))
+    }
+
+    fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Result<bool, TransferError>> {
+        let PendingResponse { target, recv_buffer, .. } = &mut self.leased.pending;
+        let from = &mut target.transport.source(recv_buffer);
+        let reader = &mut self.reader;
+
+        loop {
+            reader.decode(from.buffer, ReadOptions::default())?;
+            if reader.ready() > 0 || reader.is_done() {
+                break;
+            }
+            if from.buffer.is_empty() {
+                // The target may be waiting for the acknowledgement of its head.
+                let filled = reader.poll_fill(cx, from);
+                if let (Poll::Pending, Some(stream)) = (&filled, target.transport.http1()) {
+                    stream.quick_ack();
+                }
+                ready!(filled)?;
+            }
+        }
+
+        if let Some(writer) = &mut self.writer
+            && !ready!(writer.poll_write(cx, reader.data(&[], from.buffer)))
+        {
+            return Poll::Ready(Err(TransferError::Filter(Reason::BodyTooLarge)));
+        }
+        reader.consume(from.buffer, reader.ready());
+        Poll::Ready(Ok(reader.is_done()))
+    }
+
+    fn has_overflowed(&self) -> bool {
+        self.writer.as_ref().is_some_and(|writer| writer.overflow().is_some())
+    }
+
+    /// Ends the body, records the outcome for the target, and keeps its connection if possible.
+    fn finish(self, ctx: FetchContext<'_>, result: Result<(), Reason>) {
+        if let Some(mut writer) = self.writer {
+            writer.finish(result);
+        }
+
+        let LeasedResponse { lease, pending } = *self.leased;
+        let PendingResponse { mut target, mut recv_buffer, response } = pending;
+        target.count_bytes(&lease);
+
+        let now = Instant::now();
+        match result {
+            Ok(()) => PoolSource::new(&lease, &mut target, &mut recv_buffer, None).finish(
+                ctx.request,
+                &response,
+                None,
+                now,
+            ),
+            Err(Reason::BodyTooLarge | Reason::RequestTimeout) => {}
+            Err(reason) => {
+                lease.attribute_failure(ctx.request);
+                lease.body_failed(reason);
+            }
+        }
+
+        if target.reusable {
+            ctx.shared.release_upstream(
+                &lease,
+                target,
+                Some(ctx.admitted),
+                ReuseCheck::Runtime,
+                now,
+            );
+        }
+    }
+}

@@ -1,0 +1,256 @@
+//! Decides about a fetched response, and stores it.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use evenkeel_cache::{
+    BodyCursor, CacheDetail, CacheResult, CacheStatus, Entry, FetchTicket, Freshness, NewEntry,
+    Privacy, Receipt, copy_stored_fields, is_server_failure, updated_head,
+};
+use evenkeel_config::Caching;
+use evenkeel_http1::{Framing, Head};
+use evenkeel_net::rt::Instant;
+use evenkeel_state::{Lease, TargetOrigin, Worker};
+use evenkeel_types::Reason;
+
+use super::download::{Download, FetchContext};
+use crate::message::event_stream::is_stream_type;
+use crate::message::response::Response;
+use crate::upstream::subrequest::LeasedResponse;
+
+/// A fetch, and what was known when it began.
+#[derive(Debug)]
+pub(crate) struct Fill {
+    pub(crate) ticket: FetchTicket,
+    pub(crate) config: Arc<Caching>,
+    pub(crate) privacy: Privacy,
+    /// The expired response, which is complete.
+    pub(crate) stale: Option<Arc<Entry>>,
+    /// The request has the validators of `stale` instead of its client's.
+    pub(crate) is_validating: bool,
+    /// Why the previous response was not stored, if that was recently.
+    pub(crate) last_refusal: Option<CacheDetail>,
+}
+
+/// What the client that has caused a fetch gets.
+#[derive(Debug)]
+pub(crate) enum Fetched {
+    /// The response is in memory, or on its way there.
+    Entry(StoredResponse),
+    /// It is not stored, and its body is still with the target.
+    Passed(Box<LeasedResponse>, CacheDetail),
+    Failed(Reason),
+}
+
+/// A stored response for one client.
+#[derive(Debug)]
+pub(crate) struct StoredResponse {
+    pub(crate) entry: Arc<Entry>,
+    pub(crate) cursor: BodyCursor,
+    pub(crate) status: CacheStatus,
+    /// The cookies that the target and the pool's affinity set for this client alone.
+    pub(crate) own_fields: Head,
+}
+
+impl StoredResponse {
+    /// `None` if its body can no longer be read.
+    pub(crate) fn new(entry: &Arc<Entry>, status: CacheStatus) -> Option<Self> {
+        let cursor = entry.body.cursor()?;
+        Some(Self { entry: Arc::clone(entry), cursor, status, own_fields: Head::default() })
+    }
+}
+
+impl Fill {
+    /// `delay`: how long the target took for the head.
+    pub(crate) fn complete(
+        self,
+        ctx: FetchContext<'_>,
+        leased: Box<LeasedResponse>,
+        delay: Duration,
+    ) -> Fetched {
+        let receipt = Receipt { at: Instant::now().into_std(), date: SystemTime::now(), delay };
+        let response = &leased.pending.response;
+        if response.status == 304
+            && self.is_validating
+            && let Some(stale) = self.stale.clone()
+        {
+            return self.revalidate(&stale, ctx, leased, receipt);
+        }
+
+        let may_serve =
+            |stale: &Arc<Entry>| stale.freshness.may_serve_on_error(receipt.at, &self.config);
+        if is_server_failure(response.status) && self.stale.as_ref().is_some_and(may_serve) {
+            return Fetched::Passed(leased, CacheDetail::TargetFailed);
+        }
+
+        let cache = &ctx.admitted.worker.cache;
+        let length = declared_length(response);
+        let accepted = self
+            .check(ctx, &leased, receipt)
+            .and_then(|freshness| Ok((freshness, cache.new_body(length, self.config.max_bytes)?)));
+        let (freshness, writer) = match accepted {
+            Ok(accepted) => accepted,
+            Err(detail) => {
+                self.refuse(response.status, detail, receipt);
+                return Fetched::Passed(leased, detail);
+            }
+        };
+
+        let new = NewEntry {
+            head: copy_stored_fields(&response.head),
+            body: Arc::clone(writer.body()),
+            freshness,
+            target: Arc::clone(leased.lease.target()) as _,
+        };
+        let Some(mut stored) = self.for_client(new, ctx, &response.head, CacheResult::Miss) else {
+            return Fetched::Failed(Reason::Internal);
+        };
+
+        // Most bodies have arrived with their head, and need no task.
+        let rest = match Download::begin(ctx, leased, Some(writer)) {
+            Ok(rest) => rest,
+            Err(reason) => return Fetched::Failed(reason),
+        };
+        stored.status.detail = self.ticket.store(&stored.entry).err();
+        if let Some(download) = rest {
+            download.spawn(ctx, Arc::clone(&stored.entry));
+        }
+        Fetched::Entry(stored)
+    }
+
+    /// RFC 9111 §4.3.4. The client gets the result even if its new fields forbid storing it.
+    fn revalidate(
+        self,
+        stale: &Entry,
+        ctx: FetchContext<'_>,
+        leased: Box<LeasedResponse>,
+        receipt: Receipt,
+    ) -> Fetched {
+        let head = updated_head(&stale.head, &leased.pending.response.head);
+        let checked = check_target(&ctx.admitted.worker, &leased.lease).and_then(|()| {
+            Freshness::of(head.status(), &head, self.privacy, &self.config, receipt)
+        });
+
+        let new = NewEntry {
+            head: copy_stored_fields(&head),
+            body: Arc::clone(&stale.body),
+            freshness: checked.unwrap_or(Freshness::expired(receipt.at)),
+            target: Arc::clone(&stale.target),
+        };
+        let Some(mut stored) = self.for_client(new, ctx, &head, CacheResult::Revalidated) else {
+            return Fetched::Failed(Reason::Internal);
+        };
+
+        // There is no body, so this only frees the connection.
+        drop(Download::begin(ctx, leased, None));
+
+        stored.status.detail = match checked {
+            Ok(_) => self.ticket.store(&stored.entry).err(),
+            Err(detail) => {
+                self.refuse(304, detail, receipt);
+                Some(detail)
+            }
+        };
+        Fetched::Entry(stored)
+    }
+
+    fn for_client(
+        &self,
+        new: NewEntry,
+        ctx: FetchContext<'_>,
+        received: &Head,
+        result: CacheResult,
+    ) -> Option<StoredResponse> {
+        let entry = self.ticket.entry(new, ctx.request);
+        let mut stored = StoredResponse::new(&entry, CacheStatus::new(result, None))?;
+        stored.own_fields.append_if(received, |name| name.is("set-cookie"));
+        Some(stored)
+    }
+
+    fn check(
+        &self,
+        ctx: FetchContext<'_>,
+        leased: &LeasedResponse,
+        receipt: Receipt,
+    ) -> Result<Freshness, CacheDetail> {
+        let worker = &ctx.admitted.worker;
+        let response = &leased.pending.response;
+        let head = &response.head;
+
+        let is_part = matches!(response.status, 206 | 304);
+        let status = if is_part { 200 } else { response.status };
+        let freshness = Freshness::of(status, head, self.privacy, &self.config, receipt)?;
+
+        let is_too_large = match full_length(head) {
+            Some(length) => length > self.config.max_bytes.min(worker.cache.max_body_bytes()),
+            None => self.last_refusal == Some(CacheDetail::TooLarge),
+        };
+
+        Err(if head.get("x-accel-redirect").is_some() {
+            CacheDetail::AccelRedirect
+        } else if head.get("content-type").is_some_and(is_stream_type)
+            || head.get("trailer").is_some()
+        {
+            CacheDetail::Stream
+        } else if is_too_large {
+            CacheDetail::TooLarge
+        } else if is_part || ctx.request.method() == "HEAD" {
+            CacheDetail::Partial
+        } else if worker.is_memory_scarce() {
+            CacheDetail::Memory
+        } else {
+            return check_target(worker, &leased.lease).map(|()| freshness);
+        })
+    }
+
+    fn refuse(self, status: u16, detail: CacheDetail, receipt: Receipt) {
+        // Without a length, only a download can show that a body has become smaller. So this marker
+        // must expire.
+        let is_still_too_large =
+            detail == CacheDetail::TooLarge && self.last_refusal == Some(detail);
+        let is_exception = matches!(detail, CacheDetail::Partial | CacheDetail::TemporaryTarget);
+        // One client's bad request must not remove what keeps the site up for the others.
+        let is_outdated = status < 400 || matches!(status, 404 | 410);
+
+        if is_server_failure(status) {
+            // No marker, since a pool that fails needs shared fetches most.
+            drop(self.ticket);
+        } else if is_still_too_large || is_exception || self.privacy.forbids_storing {
+            self.ticket.withdraw();
+        } else {
+            let outdated = if is_outdated { self.stale.as_ref() } else { None };
+            self.ticket.refuse(detail, outdated, receipt.at);
+        }
+    }
+}
+
+/// The response of a canary or of an old version must not reach all clients, or outlast its target.
+fn check_target(worker: &Worker, lease: &Lease) -> Result<(), CacheDetail> {
+    let pool = worker.pool(lease.pool().name());
+    match pool.as_ref().and_then(|pool| pool.target(lease.id())) {
+        Some(target)
+            if !target.emergency
+                && matches!(target.listing, TargetOrigin::Config | TargetOrigin::Discovery) =>
+        {
+            Ok(())
+        }
+        _ => Err(CacheDetail::TemporaryTarget),
+    }
+}
+
+fn declared_length(response: &Response) -> Option<u64> {
+    match response.framing {
+        Framing::None => Some(0),
+        Framing::Length(length) => Some(length),
+        Framing::Chunked | Framing::UntilClose => None,
+    }
+}
+
+/// The length of the whole body, even if the response has only a part of it.
+fn full_length(head: &Head) -> Option<u64> {
+    let digits = match head.status() {
+        206 => head.get("content-range")?.rsplit(|byte| *byte == b'/').next()?,
+        _ => head.get("content-length")?,
+    };
+    str::from_utf8(digits).ok()?.parse().ok()
+}

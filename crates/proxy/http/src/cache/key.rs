@@ -1,0 +1,130 @@
+//! What tells the stored responses for one URL apart, besides their `Vary`.
+//!
+//! A target can name the client's fields in `Vary`, but does not know which ones the proxy has derived,
+//! or by which route it was reached. So all of that is always part of the key.
+
+use std::sync::Arc;
+
+use evenkeel_cache::{Privacy, RequestKey};
+use evenkeel_config::{CacheOverride, Caching, HeaderPatterns};
+use evenkeel_http1::{FieldName, Head};
+use evenkeel_net::{BufferPool, Pooled};
+use evenkeel_state::Pool;
+
+use crate::filters::{CacheRequest, CgiRequest};
+
+/// The fields by which clients commonly authenticate to a target.
+const CREDENTIALS: [&str; 3] = ["authorization", "x-api-key", "x-auth-token"];
+/// These differ for nearly every request. A target whose response depends on them must say so.
+const NEVER_IN_KEY: [&str; 5] =
+    ["x-forwarded-for", "forwarded", "x-request-id", "traceparent", "tracestate"];
+/// The beginnings of the fields that only we and trusted proxies add.
+const ALWAYS_IN_KEY: [&str; 3] = ["x-forwarded-", "client-cert", "ssl-client-"];
+
+/// The cache settings of a route, and what its other policies mean for them.
+#[derive(Debug)]
+pub(crate) struct CachePolicy {
+    pub(crate) config: Arc<Caching>,
+    /// Identifies the route, and the settings by which a response was stored, across reloads.
+    pub(crate) route_hash: u64,
+    /// The fields that its rules and guards add.
+    pub(crate) derived: HeaderPatterns,
+    pub(crate) identity: Arc<HeaderPatterns>,
+    pub(crate) ignored: HeaderPatterns,
+    /// It authenticates clients, or has a filter that may do so.
+    pub(crate) authenticates: bool,
+    /// It has filters whose edits are not known in advance.
+    pub(crate) has_custom_filters: bool,
+}
+
+/// A request that has passed all filters.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct KeyInput<'r> {
+    pub(crate) request: &'r CacheRequest,
+    pub(crate) head: &'r Head,
+    pub(crate) cgi: Option<&'r CgiRequest>,
+    pub(crate) pool: &'r Pool,
+    pub(crate) is_secure: bool,
+}
+
+/// The URL of a request, followed by its context.
+#[derive(Debug)]
+pub(crate) struct CacheKey {
+    bytes: Pooled<Vec<u8>>,
+    url_length: usize,
+    pub(crate) privacy: Privacy,
+}
+
+impl CacheKey {
+    pub(crate) fn new(policy: &CachePolicy, input: KeyInput<'_>, buffers: &BufferPool) -> Self {
+        let KeyInput { request, head, cgi, pool, is_secure } = input;
+        let mut key = Self {
+            bytes: buffers.byte_vec(),
+            url_length: request.url.len(),
+            privacy: request.privacy,
+        };
+        key.bytes.extend_from_slice(&request.url);
+
+        key.bytes.extend_from_slice(&policy.route_hash.to_le_bytes());
+        key.bytes.extend_from_slice(&pool.live.content_version.get().to_le_bytes());
+        key.push(pool.name().as_str().as_bytes());
+        key.push(head.target().as_bytes());
+        for part in cgi.into_iter().flat_map(CgiRequest::parts) {
+            key.push(part);
+        }
+
+        for (name, value) in head.iter() {
+            key.privacy.has_credentials |= is_credential(name);
+            key.privacy.has_cookie |= name.is("cookie");
+
+            if policy.is_in_key(name, || request.is_edited(name, value)) {
+                key.bytes.extend(name.as_bytes().iter().map(u8::to_ascii_lowercase));
+                key.bytes.push(b':');
+                key.push(value);
+            }
+        }
+
+        // Users who may have a session must not get the page for anonymous ones either.
+        let config = &policy.config;
+        let privacy = &mut key.privacy;
+        privacy.has_credentials &= !config.overrides(CacheOverride::Credentials);
+        privacy.has_cookie &=
+            !config.overrides(CacheOverride::Cookie) && config.session_cookies.is_empty();
+        let flags =
+            [is_secure, privacy.has_credentials, privacy.has_cookie && config.ttl.is_some()];
+        key.bytes.extend(flags.map(u8::from));
+        key
+    }
+
+    pub(crate) fn with<'k>(&'k self, head: &'k Head) -> RequestKey<'k> {
+        let (url, context) = self.bytes.split_at(self.url_length);
+        RequestKey { url, context, head }
+    }
+
+    /// With their lengths, no two lists of parts give the same bytes.
+    fn push(&mut self, part: &[u8]) {
+        self.bytes.extend_from_slice(&(part.len() as u32).to_le_bytes());
+        self.bytes.extend_from_slice(part);
+    }
+}
+
+impl CachePolicy {
+    /// Whether each value of this field has its own stored response.
+    pub(crate) fn is_in_key(&self, name: FieldName<'_>, is_edited: impl FnOnce() -> bool) -> bool {
+        if name.is("host") {
+            return true;
+        }
+
+        let is_derived = ALWAYS_IN_KEY.iter().any(|prefix| name.begins_with(prefix))
+            || self.derived.matches(name)
+            || self.identity.matches(name)
+            || is_edited();
+        is_derived
+            && !NEVER_IN_KEY.iter().any(|never| name.is(never))
+            && !self.ignored.matches(name)
+    }
+}
+
+pub(crate) fn is_credential(name: FieldName<'_>) -> bool {
+    CREDENTIALS.iter().any(|known| name.is_read_as(known))
+}

@@ -1,0 +1,282 @@
+//! `cache`: keeps what the lookup needs of the client's head, reports its result, and invalidates.
+//!
+//! The lookup itself follows all filters, so guards apply to hits too.
+
+mod explain;
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+
+use evenkeel_cache::{
+    CacheDetail, CacheStatus, Privacy, ResponseCache, forbids_storing, resolve_reference,
+    without_parameters, write_url,
+};
+use evenkeel_config::{Caching, HeaderPatterns, NamePattern, Policies};
+use evenkeel_http_filters::{Template, Variable};
+use evenkeel_http1::{FieldKinds, FieldName, Head, Method};
+use evenkeel_net::Pooled;
+use evenkeel_state::FilterScope;
+use percent_encoding::percent_decode;
+
+use super::cgi::CgiRequest;
+use crate::cache::key::{CachePolicy, is_credential};
+use crate::filters::access::credentials;
+use crate::filters::{
+    CompileContext, Explanation, Filter, FilterChain, FilterState, Flow, Phase, RequestContext,
+    ResponseInfo, Stop,
+};
+
+/// With these, many frameworks take a `GET` for another request than the one in the key.
+const OVERRIDE_FIELDS: [&str; 5] = [
+    "x-http-method-override",
+    "x-http-method",
+    "x-method-override",
+    "x-original-url",
+    "x-rewrite-url",
+];
+
+pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
+    let policies = ctx.policies()?;
+    let config = policies.cache.on()?;
+
+    let rules = policies.request.set.iter().chain(&policies.request.add);
+    let ruled = rules.filter(|(_, value)| !is_request_id(value)).map(|(name, _)| &**name);
+    let forward_auth = &policies.subrequests.forward_auth;
+    let copied = forward_auth.iter().flat_map(|auth| &auth.copy_headers).map(|name| &**name);
+    let derived =
+        ruled.chain(copied).chain(ctx.verified_headers()).chain(OVERRIDE_FIELDS).collect();
+
+    let ignored: Vec<_> =
+        config.ignore_headers.iter().map(|name| name.to_string().to_ascii_lowercase()).collect();
+    let has_custom_filters =
+        policies.subrequests.external.is_some() || !policies.filters.is_empty();
+
+    Some(Box::new(Cache(CachePolicy {
+        config: Arc::clone(config),
+        route_hash: route_hash(ctx, policies, config),
+        derived,
+        identity: Arc::clone(ctx.input.identity_headers),
+        ignored: ignored.iter().map(String::as_str).collect::<HeaderPatterns>(),
+        authenticates: has_custom_filters
+            || forward_auth.is_some()
+            || policies.access_control.basic_auth.is_some()
+            || credentials::token_config(ctx).is_some(),
+        has_custom_filters,
+    })))
+}
+
+fn is_request_id(value: &Template) -> bool {
+    let is_id =
+        |variable: &Variable| matches!(variable, Variable::RequestId | Variable::NewRequestId);
+    !value.is_fixed() && value.variables().all(is_id)
+}
+
+/// A reload that changes any of these makes the route's responses unreachable.
+fn route_hash(ctx: &CompileContext<'_>, policies: &Policies, config: &Caching) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    ctx.input.listener.name.hash(&mut hasher);
+    if let FilterScope::Route(route) = ctx.input.scope {
+        route.label.hash(&mut hasher);
+    }
+
+    let Caching { ttl, ttl_statuses, session_cookies, ignore_headers, store_despite, .. } = config;
+    let removed = &policies.request.remove;
+    let settings = (
+        ttl,
+        ttl_statuses,
+        session_cookies,
+        ignore_headers,
+        store_despite,
+        removed,
+        policies.front_script(),
+    );
+    format!("{settings:?}").hash(&mut hasher);
+    hasher.finish()
+}
+
+/// The settings of a route that has a cache.
+#[inline]
+pub(crate) fn cache_policy(chain: &FilterChain) -> Option<&CachePolicy> {
+    if !chain.has(Phase::Caching) {
+        return None;
+    }
+    chain.find().map(|Cache(policy)| policy)
+}
+
+/// What the cache knows of a request as its client sent it.
+#[derive(Debug)]
+pub(crate) struct CacheRequest {
+    pub(crate) url: Pooled<Vec<u8>>,
+    pub(crate) privacy: Privacy,
+    /// Why it needs no lookup.
+    pub(crate) bypass: Option<CacheDetail>,
+    /// Set before the response is sent.
+    pub(crate) status: Option<CacheStatus>,
+    /// Only kept to find the edits of custom filters.
+    client_fields: Option<Pooled<Head>>,
+    /// Set if its method may change the resource.
+    invalidates: Option<Arc<ResponseCache>>,
+}
+
+impl CacheRequest {
+    #[inline]
+    pub(crate) fn of(state: &FilterState) -> Option<&Self> {
+        state.get()
+    }
+
+    pub(crate) fn set_status(state: &mut FilterState, status: CacheStatus) {
+        if let Some(request) = state.get_mut::<Self>() {
+            request.status = Some(status);
+        }
+    }
+
+    /// Whether a custom filter may have added this field.
+    pub(crate) fn is_edited(&self, name: FieldName<'_>, value: &[u8]) -> bool {
+        let is_same = |(own, text): (FieldName<'_>, &[u8])| {
+            own.as_bytes() == name.as_bytes() && text == value
+        };
+        self.client_fields.as_ref().is_some_and(|fields| !fields.iter().any(is_same))
+    }
+}
+
+#[derive(Debug)]
+struct Cache(CachePolicy);
+
+impl Filter for Cache {
+    fn phases(&self) -> &'static [Phase] {
+        &[Phase::RequestHead, Phase::Caching, Phase::ResponseHead]
+    }
+
+    fn request_head(
+        &self,
+        ctx: &RequestContext<'_>,
+        head: &mut Head,
+        state: &mut FilterState,
+    ) -> Result<Flow, Stop> {
+        let parse_ctx = ctx.parse_ctx;
+        let is_safe = matches!(ctx.request.method, Method::Get | Method::Head | Method::Options);
+        let mut request = CacheRequest {
+            url: self.url(ctx),
+            privacy: Privacy::default(),
+            bypass: bypass_by_kind(ctx),
+            status: None,
+            client_fields: None,
+            invalidates: (!is_safe).then(|| Arc::clone(&parse_ctx.worker.cache)),
+        };
+        self.read_fields(ctx, &mut request);
+
+        if request.bypass.is_none() && !self.0.config.ignore_query.is_empty() {
+            remove_parameters(&self.0.config.ignore_query, head, state);
+        }
+
+        state.insert(parse_ctx.worker_state, request);
+        Ok(Flow::Continue)
+    }
+
+    fn response_head(&self, head: &mut Head, response: ResponseInfo<'_>, state: &FilterState) {
+        let Some(request) = CacheRequest::of(state) else { return };
+        if let Some(status) = &request.status {
+            head.add_with("cache-status", |out| status.write(out));
+        }
+
+        // RFC 9111 §4.4.
+        if let Some(cache) = &request.invalidates
+            && response.target.is_some()
+            && head.status() < 400
+        {
+            cache.invalidate(&request.url);
+            let references = ["location", "content-location"].map(|name| head.get(name));
+            for reference in references.into_iter().flatten() {
+                if let Some(url) = resolve_reference(&request.url, reference) {
+                    cache.invalidate(&url);
+                }
+            }
+        }
+    }
+
+    fn explain(&self, ctx: &RequestContext<'_>, state: &FilterState, out: &mut Explanation) {
+        let lines = explain::describe(&self.0, ctx, state, &out.head);
+        out.effects.extend(lines.into_iter().map(|line| ("cache", line)));
+    }
+}
+
+impl Cache {
+    fn url(&self, ctx: &RequestContext<'_>) -> Pooled<Vec<u8>> {
+        let mut url = ctx.parse_ctx.buffers.byte_vec();
+        write_url(&mut url, ctx.request.host_name().as_bytes(), ctx.target.path.as_bytes());
+        let Some(query) = ctx.target.query else { return url };
+
+        let mut marked = ctx.parse_ctx.buffers.byte_vec();
+        marked.push(b'?');
+        marked.extend_from_slice(query.as_bytes());
+
+        let kept = without_parameters(&marked, &self.0.config.ignore_query);
+        write_url(&mut url, b"", kept.as_ref().unwrap_or(&marked));
+        url
+    }
+
+    /// Credentials count even if a rule keeps them from the target.
+    fn read_fields(&self, ctx: &RequestContext<'_>, request: &mut CacheRequest) {
+        let has_certificate = ctx
+            .parse_ctx
+            .tls
+            .is_some_and(|tls| tls.identity.is_some() || tls.route_client.is_some());
+        let privacy = &mut request.privacy;
+        privacy.has_credentials = self.0.authenticates || has_certificate;
+
+        for field in ctx.request.fields.iter() {
+            let name = FieldName::new(field.name);
+            privacy.has_credentials |= is_credential(name);
+            privacy.forbids_storing |= name.is("cache-control") && forbids_storing(field.value);
+
+            if name.is("if-match") || name.is("if-unmodified-since") {
+                request.bypass.get_or_insert(CacheDetail::Precondition);
+            } else if name.is("cookie") && has_cookie(field.value, &self.0.config.session_cookies) {
+                request.bypass.get_or_insert(CacheDetail::SessionCookie);
+            }
+        }
+
+        if self.0.has_custom_filters {
+            let fields = request.client_fields.insert(ctx.parse_ctx.buffers.head());
+            fields.add_received(&ctx.request.fields, FieldKinds::NONE);
+        }
+    }
+}
+
+fn bypass_by_kind(ctx: &RequestContext<'_>) -> Option<CacheDetail> {
+    if !matches!(ctx.request.method, Method::Get | Method::Head) || ctx.is_grpc() {
+        Some(CacheDetail::Method)
+    } else if ctx.request.upgrade.is_some() {
+        Some(CacheDetail::Upgrade)
+    } else {
+        ctx.request.framing.has_body().then_some(CacheDetail::RequestBody)
+    }
+}
+
+/// Some targets also split at a comma or a space, decode names, or read `.` as `_`.
+fn has_cookie(cookies: &[u8], names: &[NamePattern]) -> bool {
+    let is_listed = |name: &[u8]| names.iter().any(|pattern| pattern.matches(name));
+    let is_read_as_listed = |name: &[u8]| {
+        let read = percent_decode(name).map(|byte| if b".[".contains(&byte) { b'_' } else { byte });
+        name.iter().any(|byte| b"%.[".contains(byte)) && is_listed(&read.collect::<Vec<_>>())
+    };
+
+    let pairs = cookies.split(|byte| b";, \t".contains(byte));
+    let mut found = pairs.filter_map(|pair| pair.split(|byte| *byte == b'=').next());
+    !names.is_empty() && found.any(|name| is_listed(name) || is_read_as_listed(name))
+}
+
+/// If the target got them, one client's parameters could end up in the page for all.
+fn remove_parameters(names: &[NamePattern], head: &mut Head, state: &mut FilterState) {
+    if let Some(target) = without_parameters(head.target().as_bytes(), names) {
+        let before = head.clone();
+        head.start_request(before.method(), target);
+        head.append(&before);
+    }
+
+    if let Some(cgi) = state.get_mut::<CgiRequest>()
+        && let Some(uri) = without_parameters(&cgi.uri, names)
+    {
+        *cgi.uri = uri;
+    }
+}

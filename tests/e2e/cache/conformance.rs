@@ -1,0 +1,43 @@
+//! The public suite `http-cache-tests`.
+
+use std::path::Path;
+
+use evenkeel_testkit::{command, need, reserve_port, skip};
+
+use super::*;
+use crate::real::helpers::{stderr_of, stdout_of};
+use crate::stalls::retry_if_stalled;
+
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/cache/suite");
+
+/// The required cases that fail on purpose.
+const EXPECTED_FAILURES: &[&str] = &[];
+
+#[test]
+fn all_required_cases_pass_but_the_listed_ones() {
+    need!("node");
+    if !Path::new(FOLDER).join("node_modules").exists() {
+        skip!("http-cache-tests is not installed; see its step in .ci/run");
+    }
+
+    // Some cases expect a hit within a lifetime of two seconds.
+    retry_if_stalled(std::time::Duration::from_secs(1), || {
+        let port = reserve_port();
+        // Without `stale_if_error`, the cases that forbid a stale response would test nothing.
+        let proxy = start(config(&port, "cache.stale_if_error = '1m'").pool("retry.attempts = 0"));
+        let args = [
+            format!("{FOLDER}/run.mjs"),
+            port.addr().port().to_string(),
+            format!("http://{}", proxy.web()),
+        ];
+        let output = command("node").args(args).output().unwrap();
+        let printed = stdout_of(&output);
+        println!("{printed}{}", stderr_of(&output));
+
+        let failed = printed
+            .lines()
+            .filter_map(|line| line.strip_prefix("failed required ")?.split(' ').next());
+        assert_eq!(failed.collect::<Vec<_>>(), EXPECTED_FAILURES);
+        assert!(printed.contains("of 157 required"));
+    });
+}
