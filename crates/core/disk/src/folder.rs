@@ -12,7 +12,7 @@ use rustix::fs::{Dir, FileType, Mode, OFlags, open, openat, readlinkat};
 use rustix::io::Errno;
 
 /// Without `NONBLOCK`, opening a named pipe would wait for a writer.
-const READ: OFlags =
+pub(crate) const READ: OFlags =
     OFlags::RDONLY.union(OFlags::CLOEXEC).union(OFlags::NONBLOCK).union(OFlags::NOCTTY);
 const SEARCH: OFlags = files::SEARCH_ONLY.union(OFlags::CLOEXEC).union(OFlags::DIRECTORY);
 /// The kernel gives up on a link with `..` if anything is renamed meanwhile.

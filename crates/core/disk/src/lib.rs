@@ -7,6 +7,7 @@
 
 mod acl;
 mod folder;
+mod known;
 mod private;
 mod reader;
 mod replace;
@@ -16,6 +17,7 @@ mod threads;
 
 pub use acl::has_acl;
 pub use folder::{Folder, FolderEntry, leaves_folder, read_folder};
+pub use known::KnownFile;
 pub use private::{PrivatePath, is_private, mark_private};
 pub use reader::{FileReader, SendFile, SharedFile};
 pub use replace::{FileAccess, ReplaceOptions, overwrite_file, replace_file};

@@ -12,11 +12,14 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{PoisonError, RwLock};
 
 /// Only disk threads and the control plane lock it, and never across I/O.
 static MARKED: RwLock<Marked> =
     RwLock::new(Marked { by_name: BTreeMap::new(), versions: BTreeSet::new() });
+
+static MARK_COUNT: AtomicU64 = AtomicU64::new(0);
 
 /// What is private at a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,6 +42,12 @@ pub fn mark_private(path: &Path, what: PrivatePath) {
     for path in spellings.into_iter().flatten() {
         marked.by_name.entry(folded_name(&path)).or_default().insert((path, what));
     }
+    MARK_COUNT.fetch_add(1, Relaxed);
+}
+
+/// How often [`mark_private`] was called. This alone does not block.
+pub(crate) fn mark_count() -> u64 {
+    MARK_COUNT.load(Relaxed)
 }
 
 /// Whether a file that was opened as `path` in `root` is marked.

@@ -45,15 +45,32 @@ pub struct SharedFile {
     /// `None` only while it is dropped.
     file: Option<Arc<File>>,
     last_prefetched: RefCell<Option<Prefetched>>,
+    closes_quickly: bool,
 }
 
 impl From<File> for SharedFile {
     fn from(file: File) -> Self {
-        Self { file: Some(Arc::new(file)), last_prefetched: RefCell::default() }
+        Self {
+            file: Some(Arc::new(file)),
+            last_prefetched: RefCell::default(),
+            closes_quickly: false,
+        }
     }
 }
 
 impl SharedFile {
+    pub(crate) fn small_and_local(file: File) -> Self {
+        let mut shared = Self::from(file);
+        shared.closes_quickly = true;
+        shared
+    }
+
+    /// Its first `length` bytes, if they are all in the page cache.
+    pub fn read_cached(&self, length: usize) -> Option<Vec<u8>> {
+        let mut bytes = vec![0; length];
+        (files::read_cached(self.file().ok()?, &mut bytes, 0) == Ok(length)).then_some(bytes)
+    }
+
     fn file(&self) -> io::Result<&Arc<File>> {
         self.file.as_ref().ok_or(io::ErrorKind::NotFound.into())
     }
@@ -63,7 +80,9 @@ impl Drop for SharedFile {
     /// Closing a deleted file, or one on a network file system, can block.
     fn drop(&mut self) {
         let file = self.file.take();
-        drop(spawn(move || Ok(file.is_some())));
+        if !self.closes_quickly {
+            drop(spawn(move || Ok(file.is_some())));
+        }
     }
 }
 

@@ -3,18 +3,27 @@
 //!
 //! A thread starts when there are more unfinished jobs than threads, so a process that serves no
 //! files has none. A full queue fails the job instead of blocking the worker.
+//!
+//! A long queue alone does not show that more threads would help, and each one costs megabytes in the
+//! allocator. So beyond the first two, a new thread watches the others, and joins them only if they are
+//! slow. Then the next one watches.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{LazyLock, Mutex};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 
 const MAX_THREADS: usize = 32;
+const MIN_THREADS: usize = 2;
+/// The threads wait for a disk if each finishes fewer jobs than this in that time.
+const MIN_JOBS_PER_WATCH: usize = 4;
+const WATCH_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_QUEUED_JOBS: usize = 16_384;
 
 /// The result of [`spawn`]. Dropping it cancels work that has not begun.
@@ -51,35 +60,73 @@ struct Threads {
     jobs: Mutex<Receiver<Job>>,
     /// Jobs that are queued or running.
     unfinished: AtomicUsize,
+    finished: AtomicUsize,
     started: AtomicUsize,
+    /// Those that no longer watch.
+    working: AtomicUsize,
 }
 
 static THREADS: LazyLock<Threads> = LazyLock::new(|| {
     let (queue, jobs) = sync_channel(MAX_QUEUED_JOBS);
-    Threads { queue, jobs: Mutex::new(jobs), unfinished: 0.into(), started: 0.into() }
+    Threads {
+        queue,
+        jobs: Mutex::new(jobs),
+        unfinished: 0.into(),
+        finished: 0.into(),
+        started: 0.into(),
+        working: 0.into(),
+    }
 });
 
 impl Threads {
-    /// Starts another thread if all are busy.
     fn submit(&'static self, job: Job) {
-        let wanted = (self.unfinished.fetch_add(1, Relaxed) + 1).min(MAX_THREADS);
+        self.unfinished.fetch_add(1, SeqCst);
 
         // Dropping a rejected job fails its task.
         if self.queue.try_send(job).is_err() {
-            self.unfinished.fetch_sub(1, Relaxed);
+            self.unfinished.fetch_sub(1, SeqCst);
         }
+        self.start_thread();
+    }
 
-        let one_more = |started| (started < wanted).then_some(started + 1);
-        if self.started.fetch_update(Relaxed, Relaxed, one_more).is_ok() {
-            self.start_thread();
+    /// Starts another thread if all are busy and none watches. If that fails, the next job tries again.
+    fn start_thread(&'static self) {
+        let one_more = |started| {
+            let is_wanted = started < self.unfinished.load(SeqCst).min(MAX_THREADS);
+            (is_wanted && started == self.working.load(SeqCst)).then_some(started + 1)
+        };
+        let Ok(others) = self.started.fetch_update(SeqCst, SeqCst, one_more) else { return };
+
+        let thread = std::thread::Builder::new().name("disk".into());
+        if thread.spawn(move || self.run(others)).is_err() {
+            self.started.fetch_sub(1, SeqCst);
         }
     }
 
-    /// If that fails, the next job tries again.
-    fn start_thread(&'static self) {
-        let thread = std::thread::Builder::new().name("disk".into());
-        if thread.spawn(|| self.work()).is_err() {
-            self.started.fetch_sub(1, Relaxed);
+    fn run(&'static self, others: usize) {
+        let is_needed = others < MIN_THREADS || self.watch(others);
+        if is_needed {
+            self.working.fetch_add(1, SeqCst);
+        } else {
+            self.started.fetch_sub(1, SeqCst);
+        }
+
+        // Jobs that came meanwhile have started no thread.
+        self.start_thread();
+        if is_needed {
+            self.work();
+        }
+    }
+
+    /// Returns `true` once jobs wait for slow threads, and `false` once none has waited for a while.
+    fn watch(&self, threads: usize) -> bool {
+        loop {
+            let before = self.finished.load(SeqCst);
+            std::thread::sleep(WATCH_INTERVAL);
+
+            if self.finished.load(SeqCst).wrapping_sub(before) < threads * MIN_JOBS_PER_WATCH {
+                return self.unfinished.load(SeqCst) > threads;
+            }
         }
     }
 
@@ -94,7 +141,8 @@ impl Threads {
 
         while let Some(job) = self.next_job() {
             let _ = catch_unwind(AssertUnwindSafe(job));
-            self.unfinished.fetch_sub(1, Relaxed);
+            self.unfinished.fetch_sub(1, SeqCst);
+            self.finished.fetch_add(1, SeqCst);
         }
     }
 }
@@ -104,11 +152,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_blocked_job_stops_neither_its_caller_nor_other_jobs() {
-        let (release, gate) = sync_channel(1);
-        let blocked = spawn(move || gate.recv().map_err(io::Error::other));
+    async fn blocked_jobs_stop_neither_their_caller_nor_other_jobs() {
+        let blocked = [(); 8].map(|()| {
+            let (release, gate) = sync_channel(1);
+            (release, spawn(move || gate.recv().map_err(io::Error::other)))
+        });
         assert_eq!(spawn(|| Ok(1)).await.unwrap(), 1);
-        release.send(2).unwrap();
-        assert_eq!(blocked.await.unwrap(), 2);
+
+        for (release, task) in blocked {
+            release.send(2).unwrap();
+            assert_eq!(task.await.unwrap(), 2);
+        }
     }
 }

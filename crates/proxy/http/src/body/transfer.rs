@@ -20,10 +20,9 @@ use crate::body::reader::{BodyReader, ReadOptions, TransferError};
 use crate::body::replay::ReplayBuffer;
 use crate::body::writer::{Encoding, MessageWriter};
 
-/// When at least this much of a body of known length remains, `splice` takes over after a few full
-/// reads.
+/// When at least this much of a body of known length remains, `splice` takes over after a read that
+/// has filled the buffer.
 const MIN_SPLICE_BYTES: u64 = 128 * 1024;
-const FULL_READS_BEFORE_SPLICE: u8 = 4;
 /// How many times per message we acknowledge received data immediately before waiting for more (a
 /// sender that writes head and body separately may be waiting for the ACK). Later in a long body,
 /// the kernel acknowledges often enough by itself.
@@ -49,7 +48,6 @@ pub(crate) struct Transfer {
     /// Boxed, because it is large and rarely needed.
     splice: Option<Box<RelayDirection>>,
     mode: FramingMode,
-    full_reads: u8,
     quick_acks_left: u8,
     blocked: BlockedOn,
     write_error: Option<io::ErrorKind>,
@@ -77,7 +75,6 @@ impl Transfer {
             writer: MessageWriter::new(message.head, encoding, buffers),
             splice: None,
             mode,
-            full_reads: 0,
             quick_acks_left: MAX_QUICK_ACKS,
             blocked: BlockedOn::Write,
             write_error: None,
@@ -451,8 +448,8 @@ impl Transfer {
             return Ok(());
         };
         let beyond = left.saturating_sub(from.buffer.len() as u64);
-        self.full_reads = if from.buffer.is_full() { self.full_reads.saturating_add(1) } else { 0 };
-        if self.full_reads >= FULL_READS_BEFORE_SPLICE
+        if from.buffer.is_full()
+            && self.reader.replay.is_none()
             && beyond >= MIN_SPLICE_BYTES
             && self.writer.encoding == Encoding::Bare
             && self.data_filters().is_none()
@@ -461,7 +458,6 @@ impl Transfer {
             self.reader.decode(from.buffer, ReadOptions::default())?;
             self.writer.queue_data(self.reader.ready(), to);
             self.reader.charge_limit(beyond)?;
-            self.reader.replay = None;
             self.splice = Some(Box::new(RelayDirection::splicing(&self.writer.buffers, beyond)));
         }
         Ok(())

@@ -20,6 +20,7 @@ use evenkeel_net::rt;
 use evenkeel_types::Reason;
 
 use super::body::Content;
+use super::known::KnownFiles;
 use super::lookup::{self, Found, FoundFile, Lookup};
 use super::root::RefusedLink;
 use crate::log_budget::RecentWarnings;
@@ -35,7 +36,10 @@ pub(crate) type LookupResult = Result<Rc<Found<Content>>, Reason>;
 
 /// The key of an entry is the number of a route, followed by the path.
 #[derive(Debug, Default)]
-pub(crate) struct FileCache(RefCell<HashMap<Box<[u8]>, Entry>>);
+pub(crate) struct FileCache {
+    entries: RefCell<HashMap<Box<[u8]>, Entry>>,
+    known: RefCell<KnownFiles>,
+}
 
 #[derive(Debug, Default)]
 struct Entry {
@@ -48,7 +52,7 @@ struct Entry {
 impl FileCache {
     /// Counts a request, and returns its result if that is cached.
     pub(crate) fn get(&self, key: &[u8]) -> Option<LookupResult> {
-        let mut entries = self.0.borrow_mut();
+        let mut entries = self.entries.borrow_mut();
         if let Some(entry) = entries.get_mut(key) {
             entry.requests = entry.requests.saturating_add(1);
             entry.is_frequent |= entry.requests >= FREQUENT_REQUESTS;
@@ -61,7 +65,7 @@ impl FileCache {
         None
     }
 
-    /// Looks a path up on a disk thread.
+    /// Looks a path up, on a disk thread unless its file is known.
     pub(crate) async fn load(
         &self,
         config: &Arc<StaticFiles>,
@@ -70,6 +74,12 @@ impl FileCache {
         timeout: Duration,
         worker: &WorkerState,
     ) -> LookupResult {
+        let is_frequent = self.entries.borrow().get(key).is_some_and(|entry| entry.is_frequent);
+        let known = self.known.borrow_mut().open(&config.folder, key, is_frequent);
+        if let Some(file) = known {
+            return self.share(key, Ok(Rc::new(Found::File(file))));
+        }
+
         let config = Arc::clone(config);
         let path = key[size_of::<u64>()..].to_vec();
         let front_script = front_script.map(str::to_owned);
@@ -88,7 +98,9 @@ impl FileCache {
         let result = match lookup.and_then(|lookup| lookup.result) {
             Ok(Found::File(FoundFile { role, variants })) => {
                 let variants = variants.into_iter().map(|(variant, bytes)| (variant, bytes.into()));
-                Ok(Rc::new(Found::File(FoundFile { role, variants: variants.collect() })))
+                let file = FoundFile { role, variants: variants.collect() };
+                self.known.borrow_mut().insert(key, &file);
+                Ok(Rc::new(Found::File(file)))
             }
             Ok(Found::Listing(listing)) => Ok(Rc::new(Found::Listing(listing))),
             Ok(Found::Script(role, path)) => Ok(Rc::new(Found::Script(role, path))),
@@ -105,8 +117,12 @@ impl FileCache {
             }),
         };
 
-        // Concurrent look-ups keep the first result, so that they share its descriptors.
-        match self.0.borrow_mut().get_mut(key).filter(|entry| entry.is_frequent) {
+        self.share(key, result)
+    }
+
+    /// Concurrent look-ups of a frequent path keep the first result, so that they share its descriptors.
+    fn share(&self, key: &[u8], result: LookupResult) -> LookupResult {
+        match self.entries.borrow_mut().get_mut(key).filter(|entry| entry.is_frequent) {
             Some(entry) => entry.result.get_or_insert(result).clone(),
             None => result,
         }
@@ -115,13 +131,17 @@ impl FileCache {
 
 impl PerWorker for FileCache {
     fn tick(&self) {
-        self.0.borrow_mut().retain(|_, entry| {
+        self.known.borrow_mut().tick();
+        self.entries.borrow_mut().retain(|_, entry| {
             entry.result = None;
             std::mem::take(&mut entry.requests) >= FREQUENT_REQUESTS
         });
     }
 
     fn release(&self) {
-        self.0.take();
+        self.entries.take();
+        if !self.known.borrow().is_busy() {
+            self.known.take();
+        }
     }
 }

@@ -15,9 +15,11 @@ use std::io::{self, ErrorKind, Read as _};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use evenkeel_config::StaticFiles;
+use evenkeel_disk::KnownFile;
 use evenkeel_http_filters::AcceptedEncoding;
 use evenkeel_http1::Head;
 use evenkeel_types::ContentCoding;
@@ -33,7 +35,7 @@ pub(crate) const UNSERVED_PATH: &[u8] = b"\0";
 const INDEX_SCRIPT: &str = "index.php";
 
 /// Files up to this size are read at once, and sent with their head.
-const MAX_SMALL_FILE_BYTES: u64 = 32 << 10;
+pub(super) const MAX_SMALL_FILE_BYTES: u64 = 32 << 10;
 /// In order of preference: at their highest levels, Brotli compresses web pages best.
 const SIBLINGS: [(ContentCoding, &str); 3] =
     [(ContentCoding::Brotli, "br"), (ContentCoding::Zstd, "zst"), (ContentCoding::Gzip, "gz")];
@@ -60,7 +62,7 @@ pub(crate) enum Found<C> {
 pub(crate) struct FoundFile<C> {
     pub(crate) role: Role,
     /// The file itself comes first.
-    pub(super) variants: Vec<(Representation, C)>,
+    pub(super) variants: Vec<(Arc<Representation>, C)>,
 }
 
 /// Why a file was chosen.
@@ -84,6 +86,8 @@ pub(crate) struct Representation {
     /// The fields of a complete response, except its length.
     pub(crate) fields: Head,
     coding: Option<ContentCoding>,
+    /// Set if a worker can open it again.
+    pub(super) known: Option<KnownFile>,
 }
 
 /// The bytes of a file, as a disk thread returns them.
@@ -95,7 +99,7 @@ pub(super) enum Opened {
 
 impl<C> FoundFile<C> {
     /// The variant that suits a request best.
-    pub(crate) fn negotiate(&self, request: &Head) -> &(Representation, C) {
+    pub(crate) fn negotiate(&self, request: &Head) -> &(Arc<Representation>, C) {
         if let [only] = &self.variants[..] {
             return only;
         }
@@ -216,20 +220,21 @@ fn open_variants(
     root: &Root<'_>,
     path: &Path,
     config: &StaticFiles,
-) -> io::Result<Vec<(Representation, Opened)>> {
+) -> io::Result<Vec<(Arc<Representation>, Opened)>> {
     let (file, metadata) = root.open(path, Metadata::is_file)?;
     let mut fields = type_fields(config, path, &file)?;
     let modified = metadata.mtime();
-    let mut files = vec![(None, file, metadata)];
+    let mut files = vec![(None, path.to_owned(), file, metadata)];
 
     let siblings = if config.precompressed { &SIBLINGS[..] } else { &[] };
     for &(coding, extension) in siblings {
+        let path = path.with_added_extension(extension);
+
         // An older sibling is left over from an earlier version of the file.
-        if let Ok((file, metadata)) =
-            root.open(&path.with_added_extension(extension), Metadata::is_file)
+        if let Ok((file, metadata)) = root.open(&path, Metadata::is_file)
             && metadata.mtime() >= modified
         {
-            files.push((Some(coding), file, metadata));
+            files.push((Some(coding), path, file, metadata));
         }
     }
 
@@ -239,7 +244,7 @@ fn open_variants(
 
     files
         .into_iter()
-        .map(|(coding, file, metadata)| read(file, &metadata, coding, fields.clone()))
+        .map(|(coding, path, file, metadata)| read(&path, file, &metadata, coding, fields.clone()))
         .collect()
 }
 
@@ -260,11 +265,14 @@ fn type_fields(config: &StaticFiles, path: &Path, file: &File) -> io::Result<Hea
 }
 
 fn read(
+    path: &Path,
     file: File,
     metadata: &Metadata,
     coding: Option<ContentCoding>,
     mut fields: Head,
-) -> io::Result<(Representation, Opened)> {
+) -> io::Result<(Arc<Representation>, Opened)> {
+    let known = KnownFile::new(path, &file, metadata);
+
     let mut length = metadata.len();
     let content = if length <= MAX_SMALL_FILE_BYTES {
         let mut bytes = Vec::with_capacity(length as usize);
@@ -284,5 +292,5 @@ fn read(
     }
     fields.add("accept-ranges", "bytes");
 
-    Ok((Representation { length, validators, fields, coding }, content))
+    Ok((Arc::new(Representation { length, validators, fields, coding, known }), content))
 }

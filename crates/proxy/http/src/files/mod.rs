@@ -11,6 +11,7 @@ pub(crate) mod body;
 pub(crate) mod cache;
 pub(crate) mod conditions;
 pub(crate) mod guards;
+mod known;
 pub(crate) mod listing;
 pub(crate) mod listing_page;
 pub(crate) mod lookup;

@@ -1,5 +1,7 @@
 //! Responses with a [static file](crate::files).
 
+use std::sync::Arc;
+
 use evenkeel_config::Page;
 
 use super::local::{
@@ -15,7 +17,7 @@ use crate::files::media_type::content_type;
 /// for response bodies, which see only streams.
 pub(crate) fn write_file(
     out: &mut LocalResponse,
-    (file, content): &(Representation, Content),
+    (file, content): &(Arc<Representation>, Content),
     selection: Selection,
     has_body_filters: bool,
     options: ResponseOptions<'_>,

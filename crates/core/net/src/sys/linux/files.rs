@@ -5,7 +5,7 @@ use std::io::IoSliceMut;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::Path;
 
-use rustix::fs::{Mode, OFlags, ResolveFlags, openat2, sendfile};
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, fstatfs, openat2, sendfile};
 use rustix::io::{ReadWriteFlags, Result, preadv2};
 
 /// The access mode for a folder in which names are only looked up.
@@ -14,6 +14,23 @@ pub const SEARCH_ONLY: OFlags = OFlags::PATH;
 /// Opens a path that, with its symbolic links, stays in the folder.
 pub fn open_beneath(folder: &OwnedFd, path: &Path, flags: OFlags) -> Result<OwnedFd> {
     openat2(folder, path, flags, Mode::empty(), ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS)
+}
+
+/// Like [`open_beneath`], but fails with `EAGAIN` unless the kernel has all names in memory (Linux 5.12).
+pub fn open_cached(folder: &Path, path: &Path, flags: OFlags) -> Result<OwnedFd> {
+    let search = SEARCH_ONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let folder = openat2(CWD, folder, search, Mode::empty(), ResolveFlags::CACHED)?;
+
+    let resolve = ResolveFlags::CACHED | ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
+    openat2(folder, path, flags, Mode::empty(), resolve)
+}
+
+/// Whether its file system opens, describes and closes a known file without asking a server or a program.
+pub fn is_local(file: &File) -> bool {
+    // ext4, XFS, Btrfs, F2FS, tmpfs and overlayfs.
+    const LOCAL: [u32; 6] =
+        [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010, 0x0102_1994, 0x794c_7630];
+    fstatfs(file).is_ok_and(|system| LOCAL.contains(&(system.f_type as u32)))
 }
 
 /// Reads from the page cache, and fails with `EAGAIN` instead of waiting for the disk.

@@ -25,3 +25,13 @@ pub fn read_cached(_: &File, _space: &mut [u8], _offset: u64) -> Result<usize> {
 pub fn send(_to: BorrowedFd<'_>, _: &File, _offset: u64, _len: usize) -> Result<usize> {
     Err(Errno::NOSYS)
 }
+
+/// Fails with `ENOSYS`.
+pub fn open_cached(_folder: &Path, _: &Path, _: OFlags) -> Result<OwnedFd> {
+    Err(Errno::NOSYS)
+}
+
+/// No file system is known to be local.
+pub fn is_local(_: &File) -> bool {
+    false
+}
