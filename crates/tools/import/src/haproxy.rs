@@ -2,6 +2,7 @@
 //! of both routes.
 
 mod backend;
+mod cache;
 mod conditions;
 mod frontend;
 mod probes;
@@ -42,6 +43,7 @@ pub(crate) fn translate(lines: &[Line], source: &dyn Source) -> Result<DraftConf
     for proxy in sections.proxies.iter().filter(|proxy| proxy.head.is("frontend, listen")) {
         frontend::translate(&sections, proxy, &mut draft)?;
     }
+    cache::translate_sections(&sections.caches, &mut draft);
     process::resolver(&mut draft);
     if let Some(line) = sections.global("chroot") {
         process::chroot(&mut draft, line.word(1), line);

@@ -1,6 +1,7 @@
 //! nginx: the servers on an address become a listener, their locations routes, and upstreams pools.
 
 mod auth;
+mod cache;
 mod content;
 mod directives;
 mod joined;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use evenkeel_http_filters::HeaderRules;
 
 use crate::statement::{Line, LineStatus};
-use crate::values::{duration, key, list, text};
+use crate::values::{duration, is_bare, key, list, text};
 
 /// What all our timeouts allow.
 pub(crate) const MAX_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -275,6 +275,26 @@ impl Table {
                 self.set(if is_added { &add } else { &set }, text(value), line);
             }
             HeaderChange::Remove => self.removed.push((side, name.into(), line.clone())),
+        }
+    }
+
+    /// Gives a route a cache with these keys. The client's address is in no original's key, and would keep
+    /// clients from sharing anything.
+    pub(crate) fn set_cache(&mut self, keys: &Self, line: &Line) {
+        let with_address = self.entries.iter().filter(|entry| entry.value.contains("{client_"));
+        let names: Vec<String> = with_address
+            .filter_map(|entry| entry.key.strip_prefix("headers.request.")?.split_once('.'))
+            .map(|(_, name)| name.to_owned())
+            .filter(|name| name.chars().all(is_bare))
+            .collect();
+
+        self.cite(line);
+        self.extend(keys);
+        if !names.is_empty() {
+            self.set("cache.ignore_headers", list(names), line);
+        }
+        if !self.has("cache") {
+            self.set("cache", true, line);
         }
     }
 

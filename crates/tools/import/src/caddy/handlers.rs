@@ -22,7 +22,7 @@ const SITE_DIRECTIVES: &str = "@*, bind, tls, log, handle_errors";
 const REMARKS: &[NoteRule] = &[
     (Missing, "log_append, log_name, log_skip, skip_log", "see `[access_log]`"),
     (Missing, "tracing", "see `[tracing]`"),
-    (Missing, "cache", "responses are not cached"),
+    (Missing, "cache", "this plug-in is not translated; see docs/guides/cache.md"),
     (Unneeded, "push", "browsers do not accept pushed responses"),
 ];
 

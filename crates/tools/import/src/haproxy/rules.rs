@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use super::backend;
+use super::cache::CacheActions;
 use super::conditions::{Condition, Layer, RuleContext};
 use super::responses::{error_file, monitor_page, redirect, response, template, with_error_file};
 use super::sections::{Proxy, Sections};
@@ -17,7 +18,7 @@ use crate::values::{list, milliseconds, replacement, verbatim};
 const UNSUPPORTED_CONDITION_NOTE: &str = "routes do not support this condition";
 
 /// Actions that neither allow nor reject. Conditions that read what they store are unknown.
-const HARMLESS_ACTIONS: &str = "* capture, * set-var*, * unset-var*, * set-log-level, * set-nice, * set-tos, * set-mark, * cache-*, * sc-*, \
+const HARMLESS_ACTIONS: &str = "* capture, * set-var*, * unset-var*, * set-log-level, * set-nice, * set-tos, * set-mark, * sc-*, \
     * track-sc*, * set-priority-*, * set-timeout, * early-hint, http-response replace-*, http-response set-status, \
     tcp-request * track-sc*, tcp-request * set-var*, tcp-request * capture";
 
@@ -27,6 +28,7 @@ pub(super) struct RuleInterpreter<'a> {
     route: Table,
     /// The rate limit, which also counts requests that get no target.
     limit: Table,
+    cache: CacheActions,
     /// The rule that has asked for the Prometheus exporter.
     exporter: Option<Line>,
     /// Whether a `deny` without a body of its own has ended the request.
@@ -45,6 +47,7 @@ impl<'a> RuleInterpreter<'a> {
             view: RuleContext { layer, is_tls, port, changed: Vec::new(), is_rejection: false },
             route: Table::default(),
             limit: Table::default(),
+            cache: CacheActions::default(),
             exporter: None,
             is_denied: false,
         }
@@ -111,6 +114,7 @@ impl<'a> RuleInterpreter<'a> {
         if self.view.layer == Layer::Http {
             [front, back].into_iter().for_each(|proxy| self.options(proxy));
             self.keep_tested_headers(&line);
+            self.cache.translate(&sections.caches, &mut self.route);
         }
         self.route.set(
             "pool",
@@ -264,6 +268,7 @@ impl<'a> RuleInterpreter<'a> {
             self.view.is_rejection = false;
             match (action, holds) {
                 (_, Some(false)) => continue,
+                (["cache-use" | "cache-store", ..], _) => self.cache.add(line, holds),
                 (["allow" | "accept"], Some(true)) => {
                     self.case.cite(line);
                     break;

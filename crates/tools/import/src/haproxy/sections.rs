@@ -81,13 +81,14 @@ const PROXY_NOTES: &[NoteRule] = &[
     ),
     (Required, "stick, monitor, option http_proxy, option transparent", "there is no such setting"),
     (Required, "server-template", "see `discover` in docs/guides/service-discovery.md"),
+    (Unneeded, "filter cache", "the cache needs no filter"),
     (Missing, "retry-on", "see `retry.on` of pools"),
     (
         Missing,
         "option accept-*, option checkcache, option disable-h2-upgrade, option forwarded, option h1-case-adjust-*, \
          option http-buffer-request, option http-no-delay, option http-pretend-keepalive, option http-use-*, option httpslog, \
          option idle-close-on-response, option independent-streams, option nolinger, option persist, option forceclose, \
-         option http-tunnel, option http-restrict-req-hdr-names preserve, timeout, compression, filter compression, filter cache, email-alert, rate-limit, hash-balance-factor",
+         option http-tunnel, option http-restrict-req-hdr-names preserve, timeout, compression, filter compression, email-alert, rate-limit, hash-balance-factor",
         "there is no such setting",
     ),
 ];
@@ -98,6 +99,7 @@ pub(super) struct Sections<'a> {
     /// The positions of backends in `proxies`.
     backends: BTreeMap<String, usize>,
     resolvers: Vec<Line>,
+    pub(super) caches: Vec<Line>,
     /// Whether a rule uses the port that a client has connected to.
     pub(super) reads_port: bool,
     pub(super) source: &'a dyn Source,
@@ -125,7 +127,7 @@ impl<'a> Sections<'a> {
                 global.extend_from_slice(head.children());
                 continue;
             }
-            if head.is("resolvers") {
+            if head.is("resolvers, cache") {
                 continue;
             }
             if !head.is("defaults, frontend, backend, listen") {
@@ -158,10 +160,11 @@ impl<'a> Sections<'a> {
         let backends = proxies.iter().enumerate().filter(|(_, proxy)| !proxy.head.is("frontend"));
         let backends = backends.map(|(at, proxy)| (proxy.head.word(1).to_owned(), at)).collect();
         let resolvers = sections.iter().filter(|head| head.is("resolvers")).cloned().collect();
+        let caches = sections.iter().filter(|head| head.is("cache")).cloned().collect();
         let mut words =
             proxies.iter().flat_map(|proxy| &proxy.rules).flat_map(|(line, _)| line.words());
         let reads_port = words.any(|word| word.contains("%[dst_port]"));
-        Ok(Self { global, proxies, backends, resolvers, reads_port, source })
+        Ok(Self { global, proxies, backends, resolvers, caches, reads_port, source })
     }
 
     pub(super) fn resolvers(&self, name: &str) -> Option<&Line> {

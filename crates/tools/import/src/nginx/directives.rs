@@ -19,7 +19,9 @@ const TRANSLATED: &str = "server, upstream, location, limit_except, if, listen, 
     proxy_request_buffering, proxy_buffer_size, proxy_max_temp_file_size, proxy_cookie_*, fastcgi_pass, fastcgi_param, fastcgi_index, \
     fastcgi_split_path_info, fastcgi_intercept_errors, fastcgi_hide_header, fastcgi_connect_timeout, fastcgi_read_timeout, \
     fastcgi_send_timeout, fastcgi_buffering, fastcgi_request_buffering, fastcgi_buffer_size, fastcgi_max_temp_file_size, \
-    fastcgi_next_upstream, fastcgi_next_upstream_tries, absolute_redirect off";
+    fastcgi_next_upstream, fastcgi_next_upstream_tries, absolute_redirect off, proxy_cache, proxy_cache_key, \
+    proxy_cache_valid, proxy_cache_use_stale, proxy_cache_bypass, proxy_no_cache, fastcgi_cache, fastcgi_cache_key, \
+    fastcgi_cache_valid, fastcgi_cache_use_stale, fastcgi_cache_bypass, fastcgi_no_cache";
 
 pub(super) const SCRIPTS: &str = "fastcgi_pass, uwsgi_pass, scgi_pass";
 
@@ -112,9 +114,25 @@ pub(super) const REMARKS: &[NoteRule] = &[
         "there is no such limit for each client; see docs/guides/access-control.md",
     ),
     (
+        Changed,
+        "proxy_cache_path, fastcgi_cache_path",
+        "all routes share one cache in memory; see `cache.memory`",
+    ),
+    (
+        Unneeded,
+        "proxy_cache_lock on, proxy_cache_revalidate on, proxy_cache_background_update on, fastcgi_cache_lock on, \
+         fastcgi_cache_revalidate on, fastcgi_cache_background_update on",
+        "the cache always does this",
+    ),
+    (
+        Changed,
+        "proxy_ignore_headers, fastcgi_ignore_headers",
+        "only `X-Accel-Redirect`, `Set-Cookie`, and `Cache-Control` together with `Expires` are translated",
+    ),
+    (
         Missing,
-        "proxy_cache*, proxy_no_cache, fastcgi_cache*, fastcgi_no_cache, slice",
-        "caching is not translated",
+        "proxy_cache*, fastcgi_cache*, slice",
+        "the cache has no such setting; see docs/reference/cache.md",
     ),
     (Missing, "resolver_timeout", "see `[resolver]`"),
     (

@@ -8,7 +8,7 @@ use super::rewrite::RewriteInterpreter;
 use super::scope::Scope;
 use super::upstream::Destination;
 use super::variables::{Connection, Variables};
-use super::{auth, proxy, response_headers};
+use super::{auth, cache, proxy, response_headers};
 use crate::conditions::Conditions;
 use crate::draft::DraftConfig;
 use crate::routes::RequestCase;
@@ -200,6 +200,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
                 )?;
                 proxy::connect(&to, &self.scope, draft, route);
                 proxy::headers(&to, &self.scope, variables, route);
+                cache::translate(pass, &self.scope, variables, route);
             }
         }
         Ok(Step::Done)

@@ -14,7 +14,8 @@ const ALLOWED_DIRECTIVES: &str = "server_name, return, rewrite, break, set, inte
     variables_hash_*, real_ip_recursive";
 
 /// Directives that the copy lacks, and how a report names them.
-const OMITTED: [(&str, &str); 5] = [
+const OMITTED: [(&str, &str); 6] = [
+    ("proxy_cache", "the cache"),
     ("root, alias", "files"),
     ("error_page", "error pages"),
     ("fastcgi_pass", "scripts"),

@@ -183,6 +183,12 @@ impl<'a, 'l> Variables<'a, 'l> {
         self.condition_before(line, self.assignments.len())
     }
 
+    /// Whether a text is neither empty nor `0`; `None` if routes cannot test it.
+    pub(super) fn is_true(&mut self, text: &str, line: &Line) -> Option<bool> {
+        let subject = self.expand(text)?;
+        self.test_truth(&subject, line)
+    }
+
     /// Only the assignments before `end` have happened.
     fn expand_before(&mut self, text: &str, end: usize) -> Option<String> {
         let mut parts = text.split('$');
@@ -233,7 +239,7 @@ impl<'a, 'l> Variables<'a, 'l> {
                 version if version == self.uri_changes.len() => "${new_uri}",
                 _ => return None,
             },
-            // Without a cache, nothing is fetched in slices.
+            // Nothing is fetched in slices.
             "slice_range" => "${http_range}",
             "content_type" => "${http_content_type}",
             "scheme" if is_tls => "https",
@@ -300,9 +306,7 @@ impl<'a, 'l> Variables<'a, 'l> {
         let subject =
             self.expand_before(words.first().filter(|word| word.starts_with('$'))?, end)?;
         let Some(operator) = words.get(1) else {
-            return Some(
-                !(self.test(&subject, "=", "0", line)? || self.test(&subject, "=", "", line)?),
-            );
+            return self.test_truth(&subject, line);
         };
         let plain = operator.strip_prefix('!').unwrap_or(operator);
         let value = *words.get(2).unwrap_or(&"");
@@ -311,6 +315,10 @@ impl<'a, 'l> Variables<'a, 'l> {
             _ => value.to_owned(),
         };
         Some(self.test(&subject, plain, &value, line)? == (plain == *operator))
+    }
+
+    fn test_truth(&mut self, subject: &str, line: &Line) -> Option<bool> {
+        Some(!(self.test(subject, "=", "0", line)? || self.test(subject, "=", "", line)?))
     }
 
     /// The operators are those of `if`, and `=*` for equality regardless of case.

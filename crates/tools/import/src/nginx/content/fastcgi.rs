@@ -286,6 +286,7 @@ fn connect(
         "a requested script must be a `.php` file that Evenkeel can read, or it gets 404; for the parameters, see docs/guides/php.md",
     );
     proxy::connect(&Destination::new(pass, variables)?, scope, draft, route);
+    crate::nginx::cache::translate(pass, scope, variables, route);
     route.set("fastcgi.root", text(root), pass);
     scope.last("fastcgi_split_path_info").inspect(|line| route.cite(line));
 

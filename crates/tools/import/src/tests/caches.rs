@@ -1,0 +1,72 @@
+//! Caches.
+
+use std::time::Duration;
+
+use evenkeel_config::{CacheOverride, Caching};
+
+use super::*;
+use crate::LineStatus;
+
+/// The cache of each route, in their order.
+fn caches(dialect: Dialect, lines: &str) -> Vec<Option<Caching>> {
+    let (_, config) = checked(dialect, &around(dialect, lines));
+    let routes = config.listeners.iter().flat_map(|listener| listener.routes());
+    routes.map(|route| route.policies.cache.on().map(|cache| Caching::clone(cache))).collect()
+}
+
+#[test]
+fn the_settings_of_nginx_carry_over() {
+    let lines = "proxy_cache a; proxy_cache_valid 200 302 10m; proxy_cache_valid 301 1h; proxy_cache_valid 404 1m;
+        proxy_cache_use_stale error updating; proxy_cache_bypass $cookie_id $http_upgrade; proxy_no_cache $cookie_id;
+        proxy_ignore_headers Set-Cookie; proxy_set_header X-Real-IP $remote_addr; proxy_cache_key $scheme$host$request_uri;";
+    let ten_minutes = Some(Duration::from_secs(600));
+    let expected = Caching {
+        ttl: ten_minutes,
+        ttl_statuses: vec![200, 301, 302],
+        stale_if_error: ten_minutes,
+        stale_while_revalidate: ten_minutes,
+        session_cookies: vec!["id".parse().unwrap()],
+        ignore_headers: vec!["x-real-ip".parse().unwrap()],
+        store_despite: vec![CacheOverride::SetCookie],
+        ..Caching::default()
+    };
+    assert_eq!(caches(Dialect::Nginx, lines), [Some(expected)]);
+
+    let php = r"root /srv; location ~ \.php$ { fastcgi_pass z:9000; fastcgi_cache a; fastcgi_cache_valid 10m;
+        fastcgi_param SCRIPT_FILENAME $document_root$fastcgi_script_name; }";
+    assert!(caches(Dialect::Nginx, php).iter().flatten().any(|cache| cache.ttl == ten_minutes));
+}
+
+#[test]
+fn requests_that_the_original_does_not_cache_get_a_route_without_a_cache() {
+    for (dialect, lines) in [
+        (Dialect::Nginx, "proxy_cache a; location /a/ { proxy_cache off; proxy_pass http://z; }"),
+        (
+            Dialect::Nginx,
+            "proxy_cache a; set $skip 0; if ($http_cookie ~* user) { set $skip 1; } proxy_no_cache $skip;",
+        ),
+        (
+            Dialect::Haproxy,
+            "http-request cache-use a unless { path_beg /a/ }\nhttp-response cache-store a\ncache a\nbackend b",
+        ),
+    ] {
+        assert_eq!(caches(dialect, lines), [None, Some(Caching::default())], "{lines}");
+    }
+}
+
+#[test]
+fn a_rule_that_is_not_understood_turns_the_cache_off_and_says_so() {
+    for (dialect, lines) in [
+        (Dialect::Nginx, "proxy_cache a; proxy_cache_key $uri$cookie_user;"),
+        (Dialect::Nginx, "proxy_cache a; proxy_no_cache $upstream_http_x_private;"),
+        (Dialect::Nginx, "proxy_cache $zone;"),
+        (
+            Dialect::Haproxy,
+            "http-request cache-use a\nhttp-response cache-store a if { res.hdr(x) a }\ncache a\nbackend b",
+        ),
+    ] {
+        let (translation, _) = checked(dialect, &around(dialect, lines));
+        assert!(translation.notes.iter().any(|note| note.status == LineStatus::Missing), "{lines}");
+        assert!(caches(dialect, lines).iter().all(Option::is_none), "{lines}");
+    }
+}
