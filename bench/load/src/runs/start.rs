@@ -18,6 +18,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) fn measure(setup: &RunSetup<'_>) -> Result<Sample> {
     let mut times = Vec::new();
     let mut resident = Vec::new();
+    let mut own = Vec::new();
     for _ in 0..STARTS {
         let port = reserve_port();
         setup.configure(port.addr(), 0)?;
@@ -32,9 +33,14 @@ pub(super) fn measure(setup: &RunSetup<'_>) -> Result<Sample> {
             sleep(POLL_INTERVAL);
         }
         times.push(start.elapsed().as_secs_f64() * 1e3);
-        resident.push(ProcessGroupUsage::of(process.pid())?.rss_mib);
+        let usage = ProcessGroupUsage::of(process.pid())?;
+        resident.push(usage.rss_mib);
+        own.push(usage.own_mib);
     }
-    let stats =
-        vec![("ms to first response", 1, median(times)), ("resident MiB", 1, median(resident))];
+    let stats = vec![
+        ("ms to first response", 1, median(times)),
+        ("resident MiB", 1, median(resident)),
+        ("without mapped files", 1, median(own)),
+    ];
     Ok(Sample { figures: stats, busy: None, errors: 0 })
 }

@@ -113,14 +113,15 @@ fn injected(faults: &[Fault], errors: &[String]) -> CheckResult {
         |is_it: fn(&Fault) -> bool| faults.iter().filter(|fault| is_it(fault)).count() as u64;
     let kills = count(|f| matches!(f, Fault::Kill(_)));
     let reloads = count(|f| *f == Fault::Reload);
+    let upgrades = count(|f| *f == Fault::Upgrade);
     let weights = count(|f| matches!(f, Fault::Weight(..)));
     let members = count(|f| matches!(f, Fault::Add | Fault::Remove));
     let errors = if errors.is_empty() { "all taken".to_owned() } else { errors.join("; ") };
     let found = format!(
-        "{kills} kills, {reloads} reloads, {weights} weights, {members} members changed; {errors}"
+        "{kills} kills, {reloads} reloads, {upgrades} upgrades, {weights} weights, {members} members changed; {errors}"
     );
     let promise = "every change during the run is taken";
-    CheckResult::new(promise, &found, reloads + weights + members, errors == "all taken")
+    CheckResult::new(promise, &found, reloads + upgrades + weights + members, errors == "all taken")
 }
 
 fn goodput(stage: &Stage, peak: f64) -> CheckResult {

@@ -4,7 +4,6 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use evenkeel_testkit::signal::SIGHUP;
 use evenkeel_testkit::{Addr, ReservedPort, reserve_port};
 
 use super::faults::Fault;
@@ -165,8 +164,9 @@ impl<'a> Deployment<'a> {
                     listen,
                     self.generation,
                 )?;
-                self.proxy.process.signal(SIGHUP);
+                self.command("reload");
             }
+            Fault::Upgrade => self.command("upgrade"),
             Fault::Kill(number) => self.origins[number] = None,
             Fault::Restart(number) => {
                 self.origins[number] =
@@ -182,6 +182,15 @@ impl<'a> Deployment<'a> {
             Fault::Remove => self.change("DELETE", Some(TARGETS), ""),
         }
         Ok(())
+    }
+
+    /// Unlike a signal, it reaches the process that serves now.
+    fn command(&mut self, name: &str) {
+        self.errors.extend(match request(&self.admin, "POST", &format!("/api/v1/{name}"), "") {
+            Ok(response) if response.status == 200 => None,
+            Ok(response) => Some(format!("{name}: {} {}", response.status, response.text())),
+            Err(error) => Some(format!("{error:#}")),
+        });
     }
 
     /// Changes the pool's targets, or one of them, through the API.

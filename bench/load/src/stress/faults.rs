@@ -5,8 +5,10 @@ use std::time::Duration;
 /// Something that is done to the proxy or its targets during the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// Changes the configuration and sends SIGHUP.
+    /// Changes the configuration and reloads it.
     Reload,
+    /// Replaces the process by a new one.
+    Upgrade,
     /// Kills a target's process, and with it all its connections.
     Kill(usize),
     /// Starts that target again.
@@ -23,6 +25,7 @@ pub(super) enum Fault {
 const QUIET_END_MS: u64 = 2000;
 /// From one kill to the next; the targets take turns.
 const KILL_INTERVAL_S: u64 = 6;
+const UPGRADE_INTERVAL_S: u64 = 10;
 /// How long a killed target stays down.
 const DOWNTIME_MS: u64 = 2000;
 
@@ -36,6 +39,9 @@ pub(super) fn schedule(length: Duration, targets: usize) -> Vec<(Duration, Fault
         faults.push((at(0), Fault::Reload));
         faults.push((at(300), Fault::Weight(turn % targets, 1 + (second % 5) as u32)));
         faults.push((at(500), if second % 2 == 1 { Fault::Add } else { Fault::Remove }));
+        if second % UPGRADE_INTERVAL_S == 5 {
+            faults.push((at(600), Fault::Upgrade));
+        }
         if second % KILL_INTERVAL_S == 1 {
             let target = (second / KILL_INTERVAL_S) as usize % targets;
             let back = at(700 + DOWNTIME_MS).min(last_ms + QUIET_END_MS / 2);
@@ -62,6 +68,7 @@ mod tests {
                 count(|f| matches!(f, Fault::Weight(..))) > 0 && count(|f| *f == Fault::Add) > 0
             );
             assert!(count(|f| matches!(f, Fault::Kill(_))) > 0);
+            assert!(count(|f| *f == Fault::Upgrade) > 0);
             let mut dead = [false; 3];
             for (at, fault) in &all {
                 match fault {
