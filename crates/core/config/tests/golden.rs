@@ -102,6 +102,10 @@ fn tls(path: &str) -> PathBuf {
 struct ExampleSource;
 
 impl Source for ExampleSource {
+    fn served_folder(&self, path: &str) -> Result<evenkeel_config::ServedFolder, String> {
+        GoldenSource.served_folder(path)
+    }
+
     fn include(&self, pattern: &str) -> Result<Files<'_>, String> {
         let folder = root().join("examples").join(pattern.strip_suffix("/*.toml").unwrap());
         let file = |path: PathBuf| (path.display().to_string(), fs::read_to_string(path).unwrap());
