@@ -10,8 +10,39 @@ use crate::stalls::retry_if_stalled;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/cache/suite");
 
-/// The required cases that fail on purpose.
-const EXPECTED_FAILURES: &[&str] = &[];
+/// The required cases that fail.
+const EXPECTED_FAILURES: &[&str] = &[
+    // We take any list in `Age` for stale, as the suite demands of `0, 0`. Here it expects a hit.
+    "age-parse-prefix",
+    // These expect a response from a server that has disconnected, and take our 502 for a stored one.
+    // The test below checks what they mean.
+    "stale-close-must-revalidate",
+    "stale-close-proxy-revalidate",
+    "stale-close-no-cache",
+    "stale-close-s-maxage=2",
+    // We never store a cookie.
+    "headers-store-Set-Cookie",
+    // We reject a response with an unknown transfer coding.
+    "headers-store-Transfer-Encoding",
+    // A cookie again.
+    "304-etag-update-response-Set-Cookie",
+];
+
+#[test]
+fn a_response_can_forbid_its_stale_use() {
+    let app = app();
+    let proxy =
+        start(config(&app, "cache = { stale_if_error = '1h', stale_while_revalidate = '1h' }"));
+    for directive in ["public", "must-revalidate", "proxy-revalidate", "no-cache", "s-maxage=600"] {
+        let path = format!("/{directive}");
+        get(&proxy, &path, &[EXPIRED, "re-etag: \"a\"", &format!("re-cache-control: {directive}")]);
+        assert_eq!(
+            get(&proxy, &path, &["x-status: 503"]).status == 200,
+            directive == "public",
+            "{directive}"
+        );
+    }
+}
 
 #[test]
 fn all_required_cases_pass_but_the_listed_ones() {

@@ -13,7 +13,7 @@ const TTL: &str = "cache.ttl = '1h'";
 const CASES: [Case; 13] = [
     ("listener.NAME.route.cache", ["cache = false", ON], [&[FRESH], &[]]),
     ("listener.NAME.route.cache.ttl", [ON, TTL], [&[], &[]]),
-    ("listener.NAME.route.cache.ttl_statuses", [TTL, "cache = { ttl = '1h', ttl_statuses = 302 }"], [&["x-status: 302"], &[]]),
+    ("listener.NAME.route.cache.ttl_statuses", [TTL, "cache = { ttl = '1h', ttl_statuses = [302] }"], [&["x-status: 302"], &[]]),
     ("listener.NAME.route.cache.stale_while_revalidate", [ON, "cache.stale_while_revalidate = '1h'"], [&[EXPIRED], &[]]),
     ("listener.NAME.route.cache.stale_if_error", [ON, "cache.stale_if_error = '1h'"], [&[EXPIRED], &["x-status: 500"]]),
     ("listener.NAME.route.cache.session_cookies", [TTL, "cache = { ttl = '1h', session_cookies = 'id*' }"], [&[], &["cookie: ga=id"]]),
@@ -25,7 +25,7 @@ const CASES: [Case; 13] = [
     ("cache.memory", ["cache = true\n[cache]\nmemory = '1MiB'", ON], [&[FRESH, "x-bytes: 200000"], &[]]),
     (
         "listener.NAME.route.cache.ignore_headers",
-        ["cache = true\nheaders.request.set.x-b = '{header.x-a}'", "cache.ignore_headers = 'X-B'\nheaders.request.set.x-b = '{header.x-a}'"],
+        ["cache = true\nheaders.request.set.x-b = '{header:x-a}'", "cache.ignore_headers = 'X-B'\nheaders.request.set.x-b = '{header:x-a}'"],
         [&[FRESH, "x-a: 1"], &["x-a: 2"]],
     ),
 ];

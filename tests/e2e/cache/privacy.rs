@@ -20,7 +20,7 @@ fn auth_service() -> ScriptedServer {
 }
 
 fn guarded(app: &ScriptedServer, auth: &ScriptedServer) -> Config {
-    let common = "cache = { ttl = '1h', stale_if_error = '1h' }\nheaders.request.set.x-tenant = '{header.x-team}'";
+    let common = "cache = { ttl = '1h', stale_if_error = '1h' }\nheaders.request.set.x-tenant = '{header:x-team}'";
     let guard = "forward_auth = { pool = 'auth', path = '/', copy_headers = ['x-user'] }";
     config(app, common)
         .listener("http.trust_forwarded = true")

@@ -3,16 +3,13 @@
 use std::time::{Duration, Instant};
 
 use evenkeel_admin_api::Ban;
-use evenkeel_testkit::{
-    Client, Config, Evenkeel, Link, LinkPlan, Origin, ReservedPort, WAIT_TIMEOUT, reserve_port,
-    wait_until,
-};
+use evenkeel_testkit::{Client, Config, Evenkeel, Origin, WAIT_TIMEOUT, wait_until};
 
-use super::helpers::{LONG_TIMEOUT, client_address, upgrade};
+use super::helpers::{client_address, upgrade};
 use super::machines::{Machines, wait_peers};
 use crate::process::helpers::run_cli_on;
 use crate::stalls::retry_if_stalled;
-use crate::support::{launch, start};
+use crate::support::start;
 
 fn site(listener: &str) -> Config {
     Config::http()

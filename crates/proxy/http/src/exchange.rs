@@ -368,7 +368,6 @@ impl Exchange<'_> {
         let response_ctx = self.response_context(lease);
         let begun = self.begin_attempt(target);
         let limit = self.time_left(&timeouts);
-        let expects_continue = self.request.expects_continue;
         let context = AttemptContext {
             shared: self.shared,
             lease,
@@ -376,7 +375,7 @@ impl Exchange<'_> {
             drain: self.drain,
             client: self.client,
             request: self.request.message(),
-            expects_continue,
+            expects_continue: self.request.expects_continue,
         };
         let hedge = timeout.map(|delay| Hedge {
             shared: self.shared,

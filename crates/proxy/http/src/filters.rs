@@ -33,6 +33,7 @@ pub(crate) use self::filter::{
 };
 pub(crate) use self::request_body::{ReadError, RequestBody};
 pub(crate) use self::services::buffer::buffering;
+pub(crate) use self::services::cache::key::{CacheKey, CachePolicy, KeyInput};
 pub(crate) use self::services::cache::{CacheRequest, cache_policy};
 pub(crate) use self::services::cgi::CgiRequest;
 pub(crate) use self::services::files::FileRequest;

@@ -48,7 +48,7 @@ fn every_change_shows_at_once() {
     let move_out = || {
         fs::rename(at("a/sub"), at("outside"))
             .and_then(|()| symlink("../outside", at("a/sub")))
-            .unwrap()
+            .unwrap();
     };
     check("/sub/x", &move_out, None);
 

@@ -7,7 +7,7 @@ fn pages_are_stored_by_their_own_url_and_a_fetch_has_the_usual_parameters() {
     evenkeel_testkit::need!("php-fpm");
     let php = PhpFpm::start();
     let proxy = php.serve(
-        "cache = { ttl = '1h', ignore_query = 'utm_*' }\nfastcgi.params.TEAM = '{header.x-team}'",
+        "cache = { ttl = '1h', ignore_query = 'utm_*' }\nfastcgi.params.TEAM = '{header:x-team}'",
     );
 
     let first = printed(&get(&proxy, "/a?b&utm_c"));

@@ -1,10 +1,9 @@
 //! Connects requests and targets to the [store of responses](evenkeel_cache).
 //!
-//! [`key`] derives what selects a response. After a miss, [`fill`] decides about the target's response,
+//! The route's filter derives what selects a response. After a miss, [`fill`] decides about the target's response,
 //! and [`download`] reads its body at the target's pace. [`encoding`] adds compressed forms. The order of
 //! these steps is in `exchange::cache`.
 
 pub(crate) mod download;
 pub(crate) mod encoding;
 pub(crate) mod fill;
-pub(crate) mod key;

@@ -29,8 +29,7 @@ use evenkeel_types::Reason;
 pub(crate) use self::fetch::FetchState;
 use super::{Exchange, Served};
 use crate::cache::fill::{Fetched, Fill, StoredResponse};
-use crate::cache::key::{CacheKey, CachePolicy, KeyInput};
-use crate::filters::{CacheRequest, CgiRequest};
+use crate::filters::{CacheKey, CachePolicy, CacheRequest, CgiRequest, KeyInput};
 
 /// After so many lookups, a request fetches for itself. Two are usual if responses vary.
 const MAX_LOOKUPS: usize = 8;

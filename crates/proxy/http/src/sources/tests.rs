@@ -103,6 +103,7 @@ async fn respond(mut connection: Connection) {
         started: now,
         ended: now,
         stats: RequestStats::default(),
+        fetch: None,
     };
     let length = (path == "/known").then_some(BODY_BYTES as u64);
     let source = Box::new(SlowSource { path, next: RefCell::new(Deadline::after(PAUSE)) });

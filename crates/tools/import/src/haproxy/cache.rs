@@ -63,7 +63,7 @@ pub(super) fn translate_sections(sections: &[Line], draft: &mut DraftConfig) {
                 }
                 ["max-object-size", _] => {}
                 ["process-vary", "on"] => {
-                    line.note(LineStatus::Unneeded, "the cache always does this")
+                    line.note(LineStatus::Unneeded, "the cache always does this");
                 }
                 _ => line.note(LineStatus::Missing, "the cache has no such setting"),
             }

@@ -18,7 +18,7 @@ section! {
     /// The lifetime of responses that state none. Without this key, they are not stored.
     pub ttl: Option<Duration> = lifetime(MAX_LIFETIME);
     /// The statuses that `ttl` applies to, instead of 200, 203, 204, 300, 301, 308, 404 and 410.
-    pub ttl_statuses: Vec<u16> = one_or_list(&STATUS, MAX_ENTRIES);
+    pub ttl_statuses: Vec<u16> = list(&STATUS, MAX_ENTRIES);
     /// For how long an expired response is sent at once while a new one is fetched, unless the response
     /// says otherwise.
     pub stale_while_revalidate: Option<Duration> = lifetime(MAX_LIFETIME);
@@ -71,9 +71,16 @@ impl Caching {
 pub struct NamePattern(Box<str>);
 
 /// The text is not a valid [`NamePattern`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("this is not a name: write one without a value, and `*` only at its end")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NamePatternError;
+
+impl std::fmt::Display for NamePatternError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("this is not a name: write one without a value, and `*` only at its end")
+    }
+}
+
+impl std::error::Error for NamePatternError {}
 
 impl NamePattern {
     /// Whether it stands for this name.

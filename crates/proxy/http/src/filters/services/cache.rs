@@ -3,6 +3,7 @@
 //! The lookup itself follows all filters, so guards apply to hits too.
 
 mod explain;
+pub(in crate::filters) mod key;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -18,8 +19,8 @@ use evenkeel_net::Pooled;
 use evenkeel_state::FilterScope;
 use percent_encoding::percent_decode;
 
+use self::key::{CachePolicy, is_credential};
 use super::cgi::CgiRequest;
-use crate::cache::key::{CachePolicy, is_credential};
 use crate::filters::access::credentials;
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterChain, FilterState, Flow, Phase, RequestContext,

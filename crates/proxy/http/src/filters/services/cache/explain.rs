@@ -6,7 +6,7 @@ use evenkeel_cache::{Lookup, Privacy};
 use evenkeel_http1::Head;
 
 use super::CacheRequest;
-use crate::cache::key::{CacheKey, CachePolicy, KeyInput};
+use super::key::{CacheKey, CachePolicy, KeyInput};
 use crate::filters::{CgiRequest, FilterState, RequestContext};
 
 pub(super) fn describe(
