@@ -393,6 +393,12 @@ impl Changes {
                     let is_applied = matches!(next, Some(Value::List(next)) if next == new);
                     self.lists(&name, &old, &new, !is_applied);
                 }
+                // Its values include password hashes and tokens.
+                (old, new) if name.ends_with("traefik_middlewares") => {
+                    if old.map(|entry| entry.value) != new.map(|entry| entry.value) {
+                        self.push(format!("{name} changed"));
+                    }
+                }
                 // Defaults of a table appear and disappear with it.
                 (Some(Entry { is_default: true, .. }), None)
                 | (None, Some(Entry { is_default: true, .. })) => {}

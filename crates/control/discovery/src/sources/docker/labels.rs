@@ -160,8 +160,13 @@ fn contribution(config: &Config, services: &[Service<'_>]) -> Contribution {
 
 impl Service<'_> {
     fn shares_pool_with(&self, other: &Self) -> bool {
+        // `retry` belongs to one router, but matters less than the cookie.
+        let [own, others] = [self, other].map(|one| {
+            one.definition.pool_values.iter().filter(|(key, _)| *key != "retry.attempts")
+        });
+
         self.definition.sticky_service == other.definition.sticky_service
-            && self.definition.pool_values == other.definition.pool_values
+            && own.eq(others)
             && self.targets == other.targets
     }
 

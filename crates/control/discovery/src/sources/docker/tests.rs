@@ -1,8 +1,8 @@
-//! Damaging one label of a guarded route never admits more requests.
+//! Damaging one label of a guarded route never admits more requests, nor does a router without `tls`.
 
 use std::net::IpAddr;
 
-use evenkeel_config::contribution::Contributions;
+use evenkeel_config::contribution::{Contributions, Merged};
 use evenkeel_config::{Action, Config, EmptySource, load};
 use evenkeel_route::{Request, RouteTable};
 use evenkeel_types::SplitMix64;
@@ -77,8 +77,8 @@ impl Request for Outsider {
     }
 }
 
-/// The requests that reach a pool without a guard, given the labels of each container.
-fn admitted(file: &Config, containers: &[Vec<String>]) -> Vec<Outsider> {
+/// The configuration with the labels of each container.
+fn merged(file: &Config, containers: &[Vec<String>]) -> Merged {
     let container = |(number, labels): (usize, &Vec<String>)| {
         let labels = labels.iter().map(|label| label.split_once('=').unwrap());
         let labels: Json = labels.chain([("traefik.enable", "true")]).collect();
@@ -88,7 +88,12 @@ fn admitted(file: &Config, containers: &[Vec<String>]) -> Vec<Outsider> {
     let reader = ContainerReader::default();
     let mut sources = Contributions::default();
     sources.set("docker", translate(file, file.docker.as_ref().unwrap(), &reader, &containers).0);
-    let config = sources.merge(file).config;
+    sources.merge(file)
+}
+
+/// The requests that reach a pool without a guard.
+fn admitted(file: &Config, containers: &[Vec<String>]) -> Vec<Outsider> {
+    let config = merged(file, containers).config;
 
     let mut admitted = Vec::new();
     for listener in ["web", "inner"] {
@@ -171,4 +176,70 @@ fn damaging_one_label_of_a_guarded_route_admits_no_more() {
         admitted_before += before.len();
     }
     assert!(admitted_before > 1_000, "the open routes must serve");
+}
+
+/// [`FILE`] with TLS on the listener `web`.
+fn file_with_tls() -> Config {
+    let text = FILE.replace("':80',", "':443', tls.automatic.names = 'localhost',");
+    load(&text, "test", &EmptySource).unwrap()
+}
+
+fn traefik_labels(lines: &str) -> Vec<String> {
+    lines.split(';').map(|label| format!("traefik.http.{}", label.trim())).collect()
+}
+
+#[test]
+fn a_router_without_tls_takes_no_tls_requests_from_a_guard() {
+    let file = file_with_tls();
+    let guarded = "routers.b.rule=Host(`shop.test`); routers.b.middlewares=office@file";
+    let below = "routers.a.rule=Host(`shop.test`) && PathPrefix(`/admin`)";
+
+    for (open, is_served) in [
+        (below, false),
+        (&format!("{below}; routers.a.entrypoints=web"), false),
+        ("routers.a.rule=Host(`shop.test`) || Host(`other.test`)", false),
+        (&format!("{below}; routers.a.tls=true"), true),
+        ("routers.a.rule=Host(`other.test`)", true),
+    ] {
+        for secure in ["routers.b.tls=true", "routers.b.entrypoints=websecure"] {
+            let containers =
+                [traefik_labels(open), traefik_labels(&format!("{guarded}; {secure}"))];
+            let over_tls = admitted(&file, &containers).iter().any(|one| one.listener == "web");
+            assert_eq!(over_tls, is_served, "{open}; {secure}");
+        }
+    }
+}
+
+#[test]
+fn common_labels_are_served_with_one_pool_and_the_clients_address() {
+    let labels = traefik_labels(
+        "routers.a.rule=Host(`a`); routers.a.tls.options=default; routers.a.entrypoints=http,websecure;
+         routers.a.middlewares=office@file,both; middlewares.both.chain.middlewares=office@file;
+         routers.b.rule=Host(`b`); routers.b.middlewares=again; middlewares.again.retry.attempts=2;
+         services.s.loadbalancer.sticky.cookie.path=/x; services.s.loadbalancer.sticky.cookie.maxage=60",
+    );
+    let Merged { config, rejected, .. } = merged(&file_with_tls(), &[labels]);
+    assert!(rejected.is_empty(), "{rejected:?}");
+
+    assert_eq!(config.pools.len(), 1);
+    let affinity = format!("{:?}", config.pools[0].affinity);
+    assert!(affinity.contains("\"/x\"") && affinity.contains("60s"), "{affinity}");
+
+    let routes = config.listener("web").unwrap().routes();
+    assert!(
+        routes.len() == 2
+            && routes.iter().all(|route| &*route.policies.request.set[0].0 == "x-real-ip")
+    );
+}
+
+#[test]
+fn a_changed_middleware_is_reported_without_its_values() {
+    let [old, new] =
+        [FILE, &FILE.replace("/8", "/9")].map(|text| load(text, "test", &EmptySource).unwrap());
+    let changes: Vec<_> =
+        evenkeel_config::diff(&old, &new).iter().map(ToString::to_string).collect();
+    assert!(
+        changes.len() == 1 && changes[0].ends_with("traefik_middlewares changed"),
+        "{changes:?}"
+    );
 }

@@ -15,6 +15,7 @@ mod routes;
 mod rule;
 mod service;
 mod terms;
+mod tls_guards;
 mod unsupported;
 
 use std::collections::{HashMap, HashSet};
@@ -30,6 +31,7 @@ use entry_points::EntryPoints;
 use middlewares::Environment;
 use objects::{ContainerLabels, Keys, Objects};
 use routes::{Router, Service};
+use tls_guards::TlsGuards;
 
 /// The keys that may restrict access.
 const ROUTER_GUARDS: [&str; 2] = ["middlewares", "tls.options"];
@@ -46,6 +48,7 @@ pub(super) struct Translator<'c> {
     /// Containers define them differently, so Traefik drops them.
     conflicting_routers: HashSet<&'c str>,
     guarded_services: HashSet<&'c str>,
+    tls_guards: TlsGuards<'c>,
 }
 
 /// Why a router rejects its requests.
@@ -93,8 +96,15 @@ impl<'c> Translator<'c> {
             catalog.add(container, &labels, false);
         }
 
+        let mut tls_guards = TlsGuards::default();
+        for (_, labels) in containers.iter().filter_map(enabled) {
+            for (name, keys) in &labels.routers {
+                tls_guards.add(name, keys, &catalog);
+            }
+        }
+
         let environment = Environment { docker, reader, ready };
-        Self { listeners, environment, catalog, conflicting_routers, guarded_services }
+        Self { listeners, environment, catalog, conflicting_routers, guarded_services, tls_guards }
     }
 
     /// `unknown_label` is one with our own prefix.
@@ -141,11 +151,7 @@ impl<'c> Translator<'c> {
         let rule = keys.get("rule").copied().unwrap_or_default();
         let chain = self.catalog.resolve(keys.get("middlewares").copied());
         let known = chain.as_deref().unwrap_or_default();
-        let entry_points = EntryPoints::new(
-            keys,
-            &labels.routers,
-            known.iter().any(Middleware::redirects_to_https),
-        );
+        let entry_points = self.entry_points(keys, labels, known);
         let (mut listeners, mut others): (Vec<_>, Vec<_>) = self
             .listeners
             .iter()
@@ -216,6 +222,26 @@ impl<'c> Translator<'c> {
         }
     }
 
+    fn entry_points(
+        &self,
+        keys: &Keys<'c>,
+        labels: &ContainerLabels<'c>,
+        chain: &[Middleware<'_>],
+    ) -> EntryPoints<'c> {
+        let redirects = chain.iter().any(Middleware::redirects_to_https);
+        let mut entry_points = EntryPoints::new(keys, &labels.routers, redirects);
+
+        if self
+            .listeners
+            .iter()
+            .any(|one| one.tls.is_some() && entry_points.include(one, self.listeners))
+            && let Some(guarded) = self.tls_guards.bypassed_by(keys, &self.catalog)
+        {
+            entry_points.leave_tls_to(guarded);
+        }
+        entry_points
+    }
+
     /// The service of a router, unless the router must be closed.
     fn open_service<'s>(
         &self,
@@ -224,7 +250,7 @@ impl<'c> Translator<'c> {
         services: &'s Objects<'c>,
     ) -> Result<Service<'s, 'c>, Closure> {
         let closed = |key, message: &str| Err(Closure { key, message: message.to_owned() });
-        if keys.contains_key("tls.options") {
+        if own_tls_options(keys).is_some() {
             return closed(
                 "tls.options",
                 "Traefik's label is not supported, and may restrict access",
@@ -288,12 +314,21 @@ fn damage(labels: &ContainerLabels<'_>) -> Option<Closure> {
     Some(Closure { key: "labels", message })
 }
 
+/// The options `default` also apply without the label.
+fn own_tls_options<'c>(keys: &Keys<'c>) -> Option<&'c str> {
+    keys.get("tls.options").copied().filter(|name| *name != "default")
+}
+
 /// Without a priority, the longer rule wins.
-fn precedence(keys: &Keys<'_>, entry_points: &EntryPoints<'_>) -> GuardPrecedence {
+fn priority(keys: &Keys<'_>) -> Option<i64> {
     let priority = keys.get("priority").and_then(|text| known_keys::integer(text));
     let length = keys.get("rule").map_or(0, |rule| rule.len());
+    priority.filter(|own| *own != 0).or(i64::try_from(length).ok())
+}
+
+fn precedence(keys: &Keys<'_>, entry_points: &EntryPoints<'_>) -> GuardPrecedence {
     GuardPrecedence {
-        priority: priority.filter(|own| *own != 0).or(i64::try_from(length).ok()),
+        priority: priority(keys),
         groups: entry_points.groups(),
         guarded_groups: entry_points.shared_groups(),
         ..GuardPrecedence::default()

@@ -37,6 +37,13 @@ impl Middleware<'_> {
         !matches!(&*self.kind, "chain" | "compress" | "retry")
     }
 
+    /// Whether it may admit only some clients.
+    pub(super) fn may_check_clients(&self) -> bool {
+        let only_edits =
+            ["headers", "redirect", "stripprefix", "addprefix", "replacepath", "buffering"];
+        self.may_restrict_access() && !only_edits.iter().any(|kind| self.kind.starts_with(kind))
+    }
+
     pub(super) fn redirects_to_https(&self) -> bool {
         let target = self.options.text("scheme").or(self.options.text("replacement"));
         self.kind.starts_with("redirect") && target.is_some_and(|to| to.starts_with("https"))
@@ -85,13 +92,22 @@ impl<'c> Catalog<'c> {
             let provider = name.rsplit('@').next().unwrap_or_default();
             let members = middleware.options.list("middlewares");
             pending.extend(members.iter().rev().map(|member| qualified(member, provider)));
-            all.push(middleware);
+
+            // Chains often repeat a list of addresses, which decides the same each time.
+            let is_repeated = middleware.kind.starts_with("ip")
+                && all.iter().any(|one: &Middleware<'_>| one.name == name);
+            if !is_repeated {
+                all.push(middleware);
+            }
         }
         Ok(all)
     }
 
     fn find(&self, name: &str) -> Result<Middleware<'c>, Unsupported> {
-        let missing = Unsupported::NeedsDefinition("no enabled container defines it");
+        let missing = Unsupported::NeedsDefinition(match name.ends_with("@docker") {
+            true => "no enabled container defines it",
+            false => "Traefik's own files are not read",
+        });
         let Entry { keys, author, is_ambiguous } = self.0.get(name).ok_or(missing)?;
         if *is_ambiguous {
             return Err(Unsupported::NeedsDefinition(
@@ -101,7 +117,7 @@ impl<'c> Catalog<'c> {
         if let Some((key, _)) =
             keys.iter().find(|(key, value)| !known_keys::of_middleware(key, value))
         {
-            return Err(Unsupported::Feature(format!("`{key}` with this value")));
+            return Err(Unsupported::Feature(format!("the key `{key}`, or its value,")));
         }
 
         let mut kinds: Vec<_> = keys.keys().filter_map(|key| key.split('.').next()).collect();

@@ -18,6 +18,8 @@ pub(super) struct EntryPoints<'c> {
     has_tls_twin: bool,
     /// It is the plain router of a pair, and would serve TLS requests without the other's guards.
     is_plain_only: bool,
+    /// The router whose guards are the reason for that.
+    bypassed: Option<&'c str>,
 }
 
 impl<'c> EntryPoints<'c> {
@@ -37,9 +39,16 @@ impl<'c> EntryPoints<'c> {
         Self {
             names,
             is_plain_only: is_paired && !is_tls_router(keys),
+            bypassed: None,
             needs_tls: is_tls_router(keys),
             has_tls_twin: has_tls_twin(keys, routers),
         }
+    }
+
+    /// Keeps it from the listeners with TLS, where it would bypass the guards of that router.
+    pub(super) fn leave_tls_to(&mut self, router: &'c str) {
+        self.is_plain_only = true;
+        self.bypassed = Some(router);
     }
 
     /// Whether `listener`, which is one of `all`, stands for one of the entry points.
@@ -56,7 +65,11 @@ impl<'c> EntryPoints<'c> {
     /// Whether it is unknown which listeners get some of the router's requests.
     pub(super) fn lack_listener(&self, all: &[&Listener]) -> bool {
         let own: Vec<_> = all.iter().filter(|listener| self.include(listener, all)).collect();
-        let is_unknown = |name: &&str| !own.iter().any(|listener| stands_for(name, listener, all));
+        let is_unknown = |name: &&str| {
+            // A router with `tls` gets no plain requests, so `web` needs no listener for it.
+            let is_unused = self.needs_tls && matches!(*name, "web" | "http");
+            !is_unused && !own.iter().any(|listener| stands_for(name, listener, all))
+        };
         // An entry point may have TLS for all its routers.
         let may_have_tls = self.is_plain_only && !matches!(self.names[..], ["web" | "http"]);
         !self.has_tls_twin && (own.is_empty() || may_have_tls || self.names.iter().any(is_unknown))
@@ -64,7 +77,11 @@ impl<'c> EntryPoints<'c> {
 
     /// Says where the router is not served.
     pub(super) fn report(&self, all: &[&Listener], found: &mut RouterFindings) {
-        if self.is_plain_only() && !all.iter().any(|listener| self.include(listener, all)) {
+        if let Some(router) = self.bypassed {
+            found.differences.push(format!(
+                "it gets no TLS requests, which might bypass the guards of the router {router:?}; if it should, add `tls=true`"
+            ));
+        } else if self.is_plain_only() && !all.iter().any(|listener| self.include(listener, all)) {
             found.is_unneeded = true;
             found
                 .differences
@@ -116,7 +133,7 @@ fn names<'c>(keys: &Keys<'c>) -> Vec<&'c str> {
     list.flat_map(|list| list.split(',')).map(str::trim).collect()
 }
 
-fn is_secure(keys: &Keys<'_>) -> bool {
+pub(super) fn is_secure(keys: &Keys<'_>) -> bool {
     is_tls_router(keys) || names(keys).iter().any(|name| matches!(*name, "websecure" | "https"))
 }
 

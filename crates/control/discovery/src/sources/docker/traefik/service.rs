@@ -9,6 +9,7 @@ use super::options::Options;
 
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(30);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_COOKIE_AGE: Duration = Duration::from_hours(365 * 24);
 
 pub(super) fn translate(keys: &Keys<'_>, effects: &mut Effects) {
     let options = Options::below(keys, "loadbalancer");
@@ -43,12 +44,16 @@ pub(super) fn is_sticky(keys: &Keys<'_>) -> bool {
 
 fn affinity(cookie: &Options<'_>, effects: &mut Effects) {
     effects.set("affinity.by", "cookie");
-    effects.differs("the sticky cookie has Evenkeel's value, path, lifetime and flags");
+    effects.differs("the sticky cookie has Evenkeel's value and flags");
 
     for (key, value) in &cookie.0 {
         match (key.as_str(), &*value.to_ascii_lowercase()) {
             ("name", _) => effects.set("affinity.cookie", *value),
             ("domain", domain) => effects.set("affinity.domain", domain.trim_start_matches('.')),
+            ("path", path) if path.starts_with('/') => effects.set("affinity.path", *value),
+            ("maxage", _) if let Some(seconds) = cookie.positive(key) => {
+                effects.set("affinity.max_age", Duration::from_secs(seconds).min(MAX_COOKIE_AGE));
+            }
             ("samesite", mode @ ("lax" | "strict" | "none")) => {
                 effects.set("affinity.same_site", mode);
             }

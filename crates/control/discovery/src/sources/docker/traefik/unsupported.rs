@@ -7,7 +7,9 @@ pub(super) enum Unsupported {
     Feature(String),
     #[error("`{0}` is missing or invalid")]
     Invalid(String),
-    #[error("it follows {0}, and Evenkeel's fixed order would give another result")]
+    #[error(
+        "it follows {0}, and Evenkeel's fixed order would give another result; if the order does not matter, list it earlier"
+    )]
     Order(&'static str),
     #[error("{0}; define it in `docker.traefik_middlewares`")]
     NeedsDefinition(&'static str),

@@ -131,6 +131,11 @@ impl Branch {
             self.set("rewrite.host", host);
         }
 
+        // Traefik always sends it, and applications such as Vaultwarden limit logins by it.
+        if !self.has_action && !self.guard_headers.contains("x-real-ip") {
+            self.request.entry("x-real-ip".to_owned()).or_insert_with(|| "{client_ip}".to_owned());
+        }
+
         let mut route = with_terms(self.route, &self.rule)?;
         for case in &self.cases {
             route = route.constraint(case.constraint()?);

@@ -30,7 +30,9 @@ pub(super) fn rate_limit(
     let (unit, seconds) = exact.unwrap_or(RATE_UNITS[3]);
     branch.set("rate_limit.rate", format!("{}/{unit}", scaled(seconds) / period));
     branch.set("rate_limit.burst", options.positive("burst").unwrap_or(1));
-    cx.effects.differs("`rate_limit` counts for each route, and rejects without a delay");
+    cx.effects.differs(
+        "`rate_limit` counts for each route that the router becomes, and rejects without a delay",
+    );
 
     if let Some(header) = options.text(by_header) {
         branch.add_guard_header(header)?;
