@@ -37,7 +37,11 @@ pub(crate) fn run(root: &Path, commit: &str) -> TaskResult {
         "--ignored",
         "mixed_versions::",
     ]);
-    execute(tests.env(PREVIOUS_BINARY, binary)).map(drop)
+    execute(tests.env(PREVIOUS_BINARY, &binary))?;
+
+    let mut together = cargo(root);
+    together.args(["test", "-p", "evenkeel-tests", "--test", "e2e", "manual::together::"]);
+    execute(together.env(PREVIOUS_BINARY, binary)).map(drop)
 }
 
 /// Makes a debug build of the commit in `target/compat/HASH`, and returns the binary. Later runs

@@ -6,4 +6,5 @@ mod commands;
 mod config_blocks;
 mod helpers;
 mod metrics;
+mod together;
 mod tutorial;

@@ -21,7 +21,16 @@ impl Machines {
     }
 
     pub(crate) fn config(&self, config: &Config, own: usize) -> Config {
-        let peers = self.links.each_ref().map(ToString::to_string);
+        self.config_among(config, own, &self.links)
+    }
+
+    /// For the first two machines alone.
+    pub(crate) fn pair_config(&self, config: &Config, own: usize) -> Config {
+        self.config_among(config, own, &self.links[..2])
+    }
+
+    fn config_among(&self, config: &Config, own: usize, links: &[Link]) -> Config {
+        let peers: Vec<_> = links.iter().map(ToString::to_string).collect();
         config.clone().append(format!(
             "[sync]\nbind = '{}'\npeers = {peers:?}\nsecret.env = 'SECRET'",
             self.ports[own]
