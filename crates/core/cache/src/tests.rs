@@ -96,7 +96,7 @@ fn every_reader_gets_the_whole_body_at_any_pace() {
                     let space = &mut vec![0; size];
                     match readers[number].0.poll_read(cx, space).map(Result::unwrap) {
                         Poll::Ready(0) => {
-                            assert_eq!(readers.remove(number).1, bytes, "seed {seed}")
+                            assert_eq!(readers.remove(number).1, bytes, "seed {seed}");
                         }
                         Poll::Ready(length) => readers[number].1.extend(&space[..length]),
                         Poll::Pending => {}
