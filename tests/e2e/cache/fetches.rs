@@ -204,3 +204,21 @@ fn endless_urls_stay_within_the_memory_and_do_not_evict_a_popular_one() {
     let used = proxy.admin.status().cache.unwrap().memory_bytes;
     assert!((700_000..=1 << 20).contains(&used), "{used}");
 }
+
+/// As in envoy#34595.
+#[test]
+fn a_stalled_client_does_not_keep_another_from_a_body_that_has_overflowed() {
+    let target = ManualTarget::start();
+    let proxy = start(config(&target.server, PATIENT).append("[cache]\nmemory = '8MiB'"));
+    let mut clients = crowd(&proxy, 2);
+    let mut fetch = target.next();
+    fetch.begin("transfer-encoding: chunked");
+    wait_until("the heads", WAIT_TIMEOUT, || clients.iter().all(Client::is_readable));
+
+    let body = &digits(30_000_000);
+    std::thread::scope(|scope| {
+        scope.spawn(|| fetch.write(&format!("{:x}\r\n{body}\r\n0\r\n\r\n", body.len())));
+        assert!(clients[1].response("GET").body == body.as_bytes());
+    });
+    assert!(clients[0].try_response("GET").is_err());
+}

@@ -56,6 +56,15 @@ fn a_reload_applies_every_key() {
         assert_eq!(status(&get(&proxy, "/?ids=2", &[cookie])), "fwd=bypass; detail=session-cookie");
     }
 
+    let key = "listener.NAME.route.cache.bypass_query";
+    proxy.reload(config(&app, "cache.bypass_query = 'preview'"));
+    assert_eq!(
+        status(&get(&proxy, "/?a&preview=1", &[FRESH])),
+        "fwd=bypass; detail=query",
+        "{key}"
+    );
+    assert_eq!(status(&get(&proxy, "/?a=preview", &[FRESH])), "fwd=uri-miss; stored", "{key}");
+
     let key = "listener.NAME.route.cache.wait";
     let target = ManualTarget::start();
     proxy.reload(config(&target.server, "cache.wait = '10ms'\ntimeouts.response = '3s'"));

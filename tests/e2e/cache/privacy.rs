@@ -50,7 +50,16 @@ const CHOICES: [(&str, &[&str]); 15] = [
     ("re-vary", &["", "x-lang", "Cookie", "authorization, x-lang", "*"]),
     (
         "re-cache-control",
-        &["", "max-age=600", "public, max-age=600", "private, max-age=600", "no-store", "no-cache"],
+        &[
+            "",
+            "max-age=600",
+            "public, max-age=600",
+            "private, max-age=600",
+            "no-store",
+            "no-cache",
+            "public",
+            "max-age=600, must-revalidate",
+        ],
     ),
 ];
 
@@ -79,7 +88,10 @@ impl RandomRequest {
 
         let is_allowed = match first.field("re-cache-control") {
             "public, max-age=600" => true,
-            "max-age=600" => !is_guarded && !either_has("authorization"),
+            "public" => !either_has("cookie"),
+            "max-age=600" | "max-age=600, must-revalidate" => {
+                !is_guarded && !either_has("authorization")
+            }
             "" => !is_guarded && !either_has("authorization") && !either_has("cookie"),
             _ => false,
         };
@@ -172,5 +184,17 @@ fn spellings_of_a_url_do_not_share_a_response() {
     let proxy = start(config(&app, "cache.ttl = '1h'"));
     for path in ["/a?b=1&c", "/a?b=1%26c", "/a%3Fb=1&c", "/A?b=1&c"] {
         assert_eq!(get(&proxy, path, &[]).header("saw"), Some(path));
+    }
+}
+
+#[test]
+fn a_page_that_is_now_forbidden_or_gone_is_not_served_stale() {
+    let app = app();
+    let proxy = start(config(&app, "cache.stale_if_error = '1h'"));
+    for (code, expected) in [(401, 503), (403, 503), (404, 503), (400, 200), (429, 200)] {
+        let path = format!("/{code}");
+        get(&proxy, &path, &[EXPIRED]);
+        get(&proxy, &path, &[&format!("x-status: {code}")]);
+        assert_eq!(get(&proxy, &path, &["x-status: 503"]).status, expected, "{code}");
     }
 }

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! Only a body of unknown length can overflow. It is not kept then, but its readers have begun their
-//! responses, and must get the rest.
+//! responses, and must get the rest. If one stops reading while another waits a whole window ahead, only
+//! one of them can be served, and the writer may give up the slower one.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -44,6 +45,7 @@ struct Progress {
 
 #[derive(Debug)]
 struct ReaderState {
+    /// `u64::MAX` once it has been given up.
     position: u64,
     waker: Option<Waker>,
 }
@@ -138,6 +140,7 @@ impl Progress {
 pub struct BodyWriter {
     body: Arc<Body>,
     max_bytes: usize,
+    max_window_bytes: usize,
     overflow: Option<CacheDetail>,
 }
 
@@ -146,7 +149,9 @@ impl BodyWriter {
         memory: &Arc<Memory>,
         length: Option<u64>,
         max_bytes: u64,
+        max_window_bytes: u64,
     ) -> Result<Self, CacheDetail> {
+        let max_bytes = max_bytes.min(max_window_bytes);
         if length.is_some_and(|length| length > max_bytes) {
             return Err(CacheDetail::TooLarge);
         }
@@ -166,7 +171,12 @@ impl BodyWriter {
             is_encoding: Default::default(),
             reservation,
         });
-        Ok(Self { body, max_bytes: max_bytes as usize, overflow: None })
+        Ok(Self {
+            body,
+            max_bytes: max_bytes as usize,
+            max_window_bytes: max_window_bytes as usize,
+            overflow: None,
+        })
     }
 
     /// What it writes.
@@ -186,21 +196,13 @@ impl BodyWriter {
         let progress = &mut *self.body.progress();
         let bytes = &mut progress.bytes;
 
-        let needed = bytes.len() + data.len();
-        if needed > bytes.capacity() && self.overflow.is_none() {
-            let capacity = needed.max(bytes.capacity() * 2).min(self.max_bytes);
-            if needed > capacity {
-                self.overflow = Some(CacheDetail::TooLarge);
-            } else if reservation.try_resize(capacity) {
-                bytes.reserve_exact(capacity - bytes.len());
-            } else {
-                self.overflow = Some(CacheDetail::Memory);
-            }
+        if self.overflow.is_none() {
+            self.overflow = make_room(bytes, data.len(), self.max_bytes, reservation).err();
         }
 
         if self.overflow.is_some() {
             let positions = progress.readers.iter().flatten().map(|reader| reader.position);
-            let Some(slowest) = positions.min() else {
+            let Some(slowest) = positions.min().filter(|position| *position != u64::MAX) else {
                 progress.end = Some(Err(Reason::BodyTooLarge));
                 return Poll::Ready(false);
             };
@@ -209,7 +211,10 @@ impl BodyWriter {
             bytes.drain(..consumed);
             progress.start += consumed as u64;
 
-            if !bytes.is_empty() && bytes.len() + data.len() > bytes.capacity() {
+            // The window grows only for a reader that waits, not because the target is fast.
+            let is_awaited = progress.readers.iter().flatten().any(|reader| reader.waker.is_some());
+            let limit = if is_awaited { self.max_window_bytes } else { 0 };
+            if make_room(bytes, data.len(), limit, reservation).is_err() && !bytes.is_empty() {
                 progress.writer = Some(cx.waker().clone());
                 return Poll::Pending;
             }
@@ -218,6 +223,18 @@ impl BodyWriter {
         bytes.extend(data);
         progress.wake_readers();
         Poll::Ready(true)
+    }
+
+    /// Gives up the readers that hold the window, if another one waits for more.
+    pub fn abandon_slowest(&mut self) {
+        let Progress { readers, start, .. } = &mut *self.body.progress();
+        if !readers.iter().flatten().any(|reader| reader.waker.is_some()) {
+            return;
+        }
+
+        for reader in readers.iter_mut().flatten().filter(|reader| reader.position == *start) {
+            reader.position = u64::MAX;
+        }
     }
 
     /// Ends the body, unless it has ended.
@@ -278,6 +295,10 @@ impl BodyCursor {
             && let mut progress = body.progress()
             && body.complete().is_none()
         {
+            if range.start < progress.start {
+                return Poll::Ready(Err(Reason::WriteTimeout));
+            }
+
             let length = copy(progress.bytes_at(range.start), range, space);
             let polled = match progress.end {
                 _ if length > 0 || range.is_empty() => Poll::Ready(Ok(length)),
@@ -301,6 +322,29 @@ impl Drop for BodyCursor {
             self.body.progress().update_reader(self.number, None);
         }
     }
+}
+
+/// Lets `bytes` hold `more`, with a capacity of at most `limit`.
+fn make_room(
+    bytes: &mut VecDeque<u8>,
+    more: usize,
+    limit: usize,
+    reservation: &Reservation,
+) -> Result<(), CacheDetail> {
+    let needed = bytes.len() + more;
+    if needed <= bytes.capacity() {
+        return Ok(());
+    }
+    if needed > limit {
+        return Err(CacheDetail::TooLarge);
+    }
+
+    let capacity = needed.max(bytes.capacity() * 2).min(limit);
+    if !reservation.try_resize(capacity) {
+        return Err(CacheDetail::Memory);
+    }
+    bytes.reserve_exact(capacity - bytes.len());
+    Ok(())
 }
 
 /// Copies as much as possible, and takes it from the front of `range`.

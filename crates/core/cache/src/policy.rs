@@ -69,7 +69,7 @@ impl Freshness {
             freshness.lifetime = lifetime;
             freshness.initial_age = initial_age(head, receipt.delay).unwrap_or(lifetime);
         } else {
-            freshness.lifetime = configured_lifetime(status, &directives, privacy, config)?;
+            freshness.lifetime = configured_lifetime(status, privacy, config)?;
         }
 
         freshness.limit_stale_use(&directives);
@@ -158,8 +158,8 @@ fn check_shareable(
     // These depend on parts of the request that are not in the key, or on who has sent it.
     let is_about_request = matches!(status, ..200 | 206 | 304 | 401 | 407 | 408 | 411..=413 | 416 | 417 | 421..=431 | 511);
     let is_understood = matches!(status, 200..=205 | 300..=303 | 307 | 308 | 400..=415 | 500..=505);
-    let allows_credentials =
-        directives.public || directives.must_revalidate || directives.s_maxage.is_some();
+    // §3.5 also accepts `must-revalidate`, by which applications mean the opposite.
+    let allows_credentials = directives.public || directives.s_maxage.is_some();
 
     Err(if directives.no_store || privacy.forbids_storing {
         CacheDetail::NoStore
@@ -201,7 +201,6 @@ fn stated_lifetime(head: &Head, directives: &Directives, now: SystemTime) -> Opt
 
 fn configured_lifetime(
     status: u16,
-    directives: &Directives,
     privacy: Privacy,
     config: &Caching,
 ) -> Result<Duration, CacheDetail> {
@@ -213,9 +212,7 @@ fn configured_lifetime(
 
     if !statuses.contains(&status) {
         Err(CacheDetail::Status)
-    } else if privacy.has_credentials && !directives.public {
-        Err(CacheDetail::Credentials)
-    } else if privacy.has_cookie && !directives.public {
+    } else if privacy.has_cookie {
         Err(CacheDetail::Cookie)
     } else {
         Ok(ttl)

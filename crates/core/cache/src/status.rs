@@ -50,6 +50,8 @@ pub enum CacheDetail {
     Precondition,
     /// The request has one of `session_cookies`.
     SessionCookie,
+    /// The request has a parameter of `bypass_query`.
+    Query,
     /// The connection is draining, perhaps in an old process, which gets no purges.
     Draining,
     /// The request is authenticated, and the response is not marked as public.
@@ -99,6 +101,7 @@ impl CacheDetail {
             Self::Upgrade => "upgrade",
             Self::Precondition => "precondition",
             Self::SessionCookie => "session-cookie",
+            Self::Query => "query",
             Self::Draining => "draining",
             Self::Credentials => "credentials",
             Self::Cookie => "cookie",

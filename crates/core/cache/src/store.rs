@@ -78,6 +78,7 @@ impl Lookup {
         match self.position {
             Some(_) => "stale",
             None if self.entries().is_empty() => "uri-miss",
+            None if self.entries().iter().all(|entry| entry.varying.is_empty()) => "miss",
             None => "vary-miss",
         }
     }
@@ -186,7 +187,7 @@ impl ResponseCache {
     /// # Errors
     /// Its `length` is too large, or that much memory is not free.
     pub fn new_body(&self, length: Option<u64>, max_bytes: u64) -> Result<BodyWriter, CacheDetail> {
-        BodyWriter::new(&self.memory, length, max_bytes.min(self.max_body_bytes()))
+        BodyWriter::new(&self.memory, length, max_bytes, self.max_body_bytes())
     }
 
     /// Accounts for a body that has become complete, or has got a compressed form.

@@ -70,7 +70,7 @@ fn every_reader_gets_the_whole_body_at_any_pace() {
     let cx = &mut Context::from_waker(Waker::noop());
     for seed in 0..300 {
         let mut random = SplitMix64::new(seed);
-        let cache = new_cache(1 << 20);
+        let cache = new_cache(8 * 1024);
         let bytes: Vec<u8> = (0..random.below(2000)).map(|_| random.next_u64() as u8).collect();
         let mut writer = cache.new_body(None, 1000).unwrap();
         let mut readers = vec![(writer.body().cursor().unwrap(), Vec::<u8>::new())];

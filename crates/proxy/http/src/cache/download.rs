@@ -17,6 +17,9 @@ use crate::upstream::idle_pool::ReuseCheck;
 use crate::upstream::subrequest::{LeasedResponse, PendingResponse};
 use crate::worker_context::WorkerContext;
 
+/// How long a client that reads nothing may keep the others from the rest of a body that has overflowed.
+const STALL_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The request that a response was fetched with.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FetchContext<'c> {
@@ -89,6 +92,7 @@ impl Download {
 
     async fn read(&mut self, ctx: FetchContext<'_>, entry: &Arc<Entry>) -> Result<(), Reason> {
         let mut deadline = Deadline::after(ctx.idle_timeout);
+        let mut stall = Deadline::after(STALL_TIMEOUT);
         let mut is_refused = false;
         loop {
             let step = poll_fn(|cx| {
@@ -100,9 +104,15 @@ impl Download {
                     is_refused = true;
                 }
 
-                // With data at hand, it waits for clients, which have their own timeouts.
-                if polled.is_ready() || self.reader.ready() > 0 {
+                if polled.is_ready() {
                     return polled;
+                }
+
+                // With data at hand, it waits for clients.
+                if let (1.., Some(writer)) = (self.reader.ready(), &mut self.writer) {
+                    ready!(stall.poll_expired(cx));
+                    writer.abandon_slowest();
+                    return Poll::Ready(Ok(false));
                 }
                 deadline.poll_expired(cx).map(|()| Err(Reason::RequestTimeout))
             });
@@ -111,6 +121,7 @@ impl Download {
                 return Ok(());
             }
             deadline.set(ctx.idle_timeout);
+            stall.set(STALL_TIMEOUT);
         }
     }
 

@@ -210,7 +210,7 @@ impl Fill {
             detail == CacheDetail::TooLarge && self.last_refusal == Some(detail);
         let is_exception = matches!(detail, CacheDetail::Partial | CacheDetail::TemporaryTarget);
         // One client's bad request must not remove what keeps the site up for the others.
-        let is_outdated = status < 400 || matches!(status, 404 | 410);
+        let is_outdated = status < 400 || matches!(status, 401 | 403 | 404 | 410 | 451);
 
         if is_server_failure(status) {
             // No marker, since a pool that fails needs shared fetches most.

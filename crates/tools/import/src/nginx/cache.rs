@@ -3,7 +3,7 @@
 
 use super::scope::Scope;
 use super::syntax::variable;
-use super::variables::Variables;
+use super::variables::{CacheTests, Variables};
 use crate::statement::{Line, LineStatus};
 use crate::table::Table;
 use crate::values::{duration, list, milliseconds, number};
@@ -38,13 +38,17 @@ pub(super) fn translate(
     }
 
     let mut cache = Table::default();
-    match directives.applies(line, variables, &mut cache) {
+    variables.cache_tests = Some(CacheTests::default());
+    let applies = directives.applies(line, variables, &mut cache);
+    let tests = variables.cache_tests.take().unwrap_or_default();
+
+    match applies {
         Ok(true) => {}
         Ok(false) => return,
         Err(unknown) => {
             unknown.note(LineStatus::Missing, "routes cannot tell requests apart like this");
-            let others =
-                directives.all("cache_valid").into_iter().chain(directives.all("cache_use_stale"));
+            let names = ["cache_valid", "cache_use_stale", "cache_bypass", "no_cache"];
+            let others = names.into_iter().flat_map(|name| directives.all(name));
             for line in others.chain([line]) {
                 line.note(LineStatus::Missing, "a rule of this cache is not translated, so it is left out; see docs/guides/cache.md");
             }
@@ -54,7 +58,11 @@ pub(super) fn translate(
 
     directives.lifetime(&mut cache);
     directives.stale_use(line.word(1), &mut cache);
-    directives.overrides(&mut cache);
+    directives.overrides(line, tests.has_cookie, &mut cache);
+    if tests.of_query > 0 {
+        cache.set("cache.bypass_query", list(["*"]), line);
+    }
+
     line.note(
         LineStatus::Changed,
         "requests with credentials or cookies share less than in nginx, and `X-Accel-Expires` has no effect; see docs/guides/cache.md",
@@ -169,7 +177,8 @@ impl<'l> Directives<'_, 'l> {
         }
     }
 
-    fn overrides(&self, cache: &mut Table) {
+    /// `has_cookie_rule`: the requests with a session have their own route, so other cookies do not matter.
+    fn overrides(&self, line: &Line, has_cookie_rule: bool, cache: &mut Table) {
         let lines = self.all("ignore_headers");
         let names: Vec<_> =
             lines.iter().flat_map(|line| line.rest(1)).map(str::to_ascii_lowercase).collect();
@@ -182,8 +191,11 @@ impl<'l> Directives<'_, 'l> {
         if is_ignored("set-cookie") {
             overrides.push("set-cookie");
         }
-        if let (Some(line), false) = (lines.last(), overrides.is_empty()) {
-            cache.set("cache.store_despite", list(overrides), line);
+        if has_cookie_rule {
+            overrides.push("cookie");
+        }
+        if !overrides.is_empty() {
+            cache.set("cache.store_despite", list(overrides), lines.last().unwrap_or(&line));
         }
     }
 }

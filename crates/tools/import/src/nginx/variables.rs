@@ -46,6 +46,8 @@ pub(super) struct Variables<'a, 'l> {
     /// Whether something was tested that routes do not read exactly like nginx, such as a cookie.
     pub(super) has_inexact_test: bool,
     pub(super) uri: Option<NewUri>,
+    /// Set while the rules of a cache are evaluated.
+    pub(super) cache_tests: Option<CacheTests>,
     /// For each change of the URI, how many assignments preceded it.
     uri_changes: Vec<usize>,
     site: &'l Site<'l>,
@@ -57,6 +59,14 @@ pub(super) struct Variables<'a, 'l> {
     tested: BTreeMap<(usize, usize), Option<bool>>,
     depth: usize,
     reads: usize,
+}
+
+/// What the rules of a cache have read.
+#[derive(Clone, Copy, Default)]
+pub(super) struct CacheTests {
+    /// Routes cannot test the whole query. It counts as empty, and other requests must bypass the cache.
+    pub(super) of_query: usize,
+    pub(super) has_cookie: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -79,6 +89,7 @@ impl<'a, 'l> Variables<'a, 'l> {
             groups: None,
             has_inexact_test: false,
             uri: None,
+            cache_tests: None,
             uri_changes: Vec::new(),
             site: scope.site,
             server: scope.server(),
@@ -173,6 +184,11 @@ impl<'a, 'l> Variables<'a, 'l> {
         Some(())
     }
 
+    /// A result that rests on one must not be kept for other directives.
+    fn assumptions(&self) -> usize {
+        self.cache_tests.map_or(0, |tests| tests.of_query)
+    }
+
     /// How often the URI had changed before this assignment.
     fn uri_version(&self, end: usize) -> usize {
         self.uri_changes.partition_point(|assignments| *assignments <= end)
@@ -228,8 +244,11 @@ impl<'a, 'l> Variables<'a, 'l> {
         }
         if let Some(map) = self.site.maps.get(&written) {
             let address = Rc::as_ptr(map).addr();
+            let assumed = self.assumptions();
             let value = self.mapped.get(&address).cloned().unwrap_or_else(|| self.map(map, end));
-            self.mapped.insert(address, value.clone());
+            if self.assumptions() == assumed {
+                self.mapped.insert(address, value.clone());
+            }
             return self.accounted(map, value).map(Some);
         }
         let Connection { is_tls, is_proxied, port } = self.connection;
@@ -241,6 +260,14 @@ impl<'a, 'l> Variables<'a, 'l> {
             },
             // Nothing is fetched in slices.
             "slice_range" => "${http_range}",
+            "args" | "query_string" | "is_args" if let Some(tests) = &mut self.cache_tests => {
+                tests.of_query += 1;
+                ""
+            }
+            "http_cookie" if let Some(tests) = &mut self.cache_tests => {
+                tests.has_cookie = true;
+                return Some(None);
+            }
             "content_type" => "${http_content_type}",
             "scheme" if is_tls => "https",
             "scheme" => "http",
@@ -296,8 +323,11 @@ impl<'a, 'l> Variables<'a, 'l> {
 
     fn condition_before(&mut self, line: &Line, end: usize) -> Option<bool> {
         let address = (Rc::as_ptr(line).addr(), self.uri_version(end));
+        let assumed = self.assumptions();
         let result = self.tested.get(&address).copied().unwrap_or_else(|| self.evaluate(line, end));
-        self.tested.insert(address, result);
+        if self.assumptions() == assumed {
+            self.tested.insert(address, result);
+        }
         result
     }
 

@@ -43,7 +43,7 @@ fn requests_that_the_original_does_not_cache_get_a_route_without_a_cache() {
         (Dialect::Nginx, "proxy_cache a; location /a/ { proxy_cache off; proxy_pass http://z; }"),
         (
             Dialect::Nginx,
-            "proxy_cache a; set $skip 0; if ($http_cookie ~* user) { set $skip 1; } proxy_no_cache $skip;",
+            "proxy_cache a; set $skip 0; if ($http_x_role ~* user) { set $skip 1; } proxy_no_cache $skip;",
         ),
         (
             Dialect::Haproxy,
@@ -69,4 +69,16 @@ fn a_rule_that_is_not_understood_turns_the_cache_off_and_says_so() {
         assert!(translation.notes.iter().any(|note| note.status == LineStatus::Missing), "{lines}");
         assert!(caches(dialect, lines).iter().all(Option::is_none), "{lines}");
     }
+}
+
+#[test]
+fn the_usual_rules_for_wordpress_keep_queries_and_sessions_out() {
+    let lines = r#"set $skip 0; if ($query_string != "") { set $skip 1; } if ($http_cookie ~* "wordpress_logged_in") { set $skip 1; }
+        proxy_cache a; proxy_cache_bypass $skip; proxy_no_cache $skip;"#;
+    let expected = Caching {
+        bypass_query: vec!["*".parse().unwrap()],
+        store_despite: vec![CacheOverride::Cookie],
+        ..Caching::default()
+    };
+    assert_eq!(caches(Dialect::Nginx, lines), [None, Some(expected)]);
 }

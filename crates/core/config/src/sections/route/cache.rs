@@ -27,6 +27,8 @@ section! {
     pub stale_if_error: Option<Duration> = lifetime(MAX_LIFETIME);
     /// Requests with one of these cookies bypass the cache, and other cookies no longer prevent `ttl`.
     pub session_cookies: Vec<NamePattern> = one_or_list(&NAME, MAX_ENTRIES);
+    /// Requests with one of these query parameters bypass the cache; `*` stands for any query.
+    pub bypass_query: Vec<NamePattern> = one_or_list(&NAME, MAX_ENTRIES);
     /// Query parameters that are removed from `GET` and `HEAD` requests, such as `utm_*`.
     pub ignore_query: Vec<NamePattern> = one_or_list(&NAME, MAX_ENTRIES);
     /// Request headers that the proxy adds, but that responses do not depend on, such as `x-real-ip`. For

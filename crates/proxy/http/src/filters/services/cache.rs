@@ -159,7 +159,7 @@ impl Filter for Cache {
         let mut request = CacheRequest {
             url: self.url(ctx),
             privacy: Privacy::default(),
-            bypass: bypass_by_kind(ctx),
+            bypass: bypass_by_kind(ctx, &self.0.config),
             status: None,
             client_fields: None,
             invalidates: (!is_safe).then(|| Arc::clone(&parse_ctx.worker.cache)),
@@ -232,7 +232,9 @@ impl Cache {
 
             if name.is("if-match") || name.is("if-unmodified-since") {
                 request.bypass.get_or_insert(CacheDetail::Precondition);
-            } else if name.is("cookie") && has_cookie(field.value, &self.0.config.session_cookies) {
+            } else if name.is("cookie")
+                && has_name(field.value, b";, \t", &self.0.config.session_cookies)
+            {
                 request.bypass.get_or_insert(CacheDetail::SessionCookie);
             }
         }
@@ -244,25 +246,32 @@ impl Cache {
     }
 }
 
-fn bypass_by_kind(ctx: &RequestContext<'_>) -> Option<CacheDetail> {
+fn bypass_by_kind(ctx: &RequestContext<'_>, config: &Caching) -> Option<CacheDetail> {
     if !matches!(ctx.request.method, Method::Get | Method::Head) || ctx.is_grpc() {
         Some(CacheDetail::Method)
     } else if ctx.request.upgrade.is_some() {
         Some(CacheDetail::Upgrade)
+    } else if ctx
+        .target
+        .query
+        .is_some_and(|query| has_name(query.as_bytes(), b"&;", &config.bypass_query))
+    {
+        Some(CacheDetail::Query)
     } else {
         ctx.request.framing.has_body().then_some(CacheDetail::RequestBody)
     }
 }
 
-/// Some targets also split at a comma or a space, decode names, or read `.` as `_`.
-fn has_cookie(cookies: &[u8], names: &[NamePattern]) -> bool {
+/// Whether a list of cookies or parameters has one of these names, as any target may read it: some decode
+/// names, or take `.` for `_`.
+fn has_name(list: &[u8], separators: &[u8], names: &[NamePattern]) -> bool {
     let is_listed = |name: &[u8]| names.iter().any(|pattern| pattern.matches(name));
     let is_read_as_listed = |name: &[u8]| {
         let read = percent_decode(name).map(|byte| if b".[".contains(&byte) { b'_' } else { byte });
         name.iter().any(|byte| b"%.[".contains(byte)) && is_listed(&read.collect::<Vec<_>>())
     };
 
-    let pairs = cookies.split(|byte| b";, \t".contains(byte));
+    let pairs = list.split(|byte| separators.contains(byte));
     let mut found = pairs.filter_map(|pair| pair.split(|byte| *byte == b'=').next());
     !names.is_empty() && found.any(|name| is_listed(name) || is_read_as_listed(name))
 }
