@@ -12,10 +12,10 @@ use evenkeel_server::{FileSource, LoadError, load_text};
 use kube::api::ListParams;
 use serde_json::Value as Json;
 
-use crate::api;
 use crate::report::{FAILED, Failure, print};
+use crate::{api, nginx_settings};
 
-const KINDS: [Kind; 3] = [Kind::Ingress, Kind::Service, Kind::Secret];
+const KINDS: [Kind; 4] = [Kind::Ingress, Kind::Service, Kind::Secret, Kind::ConfigMap];
 
 /// The parser's default is too small for the objects of a whole cluster.
 const MAX_NODES: usize = 20_000_000;
@@ -38,9 +38,12 @@ const DEFAULTS: &str = "For every Ingress, these defaults differ:
   WebSockets may be idle for 10 minutes, and event streams for an hour (60 s there)
   proxy-redirect-from does not change Refresh headers
   status 429 for limit-rps (503 there)
-  the certificate of an auth-url is verified
-  ssl-passthrough and snippets need no switch, and auth-tls-verify-depth limits nothing
-  the ConfigMap of ingress-nginx is not read";
+  the certificate of an auth-url is verified, and its rejection reaches the client whole
+  client certificates must be X.509 version 3, and their chains may have any depth
+  what rewrite-target captures stays percent-encoded
+  affinity cookies have SameSite=Lax
+  ssl-passthrough and snippets need no switch
+  the ConfigMap of ingress-nginx does not apply, nor do the guards in it";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
@@ -70,7 +73,13 @@ pub(crate) fn run(arguments: &Arguments) -> Result<u8, Failure> {
     let mut objects = Objects::default();
     let mut kinds = HashSet::new();
     let mut count = 0;
+    let mut global_guards = Vec::new();
     for (kind, mut object) in all {
+        if kind == Kind::ConfigMap {
+            global_guards.extend(nginx_settings::lost_guards(&object));
+            continue;
+        }
+
         if kind == Kind::Ingress {
             let class = object["spec"]["ingressClassName"]
                 .as_str()
@@ -100,6 +109,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<u8, Failure> {
     let notices: Vec<_> = notices(&objects, &arguments.ignore)?
         .filter(|notice| !is_about_missing_input(notice))
         .collect();
+    for guard in &global_guards {
+        print(&format!("{guard}\n"));
+    }
     for notice in &notices {
         print(&format!("{notice}\n"));
     }
@@ -112,7 +124,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<u8, Failure> {
         "Ingresses checked: {count}; with differences: {}.\n{DEFAULTS}\n",
         affected.len()
     ));
-    Ok(if notices.is_empty() { 0 } else { FAILED })
+    Ok(if notices.is_empty() && global_guards.is_empty() { 0 } else { FAILED })
 }
 
 fn notices(objects: &Objects, ignored: &[String]) -> Result<impl Iterator<Item = Notice>, Failure> {
@@ -178,6 +190,13 @@ async fn from_cluster() -> Result<Vec<(Kind, Json)>, String> {
         let mut page = ListParams::default().limit(100);
         loop {
             let list = api::request_within(PAGE_TIMEOUT, all.list(&page)).await;
+            if kind == Kind::ConfigMap
+                && list.as_ref().is_err_and(|error| error.status == Some(403))
+            {
+                print("ConfigMaps may not be listed; check that of ingress-nginx for guards.\n");
+                break;
+            }
+
             let list =
                 list.map_err(|error| format!("cannot list {}: {}", kind.plural(), error.message))?;
             objects.extend(list.items.into_iter().map(|object| (kind, object.to_json())));

@@ -14,6 +14,7 @@ mod api;
 mod check_ingress;
 mod controller;
 mod lease;
+mod nginx_settings;
 mod object_text;
 mod owner_store;
 mod proxy;

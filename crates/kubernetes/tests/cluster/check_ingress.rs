@@ -104,3 +104,23 @@ fn annotations_can_be_ignored() {
         assert_eq!(output.status.code(), Some(code), "{names}: {output:?}");
     }
 }
+
+#[test]
+fn guards_in_the_config_map_are_listed() {
+    let open = ingress("a/b", "a.test", "Prefix / web", "");
+    let with_data = |data: &str| {
+        check(
+            format!("kind: ConfigMap\nmetadata: {{name: nginx}}\ndata: {{{data}}}\n{open}")
+                .as_bytes(),
+        )
+    };
+
+    let (code, text) = with_data("global-auth-url: 'http://auth.test', block-cidrs: 10.0.0.0/8");
+    assert_eq!(code, Some(1), "{text}");
+    for key in ["global-auth-url", "block-cidrs"] {
+        assert!(text.contains(&format!("ConfigMap default/nginx: {key} may restrict")), "{text}");
+    }
+
+    let (code, text) = with_data("enable-modsecurity: 'false', use-gzip: 'true'");
+    assert_eq!(code, Some(0), "{text}");
+}

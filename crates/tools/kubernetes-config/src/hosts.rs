@@ -211,7 +211,7 @@ impl<'o> Hosts<'o> {
 /// The message for an object that may not use a host. It does not disclose the owner.
 pub(crate) fn taken_message(host: &str) -> String {
     format!(
-        "the host {host} belongs to another namespace, and is not in kubernetes.ingress.shared_hosts"
+        "the host {host} belongs to another namespace, and is not in kubernetes.ingress.shared_hosts; only the routes and guards of its owner apply"
     )
 }
 

@@ -14,9 +14,9 @@ use crate::spec::ingress::Ingress;
 
 const NGINX_PREFIX: &str = "nginx.ingress.kubernetes.io/";
 
-const TRANSLATED: &str = "affinity allowlist-source-range app-root auth-realm auth-response-headers auth-secret \
+const TRANSLATED: &str = "affinity allowlist-source-range app-root auth-method auth-realm auth-response-headers auth-secret \
     auth-secret-type auth-signin auth-signin-redirect-param auth-snippet auth-tls-error-page auth-tls-match-cn \
-    auth-tls-pass-certificate-to-upstream auth-tls-secret auth-tls-verify-client auth-tls-verify-depth auth-type \
+    auth-tls-pass-certificate-to-upstream auth-tls-secret auth-tls-verify-client auth-type \
     auth-url backend-protocol canary canary-by-cookie canary-by-header canary-by-header-pattern \
     canary-by-header-value canary-weight canary-weight-total configuration-snippet cors-allow-credentials \
     cors-allow-headers cors-allow-methods cors-allow-origin cors-expose-headers cors-max-age denylist-source-range \
@@ -33,8 +33,8 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("affinity-canary-behavior", "sticky"),
     ("affinity-mode", "balanced"),
     ("affinity-mode", "persistent"),
-    ("auth-method", "GET"),
     ("auth-secret-type", "auth-file"),
+    ("enable-global-auth", "false"),
     ("enable-modsecurity", "false"),
     ("load-balance", "round_robin"),
     ("preserve-trailing-slash", "true"),
@@ -63,7 +63,7 @@ const DEFAULT_HEAD_BYTES: i64 = 32 << 10;
 /// misspelt.
 const HARMLESS: &str = "affinity app-root auth-always-set-cookie auth-cache- auth-keepalive client-body-buffer-size \
     connection-proxy-header cors- custom-headers custom-http-errors default-backend enable-access-log enable-cors \
-    enable-global-auth enable-opentelemetry enable-opentracing enable-rewrite-log from-to-www-redirect hsts \
+    enable-opentelemetry enable-opentracing enable-rewrite-log from-to-www-redirect hsts \
     http2-push-preload limit- load-balance mirror- opentelemetry- opentracing- preserve-trailing-slash proxy-body-size \
     proxy-buffer proxy-busy- proxy-connect-timeout proxy-cookie- proxy-http-version proxy-max-temp- proxy-next-upstream \
     proxy-read-timeout proxy-redirect- proxy-request-buffering proxy-send-timeout relative-redirects rewrite-target satisfy \
@@ -121,11 +121,7 @@ impl<'o> Annotations<'o> {
         for (key, value) in &ingress.annotations {
             let value = value.trim();
             let name = key.strip_prefix(NGINX_PREFIX).unwrap_or_default();
-            // With TLS, the cookie is always secure.
-            let is_implied = name == "session-cookie-secure"
-                && !ingress.spec.tls.is_empty()
-                && boolean(value) == Some(true);
-            if is_implied
+            if is_implied(name, value, ingress)
                 || is_default(name, value)
                 || is_ignored(key, &settings.ignored_annotations)
             {
@@ -138,6 +134,12 @@ impl<'o> Annotations<'o> {
                 name == "auth-tls-verify-client" && value.eq_ignore_ascii_case("off")
             };
             if is_unneeded {
+                continue;
+            }
+
+            if name == "auth-tls-verify-depth" {
+                let effect = "any chain that ends at auth-tls-secret is accepted";
+                read.report(output, format!("{key} is not translated: {effect}"));
                 continue;
             }
 
@@ -236,6 +238,19 @@ impl<'o> Annotations<'o> {
     }
 }
 
+/// Whether the rest of the Ingress makes an annotation unnecessary.
+fn is_implied(name: &str, value: &str, ingress: &Object<Ingress>) -> bool {
+    match name {
+        // With TLS, the cookie is always secure.
+        "session-cookie-secure" => !ingress.spec.tls.is_empty() && boolean(value) == Some(true),
+        // An own service replaces the global one.
+        "enable-global-auth" => {
+            ingress.annotations.contains_key(&format!("{NGINX_PREFIX}auth-url"))
+        }
+        _ => false,
+    }
+}
+
 fn is_ignored(key: &str, ignored: &[String]) -> bool {
     ignored.iter().any(|entry| {
         let name = if entry.contains('/') { Some(key) } else { key.strip_prefix(NGINX_PREFIX) };
@@ -265,6 +280,7 @@ fn is_default(name: &str, value: &str) -> bool {
 fn is_valid(name: &str, value: &str) -> bool {
     match name {
         _ if value.is_empty() => true,
+        "auth-method" => value.eq_ignore_ascii_case("GET"),
         "auth-secret-type" => value == "auth-map",
         "canary" | "force-ssl-redirect" | "ssl-passthrough" | "use-regex" => {
             boolean(value).is_some()

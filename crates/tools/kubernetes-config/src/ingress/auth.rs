@@ -47,7 +47,7 @@ pub(super) fn exempt_ranges(
         || snippets.any(|one| one.admitted.is_some())
     {
         let message =
-            "satisfy: only an allowed source range replaces credentials; all other guards apply";
+            "satisfy: only allowlist-source-range replaces credentials; all other guards apply";
         annotations.report(output, message.to_owned());
     }
 

@@ -115,6 +115,9 @@ impl AuthUrl {
         ] {
             route = route.set(key, value);
         }
+        if annotations.has_any("auth-method") {
+            route = route.set("headers.request.set.x-original-uri", "{path}{query}");
+        }
         if let Some(headers) =
             annotations.list("auth-response-headers").filter(|list| !list.is_empty())
         {

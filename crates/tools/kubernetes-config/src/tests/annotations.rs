@@ -90,6 +90,34 @@ fn an_invalid_value_that_guards_nothing_is_reported_and_the_ingress_served() {
 }
 
 #[test]
+fn an_ingress_that_asks_for_global_authentication_is_rejected() {
+    for (annotations, expected) in [
+        ("enable-global-auth: 'true'", "route-invalid"),
+        ("enable-global-auth: 'false'", "Ingress a/app"),
+        ("enable-global-auth: 'true', auth-url: 'http://web.a.svc'", "Ingress a/app"),
+    ] {
+        let (merged, notices) = single(annotations).checked();
+        assert_eq!(outcome(&merged, "http", "a.test/"), expected, "{notices}");
+    }
+}
+
+#[test]
+fn a_limit_on_the_depth_of_chains_is_reported() {
+    let notices = single("auth-tls-verify-depth: '1'").checked().1;
+    assert!(notices.contains("any chain that ends at auth-tls-secret is accepted"), "{notices}");
+}
+
+#[test]
+fn with_a_method_the_service_gets_the_original_uri() {
+    let merged = single("auth-url: 'http://web.a.svc', auth-method: GET").checked().0;
+    let rules = &policies(&merged, "a.test/").request.set;
+    assert!(rules.iter().any(|(name, _)| &**name == "x-original-uri"), "{rules:?}");
+
+    let merged = single("auth-url: 'http://web.a.svc', auth-method: POST").checked().0;
+    assert_eq!(outcome(&merged, "http", "a.test/"), "route-invalid");
+}
+
+#[test]
 fn the_first_line_of_a_user_decides() {
     let other = HASH.replace('5', "6");
     let mut cluster = single("auth-type: basic, auth-secret: users, auth-realm: ''");
