@@ -35,7 +35,7 @@ listed under [reasons](reasons.md).
 const SECTIONS: [(&str, &str); 7] = [
     (
         "Listeners and routes",
-        "accept access compression connections ends listener mirror mirrored panics rate \
+        "accept access cache compression connections ends listener mirror mirrored panics rate \
          requests route",
     ),
     ("Pools and targets", "pool target"),
@@ -79,7 +79,7 @@ secret.env = 'SECRET'
 [listener.web]
 bind = '127.0.0.1:0'
 protocol = 'http'
-route = [{ name = 'all', when = { path = '/**' }, pool = 'app' }]
+route = [{ name = 'all', when = { path = '/**' }, pool = 'app', cache = true }]
 [listener.https]
 bind = '127.0.0.1:0'
 protocol = 'http'

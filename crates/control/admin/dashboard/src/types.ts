@@ -40,7 +40,7 @@ export interface Status {
   panics: number;
   access_log_dropped: number;
   resident_bytes: number | null;
-  cache: CacheUsage | null;
+  cache?: CacheUsage;
 }
 
 export type Counts = Record<string, number>;

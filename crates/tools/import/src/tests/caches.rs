@@ -40,7 +40,7 @@ fn the_settings_of_nginx_carry_over() {
 #[test]
 fn requests_that_the_original_does_not_cache_get_a_route_without_a_cache() {
     for (dialect, lines) in [
-        (Dialect::Nginx, "proxy_cache a; location /a/ { proxy_cache off; proxy_pass http://z; }"),
+        (Dialect::Nginx, "proxy_cache a; location /a { proxy_cache off; proxy_pass http://z; }"),
         (
             Dialect::Nginx,
             "proxy_cache a; set $skip 0; if ($http_x_role ~* user) { set $skip 1; } proxy_no_cache $skip;",
