@@ -39,14 +39,15 @@ fn f36_memory_used_by_stalled_clients_is_released() {
     // The test needs two descriptors per client.
     evenkeel_net::raise_descriptor_limit().unwrap();
     let origin = start_origin();
-    for config in [Config::http(), Config::tcp()] {
+    // An HTTP body is spliced before its buffer grows, so the same peak takes more clients.
+    for (config, clients) in [(Config::http(), 1_600), (Config::tcp(), 800)] {
         let proxy = start(config.target(origin));
         let web = proxy.web();
         let sleepers = |count| (0..count).map(|_| stalled_reader(web).unwrap()).collect::<Vec<_>>();
         drop(sleepers(10));
         let before = proxy.memory_bytes();
         for _ in 0..2 {
-            let asleep = sleepers(800);
+            let asleep = sleepers(clients);
             let peak = proxy.memory_bytes();
             drop(asleep);
             assert_returns(&proxy, before, peak);
