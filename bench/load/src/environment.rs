@@ -116,8 +116,8 @@ impl BenchEnv {
             Sha256::digest(&pem).iter().map(|byte| format!("{byte:02x}")).collect();
         let certificate = json!({ "pem": pem, "sha256": sha256 });
         let record = json!({ "version": 1, "issued": { "certificate": certificate, "obtained_at": 0, "renew_at": u32::MAX } });
-        std::fs::create_dir_all(self.dir.path().join("certificates/local"))?;
-        self.write(&format!("certificates/local/{name}.json"), &record.to_string()).map(drop)
+        std::fs::create_dir_all(self.dir.path().join("state/certificates/local"))?;
+        self.write(&format!("state/certificates/local/{name}.json"), &record.to_string()).map(drop)
     }
 
     /// The TLS configuration of the clients, if they use TLS.
