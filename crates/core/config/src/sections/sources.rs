@@ -35,7 +35,7 @@ section! {
     /// redirect every request, as that of `tls.redirect_from` does.
     pub listeners: Vec<String> = one_or_list(&LISTENER, MAX_ENTRIES);
     /// The network in which to reach containers that have no `evenkeel.network`. Without this key,
-    /// their first one.
+    /// the first one that Evenkeel shares.
     pub network: Option<String> = text("the name of a network", 255);
     /// Also read Traefik's labels, of containers with `traefik.enable=true`.
     /// Why this default: Those containers may be meant for a Traefik that still runs.
