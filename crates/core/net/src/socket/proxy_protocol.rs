@@ -57,7 +57,11 @@ pub async fn receive_proxy_header<T>(
 
 /// Sends a PROXY header on a new connection, if its destination requires one.
 pub(crate) fn send_proxy_header(socket: &Socket, to: &Destination) -> io::Result<()> {
-    match encode_proxy_header(to, socket.local_addr().zip(socket.peer_addr())) {
+    // Each address takes a system call, and only a header without a client has them.
+    let needs_ends = to.proxy_header().is_some() && to.original_client().is_none();
+    let ends = if needs_ends { socket.local_addr().zip(socket.peer_addr()) } else { None };
+
+    match encode_proxy_header(to, ends) {
         Some(bytes) => socket.send_prefix(&bytes),
         None => Ok(()),
     }
