@@ -12,6 +12,9 @@ use evenkeel_net::Stream;
 use crate::body::filter::Frame;
 use crate::h2_log::H2Log;
 
+/// The largest payload of a frame that we accept. The smallest window holds four.
+const FULL_FRAME_BYTES: usize = 16 * 1024;
+
 /// A codec with frames to send.
 pub(crate) trait CodecOutput {
     fn output(&self) -> &[u8];
@@ -76,7 +79,10 @@ impl RecvBuffer {
     /// Takes no more memory than the stream's window, which is a power of two, however small the
     /// pieces are.
     pub(crate) fn add_data(&mut self, piece: &[u8]) {
-        let needed = self.data.len() + piece.len();
+        // More usually follows a frame of the largest size, and growing would copy it.
+        let is_first_of_many = self.data.is_empty() && piece.len() == FULL_FRAME_BYTES;
+        let needed = if is_first_of_many { 2 * piece.len() } else { self.data.len() + piece.len() };
+
         self.data.reserve_exact(needed.next_power_of_two() - self.data.len());
         self.data.extend(piece);
     }

@@ -79,11 +79,17 @@ impl H2ServerStream {
     }
 
     /// Moves the request's head to the empty `buffer`, for the parser, and behind it the payload
-    /// that has arrived with it.
+    /// that has arrived with it, if all of that fits.
     pub(crate) fn take_head(&self, buffer: &mut Buffer) {
         let Some(head) = self.head.take() else { return };
         buffer.append(&head);
         self.counts.add_received(head.len());
+
+        // A part of it would only be moved again, to the front, once the head is parsed.
+        if self.transport.unread_bytes(self.handle) > buffer.space().len() {
+            return;
+        }
+
         while self.transport.has_data(self.handle) && !buffer.is_full() {
             let read = self.read_data(buffer.space());
             buffer.advance(read);

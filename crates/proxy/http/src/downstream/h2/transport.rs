@@ -51,7 +51,11 @@ impl H2Transport {
 
     /// Whether a request has unread data. Unlike `recv_buffer`, it never allocates.
     pub(super) fn has_data(&self, handle: StreamHandle) -> bool {
-        self.recv_buffers.borrow().get(handle.index()).is_some_and(|it| !it.data.is_empty())
+        self.unread_bytes(handle) > 0
+    }
+
+    pub(super) fn unread_bytes(&self, handle: StreamHandle) -> usize {
+        self.recv_buffers.borrow().get(handle.index()).map_or(0, |it| it.data.len())
     }
 
     /// Whether a request has unread data or trailers.
