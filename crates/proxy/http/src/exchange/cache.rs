@@ -111,10 +111,11 @@ impl Exchange<'_> {
         )
     }
 
+    /// Each miss allocates and moves this future, so its rare steps are boxed.
     async fn serve_miss(&mut self, query: &CacheQuery<'_>, mut lookup: Lookup) -> Served {
         let forwarded = lookup.miss_kind();
         let Some(fetched) = self.obtain(query, &mut lookup).await else {
-            return Served::Done(self.handle_client_abort().await);
+            return Served::Done(Box::pin(self.handle_client_abort()).await);
         };
         let has_refusal = self.last_refusal(query, &lookup).is_some();
         drop(lookup);
@@ -145,12 +146,12 @@ impl Exchange<'_> {
                 }
 
                 self.set_cache_status(miss(detail));
-                Served::Done(self.deliver_until_down(*leased).await)
+                Served::Done(Box::pin(self.deliver_until_down(*leased)).await)
             }
             Fetched::Failed(reason) if self.leave_pool(query.pool, reason) => Served::Declined,
             Fetched::Failed(reason) => {
                 self.set_cache_status(miss(CacheDetail::TargetFailed));
-                Served::Done(self.reject(reason).await)
+                Served::Done(Box::pin(self.reject(reason)).await)
             }
         }
     }
@@ -198,7 +199,7 @@ impl Exchange<'_> {
         }
 
         let ticket = cache.own_fetch(query.key.with(&self.request.outgoing));
-        self.fetch_for_client(query.pool, self.fill(query, lookup, ticket)).await
+        Box::pin(self.fetch_for_client(query.pool, self.fill(query, lookup, ticket))).await
     }
 
     /// Whether one complete response is likely to serve all who ask now.
