@@ -26,7 +26,7 @@ impl From<Opened> for Content {
     fn from(opened: Opened) -> Self {
         match opened {
             Opened::Small(bytes) => Self::Small(bytes.into()),
-            Opened::Large(file) => Self::Large(Rc::new(file.into())),
+            Opened::Large(file) => Self::Large(Rc::new(file)),
         }
     }
 }

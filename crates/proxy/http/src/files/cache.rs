@@ -21,7 +21,8 @@ use evenkeel_types::Reason;
 
 use super::body::Content;
 use super::known::KnownFiles;
-use super::lookup::{self, Found, FoundFile, Lookup};
+use super::lookup::{self, Found, FoundFile, Lookup, Preload};
+use super::pending::PendingLookups;
 use super::root::RefusedLink;
 use crate::log_budget::RecentWarnings;
 use crate::type_map::{PerWorker, WorkerState};
@@ -39,6 +40,7 @@ pub(crate) type LookupResult = Result<Rc<Found<Content>>, Reason>;
 pub(crate) struct FileCache {
     entries: RefCell<HashMap<Box<[u8]>, Entry>>,
     known: RefCell<KnownFiles>,
+    pending: PendingLookups,
 }
 
 #[derive(Debug, Default)]
@@ -74,18 +76,57 @@ impl FileCache {
         timeout: Duration,
         worker: &WorkerState,
     ) -> LookupResult {
-        let is_frequent = self.entries.borrow().get(key).is_some_and(|entry| entry.is_frequent);
-        let known = self.known.borrow_mut().open(&config.folder, key, is_frequent);
-        if let Some(file) = known {
-            return self.share(key, Ok(Rc::new(Found::File(file))));
+        if let Some(result) = self.open_known(config, key) {
+            return result;
         }
 
+        let loading = async {
+            let is_busy = self.known.borrow().is_busy();
+            if !is_busy {
+                return self.look_up(config, front_script, key, Preload::All, worker).await;
+            }
+
+            let pending = self.pending.begin_or_wait(key).await;
+            if pending.is_none()
+                && let Some(result) = self.cached(key).or_else(|| self.open_known(config, key))
+            {
+                return result;
+            }
+
+            let preload = if self.is_frequent(key) { Preload::All } else { Preload::Uncached };
+            self.look_up(config, front_script, key, preload, worker).await
+        };
+        rt::timeout(timeout, loading).await.ok_or(Reason::FileFailed)?
+    }
+
+    fn is_frequent(&self, key: &[u8]) -> bool {
+        self.entries.borrow().get(key).is_some_and(|entry| entry.is_frequent)
+    }
+
+    fn cached(&self, key: &[u8]) -> Option<LookupResult> {
+        self.entries.borrow().get(key)?.result.clone()
+    }
+
+    fn open_known(&self, config: &StaticFiles, key: &[u8]) -> Option<LookupResult> {
+        let file = self.known.borrow_mut().open(&config.folder, key, self.is_frequent(key))?;
+        Some(self.share(key, Ok(Rc::new(Found::File(file)))))
+    }
+
+    async fn look_up(
+        &self,
+        config: &Arc<StaticFiles>,
+        front_script: Option<&str>,
+        key: &[u8],
+        preload: Preload,
+        worker: &WorkerState,
+    ) -> LookupResult {
         let config = Arc::clone(config);
         let path = key[size_of::<u64>()..].to_vec();
         let front_script = front_script.map(str::to_owned);
-        let task = disk::spawn(move || lookup::find(&config, front_script.as_deref(), &path));
+        let task =
+            disk::spawn(move || lookup::find(&config, front_script.as_deref(), &path, preload));
 
-        let lookup = rt::timeout(timeout, task).await.ok_or(Reason::FileFailed)?;
+        let lookup = task.await;
         if let Ok(Lookup { refused_link: Some(RefusedLink { path, folder }), .. }) = &lookup
             && worker.get::<RecentWarnings>().insert(folder)
         {
@@ -140,7 +181,8 @@ impl PerWorker for FileCache {
 
     fn release(&self) {
         self.entries.take();
-        if !self.known.borrow().is_busy() {
+        self.pending.shrink();
+        if self.known.borrow().is_unused() {
             self.known.take();
         }
     }

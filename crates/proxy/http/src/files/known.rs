@@ -20,12 +20,15 @@ const MAX_PATHS: usize = 8192;
 const MAX_KEY_BYTES: usize = 256;
 /// About half a minute. Entries expire one by one, so that they are not all looked up at once.
 const LIFETIME_TICKS: u64 = 120;
+/// About five seconds. After a shorter pause, a site would have to look all its files up again.
+const UNUSED_AFTER_TICKS: u64 = 20;
 
 /// Its keys are those of the [cache](super::cache).
 #[derive(Debug, Default)]
 pub(super) struct KnownFiles {
     entries: HashMap<Box<[u8]>, Entry>,
     ticks: u64,
+    last_busy_tick: u64,
     /// In this tick, and in the previous one.
     lookups: [u32; 2],
 }
@@ -90,6 +93,9 @@ impl KnownFiles {
     }
 
     pub(super) fn tick(&mut self) {
+        if self.is_busy() {
+            self.last_busy_tick = self.ticks;
+        }
         self.lookups = [0, self.lookups[0]];
         self.ticks += 1;
 
@@ -101,5 +107,34 @@ impl KnownFiles {
 
     pub(super) fn is_busy(&self) -> bool {
         self.lookups.iter().any(|count| *count >= BUSY_LOOKUPS)
+    }
+
+    /// Whether the worker has not been busy for a while.
+    pub(super) fn is_unused(&self) -> bool {
+        !self.is_busy() && self.ticks > self.last_busy_tick + UNUSED_AFTER_TICKS
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_pause_does_not_make_it_unused() {
+        let mut known = KnownFiles::default();
+        (0..1000).for_each(|_| known.tick());
+        assert!(known.is_unused());
+
+        for _ in 0..BUSY_LOOKUPS {
+            assert!(known.open(Path::new("/"), b"unknown", false).is_none());
+        }
+        for _ in 0..UNUSED_AFTER_TICKS {
+            assert!(!known.is_unused());
+            known.tick();
+        }
+        assert!(!known.is_busy());
+
+        (0..2).for_each(|_| known.tick());
+        assert!(known.is_unused());
     }
 }

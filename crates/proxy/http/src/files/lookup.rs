@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use evenkeel_config::StaticFiles;
-use evenkeel_disk::KnownFile;
+use evenkeel_disk::{KnownFile, SharedFile};
 use evenkeel_http_filters::AcceptedEncoding;
 use evenkeel_http1::Head;
 use evenkeel_types::ContentCoding;
@@ -94,7 +94,16 @@ pub(crate) struct Representation {
 #[derive(Debug)]
 pub(super) enum Opened {
     Small(Vec<u8>),
-    Large(File),
+    Large(SharedFile),
+}
+
+/// Which small files a disk thread reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Preload {
+    All,
+    /// Only those that a worker cannot read without waiting. That saves two allocations and two
+    /// copies, and on a busy site most of the memory of the disk threads.
+    Uncached,
 }
 
 impl<C> FoundFile<C> {
@@ -116,12 +125,13 @@ pub(super) fn find(
     config: &StaticFiles,
     front_script: Option<&str>,
     path: &[u8],
+    preload: Preload,
 ) -> io::Result<Lookup> {
     let root = Root::new(config)?;
 
     let mut result = Err(ErrorKind::NotFound.into());
     for candidate in candidates(config, front_script, path) {
-        result = candidate.open(&root, config);
+        result = candidate.open(&root, config, preload);
         if !result.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
             break;
         }
@@ -195,10 +205,15 @@ fn candidates<'p>(
 }
 
 impl Candidate<'_> {
-    fn open(self, root: &Root<'_>, config: &StaticFiles) -> io::Result<Found<Opened>> {
+    fn open(
+        self,
+        root: &Root<'_>,
+        config: &StaticFiles,
+        preload: Preload,
+    ) -> io::Result<Found<Opened>> {
         match self {
             Self::File(role, path) => {
-                let variants = open_variants(root, &path, config)?;
+                let variants = open_variants(root, &path, config, preload)?;
                 Ok(Found::File(FoundFile { role, variants }))
             }
             Self::Script(role, path) => {
@@ -220,6 +235,7 @@ fn open_variants(
     root: &Root<'_>,
     path: &Path,
     config: &StaticFiles,
+    preload: Preload,
 ) -> io::Result<Vec<(Arc<Representation>, Opened)>> {
     let (file, metadata) = root.open(path, Metadata::is_file)?;
     let mut fields = type_fields(config, path, &file)?;
@@ -242,10 +258,13 @@ fn open_variants(
         fields.add("vary", "accept-encoding");
     }
 
-    files
-        .into_iter()
-        .map(|(coding, path, file, metadata)| read(&path, file, &metadata, coding, fields.clone()))
-        .collect()
+    let variants = files.into_iter().map(|(coding, path, file, metadata)| {
+        let known = KnownFile::new(&config.folder, &path, &file, &metadata);
+        let content = read(file, metadata.len(), known.as_ref(), preload)?;
+        let representation = describe(&content, &metadata, coding, fields.clone(), known)?;
+        Ok((Arc::new(representation), content))
+    });
+    variants.collect()
 }
 
 /// The fields that follow from a file's type.
@@ -265,22 +284,36 @@ fn type_fields(config: &StaticFiles, path: &Path, file: &File) -> io::Result<Hea
 }
 
 fn read(
-    path: &Path,
     file: File,
+    length: u64,
+    known: Option<&KnownFile>,
+    preload: Preload,
+) -> io::Result<Opened> {
+    let is_small = length <= MAX_SMALL_FILE_BYTES;
+    match known {
+        Some(known) if !is_small || preload == Preload::Uncached => {
+            Ok(Opened::Large(known.share(file)))
+        }
+        None if !is_small => Ok(Opened::Large(file.into())),
+        _ => {
+            let mut bytes = Vec::with_capacity(length as usize);
+            file.take(length).read_to_end(&mut bytes)?;
+            Ok(Opened::Small(bytes))
+        }
+    }
+}
+
+fn describe(
+    content: &Opened,
     metadata: &Metadata,
     coding: Option<ContentCoding>,
     mut fields: Head,
-) -> io::Result<(Arc<Representation>, Opened)> {
-    let known = KnownFile::new(path, &file, metadata);
-
-    let mut length = metadata.len();
-    let content = if length <= MAX_SMALL_FILE_BYTES {
-        let mut bytes = Vec::with_capacity(length as usize);
+    known: Option<KnownFile>,
+) -> io::Result<Representation> {
+    let length = match content {
         // The file may have been truncated since its metadata was read.
-        length = file.take(length).read_to_end(&mut bytes)? as u64;
-        Opened::Small(bytes)
-    } else {
-        Opened::Large(file)
+        Opened::Small(bytes) => bytes.len() as u64,
+        Opened::Large(_) => metadata.len(),
     };
 
     let validators = Validators::new(metadata.modified()?, length, coding, SystemTime::now());
@@ -292,5 +325,5 @@ fn read(
     }
     fields.add("accept-ranges", "bytes");
 
-    Ok((Arc::new(Representation { length, validators, fields, coding, known }), content))
+    Ok(Representation { length, validators, fields, coding, known })
 }

@@ -16,5 +16,6 @@ pub(crate) mod listing;
 pub(crate) mod listing_page;
 pub(crate) mod lookup;
 pub(crate) mod media_type;
+mod pending;
 pub(crate) mod php_source;
 mod root;

@@ -25,6 +25,12 @@ pub fn open_cached(folder: &Path, path: &Path, flags: OFlags) -> Result<OwnedFd>
     openat2(folder, path, flags, Mode::empty(), resolve)
 }
 
+/// Like [`open_cached`] in one call instead of three, for a path without symbolic links. Any other
+/// fails with `ELOOP`.
+pub fn open_cached_without_links(path: &Path, flags: OFlags) -> Result<OwnedFd> {
+    openat2(CWD, path, flags, Mode::empty(), ResolveFlags::CACHED | ResolveFlags::NO_SYMLINKS)
+}
+
 /// Whether its file system opens, describes and closes a known file without asking a server or a program.
 pub fn is_local(file: &File) -> bool {
     // ext4, XFS, Btrfs, F2FS, tmpfs and overlayfs.
