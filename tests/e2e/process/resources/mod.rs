@@ -4,3 +4,4 @@ pub(crate) mod descriptors;
 pub(crate) mod memory;
 pub(crate) mod memory_release;
 pub(crate) mod ports;
+mod threads;
