@@ -72,10 +72,8 @@ fn measure(options: &Options) -> Result<()> {
         rows.retain(|row| place(row).is_some());
         rows.sort_by_key(place);
     }
-    for row in rows.iter_mut().filter(|row| options.paired && row.run == RunKind::ClosedLoop) {
-        row.run = RunKind::Paired;
-        // The goals refer to other columns.
-        row.aims.clear();
+    for row in rows.iter_mut().filter(|row| options.paired && runs::paired::suits(row)) {
+        row.run = RunKind::PairedLoop;
     }
     let peers = peers::find(&options.only, &options.extra)?;
     peers.iter().for_each(|peer| println!("{:<10} {}", peer.name, peer.version));
@@ -185,6 +183,10 @@ fn measure_row(row: &Benchmark, peers: &[Peer], options: &Options) -> Result<Vec
     for turn in 0..measured + traced {
         run(&mut entries[(turn / count + turn) % count], turn >= measured);
         progress.set(turn as u64 + 1);
+    }
+
+    if row.run == RunKind::PairedLoop {
+        runs::paired::correct_for_speed(entries.iter_mut().flat_map(|entry| &mut entry.samples));
     }
     Ok(entries)
 }

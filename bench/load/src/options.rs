@@ -44,8 +44,8 @@ pub(crate) struct Options {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u32).range(0..=600))]
     pub(crate) warmup: u32,
     /// In rows with closed-loop load: run each peer together with Evenkeel, in turns of 10 ms,
-    /// which shows smaller differences
-    #[arg(long, conflicts_with_all = ["write", "syscalls"])]
+    /// and correct its CPU time for changes of the machine's speed
+    #[arg(long, conflicts_with = "syscalls")]
     pub(crate) paired: bool,
     /// One more run of each peer under strace: system calls per request
     #[arg(long)]

@@ -36,6 +36,9 @@ pub(crate) struct Benchmark {
 pub(crate) enum RunKind {
     #[default]
     ClosedLoop,
+    /// What `--paired` makes of a closed loop.
+    #[serde(skip)]
+    PairedLoop,
     Workers,
     Latency,
     Idle,
@@ -145,6 +148,8 @@ pub(crate) struct Workload {
     pub(crate) upload: usize,
     /// Concurrent clients.
     pub(crate) connections: u32,
+    /// In the latency row: requests per second, instead of a share of the proxy's peak.
+    pub(crate) rate: Option<u64>,
     /// A new client connection for every request.
     pub(crate) close: bool,
     /// Worker threads or processes of the proxy.
@@ -244,6 +249,7 @@ impl Default for Workload {
             body: 128,
             upload: 0,
             connections: 64,
+            rate: None,
             close: false,
             workers: 1,
             targets: 1,

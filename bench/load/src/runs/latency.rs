@@ -20,7 +20,12 @@ const TRIAL_DURATION: Duration = Duration::from_secs(1);
 
 pub(super) fn measure(setup: &RunSetup<'_>) -> Result<Sample> {
     let proxy = start_warm(setup)?;
-    let (saturation, plan) = half_load(setup, &proxy)?;
+    let saturation = load(setup, &proxy, setup.seconds)?.per_second();
+    let plan = match setup.work.rate {
+        Some(rate) => plan_for(setup, &proxy, rate),
+        None => half_load(setup, &proxy, saturation)?,
+    };
+
     let (through, used) = setup.measure_usage(&proxy, || plan.run(&setup.bench_env.cores.load))?;
     drop(proxy);
     let direct = OpenLoopPlan { address: setup.origin.address.into(), tls: None, ..plan.clone() }
@@ -45,18 +50,20 @@ pub(super) fn measure(setup: &RunSetup<'_>) -> Result<Sample> {
     })
 }
 
-/// The highest rate that the proxy can serve, and a plan for half of it; or for less, so that
-/// origin and load generator are not the bottleneck.
-pub(super) fn half_load(setup: &RunSetup<'_>, proxy: &Proxy) -> Result<(f64, OpenLoopPlan)> {
-    let saturation = load(setup, proxy, setup.seconds)?.per_second();
+fn plan_for(setup: &RunSetup<'_>, proxy: &Proxy, per_second: u64) -> OpenLoopPlan {
     let length = Duration::from_secs(setup.seconds.into());
-    let plan = setup.plan(proxy.address, (saturation / 2.0) as u64, length);
-    let mut plan = OpenLoopPlan { send_timeout: SEND_TIMEOUT, ..plan };
+    OpenLoopPlan { send_timeout: SEND_TIMEOUT, ..setup.plan(proxy.address, per_second, length) }
+}
+
+/// A plan for half of the highest rate that the proxy can serve; or for less, so that origin and
+/// load generator are not the bottleneck.
+fn half_load(setup: &RunSetup<'_>, proxy: &Proxy, saturation: f64) -> Result<OpenLoopPlan> {
+    let mut plan = plan_for(setup, proxy, (saturation / 2.0) as u64);
     loop {
         let trial = OpenLoopPlan { length: TRIAL_DURATION, ..plan.clone() };
         let (_, used) = setup.measure_usage(proxy, || trial.run(&setup.bench_env.cores.load))?;
         if used.busy.load_cores <= MAX_LOAD_CORE_USAGE || plan.per_second < 1000 {
-            return Ok((saturation, plan));
+            return Ok(plan);
         }
         plan.per_second =
             (plan.per_second as f64 * MAX_LOAD_CORE_USAGE / used.busy.load_cores * 0.95) as u64;

@@ -10,7 +10,7 @@ mod handshakes;
 mod idle;
 mod latency;
 mod packets;
-mod paired;
+pub(crate) mod paired;
 mod reload;
 mod sites;
 mod start;
@@ -26,6 +26,7 @@ use crate::stats::usage::Sample;
 pub(crate) fn measure(run: RunKind, setup: &RunSetup<'_>) -> Result<Sample> {
     match run {
         RunKind::ClosedLoop => closed_loop::measure(setup, false),
+        RunKind::PairedLoop => paired::measure_loop(setup),
         RunKind::Workers => closed_loop::measure(setup, true),
         RunKind::Latency => latency::measure(setup),
         RunKind::Idle => idle::measure(setup),
