@@ -1,6 +1,7 @@
 //! HTTP/2 load from h2load, a part of nghttp2.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -15,7 +16,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) fn load(setup: &RunSetup<'_>, proxy: &Proxy, seconds: u32) -> Result<LoadReport> {
     let work = setup.work;
-    let log = setup.bench_env.write("h2load.log", "")?;
+    let log = setup.bench_env.write(&file_name("h2load.log", proxy.address), "")?;
     let mut words = vec![
         format!("--threads={}", setup.bench_env.cores.load.len()),
         format!("--clients={}", work.connections),
@@ -26,7 +27,9 @@ pub(super) fn load(setup: &RunSetup<'_>, proxy: &Proxy, seconds: u32) -> Result<
     if work.upload > 0 {
         words.push(format!(
             "--data={}",
-            setup.bench_env.write("upload.bin", &"x".repeat(work.upload))?
+            setup
+                .bench_env
+                .write(&file_name("upload.bin", proxy.address), &"x".repeat(work.upload))?
         ));
     }
 
@@ -46,6 +49,11 @@ pub(super) fn load(setup: &RunSetup<'_>, proxy: &Proxy, seconds: u32) -> Result<
         site::mean_bytes(work.site_files).unwrap_or(work.body),
     );
     loaded.with_context(|| format!("h2load: {printed}"))
+}
+
+/// In a paired run, two of them load different proxies at the same time, and must share no file.
+fn file_name(name: &str, proxy: SocketAddr) -> String {
+    format!("{}-{name}", proxy.port())
 }
 
 /// The log has a line for each response: the start of the request, the status, and the latency in
