@@ -150,12 +150,7 @@ fn compile(
     target: &'static Target,
 ) -> TaskResult<Build> {
     let triple = target.triple;
-    let zigbuild = |triple: &str, packages: &[&str]| {
-        let mut build = cargo(root);
-        build.args(["zigbuild", "--locked", "--profile", profile, "--target", triple]);
-        build.args(packages.iter().flat_map(|package| ["--package", package]));
-        build
-    };
+    let zigbuild = |triple: &str, packages: &[&str]| zigbuild(root, profile, triple, packages);
     execute(&mut match target.packaging {
         Packaging::Debian => zigbuild(&format!("{triple}.{MIN_GLIBC}"), &["evenkeel"]),
         Packaging::Image => zigbuild(triple, image::PACKAGES),
@@ -166,6 +161,21 @@ fn compile(
     })?;
     let profile_folder = if profile == "dev" { "debug" } else { profile };
     Ok(Build { target, folder: target_dir.join(triple).join(profile_folder) })
+}
+
+fn zigbuild(root: &Path, profile: &str, triple: &str, packages: &[&str]) -> Command {
+    let mut build = cargo(root);
+    build.args(["zigbuild", "--locked", "--profile", profile, "--target", triple]);
+    build.args(packages.iter().flat_map(|package| ["--package", package]));
+
+    // When cargo asks it to remove debug information, zig removes the symbols too. Stack traces
+    // need them.
+    let profile = profile.to_uppercase().replace('-', "_");
+    build.env(format!("CARGO_PROFILE_{profile}_STRIP"), "false");
+
+    // Unlike other compilers, zig emits debug information by default.
+    build.env("CFLAGS", "-g0");
+    build
 }
 
 fn debian_package(release: &Release, build: &Build, native: &Path) -> TaskResult {
@@ -223,6 +233,13 @@ mod tests {
     fn the_default_is_every_target_with_the_dist_profile() {
         let options = Options::parse(&[]).unwrap();
         assert_eq!((options.profile, options.targets.len()), ("dist", TARGETS.len()));
+    }
+
+    #[test]
+    fn symbols_are_not_stripped() {
+        let build = zigbuild(Path::new("."), "dist", "x86_64-unknown-linux-musl", &["evenkeel"]);
+        let strip = build.get_envs().find(|(name, _)| *name == "CARGO_PROFILE_DIST_STRIP");
+        assert_eq!(strip.and_then(|(_, value)| value), Some("false".as_ref()));
     }
 
     #[test]
