@@ -599,6 +599,25 @@ fn a_waiter_leaves_the_queue_on_disconnect_or_timeout() {
 }
 
 #[test]
+fn the_wait_for_a_first_lookup_ends_on_disconnect_or_timeout() {
+    let registry = registry("targets = [\"app.invalid:1\"]");
+    let worker = Worker::new(WorkerId(0), &registry, 1, LogBatch::new(None));
+    let pool = worker.pool(&evenkeel_types::PoolName::new("app").unwrap()).unwrap();
+    let now = std::time::Instant::now();
+
+    let mut selector = TargetSelector::new(pool.clone(), ClientAddr::Unix);
+    let never = |_| std::future::pending();
+    let result = poll(std::pin::pin!(selector.next(&worker, now, never, |_| Poll::Ready(()))));
+    assert!(matches!(result, Poll::Ready(Ok(None))), "{result:?}");
+
+    let mut selector = TargetSelector::new(pool, ClientAddr::Unix);
+    let at_once = |_| std::future::ready(());
+    let result = poll(std::pin::pin!(selector.next(&worker, now, at_once, |_| Poll::Pending)));
+    assert!(matches!(result, Poll::Ready(Err(Reason::NoTarget))), "{result:?}");
+    assert_eq!(selector.queued(), std::time::Duration::from_secs(1));
+}
+
+#[test]
 fn selection_continues_in_the_current_version_of_the_pool() {
     let one = "targets = [{ address = \"10.0.0.1:1\", max_connections = 1 }]";
     let registry = registry(one);

@@ -217,8 +217,9 @@ impl TargetSelector {
             match grant {
                 Err(_) if self.has_other_agents(worker) => {}
                 Err(_) if self.awaits_lookup() => {
-                    self.queued += LOOKUP_POLL_INTERVAL;
-                    Box::pin(sleep(LOOKUP_POLL_INTERVAL)).await;
+                    if Box::pin(self.wait_for(LOOKUP_POLL_INTERVAL, &sleep, &mut gone)).await {
+                        return Ok(None);
+                    }
                 }
                 Err(Reason::NoTarget) if self.awaits_container(self.last_failure) => {
                     if Box::pin(self.hold(worker, &sleep, &mut gone)).await? {
@@ -317,10 +318,9 @@ impl TargetSelector {
         gone: &mut impl FnMut(&mut Context<'_>) -> Poll<()>,
     ) -> Result<bool, Reason> {
         let _entry = self.pool.hold();
-        if is_gone_during(sleep(HOLD_POLL_INTERVAL), gone).await {
+        if self.wait_for(HOLD_POLL_INTERVAL, sleep, gone).await {
             return Ok(true);
         }
-        self.queued += HOLD_POLL_INTERVAL;
 
         // The pool's name may have passed to an unrelated container, whose route has the same name.
         let current = worker.pool(self.pool.name());
@@ -329,6 +329,22 @@ impl TargetSelector {
 
         self.reset_attempts();
         Ok(false)
+    }
+
+    /// Waits for one polling interval, which counts as time in the queue. Returns whether the
+    /// client has disconnected meanwhile.
+    async fn wait_for<S: Future<Output = ()>>(
+        &mut self,
+        interval: Duration,
+        sleep: impl Fn(Duration) -> S,
+        gone: &mut impl FnMut(&mut Context<'_>) -> Poll<()>,
+    ) -> bool {
+        if is_gone_during(sleep(interval), gone).await {
+            return true;
+        }
+
+        self.queued += interval;
+        false
     }
 
     /// Returns whether the client has disconnected meanwhile.
