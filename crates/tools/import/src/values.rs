@@ -11,6 +11,9 @@ pub(crate) const MIN_TABLE_SIZE: u64 = 64;
 /// Our default `idle_timeout`.
 pub(crate) const DEFAULT_IDLE_MS: u64 = 600_000;
 
+/// The paths in which our `php` sees a script.
+pub(crate) const SCRIPT_PATHS: &str = r"\.php(?:$|/)";
+
 /// A TOML string; a literal one if that saves doubled backslashes.
 pub(crate) fn text(value: impl Display) -> String {
     let value = value.to_string();

@@ -5,7 +5,7 @@ use crate::caddy::request::{Action, Flow, Request, unsupported};
 use crate::pattern::Pattern;
 use crate::statement::{Line, LineStatus};
 use crate::table::Table;
-use crate::values::{key, text};
+use crate::values::{SCRIPT_PATHS, key, text};
 
 /// Looks for the file, runs it if it is a script, and leaves any other to later directives.
 pub(in crate::caddy) fn php_fastcgi(
@@ -73,7 +73,7 @@ pub(super) fn is_script(line: &Line, request: &mut Request<'_>) -> bool {
     if request.uri.names_file() {
         return request.uri.path.contains(".php");
     }
-    Pattern::search(r"\.php(?:$|/)", false).is_some_and(|paths| request.case.has_path(&paths, line))
+    Pattern::search(SCRIPT_PATHS, false).is_some_and(|paths| request.case.has_path(&paths, line))
 }
 
 fn setting(line: &Line, request: &mut Request<'_>, route: &mut Table) -> Option<()> {

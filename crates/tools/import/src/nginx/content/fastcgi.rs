@@ -14,10 +14,7 @@ use crate::nginx::variables::{Variables, has_group};
 use crate::pattern::{Pattern, path_regex};
 use crate::statement::{Line, LineStatus};
 use crate::table::{RuleResult, Table};
-use crate::values::{key, list, text};
-
-/// The paths in which `php` sees a script.
-const SCRIPT_PATHS: &str = r"\.php(?:$|/)";
+use crate::values::{SCRIPT_PATHS, key, list, text};
 
 /// The parameters that we send, each with the value of nginx's variable of that name.
 const USUAL_PARAMS: &str = "QUERY_STRING REQUEST_METHOD CONTENT_TYPE CONTENT_LENGTH REQUEST_URI DOCUMENT_URI DOCUMENT_ROOT \
