@@ -19,7 +19,7 @@ pub fn doctor_of_service(config: &Config, file: &Path) -> Vec<MissingRequirement
     }
 
     let examine = |(path, access): (PathBuf, Access)| {
-        let Denial { cause, settings } = service.denial(&path, access)?;
+        let Denial { cause, settings, mut commands } = service.denial(&path, access)?;
         let verb = match access {
             Access::Read => "read",
             Access::Run => "run",
@@ -30,9 +30,8 @@ pub fn doctor_of_service(config: &Config, file: &Path) -> Vec<MissingRequirement
         let what = format!("{UNIT} cannot {verb} {}: {cause}", path.display())
             .replace(char::is_control, " ");
 
-        let mut commands = Vec::new();
         if !settings.is_empty() {
-            commands = service.drop_in_commands("paths.conf", &settings);
+            commands.extend(service.drop_in_commands("paths.conf", &settings));
             commands.push("# then: systemctl restart evenkeel".to_owned());
         }
         Some(MissingRequirement { what, commands })

@@ -9,7 +9,7 @@ use evenkeel_disk::has_acl;
 use evenkeel_net::process::{find_group, find_user, is_in_group};
 
 use super::environment::split_quoted;
-use super::unit::Service;
+use super::unit::{Service, quoted};
 
 const HOMES: [&str; 3] = ["/home", "/root", "/run/user"];
 const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
@@ -43,6 +43,21 @@ pub(crate) struct Denial {
     pub(crate) cause: String,
     /// The lines of a drop-in that removes the cause, if one can.
     pub(crate) settings: Vec<String>,
+    /// The commands that change the files instead.
+    pub(crate) commands: Vec<String>,
+}
+
+impl Denial {
+    fn new(cause: impl Into<String>, settings: impl Into<Vec<String>>) -> Self {
+        Self { cause: cause.into(), settings: settings.into(), commands: Vec::new() }
+    }
+}
+
+/// A file or folder whose mode denies the service the bits in `needed`.
+struct MissingPermission {
+    path: PathBuf,
+    metadata: Metadata,
+    needed: u32,
 }
 
 impl Service {
@@ -56,7 +71,9 @@ impl Service {
         // A link may lead into a hidden folder, or lie in one.
         let real = resolve_links(path)?;
         let hidden = self.hidden(path, access).or_else(|| self.hidden(&real, access));
-        hidden.or_else(|| self.read_only(&real, access)).or_else(|| self.forbidden(&real, access))
+        hidden
+            .or_else(|| self.read_only(&real, access))
+            .or_else(|| self.forbidden(path, &real, access))
     }
 
     fn owns(&self, path: &Path) -> bool {
@@ -77,13 +94,12 @@ impl Service {
         let hides_homes =
             self.is_on("ProtectHome") || self.value("ProtectHome") == Some("tmpfs") && !is_mounted;
         if hides_homes && is_below(path, &HOMES) {
-            let settings = vec!["ProtectHome=tmpfs".to_owned(), mount];
-            return Some(Denial { cause: "ProtectHome= hides it".to_owned(), settings });
+            let settings = ["ProtectHome=tmpfs".to_owned(), mount];
+            return Some(Denial::new("ProtectHome= hides it", settings));
         }
 
         let is_hidden = self.is_private_tmp(path) && !is_mounted && access != Access::Write;
-        is_hidden
-            .then(|| Denial { cause: "PrivateTmp= hides it".to_owned(), settings: vec![mount] })
+        is_hidden.then(|| Denial::new("PrivateTmp= hides it", [mount]))
     }
 
     fn read_only(&self, path: &Path, access: Access) -> Option<Denial> {
@@ -93,21 +109,65 @@ impl Service {
             || self.is_private_tmp(path)
             || self.listed_above(&["ReadWritePaths", "BindPaths"], path).is_some();
 
-        (access == Access::Write && !is_writable).then(|| Denial {
-            cause: "ProtectSystem= makes it read-only".to_owned(),
-            settings: vec![setting("ReadWritePaths", nearest_folder(path))],
+        (access == Access::Write && !is_writable).then(|| {
+            let writable = setting("ReadWritePaths", nearest_folder(path));
+            Denial::new("ProtectSystem= makes it read-only", [writable])
         })
     }
 
-    fn forbidden(&self, path: &Path, access: Access) -> Option<Denial> {
+    /// `real` is `path` with its links resolved.
+    fn forbidden(&self, path: &Path, real: &Path, access: Access) -> Option<Denial> {
         let name = self.value("User").filter(|user| !["root", "0"].contains(user))?;
-        if self.owns(path)
-            || self.words("AmbientCapabilities").iter().any(|one| one.starts_with("CAP_DAC_"))
-        {
+        if self.words("AmbientCapabilities").iter().any(|one| one.starts_with("CAP_DAC_")) {
             return None;
         }
         // A dynamic user exists only while the service runs.
         let user = find_user(name).map(|(user, _)| user);
+
+        // The folder of a link must be searchable too, like certbot's `live`.
+        let mut missing = self.missing_permissions(user, real, access);
+        if let Some(folder) = path.parent().and_then(resolve_links)
+            && !real.starts_with(&folder)
+        {
+            missing.extend(self.missing_permissions(user, &folder, Access::Read));
+        }
+
+        let first = missing.first()?.path.display();
+        let mut denial = Denial::new(format!("the user {name} has no permission for {first}"), []);
+        let own_group =
+            self.value("Group").map_or_else(|| format!("\"$(id -g {})\"", quoted(name)), quoted);
+        // Write access to a shared folder, such as `/var/log`, would give away too much.
+        let may_change_group = user.is_some() && matches!(access, Access::Read | Access::Run);
+
+        for MissingPermission { path, metadata, needed } in &missing {
+            let group = metadata.gid();
+            let group_permissions = (metadata.mode() >> 3) & (READ | WRITE | SEARCH);
+            // No user loses access if such a group is replaced.
+            let is_group_unused = group == 0 || group_permissions == 0;
+
+            if group != 0 && group_permissions & needed == *needed {
+                denial.settings.push(format!("SupplementaryGroups={group}"));
+            } else if may_change_group && is_group_unused {
+                let mode = if *needed == READ { "g=r" } else { "g=rx" };
+                let path = quoted(&path.to_string_lossy());
+                denial.commands.push(format!("chmod {mode} {path}"));
+                denial.commands.push(format!("chgrp {own_group} {path}"));
+            }
+        }
+        Some(denial)
+    }
+
+    /// Examines a path without links, and then the folders above it.
+    fn missing_permissions(
+        &self,
+        user: Option<u32>,
+        path: &Path,
+        access: Access,
+    ) -> Vec<MissingPermission> {
+        let mut missing = Vec::new();
+        if self.owns(path) {
+            return missing;
+        }
 
         // systemd creates the folders above a mount.
         let top = self.mount_of(path).unwrap_or_default();
@@ -120,20 +180,11 @@ impl Service {
                 Access::Read | Access::Run => SEARCH,
                 Access::Connect | Access::Write => WRITE,
             };
-            if self.permissions(user, &metadata) & needed == needed || has_acl(step) {
-                continue;
+            if self.permissions(user, &metadata) & needed != needed && !has_acl(step) {
+                missing.push(MissingPermission { path: step.to_owned(), metadata, needed });
             }
-
-            let group = metadata.gid();
-            let group_helps = group != 0 && (metadata.mode() >> 3) & needed == needed;
-            return Some(Denial {
-                cause: format!("the user {name} has no permission for {}", step.display()),
-                settings: Vec::from_iter(
-                    group_helps.then(|| format!("SupplementaryGroups={group}")),
-                ),
-            });
         }
-        None
+        missing
     }
 
     /// A file's mode, shifted so that the lowest three bits apply to the service.

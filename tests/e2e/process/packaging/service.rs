@@ -1,11 +1,11 @@
 //! Commands speak about the installed service, not about the user who runs them.
 
-use std::fs::{Permissions, set_permissions};
-use std::os::unix::fs::{PermissionsExt, chown};
+use std::fs::{Permissions, create_dir, set_permissions};
+use std::os::unix::fs::{PermissionsExt, chown, symlink};
 use std::os::unix::net::UnixListener;
 use std::process::Output;
 
-use evenkeel_testkit::{TempDir, WAIT_TIMEOUT, command, skip, wait_until};
+use evenkeel_testkit::{TempDir, TestCa, WAIT_TIMEOUT, command, skip, wait_until};
 
 use super::UNIT;
 use crate::support::{binary, launch};
@@ -88,6 +88,36 @@ fn sockets_need_their_group() {
 }
 
 #[test]
+fn a_key_of_root_behind_a_link_becomes_readable_for_the_service_only() {
+    let service = Installation::new(&format!(
+        "{LISTENER}tls.certificates = [{{ cert = 'cert.pem', key = 'live/key.pem' }}]\n\
+         {ROUTE}respond.status = 204"
+    ));
+    let folder = service.0.path();
+    for name in ["evenkeel.service.d", "live", "archive"] {
+        create_dir(folder.join(name)).unwrap();
+    }
+    service.0.write("evenkeel.service.d/user.conf", "[Service]\nUser=nobody\n");
+
+    let issued = TestCa::new("CA").issue(&["shop.localhost"]);
+    service.0.write("cert.pem", &issued.cert);
+    let key = service.0.write("archive/key.pem", &issued.key);
+    symlink(&key, folder.join("live/key.pem")).unwrap();
+
+    let private = [(key, 0o600), (folder.join("live"), 0o700), (folder.join("archive"), 0o700)];
+    for (path, mode) in &private {
+        set_permissions(path, Permissions::from_mode(*mode)).unwrap();
+        if chown(path, Some(0), Some(0)).is_err() {
+            skip!("changing the group of a key needs root");
+        }
+    }
+
+    service.assert_is_repaired("cannot read {dir}/live/key.pem");
+    let modes = private.map(|(path, _)| path.metadata().unwrap().permissions().mode() & 0o777);
+    assert_eq!(modes, [0o640, 0o750, 0o750]);
+}
+
+#[test]
 fn commands_use_its_variables() {
     let token = "0123456789abcdef0123456789abcdef";
     let config = format!(
@@ -106,7 +136,7 @@ fn commands_use_its_variables() {
     wait_until("a reload", WAIT_TIMEOUT, || service.run("reload").status.success());
 
     // Its token is sent to no other address.
-    std::os::unix::fs::symlink("api", service.0.path().join("other")).unwrap();
+    symlink("api", service.0.path().join("other")).unwrap();
     assert!(!service.run("reload --api unix:{dir}/other").status.success());
 }
 

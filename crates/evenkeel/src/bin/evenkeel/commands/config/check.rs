@@ -32,7 +32,7 @@ pub(crate) fn run(global: &GlobalArgs, check: &Check) -> Result<Exit, CliError> 
                 for missing in &denied {
                     output::eprint(&format!("error: {}\n", missing.what));
                 }
-                output::eprint("hint: `evenkeel doctor` prints the settings that the unit lacks\n");
+                output::eprint("hint: `evenkeel doctor` prints commands that give it access\n");
                 return Ok(Exit::BadConfig);
             }
 
