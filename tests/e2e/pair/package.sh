@@ -21,12 +21,14 @@ cat >"$root/run/bin/systemctl" <<'END'
 unit() { sed -n "s/^$1=//p" /usr/lib/systemd/system/evenkeel.service; }
 main() { curl -fs http://127.0.0.1:9900/api/v1/status | sed 's/.*"pid": *\([0-9]*\).*/\1/'; }
 case $1 in
-start) setpriv --reuid "$(unit User)" --regid "$(unit User)" --clear-groups --no-new-privs $(unit ExecStart) & ;;
+start) setpriv --reuid "$(unit User)" --regid "$(unit User)" --clear-groups --no-new-privs $(unit ExecStart) 2>>/run/journal & ;;
 show) main | grep . || echo 0 ;;
-stop) kill "$(main)" ;;
+stop) main | xargs -r kill ;;
+is-enabled) exit 1 ;;
 esac
 END
-chmod +x "$root/run/bin/systemctl"
+printf '#!/bin/sh\ncat /run/journal\n' >"$root/run/bin/journalctl"
+chmod +x "$root"/run/bin/*
 
 exec chroot "$root" env -i PATH=/run/bin:/usr/sbin:/usr/bin:/sbin:/bin sh -euxc '
     await() { tries=0; until eval "$1"; do [ $((tries += 1)) -lt 600 ]; sleep 0.1; done; }
@@ -65,8 +67,15 @@ exec chroot "$root" env -i PATH=/run/bin:/usr/sbin:/usr/bin:/sbin:/bin sh -euxc 
     [ "$(readlink /proc/$new/exe)" = /usr/bin/evenkeel ]
     grep mine /etc/evenkeel/evenkeel.toml
 
+    echo "grop = 1" >>/etc/evenkeel/evenkeel.toml
+    install 2 2>&1 | grep "keeps serving.*grop"
+    [ "$(systemctl show)" = $new ]
+
     files=$(dpkg --listfiles evenkeel | grep evenkeel)
-    dpkg --no-triggers --purge evenkeel
+    dpkg --no-triggers --remove evenkeel
     await "[ ! -e /proc/$new/exe ]"
+    install 2 | grep "systemctl enable --now evenkeel"
+
+    dpkg --no-triggers --purge evenkeel
     for file in $files; do [ ! -e $file ]; done
 '

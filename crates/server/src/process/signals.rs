@@ -110,6 +110,7 @@ impl ControlSignals {
                         && let Err(why) = replace_process(&balancer).await
                     {
                         let why = why.replace('\n', "; ");
+                        // The package's `postinst` looks for this text in the journal.
                         error!("this process keeps serving: {why}");
                     }
                 }
