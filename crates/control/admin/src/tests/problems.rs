@@ -100,6 +100,9 @@ fn problems_are_ranked_and_unused_pools_may_be_empty() {
     let overview: Overview = test_api.read("/api/v1/overview");
     let subjects: Vec<_> = overview.problems.iter().map(|one| one.subject.as_deref()).collect();
     assert_eq!(subjects, [Some("empty"), None, Some("old"), Some("app"), None]);
+
+    test_api.process.state().file_status.rejection = Some("did you mean `bind`?".into());
+    assert!(problems(&test_api)[1].ends_with("did you mean `bind`?"));
 }
 
 #[test]

@@ -61,11 +61,13 @@ struct Problems(Vec<(ProblemKind, Problem)>);
 
 impl Problems {
     fn add(&mut self, severity: Severity, kind: ProblemKind, subject: Option<&str>, text: &str) {
+        let sentence = text.lines().next().unwrap_or_default().trim_end_matches('.');
+        let full_stop = if sentence.ends_with('?') { "" } else { "." };
         let problem = Problem {
             kind: kind.to_string(),
             severity,
             subject: subject.map(str::to_owned),
-            message: format!("{}.", text.lines().next().unwrap_or_default().trim_end_matches('.')),
+            message: format!("{sentence}{full_stop}"),
         };
         self.0.push((kind, problem));
     }
