@@ -121,6 +121,18 @@ fn the_manual_mounts_folders_and_publishes_the_dashboard_only_locally_with_a_tok
 }
 
 #[test]
+fn the_containers_of_the_manual_start_again_with_docker() {
+    let guide = include_str!("../../../docs/guides/docker.md");
+    assert_eq!(
+        guide.matches(" restart: unless-stopped").count(),
+        guide.matches(" image: ").count()
+    );
+
+    let install = include_str!("../../../docs/getting-started/install.md");
+    assert!(install.contains("--restart unless-stopped"));
+}
+
+#[test]
 fn workflows_are_valid_and_run_only_our_scripts() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let entries = root.join(".github/workflows").read_dir().unwrap();
