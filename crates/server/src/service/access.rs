@@ -124,10 +124,12 @@ impl Service {
         // A dynamic user exists only while the service runs.
         let user = find_user(name).map(|(user, _)| user);
 
-        // The folder of a link must be searchable too, like certbot's `live`.
+        // The folder of a link must be searchable too, like certbot's `live`. If the link itself is
+        // mounted, the service does not see that folder.
         let mut missing = self.missing_permissions(user, real, access);
         if let Some(folder) = path.parent().and_then(resolve_links)
             && !real.starts_with(&folder)
+            && self.mount_of(&folder) == self.mount_of(real)
         {
             missing.extend(self.missing_permissions(user, &folder, Access::Read));
         }

@@ -118,6 +118,23 @@ fn a_key_of_root_behind_a_link_becomes_readable_for_the_service_only() {
 }
 
 #[test]
+fn the_folder_of_a_link_does_not_matter_if_the_link_is_mounted() {
+    let service = Installation::new(&format!("{LISTENER}{ROUTE}files.root = 'home/site'"));
+    let folder = service.0.path();
+    for name in ["evenkeel.service.d", "home"] {
+        create_dir(folder.join(name)).unwrap();
+    }
+    symlink("/usr/share", folder.join("home/site")).unwrap();
+    set_permissions(folder.join("home"), Permissions::from_mode(0o700)).unwrap();
+
+    let drop_in = service.0.expand("[Service]\nBindReadOnlyPaths={dir}/home/site\n");
+    service.0.write("evenkeel.service.d/paths.conf", &drop_in);
+
+    let check = service.run("check");
+    assert!(check.status.success(), "{check:?}");
+}
+
+#[test]
 fn commands_use_its_variables() {
     let token = "0123456789abcdef0123456789abcdef";
     let config = format!(
