@@ -12,6 +12,7 @@ use evenkeel_types::{PoolName, RouteName};
 use crate::policies::Policies;
 use crate::policy::guard::jwt::Jwt;
 use crate::policy::guard::jwt_keys::TokenLocation;
+use crate::policy::guard::subrequests::ForwardAuth;
 use crate::routes::Route;
 
 /// A set of header names and prefixes, which match in any spelling that a target may read alike.
@@ -132,8 +133,8 @@ impl Policies {
         &'a self,
         listener: Option<&'a Arc<Jwt>>,
     ) -> impl Iterator<Item = &'a str> {
-        let copied = self.subrequests.forward_auth.iter().flat_map(|auth| &auth.copy_headers);
-        let added = self.verified_headers(listener).chain(copied.map(|name| &**name));
+        let copied = self.subrequests.forward_auth.iter().flat_map(ForwardAuth::target_headers);
+        let added = self.verified_headers(listener).chain(copied);
         added.filter(move |name| !self.is_credential(name, listener))
     }
 }

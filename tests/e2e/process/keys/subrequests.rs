@@ -90,6 +90,12 @@ impl Backends {
                     world.received_request(|request| request.header("x-origin") == Some("c"))
                 })
             }
+            ("forward_auth", "headers") => {
+                from(plain, other("headers.x-renamed = 'x-origin'"), |world| {
+                    world.get("/r");
+                    world.received_request(|request| request.header("x-renamed") == Some("c"))
+                })
+            }
             ("forward_auth", "cache") => {
                 from(plain, other("cache = true"), Fixture::caches_decision)
             }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evenkeel_http_filters::HeaderRules;
+use evenkeel_http_filters::{FieldNameError, HeaderRules};
 use evenkeel_types::PoolName;
 
 use evenkeel_schema::prelude::*;
@@ -27,8 +27,8 @@ section! {
     pub pool?: PoolName = text("the name of a pool", 64).required();
     /// `ext-authz` is for services that are written for Envoy's HTTP `ext_authz`. The subrequest then
     /// has the client's method, and `path` is a prefix for the client's path. Of the client's headers,
-    /// it has only the `credentials`. Only status 200 allows the request. Without `copy_headers`,
-    /// the target gets all headers of the response except those that describe the response itself.
+    /// it has only the `credentials`. Only status 200 allows the request. Without `copy_headers`
+    /// and `headers`, the target gets all headers of the response except those that describe the response itself.
     /// Why this default: Services for Traefik, Caddy and nginx expect it.
     pub protocol: AuthProtocol = word().or_text("forward-auth");
     /// The path to request, such as `/filter`, optionally with a query.
@@ -47,6 +47,11 @@ section! {
     /// client sends them itself, they are removed.
     pub copy_headers: Vec<Box<str>> = one_or_list(&HEADER, MAX_ENTRIES),
         parse header_name;
+    /// Like `copy_headers`, but the target gets each header under another name:
+    /// `{ x-user = "x-auth-request-user" }` sends the service's `x-auth-request-user` as `x-user`.
+    pub headers: Vec<(Box<str>, String)> = map(),
+        read reader.texts(FORWARD_AUTH.headers, renamed_header),
+        print |auth, out| out.pairs(FORWARD_AUTH.headers, &auth.headers);
     /// The headers that the service gets as the client sent them. All others are as the target gets
     /// them, after `headers.request`.
     /// Why this default: Rules often keep these from targets, or replace them.
@@ -205,6 +210,27 @@ fn host(text: &str) -> Result<String, ValueError> {
 }
 
 /// The name of a header, in lower case.
+impl ForwardAuth {
+    /// The names and patterns of the headers that the target gets from the service.
+    #[doc(hidden)]
+    pub fn target_headers(&self) -> impl Iterator<Item = &str> {
+        let renamed = self.headers.iter().map(|(name, _)| name);
+        self.copy_headers.iter().chain(renamed).map(|name| &**name)
+    }
+}
+
+/// Reads an entry of `forward_auth.headers`.
+fn renamed_header(name: &str, item: &Item<'_>, of_service: &str) -> Option<(Box<str>, String)> {
+    let read = |written: &str| {
+        let rejected = |error: FieldNameError| {
+            item.problem(format!("{written:?} cannot be used here"), Some(error.to_string()));
+        };
+        HeaderRules::single_name(written).map_err(rejected).ok()
+    };
+
+    Some((read(name)?, read(of_service)?.into()))
+}
+
 fn header_name(written: &str) -> Result<Box<str>, ValueError> {
     HeaderRules::pattern(written).map_err(|error| {
         ValueError::new(format!("{written:?} cannot be used here"), error.to_string())

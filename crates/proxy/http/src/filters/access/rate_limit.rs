@@ -1,7 +1,7 @@
 //! `rate_limit` of a listener and of a route. A limit is applied as soon as its key is verified, so
 //! limits have three places in the chain.
 
-use evenkeel_config::{ClientKey, HeaderPatterns, RateLimit};
+use evenkeel_config::{ClientKey, ForwardAuth, HeaderPatterns, RateLimit};
 use evenkeel_http1::Head;
 use evenkeel_state::{ExportedRateLimit, FilterScope, RateLimiter, uptime};
 use evenkeel_types::Reason;
@@ -81,7 +81,7 @@ impl Stage {
             ClientKey::Header(name) => &**name,
         };
         let policies = ctx.policies_or_listeners();
-        let copied = policies.subrequests.forward_auth.iter().flat_map(|auth| &auth.copy_headers);
+        let copied = policies.subrequests.forward_auth.iter().flat_map(ForwardAuth::target_headers);
         let is_edited = ctx.verified_headers().any(|own| own == name)
             || policies.request.set.iter().any(|(own, _)| **own == *name);
         if policies.is_credential(name, ctx.input.listener.jwt()) {

@@ -13,7 +13,7 @@ use evenkeel_cache::{
     CacheDetail, CacheStatus, Privacy, Purge, ResponseCache, forbids_storing, resolve_reference,
     split_host, without_parameters, write_url,
 };
-use evenkeel_config::{Caching, HeaderPatterns, NamePattern, Policies};
+use evenkeel_config::{Caching, ForwardAuth, HeaderPatterns, NamePattern, Policies};
 use evenkeel_http_filters::filter::WrittenFields;
 use evenkeel_http_filters::{Template, Variable};
 use evenkeel_http1::{FieldKinds, FieldName, Head, Method};
@@ -47,7 +47,7 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
     let rules = policies.request.set.iter().chain(&policies.request.add);
     let ruled = rules.filter(|(_, value)| !is_request_id(value)).map(|(name, _)| &**name);
     let forward_auth = &policies.subrequests.forward_auth;
-    let copied = forward_auth.iter().flat_map(|auth| &auth.copy_headers).map(|name| &**name);
+    let copied = forward_auth.iter().flat_map(ForwardAuth::target_headers);
     let derived =
         ruled.chain(copied).chain(ctx.verified_headers()).chain(OVERRIDE_FIELDS).collect();
 

@@ -26,7 +26,7 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
     let config = ctx.policies()?.subrequests.forward_auth.clone()?;
     let service =
         Service::new(&config.pool, &config.path, config.timeout, &config.credentials, ctx);
-    let copied = config.copy_headers.iter().cloned().collect();
+    let copied = config.target_headers().map(Box::from).collect();
     let rules = &ctx.policies()?.request;
     // A value that differs for every request would make the cache useless.
     let is_unique = |variable: &Variable| {
@@ -42,7 +42,7 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
 struct ForwardAuthFilter {
     config: ForwardAuth,
     service: Service,
-    /// The headers of the service's response that the target gets.
+    /// The headers that the target gets from the service, by the names that they have there.
     copied: Arc<[Box<str>]>,
     /// The headers that earlier filters add, on which a cached decision may depend.
     added: HeaderPatterns,
@@ -116,17 +116,28 @@ impl ForwardAuthFilter {
 
         let response = &received.response.head;
         forward_cookies(response, request);
-        if self.copies_any_header() {
-            fields.append_if(response, ext_authz::is_copied_by_default);
-        } else {
-            fields.append_if(response, |own| {
-                self.copied.iter().any(|name| HeaderRules::matches(name, own))
-            });
-        }
+        self.copy_headers(response, &mut fields);
         if let (Some(key), Some(cache)) = (cache_key, &self.config.cache) {
             decisions.0.borrow_mut().add(&key, fields.field_text(), uptime() + cache.ttl);
         }
         Ok(fields)
+    }
+
+    fn copy_headers(&self, response: &Head, fields: &mut Head) {
+        if self.copies_any_header() {
+            return fields.append_if(response, ext_authz::is_copied_by_default);
+        }
+
+        // A name in `headers` has only the value that is chosen there.
+        let ForwardAuth { copy_headers, headers, .. } = &self.config;
+        fields.append_if(response, |own| {
+            copy_headers.iter().any(|name| HeaderRules::matches(name, own))
+                && !headers.iter().any(|(name, _)| HeaderRules::matches(name, own))
+        });
+
+        for (name, of_service) in headers {
+            response.get_all(of_service).for_each(|value| fields.add(name, value));
+        }
     }
 
     /// Sends one subrequest, and returns its response if that allows the request.
@@ -247,6 +258,11 @@ fn cache_key(
         [auth.pool.as_str(), auth.protocol.as_str(), &auth.path, &auth.copy_headers.join(",")];
     let url = [ctx.request.method_text, ctx.scheme(), ctx.request.host, &ctx.target.path];
     rule.iter().chain(&url).for_each(|part| add(&mut out, part.as_bytes()));
+    add(&mut out, &auth.headers.len().to_le_bytes());
+    for (name, of_service) in &auth.headers {
+        add(&mut out, name.as_bytes());
+        add(&mut out, of_service.as_bytes());
+    }
     add(&mut out, ctx.target.query.map(|query| format!("?{query}")).unwrap_or_default().as_bytes());
     let mut client = Vec::new();
     ctx.write(&Variable::ClientIp, &mut client);

@@ -26,6 +26,28 @@ const ALLOW_RESPONSE: &str =
 const DENY_RESPONSE: &str = "HTTP/1.1 401 Who are you?\r\ncontent-length: 0\r\n\r\n";
 
 #[test]
+fn a_renamed_header_has_only_the_value_of_the_service() {
+    let headers = ", headers = { x-name = 'X-Other', x-user = 'x-other', x-mail = 'x-absent' }";
+    with_forward_auth(headers, async |world| {
+        let mut client = connect(world);
+        let forged = "x-name: root\r\nx_name: root\r\nx-mail: root\r\n";
+        client.send(&format!("GET / HTTP/1.1\r\nhost: a\r\n{forged}\r\n")).await;
+
+        let mut service = accept(world).await;
+        service.read_request().await;
+        service.send(ALLOW_RESPONSE).await;
+
+        let head = accept(world).await.read_request().await.head.to_lowercase();
+        for expected in ["x-name: 1", "x-user: 1"] {
+            assert!(head.lines().any(|line| line == expected), "{expected}: {head}");
+        }
+        for absent in ["root", "anna", "x-other", "x-mail"] {
+            assert!(!head.contains(absent), "{absent}: {head}");
+        }
+    });
+}
+
+#[test]
 fn service_sees_the_request_and_target_gets_the_user_headers() {
     with_forward_auth("", async |world| {
         let mut client = connect(world);
