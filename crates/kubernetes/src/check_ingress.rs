@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use evenkeel_config::contribution::Contributions;
 use evenkeel_config::{Config, Source};
 use evenkeel_kubernetes_config::{
-    GATEWAY_CONTROLLER, Kind, Notice, Objects, StatusContext, check_default_annotations, translate,
+    GATEWAY_CONTROLLER, Kind, Note, Notice, Objects, Status, StatusContext,
+    check_default_annotations, translate,
 };
 use evenkeel_server::{FileSource, LoadError, load_text};
 use serde_json::{Value as Json, json};
@@ -74,7 +75,7 @@ struct Report {
     /// How many objects were checked.
     count: usize,
     /// Each makes the check fail.
-    differences: Vec<String>,
+    differences: Vec<Note>,
     summary: String,
 }
 
@@ -92,7 +93,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<u8, Failure> {
         input.add_file(file).map_err(|error| format!("{}: {error}", file.display()))?;
     }
 
-    let mut reports = vec![Report { differences: input.unlisted.clone(), ..Report::default() }];
+    let unlisted = input.unlisted.iter().map(|why| difference("", why)).collect();
+    let mut reports = vec![Report { differences: unlisted, ..Report::default() }];
     if wants_ingresses {
         reports.push(check_ingresses(&input, arguments)?);
     }
@@ -103,11 +105,17 @@ pub(crate) fn run(arguments: &Arguments) -> Result<u8, Failure> {
         return Err("there is no Ingress, Gateway or route to check".to_owned().into());
     }
 
-    for report in &reports {
+    for report in &mut reports {
+        report.differences.sort_by_key(|note| note.status);
         report.differences.iter().for_each(|difference| print(&format!("{difference}\n")));
         print(&report.summary);
     }
     Ok(if reports.iter().all(|report| report.differences.is_empty()) { 0 } else { FAILED })
+}
+
+/// A difference that clients or targets would see. `object` may be empty.
+fn difference(object: &str, why: &str) -> Note {
+    Note { status: Status::Required, why: why.to_owned(), quote: object.to_owned() }
 }
 
 fn check_ingresses(input: &Input, arguments: &Arguments) -> Result<Report, Failure> {
@@ -149,7 +157,7 @@ fn check_ingresses(input: &Input, arguments: &Arguments) -> Result<Report, Failu
     }
 
     let notices = notices(&ingress_config(arguments, &defaults)?, &objects, input);
-    report.differences.extend(notices.iter().map(Notice::to_string));
+    report.differences.extend(notices.iter().map(Notice::note));
 
     if count > 0 {
         if !installations.iter().any(|one| one.has_settings) {
@@ -219,7 +227,7 @@ fn check_gateways(input: &Input, arguments: &Arguments) -> Result<Report, Failur
     }
 
     let notices = notices(&load(GATEWAY_CONFIG)?, &objects, input);
-    differences.extend(notices.iter().map(Notice::to_string));
+    differences.extend(notices.iter().map(Notice::note));
     let summary =
         format!("Gateways and routes checked: {count}; differences: {}.\n", differences.len());
     Ok(Report { count, differences, summary })

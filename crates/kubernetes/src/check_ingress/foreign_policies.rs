@@ -3,9 +3,10 @@
 
 use std::collections::HashSet;
 
-use evenkeel_kubernetes_config::Kind;
+use evenkeel_kubernetes_config::{Kind, Note};
 use serde_json::Value as Json;
 
+use super::difference;
 use super::input::{TARGET_KINDS, entries, kind_of, namespace, title};
 
 /// Their policies for a Service are enforced by the mesh, whatever Gateway is in front.
@@ -53,7 +54,7 @@ impl Selection {
 }
 
 /// One message for each object that would lose its effect.
-pub(super) fn find(documents: &[Json], selection: &Selection) -> Vec<String> {
+pub(super) fn find(documents: &[Json], selection: &Selection) -> Vec<Note> {
     let mut messages = Vec::new();
     for object in documents {
         match kind_of(object) {
@@ -86,7 +87,7 @@ pub(super) fn find(documents: &[Json], selection: &Selection) -> Vec<String> {
 }
 
 /// With Envoy Gateway, it is the parameters of a class that make its Gateways internal.
-fn lost_parameters(class: &Json, documents: &[Json], selection: &Selection) -> Vec<String> {
+fn lost_parameters(class: &Json, documents: &[Json], selection: &Selection) -> Vec<Note> {
     let Some(kind) = class["spec"]["parametersRef"]["kind"].as_str() else { return Vec::new() };
     let is_of_class = |object: &&Json| {
         kind_of(object) == Some(Kind::Gateway)
@@ -96,20 +97,20 @@ fn lost_parameters(class: &Json, documents: &[Json], selection: &Selection) -> V
     let gateways =
         documents.iter().filter(is_of_class).filter(|gateway| selection.includes(gateway));
     let message = |gateway| {
-        format!(
-            "{}: the {kind} of its class does not apply, and may keep its address private; \
-             move such settings to its spec.infrastructure",
-            title(gateway)
-        )
+        let why = format!(
+            "the {kind} of its class does not apply, and may keep its address private; move such \
+             settings to its spec.infrastructure"
+        );
+        difference(&title(gateway), &why)
     };
     gateways.map(message).collect()
 }
 
-fn message(object: &Json, what: &str) -> String {
-    format!(
-        "{}: {what} does not apply in Evenkeel; if it restricts access, replace it with a RoutePolicy",
-        title(object)
-    )
+fn message(object: &Json, what: &str) -> Note {
+    let why = format!(
+        "{what} does not apply in Evenkeel; if it restricts access, replace it with a RoutePolicy"
+    );
+    difference(&title(object), &why)
 }
 
 /// The objects of Gateway API that a policy is attached to.

@@ -4,9 +4,11 @@
 use std::collections::HashMap;
 
 use evenkeel_kubernetes_config::Kind;
+use evenkeel_kubernetes_config::Note;
 use serde_json::{Map, Value as Json, json};
 
 use super::chart_values::{ChartValues, UNKNOWN_PROXIES};
+use super::difference;
 use super::input::{entries, kind_of, namespace, title};
 use super::nginx_settings::{self, Settings};
 
@@ -109,7 +111,7 @@ fn add_part(found: &mut Vec<Installation>, object: &Json, part: Part) {
 
 impl Installation {
     /// What would differ, and the values of our chart that replace it.
-    pub(super) fn review(&self) -> (Vec<String>, ChartValues) {
+    pub(super) fn review(&self) -> (Vec<Note>, ChartValues) {
         let mut values = ChartValues::default();
         let mut differences = Vec::new();
         for (source, part) in &self.parts {
@@ -120,7 +122,7 @@ impl Installation {
                 Part::Arguments(arguments) => review_arguments(arguments, &mut values),
                 Part::Service(annotations, spec) => review_service(annotations, spec, &mut values),
             };
-            differences.extend(messages.into_iter().map(|message| format!("{source}: {message}")));
+            differences.extend(messages.iter().map(|message| difference(source, message)));
         }
 
         (differences, values)

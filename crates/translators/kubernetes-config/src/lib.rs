@@ -31,6 +31,7 @@ mod tests;
 mod translation;
 
 pub use defaults_check::{DefaultsError, check_default_annotations};
+pub use evenkeel_translation::{Note, Status};
 pub use gateway::{GATEWAY_CONTROLLER, ServiceChange};
 pub use kind::{Kind, ObjectId};
 pub use notice::Notice;

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use evenkeel_translation::{Note, Status};
+
 use crate::kind::ObjectId;
 
 /// A problem with an object, for an Event.
@@ -15,13 +17,22 @@ pub struct Notice {
     pub message: String,
 }
 
+impl Notice {
+    /// The same as all translators report it.
+    pub fn note(&self) -> Note {
+        let status = match self.reason {
+            "Rejected" => Status::Closed,
+            "PoliciesJoined" | "ForeignAddress" => Status::Changed,
+            _ => Status::Required,
+        };
+
+        let why = self.message.escape_debug().to_string().replace("\\\"", "\"").replace("\\'", "'");
+        Note { status, why, quote: self.object.to_string() }
+    }
+}
+
 impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}: {}",
-            self.object,
-            self.message.escape_debug().to_string().replace("\\\"", "\"").replace("\\'", "'")
-        )
+        self.note().fmt(f)
     }
 }

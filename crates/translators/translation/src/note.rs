@@ -1,6 +1,6 @@
 //! What a translator says about each part of the original that it has not translated exactly.
 
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 
 /// What became of a part of the original; the most severe first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,5 +58,13 @@ impl Note {
             }
             (*status, text)
         })
+    }
+}
+
+/// On one line, without the status.
+impl fmt::Display for Note {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let separator = if self.quote.is_empty() { "" } else { ": " };
+        write!(f, "{}{separator}{}", self.quote, self.why)
     }
 }
