@@ -1,9 +1,9 @@
 //! The readers of other balancers' configurations.
 
 use evenkeel_config::contribution::Contributions;
-use evenkeel_config::{EmptySource, load};
+use evenkeel_config::{EmptySource, Files, ServedFolder, load};
 pub use evenkeel_import::Dialect::{Caddy, Haproxy, Nginx, Pen};
-use evenkeel_import::{ComposeImport, Dialect, LabelReport, Source, SourceConfig};
+use evenkeel_import::{ComposeImport, Dialect, LabelReport, Source, SourceConfig, Translation};
 
 struct NoFiles;
 
@@ -25,16 +25,63 @@ impl Source for NoFiles {
     }
 }
 
-/// Any text is either rejected, or becomes TOML.
+/// Has every file and variable that a result can name.
+struct AnyFiles;
+
+const CERTIFICATE_AND_KEY: &str =
+    include_str!("../../../crates/core/config/tests/golden/tls/b.pem");
+
+impl evenkeel_config::Source for AnyFiles {
+    fn include(&self, pattern: &str) -> Result<Files<'_>, String> {
+        EmptySource.include(pattern)
+    }
+
+    fn env(&self, _: &str) -> Option<String> {
+        Some("value".to_owned())
+    }
+
+    fn secret_file(&self, _: &str) -> Result<String, String> {
+        Ok(format!("a:$2y$04${}O{}O", "a".repeat(21), "a".repeat(30)))
+    }
+
+    fn key_file(&self, _: &str) -> Result<Vec<u8>, String> {
+        Ok(CERTIFICATE_AND_KEY.into())
+    }
+
+    fn certificate_file(&self, path: &str) -> Result<Option<Vec<u8>>, String> {
+        Ok((!path.contains(".ocsp")).then(|| CERTIFICATE_AND_KEY.into()))
+    }
+
+    fn certificate_folder(&self, _: &str) -> Result<Vec<String>, String> {
+        Ok(vec!["b.pem".to_owned()])
+    }
+
+    fn authorities(&self, _: Option<&str>) -> Result<String, String> {
+        Ok(include_str!("../../../crates/core/config/tests/golden/tls/ca.pem").to_owned())
+    }
+
+    fn served_folder(&self, path: &str) -> Result<ServedFolder, String> {
+        Ok(ServedFolder { path: path.into(), problem: None })
+    }
+}
+
+fn assert_valid(original: &str, translation: &Translation) {
+    for toml in [&translation.toml, &translation.brief_toml] {
+        // No stand-in is a revocation list.
+        if !toml.contains("client_crl")
+            && let Err(problems) = load(toml, "result", &AnyFiles)
+        {
+            panic!("{original}\n{toml}\n{problems}");
+        }
+    }
+}
+
+/// Any text is either rejected, or becomes a valid configuration.
 pub fn translate(dialect: Dialect, bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let original = SourceConfig { dialect, name: "f", text: &text, source: &NoFiles };
-    let Ok(translation) = original.translate() else { return };
-
-    for toml in [translation.toml, translation.brief_toml] {
-        if let Err(problems) = evenkeel_config::parse_tree(&toml, "result") {
-            panic!("{text}\n{toml}\n{problems}");
-        }
+    if let Ok(translation) = original.translate() {
+        assert_valid(&text, &translation);
     }
 }
 
@@ -79,14 +126,13 @@ impl Source for SameFiles<'_> {
 }
 
 /// The text is a Compose file, and also every file that it or Traefik refers to. It is either rejected,
-/// or becomes TOML.
+/// or becomes a valid configuration.
 pub fn compose(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let Ok(import) = ComposeImport::read(&["f.yml"], &SameFiles(&text)) else { return };
 
-    if let Err(problems) = evenkeel_config::parse_tree(&import.translation.toml, "result") {
-        panic!("{text}\n{}\n{problems}", import.translation.toml);
-    }
+    assert_valid(&text, &import.translation);
+
     if let Ok(config) = load(&import.toml_without_secrets, "f", &EmptySource)
         && let Some(docker) = &config.docker
     {

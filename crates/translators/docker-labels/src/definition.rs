@@ -45,7 +45,7 @@ pub(crate) struct PlacedRoute {
 #[derive(Debug, Default)]
 pub struct Findings {
     /// Why containers cannot be reached, and which labels are not understood.
-    pub(crate) problems: Vec<String>,
+    pub(crate) problems: Vec<Note>,
     /// By [`object`].
     pub(crate) routers: BTreeMap<String, RouterFindings>,
 }
@@ -68,9 +68,14 @@ impl Definition<'_> {
 }
 
 impl Findings {
+    /// Adds a problem that is not about one router.
+    pub(crate) fn add(&mut self, status: Status, why: String) {
+        self.problems.push(Note { status, why, quote: String::new() });
+    }
+
     /// One line for each problem, and for each difference from Traefik.
     pub fn messages(self) -> Vec<String> {
-        let mut messages = self.problems;
+        let mut messages: Vec<_> = self.problems.into_iter().map(|note| note.why).collect();
         for (router, found) in self.routers {
             let message =
                 |(_, how): &_| format!("the router {router:?} differs from Traefik: {how}");

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use evenkeel_config::contribution::{ContributedPool, ContributedRoute, Contribution, object_name};
 use evenkeel_config::{Config, Docker, Listener, Target, key};
+use evenkeel_translation::Status;
 use serde_json::Value as Json;
 
 use crate::containers::{ContainerReader, STOPPED, label, name};
@@ -53,10 +54,10 @@ pub fn translate(
     for container in containers {
         let unknown = own_labels::unknown_label(container);
         if let Some(label) = unknown {
-            findings.problems.push(format!(
-                "the container {:?} has the unknown label {label:?}",
-                name(container)
-            ));
+            findings.add(
+                Status::Required,
+                format!("the container {:?} has the unknown label {label:?}", name(container)),
+            );
         }
 
         let mut definitions = own_labels::definitions(container, &listeners, unknown);
@@ -75,8 +76,10 @@ pub fn translate(
                 .or_else(|| traefik::lowest_port(container));
         }
         let network = network.or(docker.network.as_deref().filter(is_attached));
-        if definitions.iter().any(Definition::needs_container) {
-            findings.problems.extend(network_problem(reader, container, network));
+        if definitions.iter().any(Definition::needs_container)
+            && let Some(why) = network_problem(reader, container, network)
+        {
+            findings.add(Status::Required, why);
         }
 
         let pool = label(container, "pool");
@@ -110,7 +113,10 @@ pub fn translate(
             match target {
                 Some(Ok(target)) => services[index].targets.push(target),
                 Some(Err(why)) => {
-                    findings.problems.push(format!("the container {:?} {why}", name(container)));
+                    findings.add(
+                        Status::Required,
+                        format!("the container {:?} {why}", name(container)),
+                    );
                 }
                 None => {}
             }

@@ -72,10 +72,8 @@ impl LabelReport {
             }
         }
 
-        for why in findings.problems {
-            report.lines.push(format!("problem: {why}"));
-            report.notes.push(Note { status: Status::Required, why, quote: String::new() });
-        }
+        report.lines.extend(findings.problems.iter().map(|note| format!("problem: {}", note.why)));
+        report.notes.extend(findings.problems);
         report
     }
 

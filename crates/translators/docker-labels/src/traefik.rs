@@ -119,7 +119,8 @@ impl<'c> Translator<'c> {
             }
         }
 
-        let environment = Environment { docker, reader, ready };
+        let is_strict = settings.has_entry_points();
+        let environment = Environment { docker, reader, ready, is_strict };
         Self {
             listeners,
             settings,
@@ -143,11 +144,11 @@ impl<'c> Translator<'c> {
         let container = containers::name(container);
         match labels.enable {
             Some(false) => return Vec::new(),
-            Some(true) => report_unread(container, &labels, &mut findings.problems),
+            Some(true) => report_unread(container, &labels, findings),
             None if self.environment.docker.traefik_exposed_by_default => {
                 labels.enable = Some(true);
                 if labels.has_other_routers || !labels.routers.is_empty() {
-                    report_unread(container, &labels, &mut findings.problems);
+                    report_unread(container, &labels, findings);
                 }
             }
             None => {}
@@ -432,18 +433,27 @@ fn precedence(keys: &Keys<'_>, entry_points: &EntryPoints<'_>) -> GuardPrecedenc
     }
 }
 
-fn report_unread(container: &str, labels: &ContainerLabels<'_>, problems: &mut Vec<String>) {
+fn report_unread(container: &str, labels: &ContainerLabels<'_>, findings: &mut Findings) {
+    let container = format!("the container {container:?}");
+
     for label in &labels.ignored {
-        problems.push(format!(
-            "the label {label:?} of the container {container:?} is ignored, as in Traefik 3"
-        ));
+        let why = format!("the label {label:?} of {container} is ignored, as in Traefik 3");
+        findings.add(ignored_label_status(label), why);
     }
 
     if labels.has_other_routers {
-        problems
-            .push(format!("the TCP and UDP routers of the container {container:?} are ignored"));
+        findings
+            .add(Status::Required, format!("the TCP and UDP routers of {container} are ignored"));
     } else if labels.routers.is_empty() && labels.middlewares.is_empty() {
-        problems
-            .push(format!("the container {container:?} has no router, and gets no default rule"));
+        // Traefik would serve it only under its own name, which is no public host.
+        findings
+            .add(Status::Changed, format!("{container} has no router, and gets no default rule"));
     }
+}
+
+/// The labels of Traefik 1 may be in use, and Swarm's are read by another provider.
+fn ignored_label_status(label: &str) -> Status {
+    let label = label.to_ascii_lowercase();
+    let is_in_use = ["frontend", "backend", "swarm"].iter().any(|word| label.contains(word));
+    if is_in_use { Status::Required } else { Status::Unneeded }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::output::{self, Owner, fit_ranges, omit_defaults, route_blocks, validation};
+use crate::output::{self, Owner, omit_defaults, route_blocks};
 use crate::request_set::RequestSet;
 use crate::routes::Route;
 use crate::site::Site;
@@ -15,9 +15,6 @@ use crate::values::{is_bare, list, replacement, text};
 const REJECT_POOL_NAME: &str = "refused";
 /// Our default `admin.bind`.
 const ADMIN_ADDRESS: &str = "127.0.0.1:9900";
-
-/// A check reports a limited number of problems, and one may hide another.
-const MAX_VALIDATIONS: usize = 5;
 
 /// The result of an import.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,8 +83,7 @@ impl DraftConfig {
     /// Adds a listener under a unique name derived from its own.
     pub(crate) fn listen(&mut self, mut listener: Listener) {
         listener.name = self.listener_names.unique(&listener.name);
-        let of_sites = listener.sites.iter().flat_map(|site| &site.routes);
-        of_sites.chain(&listener.routes).for_each(|route| route.table.note_canonical_paths());
+        listener.routes_mut().for_each(|route| route.table.note_canonical_paths());
         self.listeners.push(listener);
     }
 
@@ -121,13 +117,18 @@ impl DraftConfig {
 
     /// The TOML texts, followed by notes on the original's `lines`.
     pub(crate) fn finish(&self, program: &str, lines: &[Line]) -> Translation {
-        let heading = format!(
-            "# Imported from {program}. Lines that need your attention are listed at the end.\n"
-        );
-        let [mut toml, mut brief_toml] = [Style::Annotated, Style::Brief]
-            .map(|style| heading.clone() + &output::join(self.blocks(style), style));
+        let [mut toml, mut brief_toml] =
+            [Style::Annotated, Style::Brief].map(|style| output::join(self.blocks(style), style));
 
+        // Only the annotated text shows which lines are accounted for.
         let notes = collect_notes(lines);
+        let needs_decision = notes.iter().any(|note| note.status.needs_decision());
+        let advice = " Lines that need your attention are listed at the end.";
+        let advice = if needs_decision { advice } else { "" };
+        for text in [&mut toml, &mut brief_toml] {
+            text.insert_str(0, &format!("# Imported from {program}.{advice}\n"));
+        }
+
         for (status, paragraph) in Note::paragraphs(&notes) {
             let lines = paragraph.lines().map(|line| format!("# {line}\n"));
             let comment = lines.fold("\n".to_owned(), |text, line| text + &line);
@@ -152,57 +153,7 @@ impl DraftConfig {
         output::join(blocks, Style::Brief)
     }
 
-    /// Replaces each time or count that `check` would reject by the nearest valid one, with a note.
-    pub(crate) fn fit_ranges(&mut self) {
-        fit_ranges(&mut self.top, Owner::Process);
-        self.pools.iter_mut().for_each(|pool| fit_ranges(&mut pool.table, Owner::Pool));
-
-        for Listener { table, routes, sites, .. } in &mut self.listeners {
-            fit_ranges(table, Owner::Listener);
-            let of_sites = sites.iter_mut().flat_map(|site| &mut site.routes);
-            of_sites.chain(routes).for_each(|route| fit_ranges(&mut route.table, Owner::Route));
-        }
-    }
-
-    /// Replaces each route that `check` would reject by a rejection, with a note.
-    pub(crate) fn close_invalid_routes(&mut self) {
-        for _ in 0..MAX_VALIDATIONS {
-            let problems = validation::rejected(&self.blocks(Style::Brief));
-
-            // Its routes may be valid without their sites, and their positions change.
-            let mut has_changed = false;
-            for (origin, _) in &problems {
-                if let Origin::Site { listener } | Origin::Routes { listener, site: Some(_), .. } =
-                    origin
-                {
-                    has_changed |= self.listeners[*listener].dissolve_sites();
-                }
-            }
-            if !has_changed && !self.close_routes(problems) {
-                return;
-            }
-        }
-    }
-
-    /// Returns whether a route has changed.
-    fn close_routes(&mut self, problems: Vec<(Origin, String)>) -> bool {
-        let mut has_changed = false;
-        for (origin, message) in problems {
-            let Origin::Routes { listener, site, routes } = origin else { continue };
-            let listener = &mut self.listeners[listener];
-            let all = site.map_or(&mut listener.routes, |site| &mut listener.sites[site].routes);
-
-            for route in &mut all[routes] {
-                let Some(line) = route.table.source() else { continue };
-                let closed = Table::closed(line, &format!("its route would be invalid: {message}"));
-                has_changed |= closed.content() != route.table.content();
-                route.table = closed;
-            }
-        }
-        has_changed
-    }
-
-    fn blocks(&self, style: Style) -> Vec<Block> {
+    pub(crate) fn blocks(&self, style: Style) -> Vec<Block> {
         let mut blocks = Vec::new();
         if self.top.has("") {
             blocks.push(own_block(&self.top, String::new(), Owner::Process, style));
@@ -218,6 +169,7 @@ impl DraftConfig {
             let mut block =
                 own_block(&pool.table, format!("[pool.{}]\n", pool.name), Owner::Pool, style);
             block.items.push(list_item("targets", &pool.targets, style));
+            block.origin = Origin::Pool(pool.name.clone());
             blocks.push(block);
         }
 
@@ -238,13 +190,17 @@ impl Listener {
         self.sites.iter().flat_map(Site::expanded).chain(self.routes.iter().cloned()).collect()
     }
 
+    pub(crate) fn routes_mut(&mut self) -> impl Iterator<Item = &mut Route> {
+        self.sites.iter_mut().flat_map(|site| &mut site.routes).chain(&mut self.routes)
+    }
+
     /// Whether the route rejects, but this protocol has no local response to do so with.
     fn drops(&self, route: &Route) -> bool {
         self.protocol != Protocol::Http && !route.table.has(key!("pool"))
     }
 
     /// Turns sites that name their listener into its routes. Returns whether there were any.
-    fn dissolve_sites(&mut self) -> bool {
+    pub(crate) fn dissolve_sites(&mut self) -> bool {
         let has_sites = self.sites.iter().any(|site| site.names_listener);
         if has_sites {
             self.routes = self.all_routes();
@@ -301,8 +257,9 @@ fn own_block(table: &Table, head: String, owner: Owner, style: Style) -> Block {
 }
 
 fn list_item(key: &str, elements: &[Table], style: Style) -> Item {
+    let lines = elements.iter().filter_map(Table::source).cloned().collect();
     let elements: Vec<_> = elements.iter().map(|element| element.element(style)).collect();
-    Item { key: key.to_owned(), value: commented_list(&elements), comment: None }
+    Item { key: key.to_owned(), value: commented_list(&elements), comment: None, lines }
 }
 
 #[derive(Debug, Default)]

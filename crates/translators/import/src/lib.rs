@@ -33,6 +33,7 @@ mod statement;
 mod table;
 #[cfg(test)]
 mod tests;
+mod validation;
 mod values;
 
 pub use comparison::{ComparedPool, Comparison, Invocation, LoopbackProvider, ProbeComparison};
@@ -91,7 +92,8 @@ impl SourceConfig<'_> {
     /// Our configuration, and notes on all lines that were not translated exactly.
     ///
     /// # Errors
-    /// If the text or an included file cannot be read, or its rules need too many routes.
+    /// If the text or an included file cannot be read, its rules need too many routes, or a
+    /// setting of a listener or of the process has a value that we reject.
     pub fn translate(&self) -> Result<Translation, Error> {
         let lines = self.read()?;
         Ok(self.draft(&lines)?.finish(self.dialect.program(), &lines))
@@ -166,8 +168,7 @@ impl SourceConfig<'_> {
             Dialect::Nginx => nginx::translate(lines, self.source),
             Dialect::Caddy => caddy::translate(lines, self.source),
         }?;
-        draft.fit_ranges();
-        draft.close_invalid_routes();
+        validation::make_valid(&mut draft, self.name)?;
         Ok(draft)
     }
 }

@@ -4,7 +4,6 @@ mod auth;
 mod cache;
 mod content;
 mod directives;
-mod joined;
 mod listeners;
 mod locations;
 mod map;

@@ -2,19 +2,14 @@
 //!
 //! ```text
 //! draft ──▶ blocks ──▶ pools, snippets (only if brief) ──▶ TOML
-//!   ▲                                                       │
-//!   └──────── validation closes invalid routes ◀────────────┘
 //! ```
 
 mod defaults;
 mod pools;
-mod ranges;
 mod routes;
 mod snippets;
-pub(crate) mod validation;
 
-pub(crate) use self::defaults::{Owner, omit_defaults};
-pub(crate) use self::ranges::fit_ranges;
+pub(crate) use self::defaults::{Owner, definition, omit_defaults};
 pub(crate) use self::routes::route_blocks;
 use crate::table::{Block, Style};
 

@@ -1,23 +1,44 @@
 //! Settings of the process that depend on the whole result: name servers and privileges.
 
+use std::net::SocketAddr;
+
 use crate::draft::{DraftConfig, NameLookup};
 use crate::statement::{Line, Status};
 use crate::values::{list, text};
 
+/// In a container, the system asks Docker's name server too.
+const DOCKER_NAMESERVER: &str = "127.0.0.11:53";
+/// Those of Cloudflare, Google and Quad9.
+const PUBLIC_NAMESERVERS: [&str; 5] = ["1.1.1.1", "1.0.0.1", "8.8.8.8", "8.8.4.4", "9.9.9.9"];
+
 /// Sets the name servers, if all names of targets use the same.
 pub(crate) fn resolver(draft: &mut DraftConfig) {
     let lookups: Vec<&NameLookup> = draft.pools.iter().flat_map(|pool| &pool.lookups).collect();
-    let mut own = lookups.iter().filter(|lookup| !lookup.nameservers.is_empty());
+    let own = lookups.iter().filter(|lookup| !lookup.nameservers.is_empty());
     let Some(first) = own.clone().next() else { return };
-    if lookups.iter().any(|other| other.nameservers != first.nameservers) {
-        return first.line.note(
-            Status::Required,
-            "Evenkeel uses the same name servers for all targets, but the original uses these \
-             name servers only for some; see `[resolver]`",
-        );
+
+    if lookups.iter().all(|other| other.nameservers == first.nameservers) {
+        draft.top.set(key!("resolver.nameservers"), list(&first.nameservers), &first.line);
+        return own.for_each(|lookup| draft.top.cite(&lookup.line));
     }
-    draft.top.set(key!("resolver.nameservers"), list(&first.nameservers), &first.line);
-    own.by_ref().for_each(|lookup| draft.top.cite(&lookup.line));
+
+    for NameLookup { nameservers, line } in own {
+        if nameservers.iter().all(|server| knows_no_further_names(server)) {
+            line.note(Status::Changed, "the name servers of the system are used for all targets");
+        } else {
+            line.note(
+                Status::Required,
+                "Evenkeel uses the same name servers for all targets, but the original uses these \
+                 name servers only for some; see `[resolver]`",
+            );
+        }
+    }
+}
+
+/// Whether the name servers of the system know all names that this one does.
+fn knows_no_further_names(server: &str) -> bool {
+    let is_public = |address: SocketAddr| PUBLIC_NAMESERVERS.contains(&&*address.ip().to_string());
+    server == DOCKER_NAMESERVER || server.parse().is_ok_and(is_public)
 }
 
 /// Sets `user` or `group`.

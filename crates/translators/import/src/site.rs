@@ -145,7 +145,7 @@ impl Site {
 
         let header = text(&self.header);
         let main = Block {
-            origin: Origin::Site { listener: position.0 },
+            origin: Origin::Site { listener: position.0, site: position.1 },
             ..main.block(format!("[site.{header}]\n"), style)
         };
         let others = route_blocks(

@@ -291,6 +291,12 @@ impl Table {
         }
     }
 
+    /// Lets the target get a header of the service of `forward_auth` under another name.
+    pub(crate) fn rename_auth_header(&mut self, of_service: &str, name: &str, line: &Line) {
+        let key = format!("{}.{}", key!("forward_auth.headers"), key(name));
+        self.set(&key, text(of_service), line);
+    }
+
     /// Gives a route a cache with these keys. The client's address is in no original's key, and would keep
     /// clients from sharing anything.
     pub(crate) fn set_cache(&mut self, keys: &Self, line: &Line) {

@@ -7,6 +7,7 @@ mod completeness;
 mod notes;
 mod set_ups;
 mod settings;
+mod validity;
 
 use evenkeel_config::{Config, EmptySource, ServedFolder};
 
@@ -59,6 +60,10 @@ impl evenkeel_config::Source for AnyFolder {
 
     fn secret_file(&self, path: &str) -> Result<String, String> {
         EmptySource.secret_file(path)
+    }
+
+    fn authorities(&self, _: Option<&str>) -> Result<String, String> {
+        Ok(include_str!("validation/stand-in-ca.pem").to_owned())
     }
 
     fn served_folder(&self, path: &str) -> Result<ServedFolder, String> {

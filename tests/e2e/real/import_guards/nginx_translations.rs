@@ -143,3 +143,60 @@ fn scripts_run_alike() {
         both.assert_alike(&expected, &[]);
     }
 }
+
+#[test]
+#[ignore = "second tier: needs nginx"]
+fn referers_are_judged_alike() {
+    need!("nginx");
+    let lists = [
+        "none blocked server_names *.a.test b.test/gallery/ c.* ~\\.search\\.",
+        "none .a.test",
+        "blocked c.test ~^b\\.test/",
+        "a.test",
+    ];
+    let location = |(at, list)| {
+        format!(
+            "location /{at} {{ valid_referers {list}; if ($invalid_referer) {{ return 403; }} return 204; }}"
+        )
+    };
+    let both = Balancers::start(&[lists.iter().enumerate().map(location).collect::<String>()]);
+    both.assert_alike(&[("/0", 204), ("/1", 204), ("/2", 403), ("/3", 403)], &[]);
+
+    let referers = "hidden ftp://a.test/ http://a.test https://A.test:8/x http://www.a.test/ http://aa.test/ \
+        http://a.test.evil/ http://evil.test/a.test http://b.test/gallery/1 http://b.test/other \
+        https://c.example/ http://0.test/ http://www.search.test/";
+    for referer in referers.split(' ') {
+        for at in 0..lists.len() {
+            let header = format!("referer: {referer}\r\n");
+            let [ours, theirs] = both.get(&format!("/{at}"), &header).map(|one| one.status);
+            assert_eq!(ours, theirs, "{referer} with {}", lists[at]);
+        }
+    }
+}
+
+#[test]
+#[ignore = "second tier: needs nginx"]
+fn a_page_for_missing_files_may_choose_its_status() {
+    need!("nginx");
+    let both = Balancers::start(&["error_page 404 = /app.html; location /admin/ { deny all; }"]);
+    both.assert_alike(&[("/a.txt", 200), ("/missing", 200), ("/admin/missing", 403)], &[]);
+}
+
+#[test]
+#[ignore = "second tier: needs nginx"]
+fn the_variables_of_an_auth_service_reach_the_target_and_the_login_page() {
+    need!("nginx");
+    let [admitting, rejecting] = ["200 \r\nx-auth-request-user: bytes=1-2", "401 "].map(target);
+    let app = target("200 ");
+    let both = Balancers::start(&[format!(
+        "auth_request_set $user $upstream_http_x_auth_request_user; proxy_set_header Range $user;
+         auth_request_set $back $scheme://$host$request_uri; error_page 401 =302 https://login.test/?rd=$back;
+         location /open {{ auth_request /yes; proxy_pass http://{app}; }}
+         location /out {{ auth_request /no; proxy_pass http://{app}; }}
+         location = /yes {{ internal; proxy_set_header X-A b; proxy_pass http://{admitting}; }}
+         location = /no {{ internal; proxy_set_header X-A b; proxy_pass http://{rejecting}; }}"
+    )]);
+
+    both.assert_alike(&[("/open", 200), ("/out", 302)], &["location"]);
+    assert_eq!(both.get("/open", "range: forged\r\n")[0].text(), "bytes=1-2");
+}

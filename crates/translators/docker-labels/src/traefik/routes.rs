@@ -106,9 +106,8 @@ impl<'c> Router<'_, 'c> {
         let tests_address =
             alternatives.iter().flatten().any(|term| matches!(term.test, Test::From(_)));
         if tests_address && cx.listener.trusts_forwarded() {
-            cx.effects.needs_decision(
-                "`ClientIP` tests the client behind a trusted proxy, not that proxy",
-            );
+            let how = "`ClientIP` tests the client behind a trusted proxy, not that proxy";
+            cx.tests_forwarded_address(how)?;
         }
 
         let mut branches = Vec::new();

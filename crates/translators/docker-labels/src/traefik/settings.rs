@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 
 use evenkeel_config::{Docker, Listener};
+use evenkeel_translation::Status;
 use serde_json::{Value as Json, json};
 
 use super::known_keys::flag;
@@ -113,9 +114,8 @@ impl<'c> Settings<'c> {
                 .collect(),
             Err(error) => {
                 let container = name(container);
-                findings
-                    .problems
-                    .push(format!("the container {container:?} gets no default rule: {error}"));
+                let why = format!("the container {container:?} gets no default rule: {error}");
+                findings.add(Status::Required, why);
                 Vec::new()
             }
         }

@@ -15,6 +15,10 @@ pub(super) enum Unsupported {
     NeedsDefinition(&'static str),
     #[error("the entry point {0:?} has middlewares, but no listener has that name")]
     NoListener(String),
+    #[error(
+        "Traefik tests the address of a trusted proxy, and Evenkeel that of its client; remove the listener's `trust_forwarded`, or move the rule into a site with `allow`"
+    )]
+    ForwardedAddress,
     #[error("the middleware {0:?}: {1}")]
     Middleware(String, Box<Self>),
 }

@@ -22,6 +22,9 @@ use crate::values::{duration, text};
 /// The location of the redirects that Caddy adds.
 const AUTOMATIC_REDIRECT: &str = "automatic HTTPS";
 
+const NO_CERTIFICATE_NOTE: &str =
+    "no site on this port has a certificate; see docs/guides/https.md";
+
 /// One address of a site block.
 #[derive(Clone)]
 struct Member {
@@ -39,6 +42,13 @@ pub(crate) fn translate(lines: &[Line], source: &dyn Source) -> Result<DraftConf
 
     let mut servers = Servers::new();
     for block in sites(lines) {
+        let own = [block.all("bind"), options.all("default_bind")].concat();
+        if let Some(line) = own.iter().find(|line| line.is("* fd/*, * fdgram/*")) {
+            return Err(
+                line.error("an inherited socket has no address here; name the address instead")
+            );
+        }
+
         for address in Address::all(block, &options)? {
             servers
                 .entry(binds(block, address.port, &options))
@@ -223,8 +233,8 @@ impl Server<'_> {
             && files.is_empty()
             && !listener.table.has(key!("tls.automatic"))
         {
-            // The result then fails its check, instead of serving plain HTTP.
-            listener.table.set(key!("tls.certificates"), "[]", &members[0].block);
+            listener.table.set(key!("tls.automatic"), true, &members[0].block);
+            members[0].block.note(Status::Required, NO_CERTIFICATE_NOTE);
         }
 
         site::separate(&mut listener.sites, &mut listener.routes);

@@ -21,6 +21,18 @@ const SHORTHANDS: [(&str, &str); 15] = [
     ("http.reverse_proxy.", "rp."),
 ];
 
+/// The shorthands without a dot, and the beginnings of their families.
+const NAMES: &str = "client_ip dir file host hostport local local_host local_port method path port query \
+    remote remote_host remote_port scheme upstream_hostport uri uuid";
+const FAMILIES: [&str; 4] = ["orig_", "tls_", "%", "?"];
+
+/// Whether Caddy itself may define this placeholder. In a header, it leaves any other as it is.
+pub(super) fn may_exist(name: &str) -> bool {
+    name.contains('.')
+        || NAMES.split(' ').any(|known| known == name)
+        || FAMILIES.iter().any(|start| name.starts_with(start))
+}
+
 /// Converts a text to one of our templates. `value` gets the short name of each placeholder and the
 /// template so far, which it extends. Other braces, as in JSON, stand for themselves.
 pub(super) fn expand(

@@ -57,6 +57,9 @@ impl TlsContext<'_> {
             match line.words()[..] {
                 ["load", _] | ["issuer", "internal"] => drop(line.cite()),
                 ["dns", ..] if dns::provider(line, "").is_some() => drop(line.cite()),
+                ["on_demand"] if self.needs_no_request(block, address) => {
+                    line.note(Changed, "the certificate is obtained at the start");
+                }
                 ["protocols", "tls1.3", ..] if self.is_alone => listener.table.set(key!("tls.min_version"), text("1.3"), line),
                 ["client_auth"] => self.client_auth(line, &mut listener.table).ok_or_else(|| {
                     Table::closed(line, "client certificates need one CA file, and apply to all sites of a listener; see `tls.client_ca`")
@@ -85,8 +88,29 @@ impl TlsContext<'_> {
             keys.set(key!("issuer"), text("local"), line);
         } else if needs_certificate && let Some(line) = own_provider(block) {
             keys.set(key!("issuer"), text(DNS_ISSUER), line);
+        } else if needs_certificate && self.lacks_dns_provider(address) {
+            keys.set(key!("issuer"), text("local"), block);
+            block.note(
+                Required,
+                "a public certificate for a wildcard needs a DNS provider, so this site has one from \
+                 Evenkeel's own CA; see docs/guides/wildcard-certificates.md",
+            );
         }
         keys
+    }
+
+    /// Whether the certificate of a site can be obtained before a client has named its host.
+    fn needs_no_request(&self, block: &Line, address: &Address) -> bool {
+        address.is_exact() || (!address.host.is_empty() && self.internal_issuer(block).is_some())
+    }
+
+    /// For a site without a provider of its own.
+    fn lacks_dns_provider(&self, address: &Address) -> bool {
+        let mut providers = self.options.all("acme_dns").into_iter();
+
+        address.host.starts_with('*')
+            && !self.source.is_local_host(&address.host)
+            && providers.all(|line| dns::provider(line, "").is_none())
     }
 
     /// The line that chooses Caddy's own CA.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use evenkeel_config::CertificateName;
+
 use super::read_file;
 use super::routers::Router;
 use super::settings::{Setting, Settings, implied};
@@ -45,7 +47,9 @@ pub(super) fn add(settings: &Settings<'_>, routers: &[Router<'_>], draft: &mut D
         draft.top.set(&format!("{ISSUER}.accept_terms"), true, &implied());
     }
 
-    let names = names(settings, routers).filter(|_| has_issuer);
+    // Without a DNS provider, each host gets a certificate of its own.
+    let has_provider = draft.top.has(&format!("{ISSUER}.dns"));
+    let names = if has_provider { names(settings, routers) } else { None };
     if names.is_none() && files.is_empty() {
         note_host_patterns(settings, routers);
     }
@@ -59,7 +63,9 @@ pub(super) fn add(settings: &Settings<'_>, routers: &[Router<'_>], draft: &mut D
             listener.table.set(key!("tls.automatic.names"), list(names), &implied());
         }
         if !has_issuer && files.is_empty() {
-            // Traefik then has a self-signed certificate.
+            // Traefik then has one self-signed certificate for all hosts. Without a name, we would
+            // have none for a public host.
+            listener.table.set(key!("tls.automatic.names"), list(["localhost"]), &implied());
             listener.table.set(key!("tls.automatic.issuers"), list(["local"]), &implied());
         }
     }
@@ -73,7 +79,8 @@ fn names<'s>(settings: &'s Settings<'_>, routers: &[Router<'s>]) -> Option<BTree
         lists.chain(routers.iter().flat_map(Router::domains)).flat_map(|list| list.split(','));
 
     let all = domains.map(str::trim).chain(routers.iter().flat_map(Router::hosts));
-    let all: BTreeSet<_> = all.filter(|name| name.contains('.') && !name.contains('$')).collect();
+    let is_valid = |name: &&str| name.contains('.') && CertificateName::new(name).is_some();
+    let all: BTreeSet<_> = all.filter(is_valid).collect();
     let parents: Vec<_> = all.iter().filter_map(|name| name.strip_prefix("*.")).collect();
     let resolver =
         settings.below("certificatesresolvers.").find(|one| one.path().contains(&"dnschallenge"));

@@ -8,7 +8,8 @@ use evenkeel_translation::fail_closed::STATUS_IN_FILES;
 use super::routers::Router;
 use super::settings::{Setting, Settings, implied};
 use crate::draft::{DraftConfig, Listener, Protocol};
-use crate::request_set::RequestSet;
+use crate::pattern::Pattern;
+use crate::request_set::{Field, RequestSet};
 use crate::routes::Route;
 use crate::statement::Status::{Changed, Closed, Required, Unneeded};
 use crate::statement::{Line, UNKNOWN_DIRECTIVE_NOTE};
@@ -184,7 +185,35 @@ fn listener(own: &[&Setting], settings: &Settings<'_>, routers: &[Router<'_>]) -
     }
     // Each is for all requests, and a rejection comes first.
     listener.routes.truncate(1);
+    listener.routes.splice(..0, for_encoded_characters(own));
     Some(listener)
+}
+
+/// The escape that an option of `encodedCharacters` is about.
+fn escape_of(option: &str) -> Option<&'static str> {
+    Some(match option.strip_prefix("allowencoded")? {
+        "slash" => "%2F",
+        "backslash" => "%5C",
+        "nullcharacter" => "%00",
+        "semicolon" => "%3B",
+        "percent" => "%25",
+        "questionmark" => "%3F",
+        "hash" => "%23",
+        _ => return None,
+    })
+}
+
+/// Rejects the paths with an escape that the entry point does not allow.
+fn for_encoded_characters(own: &[&Setting]) -> Option<Route> {
+    let forbidden = |setting: &&Setting| match setting.path()[2..] {
+        ["http", "encodedcharacters", option] if !setting.is_true() => escape_of(option),
+        _ => None,
+    };
+    let line = &own.iter().find(|setting| forbidden(setting).is_some())?.line;
+    let escapes: Vec<_> = own.iter().filter_map(forbidden).collect();
+
+    let when = RequestSet::text(Field::Path, Pattern::search(&escapes.join("|"), false)?);
+    Some(Route { when, ..for_all_requests(Table::response(400, line)) })
 }
 
 fn is_for_own_pages(name: &str, settings: &Settings<'_>, routers: &[Router<'_>]) -> bool {
@@ -252,10 +281,8 @@ fn translate(setting: &Setting, settings: &Settings<'_>, listener: &mut Listener
         ["transport", ..] => {
             line.note(Changed, "Evenkeel's timeouts apply; see docs/guides/timeouts.md");
         }
-        ["http", "encodedcharacters", ..] if !setting.is_true() => {
-            line.note(Required, "Evenkeel rejects such a path only if it could pass a guard; see docs/guides/routing.md");
-        }
-        ["http", "encodedcharacters" | "sanitizepath", ..]
+        ["http", "encodedcharacters", option] if escape_of(option).is_some() => drop(line.cite()),
+        ["http", "sanitizepath"]
         | ["http2" | "observability" | "reuseport" | "udp" | "allowacmebypass", ..] => {
             line.note(Unneeded, "it tunes Traefik");
         }

@@ -27,6 +27,7 @@ use self::routers::Router;
 use self::settings::Settings;
 use crate::draft::Translation;
 use crate::statement::{Error, Source};
+use crate::validation;
 
 /// What some Compose projects become.
 #[derive(Debug)]
@@ -45,7 +46,7 @@ impl ComposeImport {
     /// Reads the main file of each project.
     ///
     /// # Errors
-    /// If a Compose file cannot be read.
+    /// If a Compose file cannot be read, or a setting of Traefik has a value that we reject.
     pub fn read(files: &[&str], source: &dyn Source) -> Result<Self, Error> {
         let mut containers: Vec<Json> = Vec::new();
         let mut settings = Settings::new(source);
@@ -71,6 +72,7 @@ impl ComposeImport {
         let mut draft = translation::draft(&settings, &routers);
         let toml_without_secrets = certificates::stand_in(&draft);
         certificates::add(&settings, &routers, &mut draft);
+        validation::make_valid(&mut draft, files.first().unwrap_or(&""))?;
 
         let translation = draft.finish("Traefik", &settings.lines);
         Ok(Self {
@@ -87,7 +89,12 @@ fn parse_yaml(text: &str) -> Result<Json, String> {
     let options = serde_saphyr::options! { strict_booleans: true };
     let parsed = serde_saphyr::from_str_with_options(text, options);
     // The further lines quote the file, which may have secrets.
-    parsed.map_err(|error| error.to_string().lines().next().unwrap_or_default().to_owned())
+    parsed.map_err(|error| {
+        let message = error.to_string();
+        let first = message.lines().next().unwrap_or_default().trim_start_matches("error: ");
+        // That advice is for programmers.
+        first.split(", set DuplicateKeyPolicy").next().unwrap_or_default().to_owned()
+    })
 }
 
 /// The entries of a list, those of a map as `KEY=VALUE`, or the words of a text.

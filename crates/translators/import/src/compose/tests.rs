@@ -163,7 +163,6 @@ fn what_is_not_translated_needs_a_decision() {
         ("\"DOMAIN\"", "\"OTHER\"", "OTHER is not set"),
         ("http:\n  #", "tcp: { routers: { a: { rule: b } } }\nhttp:\n  #", "TCP and UDP"),
         ("volumes:", "ports: ['80:80', '127.0.0.1:8443:8443']\n    volumes:", "does not publish"),
-        ("middlewares: [a@file]", "encodedCharacters: { allowEncodedSlash: false }", "such a path"),
         (
             "http:\n  #",
             "tls: { options: { a: { minVersion: VersionTLS13 } } }\nhttp:\n  #",
@@ -174,6 +173,35 @@ fn what_is_not_translated_needs_a_decision() {
         assert!(decisions(&import).concat().contains(why), "{to}: {:?}", decisions(&import));
         assert!(!import.translation.brief_toml.contains("403"), "{to}");
     }
+}
+
+#[test]
+fn an_entry_point_rejects_the_escapes_that_it_does_not_allow() {
+    let options =
+        "{ allowEncodedSlash: false, allowEncodedHash: false, allowEncodedPercent: true }";
+    let import = changed("middlewares: [a@file]", &format!("encodedCharacters: {options}"));
+
+    assert_eq!(decisions(&import), [""; 0]);
+    assert_has(&import, &["%2F", "%23", "respond.status = 400"]);
+    assert!(!import.translation.brief_toml.contains("%25"));
+}
+
+#[test]
+fn a_value_that_check_would_reject_fails_the_import_at_its_setting() {
+    let compose = "services: { t: { image: traefik, command: ['--providers.docker', \
+                   '--entrypoints.web.address=:80', '--entrypoints.web.forwardedHeaders.trustedIPs=<net>'] } }";
+    let error = ComposeImport::read(&["f"], &Files(&[("f", compose)])).unwrap_err().to_string();
+    assert!(
+        error.contains("trustedips") && error.contains("\"<net>\" is not a network"),
+        "{error}"
+    );
+}
+
+#[test]
+fn labels_that_traefik_would_not_read_are_not_served() {
+    let compose = "services: { t: { image: traefik, labels: ['traefik.http.routers.a.rule=Host(`a`)'], \
+                   command: ['--entrypoints.web.address=:80', '--providers.file.watch'] } }";
+    assert_has(&import(&[("compose.yaml", compose)]), &["order = 1\nrespond.status = 403"]);
 }
 
 #[test]

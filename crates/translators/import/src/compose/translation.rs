@@ -50,8 +50,13 @@ pub(super) fn draft(settings: &Settings<'_>, routers: &[Router<'_>]) -> DraftCon
         && let Some(provider) = settings.below("providers.").next()
     {
         let has_labels = routers.iter().any(|router| router.is_of_container);
-        let why = "Traefik reads no labels here; Evenkeel does, and serves these routers only with Docker";
-        provider.line.note(if has_labels { Required } else { Changed }, why);
+        if has_labels {
+            let why = "Traefik reads no labels here, but Evenkeel would serve their routers; remove \
+                       the labels, or enable `providers.docker`";
+            provider.line.note(Closed, why);
+        } else {
+            provider.line.note(Changed, "Evenkeel serves these routers only with Docker");
+        }
     }
 
     for setting in &settings.all {
@@ -96,6 +101,15 @@ impl Tables {
                 drop(line.cite());
             }
             ["entrypoints" | "certificatesresolvers", ..] => {}
+            ["http", "middlewares", _, .., "usersfile"] if settings.files.read(value).is_none() => {
+                // As in Traefik, only the routers with this middleware fail.
+                self.middlewares.set(
+                    &text(format!("{}.unreadable", setting.name(2))),
+                    text(true),
+                    line,
+                );
+                line.note(Required, &format!("{} cannot be read", settings.files.name(value)));
+            }
             ["http", "middlewares", _, .., last] => {
                 let value =
                     if last == "usersfile" { &settings.files.absolute_name(value) } else { value };

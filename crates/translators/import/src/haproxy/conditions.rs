@@ -14,6 +14,9 @@ use crate::values::number;
 const VALUES_PER_ROUTE: usize = 20;
 const MAX_JOINED_VALUE_BYTES: usize = 48;
 
+/// The ends of the expressions for a host that may have a port.
+const ANY_PORT: [&str; 4] = ["(:([0-9]){1,5})?$", "(:[0-9]+)?$", "(:[0-9]{1,5})?$", r"(:\d+)?$"];
+
 /// What one ACL line tests.
 #[derive(Debug)]
 enum AclTest {
@@ -21,6 +24,8 @@ enum AclTest {
     Request(Layer, Vec<RequestSet>),
     Not(Box<Self>),
     IsTls,
+    /// Whether a connection that passes through begins with a ClientHello.
+    IsHello,
     /// The value of an environment variable.
     Env(bool),
     /// Whether the client has made more requests than this.
@@ -57,6 +62,8 @@ type Acl = Vec<(Rc<AclTest>, Line)>;
 /// The named ACLs of a section.
 pub(super) struct Acls<'a> {
     named: BTreeMap<String, Acl>,
+    /// What `var(NAME)` stands for.
+    variables: BTreeMap<String, String>,
     source: &'a dyn Source,
 }
 
@@ -72,9 +79,10 @@ pub(super) struct Condition {
 
 impl<'a> Acls<'a> {
     pub(super) fn new(lines: &[Line], source: &'a dyn Source) -> Self {
+        let variables = variables(lines);
         let mut acls = BTreeMap::<String, Acl>::new();
         for line in lines.iter().filter(|line| line.is("acl")) {
-            let test = test(&line.rest(2), source).unwrap_or_else(|| {
+            let test = test(&line.rest(2), &variables, source).unwrap_or_else(|| {
                 line.note(Status::Missing, "routes have no such condition");
                 AclTest::Unknown
             });
@@ -86,7 +94,7 @@ impl<'a> Acls<'a> {
                 acl.push((test.into(), line.clone()));
             }
         }
-        Self { named: acls, source }
+        Self { named: acls, variables, source }
     }
 
     pub(super) fn condition(&self, line: &Line) -> Condition {
@@ -97,7 +105,8 @@ impl<'a> Acls<'a> {
         let mut terms = Vec::new();
         let mut wanted = true;
         let own = |words: &[&str]| {
-            vec![(Rc::new(test(words, self.source).unwrap_or(AclTest::Unknown)), line.clone())]
+            let test = test(words, &self.variables, self.source).unwrap_or(AclTest::Unknown);
+            vec![(Rc::new(test), line.clone())]
         };
         let mut rest = words.iter().copied().skip(start + 1);
         while let Some(word) = rest.next() {
@@ -124,6 +133,7 @@ impl<'a> Acls<'a> {
         alternatives.push(terms);
         // Constants come first, so that a rule that is switched off needs no routes.
         for terms in &mut alternatives {
+            drop_implied_hello(terms);
             terms.sort_by_key(|(_, acl)| {
                 !acl.iter().all(|(test, _)| matches!(**test, AclTest::Env(_)))
             });
@@ -151,6 +161,18 @@ impl Condition {
             return Some((*max, line));
         }
         None
+    }
+}
+
+/// Only a ClientHello has a server name, so a test of the name is enough.
+fn drop_implied_hello(terms: &mut Vec<(bool, Acl)>) {
+    let requires = |(wanted, acl): &(bool, Acl), is_it: fn(&AclTest) -> bool| {
+        *wanted && acl.iter().all(|(test, _)| is_it(test))
+    };
+    let tests_name = |test: &AclTest| matches!(test, AclTest::Request(Layer::Hello, _));
+
+    if terms.iter().any(|term| requires(term, tests_name)) {
+        terms.retain(|term| !requires(term, |test| matches!(test, AclTest::IsHello)));
     }
 }
 
@@ -205,14 +227,48 @@ impl AclTest {
                 Some(*value)
             }
             Self::IsTls => (context.layer != Layer::Address).then_some(context.is_tls),
-            Self::Exceeds(_) | Self::Unknown => None,
+            // Only a server name shows it to a route, so a rejection could be avoided.
+            Self::IsHello if context.layer == Layer::Hello && !context.is_rejection => {
+                line.note(Status::Required, "TLS without a server name counts as another protocol");
+                let with_name = RequestSet::text(Field::Host, Pattern::search(".", false)?);
+                Some(case.holds(&[with_name], line))
+            }
+            Self::IsHello | Self::Exceeds(_) | Self::Unknown => None,
         }
     }
 }
 
+/// The variables that keep one part of the request, because the first rules set them, and no later
+/// one does. pfSense tests hosts and paths in this way.
+fn variables(lines: &[Line]) -> BTreeMap<String, String> {
+    let mut rules = lines.iter().filter(|line| line.is("http-request, tcp-request content"));
+    // These run first, wherever they are written.
+    if rules.clone().any(|line| line.is("tcp-request") && line.words().len() > 3) {
+        return BTreeMap::new();
+    }
+
+    let mut variables = BTreeMap::new();
+    while let Some(["http-request", action, fetch]) =
+        rules.next().map(|line| line.words()).as_deref()
+        && let Some(variable) = action.strip_prefix("set-").filter(|rest| rest.starts_with("var("))
+    {
+        let name = &variable["var".len()..variable.len() - 1];
+        let changes = lines.iter().flat_map(|line| line.words());
+        if changes.filter(|word| word.contains("set-var") && word.contains(name)).count() == 1 {
+            variables.insert(variable.to_owned(), (*fetch).to_owned());
+        }
+    }
+    variables
+}
+
 /// Reads `FETCH [FLAGS] VALUES`.
-fn test(words: &[&str], source: &dyn Source) -> Option<AclTest> {
+fn test(
+    words: &[&str],
+    variables: &BTreeMap<String, String>,
+    source: &dyn Source,
+) -> Option<AclTest> {
     let (fetch, mut values) = words.split_first()?;
+    let fetch = variables.get(*fetch).map_or(*fetch, String::as_str);
     let mut ignore_case = false;
     let mut method = None;
     loop {
@@ -225,7 +281,7 @@ fn test(words: &[&str], source: &dyn Source) -> Option<AclTest> {
             _ => break,
         }
     }
-    Some(match (*fetch, method, values) {
+    Some(match (fetch, method, values) {
         ("always_true", None, []) => AclTest::Request(Layer::Address, vec![RequestSet::default()]),
         ("always_false", None, []) => AclTest::Request(Layer::Address, Vec::new()),
         (_, Some("bool"), []) if let Some(name) = fetch.strip_prefix("env(") => {
@@ -242,6 +298,9 @@ fn test(words: &[&str], source: &dyn Source) -> Option<AclTest> {
             if *operator == "eq" { AclTest::Not(found.into()) } else { found }
         }
         ("ssl_fc", None, []) => AclTest::IsTls,
+        ("req.ssl_hello_type" | "req_ssl_hello_type", None, ["1"] | ["eq", "1"]) => {
+            AclTest::IsHello
+        }
         ("src", None | Some("ip"), _) => AclTest::Request(
             Layer::Address,
             RequestSet::networks(
@@ -342,6 +401,12 @@ fn pattern(field: &Field, method: &str, ignore_case: bool, value: &str) -> Optio
                 && number(port).is_some() =>
         {
             host
+        }
+        Field::Host
+            if method == "reg"
+                && let Some(host) = ANY_PORT.iter().find_map(|end| value.strip_suffix(end)) =>
+        {
+            return pattern(field, method, ignore_case, &format!("{host}$"));
         }
         Field::Host if value.replace("(?:", "").contains(':') => return None,
         Field::Path

@@ -26,17 +26,14 @@ pub(super) fn translate(
             "the access log has its own format, and goes to standard output",
         );
     }
-    for binds in proxy.all("bind").chunk_by(|a, b| !sections.reads_port && a.rest(2) == b.rest(2)) {
+    for (binds, addresses) in bind_groups(sections, &proxy.all("bind")) {
         let is_tls = options(&binds[0].rest(2)).contains(&("ssl", ""));
         let mut listener = Listener {
             name: format!("{}{}", proxy.head.word(1), if is_tls { "-tls" } else { "" }),
             protocol: if proxy.is_http() { Protocol::Http } else { Protocol::Tcp },
-            binds: binds.iter().flat_map(|line| addresses(sections, line)).collect(),
+            binds: addresses,
             ..Listener::default()
         };
-        if listener.binds.is_empty() {
-            continue;
-        }
         [&proxy.head]
             .into_iter()
             .chain(proxy.last("mode"))
@@ -83,6 +80,23 @@ pub(super) fn translate(
         draft.listen(listener);
     }
     Ok(())
+}
+
+/// The lines and the addresses of each listener.
+fn bind_groups<'b, 'l>(
+    sections: &Sections<'_>,
+    binds: &'b [&'l Line],
+) -> Vec<(&'b [&'l Line], Vec<String>)> {
+    let mut groups = Vec::new();
+
+    for lines in binds.chunk_by(|a, b| a.rest(2) == b.rest(2)) {
+        let all: Vec<_> = lines.iter().flat_map(|line| addresses(sections, line)).collect();
+        let share_listener = |one: &String, other: &String| {
+            !sections.reads_port || one.rsplit(':').next() == other.rsplit(':').next()
+        };
+        groups.extend(all.chunk_by(share_listener).map(|some| (lines, some.to_vec())));
+    }
+    groups
 }
 
 fn addresses(sections: &Sections<'_>, line: &Line) -> Vec<String> {

@@ -252,6 +252,10 @@ impl<'a> RuleInterpreter<'a> {
             let words = line.words();
             let skipped = if line.is("redirect") { 0 } else { keyword.split(' ').count() };
             let action = words.get(skipped..condition.start).unwrap_or_default();
+            // After the last rule, the request continues anyway.
+            if matches!(action, ["allow" | "accept"]) && at + 1 == rules.len() {
+                break;
+            }
             if action == ["track-sc0", "src"] || self.rate_limit(proxy, line, condition).is_some() {
                 search = self.case.search(at + 1..rules.len());
                 continue;
@@ -281,7 +285,6 @@ impl<'a> RuleInterpreter<'a> {
                     self.case.cite(line);
                     break;
                 }
-                (["allow" | "accept"], None) if at + 1 == rules.len() => {}
                 (["allow" | "accept"], None) => {
                     line.note(
                         Status::Closed,

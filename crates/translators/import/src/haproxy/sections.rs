@@ -104,7 +104,7 @@ pub(super) struct Sections<'a> {
     backends: BTreeMap<String, usize>,
     resolvers: Vec<Line>,
     pub(super) caches: Vec<Line>,
-    /// Whether a rule uses the port that a client has connected to.
+    /// Whether a rule or a server uses the port that a client has connected to.
     pub(super) reads_port: bool,
     pub(super) source: &'a dyn Source,
 }
@@ -167,7 +167,9 @@ impl<'a> Sections<'a> {
         let caches = sections.iter().filter(|head| head.is("cache")).cloned().collect();
         let mut words =
             proxies.iter().flat_map(|proxy| &proxy.rules).flat_map(|(line, _)| line.words());
-        let reads_port = words.any(|word| word.contains("%[dst_port]"));
+        let mut servers = proxies.iter().flat_map(|proxy| proxy.all("server"));
+        let reads_port = words.any(|word| word.contains("%[dst_port]"))
+            || servers.any(|line| !line.word(2).contains([':', '/', '@']));
         Ok(Self { global, proxies, backends, resolvers, caches, reads_port, source })
     }
 

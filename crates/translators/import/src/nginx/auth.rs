@@ -10,7 +10,7 @@ use super::variables::Variables;
 use crate::draft::DraftConfig;
 use crate::statement::{Line, Status};
 use crate::table::{HeaderChange, MAX_TIMEOUT_MS, RuleResult, Table};
-use crate::values::{duration, key, list, text};
+use crate::values::{duration, is_bare, key, list, text};
 
 /// The default of `forward_auth.credentials`.
 const CREDENTIALS: [&str; 2] = ["authorization", "cookie"];
@@ -145,28 +145,43 @@ fn service_header(
     Ok(())
 }
 
+/// The `auth_request_set` in effect that take their value from the service's response.
+pub(super) fn of_response<'l>(scope: &Scope<'l>) -> Vec<&'l Line> {
+    let mut lines = scope.all("auth_request_set");
+    lines.retain(|set| scope.on("auth_request").is_some() && reads_response(set));
+    lines
+}
+
+/// Otherwise, an `auth_request_set` works like `set`.
+pub(super) fn reads_response(set: &Line) -> bool {
+    set.word(2).contains("$upstream_") || set.word(2).contains("${upstream_")
+}
+
 /// Translates the pairs of `auth_request_set` and `proxy_set_header`.
 fn copy_headers(scope: &Scope<'_>, route: &mut Table) {
     let mut copied = Vec::new();
-    for set in scope.all("auth_request_set") {
-        let from = set.word(2).strip_prefix("$upstream_http_").map(|name| name.replace('_', "-"));
+
+    for set in of_response(scope) {
+        let from =
+            set.word(2).strip_prefix("$upstream_http_").filter(|name| name.chars().all(is_bare));
+        let from = from.map(|name| name.replace('_', "-").to_ascii_lowercase());
+
         let users = scope.all("proxy_set_header").into_iter();
         for header in users.filter(|header| header.word(2) == set.word(1)) {
+            let name = header.word(1).to_ascii_lowercase();
             match &from {
-                Some(name) if header.word(1).eq_ignore_ascii_case(name) => {
-                    route.cite(header);
-                    copied.push(name.to_ascii_lowercase());
+                Some(from) if *from == name => {
+                    copied.push(name);
                     route.set(key!("forward_auth.copy_headers"), list(&copied), set);
-                    route.cite(set);
                 }
-                _ => {
-                    header.note(
-                    Status::Required,
-                    "`forward_auth.copy_headers` passes the service's headers only under their own names",
-                );
-                    route.header("request", header.word(1), HeaderChange::Remove, header);
+                Some(from) => route.rename_auth_header(from, &name, set),
+                None => {
+                    route.withhold(&name, header);
+                    continue;
                 }
             }
+            route.cite(header);
+            route.cite(set);
         }
     }
 }

@@ -21,7 +21,7 @@ const TRANSLATED: &str = "server, upstream, location, limit_except, if, listen, 
     fastcgi_send_timeout, fastcgi_buffering, fastcgi_request_buffering, fastcgi_buffer_size, fastcgi_max_temp_file_size, \
     fastcgi_next_upstream, fastcgi_next_upstream_tries, absolute_redirect off, proxy_cache, proxy_cache_key, \
     proxy_cache_valid, proxy_cache_use_stale, proxy_cache_bypass, proxy_no_cache, fastcgi_cache, fastcgi_cache_key, \
-    fastcgi_cache_valid, fastcgi_cache_use_stale, fastcgi_cache_bypass, fastcgi_no_cache";
+    fastcgi_cache_valid, fastcgi_cache_use_stale, fastcgi_cache_bypass, fastcgi_no_cache, valid_referers";
 
 pub(super) const SCRIPTS: &str = "fastcgi_pass, uwsgi_pass, scgi_pass";
 
@@ -106,8 +106,8 @@ pub(super) const REMARKS: &[NoteRule] = &[
     (Changed, "autoindex_*", "a listing has one format"),
     (Unneeded, "ssl", "it is a part of `listen` now"),
     (Missing, "include", "no file matches; if there are some where nginx runs, import there"),
-    (Required, "stub_status", "see `/metrics` of the admin API"),
-    (Missing, "geo, geoip*, split_clients, valid_referers", "its variables cannot be computed"),
+    (Changed, "stub_status", "nginx's own page gets 404; `/metrics` of the admin API replaces it"),
+    (Missing, "geo, geoip*, split_clients", "its variables cannot be computed"),
     (
         Required,
         "limit_conn, limit_rate",

@@ -226,6 +226,11 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
             && let Some(named) = self.error_location(404)
         {
             last = named.innermost().word(1);
+        } else if last == "=404"
+            && let Some(page) = error_pages::for_missing_file(&self.scope)
+        {
+            self.script.variables.case.cite(page);
+            last = page.words().pop().unwrap_or(last);
         }
         let tried = Candidates::new(tries, &mut self.script.variables);
         route.cite(line);
@@ -356,6 +361,12 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         {
             route.set(key!("basic_auth.realm"), text(realm.word(1)), realm);
             route.set(key!("basic_auth.users"), text(users.word(1)), users);
+        }
+        if scope.on("auth_request").is_some() {
+            let sets = scope.all("auth_request_set").into_iter();
+            for set in sets.filter(|set| !auth::reads_response(set)) {
+                self.script.variables.assign(set, None);
+            }
         }
         if let Some(line) = scope.real_ip() {
             let is_noticed = scope.last("limit_req").is_some() || !scope.has_stock_real_ip();

@@ -67,6 +67,7 @@ impl<'a, 'l> RewriteInterpreter<'a, 'l> {
         self.branch = None;
         self.returned = None;
         self.needs_search = false;
+        self.variables.valid_referers = scope.all("valid_referers");
         if block.is("location") {
             let is_regex = parts(block).0.starts_with('~');
             self.variables.groups = is_regex.then(|| locations::pattern(block)).flatten();
@@ -333,6 +334,10 @@ impl<'a, 'l> RewriteInterpreter<'a, 'l> {
 
     fn redirect(&mut self, status: u64, to: &str, line: &Line) -> Option<Table> {
         let mut to = self.variables.route_template(to)?;
+        if to.contains("/{path}") {
+            line.note(Status::Changed, "the path gets no second slash");
+            to = to.replace("/{path}", "{path}");
+        }
         if self.ends_with_query(&to) {
             to.push_str("{query}");
         }

@@ -27,6 +27,7 @@ pub(crate) enum Owner {
     Listener,
     Route,
     Pool,
+    Target,
 }
 
 pub(crate) fn omit_defaults(block: &mut Block, owner: Owner) {
@@ -37,13 +38,14 @@ pub(crate) fn omit_defaults(block: &mut Block, owner: Owner) {
 }
 
 /// `key` may have dots.
-pub(super) fn definition(owner: Owner, key: &str) -> Option<&'static KeyDefinition> {
+pub(crate) fn definition(owner: Owner, key: &str) -> Option<&'static KeyDefinition> {
     static SECTIONS: LazyLock<Vec<&Section>> = LazyLock::new(all_sections);
     let path = match owner {
         Owner::Process => "",
         Owner::Listener => "listener.NAME",
         Owner::Route => "listener.NAME.route",
         Owner::Pool => "pool.NAME",
+        Owner::Target => "pool.NAME.targets",
     };
 
     let mut names = key.split('.');

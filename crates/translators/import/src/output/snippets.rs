@@ -45,7 +45,11 @@ pub(super) fn extract(blocks: &mut [Block]) -> Vec<Block> {
     }
 
     for (block, names) in blocks.iter_mut().zip(names).filter(|(_, names)| !names.is_empty()) {
-        block.items.push(Item { key: "snippets".to_owned(), value: list(names), comment: None });
+        block.items.push(Item {
+            key: "snippets".to_owned(),
+            value: list(names),
+            ..Item::default()
+        });
     }
     snippets
 }
@@ -55,7 +59,9 @@ fn shared_items(blocks: &[Block]) -> BTreeMap<Vec<usize>, Vec<Item>> {
     let is_movable = |item: &&Item| {
         item.comment.is_none() && !KEPT_IN_PLACE.iter().any(|start| item.key.starts_with(start))
     };
-    let routes = blocks.iter().enumerate().filter(|(_, block)| block.origin != Origin::Other);
+    let is_route =
+        |block: &Block| matches!(block.origin, Origin::Site { .. } | Origin::Routes { .. });
+    let routes = blocks.iter().enumerate().filter(|(_, block)| is_route(block));
     let items = routes
         .flat_map(|(at, block)| block.items.iter().filter(is_movable).map(move |item| (at, item)));
 

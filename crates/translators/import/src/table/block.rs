@@ -25,23 +25,29 @@ pub(crate) struct Block {
     pub(crate) head: String,
     pub(crate) items: Vec<Item>,
     pub(crate) origin: Origin,
+    /// A line that it comes from.
+    pub(crate) line: Option<Line>,
 }
 
 /// A key with its value.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Item {
     pub(crate) key: String,
     pub(crate) value: String,
     pub(crate) comment: Option<String>,
+    /// The line that it comes from. A [list](commented_list) has one for each element.
+    pub(crate) lines: Vec<Line>,
 }
 
-/// The part of the draft that a block stands for, by its positions.
+/// The part of the draft that a block stands for, by its name or its positions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum Origin {
     #[default]
     Other,
+    Pool(String),
     Site {
         listener: usize,
+        site: usize,
     },
     Routes {
         listener: usize,
@@ -73,7 +79,7 @@ impl Block {
         }
         out.push_str(&self.head);
 
-        for Item { key, value, comment } in &self.items {
+        for Item { key, value, comment, .. } in &self.items {
             out.push_str(&commented(&format!("{key} = {value}"), comment.as_deref()));
         }
         out
@@ -116,7 +122,12 @@ impl Table {
         {
             let is_repeated = last.replace(line).is_some_and(|last| Rc::ptr_eq(last, line));
             let comment = style.comment((!is_repeated).then_some(line));
-            items.push(Item { key: key.clone(), value: value.clone(), comment });
+            items.push(Item {
+                key: key.clone(),
+                value: value.clone(),
+                comment,
+                lines: vec![line.clone()],
+            });
         }
 
         for side in ["request", "response"] {
@@ -125,12 +136,14 @@ impl Table {
                 of_side.map(|(_, name, line)| (name, line)).unzip();
             if !names.is_empty() {
                 let key = format!("headers.{side}.remove");
-                items.push(Item { key, value: list(names), comment: style.comment(lines) });
+                let comment = style.comment(lines);
+                items.push(Item { key, value: list(names), comment, ..Item::default() });
             }
         }
 
         items.extend(self.header_lists(style));
-        Block { comments, head, items, ..Block::default() }
+        let line = self.lines.last().or(self.source()).cloned();
+        Block { comments, head, items, line, ..Block::default() }
     }
 
     fn header_lists(&self, style: Style) -> impl Iterator<Item = Item> {
@@ -156,7 +169,7 @@ impl Table {
         lists.into_iter().filter(|(_, elements)| !elements.is_empty()).map(|(key, elements)| Item {
             key: format!("headers.response.{key}"),
             value: commented_list(&elements),
-            comment: None,
+            ..Item::default()
         })
     }
 }

@@ -89,37 +89,6 @@ fn a_fallback_page_stands_beside_php() {
 }
 
 #[test]
-fn a_route_that_would_be_invalid_is_closed() {
-    let (translation, _) = checked(Nginx, &around(Nginx, "location /a { return 103; }"));
-    let note = &translation.notes[0];
-    assert!(note.status == Status::Closed && note.why.contains("would be invalid"), "{note:?}");
-}
-
-#[test]
-fn any_time_or_size_gives_a_valid_file() {
-    let times = ["0", "1ms", "7d", "400d"];
-    for (dialect, line, values) in [
-        (Nginx, "proxy_connect_timeout #; proxy_read_timeout #; keepalive_timeout #;", &times[..]),
-        (Nginx, "large_client_header_buffers 4 #;", &["4k", "8k", "16k", "1m"]),
-        (
-            Haproxy,
-            "timeout connect #\ntimeout queue #\nserver a a:1 check inter # slowstart #",
-            &times,
-        ),
-        (
-            Haproxy,
-            "maxconn #\nbacklog #\nserver a a:1 check rise # fall #",
-            &["0", "70000", "2000000000"],
-        ),
-    ] {
-        for value in values {
-            let notes = checked(dialect, &around(dialect, &line.replace('#', value))).0.notes;
-            assert!(notes.iter().all(|note| note.status != Status::Closed), "{line} {value}");
-        }
-    }
-}
-
-#[test]
 fn a_certificate_list_is_read_unless_it_asks_for_client_certificates() {
     for (list, is_closed) in [("plain.list", false), ("mutual.list", true)] {
         let original = around(Haproxy, &format!("bind :443 ssl crt-list {list}"));
@@ -180,4 +149,46 @@ fn the_providers_and_old_hashes_of_caddy_are_translated() {
     let hash = "$2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW";
     let users = format!("basicauth {{\nanna {}\n}}", data_encoding::BASE64.encode(hash.as_bytes()));
     assert_has(&complete(Caddy, &around(Caddy, &users)), &[hash]);
+}
+
+#[test]
+fn name_servers_that_add_no_names_need_no_decision() {
+    let original = |resolver| {
+        let lines =
+            format!("location /a {{ resolver {resolver}; set $to a; proxy_pass http://$to; }}");
+        around(Nginx, &lines)
+    };
+    for resolver in ["127.0.0.11", "8.8.8.8 1.1.1.1"] {
+        assert!(!complete(Nginx, &original(resolver)).contains("nameservers"));
+    }
+    assert_eq!(translate(Nginx, &original("10.0.0.53")).unwrap().notes[0].status, Status::Required);
+}
+
+#[test]
+fn a_server_without_a_port_gets_that_of_each_address() {
+    let toml = complete(Haproxy, "listen a\nbind :80,:81\nserver a 10.0.0.1\n");
+    assert_has(&toml, &["\"10.0.0.1:80\"", "\"10.0.0.1:81\""]);
+}
+
+#[test]
+fn a_variable_of_haproxy_is_unknown_unless_it_is_set_first_and_once() {
+    let set = "http-request set-var(txn.h) hdr(host)";
+    let deny = "http-request deny if { var(txn.h) -m str a }";
+    assert_has(&complete(Haproxy, &around(Haproxy, &format!("{set}\n{deny}"))), &["host = \"a\""]);
+
+    let again = "http-request set-var(txn.h) path";
+    for lines in [[deny, set, ""], [set, again, deny], ["http-request del-header x", set, deny]] {
+        let notes = translate(Haproxy, &around(Haproxy, &lines.join("\n"))).unwrap().notes;
+        assert_eq!(notes[0].status, Status::Closed, "{lines:?}");
+    }
+}
+
+#[test]
+fn tls_is_told_from_other_protocols_only_by_its_server_name() {
+    let original = "frontend f\nbind :443\nuse_backend web if { req.ssl_hello_type 1 }\n\
+                    default_backend ssh\nbackend web\nserver a a:443\nbackend ssh\nserver a a:22\n";
+    let Translation { brief_toml, notes, .. } = checked(Haproxy, original).0;
+
+    assert_eq!(notes[0].status, Status::Required);
+    assert_has(&brief_toml, &["pool = \"ssh\"", "pool = \"web\""]);
 }

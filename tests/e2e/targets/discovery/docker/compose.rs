@@ -215,3 +215,46 @@ fn projects_share_middlewares_and_have_their_own_variables() {
         assert!(report.contains(part), "{part}\n{report}");
     }
 }
+
+/// Traefik with these arguments, and a router with these labels.
+fn with_traefik(arguments: &str, labels: &str) -> String {
+    format!(
+        "services:
+  traefik: {{ image: traefik, command: [--providers.docker, {arguments}] }}
+  app: {{ labels: ['traefik.http.routers.a.rule=Host(`a.example.com`)', {labels}] }}"
+    )
+}
+
+#[test]
+fn an_address_rule_behind_a_trusted_proxy_is_closed() {
+    let arguments = "--entrypoints.web.address=:80, --entrypoints.web.forwardedHeaders.insecure";
+    for labels in [
+        "traefik.http.routers.a.middlewares=m, traefik.http.middlewares.m.ipallowlist.sourcerange=10.0.0.0/8",
+        "'traefik.http.routers.b.rule=ClientIP(`10.0.0.0/8`)'",
+    ] {
+        let parts = ["closed: ", "Traefik tests the address of a trusted proxy"];
+        assert_report(&with_traefik(arguments, labels), "", false, &parts);
+    }
+}
+
+#[test]
+fn without_a_resolver_one_local_certificate_serves_all_hosts() {
+    let file =
+        with_traefik("--entrypoints.websecure.address=:443", "traefik.http.routers.a.tls=true");
+    assert_report(&file, "", true, &["names = [\"localhost\"]", "issuers = [\"local\"]"]);
+}
+
+#[test]
+fn a_missing_users_file_closes_only_the_routers_that_need_it() {
+    let file = with_traefik(
+        "--entrypoints.web.address=:80, --providers.file.filename=/compose.yaml",
+        "'traefik.http.routers.b.rule=Host(`b`)', traefik.http.routers.b.middlewares=m@file",
+    );
+    let file = file
+        .replace("image: traefik,", "image: traefik, volumes: ['./compose.yaml:/compose.yaml'],")
+        + "\nhttp: { middlewares: { m: { basicAuth: { usersFile: /users } } } }";
+
+    let parts =
+        ["/users cannot be read", "route on web: host=a.example.com", "closed: the middleware"];
+    assert_report(&file, "", false, &parts);
+}

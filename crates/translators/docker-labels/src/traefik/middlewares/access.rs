@@ -33,7 +33,7 @@ pub(super) fn allow_list(
         Some(ForwardedTrust::Networks(proxies)) if are_apart(proxies, &networks) => {
             cx.effects.differs(how);
         }
-        Some(_) => cx.effects.needs_decision(how),
+        Some(_) => cx.tests_forwarded_address(how)?,
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ use evenkeel_config::{Docker, Listener, Value};
 use evenkeel_translation::Status;
 use serde_json::Value as Json;
 
+use super::super::unsupported::Unsupported;
 use crate::containers::ContainerReader;
 
 /// The same for all routers.
@@ -15,6 +16,8 @@ pub(crate) struct Environment<'c> {
     pub(crate) reader: &'c ContainerReader<'c>,
     /// The containers that are running and healthy.
     pub(crate) ready: Vec<&'c Json>,
+    /// Whether the configuration declares Traefik's entry points, and so stands in for Traefik.
+    pub(crate) is_strict: bool,
 }
 
 /// Collected over all routes of one router.
@@ -52,6 +55,20 @@ impl Effects {
 }
 
 impl Context<'_> {
+    /// Traefik tests the address of the connection. Behind a trusted proxy, we test that of the
+    /// proxy's client, and could admit a request that Traefik rejects.
+    pub(in crate::traefik) fn tests_forwarded_address(
+        &mut self,
+        how: &str,
+    ) -> Result<(), Unsupported> {
+        if self.environment.is_strict {
+            return Err(Unsupported::ForwardedAddress);
+        }
+
+        self.effects.needs_decision(how);
+        Ok(())
+    }
+
     pub(super) fn scheme(&self) -> &'static str {
         if self.listener.tls.is_some() { "https" } else { "http" }
     }

@@ -103,7 +103,7 @@ fn reachable_containers(
     address: &Url<'_>,
     environment: &Environment<'_>,
 ) -> BTreeSet<String> {
-    let Environment { docker, reader, ready } = environment;
+    let Environment { docker, reader, ready, .. } = environment;
     let networks = author["NetworkSettings"]["Networks"].as_object().into_iter().flatten();
     let mut networks: Vec<_> = networks.map(|(name, _)| name.as_str()).collect();
     let preferred = author["Labels"]["traefik.docker.network"].as_str();

@@ -7,7 +7,7 @@ use crate::caddy::matchers::conditions;
 use crate::caddy::request::{Flow, Request, unsupported};
 use crate::caddy::syntax::arguments;
 use crate::statement::{Line, Status};
-use crate::table::{HeaderChange, Table};
+use crate::table::Table;
 use crate::values::{key, list, text};
 
 const SECOND_GUARD_NOTE: &str = "a route has one guard of each kind";
@@ -77,6 +77,7 @@ pub(in crate::caddy) fn forward(
         .for_each(|host| guard.set(key!("forward_auth.host"), text(host), line));
 
     let mut copied = Vec::new();
+    let mut renamed = Vec::new();
     for option in upstreams.other_options {
         guard.cite(option);
         match option.words()[..] {
@@ -88,7 +89,15 @@ pub(in crate::caddy) fn forward(
                     .iter()
                     .copied()
                     .chain(option.children().iter().flat_map(|inner| inner.words()));
-                copied.extend(names.filter_map(|name| copied_name(name, option, request)));
+                for name in names.map(str::to_ascii_lowercase) {
+                    match name.split_once('>') {
+                        Some((of_service, name)) => {
+                            guard.rename_auth_header(of_service, name, option);
+                            renamed.push(name.to_owned());
+                        }
+                        None => copied.push(name),
+                    }
+                }
                 option.children().iter().for_each(|inner| drop(inner.cite()));
             }
             ["header_up", ..] => service_header(option, request, &mut guard)?,
@@ -105,7 +114,7 @@ pub(in crate::caddy) fn forward(
     }
 
     let changed = request.forwarding.changed_request_headers().map(str::to_owned);
-    request.headers_for_auth = changed.chain(copied.iter().cloned()).collect();
+    request.headers_for_auth = changed.chain(copied.iter().chain(&renamed).cloned()).collect();
     let credentials = ["authorization", "cookie"].into_iter();
     let credentials: Vec<_> = credentials
         .filter(|own| request.forwarding.changed_request_headers().all(|name| name != *own))
@@ -118,21 +127,9 @@ pub(in crate::caddy) fn forward(
     }
 
     line.note(Status::Changed, "the service gets the client's query only in X-Forwarded-Uri, and its cookies reach the client");
-    request.changed_headers.extend(copied);
+    request.changed_headers.extend(copied.into_iter().chain(renamed));
     request.guards.extend(&guard);
     Ok(())
-}
-
-fn copied_name(name: &str, line: &Line, request: &mut Request<'_>) -> Option<String> {
-    let Some((_, renamed)) = name.split_once('>') else { return Some(name.to_ascii_lowercase()) };
-
-    line.note(
-        Status::Required,
-        "`forward_auth.copy_headers` passes the service's headers only under their own names",
-    );
-    request.forwarding.header("request", renamed, HeaderChange::Remove, line);
-    request.changed_headers.insert(renamed.to_ascii_lowercase());
-    None
 }
 
 /// The decision may depend on any header, so one that the service would not get closes the route.

@@ -50,11 +50,11 @@ pub(super) fn response_operations(
             // A name alone gets an empty value, which we never send.
             ("" | ">", [_] | [_, ""]) if is_deferred => Some(HeaderChange::Remove),
             ("", [_] | [_, ""]) => continue,
-            ("" | ">", [_, value]) => request.template(value, line).map(HeaderChange::Set),
-            ("+", [_, value]) => request.template(value, line).map(HeaderChange::Add),
+            ("" | ">", [_, value]) => request.header_template(value, line).map(HeaderChange::Set),
+            ("+", [_, value]) => request.header_template(value, line).map(HeaderChange::Add),
             ("?", [_, value]) => {
                 line.note(Status::Changed, "the value is added even if a target sends this header");
-                let default = request.template(value, line).map(HeaderChange::Set);
+                let default = request.header_template(value, line).map(HeaderChange::Set);
                 if let Some(change) = default {
                     request.response_rules.insert(
                         0,
@@ -67,6 +67,11 @@ pub(super) fn response_operations(
             ("" | ">", [_, from, to])
                 if is_deferred && replace(&name, from, to, line, request).is_some() =>
             {
+                continue;
+            }
+            // It runs before there is a response, whose headers it therefore cannot change.
+            ("", [_, _, _]) if !is_deferred && !may_be_set(&name, &rules, request) => {
+                line.note(Status::Unneeded, "it replaces text in a header that is not set yet");
                 continue;
             }
             _ => None,
@@ -86,6 +91,12 @@ pub(super) fn response_operations(
     // Deferred rules run on the way back, so the later ones come first.
     let at = if is_deferred { 0 } else { request.response_rules.len() };
     request.response_rules.splice(at..at, rules);
+}
+
+/// Whether Caddy has this header for the response, before a handler responds.
+fn may_be_set(name: &str, own: &[ResponseRule], request: &Request<'_>) -> bool {
+    matches!(name, "*" | "server" | "alt-svc")
+        || own.iter().chain(&request.response_rules).any(|rule| rule.name == name)
 }
 
 fn replace(name: &str, from: &str, to: &str, line: &Line, request: &mut Request<'_>) -> Option<()> {
@@ -153,8 +164,8 @@ pub(in crate::caddy) fn request(words: &[&str], line: &Line, request: &mut Reque
             line.note(Status::Changed, "where no password is required, the header is removed");
             Some(HeaderChange::Remove)
         }
-        ("", [_, value]) => request.template(value, line).map(HeaderChange::Set),
-        ("+", [_, value]) => request.template(value, line).map(HeaderChange::Add),
+        ("", [_, value]) => request.header_template(value, line).map(HeaderChange::Set),
+        ("+", [_, value]) => request.header_template(value, line).map(HeaderChange::Add),
         _ => None,
     };
 

@@ -51,11 +51,17 @@ pub(in crate::nginx) fn translate(
                     && (!is_possible
                         || scope.innermost().is("location @*") && !route.has(key!("pool"))
                         || (status == 404 && intercepts.is_none())) => {}
+                404 if for_missing_file(scope).is_some()
+                    && intercepts.is_none()
+                    && !route.has(key!("respond")) =>
+                {
+                    line.note(Status::Changed, "a request for a missing file keeps its method");
+                }
                 PLAIN_REQUEST => {
                     line.note(Status::Missing, "plain HTTP on a TLS port gets no page");
                 }
                 _ if is_page && is_possible => page(scope, status, target, line, route),
-                _ if is_page || (matches!(status, 401 | 403) && !is_possible) => {}
+                _ if is_page || (matches!(status, 401 | 403 | 404) && !is_possible) => {}
                 _ => line.note(
                     Status::Required,
                     "an error cannot pass a request to another route, or change its status",
@@ -73,6 +79,13 @@ pub(in crate::nginx) fn passing_line<'l>(scope: &Scope<'l>, status: u64) -> Opti
     let status = status.to_string();
     let line = scope.all("error_page").into_iter().find(|line| line.words().contains(&&*status))?;
     matches!(line.words()[..], [.., "=", name] if scope.named(name).is_some()).then_some(line)
+}
+
+/// The `error_page 404 = /PATH` in scope. The page responds with its own status, like the last
+/// resort of `try_files`.
+pub(in crate::nginx) fn for_missing_file<'l>(scope: &Scope<'l>) -> Option<&'l Line> {
+    let line = scope.all("error_page").into_iter().find(|line| line.words().contains(&"404"))?;
+    matches!(line.words()[..], [.., "=", path] if path.starts_with('/')).then_some(line)
 }
 
 /// Whether the balancer itself can respond with this status.

@@ -4,12 +4,28 @@ use std::time::Duration;
 
 use evenkeel_config::ValueKind;
 
-use super::defaults::{Owner, definition};
+use crate::draft::{DraftConfig, Pool};
+use crate::output::{Owner, definition};
 use crate::statement::Status;
 use crate::table::Table;
 use crate::values::{duration, milliseconds};
 
-pub(crate) fn fit_ranges(table: &mut Table, owner: Owner) {
+/// Replaces each by the nearest valid value, with a note.
+pub(super) fn fit_all(draft: &mut DraftConfig) {
+    fit(&mut draft.top, Owner::Process);
+
+    for Pool { table, targets, .. } in &mut draft.pools {
+        fit(table, Owner::Pool);
+        targets.iter_mut().for_each(|target| fit(target, Owner::Target));
+    }
+
+    for listener in &mut draft.listeners {
+        fit(&mut listener.table, Owner::Listener);
+        listener.routes_mut().for_each(|route| fit(&mut route.table, Owner::Route));
+    }
+}
+
+fn fit(table: &mut Table, owner: Owner) {
     table.replace_values(|key, value, line| {
         // A port or a status names something, and the counts of a route may be guards.
         let kind = &definition(owner, key)?.kind;

@@ -1,0 +1,66 @@
+//! No result is a file that `check` rejects. `tests/harness` also tries mutated originals.
+
+use super::{around, checked, translate};
+use crate::Dialect::{Caddy, Haproxy, Nginx};
+use crate::Status;
+
+#[test]
+fn a_route_that_would_be_invalid_is_closed() {
+    let (translation, _) = checked(Nginx, &around(Nginx, "location /a { return 103; }"));
+    let note = &translation.notes[0];
+    assert!(note.status == Status::Closed && note.why.contains("would be invalid"), "{note:?}");
+}
+
+#[test]
+fn any_time_or_size_gives_a_valid_file() {
+    let times = ["0", "1ms", "7d", "400d"];
+    for (dialect, line, values) in [
+        (Nginx, "proxy_connect_timeout #; proxy_read_timeout #; keepalive_timeout #;", &times[..]),
+        (Nginx, "large_client_header_buffers 4 #;", &["4k", "8k", "16k", "1m"]),
+        (
+            Haproxy,
+            "timeout connect #\ntimeout queue #\nserver a a:1 check inter # slowstart #",
+            &times,
+        ),
+        (
+            Haproxy,
+            "maxconn #\nbacklog #\nserver a a:1 check rise # fall # weight # maxconn #",
+            &["0", "70000", "2000000000"],
+        ),
+    ] {
+        for value in values {
+            let notes = checked(dialect, &around(dialect, &line.replace('#', value))).0.notes;
+            assert!(notes.iter().all(|note| note.status != Status::Closed), "{line} {value}");
+        }
+    }
+}
+
+#[test]
+fn an_invalid_pool_closes_only_its_own_routes() {
+    let original = "frontend f\nmode http\nbind :80\nuse_backend bad if { path /a }\ndefault_backend good\n\
+                    backend good\nmode http\nserver a a:1\n\
+                    backend bad\nmode http\nserver a a:1 check\nserver b b:1 check port 70000\n";
+    let (translation, config) = checked(Haproxy, original);
+
+    let note = &translation.notes[0];
+    assert!(note.status == Status::Closed && note.why.contains("its pool would be invalid"));
+    assert!(note.quote.contains("server b"), "{note:?}");
+
+    assert_eq!(Vec::from_iter(config.pools.iter().map(|pool| pool.name.as_str())), ["good"]);
+    assert!(translation.brief_toml.contains("path = \"/a\" }\nrespond.status = 403"));
+}
+
+#[test]
+fn an_invalid_listener_fails_the_import_at_its_line() {
+    let original = "server {\nlisten 70000;\nreturn 200; }";
+    let error = translate(Nginx, original).unwrap_err().to_string();
+    assert!(error.starts_with("f:2: listen 70000: the result would be invalid"), "{error}");
+}
+
+#[test]
+fn a_site_without_a_possible_certificate_needs_a_decision() {
+    for original in ["*.example.com {\nrespond a\n}", ":443 {\nrespond a\n}"] {
+        let note = &checked(Caddy, original).0.notes[0];
+        assert!(note.status == Status::Required && note.why.contains("certificate"), "{note:?}");
+    }
+}

@@ -1,0 +1,210 @@
+//! Keeps what `check` would reject out of the result.
+//!
+//! An invalid route is closed, and so is each route that needs an invalid pool. A setting of a
+//! listener or of the process has no such replacement, so the import fails at its line.
+//!
+//! The files and variables that a result names may be on another machine, so stand-ins take their
+//! place.
+
+mod ranges;
+
+use evenkeel_config::{EmptySource, Files, ServedFolder, Source, load};
+
+use crate::draft::DraftConfig;
+use crate::routes::Route;
+use crate::statement::{Error, Line, Status};
+use crate::table::{Block, Item, Origin, Style, Table};
+use crate::values::text;
+
+/// A check reports a limited number of problems, and one may hide another.
+const MAX_ROUNDS: usize = 16;
+/// A hash of no password.
+const USERS: &str = "a:$2y$04$aaaaaaaaaaaaaaaaaaaaaOaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaO";
+/// Its private key was never stored.
+const AUTHORITY: &str = include_str!("stand-in-ca.pem");
+/// The keys whose files have no stand-in, since that would take a private key.
+const WITH_PRIVATE_KEY: [&str; 3] = ["tls.certificate", "tls.key", "tls.client_crl"];
+
+struct Problem {
+    origin: Origin,
+    /// The line of the original that the key comes from.
+    line: Option<Line>,
+    message: String,
+}
+
+struct StandIns;
+
+impl Source for StandIns {
+    fn include(&self, pattern: &str) -> Result<Files<'_>, String> {
+        EmptySource.include(pattern)
+    }
+
+    fn env(&self, _: &str) -> Option<String> {
+        Some("stand-in".to_owned())
+    }
+
+    fn secret_file(&self, _: &str) -> Result<String, String> {
+        Ok(USERS.to_owned())
+    }
+
+    fn authorities(&self, _: Option<&str>) -> Result<String, String> {
+        Ok(AUTHORITY.to_owned())
+    }
+
+    fn certificate_file(&self, _: &str) -> Result<Option<Vec<u8>>, String> {
+        Ok(Some(AUTHORITY.into()))
+    }
+
+    fn certificate_folder(&self, _: &str) -> Result<Vec<String>, String> {
+        Ok(Vec::new())
+    }
+
+    fn served_folder(&self, path: &str) -> Result<ServedFolder, String> {
+        Ok(ServedFolder { path: path.into(), problem: None })
+    }
+}
+
+/// `original` is the name of the main file, for a problem that no line accounts for.
+pub(crate) fn make_valid(draft: &mut DraftConfig, original: &str) -> Result<(), Error> {
+    ranges::fit_all(draft);
+
+    let mut round = 0;
+    loop {
+        let problems = problems(draft);
+        let Some(first) = problems.first() else { return Ok(()) };
+
+        round += 1;
+        // The routes may be valid without their sites. Their positions then change.
+        let has_changed = round <= MAX_ROUNDS
+            && (dissolve_sites(draft, &problems) || close_routes(draft, &problems));
+
+        if !has_changed {
+            let place = first.line.as_ref().map_or(original.to_owned(), |line| line.quote());
+            let message = format!("the result would be invalid: {}", first.message);
+            return Err(Error::at(&place, &message));
+        }
+    }
+}
+
+fn problems(draft: &DraftConfig) -> Vec<Problem> {
+    let mut text = String::new();
+    // Where each part of the text ends, with its block and its line in the original.
+    let mut parts = Vec::new();
+
+    let blocks = draft.blocks(Style::Brief).into_iter().map(without_private_keys);
+    let blocks: Vec<_> = blocks.collect();
+    for block in &blocks {
+        text += &block.head;
+        parts.push((text.len(), block, None));
+
+        for Item { key, value, lines, .. } in &block.items {
+            // The elements of a list begin in its second row.
+            for (number, row) in format!("{key} = {value}\n").split_inclusive('\n').enumerate() {
+                text += row;
+                parts.push((text.len(), block, lines.get(number.saturating_sub(1))));
+            }
+        }
+    }
+
+    let Err(problems) = load(&text, "the result", &StandIns) else { return Vec::new() };
+    let locate = |problem: evenkeel_config::Problem| {
+        let at = parts.partition_point(|(end, ..)| *end <= problem.span.start);
+        let part = parts.get(at).filter(|_| !problem.span.is_empty());
+        let line = part.and_then(|(_, block, line)| line.or(block.line.as_ref()));
+
+        Problem {
+            origin: part.map(|(_, block, _)| block.origin.clone()).unwrap_or_default(),
+            line: line.cloned(),
+            message: problem.message,
+        }
+    };
+    problems.list.into_iter().map(locate).collect()
+}
+
+/// A listener's certificates become an empty folder, which is valid beside `tls.automatic`.
+fn without_private_keys(mut block: Block) -> Block {
+    block.items.retain(|item| !WITH_PRIVATE_KEY.contains(&&*item.key));
+
+    let is_automatic = block.items.iter().any(|item| item.key.starts_with(key!("tls.automatic")));
+    if let Some(item) = block.items.iter_mut().find(|item| item.key == key!("tls.certificates")) {
+        "[{ directory = 'stand-in' }]".clone_into(&mut item.value);
+
+        if !is_automatic {
+            let key = key!("tls.automatic").to_owned();
+            block.items.push(Item { key, value: true.to_string(), ..Item::default() });
+        }
+    }
+    block
+}
+
+/// Returns whether a listener has changed.
+fn dissolve_sites(draft: &mut DraftConfig, problems: &[Problem]) -> bool {
+    let mut has_changed = false;
+
+    for problem in problems {
+        if let Origin::Site { listener, .. } | Origin::Routes { listener, site: Some(_), .. } =
+            problem.origin
+        {
+            has_changed |= draft.listeners[listener].dissolve_sites();
+        }
+    }
+    has_changed
+}
+
+/// Returns whether the draft has changed.
+fn close_routes(draft: &mut DraftConfig, problems: &[Problem]) -> bool {
+    let mut has_changed = false;
+
+    for Problem { origin, line, message } in problems {
+        let why = format!("its route would be invalid: {message}");
+        let mut close_all = |routes: &mut [Route]| {
+            for route in routes {
+                has_changed |= close(route, line.as_ref(), &why);
+            }
+        };
+
+        match origin.clone() {
+            Origin::Routes { listener, site: None, routes } => {
+                close_all(&mut draft.listeners[listener].routes[routes]);
+            }
+            Origin::Routes { listener, site: Some(site), routes } => {
+                close_all(&mut draft.listeners[listener].sites[site].routes[routes]);
+            }
+            // Its keys may be those of all its routes.
+            Origin::Site { listener, site } => {
+                close_all(&mut draft.listeners[listener].sites[site].routes);
+            }
+            Origin::Pool(name) => has_changed |= remove_pool(draft, &name, line.as_ref(), message),
+            Origin::Other => {}
+        }
+    }
+    has_changed
+}
+
+/// Closes the routes that need the pool. Returns whether it was still there.
+fn remove_pool(draft: &mut DraftConfig, name: &str, line: Option<&Line>, message: &str) -> bool {
+    let Some(at) = draft.pools.iter().position(|pool| pool.name == name) else { return false };
+    draft.pools.remove(at);
+
+    let why = format!("its pool would be invalid: {message}");
+    line.inspect(|line| line.note(Status::Closed, &why));
+
+    let name = text(name);
+    for route in draft.listeners.iter_mut().flat_map(|listener| listener.routes_mut()) {
+        let keys = route.table.content();
+        if keys.iter().any(|(key, value)| key.ends_with("pool") && *value == name) {
+            close(route, line, &why);
+        }
+    }
+    true
+}
+
+/// Returns whether the route has changed.
+fn close(route: &mut Route, line: Option<&Line>, why: &str) -> bool {
+    let Some(line) = line.or(route.table.source()) else { return false };
+    let closed = Table::closed(line, why);
+
+    let has_changed = closed.content() != route.table.content();
+    route.table = closed;
+    has_changed
+}
