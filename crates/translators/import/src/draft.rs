@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::output::{self, Owner, omit_defaults, route_blocks};
-use crate::request_set::RequestSet;
+use crate::output::{self, route_blocks};
+use crate::request_set::{Field, RequestSet};
 use crate::routes::Route;
 use crate::site::Site;
 use crate::statement::{Line, Note, Status, collect_notes};
 use crate::table::{Block, Item, Origin, Style, Table, commented_list};
-use crate::values::{is_bare, list, replacement, text};
+use crate::values::{is_bare, list, number, replacement, text};
 
 /// The name of an empty pool. Listeners that cannot send a local response reject clients by routing
 /// to it.
@@ -84,12 +84,14 @@ impl DraftConfig {
     pub(crate) fn listen(&mut self, mut listener: Listener) {
         listener.name = self.listener_names.unique(&listener.name);
         listener.routes_mut().for_each(|route| route.table.note_canonical_paths());
+        listener.note_tests_of_identity();
         self.listeners.push(listener);
     }
 
     /// Adds a pool under a unique name derived from its own, unless an identical one exists.
     /// Returns that name as a TOML value.
     pub(crate) fn pool(&mut self, mut pool: Pool) -> String {
+        pool.join_repeated_targets();
         let targets: Vec<_> = pool.targets.iter().map(Table::content).collect();
         let identity = format!("{:?}", (&pool.name, pool.table.content(), targets));
         let name = self.known_pools.entry(identity).or_insert_with(|| {
@@ -156,7 +158,7 @@ impl DraftConfig {
     pub(crate) fn blocks(&self, style: Style) -> Vec<Block> {
         let mut blocks = Vec::new();
         if self.top.has("") {
-            blocks.push(own_block(&self.top, String::new(), Owner::Process, style));
+            blocks.push(Block { origin: Origin::Process, ..self.top.block(String::new(), style) });
         }
         for (name, table) in self.sections.iter().filter(|(_, table)| table.has("")) {
             blocks.push(table.block(format!("[{name}]\n"), style));
@@ -166,8 +168,7 @@ impl DraftConfig {
         }
 
         for pool in &self.pools {
-            let mut block =
-                own_block(&pool.table, format!("[pool.{}]\n", pool.name), Owner::Pool, style);
+            let mut block = pool.table.block(format!("[pool.{}]\n", pool.name), style);
             block.items.push(list_item("targets", &pool.targets, style));
             block.origin = Origin::Pool(pool.name.clone());
             blocks.push(block);
@@ -184,6 +185,29 @@ impl DraftConfig {
     }
 }
 
+impl Pool {
+    /// A pool has each address once. Targets that differ at most in their weights become one, with
+    /// the sum of those.
+    fn join_repeated_targets(&mut self) {
+        let weight = |target: &Table| target.value(key!("weight")).and_then(number).unwrap_or(1);
+        let mut positions = BTreeMap::new();
+
+        for target in std::mem::take(&mut self.targets) {
+            let mut keys = target.content();
+            keys.retain(|(key, _)| *key != key!("weight"));
+
+            let at = *positions.entry(format!("{keys:?}")).or_insert(self.targets.len());
+            match self.targets.get_mut(at).zip(target.source()) {
+                // Their limits would add up too.
+                Some((first, line)) if !target.has(key!("max_connections")) => {
+                    first.set(key!("weight"), weight(first) + weight(&target), line);
+                }
+                _ => self.targets.push(target),
+            }
+        }
+    }
+}
+
 impl Listener {
     /// Those of its sites, and its own.
     pub(crate) fn all_routes(&self) -> Vec<Route> {
@@ -192,6 +216,25 @@ impl Listener {
 
     pub(crate) fn routes_mut(&mut self) -> impl Iterator<Item = &mut Route> {
         self.sites.iter_mut().flat_map(|site| &mut site.routes).chain(&mut self.routes)
+    }
+
+    /// We remove a client's own identity header before any route can read it.
+    fn note_tests_of_identity(&mut self) {
+        let routes: Vec<_> = self.routes_mut().map(|route| &*route).collect();
+        let names: BTreeSet<_> =
+            routes.iter().flat_map(|route| route.table.identity_headers()).collect();
+
+        for name in names {
+            let variable = format!("{{header:{name}}}");
+            let reads_it = |route: &&&Route| {
+                route.when.texts.contains_key(&Field::Header(name.to_owned()))
+                    || route.table.content().iter().any(|(_, value)| value.contains(&variable))
+            };
+
+            let why = format!("a client's own {name} is removed first, since it identifies users");
+            let lines = routes.iter().filter(reads_it).filter_map(|route| route.table.source());
+            lines.for_each(|line| line.note(Status::Required, &why));
+        }
     }
 
     /// Whether the route rejects, but this protocol has no local response to do so with.
@@ -229,7 +272,7 @@ impl Listener {
         let name = &self.name;
         let binds = if let [only] = &self.binds[..] { text(only) } else { list(&self.binds) };
         let head = format!("[listener.{name}]\nbind = {binds}\nprotocol = \"{protocol}\"\n");
-        let mut own = own_block(&table, head, Owner::Listener, style);
+        let mut own = Block { origin: Origin::Listener, ..table.block(head, style) };
         if !self.certificates.is_empty() {
             own.items.push(list_item("tls.certificates", &self.certificates, style));
         }
@@ -246,14 +289,6 @@ impl Listener {
         }
         blocks
     }
-}
-
-fn own_block(table: &Table, head: String, owner: Owner, style: Style) -> Block {
-    let mut block = table.block(head, style);
-    if style == Style::Brief {
-        omit_defaults(&mut block, owner);
-    }
-    block
 }
 
 fn list_item(key: &str, elements: &[Table], style: Style) -> Item {

@@ -49,7 +49,7 @@ pub use statement::{Error, Source};
 
 use comparison::Sandbox;
 use draft::DraftConfig;
-use statement::{IncludeReader, Line};
+use statement::{IncludeReader, Line, collect_notes};
 
 /// A balancer whose configuration can be imported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -168,6 +168,14 @@ impl SourceConfig<'_> {
             Dialect::Nginx => nginx::translate(lines, self.source),
             Dialect::Caddy => caddy::translate(lines, self.source),
         }?;
+
+        // The note says why there is no listener, and the check would not.
+        if draft.listeners.is_empty()
+            && let Some(Note { why, quote, .. }) =
+                collect_notes(lines).iter().find(|note| note.status.needs_decision())
+        {
+            return Err(Error::at(quote, &format!("there would be no listener: {why}")));
+        }
         validation::make_valid(&mut draft, self.name)?;
         Ok(draft)
     }

@@ -1,7 +1,7 @@
 //! The text of a result.
 //!
 //! ```text
-//! draft ──▶ blocks ──▶ pools, snippets (only if brief) ──▶ TOML
+//! draft ──▶ blocks ──▶ defaults, pools, snippets (only if brief) ──▶ TOML
 //! ```
 
 mod defaults;
@@ -9,13 +9,14 @@ mod pools;
 mod routes;
 mod snippets;
 
-pub(crate) use self::defaults::{Owner, definition, omit_defaults};
+pub(crate) use self::defaults::{Owner, definition};
 pub(crate) use self::routes::route_blocks;
 use crate::table::{Block, Style};
 
 /// The text of all blocks.
 pub(crate) fn join(mut blocks: Vec<Block>, style: Style) -> String {
     if style == Style::Brief {
+        blocks.iter_mut().for_each(defaults::omit);
         pools::inline(&mut blocks);
         let shared = snippets::extract(&mut blocks);
         blocks.extend(shared);

@@ -204,7 +204,10 @@ impl RequestCase {
                 Origins::Unknown => return None,
             };
         }
-        Some(Some(when))
+
+        let path = when.texts.get(&Field::Path);
+        let lacks_slash = path.is_some_and(|path| path.excludes(&Pattern::around("/", "", false)));
+        Some((!lacks_slash).then_some(when))
     }
 
     /// [`Self::holds`] for one set of paths.

@@ -297,6 +297,41 @@ impl Table {
         self.set(&key, text(of_service), line);
     }
 
+    /// Changes a request header for the service of `forward_auth`. The client's own value is then lost
+    /// for the target too, but ordinary clients send no header that begins with `x-`.
+    pub(crate) fn header_for_auth(&mut self, name: &str, change: HeaderChange, line: &Line) {
+        let status = if name.starts_with("x-") { Status::Changed } else { Status::Required };
+        line.note(status, "the target does not get the client's own value of this header");
+        self.header("request", name, change, line);
+    }
+
+    /// Keeps request headers that are set for the service of `forward_auth` from the target.
+    pub(crate) fn hide_from_target(&mut self, names: &[String], line: &Line) {
+        if !names.is_empty() {
+            self.set(key!("forward_auth.remove_headers"), list(names), line);
+        }
+    }
+
+    /// The request headers in which its guards tell the target who the client is. Credentials are
+    /// left out, since the guards need the client's own.
+    pub(crate) fn identity_headers(&self) -> impl Iterator<Item = &str> {
+        let names = self.entries.iter().flat_map(|KeyValue { key, value, .. }| {
+            let names = match key.strip_prefix("forward_auth.headers.") {
+                Some(name) => name,
+                None if matches!(
+                    &**key,
+                    "forward_auth.copy_headers" | "basic_auth.user_header"
+                ) =>
+                {
+                    value
+                }
+                None => "",
+            };
+            names.split(|c| !is_bare(c))
+        });
+        names.filter(|name| !matches!(*name, "" | "authorization" | "cookie"))
+    }
+
     /// Gives a route a cache with these keys. The client's address is in no original's key, and would keep
     /// clients from sharing anything.
     pub(crate) fn set_cache(&mut self, keys: &Self, line: &Line) {

@@ -85,16 +85,10 @@ impl Backends {
                 })
             }
             ("forward_auth", "copy_headers") => {
-                from(plain, other("copy_headers = 'x-origin'"), |world| {
-                    world.get("/r");
-                    world.received_request(|request| request.header("x-origin") == Some("c"))
-                })
+                from(plain, other("copy_headers = 'x-origin'"), |world| copies(world, "x-origin"))
             }
             ("forward_auth", "headers") => {
-                from(plain, other("headers.x-renamed = 'x-origin'"), |world| {
-                    world.get("/r");
-                    world.received_request(|request| request.header("x-renamed") == Some("c"))
-                })
+                from(plain, other("headers.x-new = 'x-origin'"), |world| copies(world, "x-new"))
             }
             ("forward_auth", "cache") => {
                 from(plain, other("cache = true"), Fixture::caches_decision)
@@ -105,6 +99,7 @@ impl Backends {
                 Fixture::caches_decision,
             ),
             (_, "credentials") => self.reported(other("credentials = 'x-api-key'")),
+            ("forward_auth", "remove_headers") => self.reported(other("remove_headers = 'x-key'")),
             ("forward_auth", "login") => self.reported(other("login = '/login'")),
             ("forward_auth", "login_from_service") => {
                 self.reported(other("login_from_service = true"))
@@ -126,4 +121,10 @@ impl Backends {
             _ => return None,
         })
     }
+}
+
+/// Whether the target gets the service's `x-origin` under this name.
+fn copies(world: &Fixture, name: &str) -> bool {
+    world.get("/r");
+    world.received_request(|request| request.header(name) == Some("c"))
 }

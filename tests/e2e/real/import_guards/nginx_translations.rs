@@ -149,7 +149,7 @@ fn scripts_run_alike() {
 fn referers_are_judged_alike() {
     need!("nginx");
     let lists = [
-        "none blocked server_names *.a.test b.test/gallery/ c.* ~\\.search\\.",
+        "none blocked server_names *.a.test b.test:8080 c.* ~\\.search\\.",
         "none .a.test",
         "blocked c.test ~^b\\.test/",
         "a.test",
@@ -163,13 +163,13 @@ fn referers_are_judged_alike() {
     both.assert_alike(&[("/0", 204), ("/1", 204), ("/2", 403), ("/3", 403)], &[]);
 
     let referers = "hidden ftp://a.test/ http://a.test https://A.test:8/x http://www.a.test/ http://aa.test/ \
-        http://a.test.evil/ http://evil.test/a.test http://b.test/gallery/1 http://b.test/other \
+        http://a.test.evil/ http://evil.test/a.test http://b.test:8080/ http://b.test/other \
         https://c.example/ http://0.test/ http://www.search.test/";
-    for referer in referers.split(' ') {
-        for at in 0..lists.len() {
+    for referer in referers.split(' ').chain([""]) {
+        for (at, list) in lists.iter().enumerate() {
             let header = format!("referer: {referer}\r\n");
             let [ours, theirs] = both.get(&format!("/{at}"), &header).map(|one| one.status);
-            assert_eq!(ours, theirs, "{referer} with {}", lists[at]);
+            assert_eq!(ours, theirs, "{referer} with {list}");
         }
     }
 }

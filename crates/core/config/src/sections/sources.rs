@@ -339,17 +339,29 @@ pub(crate) fn check<'n>(
     }
 }
 
-fn read_middlewares(reader: &Reader<'_, DockerKeys>) -> Vec<(String, String)> {
-    let mut entries = Vec::new();
-    for (key, item) in reader.map(DOCKER.traefik_middlewares) {
-        if key.contains('.') && item.value.as_str().is_some() {
-            entries.extend(item.text().map(|value| (key.to_owned(), value.to_owned())));
+/// Reads a table of texts. An entry that is no text, or has an invalid key, gets the `problem`.
+fn read_entries(
+    entries: Vec<(&str, Item<'_>)>,
+    is_valid: fn(&str) -> bool,
+    (problem, advice): (&str, &str),
+) -> Vec<(String, String)> {
+    let mut texts = Vec::new();
+
+    for (key, item) in entries {
+        if is_valid(key) && item.value.as_str().is_some() {
+            texts.extend(item.text().map(|value| (key.to_owned(), value.to_owned())));
         } else {
-            let advice = "write both sides in quotes: \"NAME.TYPE.OPTION\" = \"VALUE\"";
-            item.problem(format!("{key:?} is not written like a label"), Some(advice.into()));
+            item.problem(format!("{key:?} {problem}"), Some(advice.into()));
         }
     }
-    entries
+    texts
+}
+
+fn read_middlewares(reader: &Reader<'_, DockerKeys>) -> Vec<(String, String)> {
+    const ADVICE: &str = "write both sides in quotes: \"NAME.TYPE.OPTION\" = \"VALUE\"";
+
+    let entries = reader.map(DOCKER.traefik_middlewares);
+    read_entries(entries, |key| key.contains('.'), ("is not written like a label", ADVICE))
 }
 
 impl Docker {
@@ -380,16 +392,8 @@ fn read_traefik_settings(reader: &Reader<'_, DockerKeys>) -> Vec<(String, String
         `entryPoints.NAME.asDefault`, `entryPoints.NAME.http.tls` or \
         `entryPoints.NAME.http.middlewares`; a dot in a name is written as %2E";
 
-    let mut entries = Vec::new();
-    for (key, item) in reader.map(DOCKER.traefik_settings) {
-        if Docker::is_traefik_setting(key) && item.value.as_str().is_some() {
-            entries.extend(item.text().map(|value| (key.to_owned(), value.to_owned())));
-        } else {
-            item.problem(format!("{key:?} is not a supported setting"), Some(ADVICE.into()));
-        }
-    }
-
-    entries
+    let entries = reader.map(DOCKER.traefik_settings);
+    read_entries(entries, Docker::is_traefik_setting, ("is not a supported setting", ADVICE))
 }
 
 fn read_users_files(reader: &Reader<'_, DockerKeys>) -> Vec<(String, Arc<Users>)> {

@@ -20,9 +20,10 @@ const REMARKS: &[NoteRule] = &[
         "TLS 1.2 and 1.3 are used, with all ciphers that are secure",
     ),
     (Missing, "resolvers, propagation_*, dns_ttl", "see `dns` of the issuer"),
+    (Required, "on_demand", "these hosts get no certificate; see `tls.automatic.on_demand`"),
     (
         Required,
-        "dns*, on_demand, issuer, eab, get_certificate, ca, ca_root",
+        "dns*, issuer, eab, get_certificate, ca, ca_root",
         "see docs/guides/automatic-https.md",
     ),
 ];

@@ -7,6 +7,7 @@ use evenkeel_translation::fail_closed::STATUS_IN_FILES;
 
 use super::routers::Router;
 use super::settings::{Setting, Settings, implied};
+use super::streams::Streams;
 use crate::draft::{DraftConfig, Listener, Protocol};
 use crate::pattern::Pattern;
 use crate::request_set::{Field, RequestSet};
@@ -25,6 +26,7 @@ const USUAL: [(&str, &str); 2] = [("web", ":80"), ("websecure", ":443")];
 pub(super) fn add(
     settings: &Settings<'_>,
     routers: &[Router<'_>],
+    streams: &mut Streams<'_>,
     for_routers: &mut Table,
     draft: &mut DraftConfig,
 ) {
@@ -36,6 +38,16 @@ pub(super) fn add(
     for name in names {
         let prefix = format!("entrypoints.{name}.");
         let own: Vec<_> = settings.below(&prefix).collect();
+        if let [address] = own[..]
+            && address.path()[2..] == ["address"]
+            && !routers.iter().any(|router| router.entry_points().contains(&address.name(1)))
+            && let Some(listener) = streams.listener(address, draft)
+        {
+            note_ports(address, settings);
+            draft.listen(listener);
+            continue;
+        }
+
         let Some(mut listener) = listener(&own, settings, routers) else {
             closing.extend(own.iter().map(|one| &one.line).filter(|line| line.has_note(Closed)));
             continue;
@@ -44,19 +56,22 @@ pub(super) fn add(
         if has_only_tls_routers(&listener.name, routers) {
             listener.table.set(key!("tls.automatic"), true, &implied());
         }
+        streams.close(&mut listener, &own[0].line);
         add_tls_options(&own, settings, &mut listener);
         copy_for_routers(&own, &listener.name, for_routers);
         draft.listen(listener);
     }
     note_other_tls_options(settings, draft);
 
-    if draft.listeners.is_empty() {
+    // The labels of containers need a listener for HTTP.
+    if draft.listeners.iter().all(|listener| listener.protocol != Protocol::Http) {
         for (name, address) in USUAL {
             draft.listen(empty_listener(name, address, &implied()));
         }
     }
     if let Some(line) = closing.first() {
         for listener in &mut draft.listeners {
+            listener.table.unset(key!("pool"));
             listener.routes = vec![for_all_requests(Table::response(STATUS_IN_FILES, line))];
         }
     }
@@ -123,7 +138,7 @@ fn note_ports(address: &Setting, settings: &Settings<'_>) {
             Required,
             &format!("Compose does not publish this port on all addresses; {advice}"),
         ),
-        Some(one) if one.on_host != port => {
+        Some(one) if one.on_host != port.trim_end_matches("/udp") => {
             address
                 .line
                 .note(Changed, &format!("Compose publishes it under another port; {advice}"));

@@ -15,6 +15,7 @@ mod project;
 mod routers;
 mod service;
 mod settings;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod translation;
@@ -25,6 +26,7 @@ use serde_json::Value as Json;
 use self::project::Project;
 use self::routers::Router;
 use self::settings::Settings;
+use self::streams::Streams;
 use crate::draft::Translation;
 use crate::statement::{Error, Source};
 use crate::validation;
@@ -68,12 +70,16 @@ impl ComposeImport {
             settings.lines.extend(project.lines);
         }
 
-        let routers = Router::all(&settings, &containers);
-        let mut draft = translation::draft(&settings, &routers);
+        let routers = Router::all("http", &settings, &containers);
+        let mut streams = Streams::new(&settings, &containers);
+        let mut draft = translation::draft(&settings, &routers, &mut streams);
+        let with_listeners = streams.finish();
+
         let toml_without_secrets = certificates::stand_in(&draft);
         certificates::add(&settings, &routers, &mut draft);
         validation::make_valid(&mut draft, files.first().unwrap_or(&""))?;
 
+        with_listeners.into_iter().for_each(|at| streams::remove_labels(&mut containers[at]));
         let translation = draft.finish("Traefik", &settings.lines);
         Ok(Self {
             containers,

@@ -99,6 +99,7 @@ impl<'s> Settings<'s> {
         for path in self.dynamic_files() {
             let is_also_static = static_file.as_ref() == Some(&path);
             let content = self.rendered(&path, is_also_static).and_then(|text| parse(&path, &text));
+            let content = content.and_then(without_empty_sections);
             self.add_file(&path, content, true);
         }
     }
@@ -191,8 +192,13 @@ impl<'s> Settings<'s> {
             self.note(&name, &format!("${variable}"), status, &why);
         }
 
-        // A static file may have a `defaultRule`, which is no template of the file.
-        rendered.or_else(|error| if is_also_static { Ok(text) } else { Err(error.to_string()) })
+        // The `defaultRule` of a static file fails as a template. Traefik then reads no routers from it.
+        let has_only_static =
+            |content: Json| DYNAMIC_TABLES.iter().all(|name| content[name].is_null());
+        match rendered {
+            Err(_) if is_also_static && parse(path, &text).is_ok_and(has_only_static) => Ok(text),
+            rendered => rendered.map_err(|error| error.to_string()),
+        }
     }
 
     /// Traefik ignores the static tables in a dynamic file, and the reverse.
@@ -294,6 +300,23 @@ fn arguments(command: &[String]) -> Vec<(String, String)> {
         }
     }
     all
+}
+
+/// Traefik rejects all its dynamic files if one has a section without content.
+fn without_empty_sections(content: Json) -> Result<Json, String> {
+    let is_empty =
+        |table: &Json| table.as_object().is_some_and(|all| all.values().all(Json::is_null));
+
+    for name in DYNAMIC_TABLES {
+        let inner = content[name].as_object().into_iter().flatten();
+        let mut tables = inner.map(|(kind, table)| (format!("{name}.{kind}"), table));
+        let own = is_empty(&content[name]).then(|| name.to_owned());
+
+        if let Some(key) = own.or_else(|| Some(tables.find(|(_, table)| is_empty(table))?.0)) {
+            return Err(format!("Traefik rejects the empty section `{key}`; remove it"));
+        }
+    }
+    Ok(content)
 }
 
 fn parse(name: &str, text: &str) -> Result<Json, String> {

@@ -161,7 +161,7 @@ fn what_is_not_translated_needs_a_decision() {
     for (from, to, why) in [
         ("cloudflare", "route53", "no client for this DNS provider"),
         ("\"DOMAIN\"", "\"OTHER\"", "OTHER is not set"),
-        ("http:\n  #", "tcp: { routers: { a: { rule: b } } }\nhttp:\n  #", "TCP and UDP"),
+        ("http:\n  #", "udp: { routers: { a: { service: b } } }\nhttp:\n  #", "TCP and UDP"),
         ("volumes:", "ports: ['80:80', '127.0.0.1:8443:8443']\n    volumes:", "does not publish"),
         (
             "http:\n  #",
@@ -202,6 +202,71 @@ fn labels_that_traefik_would_not_read_are_not_served() {
     let compose = "services: { t: { image: traefik, labels: ['traefik.http.routers.a.rule=Host(`a`)'], \
                    command: ['--entrypoints.web.address=:80', '--providers.file.watch'] } }";
     assert_has(&import(&[("compose.yaml", compose)]), &["order = 1\nrespond.status = 403"]);
+
+    let compose = "services: { t: { image: traefik, command: ['--entrypoints.web.address=:80', \
+                   '--providers.file.watch', '--entrypoints.web.http.middlewares=a@docker'] } }";
+    assert_has(&import(&[("compose.yaml", compose)]), &["order = 1\nrespond.status = 403"]);
+}
+
+/// Entry points for HTTPS, SSH and DNS, with a dynamic file and the labels of the container `app`.
+fn with_streams(rules: &str, labels: &str) -> ComposeImport {
+    let compose = format!(
+        "services:
+  app: {{ labels: [{labels}] }}
+  traefik:
+    image: traefik
+    volumes: ['./rules.yml:/rules.yml']
+    command: [--providers.docker, --providers.file.filename=/rules.yml, --entrypoints.websecure.address=:443,
+              --entrypoints.ssh.address=:22, --entrypoints.dns.address=:53/udp]"
+    );
+    import(&[("compose.yaml", &compose), ("rules.yml", rules)])
+}
+
+#[test]
+fn a_router_for_a_whole_entry_point_becomes_a_listener() {
+    let import = with_streams(
+        "tcp: { routers: { git: { entryPoints: [ssh], rule: 'HostSNI(`*`)', service: git } },
+                services: { git: { loadBalancer: { servers: [{ address: 'nas:2222' }] } } } }",
+        "traefik.udp.routers.dns.entrypoints=dns, traefik.udp.services.a.loadbalancer.server.port=5353",
+    );
+
+    assert_eq!(decisions(&import), [""; 0]);
+    assert_has(&import, &["\":22\"\nprotocol = \"tcp\"\npool = \"git\"", "[\"nas:2222\"]"]);
+    assert_has(&import, &["\":53\"\nprotocol = \"udp\"\npool = \"dns\"", "[\"app:5353\"]"]);
+    assert!(!import.containers[0].to_string().contains("udp."));
+}
+
+#[test]
+fn any_other_tcp_router_closes_the_requests_that_it_would_take() {
+    let labels = |more: &str| {
+        format!(
+            "'traefik.tcp.routers.a.rule=HostSNI(`{more}, traefik.tcp.services.a.loadbalancer.server.port=1"
+        )
+    };
+
+    let passing =
+        with_streams("", &labels("a.test`)', traefik.tcp.routers.a.tls.passthrough=true"));
+    assert_has(&passing, &["order = 1\nwhen = { host = \"a.test\" }\nrespond.status = 403"]);
+
+    let guarded =
+        "*`)', traefik.tcp.routers.a.entrypoints=ssh, traefik.tcp.routers.a.middlewares=m";
+    let guarded = with_streams("", &labels(guarded));
+    assert_has(&guarded, &["[[listener.ssh.route]]\norder = 1\nrespond.status = 403"]);
+
+    let disabled = "*`)', traefik.tcp.routers.a.entrypoints=ssh, traefik.enable=false";
+    for import in [passing, guarded, with_streams("", &labels(disabled))] {
+        assert!(!import.translation.brief_toml.contains("app:1"));
+    }
+}
+
+#[test]
+fn a_file_that_traefik_rejects_closes_every_listener() {
+    for rules in ["http: {}", "http: { routers: }", "tls: { options: { default: } }"] {
+        assert!(decisions(&with_streams(rules, "")).concat().contains("empty section"), "{rules}");
+    }
+    for rules in ["http:", "tls: { options: { default: {} } }"] {
+        assert_eq!(decisions(&with_streams(rules, "")), [""; 0], "{rules}");
+    }
 }
 
 #[test]

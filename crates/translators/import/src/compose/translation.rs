@@ -5,6 +5,7 @@ use evenkeel_config::Docker;
 use super::entry_points;
 use super::routers::Router;
 use super::settings::{Setting, Settings, implied};
+use super::streams::Streams;
 use crate::draft::DraftConfig;
 use crate::statement::Status::{Changed, Closed, Missing, Required, Unneeded};
 use crate::statement::{NoteRule, UNKNOWN_DIRECTIVE_NOTE};
@@ -23,7 +24,6 @@ const REMARKS: &[NoteRule] = &[
     (Missing, "accesslog*", "see `access_log`"),
     (Missing, "metrics*", "the admin API has metrics; see docs/operations/monitoring.md"),
     (Missing, "tracing*", "see `[tracing]`"),
-    (Required, "tcp.*, udp.*", "TCP and UDP routers are not translated; write a listener for each"),
     (
         Closed,
         "providers.docker.constraints",
@@ -34,7 +34,11 @@ const REMARKS: &[NoteRule] = &[
     (Closed, "*", UNKNOWN_DIRECTIVE_NOTE),
 ];
 
-pub(super) fn draft(settings: &Settings<'_>, routers: &[Router<'_>]) -> DraftConfig {
+pub(super) fn draft(
+    settings: &Settings<'_>,
+    routers: &[Router<'_>],
+    streams: &mut Streams<'_>,
+) -> DraftConfig {
     let mut draft = DraftConfig::default();
     let mut tables = Tables::default();
     tables.docker.set(key!("docker.traefik_labels"), true, &implied());
@@ -46,18 +50,7 @@ pub(super) fn draft(settings: &Settings<'_>, routers: &[Router<'_>]) -> DraftCon
         tables.docker.set(key!("docker.traefik_exposed_by_default"), true, &provider.line);
     }
 
-    if settings.below("providers.docker").next().is_none()
-        && let Some(provider) = settings.below("providers.").next()
-    {
-        let has_labels = routers.iter().any(|router| router.is_of_container);
-        if has_labels {
-            let why = "Traefik reads no labels here, but Evenkeel would serve their routers; remove \
-                       the labels, or enable `providers.docker`";
-            provider.line.note(Closed, why);
-        } else {
-            provider.line.note(Changed, "Evenkeel serves these routers only with Docker");
-        }
-    }
+    note_missing_provider(settings, routers);
 
     for setting in &settings.all {
         if !tables.add(setting, settings) {
@@ -69,12 +62,35 @@ pub(super) fn draft(settings: &Settings<'_>, routers: &[Router<'_>]) -> DraftCon
     }
 
     draft.top = tables.docker;
-    entry_points::add(settings, routers, &mut tables.settings, &mut draft);
+    entry_points::add(settings, routers, streams, &mut tables.settings, &mut draft);
     draft.sections = vec![
         (key!("docker.traefik_middlewares"), tables.middlewares),
         (key!("docker.traefik_settings"), tables.settings),
     ];
     draft
+}
+
+fn note_missing_provider(settings: &Settings<'_>, routers: &[Router<'_>]) {
+    let Some(other) = settings.below("providers.").next() else { return };
+    if settings.below("providers.docker").next().is_some() {
+        return;
+    }
+
+    let uses_labels = routers.iter().any(|router| router.container.is_some())
+        || settings.all.iter().any(|setting| setting.value.contains("@docker"));
+    if uses_labels {
+        let why = "with only this provider, Traefik reads no labels, but Evenkeel would; remove the \
+                   labels, or enable `providers.docker`";
+        other.line.note(Closed, why);
+    } else {
+        other.line.note(Changed, "Evenkeel serves these routers only with Docker");
+    }
+}
+
+/// The `usersFile` of a middleware, if that cannot be read.
+fn unreadable_users<'s>(middleware: &str, settings: &'s Settings<'_>) -> Option<&'s Setting> {
+    let key = format!("http.middlewares.{middleware}.basicauth.usersfile");
+    settings.get(&key).filter(|file| settings.files.read(&file.value).is_none())
 }
 
 #[derive(Default)]
@@ -100,15 +116,16 @@ impl Tables {
                 );
                 drop(line.cite());
             }
-            ["entrypoints" | "certificatesresolvers", ..] => {}
-            ["http", "middlewares", _, .., "usersfile"] if settings.files.read(value).is_none() => {
-                // As in Traefik, only the routers with this middleware fail.
-                self.middlewares.set(
-                    &text(format!("{}.unreadable", setting.name(2))),
-                    text(true),
-                    line,
+            ["entrypoints" | "certificatesresolvers" | "tcp" | "udp", ..] => {}
+            // As in Traefik, only the routers that need this middleware fail.
+            ["http", "middlewares", name, ..]
+                if let Some(file) = unreadable_users(name, settings) =>
+            {
+                let path = settings.files.name(&file.value);
+                line.note(
+                    Required,
+                    &format!("{path} cannot be read, so the middleware is left out"),
                 );
-                line.note(Required, &format!("{} cannot be read", settings.files.name(value)));
             }
             ["http", "middlewares", _, .., last] => {
                 let value =

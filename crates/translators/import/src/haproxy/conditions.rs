@@ -238,7 +238,7 @@ impl AclTest {
     }
 }
 
-/// The variables that keep one part of the request, because the first rules set them, and no later
+/// The variables that keep the host or the path, because the first rules set them, and no later
 /// one does. pfSense tests hosts and paths in this way.
 fn variables(lines: &[Line]) -> BTreeMap<String, String> {
     let mut rules = lines.iter().filter(|line| line.is("http-request, tcp-request content"));
@@ -252,7 +252,14 @@ fn variables(lines: &[Line]) -> BTreeMap<String, String> {
         rules.next().map(|line| line.words()).as_deref()
         && let Some(variable) = action.strip_prefix("set-").filter(|rest| rest.starts_with("var("))
     {
-        let name = &variable["var".len()..variable.len() - 1];
+        // A fetch without a result would leave an earlier value, and one of a list stores only its end.
+        let is_certain =
+            matches!(&*fetch.to_ascii_lowercase(), "path" | "hdr(host)" | "req.hdr(host)");
+        if !is_certain || !variable.starts_with("var(txn.") {
+            continue;
+        }
+
+        let name = variable["var".len()..].trim_end_matches(')');
         let changes = lines.iter().flat_map(|line| line.words());
         if changes.filter(|word| word.contains("set-var") && word.contains(name)).count() == 1 {
             variables.insert(variable.to_owned(), (*fetch).to_owned());

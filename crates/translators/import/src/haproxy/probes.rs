@@ -159,9 +159,7 @@ fn probe(line: &Line, table: &mut Table) -> Option<()> {
                 Some(request.get(1).or(request.first()).unwrap_or(&"/"))
                     .filter(|path| path.starts_with('/'))?,
             );
-            for header in request.get(2).into_iter().flat_map(|version| version.lines().skip(1)) {
-                set("host", header.strip_prefix("Host:")?.trim());
-            }
+            headers_after_version(request.get(2).unwrap_or(&""), &mut set)?;
         }
         ["tcp-check"] => set("check", "tcp"),
         ["ssl-hello-chk"] => {
@@ -195,7 +193,7 @@ fn probe(line: &Line, table: &mut Table) -> Option<()> {
                 match (*name, words.next()?) {
                     ("meth", method) => set("method", method),
                     ("uri", path) => set("path", path),
-                    ("ver", _) => {}
+                    ("ver", version) => headers_after_version(version, &mut set)?,
                     ("hdr", name) if name.eq_ignore_ascii_case("host") => {
                         set("host", words.next()?);
                     }
@@ -205,6 +203,17 @@ fn probe(line: &Line, table: &mut Table) -> Option<()> {
             }
         }
         _ => return None,
+    }
+    Some(())
+}
+
+/// Older manuals put headers behind the version, as in `HTTP/1.1\r\nHost:\ example.com`.
+fn headers_after_version(version: &str, set: &mut dyn FnMut(&str, &str)) -> Option<()> {
+    for header in version.lines().skip(1) {
+        match header.split_once(':')? {
+            (name, value) if name.eq_ignore_ascii_case("host") => set("host", value.trim()),
+            (name, value) => set(&format!("headers.{}", key(name)), value.trim()),
+        }
     }
     Some(())
 }

@@ -14,16 +14,27 @@ use crate::draft::DraftConfig;
 use crate::pattern::Pattern;
 use crate::request_set::{Field, RequestSet};
 use crate::routes::RequestCase;
-use crate::statement::{Line, Status, UNKNOWN_DIRECTIVE_NOTE};
+use crate::statement::{Line, NoteRule, Status, UNKNOWN_DIRECTIVE_NOTE};
 use crate::table::{HeaderChange, RuleResult, Table};
 use crate::values::{list, milliseconds, replacement, verbatim};
 
 const UNSUPPORTED_CONDITION_NOTE: &str = "routes do not support this condition";
 
 /// Actions that neither allow nor reject. Conditions that read what they store are unknown.
-const HARMLESS_ACTIONS: &str = "* capture, * set-var*, * unset-var*, * set-log-level, * set-nice, * set-tos, * set-mark, * sc-*, \
-    * track-sc*, * set-priority-*, * set-timeout, * early-hint, http-response replace-*, http-response set-status, \
-    tcp-request * track-sc*, tcp-request * set-var*, tcp-request * capture";
+const HARMLESS_ACTIONS: &[NoteRule] = &[
+    (Status::Unneeded, "* set-var*", "only the rules that read the variable matter"),
+    (
+        Status::Required,
+        "http-response replace-*, http-response set-status, * early-hint",
+        "there is no such action",
+    ),
+    (
+        Status::Missing,
+        "* capture, * unset-var*, * set-log-level, * set-nice, * set-tos, * set-mark, * sc-*, * track-sc*, \
+         * set-priority-*, * set-timeout, tcp-request * track-sc*, tcp-request * set-var*, tcp-request * capture",
+        "there is no such action",
+    ),
+];
 
 pub(super) struct RuleInterpreter<'a> {
     case: &'a mut RequestCase,
@@ -264,13 +275,7 @@ impl<'a> RuleInterpreter<'a> {
                 search = self.case.search(at + 1..rules.len());
                 continue;
             }
-            if line.is(HARMLESS_ACTIONS) {
-                let status = if line.is("* replace-*, * set-status, * early-hint") {
-                    Status::Required
-                } else {
-                    Status::Missing
-                };
-                line.note(status, "there is no such action");
+            if line.remark(HARMLESS_ACTIONS).is_some() {
                 continue;
             }
 

@@ -4,7 +4,7 @@ use evenkeel_http_filters::HeaderRules;
 
 use super::locations::parts;
 use super::scope::Scope;
-use super::syntax::url;
+use super::syntax::{url, variable};
 use super::upstream::{self, Destination};
 use super::variables::Variables;
 use crate::draft::DraftConfig;
@@ -60,9 +60,11 @@ pub(super) fn forward_auth<'l>(
     route.set(key!("forward_auth.host"), text(host), pass);
     let headers = service.all("proxy_set_header");
     keep_client_headers(&headers, line, route);
+    let mut only_for_service = Vec::new();
     for header in headers {
-        service_header(header, host, variables, route)?;
+        only_for_service.extend(service_header(header, host, variables, route)?);
     }
+    route.hide_from_target(&only_for_service, line);
     copy_headers(scope, route);
     Ok(())
 }
@@ -89,12 +91,13 @@ fn is_unchanged(header: &Line) -> bool {
 }
 
 /// The decision may depend on any header, so one that the service would not get closes the route.
+/// Returns the name of a header that the target must not get.
 fn service_header(
     line: &Line,
     proxy_host: &str,
     variables: &mut Variables<'_, '_>,
     route: &mut Table,
-) -> RuleResult {
+) -> RuleResult<Option<String>> {
     let closed = || Table::closed(line, "`forward_auth` cannot send this value to the service");
     let name = line.word(1).to_ascii_lowercase();
     let written = line.word(2).replace("$proxy_host", proxy_host);
@@ -103,7 +106,7 @@ fn service_header(
         || (CREDENTIALS.contains(&&*name) && is_unchanged(line))
     {
         route.cite(line);
-        return Ok(());
+        return Ok(None);
     }
 
     let value = variables.template(&written, false).ok_or_else(closed)?;
@@ -134,27 +137,42 @@ fn service_header(
         {
             return Err(closed());
         }
+        (_, "") if route.removes_request_header(&name) => {}
         _ => {
             let change =
                 if value.is_empty() { HeaderChange::Remove } else { HeaderChange::Set(value) };
-            route.header("request", &name, change, line);
-            line.note(Status::Changed, "this applies to the target, too");
+            route.header_for_auth(&name, change, line);
+            return Ok(Some(name));
         }
     }
     route.cite(line);
-    Ok(())
+    Ok(None)
 }
 
 /// The `auth_request_set` in effect that take their value from the service's response.
 pub(super) fn of_response<'l>(scope: &Scope<'l>) -> Vec<&'l Line> {
     let mut lines = scope.all("auth_request_set");
-    lines.retain(|set| scope.on("auth_request").is_some() && reads_response(set));
+    lines.retain(|set| scope.on("auth_request").is_some() && set.word(2).contains("$upstream_"));
     lines
 }
 
-/// Otherwise, an `auth_request_set` works like `set`.
-pub(super) fn reads_response(set: &Line) -> bool {
-    set.word(2).contains("$upstream_") || set.word(2).contains("${upstream_")
+/// nginx computes each `auth_request_set` for the subrequest, which has only some variables in common
+/// with the client's request.
+pub(super) fn assign_variables<'l>(scope: &Scope<'l>, variables: &mut Variables<'_, 'l>) {
+    let is_common = |part| {
+        variable(part).is_some_and(|(name, _)| {
+            name.starts_with("http_")
+                || matches!(name, "scheme" | "host" | "request_uri" | "remote_addr")
+        })
+    };
+
+    for set in scope.all("auth_request_set") {
+        if set.word(2).split('$').skip(1).all(is_common) {
+            variables.assign(set, None);
+        } else {
+            variables.assign_unknown(set);
+        }
+    }
 }
 
 /// Translates the pairs of `auth_request_set` and `proxy_set_header`.

@@ -295,6 +295,10 @@ impl<'l> Socket<'l> {
                 }
             }
         }
+        // All its routes are closed then.
+        if listener.certificates.is_empty() {
+            return;
+        }
         self.offer_automatic_certificates(default);
 
         let port = self.connection().port;

@@ -82,6 +82,15 @@ impl<'l> ServerNames<'l> {
     }
 }
 
+/// The response for a path that lacks the final slash of this location.
+pub(super) fn slash_redirect(location: &Line) -> Table {
+    let to = text(format!("{}{{query}}", canonical(parts(location).1)));
+
+    let mut table = Table::default();
+    table.set(key!("redirect"), format!("{{ to = {to}, status = 301 }}"), location);
+    table
+}
+
 /// The modifier of a location, and its path.
 pub(super) fn parts(location: &Line) -> (&str, &str) {
     let first = location.word(1);
@@ -97,10 +106,20 @@ pub(super) fn parts(location: &Line) -> (&str, &str) {
 /// The locations of a block, in the order in which they are tested.
 pub(super) struct Locations {
     /// nginx redirects `/app` to a location `/app/` that is proxied.
-    without_slash: Vec<Alternative<Line>>,
+    without_slash: Vec<Alternative<usize>>,
     early: Vec<Alternative<Location>>,
     regex: Vec<Alternative<Location>>,
     late: Vec<Alternative<Location>>,
+}
+
+/// How the search for a location has ended in a block.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Match {
+    /// An expression in an outer block may still win.
+    Prefix,
+    Final,
+    /// The path lacks the final slash of the location.
+    Redirect,
 }
 
 struct Location {
@@ -124,13 +143,13 @@ impl Locations {
         let proxied = plain
             .iter()
             .filter(|(_, line)| !line.all("proxy_pass, grpc_pass, fastcgi_pass").is_empty());
-        let without_slash = proxied.filter_map(|(_, line)| {
+        let without_slash = proxied.filter_map(|(position, line)| {
             let path = parts(line).1.strip_suffix('/')?;
             (!path.is_empty() && path.chars().all(has_one_spelling) && !paths.contains(path)).then(
                 || Alternative {
                     when: RequestSet::text(Field::Path, Pattern::exact(path, false)),
                     line: Line::clone(line),
-                    value: Line::clone(line),
+                    value: *position,
                 },
             )
         });
@@ -171,18 +190,14 @@ impl Locations {
         }
     }
 
-    /// Finds the locations within `block` that take the request, the outermost first, and whether
-    /// the search ends with them.
+    /// Finds the locations within `block` that take the request, the outermost first.
     pub(super) fn find<'l>(
         &self,
         case: &mut RequestCase,
         block: &'l Line,
-    ) -> RuleResult<(Vec<&'l Line>, bool)> {
-        if let Some(location) = case.first(&self.without_slash) {
-            let to = text(format!("{}{{query}}", canonical(parts(location).1)));
-            let mut table = Table::default();
-            table.set(key!("redirect"), format!("{{ to = {to}, status = 301 }}"), location);
-            return Err(table);
+    ) -> RuleResult<(Vec<&'l Line>, Match)> {
+        if let Some(position) = case.first(&self.without_slash) {
+            return Ok((vec![&block.children()[*position]], Match::Redirect));
         }
         let mut first = |all: &[Alternative<Location>]| {
             let Some(Location { position, is_exact, nested }) = case.first(all) else {
@@ -192,26 +207,32 @@ impl Locations {
             if !is_exact {
                 return Err(Table::closed(line, "routes cannot match exactly these paths"));
             }
-            let (inner, is_final) = nested.find(case, line)?;
-            Ok(Some(([vec![line], inner].concat(), is_final)))
+            let (inner, kind) = nested.find(case, line)?;
+            Ok(Some(([vec![line], inner].concat(), kind)))
         };
+
         let early = first(&self.early)?;
-        if let Some((found, is_final)) = &early
-            && (*is_final || !parts(found[0]).0.is_empty())
-        {
-            return Ok((found.clone(), *is_final || parts(found[0]).0 == "="));
+        match &early {
+            Some((found, Match::Prefix)) if parts(found[0]).0 == "=" => {
+                return Ok((found.clone(), Match::Final));
+            }
+            Some((found, Match::Prefix)) if parts(found[0]).0.is_empty() => {}
+            Some(ended) => return Ok(ended.clone()),
+            None => {}
         }
-        if let Some((found, _)) = first(&self.regex)? {
-            return Ok((found, true));
+        if let Some((found, kind)) = first(&self.regex)? {
+            return Ok((found, if kind == Match::Redirect { kind } else { Match::Final }));
         }
+
         let found = if early.is_some() { early } else { first(&self.late)? };
-        Ok((found.map(|(found, _)| found).unwrap_or_default(), false))
+        Ok(found.unwrap_or((Vec::new(), Match::Prefix)))
     }
 
     /// The locations of one path.
     pub(super) fn of_path<'l>(&self, block: &'l Line, path: &str) -> Option<Vec<&'l Line>> {
         let mut case = RequestCase::of(RequestSet::text(Field::Path, Pattern::exact(path, false)));
-        Some(self.find(&mut case, block).ok()?.0)
+        let (found, kind) = self.find(&mut case, block).ok()?;
+        (kind != Match::Redirect).then_some(found)
     }
 }
 

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use super::content::files::Candidates;
 use super::content::{error_pages, fastcgi, files, index_pages, missing_files};
+use super::locations::{Match, slash_redirect};
 use super::rewrite::RewriteInterpreter;
 use super::scope::Scope;
 use super::upstream::Destination;
@@ -136,7 +137,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
     fn search(&mut self) -> RuleResult {
         let server = self.scope.server();
         self.scope = self.scope.sibling(&[]);
-        let (found, _) =
+        let (found, kind) =
             self.scope.site.locations(server).find(self.script.variables.case, server)?;
         self.scope = self.scope.sibling(&found);
 
@@ -147,6 +148,9 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
                 return Err(Table::response(404, line));
             }
             self.internal = Some(line);
+        }
+        if kind == Match::Redirect {
+            return Err(slash_redirect(self.scope.innermost()));
         }
         Ok(())
     }
@@ -188,7 +192,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
                 fastcgi::pass(pass, &self.scope, variables, draft, route)?;
             }
             (Some(other), _) if !other.is("proxy_pass, grpc_pass") => {
-                return Err(Table::response(404, other));
+                return not_found(Table::response(404, other), route);
             }
             (Some(_), Some(line)) => {
                 return Err(Table::closed(
@@ -242,14 +246,8 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
             || (last != "=404" && !self.script.file_exists(&self.scope, line)?)
         {
             return match self.last_resort(last, line) {
-                // nginx asks for the password first.
-                Err(missing)
-                    if !served.has(key!("files"))
-                        && last == "=404"
-                        && route.has(key!("basic_auth")) =>
-                {
-                    route.extend(&missing);
-                    Ok(Step::Done)
+                Err(missing) if !served.has(key!("files")) && last == "=404" => {
+                    not_found(missing, route)
                 }
                 next => next,
             };
@@ -363,10 +361,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
             route.set(key!("basic_auth.users"), text(users.word(1)), users);
         }
         if scope.on("auth_request").is_some() {
-            let sets = scope.all("auth_request_set").into_iter();
-            for set in sets.filter(|set| !auth::reads_response(set)) {
-                self.script.variables.assign(set, None);
-            }
+            auth::assign_variables(scope, &mut self.script.variables);
         }
         if let Some(line) = scope.real_ip() {
             let is_noticed = scope.last("limit_req").is_some() || !scope.has_stock_real_ip();
@@ -441,4 +436,14 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
             route.set(key!("compress.min_bytes"), bytes, line);
         }
     }
+}
+
+/// Ends a request with this response. nginx checks its guards first.
+fn not_found<'l>(response: Table, route: &mut Table) -> RuleResult<Step<'l>> {
+    if !["basic_auth", "allow", "deny"].iter().any(|guard| route.has(guard)) {
+        return Err(response);
+    }
+
+    route.extend(&response);
+    Ok(Step::Done)
 }

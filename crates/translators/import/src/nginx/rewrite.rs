@@ -67,7 +67,7 @@ impl<'a, 'l> RewriteInterpreter<'a, 'l> {
         self.branch = None;
         self.returned = None;
         self.needs_search = false;
-        self.variables.valid_referers = scope.all("valid_referers");
+        self.variables.enter(scope);
         if block.is("location") {
             let is_regex = parts(block).0.starts_with('~');
             self.variables.groups = is_regex.then(|| locations::pattern(block)).flatten();

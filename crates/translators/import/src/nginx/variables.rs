@@ -10,6 +10,7 @@ mod referers;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use self::referers::Referers;
 use super::map::MapTest;
 use super::scope::{Scope, Site};
 use super::syntax::variable;
@@ -47,8 +48,7 @@ pub(super) struct Variables<'a, 'l> {
     pub(super) uri: Option<NewUri>,
     /// Set while the rules of a cache are evaluated.
     pub(super) cache_tests: Option<CacheTests>,
-    /// Those of the block whose rules run.
-    pub(super) valid_referers: Vec<&'l Line>,
+    referers: Referers<'l>,
     /// For each change of the URI, how many assignments preceded it.
     uri_changes: Vec<usize>,
     site: &'l Site<'l>,
@@ -75,6 +75,8 @@ struct Assignment<'l> {
     set: &'l Line,
     /// The `if` around it, unless that is known to hold.
     guard: Option<&'l Line>,
+    /// Whether routes can compute the value as it is written.
+    is_known: bool,
 }
 
 impl<'a, 'l> Variables<'a, 'l> {
@@ -91,7 +93,7 @@ impl<'a, 'l> Variables<'a, 'l> {
             has_inexact_test: false,
             uri: None,
             cache_tests: None,
-            valid_referers: Vec::new(),
+            referers: Referers::default(),
             uri_changes: Vec::new(),
             site: scope.site,
             server: scope.server(),
@@ -104,7 +106,17 @@ impl<'a, 'l> Variables<'a, 'l> {
     }
 
     pub(super) fn assign(&mut self, set: &'l Line, guard: Option<&'l Line>) {
-        self.assignments.push(Assignment { set, guard });
+        self.assignments.push(Assignment { set, guard, is_known: true });
+    }
+
+    /// Hides the earlier values of the variable.
+    pub(super) fn assign_unknown(&mut self, set: &'l Line) {
+        self.assignments.push(Assignment { set, guard: None, is_known: false });
+    }
+
+    /// Called before the rules of the innermost block run.
+    pub(super) fn enter(&mut self, scope: &Scope<'l>) {
+        self.referers.enter(scope);
     }
 
     /// Replaces all variables whose definition is known. The others are written as `${name}`.
@@ -235,13 +247,14 @@ impl<'a, 'l> Variables<'a, 'l> {
         let written = format!("${name}");
         let mut is_assigned = false;
         for at in (0..end).rev() {
-            let Assignment { set, guard } = self.assignments[at];
+            let Assignment { set, guard, is_known } = self.assignments[at];
             if !set.word(1).eq_ignore_ascii_case(&written) {
                 continue;
             }
             is_assigned = true;
             let value = match guard.map_or(Some(true), |guard| self.condition_before(guard, at)) {
                 Some(false) => continue,
+                Some(true) if !is_known => None,
                 // The groups may be those of another expression by now.
                 Some(true) => self.expand_before(set.word(2), at).filter(|value| !has_group(value)),
                 None => None,
@@ -275,7 +288,7 @@ impl<'a, 'l> Variables<'a, 'l> {
                 return Some(None);
             }
             "invalid_referer" => {
-                let is_valid = referers::is_valid(&self.valid_referers, self.server, self.case)?;
+                let is_valid = self.referers.allow(self.server, self.case)?;
                 if is_valid { "" } else { "1" }
             }
             "content_type" => "${http_content_type}",

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use evenkeel_config::{DefaultValue, KeyDefinition, Section, all_sections};
 
-use crate::table::Block;
+use crate::table::{Block, Origin};
 use crate::values::{duration, list, text};
 
 /// Writing any other key may turn its table on, or override an inherited value.
@@ -30,7 +30,14 @@ pub(crate) enum Owner {
     Target,
 }
 
-pub(crate) fn omit_defaults(block: &mut Block, owner: Owner) {
+pub(super) fn omit(block: &mut Block) {
+    let owner = match block.origin {
+        Origin::Process => Owner::Process,
+        Origin::Listener => Owner::Listener,
+        Origin::Pool(_) => Owner::Pool,
+        _ => return,
+    };
+
     block.items.retain(|item| {
         !OMITTED.iter().any(|start| item.key.starts_with(start))
             || default_of(owner, &item.key).as_ref() != Some(&item.value)

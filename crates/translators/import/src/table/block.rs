@@ -44,6 +44,8 @@ pub(crate) struct Item {
 pub(crate) enum Origin {
     #[default]
     Other,
+    Process,
+    Listener,
     Pool(String),
     Site {
         listener: usize,

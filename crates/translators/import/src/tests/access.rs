@@ -6,7 +6,7 @@ use evenkeel_config::{Action, Config};
 use evenkeel_route::{Request, RouteTable};
 use evenkeel_types::SplitMix64;
 
-use super::{around, checked};
+use super::{around, checked, translate};
 use crate::Dialect::{Caddy, Haproxy, Nginx, Pen};
 use crate::Status;
 
@@ -295,4 +295,42 @@ fn client_addresses_from_an_untranslated_header_need_a_decision() {
     assert_eq!(status("set_real_ip_from 10.0.0.1;"), Status::Required);
     assert_eq!(status(&format!("{stock} real_ip_header True-Client-IP;")), Status::Required);
     assert_eq!(status(&format!("{stock} real_ip_header X-Real-IP;")), Status::Missing);
+}
+
+#[test]
+fn a_variable_of_an_auth_service_never_has_its_earlier_value() {
+    let lines = "location /a { set $u $http_x_user; auth_request /auth; root /srv;
+                               auth_request_set $u $upstream_http_x_auth; try_files $uri @app; }
+                 location @app { proxy_set_header X-User $u; proxy_pass http://app; }
+                 location = /auth { internal; proxy_pass http://auth; }";
+    let translation = translate(Nginx, &around(Nginx, lines)).unwrap();
+
+    assert!(translation.notes[0].status.needs_decision());
+    assert!(!translation.toml.contains("{header:x-user}"), "{}", translation.toml);
+}
+
+#[test]
+fn a_rule_that_reads_an_identity_header_needs_a_decision() {
+    let guarded = "location /a { auth_request /auth; auth_request_set $u $upstream_http_x_auth;
+                                 proxy_set_header X-User $u; proxy_pass http://z; }
+                   location = /auth { internal; proxy_pass http://auth; }";
+    for rule in ["if ($http_x_user) { return 403; }", "proxy_set_header X-Copy $http_x_user;"] {
+        let lines = format!("{guarded} location /b {{ {rule} proxy_pass http://z; }}");
+        let note = &translate(Nginx, &around(Nginx, &lines)).unwrap().notes[0];
+        assert!(note.status == Status::Required && note.why.contains("x-user"), "{note:?}");
+    }
+}
+
+#[test]
+fn referers_that_routes_would_judge_differently_are_closed() {
+    let test = "if ($invalid_referer) { return 403; }";
+    for lines in [
+        format!("location /a {{ valid_referers *.a.test w.a.test/b/; {test} }}"),
+        format!(
+            "valid_referers a.test; set $a $invalid_referer; location /a {{ valid_referers b.test; {test} }}"
+        ),
+    ] {
+        let notes = translate(Nginx, &around(Nginx, &lines)).unwrap().notes;
+        assert_eq!(notes[0].status, Status::Closed, "{lines}");
+    }
 }

@@ -23,6 +23,10 @@ fn the_probes_of_haproxy_are_translated() {
             "option httpchk GET /readyz\nserver a a:1 check check-ssl verify none",
             &["health.verify = false"][..],
         ),
+        (
+            "option httpchk\nhttp-check send uri / ver HTTP/1.1\\r\\nHost:\\ a.test\nserver a a:1 check",
+            &["health.host = \"a.test\""],
+        ),
         ("option ssl-hello-chk\nserver a a:1 check", &["health.check = \"tls\""]),
         (
             "server a a:1 check port 8008\nserver b b:1 check port 8009",

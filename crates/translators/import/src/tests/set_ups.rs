@@ -177,7 +177,9 @@ fn a_variable_of_haproxy_is_unknown_unless_it_is_set_first_and_once() {
     assert_has(&complete(Haproxy, &around(Haproxy, &format!("{set}\n{deny}"))), &["host = \"a\""]);
 
     let again = "http-request set-var(txn.h) path";
-    for lines in [[deny, set, ""], [set, again, deny], ["http-request del-header x", set, deny]] {
+    let uncertain = "http-request set-var(txn.h) hdr(x-a)";
+    let late = "http-request del-header x";
+    for lines in [[deny, set, ""], [set, again, deny], [late, set, deny], [uncertain, deny, ""]] {
         let notes = translate(Haproxy, &around(Haproxy, &lines.join("\n"))).unwrap().notes;
         assert_eq!(notes[0].status, Status::Closed, "{lines:?}");
     }

@@ -64,3 +64,46 @@ fn a_site_without_a_possible_certificate_needs_a_decision() {
         assert!(note.status == Status::Required && note.why.contains("certificate"), "{note:?}");
     }
 }
+
+#[test]
+fn the_name_of_a_certificate_is_checked_without_reading_it() {
+    let original = |name| around(Haproxy, &format!("bind :443 ssl crt {name}"));
+    translate(Haproxy, &original("a.pem")).unwrap();
+
+    let error = translate(Haproxy, &original("a\u{1}.pem")).unwrap_err().to_string();
+    assert!(error.contains("bind :443") && error.contains("hidden character"), "{error}");
+}
+
+#[test]
+fn an_original_without_a_possible_listener_fails_with_the_reason() {
+    let error = translate(Haproxy, "listen a\nbind :80-90\nserver a a:1").unwrap_err().to_string();
+    assert!(error.starts_with("f:2: bind") && error.contains("only single ports"), "{error}");
+}
+
+#[test]
+fn a_server_with_tls_but_no_certificate_is_closed() {
+    let (translation, _) = checked(Nginx, &around(Nginx, "listen 443 ssl; ssl_protocols TLSv1.2;"));
+    assert_eq!(translation.notes[0].status, Status::Closed);
+}
+
+#[test]
+fn a_path_without_a_leading_slash_matches_no_request() {
+    for (dialect, line) in [
+        (Nginx, "location = robots.txt { return 204; }"),
+        (Haproxy, "http-request return status 204 if { path robots.txt }"),
+    ] {
+        let (translation, _) = checked(dialect, &around(dialect, line));
+        assert!(translation.notes.iter().all(|note| !note.status.needs_decision()), "{line}");
+        assert!(!translation.brief_toml.contains("204"), "{}", translation.brief_toml);
+    }
+}
+
+#[test]
+fn a_repeated_server_gets_the_sum_of_its_weights() {
+    let original = "listen a\nbind :80\nserver a a:1\nserver b b:1\nserver c a:1 weight 2\n";
+    let (translation, config) = checked(Haproxy, original);
+
+    assert!(translation.notes.iter().all(|note| !note.status.needs_decision()));
+    assert_eq!(config.pools[0].targets.len(), 2);
+    assert!(translation.brief_toml.contains("{ address = \"a:1\", weight = 3 }"));
+}

@@ -10,7 +10,7 @@ mod ranges;
 
 use evenkeel_config::{EmptySource, Files, ServedFolder, Source, load};
 
-use crate::draft::DraftConfig;
+use crate::draft::{DraftConfig, Listener};
 use crate::routes::Route;
 use crate::statement::{Error, Line, Status};
 use crate::table::{Block, Item, Origin, Style, Table};
@@ -24,15 +24,28 @@ const USERS: &str = "a:$2y$04$aaaaaaaaaaaaaaaaaaaaaOaaaaaaaaaaaaaaaaaaaaaaaaaaaa
 const AUTHORITY: &str = include_str!("stand-in-ca.pem");
 /// The keys whose files have no stand-in, since that would take a private key.
 const WITH_PRIVATE_KEY: [&str; 3] = ["tls.certificate", "tls.key", "tls.client_crl"];
+const CERTIFICATES: &str = "tls.certificates";
+/// Why a certificate or a key cannot be read.
+const UNREAD: &str = "the import does not read it";
 
+#[derive(Default)]
 struct Problem {
     origin: Origin,
+    key: String,
     /// The line of the original that the key comes from.
     line: Option<Line>,
     message: String,
 }
 
-struct StandIns;
+struct StandIns {
+    has_certificates: bool,
+}
+
+impl StandIns {
+    fn certificate<T>(&self, stand_in: T) -> Result<T, String> {
+        if self.has_certificates { Ok(stand_in) } else { Err(UNREAD.to_owned()) }
+    }
+}
 
 impl Source for StandIns {
     fn include(&self, pattern: &str) -> Result<Files<'_>, String> {
@@ -52,11 +65,15 @@ impl Source for StandIns {
     }
 
     fn certificate_file(&self, _: &str) -> Result<Option<Vec<u8>>, String> {
-        Ok(Some(AUTHORITY.into()))
+        self.certificate(Some(AUTHORITY.into()))
     }
 
     fn certificate_folder(&self, _: &str) -> Result<Vec<String>, String> {
-        Ok(Vec::new())
+        self.certificate(Vec::new())
+    }
+
+    fn key_file(&self, _: &str) -> Result<Vec<u8>, String> {
+        self.certificate(AUTHORITY.into())
     }
 
     fn served_folder(&self, path: &str) -> Result<ServedFolder, String> {
@@ -87,35 +104,51 @@ pub(crate) fn make_valid(draft: &mut DraftConfig, original: &str) -> Result<(), 
 }
 
 fn problems(draft: &DraftConfig) -> Vec<Problem> {
+    let blocks = || draft.blocks(Style::Brief).into_iter();
+    let without_keys: Vec<_> = blocks().map(without_private_keys).collect();
+    let problems = check(&without_keys, &StandIns { has_certificates: true });
+    if !problems.is_empty() {
+        return problems;
+    }
+
+    // The names of those files are still to be checked.
+    let mut problems = check(&Vec::from_iter(blocks()), &StandIns { has_certificates: false });
+    problems.retain(|problem| {
+        let names_files = problem.key == CERTIFICATES || WITH_PRIVATE_KEY.contains(&&*problem.key);
+        names_files && !problem.message.contains(UNREAD)
+    });
+    problems
+}
+
+fn check(blocks: &[Block], source: &StandIns) -> Vec<Problem> {
     let mut text = String::new();
-    // Where each part of the text ends, with its block and its line in the original.
+    // Where each part of the text ends, with its block, its key and its line in the original.
     let mut parts = Vec::new();
 
-    let blocks = draft.blocks(Style::Brief).into_iter().map(without_private_keys);
-    let blocks: Vec<_> = blocks.collect();
-    for block in &blocks {
+    for block in blocks {
         text += &block.head;
-        parts.push((text.len(), block, None));
+        parts.push((text.len(), block, "", None));
 
         for Item { key, value, lines, .. } in &block.items {
             // The elements of a list begin in its second row.
             for (number, row) in format!("{key} = {value}\n").split_inclusive('\n').enumerate() {
                 text += row;
-                parts.push((text.len(), block, lines.get(number.saturating_sub(1))));
+                parts.push((text.len(), block, key, lines.get(number.saturating_sub(1))));
             }
         }
     }
 
-    let Err(problems) = load(&text, "the result", &StandIns) else { return Vec::new() };
-    let locate = |problem: evenkeel_config::Problem| {
-        let at = parts.partition_point(|(end, ..)| *end <= problem.span.start);
-        let part = parts.get(at).filter(|_| !problem.span.is_empty());
-        let line = part.and_then(|(_, block, line)| line.or(block.line.as_ref()));
-
-        Problem {
-            origin: part.map(|(_, block, _)| block.origin.clone()).unwrap_or_default(),
-            line: line.cloned(),
-            message: problem.message,
+    let Err(problems) = load(&text, "the result", source) else { return Vec::new() };
+    let locate = |evenkeel_config::Problem { span, message, .. }| {
+        let at = parts.partition_point(|(end, ..)| *end <= span.start);
+        match parts.get(at).filter(|_| !span.is_empty()) {
+            Some((_, block, key, line)) => Problem {
+                origin: block.origin.clone(),
+                key: (*key).to_owned(),
+                line: line.or(block.line.as_ref()).cloned(),
+                message,
+            },
+            None => Problem { message, ..Problem::default() },
         }
     };
     problems.list.into_iter().map(locate).collect()
@@ -126,7 +159,7 @@ fn without_private_keys(mut block: Block) -> Block {
     block.items.retain(|item| !WITH_PRIVATE_KEY.contains(&&*item.key));
 
     let is_automatic = block.items.iter().any(|item| item.key.starts_with(key!("tls.automatic")));
-    if let Some(item) = block.items.iter_mut().find(|item| item.key == key!("tls.certificates")) {
+    if let Some(item) = block.items.iter_mut().find(|item| item.key == CERTIFICATES) {
         "[{ directory = 'stand-in' }]".clone_into(&mut item.value);
 
         if !is_automatic {
@@ -155,7 +188,7 @@ fn dissolve_sites(draft: &mut DraftConfig, problems: &[Problem]) -> bool {
 fn close_routes(draft: &mut DraftConfig, problems: &[Problem]) -> bool {
     let mut has_changed = false;
 
-    for Problem { origin, line, message } in problems {
+    for Problem { origin, line, message, .. } in problems {
         let why = format!("its route would be invalid: {message}");
         let mut close_all = |routes: &mut [Route]| {
             for route in routes {
@@ -175,7 +208,7 @@ fn close_routes(draft: &mut DraftConfig, problems: &[Problem]) -> bool {
                 close_all(&mut draft.listeners[listener].sites[site].routes);
             }
             Origin::Pool(name) => has_changed |= remove_pool(draft, &name, line.as_ref(), message),
-            Origin::Other => {}
+            Origin::Process | Origin::Listener | Origin::Other => {}
         }
     }
     has_changed
@@ -190,7 +223,7 @@ fn remove_pool(draft: &mut DraftConfig, name: &str, line: Option<&Line>, message
     line.inspect(|line| line.note(Status::Closed, &why));
 
     let name = text(name);
-    for route in draft.listeners.iter_mut().flat_map(|listener| listener.routes_mut()) {
+    for route in draft.listeners.iter_mut().flat_map(Listener::routes_mut) {
         let keys = route.table.content();
         if keys.iter().any(|(key, value)| key.ends_with("pool") && *value == name) {
             close(route, line, &why);

@@ -52,6 +52,10 @@ section! {
     pub headers: Vec<(Box<str>, String)> = map(),
         read reader.texts(FORWARD_AUTH.headers, renamed_header),
         print |auth, out| out.pairs(FORWARD_AUTH.headers, &auth.headers);
+    /// Request headers that only the service gets, such as a secret that `headers.request` sets for
+    /// it. They are removed once the service has allowed the request.
+    pub remove_headers: Vec<Box<str>> = one_or_list(&HEADER, MAX_ENTRIES),
+        parse header_name;
     /// The headers that the service gets as the client sent them. All others are as the target gets
     /// them, after `headers.request`.
     /// Why this default: Rules often keep these from targets, or replace them.

@@ -26,7 +26,8 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
     let config = ctx.policies()?.subrequests.forward_auth.clone()?;
     let service =
         Service::new(&config.pool, &config.path, config.timeout, &config.credentials, ctx);
-    let copied = config.target_headers().map(Box::from).collect();
+    let of_service = config.target_headers().map(Box::from);
+    let removed = of_service.chain(config.remove_headers.iter().cloned()).collect();
     let rules = &ctx.policies()?.request;
     // A value that differs for every request would make the cache useless.
     let is_unique = |variable: &Variable| {
@@ -35,15 +36,15 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
     let stable =
         rules.set.iter().chain(&rules.add).filter(|(_, value)| !value.variables().any(is_unique));
     let added = stable.map(|(name, _)| &**name).chain(ctx.verified_headers()).collect();
-    Some(Box::new(ForwardAuthFilter { config, service, copied, added }))
+    Some(Box::new(ForwardAuthFilter { config, service, removed, added }))
 }
 
 #[derive(Debug)]
 struct ForwardAuthFilter {
     config: ForwardAuth,
     service: Service,
-    /// The headers that the target gets from the service, by the names that they have there.
-    copied: Arc<[Box<str>]>,
+    /// The headers of the request that the target does not get, or gets only from the service.
+    removed: Arc<[Box<str>]>,
     /// The headers that earlier filters add, on which a cached decision may depend.
     added: HeaderPatterns,
 }
@@ -93,7 +94,7 @@ impl ForwardAuthFilter {
 
     /// Whether the service chooses which of its headers the target gets.
     fn copies_any_header(&self) -> bool {
-        self.is_ext_authz() && self.copied.is_empty()
+        self.is_ext_authz() && self.config.target_headers().next().is_none()
     }
 
     /// Returns the fields that identify the user to the target.
@@ -212,9 +213,10 @@ impl Filter for ForwardAuthFilter {
             let added = self.authenticate(request).await?;
             let removed = if self.copies_any_header() {
                 let names = added.iter().map(|(name, _)| String::from_utf8_lossy(name.as_bytes()));
-                names.map(|name| name.to_ascii_lowercase().into()).collect()
+                let names = names.map(|name| name.to_ascii_lowercase().into());
+                names.chain(self.removed.iter().cloned()).collect()
             } else {
-                Arc::clone(&self.copied)
+                Arc::clone(&self.removed)
             };
 
             let edits = HeaderEdits { removed, added };
@@ -225,7 +227,7 @@ impl Filter for ForwardAuthFilter {
     }
 
     fn drops_trailer(&self, name: FieldName<'_>) -> bool {
-        self.copied.iter().any(|copied| HeaderRules::removes(copied, name))
+        self.removed.iter().any(|removed| HeaderRules::removes(removed, name))
     }
 
     fn explain(&self, _: &RequestContext<'_>, _: &FilterState, out: &mut Explanation) {

@@ -29,7 +29,7 @@ const DENY_RESPONSE: &str = "HTTP/1.1 401 Who are you?\r\ncontent-length: 0\r\n\
 fn a_renamed_header_has_only_the_value_of_the_service() {
     let headers = ", headers = { x-name = 'X-Other', x-user = 'x-other', x-mail = 'x-absent' }";
     with_forward_auth(headers, async |world| {
-        let mut client = connect(world);
+        let client = connect(world);
         let forged = "x-name: root\r\nx_name: root\r\nx-mail: root\r\n";
         client.send(&format!("GET / HTTP/1.1\r\nhost: a\r\n{forged}\r\n")).await;
 
@@ -44,6 +44,22 @@ fn a_renamed_header_has_only_the_value_of_the_service() {
         for absent in ["root", "anna", "x-other", "x-mail"] {
             assert!(!head.contains(absent), "{absent}: {head}");
         }
+    });
+}
+
+#[test]
+fn a_removed_header_reaches_only_the_service() {
+    with_forward_auth(", remove_headers = ['x-key', 'x-user']", async |world| {
+        let client = connect(world);
+        client.send("GET / HTTP/1.1\r\nhost: a\r\nx-key: secret\r\nx-kept: 1\r\n\r\n").await;
+
+        let mut service = accept(world).await;
+        assert!(service.read_request().await.head.contains("x-key: secret"));
+        service.send(ALLOW_RESPONSE).await;
+
+        let head = accept(world).await.read_request().await.head;
+        assert!(!head.contains("secret"), "{head}");
+        assert!(head.contains("x-kept: 1") && head.contains("anna"), "{head}");
     });
 }
 

@@ -6,8 +6,9 @@ use super::{headers, upstreams};
 use crate::caddy::matchers::conditions;
 use crate::caddy::request::{Flow, Request, unsupported};
 use crate::caddy::syntax::arguments;
+use crate::request_set::Field;
 use crate::statement::{Line, Status};
-use crate::table::Table;
+use crate::table::{HeaderChange, Table};
 use crate::values::{key, list, text};
 
 const SECOND_GUARD_NOTE: &str = "a route has one guard of each kind";
@@ -78,6 +79,7 @@ pub(in crate::caddy) fn forward(
 
     let mut copied = Vec::new();
     let mut renamed = Vec::new();
+    let mut only_for_service = Vec::new();
     for option in upstreams.other_options {
         guard.cite(option);
         match option.words()[..] {
@@ -100,7 +102,9 @@ pub(in crate::caddy) fn forward(
                 }
                 option.children().iter().for_each(|inner| drop(inner.cite()));
             }
-            ["header_up", ..] => service_header(option, request, &mut guard)?,
+            ["header_up", ..] => {
+                only_for_service.extend(service_header(option, request, &mut guard)?);
+            }
             ["handle_response", name] if let Some(to) = login(name, option, line, request) => {
                 guard.set(key!("forward_auth.login"), text(to), option);
                 option.note(
@@ -112,6 +116,8 @@ pub(in crate::caddy) fn forward(
             _ => return Err(unsupported(option).into()),
         }
     }
+
+    guard.hide_from_target(&only_for_service, line);
 
     let changed = request.forwarding.changed_request_headers().map(str::to_owned);
     request.headers_for_auth = changed.chain(copied.iter().chain(&renamed).cloned()).collect();
@@ -133,7 +139,12 @@ pub(in crate::caddy) fn forward(
 }
 
 /// The decision may depend on any header, so one that the service would not get closes the route.
-fn service_header(line: &Line, request: &mut Request<'_>, guard: &mut Table) -> Flow {
+/// Returns the name of a header that the target must not get.
+fn service_header(
+    line: &Line,
+    request: &mut Request<'_>,
+    guard: &mut Table,
+) -> Flow<Option<String>> {
     let closed = || Table::closed(line, "`forward_auth` cannot send this value to the service");
     let name = line.word(1).to_ascii_lowercase();
     let value = request
@@ -152,16 +163,26 @@ fn service_header(line: &Line, request: &mut Request<'_>, guard: &mut Table) -> 
         | ("x-forwarded-uri", "{path}{query}")
         | ("-connection" | "-upgrade", _) => {}
         ("x-forwarded-proto", scheme) if scheme == request.site.address.scheme() => {}
-        // A constant may be a secret, which the target must not get.
-        _ if name == "host" || name.contains("x-forwarded-") || !value.contains('{') => {
+        _ if name == "host"
+            || name.contains("x-forwarded-")
+            || name.starts_with(['-', '+'])
+            || value.is_empty()
+            || !request.is_original(&Field::Header(name.clone())) =>
+        {
             return Err(closed().into());
         }
-        _ => {
+        // A later rule often sets the same value for the target.
+        ("x-real-ip", _) if value.contains('{') => {
             line.note(Status::Changed, "this applies to the target, too");
             headers::request(&line.rest(1), line, request)?;
         }
+        ("x-real-ip", _) => return Err(closed().into()),
+        _ => {
+            request.forwarding.header_for_auth(&name, HeaderChange::Set(value), line);
+            return Ok(Some(name));
+        }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Where a `handle_response` for status 401 redirects to.

@@ -55,7 +55,7 @@ pub(in crate::nginx) fn translate(
                     && intercepts.is_none()
                     && !route.has(key!("respond")) =>
                 {
-                    line.note(Status::Changed, "a request for a missing file keeps its method");
+                    line.note(Status::Changed, "a request keeps its method, and a folder without an index page counts as missing");
                 }
                 PLAIN_REQUEST => {
                     line.note(Status::Missing, "plain HTTP on a TLS port gets no page");

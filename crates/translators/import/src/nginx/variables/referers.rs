@@ -2,76 +2,106 @@
 
 use regex_syntax::escape;
 
+use crate::nginx::scope::Scope;
 use crate::pattern::Pattern;
 use crate::request_set::{Field, RequestSet};
 use crate::routes::RequestCase;
-use crate::statement::Line;
+use crate::statement::{Line, flattened};
 
 const SCHEME: &str = "^https?://";
-/// What ends the host.
-const END: &str = "(?:[/:].*)?$";
 
-/// Whether these lines allow the request's `Referer`; `None` if routes cannot test that.
-pub(super) fn is_valid(lines: &[&Line], server: &Line, case: &mut RequestCase) -> Option<bool> {
-    let Some(line) = lines.last() else { return Some(true) };
-    lines.iter().for_each(|line| case.cite(line));
+/// The lines that `$invalid_referer` depends on.
+#[derive(Default)]
+pub(super) struct Referers<'l> {
+    lines: Vec<&'l Line>,
+    /// The last block whose rules have run.
+    block: Option<&'l Line>,
+    /// nginx computes the variable once, and may have done so with other lines.
+    is_unknown: bool,
+}
 
-    let mut words: Vec<_> = lines.iter().flat_map(|line| line.rest(1)).collect();
-    let [allows_none, allows_blocked, allows_server] = ["none", "blocked", "server_names"]
-        .map(|keyword| words.extract_if(.., |word| *word == keyword).count() > 0);
+impl<'l> Referers<'l> {
+    pub(super) fn enter(&mut self, scope: &Scope<'l>) {
+        let lines = scope.all("valid_referers");
+        let words = |lines: &[&'l Line]| Vec::from_iter(lines.iter().map(|line| line.words()));
 
-    let mut listed: Vec<_> = words.into_iter().map(regex).collect::<Option<_>>()?;
-    for name in server.all("server_name").iter().flat_map(|line| line.rest(1)) {
-        if allows_server {
-            // There, an expression is about the host alone.
-            listed.push(regex(name).filter(|_| !name.starts_with('~'))?);
+        if let Some(earlier) = self.block.replace(scope.innermost())
+            && words(&lines) != words(&self.lines)
+        {
+            let rules: Vec<_> = earlier.all("set, if, rewrite").into_iter().cloned().collect();
+            let mut readers =
+                flattened(&rules).into_iter().chain(scope.site.maps.values().copied());
+            self.is_unknown |= !rules.is_empty()
+                && readers.any(|line| line.words().concat().contains("invalid_referer"));
         }
+        self.lines = lines;
     }
 
-    let mut matches = |regexes: &[String]| {
-        let set = |regex: &String| {
-            let field = Field::Header("referer".to_owned());
-            Some(RequestSet::text(field, Pattern::search(regex, true)?))
-        };
-        let sets: Vec<_> = regexes.iter().map(set).collect::<Option<_>>()?;
-        Some(case.holds(&sets, line))
-    };
+    /// Whether they allow the request's `Referer`; `None` if routes cannot test that.
+    pub(super) fn allow(&self, server: &Line, case: &mut RequestCase) -> Option<bool> {
+        if self.is_unknown {
+            return None;
+        }
+        let Some(line) = self.lines.last() else { return Some(true) };
+        self.lines.iter().for_each(|line| case.cite(line));
 
-    // A value that is no URL counts as `blocked`.
-    if matches(&listed)? {
-        Some(true)
-    } else if allows_blocked && matches(&[format!("{SCHEME}.{{4,}}")])? {
-        Some(false)
-    } else if allows_blocked != allows_none && matches(&[".".to_owned()])? {
-        Some(allows_blocked)
-    } else {
-        Some(allows_none)
+        let mut words: Vec<_> = self.lines.iter().flat_map(|line| line.rest(1)).collect();
+        let [allows_none, allows_blocked, allows_server] = ["none", "blocked", "server_names"]
+            .map(|keyword| words.extract_if(.., |word| *word == keyword).count() > 0);
+
+        for name in server.all("server_name").iter().flat_map(|line| line.rest(1)) {
+            // There, an expression is about the host alone.
+            if allows_server && name.starts_with('~') {
+                return None;
+            }
+            words.extend(allows_server.then_some(name));
+        }
+
+        // nginx compares the host without its port, so an entry with one never matches.
+        words.retain(|word| word.starts_with('~') || !word.contains(':'));
+        let listed: Vec<_> = words.into_iter().map(pattern).collect::<Option<_>>()?;
+
+        let mut matches = |patterns: Vec<Pattern>| {
+            let set = |pattern| RequestSet::text(Field::Header("referer".to_owned()), pattern);
+            case.holds(&Vec::from_iter(patterns.into_iter().map(set)), line)
+        };
+        let url = Pattern::search(&format!("{SCHEME}.{{4,}}"), true)?;
+
+        // A value that is no URL counts as `blocked`.
+        Some(if matches(listed) {
+            true
+        } else if allows_blocked && matches(vec![url]) {
+            false
+        } else if allows_blocked != allows_none && matches(vec![Pattern::around("", "", false)]) {
+            allows_blocked
+        } else {
+            allows_none
+        })
     }
 }
 
-/// An expression for the whole header.
-fn regex(word: &str) -> Option<String> {
+/// For the whole header. `None` for an entry with a path, which also hides less specific entries.
+fn pattern(word: &str) -> Option<Pattern> {
     // nginx matches it against the text after the scheme.
     if let Some(regex) = word.strip_prefix('~') {
-        return match regex.strip_prefix('^') {
-            Some(rest) if !rest.contains(['|', '^']) => Some(format!("{SCHEME}{rest}")),
-            None if !regex.contains('^') => Some(format!("{SCHEME}.*(?:{regex})")),
-            _ => None,
+        let regex = match regex.strip_prefix('^') {
+            Some(rest) if !rest.contains(['|', '^']) => rest.to_owned(),
+            None if !regex.contains('^') => format!(".*(?:{regex})"),
+            _ => return None,
         };
+        return Pattern::search(&format!("{SCHEME}{regex}"), true);
     }
 
-    let (host, path) = word.split_at(word.find('/').unwrap_or(word.len()));
-    let host = if let Some(parent) = host.strip_prefix("*.") {
+    let host = if word.contains('/') {
+        return None;
+    } else if let Some(parent) = word.strip_prefix("*.") {
         format!(r"[^/:]*\.{}", escape(parent))
-    } else if let Some(parent) = host.strip_prefix('.') {
+    } else if let Some(parent) = word.strip_prefix('.') {
         format!(r"(?:[^/:]*\.)?{}", escape(parent))
-    } else if let Some(start) = host.strip_suffix(".*") {
+    } else if let Some(start) = word.strip_suffix(".*") {
         format!(r"{}\.[^/:]+", escape(start))
     } else {
-        escape(host)
+        escape(word)
     };
-
-    let rest =
-        if path.is_empty() { END.to_owned() } else { format!("(?::[^/]*)?{}", escape(path)) };
-    Some(format!("{SCHEME}{host}{rest}"))
+    Pattern::search(&format!("{SCHEME}{host}(?:[/:].*)?$"), true)
 }

@@ -1,0 +1,216 @@
+//! TCP and UDP routers.
+//!
+//! A router that has an entry point to itself becomes a listener. Any other is not translated, and
+//! since it wins over the HTTP routers of its entry point, its requests are rejected there.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value as Json;
+
+use super::routers::{Router, labels};
+use super::settings::{Setting, Settings};
+use crate::draft::{DraftConfig, Listener, Pool, Protocol};
+use crate::request_set::{Field, RequestSet};
+use crate::routes::Route;
+use crate::site::host_pattern;
+use crate::statement::Line;
+use crate::statement::Status::{Changed, Required};
+use crate::table::Table;
+use crate::values::text;
+
+const UNTRANSLATED_NOTE: &str = "TCP and UDP routers are translated only if they take all traffic of \
+    an entry point, without TLS and middlewares; write a listener for this one";
+
+pub(super) struct Streams<'s> {
+    settings: &'s Settings<'s>,
+    containers: &'s [Json],
+    routers: Vec<StreamRouter<'s>>,
+}
+
+struct StreamRouter<'s> {
+    /// `tcp` or `udp`.
+    protocol: &'static str,
+    router: Router<'s>,
+    /// The entry points on which it has no listener yet. `None` stands for all.
+    pending: Option<Vec<&'s str>>,
+}
+
+impl<'s> Streams<'s> {
+    pub(super) fn new(settings: &'s Settings<'s>, containers: &'s [Json]) -> Self {
+        let mut routers = Vec::new();
+
+        for protocol in ["tcp", "udp"] {
+            for router in Router::all(protocol, settings, containers) {
+                if router.container.is_none_or(|at| is_enabled(&containers[at], settings)) {
+                    let pending = Some(router.entry_points()).filter(|names| !names.is_empty());
+                    routers.push(StreamRouter { protocol, router, pending });
+                }
+            }
+        }
+        Self { settings, containers, routers }
+    }
+
+    /// The listener of an entry point whose only setting is its address, if one router takes it all.
+    pub(super) fn listener(
+        &mut self,
+        address: &Setting,
+        draft: &mut DraftConfig,
+    ) -> Option<Listener> {
+        let name = address.name(1);
+        let (bind, protocol) = address.value.split_once('/').unwrap_or((&address.value, "tcp"));
+
+        let positions: Vec<_> =
+            (0..self.routers.len()).filter(|at| self.routers[*at].is_on(name, protocol)).collect();
+        let [at] = positions[..] else { return None };
+
+        let pool = self.pool(&self.routers[at], &address.line)?;
+        self.routers[at].pending.as_mut()?.retain(|own| *own != name);
+
+        let mut table = Table::default();
+        table.set(key!("pool"), draft.pool(pool), &address.line);
+        Some(Listener {
+            name: name.to_owned(),
+            protocol: if protocol == "udp" { Protocol::Udp } else { Protocol::Tcp },
+            binds: vec![bind.to_owned()],
+            table,
+            ..Listener::default()
+        })
+    }
+
+    /// Rejects the requests that Traefik would give to a TCP router on this HTTP listener.
+    pub(super) fn close(&self, listener: &mut Listener, address: &Line) {
+        let has_tls = listener.table.has(key!("tls"));
+        let mut sets = Vec::new();
+
+        for StreamRouter { router, .. } in
+            self.routers.iter().filter(|one| one.is_on(&listener.name, "tcp"))
+        {
+            if !router.has_tls() {
+                sets.extend((!has_tls).then(RequestSet::default));
+            } else if has_tls {
+                sets.extend(server_names(router));
+            }
+        }
+
+        for when in sets.into_iter().rev() {
+            let table =
+                Table::closed(address, "a TCP router takes these requests, and is not translated");
+            listener.routes.retain(|route| !when.covers(&route.when));
+            listener.routes.insert(0, Route { when, table, order: Some(1) });
+        }
+    }
+
+    /// Notes the routers of files that are not translated. Returns the positions of the containers whose
+    /// routers all are.
+    pub(super) fn finish(self) -> Vec<usize> {
+        let mut containers = BTreeMap::new();
+
+        for StreamRouter { protocol, router, pending } in &self.routers {
+            let is_translated = pending.as_ref().is_some_and(Vec::is_empty);
+            if let Some(at) = router.container {
+                *containers.entry(at).or_insert(true) &= is_translated;
+                continue;
+            }
+
+            for Setting { line, .. } in
+                self.settings.below(&format!("{protocol}.routers.{}.", router.name))
+            {
+                if is_translated {
+                    drop(line.cite());
+                } else {
+                    line.note(Required, UNTRANSLATED_NOTE);
+                }
+            }
+        }
+        containers
+            .into_iter()
+            .filter(|(_, is_translated)| *is_translated)
+            .map(|(at, _)| at)
+            .collect()
+    }
+
+    /// `None` if the router or its service has a setting that a plain pool lacks.
+    fn pool(&self, stream: &StreamRouter<'_>, address: &Line) -> Option<Pool> {
+        let StreamRouter { protocol, router, .. } = stream;
+        let is_plain = router.keys.iter().all(|(key, value)| match &**key {
+            "rule" => value.trim() == "HostSNI(`*`)",
+            other => matches!(other, "entrypoints" | "service" | "priority"),
+        });
+        if !is_plain || (*protocol == "tcp" && router.get("rule").is_none()) {
+            return None;
+        }
+
+        let service = router.get("service").map(str::to_lowercase);
+        let mut pool = Pool { name: router.name.clone(), ..Pool::default() };
+        let mut add = |target: &str, line: &Line| {
+            let mut table = Table::default();
+            table.set(key!("address"), text(target), line);
+            pool.targets.push(table);
+        };
+
+        if let Some(at) = router.container {
+            let service = service.as_deref().map(|name| name.trim_end_matches("@docker"));
+            add(&container_address(&self.containers[at], protocol, service)?, address);
+            address.note(Changed, "its target is reached by the name of its container, so run Evenkeel in the same Docker network");
+        } else {
+            let prefix = format!("{protocol}.services.{}.", service?.trim_end_matches("@file"));
+            for setting in self.settings.below(&prefix) {
+                let ["loadbalancer", server, "address"] = setting.path()[3..] else { return None };
+                server.starts_with("servers[").then(|| add(&setting.value, &setting.line))?;
+            }
+        }
+        Some(pool).filter(|pool| !pool.targets.is_empty())
+    }
+}
+
+impl StreamRouter<'_> {
+    fn is_on(&self, entry_point: &str, protocol: &str) -> bool {
+        self.protocol == protocol
+            && self.pending.as_ref().is_none_or(|names| names.contains(&entry_point))
+    }
+}
+
+/// Removes the labels whose routers have become listeners, so that no report misses them.
+pub(super) fn remove_labels(container: &mut Json) {
+    let has_http = labels(container).any(|(key, _)| key.starts_with("http."));
+    let Some(all) = container["Labels"].as_object_mut() else { return };
+
+    let is_of_stream =
+        |label: &str| label.starts_with("traefik.tcp.") || label.starts_with("traefik.udp.");
+    all.retain(|label, _| !is_of_stream(&label.to_lowercase()));
+    if !has_http {
+        all.insert("traefik.enable".to_owned(), "false".into());
+    }
+}
+
+fn is_enabled(container: &Json, settings: &Settings<'_>) -> bool {
+    let own = labels(container).find(|(key, _)| key == "enable");
+    let by_default =
+        || settings.get("providers.docker.exposedbydefault").is_none_or(Setting::is_true);
+
+    settings.below("providers.docker").next().is_some()
+        && own.map_or_else(by_default, |(_, value)| value.eq_ignore_ascii_case("true"))
+}
+
+/// For a service that has nothing but a port. Without a name, the container must have only one.
+fn container_address(container: &Json, protocol: &str, service: Option<&str>) -> Option<String> {
+    let prefix =
+        format!("{protocol}.services.{}", service.map_or(String::new(), |name| format!("{name}.")));
+    let keys: Vec<_> = labels(container).filter(|(key, _)| key.starts_with(&prefix)).collect();
+
+    let [(key, port)] = &keys[..] else { return None };
+    let name = container["Names"][0].as_str()?;
+    key.ends_with(".loadbalancer.server.port").then(|| format!("{name}:{port}"))
+}
+
+/// At least the requests whose server name a rule matches.
+fn server_names(router: &Router<'_>) -> Vec<RequestSet> {
+    let rule = router.get("rule").unwrap_or_default();
+    let is_list =
+        rule.split("||").all(|part| part.trim().starts_with("HostSNI(")) && !rule.contains('*');
+    if !is_list {
+        return vec![RequestSet::default()];
+    }
+
+    router.hosts().map(|host| RequestSet::text(Field::Host, host_pattern(host))).collect()
+}
