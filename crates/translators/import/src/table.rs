@@ -291,24 +291,25 @@ impl Table {
         }
     }
 
-    /// Lets the target get a header of the service of `forward_auth` under another name.
-    pub(crate) fn rename_auth_header(&mut self, of_service: &str, name: &str, line: &Line) {
-        let key = format!("{}.{}", key!("forward_auth.headers"), key(name));
-        self.set(&key, text(of_service), line);
+    /// Lets the target get a header of the service of `forward_auth` under this name.
+    pub(crate) fn copy_auth_header(&mut self, of_service: &str, name: &str, line: &Line) {
+        if of_service != name {
+            let key = format!("{}.{}", key!("forward_auth.headers"), key(name));
+            return self.set(&key, text(of_service), line);
+        }
+
+        let names = match self.value(key!("forward_auth.copy_headers")) {
+            Some(earlier) => format!("{}, {}]", earlier.trim_end_matches(']'), text(name)),
+            None => list([name]),
+        };
+        self.cite(line);
+        self.set(key!("forward_auth.copy_headers"), names, line);
     }
 
-    /// Changes a request header for the service of `forward_auth`. The client's own value is then lost
-    /// for the target too, but ordinary clients send no header that begins with `x-`.
-    pub(crate) fn header_for_auth(&mut self, name: &str, change: HeaderChange, line: &Line) {
-        let status = if name.starts_with("x-") { Status::Changed } else { Status::Required };
-        line.note(status, "the target does not get the client's own value of this header");
-        self.header("request", name, change, line);
-    }
-
-    /// Keeps request headers that are set for the service of `forward_auth` from the target.
-    pub(crate) fn hide_from_target(&mut self, names: &[String], line: &Line) {
+    /// Limits the rules for these request headers to the service of `forward_auth`.
+    pub(crate) fn limit_to_auth_service(&mut self, names: &[String], line: &Line) {
         if !names.is_empty() {
-            self.set(key!("forward_auth.remove_headers"), list(names), line);
+            self.set(key!("forward_auth.restore_headers"), list(names), line);
         }
     }
 

@@ -99,7 +99,9 @@ impl Backends {
                 Fixture::caches_decision,
             ),
             (_, "credentials") => self.reported(other("credentials = 'x-api-key'")),
-            ("forward_auth", "remove_headers") => self.reported(other("remove_headers = 'x-key'")),
+            ("forward_auth", "restore_headers") => {
+                self.reported(other("restore_headers = 'x-key'"))
+            }
             ("forward_auth", "login") => self.reported(other("login = '/login'")),
             ("forward_auth", "login_from_service") => {
                 self.reported(other("login_from_service = true"))

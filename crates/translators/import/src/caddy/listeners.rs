@@ -233,8 +233,11 @@ impl Server<'_> {
             && files.is_empty()
             && !listener.table.has(key!("tls.automatic"))
         {
-            listener.table.set(key!("tls.automatic"), true, &members[0].block);
-            members[0].block.note(Status::Required, NO_CERTIFICATE_NOTE);
+            // No handshake succeeds in Caddy. A listener cannot have TLS without a certificate.
+            let rejection = Table::closed(&members[0].block, NO_CERTIFICATE_NOTE);
+            listener.routes = explore(&members[0].block, &mut |_| rejection.clone())?;
+            listener.sites.clear();
+            ["tls", "http3"].into_iter().for_each(|key| listener.table.unset(key));
         }
 
         site::separate(&mut listener.sites, &mut listener.routes);

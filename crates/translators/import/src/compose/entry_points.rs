@@ -35,10 +35,20 @@ pub(super) fn add(
 
     let names: BTreeSet<_> =
         settings.below("entrypoints.").map(|one| one.name(1).to_lowercase()).collect();
+    // The labels of containers need a listener for HTTP.
+    let is_for_http = |address: &Setting| {
+        address.path()[2..] == ["address"]
+            && !address.value.contains("/udp")
+            && !streams.uses(address.name(1))
+            && !is_for_own_pages(address.name(1), settings, routers)
+    };
+    let has_http = settings.below("entrypoints.").any(is_for_http);
+
     for name in names {
         let prefix = format!("entrypoints.{name}.");
         let own: Vec<_> = settings.below(&prefix).collect();
         if let [address] = own[..]
+            && has_http
             && address.path()[2..] == ["address"]
             && !routers.iter().any(|router| router.entry_points().contains(&address.name(1)))
             && let Some(listener) = streams.listener(address, draft)
@@ -63,15 +73,13 @@ pub(super) fn add(
     }
     note_other_tls_options(settings, draft);
 
-    // The labels of containers need a listener for HTTP.
-    if draft.listeners.iter().all(|listener| listener.protocol != Protocol::Http) {
+    if draft.listeners.is_empty() {
         for (name, address) in USUAL {
             draft.listen(empty_listener(name, address, &implied()));
         }
     }
     if let Some(line) = closing.first() {
         for listener in &mut draft.listeners {
-            listener.table.unset(key!("pool"));
             listener.routes = vec![for_all_requests(Table::response(STATUS_IN_FILES, line))];
         }
     }

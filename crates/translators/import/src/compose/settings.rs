@@ -46,8 +46,7 @@ pub(super) struct Settings<'s> {
 
 impl Setting {
     pub(super) fn is_true(&self) -> bool {
-        // As for Go's `strconv.ParseBool`.
-        ["1", "t", "true"].iter().any(|word| self.value.eq_ignore_ascii_case(word))
+        is_true(&self.value)
     }
 
     /// The parts of its key, in lower case.
@@ -266,6 +265,11 @@ impl<'s> Settings<'s> {
             _ => self.add(file, key, scalar(value)),
         }
     }
+}
+
+/// As for Go's `strconv.ParseBool`.
+pub(super) fn is_true(value: &str) -> bool {
+    ["1", "t", "true"].iter().any(|word| value.eq_ignore_ascii_case(word))
 }
 
 /// The line for a key that no single setting leads to.

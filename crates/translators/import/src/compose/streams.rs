@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde_json::Value as Json;
 
 use super::routers::{Router, labels};
-use super::settings::{Setting, Settings};
+use super::settings::{Setting, Settings, is_true};
 use crate::draft::{DraftConfig, Listener, Pool, Protocol};
 use crate::request_set::{Field, RequestSet};
 use crate::routes::Route;
@@ -18,8 +18,8 @@ use crate::statement::Status::{Changed, Required};
 use crate::table::Table;
 use crate::values::text;
 
-const UNTRANSLATED_NOTE: &str = "TCP and UDP routers are translated only if they take all traffic of \
-    an entry point, without TLS and middlewares; write a listener for this one";
+const UNTRANSLATED_NOTE: &str = "TCP and UDP routers are translated only if each takes all traffic \
+    of an entry point, without TLS and middlewares; write a listener for this one";
 
 pub(super) struct Streams<'s> {
     settings: &'s Settings<'s>,
@@ -72,12 +72,17 @@ impl<'s> Streams<'s> {
             name: name.to_owned(),
             protocol: if protocol == "udp" { Protocol::Udp } else { Protocol::Tcp },
             binds: vec![bind.to_owned()],
-            table,
+            routes: vec![Route { when: RequestSet::default(), table, order: None }],
             ..Listener::default()
         })
     }
 
-    /// Rejects the requests that Traefik would give to a TCP router on this HTTP listener.
+    /// Whether a TCP router is on this entry point.
+    pub(super) fn uses(&self, entry_point: &str) -> bool {
+        self.routers.iter().any(|one| one.is_on(entry_point, "tcp"))
+    }
+
+    /// Rejects at least the requests that Traefik would give to a TCP router on this HTTP listener.
     pub(super) fn close(&self, listener: &mut Listener, address: &Line) {
         let has_tls = listener.table.has(key!("tls"));
         let mut sets = Vec::new();
@@ -129,18 +134,21 @@ impl<'s> Streams<'s> {
             .collect()
     }
 
-    /// `None` if the router or its service has a setting that a plain pool lacks.
+    /// `None` if the router needs more than a list of addresses.
     fn pool(&self, stream: &StreamRouter<'_>, address: &Line) -> Option<Pool> {
         let StreamRouter { protocol, router, .. } = stream;
-        let is_plain = router.keys.iter().all(|(key, value)| match &**key {
-            "rule" => value.trim() == "HostSNI(`*`)",
-            other => matches!(other, "entrypoints" | "service" | "priority"),
-        });
-        if !is_plain || (*protocol == "tcp" && router.get("rule").is_none()) {
+        let takes_all = *protocol == "udp" || router.get("rule")?.trim() == "HostSNI(`*`)";
+
+        // Traefik drops all routers of a container or a file that has a key which it does not know.
+        let is_plain = match router.container {
+            Some(at) => labels(&self.containers[at]).all(|(key, _)| is_plain_key(&key)),
+            None => self.settings.all.iter().all(|setting| is_plain_key(setting.line.word(0))),
+        };
+        if !takes_all || !is_plain {
             return None;
         }
 
-        let service = router.get("service").map(str::to_lowercase);
+        let service = router.get("service");
         let mut pool = Pool { name: router.name.clone(), ..Pool::default() };
         let mut add = |target: &str, line: &Line| {
             let mut table = Table::default();
@@ -149,15 +157,14 @@ impl<'s> Streams<'s> {
         };
 
         if let Some(at) = router.container {
-            let service = service.as_deref().map(|name| name.trim_end_matches("@docker"));
+            let service = service.map(|name| name.trim_end_matches("@docker"));
             add(&container_address(&self.containers[at], protocol, service)?, address);
             address.note(Changed, "its target is reached by the name of its container, so run Evenkeel in the same Docker network");
         } else {
-            let prefix = format!("{protocol}.services.{}.", service?.trim_end_matches("@file"));
-            for setting in self.settings.below(&prefix) {
-                let ["loadbalancer", server, "address"] = setting.path()[3..] else { return None };
-                server.starts_with("servers[").then(|| add(&setting.value, &setting.line))?;
-            }
+            let service = service?.trim_end_matches("@file");
+            let prefix = format!("{protocol}.services.");
+            let servers = self.settings.below(&prefix);
+            servers.filter(|one| one.name(2) == service).for_each(|one| add(&one.value, &one.line));
         }
         Some(pool).filter(|pool| !pool.targets.is_empty())
     }
@@ -189,18 +196,32 @@ fn is_enabled(container: &Json, settings: &Settings<'_>) -> bool {
         || settings.get("providers.docker.exposedbydefault").is_none_or(Setting::is_true);
 
     settings.below("providers.docker").next().is_some()
-        && own.map_or_else(by_default, |(_, value)| value.eq_ignore_ascii_case("true"))
+        && own.map_or_else(by_default, |(_, value)| is_true(value))
 }
 
-/// For a service that has nothing but a port. Without a name, the container must have only one.
-fn container_address(container: &Json, protocol: &str, service: Option<&str>) -> Option<String> {
-    let prefix =
-        format!("{protocol}.services.{}", service.map_or(String::new(), |name| format!("{name}.")));
-    let keys: Vec<_> = labels(container).filter(|(key, _)| key.starts_with(&prefix)).collect();
+/// Whether a key, in lower case, is one that is translated here, or is not about TCP or UDP.
+fn is_plain_key(key: &str) -> bool {
+    match key.split('.').collect::<Vec<_>>()[..] {
+        ["tcp" | "udp", "routers", _, "rule" | "entrypoints" | "service" | "priority"]
+        | ["tcp" | "udp", "services", _, "loadbalancer", "server", "port"] => true,
+        ["tcp" | "udp", "services", _, "loadbalancer", server, "address"] => {
+            server.starts_with("servers[")
+        }
+        _ => !key.starts_with("tcp") && !key.starts_with("udp"),
+    }
+}
 
-    let [(key, port)] = &keys[..] else { return None };
-    let name = container["Names"][0].as_str()?;
-    key.ends_with(".loadbalancer.server.port").then(|| format!("{name}:{port}"))
+/// Without the name of a service, the container must have only one.
+fn container_address(container: &Json, protocol: &str, service: Option<&str>) -> Option<String> {
+    let is_its_port = |(label, _): &(&String, &Json)| {
+        let label = label.as_str();
+        label.to_lowercase().starts_with(&format!("traefik.{protocol}.services."))
+            && service.is_none_or(|name| label.split('.').nth(3) == Some(name))
+    };
+    let ports: Vec<_> = container["Labels"].as_object()?.iter().filter(is_its_port).collect();
+
+    let [(_, port)] = ports[..] else { return None };
+    Some(format!("{}:{}", container["Names"][0].as_str()?, port.as_str()?))
 }
 
 /// At least the requests whose server name a rule matches.

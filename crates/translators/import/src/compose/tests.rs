@@ -260,6 +260,34 @@ fn any_other_tcp_router_closes_the_requests_that_it_would_take() {
 }
 
 #[test]
+fn a_tcp_router_that_traefik_would_drop_gets_no_listener() {
+    let router = "'traefik.tcp.routers.a.rule=HostSNI(`*`)', traefik.tcp.routers.a.entrypoints=ssh";
+    let port = "traefik.tcp.services.s.loadbalancer.server.port";
+    assert_has(&with_streams("", &format!("{router}, {port}=1, traefik.enable=1")), &["app:1"]);
+
+    for labels in [
+        format!("{port}=1, traefik.tcp.router.a.middlewares=lan"),
+        format!("{port}=1, traefik.tcp.routers.a.service=S"),
+        format!("{port}=1x"),
+    ] {
+        let import = with_streams("", &format!("{router}, {labels}"));
+        assert!(!decisions(&import).is_empty(), "{labels}");
+        assert!(!import.translation.brief_toml.contains("[\"app:1"), "{labels}");
+    }
+}
+
+#[test]
+fn entry_points_for_tcp_alone_get_no_further_listeners() {
+    let compose = "services: { t: { image: traefik, command: [--providers.docker, '--entrypoints.db.address=:5432'], \
+        labels: ['traefik.tcp.routers.a.rule=HostSNI(`*`)', traefik.tcp.routers.a.entrypoints=db, \
+                 traefik.tcp.services.a.loadbalancer.server.port=1] } }";
+    let import = import(&[("compose.yaml", compose)]);
+
+    assert!(!decisions(&import).is_empty());
+    assert!(!import.translation.brief_toml.contains(":80"));
+}
+
+#[test]
 fn a_file_that_traefik_rejects_closes_every_listener() {
     for rules in ["http: {}", "http: { routers: }", "tls: { options: { default: } }"] {
         assert!(decisions(&with_streams(rules, "")).concat().contains("empty section"), "{rules}");

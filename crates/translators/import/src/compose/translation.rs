@@ -116,7 +116,9 @@ impl Tables {
                 );
                 drop(line.cite());
             }
-            ["entrypoints" | "certificatesresolvers" | "tcp" | "udp", ..] => {}
+            ["entrypoints" | "certificatesresolvers", ..]
+            | ["tcp" | "udp", "routers" | "services" | "middlewares" | "serverstransports", ..] => {
+            }
             // As in Traefik, only the routers that need this middleware fail.
             ["http", "middlewares", name, ..]
                 if let Some(file) = unreadable_users(name, settings) =>

@@ -10,7 +10,7 @@ use super::variables::Variables;
 use crate::draft::DraftConfig;
 use crate::statement::{Line, Status};
 use crate::table::{HeaderChange, MAX_TIMEOUT_MS, RuleResult, Table};
-use crate::values::{duration, is_bare, key, list, text};
+use crate::values::{duration, key, list, text};
 
 /// The default of `forward_auth.credentials`.
 const CREDENTIALS: [&str; 2] = ["authorization", "cookie"];
@@ -64,8 +64,7 @@ pub(super) fn forward_auth<'l>(
     for header in headers {
         only_for_service.extend(service_header(header, host, variables, route)?);
     }
-    route.hide_from_target(&only_for_service, line);
-    copy_headers(scope, route);
+    route.limit_to_auth_service(&only_for_service, line);
     Ok(())
 }
 
@@ -91,7 +90,7 @@ fn is_unchanged(header: &Line) -> bool {
 }
 
 /// The decision may depend on any header, so one that the service would not get closes the route.
-/// Returns the name of a header that the target must not get.
+/// Returns the name of a header whose rule is only for the service.
 fn service_header(
     line: &Line,
     proxy_host: &str,
@@ -141,19 +140,12 @@ fn service_header(
         _ => {
             let change =
                 if value.is_empty() { HeaderChange::Remove } else { HeaderChange::Set(value) };
-            route.header_for_auth(&name, change, line);
+            route.header("request", &name, change, line);
             return Ok(Some(name));
         }
     }
     route.cite(line);
     Ok(None)
-}
-
-/// The `auth_request_set` in effect that take their value from the service's response.
-pub(super) fn of_response<'l>(scope: &Scope<'l>) -> Vec<&'l Line> {
-    let mut lines = scope.all("auth_request_set");
-    lines.retain(|set| scope.on("auth_request").is_some() && set.word(2).contains("$upstream_"));
-    lines
 }
 
 /// nginx computes each `auth_request_set` for the subrequest, which has only some variables in common
@@ -171,35 +163,6 @@ pub(super) fn assign_variables<'l>(scope: &Scope<'l>, variables: &mut Variables<
             variables.assign(set, None);
         } else {
             variables.assign_unknown(set);
-        }
-    }
-}
-
-/// Translates the pairs of `auth_request_set` and `proxy_set_header`.
-fn copy_headers(scope: &Scope<'_>, route: &mut Table) {
-    let mut copied = Vec::new();
-
-    for set in of_response(scope) {
-        let from =
-            set.word(2).strip_prefix("$upstream_http_").filter(|name| name.chars().all(is_bare));
-        let from = from.map(|name| name.replace('_', "-").to_ascii_lowercase());
-
-        let users = scope.all("proxy_set_header").into_iter();
-        for header in users.filter(|header| header.word(2) == set.word(1)) {
-            let name = header.word(1).to_ascii_lowercase();
-            match &from {
-                Some(from) if *from == name => {
-                    copied.push(name);
-                    route.set(key!("forward_auth.copy_headers"), list(&copied), set);
-                }
-                Some(from) => route.rename_auth_header(from, &name, set),
-                None => {
-                    route.withhold(&name, header);
-                    continue;
-                }
-            }
-            route.cite(header);
-            route.cite(set);
         }
     }
 }

@@ -1,12 +1,12 @@
 //! What `proxy_pass` does to a request and its response: the path, headers and redirects.
 
 use super::locations::{canonical, parts};
+use super::response_headers;
 use super::scope::Scope;
 use super::syntax::url;
 use super::upstream::{self, Destination};
 use super::uri::NewUri;
 use super::variables::{NEW_PATH, Variables, template};
-use super::{auth, response_headers};
 use crate::draft::DraftConfig;
 use crate::pattern::Pattern;
 use crate::statement::{Line, Status};
@@ -119,8 +119,10 @@ pub(super) fn headers(
         let name = line.word(1).to_ascii_lowercase();
         let value = line.word(2).replace("$proxy_host", host);
         match (&*name, &*value) {
-            // `forward_auth` copies it.
-            _ if auth::of_response(scope).iter().any(|set| set.word(1) == value) => {}
+            _ if let Some((of_service, set)) = variables.service_header(&value) => {
+                route.cite(line);
+                route.copy_auth_header(&of_service, &name, set);
+            }
             (_, "$remote_user") if route.has(key!("basic_auth")) && !route.has(key!("basic_auth.user_header")) => {
                 route.set(key!("basic_auth.user_header"), text(&name), line);
             }

@@ -18,7 +18,7 @@ use super::uri::{NewUri, UriParts};
 use crate::pattern::{PathRewrite, Pattern};
 use crate::routes::RequestCase;
 use crate::statement::{Line, MAX_DEPTH, Status};
-use crate::values::{number, verbatim};
+use crate::values::{is_bare, number, verbatim};
 
 /// The most variables that are read for one request. Each can refer to several others.
 const MAX_READS: usize = 10_000;
@@ -112,6 +112,17 @@ impl<'a, 'l> Variables<'a, 'l> {
     /// Hides the earlier values of the variable.
     pub(super) fn assign_unknown(&mut self, set: &'l Line) {
         self.assignments.push(Assignment { set, guard: None, is_known: false });
+    }
+
+    /// If a text is a variable with a header of the `auth_request` service: the header's name, and the
+    /// line that assigns it.
+    pub(super) fn service_header(&self, text: &str) -> Option<(String, &'l Line)> {
+        let last =
+            self.assignments.iter().rfind(|one| one.set.word(1).eq_ignore_ascii_case(text))?;
+        let name = last.set.word(2).strip_prefix("$upstream_http_")?;
+
+        let is_header = last.set.is("auth_request_set") && name.chars().all(is_bare);
+        is_header.then(|| (name.replace('_', "-").to_ascii_lowercase(), last.set))
     }
 
     /// Called before the rules of the innermost block run.

@@ -305,8 +305,30 @@ fn a_variable_of_an_auth_service_never_has_its_earlier_value() {
                  location = /auth { internal; proxy_pass http://auth; }";
     let translation = translate(Nginx, &around(Nginx, lines)).unwrap();
 
-    assert!(translation.notes[0].status.needs_decision());
-    assert!(!translation.toml.contains("{header:x-user}"), "{}", translation.toml);
+    let toml = translation.toml;
+    assert!(
+        toml.contains("headers.x-user = \"x-auth\"") && !toml.contains("{header:x-user}"),
+        "{toml}"
+    );
+}
+
+#[test]
+fn a_target_gets_the_last_value_of_a_variable_of_an_auth_service() {
+    for (lines, wanted) in [
+        ("grpc_set_header X-User $u; grpc_pass a:1;", "forward_auth.headers.x-user = \"x-auth\""),
+        (
+            "auth_request_set $u fixed; proxy_set_header X-User $u; proxy_pass http://a;",
+            "set.x-user = \"fixed\"",
+        ),
+        ("proxy_set_header X-User \"a $u\"; proxy_pass http://a;", "remove = [\"x-user\"]"),
+    ] {
+        let lines = format!(
+            "location /a {{ set $u b; auth_request /auth; auth_request_set $u $upstream_http_x_auth; {lines} }}
+             location = /auth {{ internal; proxy_pass http://auth; }}"
+        );
+        let toml = translate(Nginx, &around(Nginx, &lines)).unwrap().toml;
+        assert!(toml.contains(wanted), "{wanted}\n{toml}");
+    }
 }
 
 #[test]

@@ -59,9 +59,9 @@ fn an_invalid_listener_fails_the_import_at_its_line() {
 
 #[test]
 fn a_site_without_a_possible_certificate_needs_a_decision() {
-    for original in ["*.example.com {\nrespond a\n}", ":443 {\nrespond a\n}"] {
-        let note = &checked(Caddy, original).0.notes[0];
-        assert!(note.status == Status::Required && note.why.contains("certificate"), "{note:?}");
+    for (address, status) in [("*.example.com", Status::Required), (":443", Status::Closed)] {
+        let note = &checked(Caddy, &format!("{address} {{\nrespond a\n}}")).0.notes[0];
+        assert!(note.status == status && note.why.contains("certificate"), "{note:?}");
     }
 }
 

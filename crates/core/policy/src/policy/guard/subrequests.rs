@@ -52,9 +52,9 @@ section! {
     pub headers: Vec<(Box<str>, String)> = map(),
         read reader.texts(FORWARD_AUTH.headers, renamed_header),
         print |auth, out| out.pairs(FORWARD_AUTH.headers, &auth.headers);
-    /// Request headers that only the service gets, such as a secret that `headers.request` sets for
-    /// it. They are removed once the service has allowed the request.
-    pub remove_headers: Vec<Box<str>> = one_or_list(&HEADER, MAX_ENTRIES),
+    /// The headers that the target gets as the client sent them, so that their rules in
+    /// `headers.request` apply only to the service. An identity header is never restored.
+    pub restore_headers: Vec<Box<str>> = one_or_list(&HEADER, MAX_ENTRIES),
         parse header_name;
     /// The headers that the service gets as the client sent them. All others are as the target gets
     /// them, after `headers.request`.
@@ -213,7 +213,6 @@ fn host(text: &str) -> Result<String, ValueError> {
     ))
 }
 
-/// The name of a header, in lower case.
 impl ForwardAuth {
     /// The names and patterns of the headers that the target gets from the service.
     #[doc(hidden)]
@@ -235,6 +234,7 @@ fn renamed_header(name: &str, item: &Item<'_>, of_service: &str) -> Option<(Box<
     Some((read(name)?, read(of_service)?.into()))
 }
 
+/// The name of a header, in lower case.
 fn header_name(written: &str) -> Result<Box<str>, ValueError> {
     HeaderRules::pattern(written).map_err(|error| {
         ValueError::new(format!("{written:?} cannot be used here"), error.to_string())

@@ -27,7 +27,9 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
     let service =
         Service::new(&config.pool, &config.path, config.timeout, &config.credentials, ctx);
     let of_service = config.target_headers().map(Box::from);
-    let removed = of_service.chain(config.remove_headers.iter().cloned()).collect();
+    let removed = of_service.chain(config.restore_headers.iter().cloned()).collect();
+    let identity = config.target_headers().chain(ctx.verified_headers()).collect();
+    let restored = config.restore_headers.iter().collect();
     let rules = &ctx.policies()?.request;
     // A value that differs for every request would make the cache useless.
     let is_unique = |variable: &Variable| {
@@ -36,15 +38,19 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
     let stable =
         rules.set.iter().chain(&rules.add).filter(|(_, value)| !value.variables().any(is_unique));
     let added = stable.map(|(name, _)| &**name).chain(ctx.verified_headers()).collect();
-    Some(Box::new(ForwardAuthFilter { config, service, removed, added }))
+    Some(Box::new(ForwardAuthFilter { config, service, removed, identity, restored, added }))
 }
 
 #[derive(Debug)]
 struct ForwardAuthFilter {
     config: ForwardAuth,
     service: Service,
-    /// The headers of the request that the target does not get, or gets only from the service.
+    /// The headers that are copied or restored. The target does not get their edited values.
     removed: Arc<[Box<str>]>,
+    /// The target gets these only from the service or from an earlier guard.
+    identity: HeaderPatterns,
+    /// The target gets these from the client.
+    restored: HeaderPatterns,
     /// The headers that earlier filters add, on which a cached decision may depend.
     added: HeaderPatterns,
 }
@@ -58,6 +64,9 @@ struct AuthSubrequest {
     cache_key: Option<Pooled<Vec<u8>>>,
     login: Login,
 }
+
+/// The client's own values of `restore_headers`.
+struct RestoredFields(Pooled<Head>);
 
 /// Where to redirect the client instead of a 401.
 struct Login {
@@ -122,6 +131,22 @@ impl ForwardAuthFilter {
             decisions.0.borrow_mut().add(&key, fields.field_text(), uptime() + cache.ttl);
         }
         Ok(fields)
+    }
+
+    fn restored_fields(&self, ctx: &RequestContext<'_>) -> RestoredFields {
+        let mut head = ctx.parse_ctx.buffers.head();
+        let (_, skip) = ctx.forwarding();
+
+        for field in ctx.request.fields.iter().filter(|field| !field.hop && !skip.has(field.kind)) {
+            let name = FieldName::new(field.name);
+            if self.restored.matches(name) && !self.identity.matches(name) {
+                head.add(str::from_utf8(field.name).unwrap_or_default(), field.value);
+            }
+        }
+        if !ctx.parse_ctx.view.identity_headers.login_routes.is_empty() {
+            crate::filters::hide_login_cookies(&mut head, ctx.parse_ctx.buffers);
+        }
+        RestoredFields(head)
     }
 
     fn copy_headers(&self, response: &Head, fields: &mut Head) {
@@ -205,12 +230,16 @@ impl Filter for ForwardAuthFilter {
             ctx.parse_ctx.worker_state,
             AuthSubrequest { head, variants, cache_key, login },
         );
+        // Without a list, any header may be one from the service.
+        if !self.config.restore_headers.is_empty() && !self.copies_any_header() {
+            state.insert(ctx.parse_ctx.worker_state, self.restored_fields(ctx));
+        }
         Ok(Flow::Suspend)
     }
 
     fn resume<'a>(&'a self, request: &'a mut SuspendedRequest<'_>) -> Resumed<'a> {
         Box::pin(async {
-            let added = self.authenticate(request).await?;
+            let mut added = self.authenticate(request).await?;
             let removed = if self.copies_any_header() {
                 let names = added.iter().map(|(name, _)| String::from_utf8_lossy(name.as_bytes()));
                 let names = names.map(|name| name.to_ascii_lowercase().into());
@@ -218,6 +247,10 @@ impl Filter for ForwardAuthFilter {
             } else {
                 Arc::clone(&self.removed)
             };
+
+            if let Some(RestoredFields(own)) = request.state.take() {
+                added.append(&own);
+            }
 
             let edits = HeaderEdits { removed, added };
             edits.apply(request.head);

@@ -48,18 +48,23 @@ fn a_renamed_header_has_only_the_value_of_the_service() {
 }
 
 #[test]
-fn a_removed_header_reaches_only_the_service() {
-    with_forward_auth(", remove_headers = ['x-key', 'x-user']", async |world| {
+fn the_rule_for_a_restored_header_applies_only_to_the_service() {
+    let keys = ", restore_headers = ['x-key', 'x-url', 'x-user'] }
+                headers.request.set = { x-key = 'secret', x-url = '{path}'";
+    with_forward_auth(keys, async |world| {
         let client = connect(world);
-        client.send("GET / HTTP/1.1\r\nhost: a\r\nx-key: secret\r\nx-kept: 1\r\n\r\n").await;
+        client.send("GET /a HTTP/1.1\r\nhost: a\r\nx-url: own\r\nx-user: root\r\n\r\n").await;
 
         let mut service = accept(world).await;
-        assert!(service.read_request().await.head.contains("x-key: secret"));
+        let head = service.read_request().await.head;
+        assert!(head.contains("x-key: secret") && head.contains("x-url: /a"), "{head}");
         service.send(ALLOW_RESPONSE).await;
 
         let head = accept(world).await.read_request().await.head;
-        assert!(!head.contains("secret"), "{head}");
-        assert!(head.contains("x-kept: 1") && head.contains("anna"), "{head}");
+        assert!(head.contains("x-url: own") && head.contains("anna"), "{head}");
+        for absent in ["secret", "x-url: /a", "root"] {
+            assert!(!head.contains(absent), "{absent}: {head}");
+        }
     });
 }
 

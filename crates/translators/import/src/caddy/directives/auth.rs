@@ -78,7 +78,6 @@ pub(in crate::caddy) fn forward(
         .for_each(|host| guard.set(key!("forward_auth.host"), text(host), line));
 
     let mut copied = Vec::new();
-    let mut renamed = Vec::new();
     let mut only_for_service = Vec::new();
     for option in upstreams.other_options {
         guard.cite(option);
@@ -92,13 +91,9 @@ pub(in crate::caddy) fn forward(
                     .copied()
                     .chain(option.children().iter().flat_map(|inner| inner.words()));
                 for name in names.map(str::to_ascii_lowercase) {
-                    match name.split_once('>') {
-                        Some((of_service, name)) => {
-                            guard.rename_auth_header(of_service, name, option);
-                            renamed.push(name.to_owned());
-                        }
-                        None => copied.push(name),
-                    }
+                    let (of_service, name) = name.split_once('>').unwrap_or((&name, &name));
+                    guard.copy_auth_header(of_service, name, option);
+                    copied.push(name.to_owned());
                 }
                 option.children().iter().for_each(|inner| drop(inner.cite()));
             }
@@ -117,10 +112,10 @@ pub(in crate::caddy) fn forward(
         }
     }
 
-    guard.hide_from_target(&only_for_service, line);
+    guard.limit_to_auth_service(&only_for_service, line);
 
     let changed = request.forwarding.changed_request_headers().map(str::to_owned);
-    request.headers_for_auth = changed.chain(copied.iter().chain(&renamed).cloned()).collect();
+    request.headers_for_auth = changed.chain(copied.iter().cloned()).collect();
     let credentials = ["authorization", "cookie"].into_iter();
     let credentials: Vec<_> = credentials
         .filter(|own| request.forwarding.changed_request_headers().all(|name| name != *own))
@@ -128,18 +123,15 @@ pub(in crate::caddy) fn forward(
     if credentials.len() < 2 {
         guard.set(key!("forward_auth.credentials"), list(credentials), line);
     }
-    if !copied.is_empty() {
-        guard.set(key!("forward_auth.copy_headers"), list(&copied), line);
-    }
 
     line.note(Status::Changed, "the service gets the client's query only in X-Forwarded-Uri, and its cookies reach the client");
-    request.changed_headers.extend(copied.into_iter().chain(renamed));
+    request.changed_headers.extend(copied);
     request.guards.extend(&guard);
     Ok(())
 }
 
 /// The decision may depend on any header, so one that the service would not get closes the route.
-/// Returns the name of a header that the target must not get.
+/// Returns the name of a header whose rule is only for the service.
 fn service_header(
     line: &Line,
     request: &mut Request<'_>,
@@ -178,7 +170,7 @@ fn service_header(
         }
         ("x-real-ip", _) => return Err(closed().into()),
         _ => {
-            request.forwarding.header_for_auth(&name, HeaderChange::Set(value), line);
+            request.forwarding.header("request", &name, HeaderChange::Set(value), line);
             return Ok(Some(name));
         }
     }
