@@ -75,9 +75,13 @@ impl ComposeImport {
         let mut draft = translation::draft(&settings, &routers, &mut streams);
         let with_listeners = streams.finish();
 
+        // Both texts are loaded, so each must be valid.
+        let main_file = files.first().unwrap_or(&"");
+        validation::make_valid(&mut draft, main_file)?;
         let toml_without_secrets = certificates::stand_in(&draft);
+
         certificates::add(&settings, &routers, &mut draft);
-        validation::make_valid(&mut draft, files.first().unwrap_or(&""))?;
+        validation::make_valid(&mut draft, main_file)?;
 
         with_listeners.into_iter().for_each(|at| streams::remove_labels(&mut containers[at]));
         let translation = draft.finish("Traefik", &settings.lines);

@@ -272,7 +272,9 @@ fn a_tcp_router_that_traefik_would_drop_gets_no_listener() {
     ] {
         let import = with_streams("", &format!("{router}, {labels}"));
         assert!(!decisions(&import).is_empty(), "{labels}");
-        assert!(!import.translation.brief_toml.contains("[\"app:1"), "{labels}");
+        for toml in [&import.translation.brief_toml, &import.toml_without_secrets] {
+            assert!(!toml.contains("[\"app:1"), "{labels}");
+        }
     }
 }
 
