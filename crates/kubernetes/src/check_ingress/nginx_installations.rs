@@ -3,8 +3,7 @@
 
 use std::collections::HashMap;
 
-use evenkeel_kubernetes_config::Kind;
-use evenkeel_kubernetes_config::Note;
+use evenkeel_kubernetes_config::{Kind, Note};
 use serde_json::{Map, Value as Json, json};
 
 use super::chart_values::{ChartValues, UNKNOWN_PROXIES};

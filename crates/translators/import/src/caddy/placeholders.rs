@@ -1,6 +1,6 @@
 //! The syntax and the names of placeholders.
 
-use crate::values::verbatim;
+use crate::values::{is_bare, verbatim};
 
 /// The beginnings of full names, and those of their shorthands.
 const SHORTHANDS: [(&str, &str); 15] = [
@@ -24,13 +24,14 @@ const SHORTHANDS: [(&str, &str); 15] = [
 /// The shorthands without a dot, and the beginnings of their families.
 const NAMES: &str = "client_ip dir file host hostport local local_host local_port method path port query \
     remote remote_host remote_port scheme upstream_hostport uri uuid";
-const FAMILIES: [&str; 4] = ["orig_", "tls_", "%", "?"];
+const FAMILIES: [&str; 2] = ["orig_", "tls_"];
 
-/// Whether Caddy itself may define this placeholder. In a header, it leaves any other as it is.
-pub(super) fn may_exist(name: &str) -> bool {
-    name.contains('.')
-        || NAMES.split(' ').any(|known| known == name)
-        || FAMILIES.iter().any(|start| name.starts_with(start))
+/// Whether this is a plain word that Caddy does not define. In a header, Caddy leaves it as it is.
+pub(super) fn is_unknown_word(name: &str) -> bool {
+    let is_word = !name.is_empty() && name.chars().all(is_bare);
+    let is_defined = NAMES.split(' ').any(|known| known == name)
+        || FAMILIES.iter().any(|start| name.starts_with(start));
+    is_word && !is_defined
 }
 
 /// Converts a text to one of our templates. `value` gets the short name of each placeholder and the

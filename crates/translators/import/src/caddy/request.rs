@@ -11,7 +11,7 @@ use crate::request_set::Field;
 use crate::routes::RequestCase;
 use crate::statement::{Line, Source, Status};
 use crate::table::{HeaderChange, Table};
-use crate::values::{is_bare, verbatim};
+use crate::values::verbatim;
 
 /// A root without files.
 pub(super) const EMPTY_ROOT: &str = "/nonexistent";
@@ -222,8 +222,7 @@ impl<'a> Request<'a> {
         let mut value = text.to_owned();
 
         for (name, _) in text.split('{').skip(1).filter_map(|part| part.split_once('}')) {
-            let is_word = !name.is_empty() && name.chars().all(is_bare);
-            if is_word && !placeholders::may_exist(name) && !self.variables.contains_key(name) {
+            if placeholders::is_unknown_word(name) && !self.variables.contains_key(name) {
                 let why = format!("Caddy has no placeholder {{{name}}}, so it is sent as text");
                 line.note(Status::Changed, &why);
                 value = value.replace(&format!("{{{name}}}"), &format!(r"\{{{name}\}}"));

@@ -112,6 +112,16 @@ impl<'s> Settings<'s> {
         self.all.iter().rfind(|setting| setting.key.eq_ignore_ascii_case(key))
     }
 
+    /// The first setting of the Docker provider, if that is enabled.
+    pub(super) fn docker_provider(&self) -> Option<&Setting> {
+        self.below("providers.docker").next()
+    }
+
+    /// Whether a container without `traefik.enable` is served.
+    pub(super) fn exposes_by_default(&self) -> bool {
+        self.get("providers.docker.exposedbydefault").is_none_or(Setting::is_true)
+    }
+
     fn add(&mut self, location: &str, key: String, value: String) {
         let line = Statement::new(location, &[key.to_lowercase()], None);
         self.lines.push(line.clone());

@@ -192,11 +192,9 @@ pub(super) fn remove_labels(container: &mut Json) {
 
 fn is_enabled(container: &Json, settings: &Settings<'_>) -> bool {
     let own = labels(container).find(|(key, _)| key == "enable");
-    let by_default =
-        || settings.get("providers.docker.exposedbydefault").is_none_or(Setting::is_true);
 
-    settings.below("providers.docker").next().is_some()
-        && own.map_or_else(by_default, |(_, value)| is_true(value))
+    settings.docker_provider().is_some()
+        && own.map_or_else(|| settings.exposes_by_default(), |(_, value)| is_true(value))
 }
 
 /// Whether a key, in lower case, is one that is translated here, or is not about TCP or UDP.

@@ -43,9 +43,8 @@ pub(super) fn draft(
     let mut tables = Tables::default();
     tables.docker.set(key!("docker.traefik_labels"), true, &implied());
 
-    let exposes = settings.get("providers.docker.exposedbydefault");
-    if let Some(provider) = settings.below("providers.docker").next()
-        && exposes.is_none_or(Setting::is_true)
+    if let Some(provider) = settings.docker_provider()
+        && settings.exposes_by_default()
     {
         tables.docker.set(key!("docker.traefik_exposed_by_default"), true, &provider.line);
     }
@@ -72,7 +71,7 @@ pub(super) fn draft(
 
 fn note_missing_provider(settings: &Settings<'_>, routers: &[Router<'_>]) {
     let Some(other) = settings.below("providers.").next() else { return };
-    if settings.below("providers.docker").next().is_some() {
+    if settings.docker_provider().is_some() {
         return;
     }
 

@@ -33,9 +33,9 @@ pub(super) fn translate(site: &Site<'_>, draft: &mut DraftConfig) -> Result<(), 
         let mut listener = socket.listener(site);
         socket.add_routes(site, &mut listener, draft)?;
 
-        let mut table = std::mem::take(&mut listener.table);
-        table.share_response_timeout(listener.routes_mut().map(|route| &mut route.table));
-        listener.table = table;
+        let of_sites = listener.sites.iter_mut().flat_map(|site| &mut site.routes);
+        let routes = of_sites.chain(&mut listener.routes).map(|route| &mut route.table);
+        listener.table.share_response_timeout(routes);
         draft.listen(listener);
     }
     Ok(())

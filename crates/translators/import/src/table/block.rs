@@ -18,7 +18,7 @@ pub(crate) enum Style {
 }
 
 /// A table as it is written.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Block {
     pub(crate) comments: Vec<String>,
     /// Its header, and any keys that no line of the original accounts for.

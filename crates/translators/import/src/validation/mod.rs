@@ -104,19 +104,19 @@ pub(crate) fn make_valid(draft: &mut DraftConfig, original: &str) -> Result<(), 
 }
 
 fn problems(draft: &DraftConfig) -> Vec<Problem> {
-    let blocks = || draft.blocks(Style::Brief).into_iter();
-    let without_keys: Vec<_> = blocks().map(without_private_keys).collect();
+    let names_files = |key: &str| key == CERTIFICATES || WITH_PRIVATE_KEY.contains(&key);
+    let blocks = draft.blocks(Style::Brief);
+
+    let without_keys: Vec<_> = blocks.iter().cloned().map(without_private_keys).collect();
     let problems = check(&without_keys, &StandIns { has_certificates: true });
-    if !problems.is_empty() {
+    let mut items = blocks.iter().flat_map(|block| &block.items);
+    if !problems.is_empty() || !items.any(|item| names_files(&item.key)) {
         return problems;
     }
 
     // The names of those files are still to be checked.
-    let mut problems = check(&Vec::from_iter(blocks()), &StandIns { has_certificates: false });
-    problems.retain(|problem| {
-        let names_files = problem.key == CERTIFICATES || WITH_PRIVATE_KEY.contains(&&*problem.key);
-        names_files && !problem.message.contains(UNREAD)
-    });
+    let mut problems = check(&blocks, &StandIns { has_certificates: false });
+    problems.retain(|problem| names_files(&problem.key) && !problem.message.contains(UNREAD));
     problems
 }
 

@@ -28,7 +28,8 @@ section! {
     /// `ext-authz` is for services that are written for Envoy's HTTP `ext_authz`. The subrequest then
     /// has the client's method, and `path` is a prefix for the client's path. Of the client's headers,
     /// it has only the `credentials`. Only status 200 allows the request. Without `copy_headers`
-    /// and `headers`, the target gets all headers of the response except those that describe the response itself.
+    /// and `headers`, the target gets all headers of the response except those that describe the
+    /// response itself.
     /// Why this default: Services for Traefik, Caddy and nginx expect it.
     pub protocol: AuthProtocol = word().or_text("forward-auth");
     /// The path to request, such as `/filter`, optionally with a query.

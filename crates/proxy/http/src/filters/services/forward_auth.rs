@@ -13,7 +13,7 @@ use evenkeel_state::uptime;
 use evenkeel_types::Reason;
 
 use super::ext_authz;
-use super::subrequest::{HeaderEdits, Service, forward_cookies};
+use super::subrequest::{HeaderEdits, Service, append_client_fields, forward_cookies};
 use crate::body::endpoints::Message;
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Interrupt, Phase, RequestContext,
@@ -135,17 +135,9 @@ impl ForwardAuthFilter {
 
     fn restored_fields(&self, ctx: &RequestContext<'_>) -> RestoredFields {
         let mut head = ctx.parse_ctx.buffers.head();
-        let (_, skip) = ctx.forwarding();
-
-        for field in ctx.request.fields.iter().filter(|field| !field.hop && !skip.has(field.kind)) {
-            let name = FieldName::new(field.name);
-            if self.restored.matches(name) && !self.identity.matches(name) {
-                head.add(str::from_utf8(field.name).unwrap_or_default(), field.value);
-            }
-        }
-        if !ctx.parse_ctx.view.identity_headers.login_routes.is_empty() {
-            crate::filters::hide_login_cookies(&mut head, ctx.parse_ctx.buffers);
-        }
+        append_client_fields(&mut head, ctx, &|name| {
+            self.restored.matches(name) && !self.identity.matches(name)
+        });
         RestoredFields(head)
     }
 

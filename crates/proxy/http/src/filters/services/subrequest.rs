@@ -113,18 +113,12 @@ impl Service {
         head.add("host", host);
         let is_omitted = |own: FieldName<'_>| self.omitted.iter().any(|name| own.is_read_as(name));
         head.append_if(edited, |name| !is_omitted(name) && !self.credentials.matches(name));
-        let (forwarding, skip) = ctx.forwarding();
-        for field in request.fields.iter().filter(|field| !field.hop && !skip.has(field.kind)) {
-            let name = FieldName::new(field.name);
-            if self.credentials.matches(name) && !is_omitted(name) {
-                head.add(str::from_utf8(field.name).unwrap_or_default(), field.value);
-            }
-        }
-        if !ctx.parse_ctx.view.identity_headers.login_routes.is_empty() {
-            crate::filters::hide_login_cookies(&mut head, ctx.parse_ctx.buffers);
-        }
+        append_client_fields(&mut head, ctx, &|name| {
+            self.credentials.matches(name) && !is_omitted(name)
+        });
 
         // A trusted proxy passes on what its client wrote, so only our own conclusions are sent.
+        let (forwarding, _) = ctx.forwarding();
         let client = ctx.client_ip();
         let resolved = ForwardingInfo {
             client,
@@ -199,6 +193,25 @@ impl Service {
     /// For `explain`.
     pub(super) fn describe(&self) -> String {
         format!("a service in the pool {} decides; explain does not call it", self.pool)
+    }
+}
+
+/// Appends the wanted fields as the client sent them. The cookies of `login` are then removed from the
+/// whole head.
+pub(super) fn append_client_fields(
+    head: &mut Head,
+    ctx: &RequestContext<'_>,
+    is_wanted: &dyn Fn(FieldName<'_>) -> bool,
+) {
+    let (_, skip) = ctx.forwarding();
+    for field in ctx.request.fields.iter().filter(|field| !field.hop && !skip.has(field.kind)) {
+        if is_wanted(FieldName::new(field.name)) {
+            head.add(str::from_utf8(field.name).unwrap_or_default(), field.value);
+        }
+    }
+
+    if !ctx.parse_ctx.view.identity_headers.login_routes.is_empty() {
+        crate::filters::hide_login_cookies(head, ctx.parse_ctx.buffers);
     }
 }
 

@@ -76,16 +76,20 @@ pub(in crate::nginx) fn translate(
 
 /// The `error_page STATUS = @name` in scope.
 pub(in crate::nginx) fn passing_line<'l>(scope: &Scope<'l>, status: u64) -> Option<&'l Line> {
-    let status = status.to_string();
-    let line = scope.all("error_page").into_iter().find(|line| line.words().contains(&&*status))?;
+    let line = line_for(scope, status)?;
     matches!(line.words()[..], [.., "=", name] if scope.named(name).is_some()).then_some(line)
 }
 
 /// The `error_page 404 = /PATH` in scope. The page responds with its own status, like the last
 /// resort of `try_files`.
 pub(in crate::nginx) fn for_missing_file<'l>(scope: &Scope<'l>) -> Option<&'l Line> {
-    let line = scope.all("error_page").into_iter().find(|line| line.words().contains(&"404"))?;
+    let line = line_for(scope, 404)?;
     matches!(line.words()[..], [.., "=", path] if path.starts_with('/')).then_some(line)
+}
+
+fn line_for<'l>(scope: &Scope<'l>, status: u64) -> Option<&'l Line> {
+    let status = status.to_string();
+    scope.all("error_page").into_iter().find(|line| line.words().contains(&&*status))
 }
 
 /// Whether the balancer itself can respond with this status.
