@@ -1,6 +1,8 @@
 //! Why something was rejected, closed or changed. Logs, metrics, the API and tests share these
 //! reasons.
 
+mod advice;
+
 use std::fmt;
 
 /// The value of an optional column.

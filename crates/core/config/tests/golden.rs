@@ -236,10 +236,19 @@ of a 502, 503 or 504, start with [troubleshooting](../operations/troubleshooting
 fn the_manual_lists_every_reason() {
     let mut reasons = evenkeel_types::Reason::ALL.to_vec();
     reasons.sort_by_key(|reason| reason.as_str());
-    let rows: String =
-        reasons.iter().map(|reason| format!("| `{reason}` | {} |\n", reason.meaning())).collect();
+    let rows: String = reasons
+        .iter()
+        .map(|reason| {
+            format!(
+                "| `{reason}` | {} | {} |\n",
+                reason.meaning(),
+                reason.advice().unwrap_or_default()
+            )
+        })
+        .collect();
     let mut failures = Vec::new();
-    let page = format!("{REASONS_INTRODUCTION}\n| reason | meaning |\n|---|---|\n{rows}");
+    let page =
+        format!("{REASONS_INTRODUCTION}\n| reason | meaning | what to do |\n|---|---|---|\n{rows}");
     compare(&root().join("docs/reference/reasons.md"), &page, &mut failures);
     assert!(
         failures.is_empty(),
