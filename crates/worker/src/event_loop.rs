@@ -317,7 +317,17 @@ async fn work(
 
 async fn tick(shared: Rc<WorkerContext>) {
     loop {
+        let begun = rt::Instant::now();
+        let busy_before = rt::busy_time();
         rt::sleep(TICK_INTERVAL).await;
+
+        let now = rt::Instant::now();
+        let load = evenkeel_state::WorkerLoad {
+            elapsed: now - begun,
+            busy: rt::busy_time().saturating_sub(busy_before),
+            delay: now.saturating_duration_since(begun + TICK_INTERVAL),
+        };
+        shared.worker.outcomes.report(now.into_std(), load);
         shared.tick();
     }
 }

@@ -42,9 +42,15 @@ pub struct Change {
     /// The change, for example `algorithm round-robin → maglev`.
     pub what: String,
     needs_restart: bool,
+    route: Option<Arc<str>>,
 }
 
 impl Change {
+    /// The label of the listener's route that has changed, if the change is about one.
+    pub fn route(&self) -> Option<&Arc<str>> {
+        self.route.as_ref()
+    }
+
     /// Whether this change takes effect only after a restart.
     pub fn needs_restart(&self) -> bool {
         self.needs_restart
@@ -186,6 +192,7 @@ impl Changes {
         self.list.push(Change {
             subject: self.subject.clone(),
             what: escape_unsafe_chars(what),
+            route: None,
             needs_restart,
         });
     }
@@ -501,15 +508,18 @@ impl Changes {
         let after: HashSet<_> = new.iter().map(|route| &route.label).collect();
         for route in new {
             let label = &route.label;
+            let first = self.list.len();
             match before.get(label) {
                 None => self.push(format!("route {label} → {} added", behavior_text(route))),
                 // Printing thousands of unchanged routes would take most of a reload's time.
                 Some(old) if *old == route => {}
                 Some(old) => self.route(old, route),
             }
+            self.assign_to_route(first, route);
         }
         for route in old.iter().filter(|route| !after.contains(&route.label)) {
             self.push(format!("route {} removed", route.label));
+            self.assign_to_route(self.list.len() - 1, route);
         }
         let stay = |all: &[Arc<Route>]| -> Vec<_> {
             let labels = all.iter().map(|route| Arc::clone(&route.label));
@@ -517,6 +527,13 @@ impl Changes {
         };
         if stay(old) != stay(new) {
             self.push("routes reordered");
+        }
+    }
+
+    /// Marks the changes from the index `first` on as changes of this route.
+    fn assign_to_route(&mut self, first: usize, route: &Route) {
+        for change in &mut self.list[first..] {
+            change.route = Some(Arc::clone(&route.label));
         }
     }
 

@@ -30,6 +30,11 @@ pub fn run_worker<F: Future>(main: F) -> std::io::Result<F::Output> {
     Ok(runtime.block_on(main))
 }
 
+/// How long this worker has done anything but wait for events.
+pub fn busy_time() -> Duration {
+    tokio::runtime::Handle::current().metrics().worker_total_busy_duration(0)
+}
+
 /// Starts a task on this worker, with a [budget](crate::budget) for each of its turns.
 pub fn spawn_local<F>(future: F) -> Task<F::Output>
 where

@@ -4,7 +4,7 @@
 //! Owns: the [`Registry`] (the only writer of routing state), the [`Snapshot`] it publishes in one
 //! swap, the [`CertificateStore`], the per-worker counters, the [`Lease`] that counts one use of a
 //! target and reports its outcome, the queue, the affinity tables, the list of open connections,
-//! the flight recorder, the watchers of requests, and the stream of events.
+//! the flight recorder, the [`OutcomeLog`], the watchers of requests, and the stream of events.
 //!
 //! Does not know: sockets, HTTP, probes, the admin API's wire form, or how a configuration was
 //! written.
@@ -16,7 +16,7 @@
 //! level 9  admission
 //! level 8  worker  upgrade_state
 //! level 7  registry
-//! level 6  store  flight_recorder
+//! level 6  store  flight_recorder  outcome_log
 //! level 5  snapshot
 //! level 4  select
 //! level 3  pools  events
@@ -39,6 +39,7 @@ mod connections;
 mod counters;
 mod events;
 mod flight_recorder;
+mod outcome_log;
 mod pools;
 mod registry;
 mod select;
@@ -100,6 +101,9 @@ pub use counters::{
 pub use evenkeel_config::edit::{AdminState, TargetEdit};
 pub use events::{Event, EventKind, Events};
 pub use flight_recorder::{FlightRecorder, RecorderEntry};
+pub use outcome_log::changed_parts::ChangedParts;
+pub use outcome_log::report::{Progress, Redirect, RequestFacts, RequestSample, WorkerLoad};
+pub use outcome_log::{Observations, OutcomeLog, OutcomeWatch, Reload};
 pub use pools::activity::ActivityWatch;
 pub use pools::activity_flag::CounterReader;
 pub use pools::affinity_cookies::AffinityCookies;
@@ -152,4 +156,5 @@ pub use tail::record::TailRecord;
 pub use tail::text::RedactedText;
 pub use tail::{RequestTail, TailSubscription};
 pub use upgrade_state::{SharingStage, Usage};
+pub use worker::outcomes::{OpenRequest, OutcomeRecorder, RequestEnd};
 pub use worker::{CachedView, MEMORY_FULL_PERCENT, PoolRef, Worker};

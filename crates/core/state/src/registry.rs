@@ -39,6 +39,7 @@ use crate::command_queue::CommandQueue;
 use crate::connections::Connections;
 use crate::events::{EventKind, Events};
 use crate::flight_recorder::FlightRecorder;
+use crate::outcome_log::OutcomeLog;
 use crate::pools::affinity_cookies::random_key;
 use crate::pools::content_version::is_replaced;
 use crate::pools::deployed::DeployedPools;
@@ -70,6 +71,7 @@ pub struct Registry {
     spans: Arc<SpanQueue>,
     metric_history: std::sync::Mutex<MetricHistory>,
     recorder: Arc<FlightRecorder>,
+    outcomes: Arc<OutcomeLog>,
     tail: Arc<RequestTail>,
     automatic_certificates: Arc<AutomaticCertificates>,
     bans: Arc<Bans>,
@@ -114,8 +116,10 @@ impl Registry {
         let (signals, received) = mpsc::channel(MAX_PENDING_REPORTS);
         let store =
             RoutingState::new(workers, config, seed, signals, own_key.clone(), compile, uptime());
+        let published = Arc::new(SnapshotHolder::new(Arc::clone(store.last())));
         Self {
-            published: Arc::new(SnapshotHolder::new(Arc::clone(store.last()))),
+            outcomes: Arc::new(OutcomeLog::new(workers, Arc::clone(&published))),
+            published,
             events: Arc::new(Events::new()),
             connections: Arc::new(Connections::new(workers)),
             routers: VirtualRouters::default(),
@@ -247,6 +251,11 @@ impl Registry {
         &self.tail
     }
 
+    /// What clients have got in the last minutes.
+    pub fn outcomes(&self) -> &Arc<OutcomeLog> {
+        &self.outcomes
+    }
+
     /// The flight recorder.
     pub fn recorder(&self) -> &Arc<FlightRecorder> {
         &self.recorder
@@ -292,6 +301,7 @@ impl Registry {
         let effects = self.change(command, ChangeOrigin::Operator).unwrap_or_default();
         let lines = effects.changes.iter().map(ToString::to_string).collect();
         self.events.emit(EventKind::Config { lines, applied: true }, Reason::Finished);
+        self.outcomes.note_reload(&effects.changes);
         effects.changes
     }
 

@@ -1,6 +1,9 @@
 //! What one data worker holds: its identity, its view of the current snapshot, and its random
 //! numbers.
 
+pub(crate) mod outcomes;
+mod sampler;
+
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -14,6 +17,7 @@ use evenkeel_config::{Config, Country};
 use evenkeel_rate_limit::RateLimitKey;
 use evenkeel_types::{ClientAddr, ListenerName, PoolName, Reason, SplitMix64, TargetId, WorkerId};
 
+use self::outcomes::OutcomeRecorder;
 use crate::access::jwt::{TokenVerifier, VerifiedToken, WorkerTokenCache};
 use crate::access::limits::RateLimiter;
 use crate::access::sharing::Sharing;
@@ -96,6 +100,8 @@ pub struct Worker {
     pub spans: SpanBatch,
     /// The flight recorder of all workers.
     pub recorder: Arc<FlightRecorder>,
+    /// What the clients of this worker get.
+    pub outcomes: OutcomeRecorder,
     /// The watchers of requests.
     pub tail: Arc<RequestTail>,
     /// The certificates that are obtained from CAs, and their challenges.
@@ -161,6 +167,7 @@ impl Worker {
             log,
             spans: SpanBatch::new(Arc::clone(registry.spans())),
             recorder: Arc::clone(registry.recorder()),
+            outcomes: OutcomeRecorder::new(id, Arc::clone(registry.outcomes())),
             tail: Arc::clone(registry.tail()),
             automatic_certificates: Arc::clone(registry.automatic_certificates()),
             bans: Arc::clone(registry.bans()),

@@ -11,6 +11,7 @@ mod filtering;
 mod flight_recorder;
 mod forward;
 mod internal_redirect;
+mod outcome;
 mod respond;
 mod response_scripts;
 mod serve;
@@ -70,6 +71,8 @@ enum Served {
 impl<'a> Exchange<'a> {
     /// Runs the exchange to its end.
     pub(crate) async fn run(&mut self) -> ConnectionNext {
+        self.begin_outcome();
+
         if let Some(chain) = self.chain() {
             // Boxed: large and rarely needed, so it must not enlarge the state of every request.
             if self.request.filter_state.is_suspended()

@@ -32,6 +32,7 @@ use evenkeel_config::RequestTimeouts;
 use evenkeel_http1::{Framing, RequestInfo};
 use evenkeel_net::rt::{self, Either, Instant};
 use evenkeel_net::{Buffer, DrainSignal};
+use evenkeel_outcomes::Phase::{Client, Queue, Target};
 use evenkeel_state::{AdmittedConnection, AttemptFailure, CachedView, Lease, Pool, TargetSelector};
 use evenkeel_types::{ClientAddr, Reason, TargetId};
 
@@ -205,6 +206,11 @@ impl Fetch<'_> {
                 return Err(FetchError::Failed(Reason::DeadlineExceeded));
             }
 
+            if let Some(open) = &self.stats.open {
+                open.set_pool(selector.pool());
+                open.enter(Queue);
+            }
+
             self.set_total_deadline();
             let found = if self.purpose == Purpose::Mirror {
                 selector.try_next(worker, now).map(Some)
@@ -343,6 +349,7 @@ impl Fetch<'_> {
         let response_ctx = self.response_context(lease);
         let begun = self.begin_attempt(target);
         let limit = self.time_left();
+        self.stats.enter(if self.request.framing == Framing::None { Target } else { Client });
 
         let admitted = self.admitted;
         let mut attempt = Attempt::new(

@@ -8,6 +8,7 @@ use evenkeel_net::{
     Buffer, DialError, DrainSignal, Relay, RelayDirection, RelayTimeouts, ResumedRelay, Stream,
     dial_with_tls, rt,
 };
+use evenkeel_outcomes::Phase;
 use evenkeel_state::{
     AdmittedConnection, AttemptFailure, ByteMeter, ClientInfo, ErrorDetail, FailedAttempt, Lease,
     Pool, RetryDecision, SendState, TargetSelector,
@@ -17,6 +18,7 @@ use evenkeel_types::{ClientAddr, Reason};
 use crate::context::WorkerContext;
 use crate::early_data::send_early_data;
 use crate::log::{self, ConnectionStats};
+use crate::outcome::PendingOutcome;
 use crate::peek;
 
 /// A target reads nothing before its connection is established, so a failed attempt can always be
@@ -65,6 +67,7 @@ pub(crate) async fn serve(
     stats.pool = Some(pool.name().clone());
     let mut selector = TargetSelector::new(admitted.worker.hold(pool), admitted.live.client);
     let mut begun = rt::Instant::now();
+    stats.outcome = PendingOutcome::begin(admitted, selector.pool(), begun);
     let reason = match connect(
         &shared,
         &mut selector,
@@ -129,7 +132,11 @@ struct ClientConnection {
 
 impl Drop for ClientConnection {
     fn drop(&mut self) {
-        if self.admitted.reason() == Reason::HandedOver {
+        let reason = self.admitted.reason();
+        let outcome = if reason.is_failure() { reason } else { Reason::Finished };
+        self.stats.outcome.end(&self.admitted, self.stats.queued, outcome);
+
+        if reason == Reason::HandedOver {
             // The new process writes the line.
             return self.admitted.set_moved();
         }
@@ -161,6 +168,7 @@ async fn connect(
     begun: &mut rt::Instant,
 ) -> Result<(Lease, Stream), Reason> {
     loop {
+        stats.outcome.enter(Phase::Queue);
         let found = {
             let now = rt::Instant::now().into_std();
             let mut gone = std::pin::pin!(client_gone(admitted, client, ahead));
@@ -171,6 +179,7 @@ async fn connect(
         let lease = found.ok_or(Reason::ClientReset)?;
         stats.attempts += 1;
         stats.last_target = Some(lease.id());
+        stats.outcome.enter(Phase::Connect);
         let dialled = rt::Instant::now();
         let dialling = async {
             if shared.own_listeners.loops_back(&admitted.view.config.name, lease.destination()) {
@@ -262,6 +271,7 @@ impl ClientConnection {
             lease.count_bytes(meter, target.received(), target.sent());
             if !has_responded && target.received() > 0 {
                 has_responded = true;
+                self.stats.outcome.end(admitted, self.stats.queued, Reason::Finished);
                 lease.set_protocol_error(None);
             }
         };

@@ -11,6 +11,7 @@ mod connection;
 mod context;
 mod early_data;
 mod log;
+mod outcome;
 mod peek;
 mod proxy;
 #[cfg(test)]

@@ -12,6 +12,8 @@ use evenkeel_state::{
 };
 use evenkeel_types::{HandoverRecord, PoolName, Reason, TargetId};
 
+use crate::outcome::PendingOutcome;
+
 /// What a connection did, for the access log.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionStats {
@@ -24,6 +26,7 @@ pub(crate) struct ConnectionStats {
     pub(crate) connected: Duration,
     pub(crate) last_target: Option<TargetId>,
     pub(crate) failed_attempts: Vec<FailedAttempt>,
+    pub(crate) outcome: PendingOutcome,
     /// What the old process knew, if the connection has moved here in an upgrade.
     pub(crate) inherited: Option<Box<HandoverRecord>>,
 }
@@ -54,7 +57,7 @@ impl ConnectionStats {
     }
 }
 
-/// Reports the outcome of target selection to the flight recorder, if the sampler wants it.
+/// Reports the outcome of target selection, also to the flight recorder if its sampler wants it.
 pub(crate) fn record(
     admitted: &AdmittedConnection,
     pool: &Arc<Pool>,
@@ -62,6 +65,11 @@ pub(crate) fn record(
     total: Duration,
     reason: Reason,
 ) {
+    stats.outcome.end_wait(total);
+    if reason != Reason::Finished {
+        stats.outcome.end(admitted, stats.queued, reason);
+    }
+
     let failed_attempts = std::mem::take(&mut stats.failed_attempts);
     if !pool.live.sampler.should_record(total, reason.is_failure()) {
         return;
@@ -76,6 +84,9 @@ pub(crate) fn record(
         detail: None,
         target: stats.last_target,
         failed_attempts,
+        authentication: Duration::ZERO,
+        request_scripts: Duration::ZERO,
+        response_scripts: Duration::ZERO,
         queued: stats.queued,
         connected: None,
         responded: None,

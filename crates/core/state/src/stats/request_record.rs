@@ -35,6 +35,12 @@ pub struct RequestRecord {
     pub target: Option<TargetId>,
     /// The failed attempts, in order.
     pub failed_attempts: Vec<FailedAttempt>,
+    /// How long authentication took.
+    pub authentication: Duration,
+    /// How long scripts and other filters took for the request.
+    pub request_scripts: Duration,
+    /// How long scripts took for the response head.
+    pub response_scripts: Duration,
     /// How long it waited in the pool's queue.
     pub queued: Duration,
     /// When a connection to a target was last ready.
@@ -64,7 +70,8 @@ impl RequestRecord {
     }
 
     /// The time spent in the queue, on earlier attempts, connecting, waiting for the response, and
-    /// on its body. They add up to the total: the phase in which a request ended gets the rest.
+    /// on its body. With the time of authentication and scripts, they add up to the total: the phase
+    /// in which a request ended gets the rest.
     pub fn phases(&self) -> [Duration; 5] {
         let earlier = match self.failed_attempts.split_last() {
             Some((last, earlier)) if self.responded.is_none() && last.reason == self.reason => {
@@ -72,16 +79,18 @@ impl RequestRecord {
             }
             _ => &self.failed_attempts,
         };
+        let total = self.total.saturating_sub(self.response_scripts);
+        let filtered = (self.authentication + self.request_scripts).min(total);
         let ends = [
-            self.target.map(|_| self.queued),
+            self.target.map(|_| filtered + self.queued),
             Some(earlier.last().map_or(Duration::ZERO, |failed| failed.after)),
             self.connected.filter(|_| !self.reason.is_dial_failure()),
             self.responded,
             None,
         ];
-        let mut reached = Duration::ZERO;
+        let mut reached = filtered;
         ends.map(|end| {
-            let end = end.unwrap_or(self.total).clamp(reached, self.total);
+            let end = end.unwrap_or(total).clamp(reached, total);
             end - std::mem::replace(&mut reached, end)
         })
     }
@@ -180,6 +189,9 @@ pub(crate) mod tests {
             detail: None,
             target: Some(TargetId(1)),
             failed_attempts: Vec::new(),
+            authentication: Duration::ZERO,
+            request_scripts: Duration::ZERO,
+            response_scripts: Duration::ZERO,
             queued: Duration::ZERO,
             connected: None,
             responded: None,

@@ -124,6 +124,11 @@ impl RouteStats {
     }
 }
 
+/// The label of a route, or [`Route::OTHER`] if that may show a secret.
+pub(crate) fn shown_label(route: &Route) -> Arc<str> {
+    if may_show_secret(route) { Route::OTHER.into() } else { Arc::clone(&route.label) }
+}
+
 /// Whether its label has values from requests, such as an API key. Metrics may be open to all, and
 /// scrapers store them.
 fn may_show_secret(Route { name, when, .. }: &Route) -> bool {

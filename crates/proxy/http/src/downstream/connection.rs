@@ -9,7 +9,7 @@ use evenkeel_http1::{ParseProgress, is_grpc};
 use evenkeel_http2::PREFACE;
 use evenkeel_net::rt::{Deadline, Instant};
 use evenkeel_net::{DrainSignal, DrainWatch, Stream};
-use evenkeel_state::{AdmittedConnection, ClientInfo};
+use evenkeel_state::{AdmittedConnection, ClientInfo, RequestFacts};
 use evenkeel_types::{ClientAddr, Reason};
 
 use crate::body::transfer::Transfer;
@@ -431,6 +431,8 @@ impl Connection {
         let cell = self.admitted.counters();
         cell.request_ends.count(reason);
         cell.rejected_requests.count(reason);
+        let facts = || RequestFacts::of_client(self.admitted.live.client.ip());
+        self.admitted.worker.outcomes.reject(&self.admitted.view, reason, &facts);
         self.admitted.worker.count_offence(
             &self.admitted.view,
             reason,

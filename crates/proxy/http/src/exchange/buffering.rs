@@ -49,12 +49,15 @@ impl Exchange<'_> {
         max_bytes: u64,
     ) -> ConnectionNext {
         let begun = Instant::now();
+        self.stats.enter(evenkeel_outcomes::Phase::Client);
         let body = match self.receive_body(max_bytes).await {
             Ok(body) => body,
             Err(ReadError::Reject(reason)) => return self.reject(reason).await,
             Err(ReadError::Close(reason)) => return self.close_with(reason),
         };
-        self.stats.uploading += begun.elapsed();
+        let elapsed = begun.elapsed();
+        self.stats.uploading += elapsed;
+        self.stats.client_upload += elapsed;
 
         let request = &mut self.request;
         request.framing = Framing::None;

@@ -51,7 +51,7 @@ impl<'a> Exchange<'a> {
             body,
             state: &mut request.filter_state,
         };
-        let resumed = chain.resume(&mut suspended).await;
+        let resumed = chain.resume(&mut suspended, &mut self.stats, self.started).await;
 
         if let Some(chosen) = FilterChoices::take(&mut self.request.filter_state) {
             self.log_filter_fields(&chosen.choices.log_fields);

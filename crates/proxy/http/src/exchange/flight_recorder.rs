@@ -30,7 +30,14 @@ impl Exchange<'_> {
     fn sample(&mut self, reason: Reason, total: Duration) {
         let stats = &mut self.stats;
         let admitted = self.admitted;
-        let Source::Pool(pool) = self.request.last_source(self.view) else { return };
+
+        // A script may have chosen another pool than the route's.
+        let used = stats.open.as_ref().and_then(|open| open.pool());
+        let pool = match (&used, self.request.last_source(self.view)) {
+            (Some(pool), _) => pool.shared(),
+            (None, Source::Pool(pool)) => pool,
+            (None, _) => return,
+        };
         if !pool.live.sampler.should_record(total, RequestRecord::is_failure(reason, stats.status))
         {
             return;
@@ -45,6 +52,9 @@ impl Exchange<'_> {
             detail: stats.detail(reason).map(str::to_owned),
             target: stats.last_target,
             failed_attempts: std::mem::take(&mut stats.failed_attempts),
+            authentication: stats.filter_times.authentication,
+            request_scripts: stats.filter_times.request_scripts,
+            response_scripts: stats.filter_times.response_scripts,
             queued: stats.queued,
             connected: Some(stats.connected).filter(|time| stats.reused || !time.is_zero()),
             responded: Some(stats.first_byte).filter(|time| !time.is_zero()),

@@ -11,7 +11,7 @@ use super::{ConnectionNext, Exchange};
 use crate::body::endpoints::Message;
 use crate::body::transfer::Transfer;
 use crate::filters::{Phase, error_page, login_page};
-use crate::message::grpc::error_trailers;
+use crate::message::grpc::{error_trailers, is_server_error, status_from_trailers};
 use crate::message::response::{Response, UNSENT_HEADER};
 use crate::message::target::{BYPASS_DETAIL, REWRITE_DETAIL};
 use crate::sources::delivery::{Delivery, DeliveryError, ResponseBody};
@@ -54,6 +54,7 @@ impl Exchange<'_> {
         self.edit_response(&mut response.head, source);
         match source {
             ResponseBody::Pool(pool) if response.upgrade => {
+                self.record_outcome(Reason::Finished);
                 // Boxed, so that it does not enlarge the future of every request.
                 return Box::pin(self.relay_upgraded(response, pool)).await;
             }
@@ -64,6 +65,9 @@ impl Exchange<'_> {
         if self.chain().is_some() {
             // A custom filter may have changed it. The target is still judged by its own.
             self.stats.status = response.head.status();
+        }
+        if (301..=308).contains(&self.stats.status) {
+            self.note_redirect(&response.head);
         }
 
         let message = Message { head: &response.head, body: source.whole_body() };
@@ -92,11 +96,15 @@ impl Exchange<'_> {
             if polled.is_pending() {
                 let client = &delivery.client.transport;
                 admitted.count_bytes(client.received(), client.sent());
+                self.stats.note_long_response();
             }
             polled
         });
         let delivered = delivered.await;
         self.ended = Instant::now();
+        if let Some(time) = delivery.clock.client_time(self.ended) {
+            self.stats.client_download = time;
+        }
         match delivered {
             Ok(()) => self.finish(response, source, &download),
             Err(error) => Box::pin(self.abort(error, response, source, &mut download)).await,
@@ -116,6 +124,10 @@ impl Exchange<'_> {
         };
         let grpc_trailers = download.trailers().filter(|_| self.request.grpc.is_some());
         pool.finish(&self.request.outgoing, response, grpc_trailers, self.ended);
+        if self.request.grpc.is_some() {
+            let status = grpc_trailers.and_then(status_from_trailers).or(response.grpc_status);
+            self.stats.has_grpc_failed = status.is_some_and(is_server_error);
+        }
         if !response.close && pool.is_request_sent() {
             ConnectionNext::KeepAlive
         } else if self.request.is_last && self.client.has_no_unread_data() {

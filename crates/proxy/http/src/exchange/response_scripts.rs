@@ -38,7 +38,13 @@ impl Exchange<'_> {
         let download = BodyDownload { client: self.client, source, request, response, timeout };
         let mut peer = ResponsePeer { download, sender, has_read: false };
 
+        let begun = evenkeel_net::rt::Instant::now();
         let result = scripts.run(&mut message, &mut peer).await;
+        // The wait for a body that a script reads is the target's time.
+        if !peer.has_read {
+            self.stats.filter_times.response_scripts += begun.elapsed();
+        }
+
         let has_read = peer.has_read;
         mem::swap(&mut *response.head, &mut message.head);
         let log_fields = scripts.finish(&mut self.request.filter_state, &shared.state);

@@ -63,6 +63,7 @@ impl Fetch<'_> {
             Some(client) => client.destination_for(lease, || self.requester.local_addr()),
             None => std::borrow::Cow::Borrowed(lease.destination()),
         };
+        self.stats.enter(evenkeel_outcomes::Phase::Connect);
         let opening = pin!(connector.open(&to));
         match rt::either(opening, self.requester.gives_up()).await {
             Either::Left(upstream) => upstream.map(Some),

@@ -84,6 +84,9 @@ impl Fetch<'_> {
         if clock.phase_since() != begun {
             self.stats.uploading += clock.phase_since() - begun;
         }
+        if let Some(time) = clock.client_time(now) {
+            self.stats.client_upload += time;
+        }
         let waited = now - clock.phase_since();
         self.stats.waited += waited;
         (now, waited)

@@ -5,6 +5,8 @@ use std::any::Any;
 use evenkeel_config::RouteTimeouts;
 use evenkeel_http1::Head;
 use evenkeel_net::BufferPool;
+use evenkeel_net::rt::Instant;
+use evenkeel_outcomes::Phase::{Authentication, Scripts, Target};
 use evenkeel_state::{ListenerView, Pool, RouteFilters};
 use evenkeel_types::Reason;
 
@@ -16,6 +18,7 @@ use super::state::{FilterState, Stop};
 use super::suspended::{Interrupt, SuspendedRequest};
 use crate::message::request_context::RouteMatch;
 use crate::sources::source::Source;
+use crate::telemetry::request_stats::RequestStats;
 
 /// The filters of a route. Each method calls the [`Filter`] method of its name on those that take
 /// part in the phase.
@@ -94,15 +97,36 @@ impl FilterChain {
     }
 
     /// Suspended filters precede any that has stopped the request, so they resume even then.
-    pub(crate) async fn resume(&self, request: &mut SuspendedRequest<'_>) -> Result<(), Interrupt> {
+    /// Their time, from `since` on, is added to `stats`.
+    pub(crate) async fn resume(
+        &self,
+        request: &mut SuspendedRequest<'_>,
+        stats: &mut RequestStats,
+        mut since: Instant,
+    ) -> Result<(), Interrupt> {
         for position in Positions(request.state.suspended) {
-            if let Err(interrupt) = self.filters[position].resume(request).await {
+            let filter = &self.filters[position];
+            let authenticates = filter.authenticates();
+            stats.enter(if authenticates { Authentication } else { Scripts });
+            let resumed = filter.resume(request).await;
+
+            let now = Instant::now();
+            if authenticates {
+                stats.filter_times.authentication += now - since;
+            } else {
+                stats.filter_times.request_scripts += now - since;
+            }
+            since = now;
+
+            if let Err(interrupt) = resumed {
                 let mut later = Positions(request.state.suspended).filter(|at| *at > position);
                 let result = later.try_for_each(|at| self.filters[at].interrupted(request));
                 return Err(result.map_or_else(Interrupt::Reject, |()| interrupt));
             }
             request.body.update_head(request.head);
         }
+
+        stats.enter(Target);
         Ok(())
     }
 

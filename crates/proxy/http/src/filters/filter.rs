@@ -55,6 +55,11 @@ pub(crate) trait Filter: Any + Debug + Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
+    /// Returns true if the time in [`Filter::resume`] is that of authentication.
+    fn authenticates(&self) -> bool {
+        false
+    }
+
     /// Called instead of [`Filter::resume`] if an earlier filter has ended the request. An error
     /// replaces its outcome.
     fn interrupted(&self, request: &mut SuspendedRequest<'_>) -> Result<(), Reason> {

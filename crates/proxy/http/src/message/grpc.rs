@@ -83,6 +83,12 @@ pub(crate) fn error_trailers(reason: Reason) -> Option<Head> {
     Some(trailers)
 }
 
+/// Returns true if a status says that the server is at fault, as a 5xx response does.
+pub(crate) fn is_server_error(status: GrpcStatus) -> bool {
+    use GrpcStatus::{DataLoss, Internal, Unavailable, Unknown};
+    matches!(status, Unknown | Internal | Unavailable | DataLoss)
+}
+
 /// The gRPC status in the trailers of a response.
 pub(crate) fn status_from_trailers(trailers: &Head) -> Option<GrpcStatus> {
     trailers.get(GRPC_STATUS).map(GrpcStatus::from_bytes)

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::pin::Pin;
 
 use evenkeel_config::{LogFields, Route};
-use evenkeel_http1::{ForwardedClient, RequestHead, forwarded_client};
+use evenkeel_http1::{FieldKind, ForwardedClient, RequestHead, forwarded_client};
 use evenkeel_net::BufferPool;
 use evenkeel_state::{ListenerView, Pool, RouteFilters, RoutePlan, TlsInfo, Worker};
 use evenkeel_types::{ClientAddr, Reason};
@@ -88,13 +88,15 @@ impl ParseContext<'_> {
     #[inline]
     pub(crate) fn client_of(&self, request: &RequestHead<'_>) -> RequestClient {
         let trust = &self.view.http.settings.trust_forwarded;
+        let mut untrusted_proxy = None;
         let reported = if self.trusts_peer() {
             forwarded_client(&request.fields, |ip| trust.is_proxy(ip))
         } else {
+            untrusted_proxy = UntrustedProxy::of(request);
             ForwardedClient::default()
         };
         let is_secure = reported.is_secure.unwrap_or_else(|| self.has_tls());
-        RequestClient { forwarded_ip: reported.ip, is_secure }
+        RequestClient { forwarded_ip: reported.ip, is_secure, untrusted_proxy }
     }
 }
 
@@ -104,6 +106,27 @@ pub(crate) struct RequestClient {
     forwarded_ip: Option<IpAddr>,
     /// The client uses TLS, to the listener or to a trusted proxy.
     pub(crate) is_secure: bool,
+    pub(crate) untrusted_proxy: Option<UntrustedProxy>,
+}
+
+/// A peer that sends forwarding headers without being trusted. Only the diagnosis of problems uses
+/// what it claims.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct UntrustedProxy {
+    pub(crate) claims_https: bool,
+}
+
+impl UntrustedProxy {
+    #[inline]
+    fn of(request: &RequestHead<'_>) -> Option<Self> {
+        use FieldKind::{Forwarded, XForwardedFor, XForwardedProto, XRealIp};
+
+        let kinds = [XForwardedFor, XForwardedProto, XRealIp, Forwarded];
+        if !kinds.into_iter().any(|kind| request.kinds.has(kind)) {
+            return None;
+        }
+        Some(Self { claims_https: request.fields.get(XForwardedProto) == Some(b"https") })
+    }
 }
 
 impl RequestClient {

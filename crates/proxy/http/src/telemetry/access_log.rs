@@ -24,6 +24,7 @@ impl Drop for Exchange<'_> {
         }
         let reason = self.stats.reason.unwrap_or_else(|| self.admitted.reason());
         self.record(reason);
+        self.record_outcome(reason);
         // A request that has moved in an upgrade ends in the new process.
         if reason != Reason::HandedOver {
             if self.admitted.worker.log.is_on() {

@@ -3,6 +3,7 @@
 pub(crate) mod access_log;
 pub(crate) mod log_line;
 pub(crate) mod request_stats;
+pub(crate) mod request_traits;
 pub(crate) mod span;
 pub(crate) mod tail;
 pub(crate) mod trace;

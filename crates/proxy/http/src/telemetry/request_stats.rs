@@ -1,9 +1,13 @@
 //! What happens to a request on its way, for the logs.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_state::{ErrorDetail, FailedAttempt, PoolRef, Target, TargetSelector};
+use evenkeel_outcomes::Phase;
+use evenkeel_state::{
+    ErrorDetail, FailedAttempt, OpenRequest, PoolRef, Redirect, Target, TargetSelector,
+};
 use evenkeel_types::{Reason, TargetId};
 
 /// The outcome and timings of a request, for the access log and the flight recorder.
@@ -31,9 +35,42 @@ pub(crate) struct RequestStats {
     /// The target whose response is being replaced by that of another source, or was buffered.
     pub(crate) replaced: Option<Arc<Target>>,
     pub(crate) failed_attempts: Vec<FailedAttempt>,
+    /// The entry among the worker's open requests. A request of the proxy's own has none.
+    pub(crate) open: Option<Rc<OpenRequest>>,
+    pub(crate) filter_times: FilterTimes,
+    /// How long the request waited for the client's body, and the response for the client to read.
+    pub(crate) client_upload: Duration,
+    pub(crate) client_download: Duration,
+    /// The target has ended a gRPC call with a server error.
+    pub(crate) has_grpc_failed: bool,
+    pub(crate) redirect: Option<Redirect>,
+}
+
+/// How long the filters that can wait have taken.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct FilterTimes {
+    pub(crate) authentication: Duration,
+    pub(crate) request_scripts: Duration,
+    pub(crate) response_scripts: Duration,
 }
 
 impl RequestStats {
+    /// Notes what the request waits for.
+    #[inline]
+    pub(crate) fn enter(&self, phase: Phase) {
+        if let Some(open) = &self.open {
+            open.enter(phase);
+        }
+    }
+
+    /// Notes that the response has begun, but could not be sent at once.
+    pub(crate) fn note_long_response(&self) {
+        if let Some(open) = &self.open {
+            let latency = self.first_byte.saturating_sub(self.client_upload);
+            open.begin_response(self.status, latency.as_micros() as u64);
+        }
+    }
+
     /// What is known beyond the reason that the request has ended for.
     pub(crate) fn detail(&self, end: Reason) -> Option<&str> {
         let of_target = self.detail.as_deref().filter(|detail| detail.reason == end);
@@ -52,6 +89,8 @@ impl RequestStats {
         *self = Self {
             pool: self.pool.take(),
             replaced: self.replaced.take(),
+            open: self.open.take(),
+            filter_times: self.filter_times,
             attempts: self.attempts + fetch.attempts,
             ..fetch
         };

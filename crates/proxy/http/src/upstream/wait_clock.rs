@@ -143,9 +143,16 @@ impl WaitClock {
 
     /// Whether the client has kept the target waiting for a noticeable time.
     pub(crate) fn is_client_slow(&self, now: Instant) -> bool {
-        let is_waiting = self.phase.is_some_and(WaitPhase::is_for_client);
-        let present = if is_waiting { now - self.since } else { Duration::ZERO };
-        self.client_time + present >= SLOW_CLIENT_TIME
+        self.client_time(now).is_some_and(|time| time >= SLOW_CLIENT_TIME)
+    }
+
+    /// How long the attempt has waited for the client, if it has at all.
+    #[inline]
+    pub(crate) fn client_time(&self, now: Instant) -> Option<Duration> {
+        if self.phase.is_some_and(WaitPhase::is_for_client) {
+            return Some(self.client_time + (now - self.since));
+        }
+        (!self.client_time.is_zero()).then_some(self.client_time)
     }
 
     /// Since when the target has kept the request waiting, if that is longer than it may. A wait

@@ -116,6 +116,10 @@ impl Filter for BasicAuth {
         self.authenticate(ctx, head, state).map_err(Stop::Deny)
     }
 
+    fn authenticates(&self) -> bool {
+        true
+    }
+
     /// If the client leaves, a check that has not begun is skipped.
     fn resume<'a>(&'a self, request: &'a mut SuspendedRequest<'_>) -> Resumed<'a> {
         Box::pin(async {

@@ -201,6 +201,10 @@ impl Filter for Login {
         Ok(Flow::Continue)
     }
 
+    fn authenticates(&self) -> bool {
+        true
+    }
+
     fn resume<'a>(&'a self, request: &'a mut SuspendedRequest<'_>) -> Resumed<'a> {
         Box::pin(async { Err(self.flow.finish(request).await) })
     }

@@ -229,6 +229,10 @@ impl Filter for ForwardAuthFilter {
         Ok(Flow::Suspend)
     }
 
+    fn authenticates(&self) -> bool {
+        true
+    }
+
     fn resume<'a>(&'a self, request: &'a mut SuspendedRequest<'_>) -> Resumed<'a> {
         Box::pin(async {
             let mut added = self.authenticate(request).await?;
