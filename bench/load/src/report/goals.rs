@@ -11,7 +11,13 @@ pub(crate) fn of(row: &Benchmark, entries: &[PeerResults]) -> Vec<String> {
 fn evaluate(row: &Benchmark, aim: Goal, entries: &[PeerResults]) -> String {
     let columns = columns(entries);
     let head = |column: usize| columns.get(column).map_or("no figure", |(head, _)| *head);
-    let ours = || entries.iter().filter(|e| e.peer.is_ours() && !e.samples.is_empty());
+
+    // Beside the current build, another one such as the last release is only there for comparison.
+    let is_current = |entry: &PeerResults| entry.peer.name == "evenkeel";
+    let has_current = entries.iter().any(is_current);
+    let is_judged = |e: &PeerResults| if has_current { is_current(e) } else { e.peer.is_ours() };
+    let ours = || entries.iter().filter(|e| is_judged(e) && !e.samples.is_empty());
+
     let worst = |stats: Vec<f64>| stats.into_iter().max_by(f64::total_cmp);
     let (aim, found, bound) = match aim {
         Goal::OfBestPeer(column, bound) => {
@@ -83,6 +89,16 @@ mod tests {
         let entries: Vec<PeerResults> =
             runs.iter().map(|(peer, variant, cost)| entry(peer, *variant, &[*cost])).collect();
         of(&row, &entries)
+    }
+
+    #[test]
+    fn an_older_build_is_not_judged() {
+        let row = rows::all().unwrap().into_iter().find(|row| row.name == "http1").unwrap();
+        let mut old = entry("evenkeel", 0, &[30.0]);
+        old.peer.name = "evenkeel-old".into();
+
+        let entries = [old, entry("evenkeel", 0, &[8.0]), entry("nginx", 0, &[10.0])];
+        assert_eq!(of(&row, &entries), ["met: cost at most 0.85 × the best peer's: 0.80"]);
     }
 
     #[test]
