@@ -87,7 +87,11 @@ async fn run_checks(
         };
 
         let mut response = excerpt(&String::from_utf8_lossy(&transcript.take()));
-        if let Some(error) = target.live.error().filter(|error| error.reason == reason) {
+        // The excerpt already has the status.
+        if reason != Reason::ProbeStatus
+            && let Some(error) = target.live.error()
+            && error.reason == reason
+        {
             response.push(error.what.clone());
         }
         return Err(ProbeFailure { probe: describe(&spec), reason, response });

@@ -112,7 +112,9 @@ pub(crate) async fn check_response(
         if response.transcript.is_some() && response.bytes.is_empty() && framing != Framing::None {
             let _ = tokio::time::timeout(ERROR_BODY_TIMEOUT, response.read_more()).await;
         }
-        return Err(Reason::ProbeStatus.into());
+        let path = check.path.split('?').next().unwrap_or_default();
+        let detail = format!("the probe {} {path} got status {status}", check.method);
+        return Err(ProbeError::with_detail(Reason::ProbeStatus, detail));
     }
     let body = response.read(BodyMatcher::new(check), framing, rules).await;
     body.map_err(|reason| ProbeError::of_response(reason, response.defect))
