@@ -65,7 +65,7 @@ pub(crate) fn record(
     total: Duration,
     reason: Reason,
 ) {
-    stats.outcome.end_wait(total);
+    stats.outcome.end_wait(total, stats.queued);
     if reason != Reason::Finished {
         stats.outcome.end(admitted, stats.queued, reason);
     }

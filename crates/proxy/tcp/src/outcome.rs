@@ -36,10 +36,11 @@ impl PendingOutcome {
     }
 
     /// Notes that the wait for a target is over.
-    pub(crate) fn end_wait(&mut self, latency: Duration) {
+    pub(crate) fn end_wait(&mut self, latency: Duration, queued: Duration) {
         self.latency_us = latency.as_micros() as u64;
         if let Some(open) = self.open.get_mut() {
             open.begin_response(0, self.latency_us);
+            open.enter(if queued * 2 > latency { Phase::Queue } else { Phase::Connect });
         }
     }
 

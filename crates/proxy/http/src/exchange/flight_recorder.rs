@@ -51,7 +51,7 @@ impl Exchange<'_> {
             reason,
             detail: stats.detail(reason).map(str::to_owned),
             target: stats.last_target,
-            failed_attempts: std::mem::take(&mut stats.failed_attempts),
+            failed_attempts: stats.failed_attempts.clone(),
             authentication: stats.filter_times.authentication,
             request_scripts: stats.filter_times.request_scripts,
             response_scripts: stats.filter_times.response_scripts,

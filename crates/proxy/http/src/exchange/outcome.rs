@@ -1,14 +1,13 @@
 //! Reports what the client of an exchange got, and where its time went.
 
-use std::time::Duration;
-
 use evenkeel_http_filters::Rewrite;
 use evenkeel_http1::{Head, Method};
-use evenkeel_outcomes::{ByPhase, Outcome, Phase};
+use evenkeel_outcomes::Outcome;
 use evenkeel_state::{RequestEnd, RequestFacts, RequestLine, SLOW_THRESHOLD};
 use evenkeel_types::Reason;
 
 use super::Exchange;
+use crate::telemetry::request_stats::micros;
 use crate::telemetry::request_traits::{is_from_own_page, may_be_long_poll, redirect};
 
 impl Exchange<'_> {
@@ -42,7 +41,7 @@ impl Exchange<'_> {
         let has_later_phases =
             !stats.client_download.is_zero() || !stats.filter_times.response_scripts.is_zero();
         if until_head >= SLOW_THRESHOLD || has_later_phases {
-            let time_us = self.time_by_phase(until_head, open.phase());
+            let time_us = stats.time_by_phase(until_head, open.phase());
             end.latency_us = time_us.without_client();
             end.time_us = Some(time_us);
         }
@@ -65,27 +64,6 @@ impl Exchange<'_> {
             redirect(&self.request.outgoing, client.is_secure || claims_https, response);
     }
 
-    /// Time that no phase has measured was spent connecting if there was an attempt, and otherwise
-    /// in the `last` phase.
-    fn time_by_phase(&self, until_head: Duration, last: Phase) -> ByPhase {
-        let stats = &self.stats;
-        let upload_us = micros(stats.client_upload);
-
-        let mut time_us = ByPhase::default();
-        time_us[Phase::Authentication] = micros(stats.filter_times.authentication);
-        time_us[Phase::Scripts] = micros(stats.filter_times.request_scripts);
-        time_us[Phase::Queue] = micros(stats.queued);
-        time_us[Phase::Target] = micros(stats.uploading + stats.waited).saturating_sub(upload_us);
-
-        let has_connected = !stats.connected.is_zero() || !stats.failed_attempts.is_empty();
-        let rest = if has_connected { Phase::Connect } else { last };
-        time_us[rest] += micros(until_head).saturating_sub(time_us.without_client() + upload_us);
-
-        time_us[Phase::Scripts] += micros(stats.filter_times.response_scripts);
-        time_us[Phase::Client] += upload_us + micros(stats.client_download);
-        time_us
-    }
-
     #[cold]
     fn facts(&self) -> RequestFacts {
         let head = &self.request.outgoing;
@@ -99,9 +77,4 @@ impl Exchange<'_> {
             redirect: self.stats.redirect,
         }
     }
-}
-
-#[inline]
-fn micros(time: Duration) -> u64 {
-    time.as_micros() as u64
 }

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_outcomes::Phase;
+use evenkeel_outcomes::{ByPhase, Phase};
 use evenkeel_state::{
     ErrorDetail, FailedAttempt, OpenRequest, PoolRef, Redirect, Target, TargetSelector,
 };
@@ -43,6 +43,7 @@ pub(crate) struct RequestStats {
     pub(crate) client_download: Duration,
     /// The target has ended a gRPC call with a server error.
     pub(crate) has_grpc_failed: bool,
+    pub(crate) has_long_response: bool,
     pub(crate) redirect: Option<Redirect>,
 }
 
@@ -64,11 +65,34 @@ impl RequestStats {
     }
 
     /// Notes that the response has begun, but could not be sent at once.
-    pub(crate) fn note_long_response(&self) {
-        if let Some(open) = &self.open {
-            let latency = self.first_byte.saturating_sub(self.client_upload);
-            open.begin_response(self.status, latency.as_micros() as u64);
+    pub(crate) fn note_long_response(&mut self) {
+        if !std::mem::replace(&mut self.has_long_response, true)
+            && let Some(open) = &self.open
+        {
+            let time_us = self.time_by_phase(self.first_byte, open.phase());
+            open.begin_response(self.status, time_us.without_client());
+            open.enter(time_us.largest());
         }
+    }
+
+    /// Time that no phase has measured was spent connecting if there was an attempt, and otherwise
+    /// in the `last` phase.
+    pub(crate) fn time_by_phase(&self, until_head: Duration, last: Phase) -> ByPhase {
+        let upload_us = micros(self.client_upload);
+
+        let mut time_us = ByPhase::default();
+        time_us[Phase::Authentication] = micros(self.filter_times.authentication);
+        time_us[Phase::Scripts] = micros(self.filter_times.request_scripts);
+        time_us[Phase::Queue] = micros(self.queued);
+        time_us[Phase::Target] = micros(self.uploading + self.waited).saturating_sub(upload_us);
+
+        let has_connected = !self.connected.is_zero() || !self.failed_attempts.is_empty();
+        let rest = if has_connected { Phase::Connect } else { last };
+        time_us[rest] += micros(until_head).saturating_sub(time_us.without_client() + upload_us);
+
+        time_us[Phase::Scripts] += micros(self.filter_times.response_scripts);
+        time_us[Phase::Client] += upload_us + micros(self.client_download);
+        time_us
     }
 
     /// What is known beyond the reason that the request has ended for.
@@ -95,4 +119,9 @@ impl RequestStats {
             ..fetch
         };
     }
+}
+
+#[inline]
+pub(crate) fn micros(time: Duration) -> u64 {
+    time.as_micros() as u64
 }
