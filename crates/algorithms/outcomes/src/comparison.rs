@@ -88,7 +88,7 @@ pub fn compare(new: &Outcomes, old: &Outcomes, timing: Timing) -> Verdict {
 
     for (symptom, margin) in criteria(old, timing) {
         let regression = Regression { symptom, new: symptom.share(new), old: symptom.share(old) };
-        if regression.is_added_traffic(timing) {
+        if regression.is_added_traffic([new, old].map(|record| symptom.spared(record)), timing) {
             continue;
         }
         if regression.is_clear(margin, timing) {
@@ -143,6 +143,15 @@ impl Symptom {
         let total = record.requests();
         BadShare { bad: bad.min(total), total }
     }
+
+    /// How many requests of a record have succeeded without this symptom.
+    fn spared(self, record: &Outcomes) -> u64 {
+        let succeeded = record.count(OutcomeClass::Succeeded);
+        let Self::SlowerThan(us) = self else { return succeeded };
+
+        let slow = record.latencies.longer_than(us).saturating_sub(record.waiting.without_client());
+        succeeded.saturating_sub(slow)
+    }
 }
 
 impl Regression {
@@ -155,9 +164,9 @@ impl Regression {
         self.new.is_worse_than(self.old, margin)
     }
 
-    /// Returns true if the requests without the symptom continue at about their old rate. The others
+    /// Returns true if the successes without the symptom continue at about their old rate. The others
     /// have then come on top, as when a scanner arrives or clients begin long polls.
-    fn is_added_traffic(&self, timing: Timing) -> bool {
+    fn is_added_traffic(&self, [new_spared, old_spared]: [u64; 2], timing: Timing) -> bool {
         const MIN_LOSS: f64 = 0.15;
 
         let Timing::Successive { new, old } = timing else { return false };
@@ -166,8 +175,8 @@ impl Regression {
         }
 
         let ratio = new.div_duration_f64(old);
-        let expected = (self.old.total - self.old.bad) as f64 * ratio;
-        let missing = expected - (self.new.total - self.new.bad) as f64;
+        let expected = old_spared as f64 * ratio;
+        let missing = expected - new_spared as f64;
         let deviation = (expected * (1.0 + ratio)).sqrt();
 
         // A loss is unlikely to be chance if about as many requests have gained the symptom.
