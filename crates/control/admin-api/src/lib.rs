@@ -57,7 +57,9 @@ pub use paths::{
 pub use problem::{Problem, ProblemKind, ReasonClass, Severity};
 pub use route::site::{ConfigFile, FilePlan, NewSite, SavedSite, Site, SiteGuard, SiteKeys};
 pub use route::{Route, RouteFigures, RouteKeys};
-pub use slow_requests::{FailedTry, Phases, RecordedRequest, Slow};
+pub use slow_requests::{
+    FailedTry, Phases, RecordedRequest, RouteOutcomes, SampledClient, SampledPath, Slow,
+};
 pub use status::{
     Certificate, CertificateRenewal, Discovery, Health, Listener, ListenerTls, OldProcess, Pool,
     Status, TokenKeys, Upgrade, VirtualRouter,

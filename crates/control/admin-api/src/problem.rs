@@ -17,11 +17,23 @@ keyword_enum! {
 }
 
 keyword_enum! {
-    /// What a problem is about. Problems of the same severity are listed in this order. Later
-    /// versions may add kinds.
+    /// What a problem is about. Problems of the same severity that affect equally many requests are
+    /// listed in this order. Later versions may add kinds.
     ProblemKind {
         /// A pool has no available target.
         PoolUnavailable "pool-unavailable",
+        /// More than a few requests or connections fail.
+        RequestsFailing "requests-failing",
+        /// Requests of real clients get a 4xx response, or their connections are not accepted.
+        RequestsRejected "requests-rejected",
+        /// Redirects lead back to where they began.
+        RedirectLoop "redirect-loop",
+        /// Requests take long, or get no response.
+        RequestsSlow "requests-slow",
+        /// A worker has no time to spare.
+        WorkerSaturated "worker-saturated",
+        /// One client sends most of the requests.
+        BusyClient "busy-client",
         /// Several targets of a pool claim to be the primary.
         SeveralPrimaries "several-primaries",
         /// A listener that is an agent has no tunnel.
@@ -93,9 +105,22 @@ pub struct Problem {
     pub kind: String,
     /// How urgent it is.
     pub severity: Severity,
-    /// The name of the pool, listener, node, virtual router, certificate file or key source; null
-    /// for the process.
+    /// The name of the pool, site, listener, node, virtual router, certificate file or key source;
+    /// null for the process.
     pub subject: Option<String>,
     /// One sentence for display.
     pub message: String,
+    /// Sentences that support the message, and that describe its consequences. They may quote the
+    /// path of a request, so display them as text.
+    #[serde(default)]
+    pub evidence: Vec<String>,
+    /// What to do; null if the message says it.
+    #[serde(default)]
+    pub fix: Option<String>,
+    /// When the problem began (RFC 3339, UTC).
+    #[serde(default)]
+    pub since: Option<String>,
+    /// When the problem ended; null while it lasts.
+    #[serde(default)]
+    pub until: Option<String>,
 }

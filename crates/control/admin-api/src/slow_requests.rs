@@ -1,4 +1,6 @@
-//! Slow and failed requests from the flight recorder.
+//! Slow and failed requests from the flight recorder, and where the recent time and load go.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +12,69 @@ pub struct Slow {
     pub slowest: Vec<RecordedRequest>,
     /// The last ones that a target or the balancer has failed, the newest first.
     pub failed: Vec<RecordedRequest>,
+    /// What the clients of each route and pool got in the last five minutes, for the 100 with the
+    /// most time.
+    #[serde(default)]
+    pub outcomes: Vec<RouteOutcomes>,
+    /// The ten paths with the highest median latency, from a sample of up to a minute.
+    #[serde(default)]
+    pub paths: Vec<SampledPath>,
+    /// The ten clients with the most requests or TCP connections, from the same sample.
+    #[serde(default)]
+    pub clients: Vec<SampledClient>,
+}
+
+/// What the requests, TCP connections or datagrams of one route and pool got.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct RouteOutcomes {
+    /// The listener that they came to.
+    pub listener: String,
+    /// The site, or the route if that has no site; null without a route.
+    pub site: Option<String>,
+    /// The route; null without one, and for connections that failed before a request.
+    pub route: Option<String>,
+    /// The pool; null if the route has none.
+    pub pool: Option<String>,
+    /// How many requests have ended, or have begun a long response.
+    pub requests: u64,
+    /// How many of these a target or the balancer has failed.
+    pub failed: u64,
+    /// The requests by their HTTP status.
+    pub statuses: BTreeMap<String, u64>,
+    /// The requests by the reason for their end.
+    pub reasons: BTreeMap<String, u64>,
+    /// The mean time in microseconds, for those of the phases `authentication`, `scripts`, `queue`,
+    /// `connect`, `target`, `client` and `worker` that took any.
+    pub mean_us: BTreeMap<String, u64>,
+    /// The requests that have waited for over a second, by their present phase.
+    pub waiting: BTreeMap<String, u64>,
+}
+
+/// A path in the sample of recent requests.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct SampledPath {
+    /// The site, route or listener.
+    pub site: String,
+    /// Method and path as the target gets them, without the query, and with `*` in place of IDs.
+    pub request: String,
+    /// The estimated number of requests.
+    pub requests: u64,
+    /// The median time until the response head, in microseconds.
+    pub median_us: u64,
+}
+
+/// A client in the sample of recent requests.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct SampledClient {
+    /// The IP address.
+    pub client: String,
+    /// The estimated number of requests.
+    pub requests: u64,
+    /// The estimated share of all requests, from 0 to 100.
+    pub percent: u64,
 }
 
 /// A request (HTTP), or a client's wait for a connection to a target (TCP).
@@ -48,6 +113,12 @@ pub struct RecordedRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Phases {
+    /// Checking a password, or waiting for an authentication service.
+    #[serde(default)]
+    pub authentication_us: u64,
+    /// Scripts and other filters, with the services that they call.
+    #[serde(default)]
+    pub scripts_us: u64,
     /// Waiting until a target had capacity.
     pub queue_us: u64,
     /// Attempts that failed and were retried.
@@ -62,8 +133,10 @@ pub struct Phases {
 
 impl Phases {
     /// Each with its name, in their order.
-    pub fn named(&self) -> [(&'static str, u64); 5] {
+    pub fn named(&self) -> [(&'static str, u64); 7] {
         [
+            ("authentication", self.authentication_us),
+            ("scripts", self.scripts_us),
             ("queue", self.queue_us),
             ("retries", self.retries_us),
             ("connect", self.connect_us),

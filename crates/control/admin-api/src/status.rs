@@ -87,6 +87,9 @@ pub struct Status {
     /// What needs attention, worst first; at most 100.
     #[serde(default)]
     pub problems: Vec<Problem>,
+    /// The problems other than notices that have ended within a day, the latest first; at most 100.
+    #[serde(default)]
+    pub ended_problems: Vec<Problem>,
     /// The processes from before upgrades that still finish connections, oldest first.
     #[serde(default)]
     pub old_processes: Vec<OldProcess>,

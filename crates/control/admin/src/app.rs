@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use axum::body::Bytes;
 use axum::extract::State;
@@ -19,6 +19,7 @@ use crate::control::fleet::{FleetControl, SharedEdit};
 use crate::control::{ApiRejection, ProcessControl};
 use crate::server::work_limiter::WorkLimiter;
 use crate::stats::history::TrafficHistory;
+use crate::stats::problem_monitor::ProblemMonitor;
 use crate::stats::tls_rates::TlsRates;
 use crate::stats::transitions::TransitionCounters;
 use crate::views::convert::ordered_pools;
@@ -40,6 +41,7 @@ pub(crate) struct AppState {
     pub(crate) transitions: Arc<TransitionCounters>,
     pub(crate) rates: Arc<TlsRates>,
     pub(crate) history: Arc<TrafficHistory>,
+    monitor: Mutex<ProblemMonitor>,
     /// The cached overview as JSON, keyed by the history second, the routing state generation and
     /// the last event it was computed from.
     pub(crate) overview: Mutex<Option<([u64; 3], Bytes)>>,
@@ -84,6 +86,7 @@ impl AppState {
             transitions: Arc::default(),
             rates: Arc::default(),
             history: Arc::default(),
+            monitor: Mutex::default(),
             overview: Mutex::default(),
             event_streams: Arc::new(Semaphore::new(MAX_EVENT_STREAMS)),
             config_uploads: Arc::new(Semaphore::new(MAX_CONFIG_UPLOADS)),
@@ -92,6 +95,10 @@ impl AppState {
             unauthorized: AtomicU64::new(0),
             forbidden: AtomicU64::new(0),
         }
+    }
+
+    pub(crate) fn monitor(&self) -> MutexGuard<'_, ProblemMonitor> {
+        self.monitor.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The pool with this name, in its current state.

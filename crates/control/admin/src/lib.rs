@@ -14,6 +14,7 @@ mod audit;
 mod caller;
 mod control;
 mod dashboard;
+mod diagnosis;
 mod error;
 mod extract;
 mod handlers;

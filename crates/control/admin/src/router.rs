@@ -51,6 +51,7 @@ impl AdminApi {
             Arc::downgrade(&app.history),
             Arc::downgrade(&app.registry),
         ));
+        tokio::spawn(AppState::watch_problems(Arc::downgrade(&app)));
         Self(app)
     }
 

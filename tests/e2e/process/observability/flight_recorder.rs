@@ -17,7 +17,7 @@ const DELAY_US: u64 = DELAY.as_micros() as u64;
 #[track_caller]
 fn recorded(proxy: &Evenkeel, request: Option<&str>) -> RecordedRequest {
     let find = || {
-        let Slow { slowest, failed } = proxy.admin.read(&slow_path(Some("app")));
+        let Slow { slowest, failed, .. } = proxy.admin.read(&slow_path(Some("app")));
         slowest.into_iter().chain(failed).find(|one| one.request.as_deref() == request)
     };
     wait_until("the request to be recorded", WAIT_TIMEOUT, || find().is_some());

@@ -10,6 +10,15 @@ use crate::app::AppState;
 use crate::views::convert::ordered_pools;
 use crate::views::problems::missing_endpoints;
 
+const TRAFFIC_KINDS: [ProblemKind; 6] = [
+    ProblemKind::RequestsFailing,
+    ProblemKind::RequestsRejected,
+    ProblemKind::RedirectLoop,
+    ProblemKind::RequestsSlow,
+    ProblemKind::WorkerSaturated,
+    ProblemKind::BusyClient,
+];
+
 pub(super) fn collect(sink: &mut dyn MetricSink, app: &AppState, snapshot: &Snapshot) {
     let problems = app.problems(snapshot);
     let of_kind = |kind: &'static str| problems.iter().filter(move |problem| problem.kind == kind);
@@ -18,6 +27,16 @@ pub(super) fn collect(sink: &mut dyn MetricSink, app: &AppState, snapshot: &Snap
     for kind in ProblemKind::WORDS {
         sink.sample(&[("kind", kind)], of_kind(kind).count());
     }
+
+    let help = "Those of the problems that are derived from what clients get.";
+    sink.family("evenkeel_traffic_problems", MetricType::Gauge, help);
+    for kind in TRAFFIC_KINDS.map(ProblemKind::as_str) {
+        for severity in Severity::WORDS {
+            let count = of_kind(kind).filter(|one| one.severity.as_str() == *severity).count();
+            sink.sample(&[("kind", kind), ("severity", severity)], count);
+        }
+    }
+
     let help = "0 from a rejected reload until one succeeds; otherwise 1.";
     let is_rejected = of_kind(ProblemKind::ReloadRejected.as_str()).next().is_some();
     sink.single("evenkeel_config_last_reload_successful", MetricType::Gauge, help, !is_rejected);

@@ -1,7 +1,9 @@
 //! What needs an operator's attention, ranked once for the dashboard, the command line and alerts.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Weak;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use evenkeel_admin_api::Severity::{Critical, Notice, Warning};
 use evenkeel_admin_api::{FleetStatus, Problem, ProblemKind, Severity};
@@ -12,14 +14,55 @@ use evenkeel_state::{
 };
 use evenkeel_telemetry::humanize;
 use evenkeel_types::{PoolName, Reason};
+use tokio::time::{MissedTickBehavior, interval};
 
 use crate::app::AppState;
 use crate::control::FileStatus;
+use crate::diagnosis::finding::{Finding, FindingKey};
 use crate::views::{certificates, convert};
 
+/// While nothing happens, this many pools and routes are checked per second, so that a large
+/// configuration stays cheap when it is idle.
+const IDLE_CHECKS_PER_SECOND: usize = 200;
+
 impl AppState {
+    /// Keeps the problems up to date, so that they are logged and remembered even if nobody asks.
+    pub(crate) async fn watch_problems(app: Weak<Self>) {
+        let mut ticks = interval(Duration::from_secs(1));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut idle_seconds = 0;
+
+        loop {
+            ticks.tick().await;
+            let Some(app) = app.upgrade() else { return };
+            // The new process of an upgrade reports the problems.
+            if app.control.is_replaced() {
+                continue;
+            }
+
+            let snapshot = app.registry.snapshot();
+            let has_news = app.monitor().diagnose(&app.registry, &snapshot);
+            idle_seconds += 1;
+
+            let routes: usize = snapshot.listeners.values().map(|view| view.routes.len()).sum();
+            if has_news || idle_seconds * IDLE_CHECKS_PER_SECOND >= routes + snapshot.pools.len() {
+                app.problems(&snapshot);
+                idle_seconds = 0;
+            }
+        }
+    }
+
     /// All problems, worst first.
     pub(crate) fn problems(&self, snapshot: &Snapshot) -> Vec<Problem> {
+        let findings = self.component_findings(snapshot);
+
+        let mut monitor = self.monitor();
+        monitor.update(findings, snapshot);
+        monitor.ledger.open()
+    }
+
+    /// What is wrong with targets, certificates, nodes and other parts, whatever clients get.
+    fn component_findings(&self, snapshot: &Snapshot) -> Vec<Finding> {
         let mut found = Problems::default();
         let used = used_pools(&snapshot.config);
         let listed = convert::ordered_pools(snapshot);
@@ -55,25 +98,44 @@ impl AppState {
                 found.add(severity, ProblemKind::RouterFault, Some(name.as_str()), &message);
             }
         }
-        found.0.sort_by_key(|(kind, problem)| (problem.severity, *kind));
-        found.0.into_iter().map(|(_, problem)| problem).collect()
+        found.0
     }
 }
 
 #[derive(Default)]
-struct Problems(Vec<(ProblemKind, Problem)>);
+struct Problems(Vec<Finding>);
 
 impl Problems {
     fn add(&mut self, severity: Severity, kind: ProblemKind, subject: Option<&str>, text: &str) {
-        let sentence = text.lines().next().unwrap_or_default().trim_end_matches('.');
-        let full_stop = if sentence.ends_with('?') { "" } else { "." };
-        let problem = Problem {
-            kind: kind.to_string(),
-            severity,
-            subject: subject.map(str::to_owned),
-            message: format!("{sentence}{full_stop}"),
-        };
-        self.0.push((kind, problem));
+        let mut key = FindingKey::new(kind, subject);
+        if matches!(kind, ProblemKind::LimitReached | ProblemKind::FleetFailing) {
+            // These kinds have several problems for one subject, which differ in their first words.
+            key.variant = text.chars().filter(char::is_ascii_alphabetic).take(20).collect();
+        }
+        self.0.push(Finding::new(key, severity, text));
+    }
+
+    /// Gives the last finding the fix of a reason.
+    fn advise(&mut self, reason: Reason) {
+        if let Some(finding) = self.0.last_mut() {
+            finding.set_reason(reason);
+        }
+    }
+
+    /// Adds to the last finding why this target gets no traffic.
+    fn explain(&mut self, target: &Target) {
+        let status = target.status();
+        let (Some(finding), Some(reason)) = (self.0.last_mut(), status.reason()) else { return };
+
+        let state = format!("Target {} is {} ({reason})", label(target), status.as_str());
+        finding.set_reason(reason);
+        match target.live.error() {
+            Some(error) => {
+                finding.add_evidence(&format!("{state}: {}", error.what));
+                finding.fix = error.reason.advice().map(str::to_owned).or(finding.fix.take());
+            }
+            None => finding.add_evidence(&format!("{state}. {}", reason.meaning())),
+        }
     }
 
     /// Standbys and targets that an operator took out are no problem, unless clients need the pool
@@ -87,11 +149,14 @@ impl Problems {
                 (false, false) => (Notice, "draining"),
             };
             let message = format!("Pool {name} is {state}");
-            return self.add(severity, ProblemKind::PoolUnavailable, Some(name), &message);
+            self.add(severity, ProblemKind::PoolUnavailable, Some(name), &message);
+            let is_closed = pool.admin_state.maintenance;
+            return self.advise(if is_closed { Reason::Maintenance } else { Reason::Drained });
         }
         if pool.admin_state.pause_s > 0 {
             let message = format!("Pool {name} is paused, and holds requests until `pool resume`");
-            return self.add(Warning, ProblemKind::PoolUnavailable, Some(name), &message);
+            self.add(Warning, ProblemKind::PoolUnavailable, Some(name), &message);
+            return self.advise(Reason::Paused);
         }
         let members =
             || pool.targets.iter().filter(|target| !target.emergency && !target.is_staged());
@@ -110,7 +175,12 @@ impl Problems {
             };
             let what = if members().next().is_none() { "targets" } else { "available target" };
             let message = format!("Pool {name} has no {what}{rest}");
-            return self.add(severity, ProblemKind::PoolUnavailable, Some(name), &message);
+            self.add(severity, ProblemKind::PoolUnavailable, Some(name), &message);
+            if let Some(target) = unhealthy.first().copied().or(members().next().map(AsRef::as_ref))
+            {
+                self.explain(target);
+            }
+            return;
         }
         let message = match unhealthy[..] {
             [] => return,
@@ -125,6 +195,7 @@ impl Problems {
             }
         };
         self.add(Warning, ProblemKind::TargetsDown, Some(name), &message);
+        self.explain(unhealthy[0]);
     }
 
     fn limits(&mut self, reached: Vec<ReachedLimit>) {
@@ -278,6 +349,7 @@ impl Problems {
                 let name = login.config.name.as_str();
                 let message = format!("The login {name} fails ({}): {error}", error.reason);
                 self.add(Warning, ProblemKind::LoginFailing, Some(name), &message);
+                self.advise(error.reason);
             }
         }
     }

@@ -52,7 +52,11 @@ pub(crate) async fn slow(
     let [slowest, failed] = [slowest, failed].map(|all| {
         all.iter().take(MAX_SHOWN).map(|(pool, record)| request(pool, record)).collect()
     });
-    Ok(Json(Slow { slowest, failed }))
+
+    let pool = query.pool.as_deref();
+    let outcomes = app.route_outcomes(pool);
+    let (paths, clients) = app.slowest_paths_and_busiest_clients(pool);
+    Ok(Json(Slow { slowest, failed, outcomes, paths, clients }))
 }
 
 fn request(pool: &PoolName, record: &RecorderEntry) -> RecordedRequest {
@@ -77,7 +81,15 @@ fn request(pool: &PoolName, record: &RecorderEntry) -> RecordedRequest {
         reason: if is_server_error { Reason::TargetFailed } else { flight.reason }.to_string(),
         detail: flight.detail.clone(),
         total_us: micros(flight.total),
-        phases: Phases { queue_us, retries_us, connect_us, first_byte_us, body_us },
+        phases: Phases {
+            authentication_us: micros(flight.authentication),
+            scripts_us: micros(flight.request_scripts + flight.response_scripts),
+            queue_us,
+            retries_us,
+            connect_us,
+            first_byte_us,
+            body_us,
+        },
         failed_tries: failed_attempts.collect(),
     }
 }

@@ -1,0 +1,158 @@
+//! Folds consequences into their causes, so that one incident is one problem.
+
+use std::collections::HashMap;
+
+use evenkeel_admin_api::{ProblemKind as Kind, Severity};
+use evenkeel_outcomes::Phase;
+use evenkeel_state::Snapshot;
+use evenkeel_types::{PoolName, Reason};
+
+use super::finding::{Cause, Finding, FindingKey};
+use super::samples::SAMPLE_SECONDS;
+use super::settings::route_of;
+
+/// How many consequences a cause lists.
+const MAX_CONSEQUENCES: usize = 3;
+/// Requests are counted up to this many seconds after their cause has ended.
+const REPORT_DELAY_SECONDS: u64 = 1;
+
+/// The second at which each consequence last had its cause.
+#[derive(Debug, Default)]
+pub(crate) struct Causes(HashMap<FindingKey, u64>);
+
+impl Causes {
+    /// Adds the `symptoms` to the `findings` about components, or to the finding that explains them.
+    pub(crate) fn fold(
+        &mut self,
+        findings: &mut Vec<Finding>,
+        symptoms: &[Finding],
+        snapshot: &Snapshot,
+        now: u64,
+    ) {
+        self.0.retain(|_, second| *second + 2 * SAMPLE_SECONDS > now);
+
+        // Slowness comes last, because failures and saturation can explain it.
+        let mut symptoms: Vec<_> = symptoms.iter().collect();
+        symptoms.sort_by_key(|symptom| symptom.key.kind == Kind::RequestsSlow);
+
+        for symptom in symptoms {
+            let pools = needed_pools(symptom, snapshot);
+            if let Some(cause) = findings.iter_mut().find(|cause| explains(cause, symptom, &pools))
+            {
+                absorb(cause, symptom);
+                self.0.insert(symptom.key.clone(), now);
+            } else if !self.has_ended_with_cause(symptom) {
+                findings.push(symptom.clone());
+            }
+        }
+    }
+
+    /// The failures of an outage stay recent for a while after the outage has ended.
+    fn has_ended_with_cause(&self, symptom: &Finding) -> bool {
+        match (self.0.get(&symptom.key), &symptom.seconds) {
+            (Some(explained), Some(seconds)) => *seconds.end() <= explained + REPORT_DELAY_SECONDS,
+            _ => false,
+        }
+    }
+}
+
+/// The pools whose outage would cause a symptom.
+fn needed_pools<'p>(symptom: &'p Finding, snapshot: &'p Snapshot) -> Vec<&'p PoolName> {
+    let route = || route_of(symptom.scopes.first()?, snapshot);
+    let services = || route().into_iter().map(|route| &route.policies.subrequests);
+
+    match symptom.cause {
+        Some(Cause::Reason(Reason::AuthFailed)) => {
+            services().flat_map(|all| &all.forward_auth).map(|service| &service.pool).collect()
+        }
+        Some(Cause::Reason(Reason::FilterFailed)) => {
+            services().flat_map(|all| &all.external).map(|service| &service.pool).collect()
+        }
+        Some(Cause::Reason(Reason::ListenerFull | Reason::Overloaded)) => Vec::new(),
+        Some(Cause::Reason(reason)) if reason.is_failure() => symptom.pool().into_iter().collect(),
+        Some(Cause::Phase(Phase::Queue | Phase::Connect | Phase::Target)) => {
+            symptom.pool().into_iter().collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn explains(cause: &Finding, symptom: &Finding, pools: &[&PoolName]) -> bool {
+    let Some(suffered) = symptom.cause else { return false };
+    let is_needed = pools.iter().any(|pool| cause.key.subject.as_deref() == Some(pool.as_str()));
+
+    match (cause.key.kind, suffered) {
+        (Kind::PoolUnavailable, _) | (Kind::TargetsDown, Cause::Phase(Phase::Connect)) => is_needed,
+        (Kind::TargetsDown, Cause::Reason(reason)) => is_needed && has_same_fault(cause, reason),
+        (Kind::RequestsFailing, Cause::Phase(phase)) => {
+            cause.key.subject == symptom.key.subject && failing_phase(cause) == Some(phase)
+        }
+        (Kind::LoginFailing, _) => cause.cause == symptom.cause,
+        (Kind::ListFailing, Cause::Reason(Reason::AddressDenied)) => {
+            cause.severity == Severity::Critical
+        }
+        (Kind::WorkerSaturated, Cause::Phase(Phase::Worker))
+        | (Kind::KeysFailing, Cause::Reason(Reason::KeysMissing | Reason::TokenKeyUnknown))
+        | (Kind::CertificateMissing, Cause::Reason(Reason::CertificateMissing))
+        | (Kind::CertificateExpired, Cause::Reason(Reason::CertificateRejected)) => true,
+        _ => false,
+    }
+}
+
+/// Returns true if targets are down for the fault with which requests fail.
+fn has_same_fault(targets: &Finding, reason: Reason) -> bool {
+    match targets.cause {
+        Some(Cause::Reason(Reason::ErrorShare)) => reason == Reason::TargetFailed,
+        Some(Cause::Reason(Reason::BrokenAnswers)) => reason.status() != 503,
+        _ => reason.is_dial_failure(),
+    }
+}
+
+/// The phase in which the requests of a finding fail.
+fn failing_phase(finding: &Finding) -> Option<Phase> {
+    let Cause::Reason(reason) = finding.cause? else { return None };
+
+    match reason {
+        Reason::AuthFailed => Some(Phase::Authentication),
+        Reason::ScriptFailed | Reason::FilterFailed => Some(Phase::Scripts),
+        Reason::QueueFull | Reason::QueueTimeout => Some(Phase::Queue),
+        Reason::ConnectTimeout => Some(Phase::Connect),
+        Reason::RequestTimeout | Reason::DeadlineExceeded => Some(Phase::Target),
+        _ => None,
+    }
+}
+
+fn absorb(cause: &mut Finding, symptom: &Finding) {
+    // Requests that fail after a wait are not described a second time as slow.
+    let has_failures = cause.consequences > 0 || cause.key.kind == Kind::RequestsFailing;
+    let is_repetition = has_failures && symptom.key.kind == Kind::RequestsSlow;
+    if cause.consequences < MAX_CONSEQUENCES && !is_repetition {
+        cause.add_evidence(&symptom.message);
+        symptom.evidence.iter().for_each(|text| cause.add_evidence(text));
+    }
+    cause.consequences += 1;
+    cause.affected += symptom.affected;
+
+    if cause.undo.is_none() {
+        cause.undo.clone_from(&symptom.undo);
+    }
+    if is_more_specific(symptom, cause) {
+        cause.fix.clone_from(&symptom.fix);
+    }
+    // The severity of an unavailable pool says whether an operator has closed it.
+    if cause.key.kind != Kind::PoolUnavailable {
+        cause.severity = cause.severity.min(symptom.severity);
+    }
+}
+
+/// A passive health check only counts errors, whereas the failed requests have their reason.
+fn is_more_specific(symptom: &Finding, cause: &Finding) -> bool {
+    use Reason::{BreakerOpen, BrokenAnswers, ConnectErrors, ErrorShare, NoTarget};
+
+    let (Some(Cause::Reason(own)), Some(Cause::Reason(of_target))) = (symptom.cause, cause.cause)
+    else {
+        return false;
+    };
+    let is_passive = matches!(of_target, ConnectErrors | BrokenAnswers | ErrorShare);
+    is_passive && own.is_failure() && !matches!(own, NoTarget | BreakerOpen)
+}

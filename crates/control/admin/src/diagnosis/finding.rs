@@ -1,0 +1,163 @@
+//! A problem as it is found at one moment, without its start and its end.
+
+use std::ops::RangeInclusive;
+
+use evenkeel_admin_api::{ProblemKind, Severity};
+use evenkeel_outcomes::{Outcome, Phase, Scope};
+use evenkeel_types::{PoolName, Reason};
+
+/// What makes the findings of two moments the same problem.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct FindingKey {
+    pub(crate) kind: ProblemKind,
+    pub(crate) subject: Option<String>,
+    /// Tells apart the problems of one kind and subject.
+    pub(crate) variant: String,
+}
+
+/// Why requests suffer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// The requests end for this reason.
+    Reason(Reason),
+    /// The requests spend their time in this phase.
+    Phase(Phase),
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Finding {
+    pub(crate) key: FindingKey,
+    pub(crate) severity: Severity,
+    /// One sentence. The log gets it, so it has no path of a request.
+    pub(crate) message: String,
+    /// Sentences that support the message.
+    pub(crate) evidence: Vec<String>,
+    pub(crate) fix: Option<String>,
+    /// What to do about the change that the problem began with.
+    pub(crate) undo: Option<String>,
+    pub(crate) cause: Option<Cause>,
+    /// Whose requests suffer, the worst first.
+    pub(crate) scopes: Vec<Scope>,
+    /// How many recent requests have suffered.
+    pub(crate) affected: u64,
+    /// How many other findings have been folded into this one.
+    pub(crate) consequences: usize,
+    /// The seconds in which these requests ended.
+    pub(crate) seconds: Option<RangeInclusive<u64>>,
+}
+
+impl FindingKey {
+    pub(crate) fn new(kind: ProblemKind, subject: Option<&str>) -> Self {
+        Self { kind, subject: subject.map(str::to_owned), variant: String::new() }
+    }
+}
+
+impl Finding {
+    /// A finding with the fix that its kind has in general.
+    pub(crate) fn new(key: FindingKey, severity: Severity, message: &str) -> Self {
+        Self {
+            fix: general_fix(key.kind).map(str::to_owned),
+            key,
+            severity,
+            message: sentence(message),
+            evidence: Vec::new(),
+            undo: None,
+            cause: None,
+            scopes: Vec::new(),
+            affected: 0,
+            consequences: 0,
+            seconds: None,
+        }
+    }
+
+    /// Adds a sentence to the evidence, unless it is there already.
+    pub(crate) fn add_evidence(&mut self, text: &str) {
+        let text = sentence(text);
+
+        // A detail after a colon may have been quoted in another sentence.
+        let gist = text.split_once(": ").map_or(text.as_str(), |(_, detail)| detail);
+        if !self.evidence.iter().any(|known| known.ends_with(gist)) {
+            self.evidence.push(text);
+        }
+    }
+
+    /// Sets the cause, and the fix that the reason declares.
+    pub(crate) fn set_reason(&mut self, reason: Reason) {
+        self.cause = Some(Cause::Reason(reason));
+        if let Some(advice) = reason.advice() {
+            self.fix = Some(advice.to_owned());
+        }
+    }
+
+    /// The pool of the requests that suffer most.
+    pub(crate) fn pool(&self) -> Option<&PoolName> {
+        self.scopes.first()?.pool.as_ref()
+    }
+}
+
+/// Such as `31 %`. Only all is 100 %, and only nothing is 0 %.
+pub(crate) fn percent(part: u64, whole: u64) -> String {
+    let percent = match part {
+        0 => 0,
+        _ if part >= whole => 100,
+        _ => ((part * 100 + whole / 2) / whole).clamp(1, 99),
+    };
+    format!("{percent} %")
+}
+
+/// Such as `with 503 (no-target)`, or `with the application's 500`.
+pub(super) fn describe_outcome(Outcome { status, reason }: Outcome) -> String {
+    match (status, reason) {
+        (400.., Reason::Finished | Reason::ClientReset) => {
+            format!("with the application's {status}")
+        }
+        (400.., _) => format!("with {status} ({reason})"),
+        _ => format!("with {reason}"),
+    }
+}
+
+/// The first line of a text, with one full stop.
+fn sentence(text: &str) -> String {
+    let line = text.lines().next().unwrap_or_default().trim_end_matches('.');
+    let full_stop = if line.ends_with('?') { "" } else { "." };
+    format!("{line}{full_stop}")
+}
+
+/// `None` if the message has the fix, or if the fix depends on the cause.
+fn general_fix(kind: ProblemKind) -> Option<&'static str> {
+    use ProblemKind as Kind;
+
+    Some(match kind {
+        Kind::PoolUnavailable => "Add a target, or check the pool's discovery source or agents.",
+        Kind::TargetsDown => "Run `evenkeel status targets`, and read the logs of these targets.",
+        Kind::SeveralPrimaries => "Stop or demote all primaries but one.",
+        Kind::AgentDisconnected => {
+            "Check `agent.connect` and `agent.token`; the log has the error."
+        }
+        Kind::NodeDown => return Reason::NodeUnreachable.advice(),
+        Kind::RouterFault => "Remove the cause; `evenkeel status vrrp` shows the router's state.",
+        Kind::ReloadRejected => "Correct the file until `evenkeel check` passes, and reload.",
+        Kind::FleetFailing => "Run `evenkeel fleet status`, and check the store and that node.",
+        Kind::NodeDiffers => "Give both nodes the same configuration, deployments and drains.",
+        Kind::CertificateExpired | Kind::CertificateExpiring | Kind::CertificateBroken => {
+            "Replace the file with a valid certificate and its key."
+        }
+        Kind::CertificateMissing | Kind::RenewalOverdue | Kind::RenewalFailing => {
+            return Reason::CertificateMissing.advice();
+        }
+        Kind::KeysFailing => return Reason::KeysMissing.advice(),
+        Kind::ListFailing => "Check that this machine can read the file or the URL.",
+        Kind::LoginFailing => return Reason::LoginUnavailable.advice(),
+        Kind::DiscoveryFailing => "Check the pool's `discover` or `[resolver]`, and that server.",
+        Kind::NodeDegraded => "Run `evenkeel status nodes`, and add nodes if all are busy.",
+        Kind::UnsavedChanges => "Make the same changes in the file, or repeat them with `--save`.",
+        Kind::WorkerSaturated => {
+            "Add cores and raise `workers.count`, or reduce costly work such as scripts, \
+             compression and TLS handshakes. Check whether other processes take the CPU."
+        }
+        Kind::BusyClient => {
+            "If that is not intended, set a `rate_limit`, or use `evenkeel ban add` for the address."
+        }
+        _ => return None,
+    })
+}

@@ -1,0 +1,179 @@
+//! Gives problems a start and an end, and keeps ended ones for a day.
+
+use std::cmp::Reverse;
+use std::collections::{HashMap, VecDeque};
+use std::time::{Duration, SystemTime};
+
+use evenkeel_admin_api::{Problem, Severity};
+
+use super::finding::{Finding, FindingKey};
+use crate::time_format::rfc3339;
+
+/// How long an ended problem stays listed.
+const RETENTION_SECONDS: u64 = 24 * 60 * 60;
+/// The most ended problems that stay listed.
+const MAX_ENDED: usize = 100;
+/// A shorter problem without affected requests is neither logged nor kept, since pools have no
+/// targets for a moment at each start.
+const MIN_SECONDS: u64 = 3;
+/// A problem that returns within this time is the same one, so its end is logged only after it.
+const SETTLE_SECONDS: u64 = 5;
+
+/// One moment on both clocks.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Moment {
+    /// The uptime.
+    pub(crate) second: u64,
+    pub(crate) time: SystemTime,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Ledger {
+    /// The worst first.
+    open: Vec<Entry>,
+    /// The latest first.
+    ended: VecDeque<Entry>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    latest: Finding,
+    /// The finding at its worst, which is what an ended problem shows.
+    worst: Finding,
+    since: Moment,
+    until: Option<Moment>,
+    /// The start has been reported, and the end has not.
+    is_reported: bool,
+}
+
+impl Ledger {
+    /// Replaces the open problems. Returns those whose start or end is to be logged.
+    pub(crate) fn update(&mut self, mut findings: Vec<Finding>, now: Moment) -> Vec<Problem> {
+        findings.sort_by_key(|one| (one.severity, Reverse(one.affected), one.key.kind));
+
+        let mut known = HashMap::<_, VecDeque<_>>::new();
+        for entry in self.open.drain(..) {
+            known.entry(entry.latest.key.clone()).or_default().push_back(entry);
+        }
+
+        for finding in findings {
+            let open = known.get_mut(&finding.key).and_then(VecDeque::pop_front);
+            let entry = match open.or_else(|| self.reopen(&finding.key)) {
+                Some(entry) => entry.continued(finding),
+                None => Entry::new(finding, now),
+            };
+            self.open.push(entry);
+        }
+
+        for entry in known.into_values().flatten().filter(|entry| entry.is_reported) {
+            self.ended.push_front(Entry { until: Some(now), ..entry });
+        }
+
+        let mut reports = self.take_reports(now);
+        self.forget(now, &mut reports);
+        reports
+    }
+
+    /// The open problems, the worst first.
+    pub(crate) fn open(&self) -> Vec<Problem> {
+        self.open.iter().map(Entry::problem).collect()
+    }
+
+    /// The ended problems other than notices, the latest first.
+    pub(crate) fn ended(&self) -> Vec<Problem> {
+        self.ended.iter().filter(|entry| entry.is_kept()).map(Entry::problem).collect()
+    }
+
+    fn reopen(&mut self, key: &FindingKey) -> Option<Entry> {
+        let index = self.ended.iter().position(|one| one.is_reported && one.latest.key == *key)?;
+        self.ended.remove(index)
+    }
+
+    fn take_reports(&mut self, now: Moment) -> Vec<Problem> {
+        let mut reports = Vec::new();
+        for entry in &mut self.open {
+            let matters =
+                entry.worst.affected > 0 || entry.since.second + MIN_SECONDS <= now.second;
+            if matters && !entry.is_reported {
+                entry.is_reported = true;
+                reports.push(entry.problem());
+            }
+        }
+
+        for entry in &mut self.ended {
+            if entry.is_reported && entry.seconds_since_end(now) >= SETTLE_SECONDS {
+                entry.is_reported = false;
+                reports.push(entry.problem());
+            }
+        }
+        reports
+    }
+
+    /// If there are too many, the oldest of the least severe problems go first.
+    fn forget(&mut self, now: Moment, reports: &mut Vec<Problem>) {
+        self.ended.retain(|entry| {
+            entry.is_reported
+                || (entry.is_kept() && entry.seconds_since_end(now) < RETENTION_SECONDS)
+        });
+        if self.ended.len() <= MAX_ENDED {
+            return;
+        }
+
+        self.ended.make_contiguous().sort_by_key(|entry| entry.worst.severity);
+        let dropped = self.ended.drain(MAX_ENDED..);
+        reports.extend(dropped.filter(|entry| entry.is_reported).map(|entry| entry.problem()));
+        self.ended.make_contiguous().sort_by_key(|entry| entry.seconds_since_end(now));
+    }
+}
+
+impl Moment {
+    /// An earlier `second` of the uptime.
+    fn back_to(self, second: u64) -> Self {
+        let second = second.min(self.second);
+        Self { second, time: self.time - Duration::from_secs(self.second - second) }
+    }
+}
+
+impl Entry {
+    fn new(finding: Finding, now: Moment) -> Self {
+        let since = finding.seconds.as_ref().map_or(now, |seconds| now.back_to(*seconds.start()));
+        Self { worst: finding.clone(), latest: finding, since, until: None, is_reported: false }
+    }
+
+    fn continued(mut self, finding: Finding) -> Self {
+        let rank = |one: &Finding| (Reverse(one.severity), one.undo.is_some(), one.affected);
+        if rank(&finding) > rank(&self.worst) {
+            self.worst = finding.clone();
+        }
+        Self { latest: finding, until: None, ..self }
+    }
+
+    fn is_kept(&self) -> bool {
+        self.worst.severity != Severity::Notice
+    }
+
+    fn seconds_since_end(&self, now: Moment) -> u64 {
+        self.until.map_or(0, |until| now.second.saturating_sub(until.second))
+    }
+
+    fn problem(&self) -> Problem {
+        let finding = if self.until.is_some() { &self.worst } else { &self.latest };
+
+        // After the end, a rollback would undo another change, perhaps the fix itself.
+        let undo = if self.until.is_some() { None } else { finding.undo.as_deref() };
+        let fixes: Vec<_> = undo.into_iter().chain(finding.fix.as_deref()).collect();
+
+        let last_second =
+            self.latest.seconds.as_ref().map_or(u64::MAX, |seconds| seconds.end() + 1);
+        Problem {
+            kind: finding.key.kind.to_string(),
+            severity: finding.severity,
+            subject: finding.key.subject.clone(),
+            message: finding.message.clone(),
+            evidence: finding.evidence.clone(),
+            fix: (!fixes.is_empty()).then(|| fixes.join(" ")),
+            since: Some(rfc3339(self.since.time)),
+            until: self.until.map(|until| rfc3339(until.back_to(last_second).time)),
+        }
+    }
+}

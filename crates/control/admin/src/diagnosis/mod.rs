@@ -1,0 +1,65 @@
+//! Derives problems from what clients get. Reads no clock and does no I/O.
+//!
+//! ```text
+//! history, samples ──▶ traffic of each route ──▶ rules ──▶ findings ──┐
+//! the state of targets, certificates and nodes ──────────▶ findings ──┴──▶ causes ──▶ ledger
+//! ```
+//!
+//! A rule looks at one kind of symptom, and knows no single reason: what to do about a reason is
+//! declared with the reason. Time is counted in whole seconds of uptime.
+
+pub(crate) mod causes;
+pub(crate) mod changes;
+pub(crate) mod finding;
+pub(crate) mod ledger;
+mod rules;
+pub(crate) mod samples;
+pub(crate) mod settings;
+#[cfg(test)]
+mod tests;
+mod traffic;
+
+use std::collections::HashMap;
+
+use evenkeel_outcomes::History;
+use evenkeel_state::Observations;
+
+use self::changes::ChangeWatch;
+use self::finding::{Finding, FindingKey};
+use self::samples::Samples;
+use self::traffic::Traffic;
+
+/// A finding is shown once it has been found this many seconds in a row.
+const CONFIRMATIONS: u32 = 3;
+
+/// What the rules remember from one second to the next.
+#[derive(Debug, Default)]
+pub(crate) struct Diagnosis {
+    pub(crate) samples: Samples,
+    pub(crate) changes: ChangeWatch,
+    /// For how many seconds in a row each finding has been found.
+    streaks: HashMap<FindingKey, u32>,
+}
+
+impl Diagnosis {
+    /// What clients suffer at the second `now`. Call it every second.
+    pub(crate) fn run(&mut self, history: &History, seen: Observations, now: u64) -> Vec<Finding> {
+        let Observations { waiting, samples, loads, reloads } = seen;
+        self.samples.add(samples, now);
+        for reload in reloads {
+            self.changes.add_reload(reload, history);
+        }
+
+        let traffic = Traffic::new(history, &waiting, &self.samples, &self.streaks, now);
+        let mut findings = rules::apply(&traffic, &loads);
+        self.changes.blame(&mut findings, history, &waiting, now);
+
+        let before = std::mem::take(&mut self.streaks);
+        findings.retain(|finding| {
+            let streak = before.get(&finding.key).map_or(1, |streak| streak.saturating_add(1));
+            self.streaks.insert(finding.key.clone(), streak);
+            streak >= CONFIRMATIONS
+        });
+        findings
+    }
+}

@@ -1,0 +1,67 @@
+//! One rule for each symptom.
+
+mod evidence;
+mod failures;
+mod load;
+mod redirects;
+mod rejections;
+mod slow_phases;
+mod slow_targets;
+
+use std::collections::BTreeMap;
+
+use evenkeel_state::WorkerLoad;
+
+use super::finding::Finding;
+use super::traffic::{RouteTraffic, Traffic};
+
+type Rule = fn(&RouteTraffic<'_>, &Traffic<'_>) -> Option<Finding>;
+
+const ROUTE_RULES: [Rule; 5] =
+    [failures::find, rejections::find, redirects::find, slow_phases::find, slow_targets::find];
+
+pub(super) fn apply(traffic: &Traffic<'_>, loads: &[WorkerLoad]) -> Vec<Finding> {
+    let mut by_subject = BTreeMap::<_, Vec<_>>::new();
+    for route in &traffic.routes {
+        by_subject.entry(route.subject()).or_default().push(route);
+    }
+
+    let mut findings = Vec::new();
+    for routes in by_subject.values() {
+        let found = ROUTE_RULES.iter().filter_map(|rule| apply_to_pool(*rule, routes, traffic));
+        findings.extend(found);
+        findings.extend(failures_of_quiet_routes(routes, traffic));
+    }
+
+    findings.extend(load::saturated_workers(loads));
+    findings.extend(load::busy_client(traffic));
+    findings
+}
+
+/// The routes of one pool get one finding, which covers those of them that have the symptom.
+fn apply_to_pool(
+    rule: Rule,
+    routes: &[&RouteTraffic<'_>],
+    traffic: &Traffic<'_>,
+) -> Option<Finding> {
+    let (affected, findings): (Vec<_>, Vec<_>) =
+        routes.iter().filter_map(|route| Some((*route, rule(route, traffic)?))).unzip();
+
+    if affected.len() > 1
+        && let Some(finding) = rule(&RouteTraffic::union(&affected), traffic)
+    {
+        return Some(finding);
+    }
+    findings.into_iter().min_by_key(|finding| finding.severity)
+}
+
+/// Routes with too few requests for a finding of their own can have enough together.
+fn failures_of_quiet_routes(
+    routes: &[&RouteTraffic<'_>],
+    traffic: &Traffic<'_>,
+) -> Option<Finding> {
+    if routes.len() < 2 || routes.iter().any(|route| failures::find(route, traffic).is_some()) {
+        return None;
+    }
+    failures::find(&RouteTraffic::union(routes), traffic)
+}

@@ -1,0 +1,189 @@
+//! The sampled requests of the last minute, and which paths have worked before.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::net::IpAddr;
+
+use evenkeel_outcomes::{HISTORY_SECONDS, Outcome, OutcomeClass, SiteKey};
+use evenkeel_state::{Progress, RequestSample};
+
+/// How long a sample is kept.
+pub(crate) const SAMPLE_SECONDS: u64 = 60;
+/// The most samples that are kept, at about 300 bytes each.
+const MAX_SAMPLES: usize = 2048;
+/// More samples of one second are thinned out.
+const MAX_SAMPLES_PER_SECOND: usize = 128;
+/// The most paths whose successes are remembered.
+const MAX_WORKING_PATHS: usize = 1024;
+
+#[derive(Debug, Default)]
+pub(crate) struct Samples {
+    /// The oldest first. Requests that still wait are among those of the newest second.
+    recent: VecDeque<Sample>,
+    working: HashMap<(SiteKey, String), WorkingPath>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Sample {
+    pub(crate) second: u64,
+    /// The method and the path, with `*` in place of IDs; `None` without an HTTP request.
+    pub(crate) path: Option<String>,
+    pub(crate) request: RequestSample,
+}
+
+/// The successes of a path.
+#[derive(Debug)]
+pub(super) struct WorkingPath {
+    pub(super) last_second: u64,
+    pub(super) last_client: Option<IpAddr>,
+    pub(super) shortest_us: u64,
+}
+
+impl Samples {
+    /// Adds the samples of the second `now`, and forgets old ones.
+    pub(super) fn add(&mut self, samples: Vec<RequestSample>, now: u64) {
+        self.recent.retain(|one| one.outcome().is_some() && one.second + SAMPLE_SECONDS > now);
+        self.working.retain(|_, path| path.last_second + HISTORY_SECONDS > now);
+
+        let step = samples.len().div_ceil(MAX_SAMPLES_PER_SECOND).max(1);
+        for mut request in samples.into_iter().skip(now as usize % step).step_by(step) {
+            request.weight *= step as u64;
+            let path = request.facts.line.text().map(|line| without_ids(&line));
+            let sample = Sample { second: now, path, request };
+
+            self.remember_success(&sample);
+            if self.recent.len() == MAX_SAMPLES {
+                self.recent.pop_front();
+            }
+            self.recent.push_back(sample);
+        }
+    }
+
+    /// All samples, the oldest first.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Sample> {
+        self.recent.iter()
+    }
+
+    /// The recent successes of a sample's path, if it has had any.
+    pub(super) fn successes_of(&self, sample: &Sample) -> Option<&WorkingPath> {
+        self.working.get(&sample.path_key()?)
+    }
+
+    /// How many ordinary requests one sample stands for at present.
+    pub(super) fn stride(&self) -> u64 {
+        const INSPECTED: usize = 32;
+
+        let now = self.recent.back().map_or(0, |sample| sample.second);
+        let newest = self.recent.iter().rev().take(INSPECTED).filter(|one| one.second + 2 >= now);
+        newest.map(|sample| sample.request.weight).max().unwrap_or(1)
+    }
+
+    /// Returns true if as many successes as `samples` stand for would have been sampled too. Only then
+    /// does their absence mean something.
+    pub(super) fn would_show(&self, samples: &[&Sample]) -> bool {
+        weight(samples) >= 5 * self.stride()
+    }
+
+    fn remember_success(&mut self, sample: &Sample) {
+        let (true, Some(key)) = (sample.is(OutcomeClass::Succeeded), sample.path_key()) else {
+            return;
+        };
+
+        let earlier_us = self.working.get(&key).map(|path| path.shortest_us);
+        if earlier_us.is_some() || self.working.len() < MAX_WORKING_PATHS {
+            let path = WorkingPath {
+                last_second: sample.second,
+                last_client: sample.request.facts.client,
+                shortest_us: sample.request.latency_us.min(earlier_us.unwrap_or(u64::MAX)),
+            };
+            self.working.insert(key, path);
+        }
+    }
+}
+
+impl Sample {
+    /// `None` while the request waits.
+    pub(crate) fn outcome(&self) -> Option<Outcome> {
+        match self.request.progress {
+            Progress::Ended(outcome) => Some(outcome),
+            Progress::Waiting(_) => None,
+        }
+    }
+
+    pub(super) fn is(&self, class: OutcomeClass) -> bool {
+        self.outcome().is_some_and(|outcome| outcome.class() == class)
+    }
+
+    pub(crate) fn path_key(&self) -> Option<(SiteKey, String)> {
+        Some((self.request.scope.site.clone(), self.path.clone()?))
+    }
+}
+
+/// The samples that match.
+pub(crate) fn matching<'s>(
+    samples: &[&'s Sample],
+    matches: impl Fn(&Sample) -> bool,
+) -> Vec<&'s Sample> {
+    samples.iter().copied().filter(|sample| matches(sample)).collect()
+}
+
+/// How many requests some samples stand for.
+pub(crate) fn weight(samples: &[&Sample]) -> u64 {
+    samples.iter().map(|sample| sample.request.weight).sum()
+}
+
+/// The median latency of the requests that some samples stand for; 0 without any.
+pub(crate) fn median_us(samples: &[&Sample]) -> u64 {
+    let mut sorted = samples.to_vec();
+    sorted.sort_by_key(|sample| sample.request.latency_us);
+
+    let mut rank = weight(samples).div_ceil(2);
+    for Sample { request, .. } in sorted {
+        if rank <= request.weight {
+            return request.latency_us;
+        }
+        rank -= request.weight;
+    }
+    0
+}
+
+/// Groups the samples that have a key. The group with the most requests comes first.
+pub(crate) fn grouped<'s, K: Ord>(
+    samples: &[&'s Sample],
+    key: fn(&'s Sample) -> Option<K>,
+) -> Vec<(K, Vec<&'s Sample>)> {
+    let mut groups = BTreeMap::<K, Vec<_>>::new();
+    for sample in samples {
+        if let Some(key) = key(sample) {
+            groups.entry(key).or_default().push(*sample);
+        }
+    }
+
+    let mut groups: Vec<_> = groups.into_iter().collect();
+    groups.sort_by_cached_key(|(_, group)| Reverse(weight(group)));
+    groups
+}
+
+pub(super) fn by_path<'s>(samples: &[&'s Sample]) -> Vec<(&'s str, Vec<&'s Sample>)> {
+    grouped(samples, |sample| sample.path.as_deref())
+}
+
+pub(crate) fn by_client<'s>(samples: &[&'s Sample]) -> Vec<(IpAddr, Vec<&'s Sample>)> {
+    grouped(samples, |sample| sample.request.facts.client)
+}
+
+/// Turns `GET /users/17;jsessionid=a` into `GET /users/*`. Numbers and long segments with a digit
+/// count as IDs, which also hides most tokens.
+fn without_ids(line: &str) -> String {
+    const MIN_TOKEN_BYTES: usize = 16;
+
+    let mut segments = Vec::new();
+    for segment in line.split('/') {
+        let segment = segment.split(';').next().unwrap_or_default();
+        let digits = segment.bytes().filter(u8::is_ascii_digit).count();
+
+        let is_id = digits > 0 && (digits == segment.len() || segment.len() >= MIN_TOKEN_BYTES);
+        segments.push(if is_id { "*" } else { segment });
+    }
+    segments.join("/")
+}

@@ -1,0 +1,284 @@
+//! The rules and the ledger in virtual time.
+
+use std::net::IpAddr;
+use std::time::{Duration, UNIX_EPOCH};
+
+use evenkeel_admin_api::Problem;
+use evenkeel_outcomes::{History, LatencyBucket, Outcome, Phase, Scope, SiteKey};
+use evenkeel_state::{
+    ChangedParts, Observations, Progress, Redirect, Reload, RequestFacts, RequestLine,
+    RequestSample, WorkerLoad,
+};
+use evenkeel_types::{Reason, SplitMix64};
+
+use super::Diagnosis;
+use super::ledger::{Ledger, Moment};
+
+#[derive(Default)]
+struct World {
+    history: History,
+    seen: Observations,
+    diagnosis: Diagnosis,
+    ledger: Ledger,
+    logged: Vec<Problem>,
+    now: u64,
+}
+
+fn request(path: &str, status: u16, latency_ms: u64) -> RequestSample {
+    let site = SiteKey { listener: "web".parse().unwrap(), name: Some("shop".into()) };
+    let line = RequestLine::of(format!("GET {path} HTTP/1.1").as_bytes());
+    RequestSample {
+        scope: Scope { route: site.name.clone(), site, pool: "app".parse().ok() },
+        progress: Progress::Ended(Outcome::of_status(status)),
+        latency_us: latency_ms * 1_000,
+        longest_phase: Phase::Target,
+        weight: 1,
+        facts: RequestFacts { line, ..RequestFacts::of_client(client(1)) },
+    }
+}
+
+fn client(number: u64) -> Option<IpAddr> {
+    format!("192.0.2.{number}").parse().ok()
+}
+
+fn ended(status: u16, reason: Reason) -> Progress {
+    Progress::Ended(Outcome { status, reason })
+}
+
+impl World {
+    fn healthy() -> Self {
+        let mut world = Self::default();
+        world.run(30, |_| ());
+        world
+    }
+
+    fn add(&mut self, request: RequestSample) {
+        let scope = request.scope.clone();
+        match request.progress {
+            Progress::Ended(outcome) => {
+                let record = self.history.record_mut(scope, self.now);
+                record.record(outcome, request.latency_us, request.weight);
+                record.time_us[request.longest_phase] += request.latency_us * request.weight;
+            }
+            Progress::Waiting(phase) => {
+                let record = self.seen.waiting.scopes.entry(scope).or_default();
+                record.waiting[phase] += request.weight;
+                record.latencies.add(LatencyBucket::of(request.latency_us), request.weight);
+            }
+        }
+        self.seen.samples.push(request);
+    }
+
+    fn reload(&mut self, pool: &str) {
+        let parts = ChangedParts::of_pool(pool.parse().unwrap());
+        let summary = format!("pool {pool}: changed");
+        self.seen.reloads.push(Reload { at: Duration::from_secs(self.now), parts, summary });
+    }
+
+    fn tick(&mut self) {
+        self.now += 1;
+        self.history.expire(self.now);
+        let findings = self.diagnosis.run(&self.history, std::mem::take(&mut self.seen), self.now);
+
+        let now = Moment { second: self.now, time: UNIX_EPOCH + Duration::from_secs(self.now) };
+        self.logged.extend(self.ledger.update(findings, now));
+    }
+
+    /// Each second has six healthy requests for `/`, and three for `/cart` that `fault` changes.
+    fn run(&mut self, seconds: u64, fault: fn(&mut RequestSample)) {
+        for _ in 0..seconds {
+            for _ in 0..3 {
+                let mut changed = request("/cart?secret", 200, 5);
+                fault(&mut changed);
+                self.add(changed);
+                self.add(request("/", 200, 5));
+                self.add(request("/", 200, 5));
+            }
+            self.tick();
+        }
+    }
+
+    #[track_caller]
+    fn only_problem(&self) -> String {
+        let open = self.ledger.open();
+        let [one] = &open[..] else { panic!("{open:#?}") };
+        let fix = one.fix.as_ref().unwrap();
+        format!("{} {}: {} {} {fix}", one.severity, one.kind, one.message, one.evidence.join(" "))
+    }
+}
+
+fn slow_in(phase: Phase, request: &mut RequestSample) {
+    request.latency_us = 2_000_000;
+    request.longest_phase = phase;
+}
+
+#[test]
+fn each_symptom_is_one_problem_with_a_fix_a_start_and_an_end() {
+    type Fault = fn(&mut RequestSample);
+    let incidents: [(Fault, &[&str]); 11] = [
+        (
+            |it| it.progress = ended(502, Reason::Finished),
+            &["critical requests-failing: shop: 33 % of requests fail with the application's 502"],
+        ),
+        (|it| it.progress = ended(200, Reason::TargetClosedEarly), &["GET /cart.", "crashed"]),
+        (|it| it.progress = ended(404, Reason::FileMissing), &["critical", "`files.root`"]),
+        (|it| it.progress = ended(429, Reason::RateLimited), &["notice", "from 192.0.2.1"]),
+        (
+            |it| {
+                it.progress = ended(429, Reason::RateLimited);
+                it.facts.is_from_untrusted_proxy = true;
+            },
+            &["warning", "`http.trust_forwarded`"],
+        ),
+        (|it| slow_in(Phase::Target, it), &["has become slow", "GET /cart wait about 2.00 s"]),
+        (|it| slow_in(Phase::Authentication, it), &["wait for authentication"]),
+        (|it| slow_in(Phase::Queue, it), &["`max_connections`"]),
+        (
+            |it| (it.progress, it.latency_us) = (Progress::Waiting(Phase::Target), 9_000_000),
+            &["critical", "does not respond"],
+        ),
+        (
+            |it| {
+                it.progress = ended(301, Reason::Finished);
+                it.facts.redirect = Some(Redirect { from: 1, to: 1 });
+            },
+            &["redirect-loop", "X-Forwarded-Proto"],
+        ),
+        (|it| (it.facts.client, it.weight) = (client(9), 30), &["Client 192.0.2.9 sends about 94"]),
+    ];
+
+    for (fault, expected) in incidents {
+        let mut world = World::healthy();
+        world.run(14, fault);
+        assert_eq!(world.logged.len(), 1, "{expected:?}");
+        let text = world.only_problem();
+        assert!(expected.iter().all(|part| text.contains(part)), "{expected:?}: {text}");
+        assert!(!text.contains("secret") && !world.logged[0].message.contains("/cart"));
+
+        world.run(20, |_| ());
+        assert_eq!((world.ledger.open().len(), world.logged.len()), (0, 2), "{text}");
+    }
+}
+
+#[test]
+fn a_few_clients_that_wait_for_each_response_are_enough() {
+    for (progress, phase, expected) in [
+        (Progress::Waiting(Phase::Target), Phase::Target, "does not respond"),
+        (ended(200, Reason::Finished), Phase::Target, "has become slow"),
+        (ended(200, Reason::Finished), Phase::Scripts, "wait for scripts"),
+        (ended(504, Reason::RequestTimeout), Phase::Target, "100 % of requests fail"),
+    ] {
+        let mut world = World::default();
+        world.run(30, |it| it.weight = 300);
+        for _ in 0..14 {
+            world.add(RequestSample { progress, longest_phase: phase, ..request("/", 0, 1_000) });
+            world.tick();
+        }
+        assert!(world.only_problem().contains(expected), "{}", world.only_problem());
+    }
+}
+
+#[test]
+fn an_ended_outage_keeps_its_times_and_figures_for_a_day() {
+    let mut world = World::healthy();
+    world.run(20, |it| it.progress = ended(503, Reason::NoTarget));
+    world.run(20, |_| ());
+
+    world.now += 23 * 3_600;
+    world.tick();
+    let ended = world.ledger.ended().remove(0);
+    assert_eq!(ended.message, "shop: 33 % of requests fail with 503 (no-target).");
+    assert_eq!(ended.since.unwrap(), "1970-01-01T00:00:30.000Z");
+    assert_eq!(ended.until.unwrap(), "1970-01-01T00:00:50.000Z");
+
+    world.now += 3_600;
+    world.tick();
+    assert_eq!(world.ledger.ended(), []);
+}
+
+#[test]
+fn only_a_change_that_precedes_a_problem_and_touches_its_site_is_blamed() {
+    let fault: fn(&mut RequestSample) = |it| it.progress = ended(500, Reason::Finished);
+
+    for (pool, failing_before, is_blamed) in
+        [("app", 0, true), ("other", 0, false), ("app", 4, false)]
+    {
+        let mut world = World::healthy();
+        world.run(failing_before, fault);
+        world.reload(pool);
+        world.run(90, fault);
+
+        let text = world.only_problem();
+        assert_eq!(text.contains("`evenkeel rollback` to undo"), is_blamed, "{text}");
+        assert_eq!(text.contains("pool app: changed"), is_blamed, "{text}");
+
+        // A plain rollback would undo only this later change.
+        world.reload("other");
+        world.run(10, fault);
+        assert_eq!(world.only_problem().contains("rollback --list"), is_blamed);
+    }
+}
+
+#[test]
+fn a_saturated_worker_is_a_warning_once_it_delays_requests() {
+    for (delay_ms, severity) in [(1, "notice"), (80, "warning")] {
+        let mut world = World::default();
+        let [elapsed, busy, delay] = [5_000, 4_900, delay_ms].map(Duration::from_millis);
+        for _ in 0..5 {
+            world.seen.loads = vec![WorkerLoad::default(), WorkerLoad { elapsed, busy, delay }];
+            world.tick();
+        }
+
+        let expected = format!("{severity} worker-saturated: One of 2 workers is saturated.");
+        assert!(world.only_problem().starts_with(&expected));
+    }
+}
+
+/// One in a hundred requests fails, one in twenty is cancelled, and one in fifty takes a second.
+fn ordinary_request(random: &mut SplitMix64) -> RequestSample {
+    let path = ["/", "/cart", "/items/17"][random.below(3) as usize];
+    let mut request = request(path, 200, 2 << random.below(7));
+    request.facts.client = client(random.below(20));
+
+    match random.below(100) {
+        0 => request.progress = ended(502, Reason::TargetReset),
+        1..6 => request.progress = ended(0, Reason::ClientReset),
+        6..8 => request.latency_us = 1_000_000,
+        8..12 => request.progress = ended(404, Reason::Finished),
+        _ => {}
+    }
+    request
+}
+
+#[test]
+fn healthy_traffic_with_scanners_long_polls_and_reloads_gives_no_problem() {
+    for seed in 0..40 {
+        let mut random = SplitMix64::new(seed);
+        let rate = [1, 2, 5, 15][seed as usize % 4];
+        let [scan_from, polls_from, reload_at] = [(); 3].map(|()| 10 + random.below(60));
+
+        let mut world = World::default();
+        while world.now < 120 {
+            for _ in 0..random.below(2 * rate + 1) {
+                world.add(ordinary_request(&mut random));
+            }
+            if (scan_from..scan_from + 15).contains(&world.now) {
+                (0..20).for_each(|_| {
+                    world.add(request(&format!("/{}.zip", random.below(999)), 404, 1))
+                });
+            }
+            if let Some(age) = world.now.checked_sub(polls_from) {
+                let mut poll = request("/news", 200, (age % 25 + 1) * 1_000);
+                if age % 25 < 24 {
+                    poll.progress = Progress::Waiting(Phase::Target);
+                }
+                (0..8).for_each(|_| world.add(poll.clone()));
+            }
+            if world.now == reload_at {
+                world.reload("app");
+            }
+            world.tick();
+        }
+        assert_eq!(world.logged, [], "seed {seed}");
+    }
+}

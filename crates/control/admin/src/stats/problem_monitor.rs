@@ -1,0 +1,127 @@
+//! Feeds the [diagnosis](crate::diagnosis) from the registry, and logs when problems begin and end.
+
+use std::time::{Duration, SystemTime};
+
+use evenkeel_admin_api::{Problem, Severity};
+use evenkeel_outcomes::Phase;
+use evenkeel_state::{Event, EventKind, Limit, RecorderEntry, Registry, Snapshot, uptime};
+use evenkeel_types::Reason;
+use tracing::{info, warn};
+
+use crate::diagnosis::causes::Causes;
+use crate::diagnosis::finding::{Cause, Finding};
+use crate::diagnosis::ledger::{Ledger, Moment};
+use crate::diagnosis::samples::SAMPLE_SECONDS;
+use crate::diagnosis::{Diagnosis, settings};
+
+/// The most findings about traffic; those with the fewest requests are left out.
+const MAX_SYMPTOMS: usize = 100;
+/// The most starts and ends of problems that are logged at once.
+const MAX_LOGGED: usize = 20;
+
+#[derive(Debug, Default)]
+pub(crate) struct ProblemMonitor {
+    pub(crate) diagnosis: Diagnosis,
+    pub(crate) ledger: Ledger,
+    causes: Causes,
+    /// What the diagnosis has found last.
+    symptoms: Vec<Finding>,
+    /// The number of the last event that was read.
+    last_event: u64,
+}
+
+impl ProblemMonitor {
+    /// Looks at the traffic. Returns true if the list of problems may have changed.
+    pub(crate) fn diagnose(&mut self, registry: &Registry, snapshot: &Snapshot) -> bool {
+        let events = self.new_events(registry);
+        let had_symptoms = !self.symptoms.is_empty();
+        let now = uptime();
+
+        let mut is_full = false;
+        registry.outcomes().observe(&mut |history, seen| {
+            for event in events.iter().filter(|event| event.reason == Reason::Deployed) {
+                if let EventKind::Deployment { pool, what } = &event.kind {
+                    let at = now.saturating_sub(event.at.elapsed().unwrap_or_default());
+                    self.diagnosis.changes.add_deployment(pool, what, at, history);
+                }
+            }
+
+            self.symptoms = self.diagnosis.run(history, seen, now.as_secs());
+            is_full = history.is_full();
+        });
+        registry.limits().set(Limit::TrafficHistory, "busy routes", is_full);
+
+        self.symptoms.sort_by_key(|symptom| (symptom.severity, u64::MAX - symptom.affected));
+        self.symptoms.truncate(MAX_SYMPTOMS);
+        for symptom in &mut self.symptoms {
+            settings::add_setting(symptom, snapshot);
+            if let Some(pool) = symptom.pool().and_then(|name| snapshot.pools.get(name)) {
+                let recorded = recorded_requests(symptom, registry.recorder().of_pool(pool.name()));
+                settings::add_targets(symptom, pool, &recorded);
+            }
+        }
+
+        had_symptoms || !self.symptoms.is_empty() || !events.is_empty()
+    }
+
+    /// Combines the `findings` about components with those about traffic, and updates the ledger.
+    pub(crate) fn update(&mut self, mut findings: Vec<Finding>, snapshot: &Snapshot) {
+        let now = Moment { second: uptime().as_secs(), time: SystemTime::now() };
+        self.causes.fold(&mut findings, &self.symptoms, snapshot, now.second);
+
+        let reports = self.ledger.update(findings, now);
+        reports.iter().take(MAX_LOGGED).for_each(log);
+        if let more @ 1.. = reports.len().saturating_sub(MAX_LOGGED) {
+            warn!("{more} further problems began or ended; see `evenkeel status`");
+        }
+    }
+
+    fn new_events(&mut self, registry: &Registry) -> Vec<Event> {
+        if registry.events().count() == self.last_event {
+            return Vec::new();
+        }
+
+        let mut events = registry.events().recent();
+        events.retain(|event| event.sequence > self.last_event);
+        self.last_event = events.last().map_or(self.last_event, |event| event.sequence);
+        events
+    }
+}
+
+/// The requests in the flight recorder that are examples of a symptom.
+fn recorded_requests(
+    symptom: &Finding,
+    (mut slowest, mut failed): (Vec<RecorderEntry>, Vec<RecorderEntry>),
+) -> Vec<RecorderEntry> {
+    let oldest = SystemTime::now() - Duration::from_secs(SAMPLE_SECONDS);
+
+    match symptom.cause {
+        Some(Cause::Phase(Phase::Target)) => {
+            // Requests that still wait have no record, and the slowest others may have been fast.
+            let min_total = Duration::from_millis(400);
+            slowest.retain(|entry| entry.request.ended > oldest && entry.request.total > min_total);
+            slowest
+        }
+        Some(Cause::Reason(reason)) => {
+            let reason = if reason == Reason::TargetFailed { Reason::Finished } else { reason };
+            failed.retain(|entry| entry.request.ended > oldest && entry.request.reason == reason);
+            failed
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Leaves out the evidence, which may have the path of a request.
+fn log(problem: &Problem) {
+    let Problem { kind, severity, message, .. } = problem;
+    let subject = problem.subject.as_deref().unwrap_or_default();
+    let fix = problem.fix.as_ref().map(|fix| format!(" {fix}")).unwrap_or_default();
+
+    if problem.until.is_some() {
+        info!(problem = %kind, %severity, subject, "a problem has ended: {message}");
+    } else if *severity == Severity::Notice {
+        info!(problem = %kind, %severity, subject, "a problem has begun: {message}{fix}");
+    } else {
+        warn!(problem = %kind, %severity, subject, "a problem has begun: {message}{fix}");
+    }
+}
