@@ -30,6 +30,20 @@ groups:
         annotations:
           summary: "No target of {{ $labels.pool }} works; `evenkeel status targets` says why."
 
+      - alert: EvenkeelClientsNotServed
+        expr: evenkeel_traffic_problems{severity="critical"} > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.kind }}; `evenkeel status` has the cause and the fix."
+
+      - alert: EvenkeelServiceDegraded
+        expr: evenkeel_traffic_problems{severity="warning"} > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.kind }}; `evenkeel status` has the cause and the fix."
+
       - alert: EvenkeelTargetsDown
         expr: evenkeel_pool_unhealthy_targets > 0
         for: 5m

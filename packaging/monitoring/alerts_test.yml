@@ -72,6 +72,26 @@ tests:
           - exp_labels: { severity: warning, instance: a, pool: app }
             exp_annotations: { summary: "Some targets of app do not work; `evenkeel status targets` says why." }
 
+  - name: problems of clients alert by their severity, and notices do not
+    interval: 1m
+    input_series:
+      - { series: 'evenkeel_traffic_problems{instance="a", kind="requests-failing", severity="critical"}', values: '1x3' }
+      - { series: 'evenkeel_traffic_problems{instance="a", kind="requests-slow", severity="warning"}', values: '1x3' }
+      - { series: 'evenkeel_traffic_problems{instance="a", kind="busy-client", severity="notice"}', values: '1x3' }
+    alert_rule_test:
+      - { alertname: EvenkeelClientsNotServed, eval_time: 1m, exp_alerts: [] }
+      - alertname: EvenkeelClientsNotServed
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a, kind: requests-failing }
+            exp_annotations: { summary: "a reports requests-failing; `evenkeel status` has the cause and the fix." }
+      - { alertname: EvenkeelServiceDegraded, eval_time: 1m, exp_alerts: [] }
+      - alertname: EvenkeelServiceDegraded
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a, kind: requests-slow }
+            exp_annotations: { summary: "a reports requests-slow; `evenkeel status` has the cause and the fix." }
+
   - name: a failover is shorter than a split
     interval: 1m
     input_series:

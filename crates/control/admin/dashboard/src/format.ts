@@ -47,8 +47,9 @@ export function count(number: number, one: string, many = `${one}s`): string {
   return `${number.toLocaleString("en")} ${number === 1 ? one : many}`;
 }
 
+/** At most 100 %: a request may begin in one second and fail in the next. */
 export function percent(part: number, whole: number): string {
   if (whole === 0 || part === 0) return "0 %";
-  const share = (part / whole) * 100;
+  const share = Math.min(part / whole, 1) * 100;
   return share < 0.1 ? "< 0.1 %" : `${share.toFixed(share < 10 ? 1 : 0)} %`;
 }

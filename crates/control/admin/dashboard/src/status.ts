@@ -1,6 +1,6 @@
 // Status summaries, event descriptions and the colour of each state.
 import { createContext } from "preact";
-import { count, percent } from "./format";
+import { count } from "./format";
 import type { Change, FleetNode, Overview, Pool, Problem, State, Status, Target } from "./types";
 
 /** What each reason means, by its name. */
@@ -49,11 +49,10 @@ export const SEVERITY_TONES: Record<Problem["severity"], Tone> = { critical: "ba
 /** The tone of a pool's worst problem. */
 export function poolTone({ problems, states }: Overview, pool: Pool): Tone {
   const worst = problems.find(({ kind, subject }) => subject === pool.name && POOL_PROBLEMS.has(kind));
-  if (pool.paused) return "warn";
   return worst ? SEVERITY_TONES[worst.severity] : pool.available === 0 || !states[pool.name]?.up ? "idle" : "good";
 }
 
-const POOL_PROBLEMS = new Set(["pool-unavailable", "targets-down", "several-primaries"]);
+const POOL_PROBLEMS = new Set(["pool-unavailable", "targets-down", "several-primaries", "requests-failing", "requests-rejected", "requests-slow", "redirect-loop"]);
 
 /** Its name, or else its address. */
 export function targetTitle({ name, address }: Target): string {
@@ -85,30 +84,23 @@ export interface Summary {
   more: string;
 }
 
-/** The state of everything in two sentences. The API ranks the problems. */
-export function summary({ status, recent, problems, states, pools, targets }: Overview): Summary {
+/** The state of everything in two sentences. Only the API decides what is a problem. */
+export function summary({ status, recent, problems, states, pools }: Overview): Summary {
   const counts = Object.values(states).flatMap((pool) => Object.entries(pool)) as [State, number][];
   const total = counts.reduce((sum, [, n]) => sum + n, 0);
   const up = counts.filter(([state]) => state === "up").reduce((sum, [, n]) => sum + n, 0);
   const traffic = recent.requests === 0
     ? "No requests at the moment."
-    : `${count(recent.requests, "request")} per second, ${
-      recent.errors ? `${percent(recent.errors, recent.requests)} failed.` : "none failed."}`;
+    : `${count(recent.requests, "request")} per second.`;
   if (status.draining) return { tone: "warn", title: "The balancer is stopping", more: "It is draining its open connections." };
   const [worst] = problems;
-  const paused = pools.find((pool) => pool.paused);
-  if (paused && worst?.severity !== "critical") return { tone: "warn", title: `Pool ${paused.name} is paused`, more: traffic };
-  if (recent.errors > 0 && (!worst || worst.severity === "notice")) return { tone: "bad", title: "Some requests are failing", more: traffic };
   if (worst) return { tone: SEVERITY_TONES[worst.severity], title: worst.message, more: traffic };
   if (total === 0) return { tone: "idle", title: "There are no targets", more: traffic };
   const unknown = Object.values(states).reduce((sum, pool) => sum + (pool.unknown ?? 0), 0);
   if (unknown > 0) {
-    const failed = targets.filter((target) => target.state === "unknown" && target.failures + target.connect_errors > 0).length;
     const isUnprobed = pools.some(({ name, check }) => !check && states[name]?.unknown);
     const more = isUnprobed ? `${traffic} Without health checks, only traffic shows whether a target works.` : traffic;
-    return failed > 0
-      ? { tone: "warn", title: `${count(failed, "target has", "targets have")} only failed so far`, more }
-      : { tone: "idle", title: `${count(unknown, "target has", "targets have")} not been checked`, more };
+    return { tone: "idle", title: `${count(unknown, "target has", "targets have")} not been checked`, more };
   }
   if (up < total) {
     return { tone: "good", title: `${up.toLocaleString("en")} of ${count(total, "target")} up`, more: `${traffic} ${count(total - up, "target")} on standby, drained or disabled.` };

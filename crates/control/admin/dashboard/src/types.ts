@@ -42,6 +42,7 @@ export interface Status {
   resident_bytes: number | null;
   cache?: CacheUsage;
   fleet?: FleetStatus;
+  ended_problems: Problem[];
 }
 
 export type Counts = Record<string, number>;
@@ -122,6 +123,10 @@ export interface Problem {
   severity: "critical" | "warning" | "notice";
   subject: string | null;
   message: string;
+  evidence: string[];
+  fix: string | null;
+  since: string | null;
+  until: string | null;
 }
 
 export interface Overview {
@@ -244,6 +249,13 @@ export interface Revision {
   changes: string[];
 }
 
+export interface Slow {
+  slowest: RecordedRequest[];
+  failed: RecordedRequest[];
+  paths: { site: string; request: string; requests: number; median_us: number }[];
+  clients: { client: string; requests: number; percent: number }[];
+}
+
 export interface RecordedRequest {
   time: string;
   listener: string;
@@ -255,7 +267,7 @@ export interface RecordedRequest {
   reason: string;
   detail: string | null;
   total_us: number;
-  phases: Record<"queue_us" | "retries_us" | "connect_us" | "first_byte_us" | "body_us", number>;
+  phases: Record<"authentication_us" | "scripts_us" | "queue_us" | "retries_us" | "connect_us" | "first_byte_us" | "body_us", number>;
   failed_tries: { target: string | null; reason: string; after_us: number }[];
 }
 

@@ -143,6 +143,8 @@ async function lookAtRequests({ page, web, see, open, press, agree }) {
   for (const path of ["search?delay=300ms", "checkout?status=500"]) await (await fetch(`http://${web}/${path}`)).text();
   await page.getByRole("region", { name: "The latest failed requests" }).getByText(/GET \/checkout → .* in app: 500/).waitFor();
   await page.getByRole("region", { name: "The slowest" }).getByText(/first byte \d/).first().waitFor();
+  await page.getByRole("region", { name: "Paths by median latency" }).getByText("GET /search", { exact: true }).waitFor();
+  await page.getByRole("region", { name: "The busiest clients" }).getByText("127.0.0.1").waitFor();
   await checkAccess(page, "slow requests");
   await picture(page, "slow");
 
@@ -361,7 +363,7 @@ async function story(browser) {
   await page.getByRole("button", { name: "Continue" }).click();
 
   await see("All 3 targets are up");
-  await see(/^[1-9]\d* requests? per second, none failed\.$/);
+  await see(/^[1-9]\d* requests? per second\.$/);
   await checkAccess(page, "overview");
   await picture(page, "overview");
 

@@ -8,6 +8,8 @@ pub(crate) mod errors;
 pub(crate) mod events;
 pub(crate) mod fleet;
 mod layout;
+pub(crate) mod outcomes;
+pub(crate) mod problems;
 pub(crate) mod protocols;
 mod routes;
 mod wrap;
@@ -16,8 +18,8 @@ use std::io;
 
 use clap::builder::styling::{AnsiColor, Style};
 use evenkeel_admin_api::{
-    Ban, Certificate, Client, Connection, Listener, ListenerTls, Pool, Problem, Severity, Target,
-    TargetState, VirtualRouter,
+    Ban, Certificate, Client, Connection, Listener, ListenerTls, Pool, Target, TargetState,
+    VirtualRouter,
 };
 use evenkeel_config::EXPIRY_WARNING_DAYS;
 
@@ -53,26 +55,6 @@ impl TableStyle {
 
     fn line(self, text: &str, style: Style) -> String {
         if self.is_colored { format!("{style}{text}{style:#}\n") } else { format!("{text}\n") }
-    }
-}
-
-/// The worst problems, one sentence each, and an empty line; nothing if there are none.
-pub(crate) fn problems(problems: &[Problem], table_style: TableStyle) -> String {
-    const SHOWN: usize = 10;
-    let line = |problem: &Problem| {
-        let style = match problem.severity {
-            Severity::Critical => BAD,
-            Severity::Warning => WARNING,
-            Severity::Notice => PLAIN,
-        };
-        let text = table_style.wrapped(&format!("{}: {}", problem.severity, problem.message));
-        table_style.line(text.trim_end(), style)
-    };
-    let lines: String = problems.iter().take(SHOWN).map(line).collect();
-    match problems.len() {
-        0 => lines,
-        1..=SHOWN => lines + "\n",
-        all => format!("{lines}and {} more; see `evenkeel status --json`\n\n", all - SHOWN),
     }
 }
 

@@ -5,9 +5,10 @@ import { Charts } from "../parts/charts";
 import { Events } from "../parts/events";
 import { Flow } from "../parts/flow/flow";
 import { Placement } from "../parts/placement";
+import { ProblemDetails, ProblemList } from "../parts/problems";
 import { Reason } from "../parts/reason";
 import type { CacheUsage, Change, Overview } from "../types";
-import { type Rejection, rejections, SEVERITY_TONES, summary } from "../status";
+import { type Rejection, rejections, summary } from "../status";
 
 interface Props {
   overview: Overview;
@@ -15,24 +16,20 @@ interface Props {
 }
 
 const MAX_PROBLEMS = 8;
+const MAX_ENDED_PROBLEMS = 2;
 
 export function OverviewPage({ overview, events }: Props) {
   const { tone, title, more } = summary(overview);
-  const [max, setMax] = useState(MAX_PROBLEMS);
+  const headline = overview.problems.find(({ message }) => message === title);
   const others = overview.problems.filter(({ message }) => message !== title);
   return (
     <>
       <section class={`summary ${tone}`} aria-label="State">
         <h1>{title}</h1>
+        {headline && <ProblemDetails problem={headline} />}
         <p>{more}</p>
-        {others.length > 0 && (
-          <ul aria-label="Other problems">
-            {others.slice(0, max).map(({ severity, message }) => (
-              <li key={message}><span class={`state ${SEVERITY_TONES[severity]}`}>{severity}</span> {message}</li>
-            ))}
-            {others.length > max && <li><button class="quiet" onClick={() => setMax(Infinity)}>{others.length - max} more</button></li>}
-          </ul>
-        )}
+        <ProblemList label="Other problems" problems={others} shown={MAX_PROBLEMS} />
+        <ProblemList label="Ended problems" problems={overview.status.ended_problems} shown={MAX_ENDED_PROBLEMS} />
       </section>
       <Charts of="" events={events} uptime={overview.status.uptime_s} />
       {overview.status.cache && <CacheCard usage={overview.status.cache} />}

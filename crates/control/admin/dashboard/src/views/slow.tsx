@@ -1,11 +1,12 @@
 // "Why was it slow?": what the flight recorder has kept.
 import { segment } from "../api";
-import { latency, moment } from "../format";
+import { count, latency, moment } from "../format";
 import { usePolled } from "../polling";
 import { Reason } from "../parts/reason";
-import type { RecordedRequest } from "../types";
+import type { RecordedRequest, Slow } from "../types";
 
 const PHASES = [
+  ["authentication_us", "authentication"], ["scripts_us", "scripts"],
   ["queue_us", "queue"], ["retries_us", "retries"], ["connect_us", "connect"], ["first_byte_us", "first byte"], ["body_us", "body"],
 ] as const;
 
@@ -19,12 +20,39 @@ export function SlowPage() {
 }
 
 export function SlowRequests({ pool }: { pool?: string }) {
-  const { data } = usePolled<Record<"slowest" | "failed", RecordedRequest[]>>(pool ? `slow?pool=${segment(pool)}` : "slow", 2000);
+  const { data } = usePolled<Slow>(pool ? `slow?pool=${segment(pool)}` : "slow", 2000);
+  const paths = data?.paths.map((one): Ranked => ({
+    figure: latency(one.median_us), name: one.request, note: `About ${count(one.requests, "request")} to ${one.site}`,
+  }));
+  const clients = data?.clients.map((one): Ranked => ({
+    figure: `${one.percent} %`, name: one.client, note: `About ${count(one.requests, "request")}`,
+  }));
+
   return (
     <div class="pair">
+      <Ranking title="Paths by median latency" rows={paths} />
+      <Ranking title="The busiest clients" rows={clients} />
       <List title="The slowest recent requests" requests={data?.slowest} />
       <List title="The latest failed requests" requests={data?.failed} />
     </div>
+  );
+}
+
+interface Ranked {
+  figure: string;
+  name: string;
+  note: string;
+}
+
+function Ranking({ title, rows }: { title: string; rows?: Ranked[] }) {
+  return (
+    <section class="card" aria-label={title}>
+      <h2>{title}</h2>
+      {!rows?.length && <p class="nothing">{rows ? "No requests in the last minute." : "Loading …"}</p>}
+      <ol class="rejections recorded">
+        {rows?.map(({ figure, name, note }) => <li><b>{figure}</b><div><span>{name}</span><small>{note}</small></div></li>)}
+      </ol>
+    </section>
   );
 }
 

@@ -169,7 +169,8 @@ fn page(
             Ok(if args.json {
                 json(args, &requests)
             } else {
-                slow_requests::page(&requests, table_style)
+                table::outcomes::tables(&requests, table_style)
+                    + &slow_requests::page(&requests, table_style)
             })
         }
         StatusView::Listeners => {
@@ -281,7 +282,8 @@ fn overview(
     not_up.retain(|target| !target.standby);
     let mut text = summary(&status);
     text.push('\n');
-    text.push_str(&table::problems(&status.problems, table_style));
+    text.push_str(&table::problems::open(&status.problems, table_style));
+    text.push_str(&table::problems::ended(&status.ended_problems, table_style));
     text.push_str(&table::listeners(&listeners, table_style));
     text.push_str(&protocols::broken_keys(&listeners, table_style));
     text.push_str(&protocols::agents(&listeners, table_style));

@@ -35,6 +35,7 @@ pub(super) const VIEWS: &[(&str, ViewReader)] = &[
     ("Agents", |client, _| agents(client)),
     ("Nodes", |client, _| nodes(client)),
     ("Certs", |client, _| certificates(client)),
+    ("Problems", |_, overview| Ok(problems(overview))),
 ];
 
 /// What the user wants to see.
@@ -82,6 +83,22 @@ impl Page {
         };
         Ok(Self { query: query.clone(), overview, seconds: history.seconds, list })
     }
+}
+
+fn problems(overview: &Overview) -> List {
+    let all = overview.problems.iter().chain(&overview.status.ended_problems);
+    let rows = all.map(|problem| {
+        let is_open = problem.until.is_none();
+        let state = if is_open { problem.severity.as_str() } else { "ended" };
+        let cells = [text(state), text(&problem.message)];
+
+        let key = format!("{} {:?} {:?}", problem.kind, problem.subject, problem.since);
+        Row::new(&key, cells, crate::table::problems::details(problem)).severity(
+            is_open && problem.severity == Severity::Critical,
+            is_open && problem.severity == Severity::Warning,
+        )
+    });
+    List::new(&["STATE", "PROBLEM"], rows)
 }
 
 fn pools(overview: &Overview) -> List {
