@@ -2,7 +2,8 @@
 
 pub(crate) mod debug_log;
 pub(crate) mod flight_recorder;
-pub(crate) mod log_files;
+pub(crate) mod incidents;
+mod log_files;
 pub(crate) mod logs;
 pub(crate) mod metrics;
 pub(crate) mod monitoring;

@@ -1,0 +1,166 @@
+//! A server that goes bad, steady clients, and a wait for the problem.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread::{sleep, spawn};
+use std::time::{Duration, Instant};
+
+use evenkeel_admin_api::{Problem, Slow, slow_path};
+use evenkeel_testkit::{Config, Evenkeel, WAIT_TIMEOUT, wait_until};
+
+use crate::support::start;
+
+/// The headers that a CDN adds.
+pub(super) const FORWARDED: &str = "x-forwarded-for: 198.51.100.7\r\nx-forwarded-proto: https\r\n";
+const REQUEST_INTERVAL: Duration = Duration::from_millis(150);
+
+/// Gives the response to a request head.
+pub(super) type Responder = fn(&str) -> String;
+
+pub(super) fn response(status: u16, headers: &str) -> String {
+    format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: 0\r\n{headers}\r\n")
+}
+
+pub(super) fn ok(_: &str) -> String {
+    response(200, "")
+}
+
+pub(super) fn ok_after(ms: u64) -> String {
+    sleep(Duration::from_millis(ms));
+    ok("")
+}
+
+pub(super) fn request(path: &str, headers: &str) -> String {
+    format!("GET {path} HTTP/1.1\r\nhost: shop.test\r\nconnection: close\r\n{headers}\r\n")
+}
+
+/// An HTTP server that works until it is broken.
+pub(super) struct Server {
+    pub(super) addr: SocketAddr,
+    is_broken: Arc<AtomicBool>,
+}
+
+impl Server {
+    pub(super) fn working(when_broken: Responder) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let server = Self { addr: listener.local_addr().unwrap(), is_broken: Arc::default() };
+
+        let flag = Arc::downgrade(&server.is_broken);
+        spawn(move || {
+            for client in listener.incoming().flatten() {
+                let Some(is_broken) = flag.upgrade() else { return };
+                let respond = if is_broken.load(Relaxed) { when_broken } else { ok };
+                spawn(move || serve(&client, respond));
+            }
+        });
+        server
+    }
+
+    pub(super) fn broken(respond: Responder) -> Self {
+        let server = Self::working(respond);
+        server.set_broken(true);
+        server
+    }
+
+    pub(super) fn set_broken(&self, is_broken: bool) {
+        self.is_broken.store(is_broken, Relaxed);
+    }
+
+    pub(super) fn config(&self) -> Config {
+        Config::http().target(self.addr)
+    }
+}
+
+impl Drop for Server {
+    /// Wakes the accepting thread, which ends without its flag.
+    fn drop(&mut self) {
+        self.is_broken = Arc::default();
+        let _ = TcpStream::connect(self.addr);
+    }
+}
+
+/// Responds to the first bytes, whatever their protocol.
+fn serve(mut client: &TcpStream, respond: Responder) -> std::io::Result<()> {
+    let mut reader = BufReader::new(client);
+    let head = String::from_utf8_lossy(reader.fill_buf()?).into_owned();
+
+    client.write_all(respond(&head).as_bytes())?;
+    client.shutdown(std::net::Shutdown::Write)?;
+    reader.read_to_end(&mut Vec::new()).map(drop)
+}
+
+/// A proxy with clients, which stop when this is dropped.
+pub(super) struct Incident {
+    pub(super) proxy: Evenkeel,
+    running: Arc<()>,
+}
+
+impl Incident {
+    /// Each of the `requests` is sent about seven times per second, on a new connection.
+    pub(super) fn start(config: Config, requests: &[String]) -> Self {
+        let incident = Self { proxy: start(config), running: Arc::default() };
+
+        for request in requests.iter().cloned() {
+            incident.repeat(move |web| {
+                let mut stream = TcpStream::connect(web)?;
+                stream.write_all(request.as_bytes())?;
+                stream.read_to_end(&mut Vec::new()).map(drop)
+            });
+        }
+        incident
+    }
+
+    /// Clients that ask for `/`.
+    pub(super) fn simple(config: Config) -> Self {
+        Self::start(config, &[request("/", "")])
+    }
+
+    pub(super) fn repeat(
+        &self,
+        visit: impl Fn(SocketAddr) -> std::io::Result<()> + Clone + Send + 'static,
+    ) {
+        let running = Arc::downgrade(&self.running);
+        let web = self.proxy.web();
+
+        spawn(move || {
+            while running.strong_count() > 0 {
+                let visit = visit.clone();
+                spawn(move || visit(web));
+                sleep(REQUEST_INTERVAL);
+            }
+        });
+    }
+
+    /// Waits until there is traffic to compare with.
+    pub(super) fn warm_up(self) -> Self {
+        // The baseline of a change is made of whole seconds.
+        sleep(Duration::from_secs(4));
+        wait_until("healthy traffic", WAIT_TIMEOUT, || {
+            self.slow().outcomes.iter().any(|route| route.requests >= 25)
+        });
+        self
+    }
+
+    pub(super) fn slow(&self) -> Slow {
+        self.proxy.admin.read(&slow_path(None))
+    }
+
+    /// Waits for one problem whose texts have all these parts.
+    #[track_caller]
+    pub(super) fn expect(&self, parts: &[&str]) -> Problem {
+        let deadline = Instant::now() + 4 * WAIT_TIMEOUT;
+        loop {
+            let problems = self.proxy.admin.status().problems;
+            let has_parts =
+                |one: &&Problem| parts.iter().all(|part| format!("{one:?}").contains(part));
+            if let Some(problem) = problems.iter().find(has_parts) {
+                return problem.clone();
+            }
+
+            assert!(Instant::now() < deadline, "no problem has {parts:?}: {problems:?}");
+            sleep(Duration::from_millis(500));
+        }
+    }
+}

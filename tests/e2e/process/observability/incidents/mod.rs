@@ -1,0 +1,5 @@
+//! `status` names the cause and the fix of incidents that are injected into the real binary.
+
+mod harness;
+mod mechanism;
+mod public;

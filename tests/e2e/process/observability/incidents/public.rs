@@ -1,0 +1,310 @@
+//! Incidents that are modelled on public reports about other proxies. Their causes are model-labelled.
+
+use evenkeel_testkit::{Config, TempDir, TestCa, TlsTerminator, reserve_port};
+
+use super::harness::{FORWARDED, Incident, Server, ok, ok_after, request, response};
+use crate::process::helpers::run_cli_on;
+
+/// <https://github.com/traefik/traefik/issues/7050>
+#[test]
+#[ignore = "second tier: takes long"]
+fn reload_loses_host() {
+    let server = Server::working(ok);
+    let config = |hosts| {
+        server
+            .config()
+            .without_default_pool()
+            .route(format!("host = {hosts}"), "name = 'shop'\npool = 'app'")
+    };
+    let www = request("/", "").replace("shop", "www.shop");
+    let incident =
+        Incident::start(config("['shop.test', 'www.shop.test']"), &[request("/", ""), www])
+            .warm_up();
+
+    incident.proxy.reload(config("'shop.test'"));
+    incident.expect(&["no-route", "`evenkeel rollback`"]);
+}
+
+/// <https://github.com/benedict-armstrong/presio/pull/63>
+#[test]
+#[ignore = "second tier: takes long"]
+fn rate_limit_of_target() {
+    let server = Server::broken(|_| response(429, ""));
+    Incident::simple(server.config()).expect(&["the application's 429", "X-Forwarded-For"]);
+}
+
+/// <https://github.com/haproxy/haproxy/issues/2330>
+#[test]
+#[ignore = "second tier: takes long"]
+fn probe_404() {
+    let server =
+        Server::broken(|head| response(if head.contains("/healthz") { 404 } else { 200 }, ""));
+    Incident::simple(server.config().pool("health = '/healthz'")).expect(&[
+        "GET /healthz got status 404",
+        "`health.path`",
+        "fail with 503",
+    ]);
+}
+
+/// <https://github.com/laravel/framework/issues/11693>
+#[test]
+#[ignore = "second tier: takes long"]
+fn php_socket_missing() {
+    let dir = TempDir::new();
+    let socket = format!("unix:{}/php5.sock", dir.path().display());
+    Incident::simple(Config::http().target(socket)).expect(&[
+        "php5.sock",
+        "fail with 503",
+        "Start the server",
+    ]);
+}
+
+/// <https://github.com/NginxProxyManager/nginx-proxy-manager/issues/641>
+#[test]
+#[ignore = "second tier: takes long"]
+fn reload_wrong_port() {
+    let server = Server::working(ok);
+    let closed = reserve_port();
+    let incident = Incident::start(server.config(), &[request("/", "")]).warm_up();
+
+    incident.proxy.reload(Config::http().target(closed.addr()));
+    incident.expect(&["connect-refused", "`evenkeel rollback`"]);
+}
+
+/// <https://github.com/caddyserver/caddy/issues/2883>
+#[test]
+#[ignore = "second tier: takes long"]
+fn tls_to_plain_target() {
+    let server = Server::working(ok);
+    Incident::simple(server.config().pool("tls.verify = false"))
+        .expect(&["tls-handshake-failed", "Remove the pool's `tls`"]);
+}
+
+/// <https://github.com/traefik/traefik/issues/1112>
+#[test]
+#[ignore = "second tier: takes long"]
+fn prefix_not_stripped() {
+    let server = Server::broken(|_| response(404, ""));
+    let requests = [request("/wiki/", "")];
+    Incident::start(server.config(), &requests).expect(&["GET /wiki/", "`rewrite.strip_prefix`"]);
+}
+
+/// <https://github.com/helm/charts/issues/20186>
+#[test]
+#[ignore = "second tier: takes long"]
+fn redis_probe_password() {
+    let server = Server::broken(|_| "-NOAUTH Authentication required.\r\n".into());
+    Incident::simple(Config::tcp().target(server.addr).pool("health.check = 'redis'"))
+        .expect(&["NOAUTH", "`health.password`"]);
+}
+
+/// <https://github.com/traefik/traefik/issues/5838>
+#[test]
+#[ignore = "second tier: takes long"]
+fn assets_outside_prefix() {
+    let server = Server::working(ok);
+    let config = server.config().without_default_pool().route("path = '/app/**'", "pool = 'app'");
+    let requests = [request("/app/", ""), request("/app.js", "referer: http://shop.test/app/\r\n")];
+    Incident::start(config, &requests).expect(&["GET /app.js", "base path"]);
+}
+
+/// <https://github.com/akveo/ngx-admin/issues/5649>
+#[test]
+#[ignore = "second tier: takes long"]
+fn spa_deep_links() {
+    let dir = TempDir::new();
+    dir.write("index.html", "app");
+    let server = Server::working(ok);
+    let config = server.config().route("path = '/**'", format!("files.root = {:?}", dir.path()));
+    let requests = [request("/", ""), request("/orders", "accept: text/html\r\n")];
+    Incident::start(config, &requests).expect(&["GET /orders", "`files.fallback`"]);
+}
+
+/// <https://github.com/kubernetes/ingress-nginx/issues/6156>
+#[test]
+#[ignore = "second tier: takes long"]
+fn one_slow_target() {
+    let server = Server::working(ok);
+    let slow = Server::broken(|_| ok_after(1_500));
+    Incident::simple(server.config().target(slow.addr).pool("algorithm = 'round-robin'"))
+        .expect(&["slow", &format!("target drain app {}", slow.addr)]);
+}
+
+/// <https://github.com/traefik/traefik/issues/3906>
+#[test]
+#[ignore = "second tier: takes long"]
+fn target_certificate_name() {
+    let server = Server::working(ok);
+    let authority = TestCa::new("targets");
+    let tls = TlsTerminator::start(server.addr, &authority.issue(&["app.test"]));
+    let dir = TempDir::new();
+    let ca = format!("tls.ca = {:?}", dir.write("ca.pem", &authority.pem()));
+
+    Incident::simple(Config::http().target(tls.addr()).pool(ca))
+        .expect(&["tls-verify-failed", "`tls.server_name`"]);
+}
+
+/// <https://github.com/certbot/certbot/issues/5905>
+#[test]
+#[ignore = "second tier: takes long"]
+fn https_redirect_behind_cdn() {
+    let server = Server::working(ok);
+    let config = server.config().route("path = '/**'", "redirect.to = 'https://{host}{path}'");
+    let incident = Incident::start(server.config(), &[request("/", FORWARDED)]).warm_up();
+
+    incident.proxy.reload(config);
+    incident.expect(&["in a loop", "connect with HTTPS", "`evenkeel rollback`"]);
+}
+
+/// <https://github.com/markjaquith/cache-buddy/issues/10>
+#[test]
+#[ignore = "second tier: takes long"]
+fn response_head_large() {
+    let server =
+        Server::broken(|_| response(200, &format!("set-cookie: s={}\r\n", "x".repeat(70_000))));
+    Incident::simple(server.config())
+        .expect(&["answer-head-too-large", "Raise the pool's `max_head_bytes`"]);
+}
+
+/// <https://github.com/traefik/traefik/issues/4547>
+#[test]
+#[ignore = "second tier: takes long"]
+fn allow_list_behind_proxy() {
+    let server = Server::working(ok);
+    let config = server.config().route("path = '/**'", "pool = 'app'\nallow = ['198.51.100.0/24']");
+    let incident = Incident::start(server.config(), &[request("/", FORWARDED)]).warm_up();
+
+    incident.proxy.reload(config);
+    incident.expect(&["address-denied", "`http.trust_forwarded`", "`evenkeel rollback`"]);
+}
+
+/// <https://github.com/PicPeak/picpeak/issues/591>
+#[test]
+#[ignore = "second tier: takes long"]
+fn request_cookies_large() {
+    let server = Server::working(ok);
+    let cookie = format!("cookie: s={}\r\n", "x".repeat(20_000));
+    let requests = [request("/", ""), request("/", &cookie)];
+    Incident::start(server.config(), &requests).expect(&["431", "`http.max_head_bytes = "]);
+}
+
+/// <https://github.com/emissary-ingress/emissary/issues/1384>
+#[test]
+#[ignore = "second tier: takes long"]
+fn pool_overflow() {
+    let server = Server::broken(|_| ok_after(700));
+    Incident::simple(server.config().pool("limits = { connections = 1, pending = 1 }"))
+        .expect(&["503 (queue-", "`limits.connections = 1`"]);
+}
+
+/// <https://github.com/netdata/netdata/issues/11822>
+#[test]
+#[ignore = "second tier: takes long"]
+fn proxy_header_required() {
+    let server = Server::working(ok);
+    let config = server.config().listener("proxy_protocol = 'require'\ntrusted = ['127.0.0.1']");
+    let incident = Incident::start(server.config(), &[request("/", "")]).warm_up();
+
+    incident.proxy.reload(config);
+    incident.expect(&["proxy-header-missing", "`evenkeel rollback`"]);
+}
+
+/// <https://github.com/istio/istio/issues/35378>
+#[test]
+#[ignore = "second tier: takes long"]
+fn http2_to_http1() {
+    let server = Server::working(ok);
+    let incident = Incident::start(server.config(), &[request("/", "")]).warm_up();
+
+    incident.proxy.reload(server.config().pool("protocol = 'http2'"));
+    incident.expect(&["protocol-mismatch", "`evenkeel rollback`"]);
+}
+
+/// <https://github.com/evertramos/nginx-proxy-automation/issues/81>
+#[test]
+#[ignore = "second tier: takes long"]
+fn upload_limit_of_target() {
+    let server = Server::broken(|_| response(413, ""));
+    Incident::simple(server.config())
+        .expect(&["the application's 413", "limit in the application"]);
+}
+
+/// <https://github.com/caddyserver/caddy/issues/3338>
+#[test]
+#[ignore = "second tier: takes long"]
+fn deploy_wrong_host() {
+    let server = Server::working(ok);
+    let release = Server::broken(|_| response(404, ""));
+    let incident = Incident::simple(server.config()).warm_up();
+
+    run_cli_on(&incident.proxy, &["deploy", "app", &release.addr.to_string()]).expect_success();
+    incident.expect(&["`rewrite.host`", "after a deployment", "`evenkeel deploy app`"]);
+}
+
+/// <https://github.com/kubernetes/ingress-nginx/issues/8685>
+#[test]
+#[ignore = "second tier: takes long"]
+fn plain_to_tls_target() {
+    let server = Server::working(ok);
+    let tls = TlsTerminator::start(server.addr, &TestCa::new("targets").issue(&["app.test"]));
+    Incident::simple(Config::http().target(tls.addr())).expect(&["with 502", "`tls`"]);
+}
+
+/// <https://github.com/nginx-proxy/nginx-proxy/issues/422>
+#[test]
+#[ignore = "second tier: takes long"]
+fn app_ignores_forwarded_proto() {
+    let server = Server::broken(|_| response(301, "location: https://shop.test/\r\n"));
+    let config = server.config().listener("http.trust_forwarded = ['127.0.0.1']");
+    let requests = [request("/", FORWARDED)];
+    Incident::start(config, &requests).expect(&["its own URL", "trust X-Forwarded-Proto"]);
+}
+
+/// <https://github.com/helm/charts/issues/8355>
+#[test]
+#[ignore = "second tier: takes long"]
+fn login_loop_no_affinity() {
+    let server = Server::broken(|head| {
+        let to = if head.starts_with("GET /login") { "/account" } else { "/login" };
+        response(302, &format!("location: {to}\r\n"))
+    });
+    let requests = [request("/account", ""), request("/login", "")];
+    Incident::start(server.config(), &requests).expect(&["leads back", "`affinity`"]);
+}
+
+/// <https://github.com/openresty/lua-resty-upload/issues/27>
+#[test]
+#[ignore = "second tier: takes long"]
+fn upload_limit() {
+    let server = Server::working(ok);
+    let upload = request("/upload", "content-length: 100000\r\n").replace("GET", "POST");
+    let requests = [request("/", ""), upload];
+    Incident::start(server.config().listener("http.max_body_bytes = '64KiB'"), &requests)
+        .expect(&["POST /upload", "`max_body_bytes`"]);
+}
+
+/// <https://github.com/akvo/akvo-provisioning/issues/195>
+#[test]
+#[ignore = "second tier: takes long"]
+fn report_timeout() {
+    let server = Server::broken(|head| ok_after(if head.contains("/reports") { 5_000 } else { 0 }));
+    let requests = [request("/", ""), request("/reports/1", "")];
+    Incident::start(server.config().listener("timeouts.response = '2s'"), &requests).expect(&[
+        "504",
+        "GET /reports/*",
+        "`timeouts.response = ",
+    ]);
+}
+
+/// <https://github.com/haproxy/haproxy/issues/2677>
+#[test]
+#[ignore = "second tier: takes long"]
+fn deploy_double_chunked() {
+    let server = Server::working(ok);
+    let release = Server::working(|_| response(200, &"transfer-encoding: chunked\r\n".repeat(2)));
+    let incident = Incident::simple(server.config()).warm_up();
+
+    run_cli_on(&incident.proxy, &["deploy", "app", &release.addr.to_string()]).expect_success();
+    release.set_broken(true);
+    incident.expect(&["bad-response", "after a deployment", "`evenkeel deploy app`"]);
+}
