@@ -127,6 +127,14 @@ fn demo_has_a_bad_release_that_is_rolled_back() {
         let greeting = client.get("/").text();
         assert!(greeting.starts_with("hello from") && !greeting.contains("purple"), "{greeting}");
     }
+
+    // The README shows what `status` says about the same release without a canary.
+    let api = format!("http://{admin}");
+    let release = hint.split_whitespace().nth(3).unwrap();
+    run_cli(&["deploy", "colors", release, "--api", &api]).expect_success();
+    assert!(demo.wait_stderr("a problem has begun: web:", 3 * WAIT_TIMEOUT).is_some());
+    let status = run_cli(&["status", "--api", &api]).expect_success();
+    assert!(status.contains("% of requests fail with the application's 500."), "{status}");
 }
 
 #[test]

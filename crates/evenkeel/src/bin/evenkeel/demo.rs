@@ -182,7 +182,11 @@ Try, in another terminal:
   {program} target drain colors {}{api}
   curl http://{admin}/metrics
 Deploy a bad release, which passes its health check, and watch it being rolled back:
-  {program} deploy colors {} --canary 25% --for 1m{api}
+  {program} deploy colors {release} --canary 25% --for 1m{api}
+Deploy it without a canary, ask after ten seconds what is wrong, and go back:
+  {program} deploy colors {release}{api}
+  {program} status{api}
+  {program} deploy colors {} {} {}{api}
 Stop with Ctrl-C.
 ",
         commented(&format!("curl http://{web}/"), "repeat it: different servers respond"),
@@ -199,7 +203,10 @@ Stop with Ctrl-C.
             &format!("{} dies: watch the others take over", first.name)
         ),
         last.name,
-        release.at
+        first.at,
+        second.at,
+        last.at,
+        release = release.at
     ));
 }
 
