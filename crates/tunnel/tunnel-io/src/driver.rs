@@ -20,6 +20,8 @@ use crate::framing::Framing;
 use crate::window_memory::WINDOW_BUDGET;
 
 mod framed_io;
+#[cfg(test)]
+mod tests;
 
 use framed_io::FramedIo;
 

@@ -3,9 +3,11 @@
 //! are repeatable.
 
 mod pair;
+mod turns;
 mod world;
 
 pub use pair::{MemoryStream, pair};
+pub use turns::{ReadyPeer, most_per_turn};
 pub use world::{
     ConnectBehaviour, ConnectionTask, FakeNetwork, ProxyUnderTest, Simulation, run_virtual, settle,
 };

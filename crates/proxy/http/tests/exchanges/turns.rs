@@ -1,102 +1,36 @@
 //! How many bytes pass before another task runs, between a client and a target that are always ready.
 
-use std::cell::{Cell, RefCell};
-use std::io::{self, Cursor, IoSlice, Read};
-use std::rc::Rc;
-use std::task::{Context, Poll, Waker};
-
+use evenkeel_config::{EmptySource, Files, ServedFolder, Source, load};
 use evenkeel_http::HttpProxy;
-use evenkeel_net::{BufferPool, Dial, DialFuture, Drain, Stream, VirtualStream, rt};
-use evenkeel_test_harness::http_proxy::{GET, OK_RESPONSE, ONE_TARGET, chunked, pattern, world};
-use evenkeel_test_support::memory::run_virtual;
-use evenkeel_types::Destination;
+use evenkeel_net::{BufferPool, Drain, rt};
+use evenkeel_test_harness::http_proxy::{
+    GET, OK_RESPONSE, ONE_TARGET, chunked, config, pattern, world,
+};
+use evenkeel_test_support::memory::{ReadyPeer, most_per_turn, run_virtual};
 
 const KIB: usize = 1024;
 const BODY_BYTES: usize = 4096 * KIB;
 /// The budget, and the step with which a loop may exceed it.
 const MAX_PLAIN_BYTES: usize = 512 * KIB;
 
-/// One end of a connection. It takes any amount at once, and has all that it sends ready.
-#[derive(Debug, Clone, Default)]
-struct ReadyPeer(Rc<PeerState>);
+/// Lets a configuration serve files.
+struct AnyFolder;
 
-#[derive(Debug, Default)]
-struct PeerState {
-    output: RefCell<Cursor<Vec<u8>>>,
-    /// It sends only after it has received this much.
-    awaited: usize,
-    received: Cell<usize>,
-    reader: RefCell<Option<Waker>>,
-}
-
-impl ReadyPeer {
-    fn new(head: impl AsRef<[u8]>, body: &[u8], awaited: usize) -> Self {
-        let output = RefCell::new(Cursor::new([head.as_ref(), body].concat()));
-        Self(Rc::new(PeerState { output, awaited, ..PeerState::default() }))
+impl Source for AnyFolder {
+    fn include(&self, pattern: &str) -> Result<Files<'_>, String> {
+        EmptySource.include(pattern)
     }
 
-    fn sent(&self) -> usize {
-        self.0.output.borrow().position() as usize
-    }
-
-    fn received(&self) -> usize {
-        self.0.received.get()
-    }
-
-    fn stream(&self) -> Stream {
-        Stream::from_virtual(Box::new(self.clone()))
-    }
-}
-
-impl VirtualStream for ReadyPeer {
-    fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
-        if self.received() < self.0.awaited {
-            self.0.reader.replace(Some(cx.waker().clone()));
-            return Poll::Pending;
-        }
-        match self.0.output.borrow_mut().read(space) {
-            Ok(0) => Poll::Pending,
-            read => Poll::Ready(read),
-        }
-    }
-
-    fn poll_write(&self, _: &mut Context<'_>, bytes: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        let length = bytes.iter().map(|slice| slice.len()).sum();
-        self.0.received.set(self.received() + length);
-        if self.received() >= self.0.awaited
-            && let Some(reader) = self.0.reader.take()
-        {
-            reader.wake();
-        }
-        Poll::Ready(Ok(length))
-    }
-
-    fn poll_flush(&self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_finish(&self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_broken(&self, _: &mut Context<'_>) -> Poll<()> {
-        Poll::Pending
-    }
-
-    fn is_stale(&self) -> bool {
-        false
-    }
-
-    fn reset_on_drop(&self, _: bool) {}
-
-    fn delivered(&self) -> Option<u64> {
+    fn env(&self, _: &str) -> Option<String> {
         None
     }
-}
 
-impl Dial for ReadyPeer {
-    fn dial<'a>(&'a self, _: &'a Destination) -> DialFuture<'a> {
-        Box::pin(async { Ok(self.stream()) })
+    fn secret_file(&self, path: &str) -> Result<String, String> {
+        EmptySource.secret_file(path)
+    }
+
+    fn served_folder(&self, path: &str) -> Result<ServedFolder, String> {
+        Ok(ServedFolder { path: path.into(), problem: None })
     }
 }
 
@@ -109,23 +43,17 @@ fn longest_turn(
     moved: impl Fn() -> usize,
 ) -> usize {
     run_virtual(async {
-        let world =
-            world(&format!("{ONE_TARGET}\n[[listener.front.route]]\nwhen.path = '/**'\n{keys}"));
+        let world = world(ONE_TARGET);
+        let text =
+            config(&format!("{ONE_TARGET}\n[[listener.front.route]]\nwhen.path = '/**'\n{keys}"));
+        world.registry.apply(load(&text, "test", &AnyFolder).unwrap());
+
         let proxy = HttpProxy::new(BufferPool::default(), target.clone());
         let drain = Drain::default();
         let (_, admitted, _) = world.admit();
         rt::spawn_local(proxy.serve(admitted, client.stream(), drain.signal()));
 
-        let mut longest = 0;
-        for _ in 0..10_000_000 {
-            let before = moved();
-            if before >= total {
-                return longest;
-            }
-            rt::yield_now().await;
-            longest = longest.max(moved() - before);
-        }
-        panic!("{keys}: only {} of {total} bytes have moved", moved());
+        most_per_turn(total, moved).await
     })
 }
 
@@ -227,4 +155,19 @@ fn a_download_over_http2_yields() {
 
     let longest = longest_turn(keys, [&client, &target], BODY_BYTES, || client.received());
     assert!(longest <= MAX_PLAIN_BYTES, "{longest}");
+}
+
+#[test]
+fn a_static_file_yields() {
+    let folder = format!("{}/turns-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    std::fs::create_dir_all(&folder).unwrap();
+    std::fs::write(format!("{folder}/index.html"), pattern(BODY_BYTES)).unwrap();
+    let keys = format!("files.root = '{folder}'\n[listener.front.http]\nh2c = true");
+
+    for client in [ReadyPeer::new(GET, &[], 0), ReadyPeer::new(HTTP2_REQUEST, &[], 0)] {
+        let peers = [&client, &ReadyPeer::default()];
+        let longest = longest_turn(&keys, peers, BODY_BYTES, || client.received());
+        assert!(longest <= MAX_PLAIN_BYTES, "{longest}");
+    }
+    std::fs::remove_dir_all(folder).unwrap();
 }
