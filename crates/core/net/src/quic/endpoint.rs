@@ -12,6 +12,7 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::os::fd::AsFd;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use super::connection::{EndpointState, QuicConnection, reason_of};
 use super::settings::QuicSettings;
 use super::sockets::QuicShare;
 use super::steering::{IdGenerator, Steering};
+use crate::budget::{self, Work};
 use crate::datagram::{BATCH_SLOTS, Batch, DatagramListener, RecvMeta};
 use crate::{rt, sys};
 
@@ -36,6 +38,8 @@ pub struct QuicEndpoint {
     steering: Steering,
     config: Option<Arc<ServerConfig>>,
     received: Option<Batch>,
+    /// The slots of `received` that wait for the next turn.
+    unhandled: Range<usize>,
     incoming: VecDeque<Incoming>,
     /// For packets that belong to no connection.
     response: Vec<u8>,
@@ -91,6 +95,7 @@ impl QuicEndpoint {
             steering,
             config: None,
             received: None,
+            unhandled: 0..0,
             incoming: VecDeque::new(),
             response: Vec::new(),
         })
@@ -118,6 +123,13 @@ impl QuicEndpoint {
         let now = Instant::now();
         while let Poll::Ready(Some((meta, datagram))) = self.share.misdirected.poll_recv(cx) {
             self.handle(now, meta, &datagram);
+            spend_on_receiving(datagram.len());
+
+            // The other half is for the socket.
+            if budget::is_half_used() {
+                cx.waker().wake_by_ref();
+                break;
+            }
         }
 
         let mut batch = self.received.take().unwrap_or_default();
@@ -130,27 +142,41 @@ impl QuicEndpoint {
     }
 
     fn receive(&mut self, cx: &mut Context<'_>, batch: &mut Batch, now: Instant) -> io::Result<()> {
-        while let Poll::Ready(count) = self.state.socket.poll_receive(cx, batch)? {
-            for slot in 0..count {
-                let meta = batch.meta(slot);
-                if meta.is_broadcast {
-                    continue;
-                }
+        loop {
+            if self.unhandled.is_empty() {
+                let Poll::Ready(count) = self.state.socket.poll_receive(cx, batch)? else {
+                    return Ok(());
+                };
+                self.unhandled = 0..count;
+            }
 
-                // With GRO, one slot holds several datagrams of the same length.
-                let length = if meta.segment == 0 { meta.len.max(1) } else { meta.segment.into() };
-                for datagram in batch.bytes(slot).chunks(length) {
-                    self.dispatch(now, meta, datagram);
+            // With GRO, a batch has up to 4 MiB, which takes many turns to decrypt.
+            while let Some(slot) = self.unhandled.next() {
+                self.dispatch_slot(now, batch.meta(slot), batch.bytes(slot));
+                if budget::poll_proceed(cx).is_pending() {
+                    return Ok(());
                 }
             }
 
             // More may be waiting, but connections get their turn first.
-            if count == BATCH_SLOTS {
+            if self.unhandled.end == BATCH_SLOTS {
                 rt::wake_next_turn(cx.waker());
-                break;
+                return Ok(());
             }
         }
-        Ok(())
+    }
+
+    /// With GRO, one slot holds several datagrams of the same length.
+    fn dispatch_slot(&mut self, now: Instant, meta: RecvMeta, bytes: &[u8]) {
+        if meta.is_broadcast {
+            return;
+        }
+
+        let length = if meta.segment == 0 { meta.len.max(1) } else { meta.segment.into() };
+        for datagram in bytes.chunks(length) {
+            self.dispatch(now, meta, datagram);
+        }
+        spend_on_receiving(bytes.len());
     }
 
     /// GRO delivers several datagrams to the socket of the first, whatever their connection IDs.
@@ -238,4 +264,10 @@ impl Drop for QuicEndpoint {
             self.refuse(QuicIncoming(incoming));
         }
     }
+}
+
+/// Packets are decrypted in the endpoint's task, not in the task of their connection.
+fn spend_on_receiving(bytes: usize) {
+    budget::spend(Work::Io(bytes));
+    budget::spend(Work::Encryption(bytes));
 }

@@ -10,6 +10,8 @@ mod endpoint;
 mod settings;
 mod sockets;
 mod steering;
+#[cfg(test)]
+mod tests;
 mod unacked;
 
 pub use connection::{QuicConnection, QuicEvent, StreamEnd};
