@@ -40,7 +40,7 @@ const UNLIMITED: isize = isize::MAX;
 /// What a task has done.
 #[derive(Debug, Clone, Copy)]
 pub enum Work {
-    /// One read, write or frame with this many bytes.
+    /// One read, write, frame or datagram with this many bytes.
     Io(usize),
     /// Encrypting or decrypting this many bytes.
     Encryption(usize),
@@ -48,8 +48,6 @@ pub enum Work {
     Compression(usize),
     /// Parsing, routing or advancing one request.
     Request,
-    /// Forwarding one batch of datagrams in each direction.
-    DatagramBatch,
     /// Work whose time was measured, such as a script's.
     Timed(Duration),
 }
@@ -62,7 +60,6 @@ impl Work {
             Self::Encryption(bytes) => bytes.wrapping_mul(2),
             Self::Compression(bytes) => bytes.min(TURN_BYTES) * COMPRESSION_COST,
             Self::Request => 3 * STEP_COST,
-            Self::DatagramBatch => TURN_BYTES / 4,
             Self::Timed(time) => {
                 time.as_nanos().min(TURN_BYTES as u128) as usize * BYTES_PER_NANOSECOND
             }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use evenkeel_config::{FlowKeyMode, OnDown, ReplyPort};
 use evenkeel_flow::{FlowConfig, FlowId, FlowKey, TargetPeer};
+use evenkeel_net::budget::{self, Work};
 use evenkeel_net::datagram::{Batch, RecvMeta, Transmit, is_own_socket};
 use evenkeel_net::socket::failed_addrs;
 use evenkeel_state::{CachedView, Lease, ListenerPermit, TargetSelector, flow_affinity_key};
@@ -42,6 +43,10 @@ impl SocketHandler {
             self.listener.close(CloseMode::Replaced);
             return Poll::Pending;
         }
+        for slot in 0..count {
+            budget::spend(Work::Io(batch.meta(slot).len));
+        }
+
         if let Some(dropped) = batch.dropped() {
             // The kernel's count wraps around, too.
             self.drop_datagrams(Reason::Overloaded, dropped.wrapping_sub(self.dropped));

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use evenkeel_config::OnDown;
 use evenkeel_flow::{FlowId, TargetPeer};
+use evenkeel_net::budget::{self, Work};
 use evenkeel_net::datagram::{BATCH_SLOTS, Batch, Transmit};
 use evenkeel_net::socket::failed_addrs::DialAttempt;
 use evenkeel_state::uptime;
@@ -32,6 +33,7 @@ impl SocketHandler {
         }
         let now = uptime();
         let mut filled = 0;
+        let mut received = 0;
         for index in (0..self.ready.len()).rev() {
             let readiness = self.ready[index];
             let from = socket_of(&readiness);
@@ -48,6 +50,7 @@ impl SocketHandler {
                 .socket(from)
                 .map_or(0, |socket| socket.receive(batch, filled, MAX_DATAGRAMS_PER_TURN));
             for slot in filled..filled + count {
+                budget::spend(Work::Io(batch.meta(slot).len));
                 let sender = TargetPeer { group: from.group, address: batch.meta(slot).from };
                 match self.target_of_reply(sender, from.number, now) {
                     Some(peer) => self.deliver(batch, peer, from.number, slot, now),
@@ -59,6 +62,14 @@ impl SocketHandler {
             filled += count;
             if count < MAX_DATAGRAMS_PER_TURN {
                 self.ready.swap_remove(index);
+            }
+
+            // Replies get a whole batch even if requests have used up the budget.
+            received += count;
+            if received >= BATCH_SLOTS && budget::is_used_up() {
+                // The next turn begins with the sockets that this one has not reached.
+                self.ready.rotate_left(index);
+                break;
             }
         }
         self.send_to_clients(batch, &mut filled);
@@ -81,6 +92,7 @@ impl SocketHandler {
                 .inspect_err(|reason| self.drop_datagrams(*reason, agent.stream.take_unsent()));
             for slot in 0..received.unwrap_or_default() {
                 let arrived = batch.meta(slot);
+                budget::spend(Work::Io(arrived.len));
                 match agent.sockets.get(&FlowAddrs { client: arrived.from, local: arrived.to }) {
                     Some(number) => self.deliver(batch, *peer, *number, slot, now),
                     None => self.drop_datagrams(Reason::UnexpectedAnswer, 1),

@@ -165,7 +165,7 @@ impl SocketHandler {
             if requests.is_pending() && replies.is_pending() && agents.is_pending() {
                 break;
             }
-            budget::spend(Work::DatagramBatch);
+            budget::spend(Work::Io(0));
             if budget::poll_proceed(cx).is_pending() {
                 break;
             }

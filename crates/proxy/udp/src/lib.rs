@@ -22,6 +22,8 @@ mod proxy_protocol;
 mod quic;
 mod reply_port;
 mod sessions;
+#[cfg(test)]
+mod tests;
 mod upgrade;
 mod upstream;
 
