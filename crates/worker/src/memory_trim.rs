@@ -44,6 +44,12 @@ impl MemoryTrimmer {
         }
     }
 
+    /// Returns the calling thread's unused memory, and asks the workers to return theirs.
+    pub fn trim_all(&self) {
+        self.requests.fetch_add(1, Relaxed);
+        self.trim_thread();
+    }
+
     /// Watches the memory of this process; runs on the control plane.
     pub async fn watch(self: Arc<Self>) {
         let mut lowest = anonymous_bytes().unwrap_or(0);
@@ -53,8 +59,7 @@ impl MemoryTrimmer {
             let held = anonymous_bytes().unwrap_or(u64::MAX);
             lowest = lowest.min(held);
             if held > lowest + GROWTH_THRESHOLD_BYTES {
-                self.requests.fetch_add(1, Relaxed);
-                self.trim_thread();
+                self.trim_all();
             }
         }
     }

@@ -76,6 +76,7 @@ pub use system::external::{ExternalProcess, Nginx, ReadyCheck};
 pub use system::netns::{Netns, has_network_capabilities};
 pub use system::process::ChildProcess;
 pub use system::programs::{command, have, missing, program, python_with, report_skip};
+pub use system::small_disk::SmallDisk;
 pub use system::temp_dir::TempDir;
 pub use tls::client::TlsClient;
 pub use tls::server::{HandshakeInfo, IssuedCert, TestCa, TlsTerminator};

@@ -5,6 +5,7 @@
 //! no fetch begins for a response that has just arrived.
 
 use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
@@ -46,6 +47,9 @@ pub struct ResponseCache {
     index: OnceLock<Index>,
     fetches: Mutex<Fetches>,
     memory: Arc<Memory>,
+    configured_limit: AtomicU64,
+    /// See [`ResponseCache::set_available`].
+    available: AtomicU64,
     hasher: RandomState,
 }
 
@@ -103,16 +107,42 @@ impl ResponseCache {
     /// An empty store with this much memory.
     pub fn new(limit: u64, hasher: RandomState) -> Self {
         let memory = Arc::new(Memory { limit: limit.into(), ..Memory::default() });
-        Self { index: OnceLock::new(), fetches: Mutex::default(), memory, hasher }
+        Self {
+            index: OnceLock::new(),
+            fetches: Mutex::default(),
+            memory,
+            configured_limit: limit.into(),
+            available: u64::MAX.into(),
+            hasher,
+        }
     }
 
     /// Changes the limit, and evicts what exceeds it.
     pub fn set_limit(&self, limit: u64) {
+        self.configured_limit.store(limit, Relaxed);
+        self.apply_limits();
+    }
+
+    /// Sets how much memory the process can spare for stored responses, and evicts what exceeds it.
+    pub fn set_available(&self, bytes: u64) {
+        self.available.store(bytes, Relaxed);
+        self.apply_limits();
+    }
+
+    /// Whether the available memory keeps the limit below the configured one.
+    pub fn is_restricted(&self) -> bool {
+        self.limit() < self.configured_limit.load(Relaxed)
+    }
+
+    fn apply_limits(&self) {
+        let _locked = self.lock();
+        let available = self.available.load(Relaxed);
+        let with_transfers = available.saturating_add(available / (MEMORY_PARTS - 1));
+        let limit = with_transfers.min(self.configured_limit.load(Relaxed));
         if self.memory.limit.swap(limit, Relaxed) == limit {
             return;
         }
 
-        let _locked = self.lock();
         if let Some(index) = self.index.get() {
             index.set_capacity(self.index_capacity());
         }

@@ -6,9 +6,11 @@ use std::time::{Duration, Instant};
 
 use evenkeel_state::MEMORY_FULL_PERCENT;
 use evenkeel_telemetry::humanize::bytes;
+use evenkeel_worker::MemoryTrimmer;
 use tracing::{info, warn};
 
 use crate::balancer::Balancer;
+use crate::process::cache_size::CacheSizer;
 use crate::process::cgroup::{Cgroup, MemoryUsage};
 
 /// From this usage on, check more often.
@@ -22,7 +24,8 @@ const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Watches memory usage, and makes the workers reject new work while it is too high.
-pub(crate) async fn watch(balancer: Arc<Balancer>) {
+pub(crate) async fn watch(balancer: Arc<Balancer>, trimmer: Arc<MemoryTrimmer>) {
+    let mut cache_sizer = CacheSizer::default();
     let mut cgroups = limited_cgroups();
     let mut discovered = Instant::now();
     let mut was_short = false;
@@ -34,6 +37,7 @@ pub(crate) async fn watch(balancer: Arc<Balancer>) {
         let fullest = cgroups.iter().filter_map(Cgroup::memory).max_by_key(MemoryUsage::percent);
         let Some(fullest) = fullest else {
             balancer.registry.published().set_memory_percent(0);
+            balancer.registry.cache().set_available(u64::MAX);
             if std::mem::take(&mut was_short) {
                 info!("no memory limit is known: new work is accepted again");
             }
@@ -42,6 +46,8 @@ pub(crate) async fn watch(balancer: Arc<Balancer>) {
         };
         balancer.registry.published().set_memory_percent(fullest.percent());
         evenkeel_tunnel_io::limit_window_memory(fullest.limit.saturating_sub(fullest.used));
+        cache_sizer.update(fullest, &balancer.registry, &trimmer);
+
         let is_short = fullest.percent() >= MEMORY_FULL_PERCENT;
         if is_short != was_short {
             was_short = is_short;

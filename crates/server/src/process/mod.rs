@@ -1,5 +1,6 @@
 //! Process-wide concerns: signals, privileges, resource limits, the pid file and systemd.
 
+mod cache_size;
 pub(crate) mod capabilities;
 pub(crate) mod cgroup;
 pub(crate) mod fd_limits;

@@ -100,7 +100,7 @@ pub(crate) async fn create(
         Box::new(listeners::Listeners(own())),
         Box::new(affinity_sync::AffinitySync::new(own(), with.sync_socket)),
         finite_task("event log", events::log_errors_and_events(registry())),
-        task("memory pressure", memory_pressure::watch(own())),
+        task("memory pressure", memory_pressure::watch(own(), Arc::clone(&with.trimmer))),
         task("descriptor shortage", fd_limits::report_shortage()),
         task("dropped log lines", dropped::watch(own())),
         task("limits", crate::log::limits::watch(Arc::clone(&own().registry))),

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use evenkeel_testkit::{Config, Evenkeel, WAIT_TIMEOUT, skip, wait_until};
+use evenkeel_testkit::{Config, Evenkeel, SmallDisk, WAIT_TIMEOUT, skip, wait_until};
 use socket2::{Domain, Socket, Type};
 
 use crate::support::{launch, start};
@@ -225,8 +225,18 @@ impl Cgroup {
     }
 
     fn start(&self, config: Config) -> Evenkeel {
-        let enter = format!("echo $$ > {}/cgroup.procs && exec \"$@\"", self.0.display());
-        launch(config).wrap(&["sh", "-c", &enter, "sh"]).start()
+        launch(config).wrap(&["sh", "-c", &self.enter_script(), "sh"]).start()
+    }
+
+    /// Takes memory from the cgroup, until the file is removed from its tmpfs.
+    fn occupy(&self, file: &Path, bytes: u64) {
+        let mut shell = evenkeel_testkit::command("sh");
+        shell.args(["-c", &self.enter_script(), "sh", "fallocate", "-l", &bytes.to_string()]);
+        assert!(shell.arg(file).status().unwrap().success());
+    }
+
+    fn enter_script(&self) -> String {
+        format!("echo $$ > {}/cgroup.procs && exec \"$@\"", self.0.display())
     }
 }
 
@@ -334,4 +344,34 @@ fn page_cache_is_not_used_memory() {
     fs::remove_file(file).unwrap();
     assert!(status.success() && head.starts_with("http/1.1 200"), "{head}");
     assert!(!proxy.stderr().contains("overloaded"), "{}", proxy.stderr());
+}
+
+#[test]
+fn the_cache_evicts_under_a_memory_limit_and_gives_way_to_other_demand() {
+    const PAGE_BYTES: u64 = 200_000;
+
+    let (Ok(cgroup), Ok(disk)) = (Cgroup::new(), SmallDisk::mount(64 * MIB)) else {
+        skip!("needs a memory cgroup and a tmpfs");
+    };
+    let config = Config::http().target(start_origin());
+    let proxy = cgroup.start(config.route("path = '/**'", "pool = 'app'\ncache.ttl = '1h'"));
+    let web = proxy.web();
+    let is_hit = |page: u32| {
+        let mut stream = client(web);
+        write!(stream, "GET /{PAGE_BYTES} HTTP/1.1\r\nhost: a{page}\r\n\r\n").unwrap();
+        let head = read_head(&mut stream).unwrap();
+        verify_body(&mut stream, length(&head)).unwrap();
+        head.contains("; hit")
+    };
+
+    assert!(!(0..600).any(is_hit));
+    for page in 600..630 {
+        wait_until("a new page to be stored", WAIT_TIMEOUT, || is_hit(page));
+    }
+    super::wait_problem(&proxy, "lower cache.memory");
+
+    let before = proxy.memory_bytes();
+    cgroup.occupy(&disk.path().join("other"), 54 * MIB - before);
+    wait_until("the cache to give way", WAIT_TIMEOUT, || proxy.memory_bytes() < before - 6 * MIB);
+    wait_until("a page to be stored in the rest", WAIT_TIMEOUT, || is_hit(630));
 }

@@ -6,4 +6,5 @@ pub(crate) mod external;
 pub(crate) mod netns;
 pub(crate) mod process;
 pub(crate) mod programs;
+pub(crate) mod small_disk;
 pub(crate) mod temp_dir;

@@ -69,6 +69,8 @@ pub enum Limit {
     CacheFetches,
     /// The asynchronous calls of a worker's scripts.
     ScriptCalls,
+    /// The memory that a cgroup's limit leaves for the cache.
+    CacheMemory,
 }
 
 impl Limit {
@@ -84,6 +86,7 @@ impl Limit {
                 | Self::TrafficHistory
                 | Self::CacheVariants
                 | Self::CacheFetches
+                | Self::CacheMemory
         )
     }
 
@@ -174,6 +177,9 @@ impl Limit {
                 .into(),
             Self::CacheFetches => "Some pages are not fetched in the background, because too many \
                 fetches are in progress"
+                .into(),
+            Self::CacheMemory => "The cache drops responses early, because memory is short; raise \
+                the memory limit, or lower cache.memory"
                 .into(),
         }
     }
