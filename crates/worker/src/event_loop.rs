@@ -196,6 +196,8 @@ pub struct WorkerDeps {
 const MAX_PENDING_COMMANDS: usize = 4096;
 /// How often log lines are handed over and idle connections checked.
 const TICK_INTERVAL: Duration = Duration::from_millis(250);
+/// The least time between two searches for descriptors, each of which visits all idle connections.
+const RELEASE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Starts a worker. After [`WorkerCommand::Drain`], its thread ends when all its connections have.
 pub fn start(
@@ -241,6 +243,7 @@ async fn work(
     workers: usize,
 ) {
     let ticker = rt::spawn_local(tick(Rc::clone(&shared)));
+    let releasing = rt::spawn_local(release_descriptors(Rc::clone(&shared), workers));
     let offers = rt::spawn_local(Rc::clone(&shared).take_offers());
     let agent_listeners = AgentListeners::new(Rc::clone(&shared), identity, workers);
     let mut serving = WorkerListeners::new(Rc::clone(&shared), agent_listeners, heartbeat);
@@ -310,6 +313,7 @@ async fn work(
         }
     }
     ticker.abort();
+    releasing.abort();
     offers.abort();
     shared.worker.log.flush();
     shared.worker.spans.flush();
@@ -329,6 +333,17 @@ async fn tick(shared: Rc<WorkerContext>) {
         };
         shared.worker.outcomes.report(now.into_std(), load);
         shared.tick();
+    }
+}
+
+/// Closes idle connections whenever any worker runs out of descriptors.
+async fn release_descriptors(shared: Rc<WorkerContext>, workers: usize) {
+    loop {
+        evenkeel_net::wait_for_descriptor_shortage().await;
+
+        let share = evenkeel_net::idle_descriptor_share() / workers as u64;
+        shared.http.release_descriptors(share);
+        rt::sleep(RELEASE_INTERVAL).await;
     }
 }
 

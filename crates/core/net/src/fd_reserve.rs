@@ -3,11 +3,16 @@
 //!
 //! The kernel always assigns the lowest free number (POSIX.1-2024, `open`), so the number of a new
 //! descriptor shows whether all lower ones are in use.
+//!
+//! In a shortage, workers close the idle connections beyond their share. A request that
+//! [waits](DescriptorWait) also gets the descriptor of one within that share. A new client does not,
+//! because a flood of clients would then leave none for the targets.
 
 use std::cell::Cell;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::atomic::{AtomicI32, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
 use evenkeel_types::ClientAddr;
 use rustix::io::fcntl_dupfd_cloexec;
@@ -17,12 +22,19 @@ use tokio::sync::Notify;
 /// Maximum number of accepted clients, across all workers, that wait for a usable descriptor.
 /// Others stay in the accept queue.
 const MAX_PARKED_CLIENTS: usize = 4;
+/// How long a request waits for workers to close idle connections.
+const MAX_WAIT: Duration = Duration::from_millis(100);
+/// In a shortage, idle connections keep this part of the descriptors.
+const IDLE_SHARE_DIVISOR: u64 = 4;
 
 /// How many descriptors are reserved. Like the limit itself, this is global to the process.
 static RESERVED: AtomicU64 = AtomicU64::new(0);
 /// The first descriptor number that workers must not use.
 static FIRST_RESERVED: AtomicI32 = AtomicI32::new(i32::MAX);
 static PARKED_CLIENTS: AtomicUsize = AtomicUsize::new(0);
+static WAITING_REQUESTS: AtomicUsize = AtomicUsize::new(0);
+/// For how many of the waiting requests no connection has been closed yet.
+static WANTED: AtomicUsize = AtomicUsize::new(0);
 static SHORTAGE: Notify = Notify::const_new();
 
 thread_local! {
@@ -43,6 +55,59 @@ pub fn reserve_descriptors(count: u64) {
 /// Waits until a worker runs out of descriptors.
 pub async fn wait_for_descriptor_shortage() {
     SHORTAGE.notified().await;
+}
+
+/// How many idle connections all workers together keep in a shortage.
+pub fn idle_descriptor_share() -> u64 {
+    usable_count() / IDLE_SHARE_DIVISOR
+}
+
+/// Returns true once for each waiting request. The caller must then close a connection.
+pub fn take_wanted_descriptor() -> bool {
+    WANTED.fetch_update(Relaxed, Relaxed, |wanted| wanted.checked_sub(1)).is_ok()
+}
+
+/// The retries of a request that has found no free descriptor. From the first retry until this is
+/// dropped, workers accept no clients.
+#[derive(Debug)]
+pub struct DescriptorWait {
+    waited: Duration,
+    limit: Duration,
+    counted: Option<CountGuard>,
+}
+
+impl DescriptorWait {
+    /// Waits for at most `limit` in all, and never for more than 100 ms.
+    pub fn new(limit: Duration) -> Self {
+        Self { waited: Duration::ZERO, limit: limit.min(MAX_WAIT), counted: None }
+    }
+
+    /// Asks the workers for a descriptor, and pauses. Returns whether to try again.
+    pub async fn retry(&mut self) -> bool {
+        let left = self.limit.saturating_sub(self.waited);
+        if left.is_zero() || !IS_WORKER.get() {
+            return false;
+        }
+
+        self.counted.get_or_insert_with(|| CountGuard::new(&WAITING_REQUESTS));
+        WANTED.store(WAITING_REQUESTS.load(Relaxed), Relaxed);
+        SHORTAGE.notify_waiters();
+
+        let pause = self.waited.max(Duration::from_millis(1)).min(left);
+        self.waited += pause;
+        tokio::time::sleep(pause).await;
+        true
+    }
+
+    /// Lets workers accept clients again, before an attempt that may take long.
+    pub(crate) fn end_priority(&mut self) {
+        self.counted = None;
+    }
+}
+
+/// Keeps a new client from taking the descriptor that was freed for a request.
+pub(crate) fn defer_to_requests() -> io::Result<()> {
+    if WAITING_REQUESTS.load(Relaxed) > 0 && IS_WORKER.get() { Err(shortage()) } else { Ok(()) }
 }
 
 fn refresh_limit() {
@@ -92,22 +157,22 @@ fn shortage() -> io::Error {
 pub(crate) struct ParkedClient {
     socket: OwnedFd,
     client: ClientAddr,
-    _counted: ParkedCountGuard,
+    _counted: CountGuard,
 }
 
 #[derive(Debug)]
-struct ParkedCountGuard;
+struct CountGuard(&'static AtomicUsize);
 
-impl ParkedCountGuard {
-    fn new() -> Self {
-        PARKED_CLIENTS.fetch_add(1, Relaxed);
-        Self
+impl CountGuard {
+    fn new(count: &'static AtomicUsize) -> Self {
+        count.fetch_add(1, Relaxed);
+        Self(count)
     }
 }
 
-impl Drop for ParkedCountGuard {
+impl Drop for CountGuard {
     fn drop(&mut self) {
-        PARKED_CLIENTS.fetch_sub(1, Relaxed);
+        self.0.fetch_sub(1, Relaxed);
     }
 }
 
@@ -124,7 +189,7 @@ pub(crate) fn admit_or_park(
     if may_use(&socket) {
         return Ok((socket, client));
     }
-    Err(ParkedClient { socket, client, _counted: ParkedCountGuard::new() })
+    Err(ParkedClient { socket, client, _counted: CountGuard::new(&PARKED_CLIENTS) })
 }
 
 impl ParkedClient {

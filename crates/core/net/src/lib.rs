@@ -32,8 +32,8 @@ pub use buffer::io_buffer::{Buffer, BufferPool};
 pub use buffer::object_pool::{ObjectPool, Pooled};
 pub use drain::{Drain, DrainSignal, DrainWatch, HandoverTarget, PausedRelay};
 pub use fd_reserve::{
-    allow as allow_descriptor, descriptor_limit, mark_worker_thread, reserve_descriptors,
-    wait_for_descriptor_shortage,
+    DescriptorWait, allow as allow_descriptor, descriptor_limit, idle_descriptor_share,
+    mark_worker_thread, reserve_descriptors, take_wanted_descriptor, wait_for_descriptor_shortage,
 };
 #[cfg(target_os = "linux")]
 pub use netlink::interface::InterfaceAddress;

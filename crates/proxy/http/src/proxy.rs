@@ -1,10 +1,13 @@
 //! The HTTP proxy's interface to a worker.
 
+use std::cell::{Cell, LazyCell};
 use std::future::Future;
 use std::rc::Rc;
 
 use evenkeel_net::quic::QuicConnection;
-use evenkeel_net::{BufferPool, Dial, DrainSignal, ResumedRelay, Stream, rt};
+use evenkeel_net::{
+    BufferPool, Dial, DrainSignal, ResumedRelay, Stream, rt, take_wanted_descriptor,
+};
 use evenkeel_state::{AdmittedConnection, ClientInfo};
 use evenkeel_types::Reason;
 
@@ -111,6 +114,21 @@ impl HttpProxy {
         self.shared.outputs.tick();
         self.shared.state.tick();
         self.slots.tick();
+    }
+
+    /// Closes the idle connections beyond `max_idle`, and one for each request that lacks a descriptor.
+    pub fn release_descriptors(&self, max_idle: u64) {
+        let now = rt::Instant::now();
+        let seen = Cell::new(0);
+        let is_within_share = || seen.replace(seen.get() + 1) < max_idle;
+
+        let may_keep = |_, _| is_within_share() && !take_wanted_descriptor();
+        self.shared.per_client.reap(now, &may_keep);
+        self.shared.idle.reap(now, &may_keep);
+
+        // The HTTP/2 pool also asks about busy targets, so giving up only one might free nothing.
+        let is_wanted = LazyCell::new(take_wanted_descriptor);
+        self.shared.h2_pool.tick(now, &|_, _| is_within_share() && !*is_wanted);
     }
 
     /// Frees all unused memory.

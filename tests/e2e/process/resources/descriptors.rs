@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use evenkeel_admin_api::{Event, TargetState};
 use evenkeel_testkit::{
-    Addr, Client, Config, Evenkeel, Load, LoadPlan, Origin, Stream, WAIT_TIMEOUT, WebSocket, need,
-    reconcile, reserve_port, wait_until,
+    Addr, Client, Config, Evenkeel, Load, LoadPlan, Origin, Stream, TempDir, WAIT_TIMEOUT,
+    WebSocket, need, reconcile, reserve_port, wait_until,
 };
 
 use crate::process::helpers::run_cli_on;
@@ -226,4 +226,60 @@ fn unauthenticated_peers_cannot_use_up_the_reserved_descriptors() {
         assert_eq!(proxy.admin.request("GET", "/health", "").status, 200);
         assert!(proxy.admin.reload().changes.is_empty());
     }
+}
+
+#[test]
+fn idle_connections_of_all_workers_give_way_to_requests_and_clients() {
+    need!("prlimit");
+    evenkeel_net::raise_descriptor_limit().unwrap();
+    let origins: Vec<_> = (0..150).map(|_| Origin::start("a")).collect();
+    let config = Config::http().workers(8).targets(&origins).pool("keep_alive_timeout = '1h'");
+    let proxy = launch(config).wrap(&["prlimit", "--nofile=512:512"]).start();
+    let web = proxy.web();
+
+    // The clients stay connected, which spreads them over the workers.
+    let mut clients = Vec::new();
+    for _ in 0..40 {
+        let mut client = Client::connect(web);
+        for _ in 0..30 {
+            assert_eq!(client.get("/").status, 200);
+        }
+        clients.push(client);
+    }
+    assert!(proxy.wait_stderr("LimitNOFILE", WAIT_TIMEOUT).is_some());
+
+    clients.extend((0..150).map(|_| Client::idle(web)));
+}
+
+#[test]
+fn the_last_idle_connection_gives_way_to_a_request_but_not_to_a_flood() {
+    need!("prlimit");
+    let [a, b] = ["a", "b"].map(Origin::start);
+    let config =
+        Config::http().target(&a).route("path = '/b'", "pool = 'b'").add_pool("b", [&b], "");
+    let proxy = start(config);
+    let web: Addr = proxy.web().into();
+    let mut client = Client::idle(&web);
+    let _flood = flood(&web, 100);
+    wait_until_exhausted(&proxy);
+
+    for path in ["/b", "/"].repeat(20) {
+        assert_eq!(client.get(path).status, 200, "{path}");
+    }
+}
+
+#[test]
+fn idle_connections_give_way_to_a_file() {
+    need!("prlimit");
+    let origins = ["a"; 4].map(Origin::start);
+    let files = TempDir::new();
+    files.write("file", "text");
+    let config = Config::http().targets(&origins).pool("algorithm = 'round-robin'");
+    let proxy = start(config.route("path = '/file'", format!("files.root = {:?}", files.path())));
+    let web: Addr = proxy.web().into();
+    let mut clients = origins.each_ref().map(|_| Client::idle(&web));
+
+    let _others = flood(&web, 100);
+    wait_until_exhausted(&proxy);
+    assert_eq!(clients[0].get("/file").text(), "text");
 }

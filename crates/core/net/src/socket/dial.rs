@@ -54,6 +54,11 @@ impl DialError {
         };
         Some(advice.to_owned())
     }
+
+    fn lacks_descriptor(&self) -> bool {
+        let code = self.source.as_ref().and_then(io::Error::raw_os_error);
+        matches!(code, Some(libc::EMFILE | libc::ENFILE))
+    }
 }
 
 impl From<Reason> for DialError {
@@ -121,6 +126,17 @@ impl Dial for DirectDialer {
 /// # Errors
 /// The error of the last address tried; [`Reason::NotResolved`] if there is none.
 pub async fn connect(to: &Destination) -> Result<Socket, DialError> {
+    // A caller's timeout must not end the wait, since that would count against the target.
+    let mut wait = fd_reserve::DescriptorWait::new(to.timeout() / 4);
+    loop {
+        match connect_once(to).await {
+            Err(error) if error.lacks_descriptor() && wait.retry().await => wait.end_priority(),
+            result => return result,
+        }
+    }
+}
+
+async fn connect_once(to: &Destination) -> Result<Socket, DialError> {
     let socket = match to.addr() {
         DialAddr::Unix(path) => match timeout(to.timeout(), connect_unix(path)).await {
             Ok(connected) => connected?,

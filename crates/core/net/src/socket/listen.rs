@@ -403,6 +403,8 @@ impl Listener {
     }
 
     fn accept_now(&self) -> io::Result<(Stream, ClientAddr)> {
+        fd_reserve::defer_to_requests()?;
+
         let accepted = match self.parked.take() {
             Some(waiting) => waiting.retry(),
             None => {

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use evenkeel_config::StaticFiles;
 use evenkeel_disk as disk;
+use evenkeel_net::DescriptorWait;
 use evenkeel_net::rt;
 use evenkeel_types::Reason;
 
@@ -112,7 +113,25 @@ impl FileCache {
         Some(self.share(key, Ok(Rc::new(Found::File(file)))))
     }
 
+    /// Repeats a look-up that finds no free descriptor.
     async fn look_up(
+        &self,
+        config: &Arc<StaticFiles>,
+        front_script: Option<&str>,
+        key: &[u8],
+        preload: Preload,
+        worker: &WorkerState,
+    ) -> LookupResult {
+        let mut wait = DescriptorWait::new(Duration::MAX);
+        loop {
+            match self.look_up_once(config, front_script, key, preload, worker).await {
+                Err(Reason::Overloaded) if wait.retry().await => {}
+                result => return result,
+            }
+        }
+    }
+
+    async fn look_up_once(
         &self,
         config: &Arc<StaticFiles>,
         front_script: Option<&str>,
