@@ -28,6 +28,9 @@ use crate::rollout::{POLL_INTERVAL, Progress, Rollout};
 use crate::storage::{self, StorageError};
 use crate::warnings;
 
+/// How often a failed write of the deployed targets is repeated.
+const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The deployments of a process.
 pub struct Deployer {
     context: Arc<Context>,
@@ -61,17 +64,23 @@ impl Deployer {
         let mut changes = registry.subscribe();
         let mut stored = Arc::clone(&self.restored);
         let mut path = host.storage_path();
+        let mut has_failed = false;
 
         loop {
             let has_moved = !stored.is_empty() && host.storage_path() != path;
-            if has_moved || registry.snapshot().deployed != stored {
+            if has_failed || has_moved || registry.snapshot().deployed != stored {
                 let _alone = registry.lock_changes().await;
                 let current = Arc::clone(&registry.snapshot().deployed);
                 match self.context.store(Arc::clone(&current)).await {
                     // The file belongs to the new process of an upgrade.
                     Err(DeployError::Stopping) => return,
-                    Err(error) => error!("{error}"),
-                    Ok(()) => {}
+                    Err(error) => {
+                        registry.limits().report_unstored("deployed targets", STORE_RETRY_INTERVAL);
+                        if !std::mem::replace(&mut has_failed, true) {
+                            error!("{error}");
+                        }
+                    }
+                    Ok(()) => has_failed = false,
                 }
 
                 let continued = follow_renames(&stored, &registry.snapshot().base);
@@ -85,7 +94,9 @@ impl Deployer {
                 path = host.storage_path();
             }
 
-            if changes.changed().await.is_err() {
+            if has_failed {
+                sleep(STORE_RETRY_INTERVAL).await;
+            } else if changes.changed().await.is_err() {
                 return;
             }
         }

@@ -1,6 +1,7 @@
 //! Running short of memory, file descriptors and ports.
 
 pub(crate) mod descriptors;
+mod full_disk;
 mod limits;
 pub(crate) mod memory;
 pub(crate) mod memory_release;

@@ -161,7 +161,7 @@ impl AppState {
             return fleet.edit_pool(pool, SharedEdit::Target(edit)).await;
         }
         self.registry.targets().add(pool, target.clone())?;
-        self.save(save, SavedEdit::Add { pool: name, target }).await
+        self.save(save || self.is_deployed(pool), SavedEdit::Add { pool: name, target }).await
     }
 
     async fn edit(
@@ -196,6 +196,8 @@ impl AppState {
         let _alone = if is_state { None } else { Some(self.registry.lock_changes().await) };
         let name = self.editable_pool_name(pool, save)?;
         self.registry.targets().edit(pool, address, edit)?;
+
+        let save = save || (!is_state && self.is_deployed(pool));
         self.save(save, SavedEdit::Set { pool: name, address: address.clone(), edit }).await
     }
 
@@ -209,7 +211,16 @@ impl AppState {
         let _alone = self.registry.lock_changes().await;
         let name = self.editable_pool_name(pool, save)?;
         self.registry.targets().remove(pool, address)?;
-        self.save(save, SavedEdit::Remove { pool: name, address: address.clone() }).await
+        self.save(
+            save || self.is_deployed(pool),
+            SavedEdit::Remove { pool: name, address: address.clone() },
+        )
+        .await
+    }
+
+    /// Changes to deployed targets are always stored, so the response must wait for that.
+    fn is_deployed(&self, pool: &str) -> bool {
+        self.registry.snapshot().deployed.contains_key(pool)
     }
 
     /// The pool's name, if the pool exists, and if there is a file in case the change is to be

@@ -13,6 +13,8 @@ use crate::clock::uptime;
 
 /// How long a limit is shown after it has last been reached.
 const DISPLAY_TIME: Duration = Duration::from_mins(5);
+/// How long a failed write stays shown while it is repeated.
+const WRITE_TIME: Duration = Duration::from_secs(3);
 
 /// A limit beyond which something is dropped or ignored, and no caller gets an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -71,6 +73,8 @@ pub enum Limit {
     ScriptCalls,
     /// The memory that a cgroup's limit leaves for the cache.
     CacheMemory,
+    /// The disk of the state folder.
+    StoredState,
 }
 
 impl Limit {
@@ -100,6 +104,7 @@ impl Limit {
                 | Self::Gossip
                 | Self::LogLines
                 | Self::SkippedEntries
+                | Self::StoredState
         )
     }
 
@@ -181,6 +186,9 @@ impl Limit {
             Self::CacheMemory => "The cache drops responses early, because memory is short; raise \
                 the memory limit, or lower cache.memory"
                 .into(),
+            Self::StoredState => format!(
+                "A restart would lose changes to {subject}; make room in state_dir, and keep it writable"
+            ),
         }
     }
 }
@@ -215,6 +223,11 @@ impl ReachedLimits {
         if is_new && !limit.has_own_log_line() {
             warn!("a limit was reached: {}", limit.describe(subject));
         }
+    }
+
+    /// Records that `subject` could not be stored, and that the caller tries again after `delay`.
+    pub fn report_unstored(&self, subject: &str, delay: Duration) {
+        self.report_for(Limit::StoredState, subject, delay + WRITE_TIME);
     }
 
     /// Records whether a limit is exceeded from now on, until the next call.

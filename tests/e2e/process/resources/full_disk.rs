@@ -1,0 +1,51 @@
+//! State that could not be stored is written once there is room, and survives a restart.
+
+use evenkeel_testkit::{
+    Client, Config, Evenkeel, Origin, SmallDisk, WAIT_TIMEOUT, skip, wait_until,
+};
+
+use super::{has_problem, wait_problem};
+use crate::process::helpers::run_cli_on;
+use crate::support::start;
+
+pub(super) const DISK_BYTES: u64 = 1 << 20;
+
+pub(super) fn stored_on(disk: &SmallDisk) -> Config {
+    Config::http().top_level(format!("state_dir = {:?}", disk.path()))
+}
+
+/// Waits for the problem with this subject, makes room, and kills the process when the problem ends.
+#[track_caller]
+fn recover_and_kill(proxy: Evenkeel, disk: &SmallDisk, subject: &str) {
+    let text = format!("{subject}; make room in state_dir");
+    wait_problem(&proxy, &text);
+
+    disk.set_full(false);
+    wait_until("the problem to end", 3 * WAIT_TIMEOUT, || !has_problem(&proxy, &text));
+    drop(proxy);
+}
+
+#[test]
+fn a_change_to_deployed_targets_fails_and_is_stored_later() {
+    let Ok(disk) = SmallDisk::mount(DISK_BYTES) else { skip!("needs a tmpfs") };
+    let [a, b, c] = ["a", "b", "c"].map(Origin::start);
+    let config = stored_on(&disk).target(&a);
+    let proxy = start(&config);
+    let run = |line: &str| run_cli_on(&proxy, &line.split(' ').collect::<Vec<_>>());
+    run(&format!("deploy app {b}")).expect_success();
+
+    disk.set_full(true);
+    for change in
+        [format!("add app {c}"), format!("set app {c} --weight 3"), format!("remove app {b}")]
+    {
+        let error = run(&format!("target {change}")).expect_failure(1);
+        assert!(error.contains("is in effect") && error.contains("space left"), "{error}");
+    }
+    // The state of a target is never stored.
+    run(&format!("target enable app {c}")).expect_success();
+    recover_and_kill(proxy, &disk, "deployed targets");
+
+    let proxy = start(&config);
+    assert_eq!((proxy.admin.targets("app").len(), proxy.admin.target("app", &c).weight), (1, 3));
+    assert_eq!(Client::connect(proxy.web()).get("/").origin(), "c");
+}
