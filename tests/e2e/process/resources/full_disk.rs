@@ -1,7 +1,8 @@
 //! State that could not be stored is written once there is room, and survives a restart.
 
 use evenkeel_testkit::{
-    Client, Config, Evenkeel, Origin, SmallDisk, WAIT_TIMEOUT, skip, wait_until,
+    Client, Config, Evenkeel, Origin, ScriptedServer, SmallDisk, TempDir, WAIT_TIMEOUT, skip,
+    wait_until,
 };
 
 use super::{has_problem, wait_problem};
@@ -48,4 +49,40 @@ fn a_change_to_deployed_targets_fails_and_is_stored_later() {
     let proxy = start(&config);
     assert_eq!((proxy.admin.targets("app").len(), proxy.admin.target("app", &c).weight), (1, 3));
     assert_eq!(Client::connect(proxy.web()).get("/").origin(), "c");
+}
+
+#[test]
+fn discovered_targets_are_stored_later_even_if_their_source_has_failed() {
+    let Ok(disk) = SmallDisk::mount(DISK_BYTES) else { skip!("needs a tmpfs") };
+    let origin = Origin::start("a");
+    let files = TempDir::new();
+    let source = files.write("targets.toml", &format!("targets = ['{origin}']"));
+    let config =
+        stored_on(&disk).pool(format!("discover = {{ file = {source:?}, interval = '20ms' }}"));
+
+    disk.set_full(true);
+    let proxy = start(&config);
+    wait_until("the target", WAIT_TIMEOUT, || proxy.admin.targets("app").len() == 1);
+    std::fs::remove_file(source).unwrap();
+    recover_and_kill(proxy, &disk, "pool app");
+
+    let proxy = start(&config);
+    assert_eq!(Client::connect(proxy.web()).get("/").origin(), "a");
+}
+
+#[test]
+fn a_list_is_stored_before_its_next_refresh() {
+    let Ok(disk) = SmallDisk::mount(DISK_BYTES) else { skip!("needs a tmpfs") };
+    let origin = Origin::start("a");
+    let server =
+        ScriptedServer::responding_with("HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n127.0.0.1");
+    let list = format!("[list.own]\nurl = 'http://{server}/'\nrefresh = '1h'");
+
+    disk.set_full(true);
+    let proxy =
+        start(stored_on(&disk).target(&origin).listener("allow = ['list:own']").append(list));
+    recover_and_kill(proxy, &disk, "list own");
+
+    let stored = std::fs::read_to_string(disk.path().join("own.list.txt")).unwrap();
+    assert!(stored.contains("127.0.0.1"), "{stored}");
 }

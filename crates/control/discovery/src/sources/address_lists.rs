@@ -13,7 +13,7 @@ use evenkeel_config::{AddressList, AddressRanges, Config, GeoFile, Live, Service
 use evenkeel_types::{SplitMix64, decode_text_lossy};
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, info, warn};
 
 use self::size_guard::SizeGuard;
@@ -105,6 +105,7 @@ async fn follow_urls(
     let mut sizes = SizeGuard::default();
     let mut failures = 0;
     let mut is_stored = false;
+    let mut must_store = false;
     loop {
         let result = fetch(list, names).await.and_then(|Fetched { ranges, entries }| {
             let before = list.content.with(AddressRanges::entries).unwrap_or(0);
@@ -116,7 +117,7 @@ async fn follow_urls(
         let mut retry = (failures > 0).then(|| retry_delay(failures - 1, random.next_u64()));
 
         let is_same = |new| list.content.with(|old| old == new) == Some(true);
-        let must_store = result.as_ref().is_ok_and(|new| !is_stored || !is_same(new));
+        must_store |= result.as_ref().is_ok_and(|new| !is_stored || !is_same(new));
         match (result, sizes.doubt(list.refresh)) {
             (Ok(ranges), Some((index, delay))) => {
                 list.content.set(ranges);
@@ -130,11 +131,13 @@ async fn follow_urls(
         }
 
         drop(first.take());
-        if let Some(folder) = state_dir.filter(|_| must_store) {
-            stored::store(list, folder).await;
-            is_stored = true;
+        let next_fetch =
+            Instant::now() + retry.map_or(list.refresh, |delay| delay.min(list.refresh));
+        if must_store && let Some(folder) = state_dir {
+            is_stored = stored::store(list, folder, names.registry().limits(), next_fetch).await;
+            must_store = !is_stored;
         }
-        sleep(retry.map_or(list.refresh, |delay| delay.min(list.refresh))).await;
+        sleep_until(next_fetch).await;
     }
 }
 

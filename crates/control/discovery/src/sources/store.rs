@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use evenkeel_config::limits::{MAX_FILE_BYTES, MAX_VALUES};
 use evenkeel_config::parse_json;
@@ -9,6 +10,7 @@ use evenkeel_config::{DiscoverySource, Target, TargetList, targets_of_json, targ
 use evenkeel_disk::{ReplaceOptions, replace_file};
 use evenkeel_types::PoolName;
 use serde_json::Value as Json;
+use tokio::time::Instant;
 
 use super::listing;
 use crate::dns::system_files::{WatchedFile, describe_io_error};
@@ -19,6 +21,8 @@ const FORMAT_VERSION: u64 = 1;
 /// The maximum number of unusable files that are kept per pool. It bounds disk use if another
 /// program keeps damaging the file.
 const MAX_BACKUPS: u32 = 100;
+/// How soon a failed write is repeated.
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The file of one pool.
 #[derive(Debug)]
@@ -30,6 +34,8 @@ pub(super) struct TargetStore {
     last_error: Option<String>,
     /// The file as this store last wrote it.
     last_written: Option<WatchedFile>,
+    /// When to repeat the last write, if that has failed.
+    pub(super) retry_at: Option<Instant>,
 }
 
 impl TargetStore {
@@ -40,6 +46,7 @@ impl TargetStore {
             source: format!("{key} {value}"),
             last_error: None,
             last_written: None,
+            retry_at: None,
         }
     }
 
@@ -92,6 +99,8 @@ impl TargetStore {
         let (renamed, written) =
             outcome.unwrap_or_else(|error| (None, Err(io::Error::other(error))));
         let error = written.map(|file| self.last_written = Some(file)).err();
+        self.retry_at = error.is_some().then(|| Instant::now() + RETRY_INTERVAL);
+
         let problem = error.map(|error| {
             format!("its targets cannot be stored in {shown}: {}", describe_io_error(&error))
         });

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use evenkeel_config::limits::MAX_PROBLEMS;
 use evenkeel_config::{Discovery, Target, TargetList};
@@ -16,7 +17,7 @@ use super::DiscoveryPaths;
 use super::provider::Provider;
 use super::remote_service::{ListingResult, NameResolver};
 use super::removal_limit::{LimitedUpdate, RemovalLimit, UnlistedTargets};
-use super::store::TargetStore;
+use super::store::{RETRY_INTERVAL, TargetStore};
 use crate::dns::client_cache::DnsClientCache;
 use crate::dns::scheduler::retry_delay;
 
@@ -73,8 +74,10 @@ impl SourceWatcher {
         let mut failures = 0;
         let mut reported = HashSet::new();
         let mut review = None;
+        let mut backoff = None;
         loop {
-            match self.next_listing(&mut source, &mut store, &mut listed, review.take()).await {
+            let next = next_after(backoff.take(), &mut source);
+            match self.next_listing(next, &mut store, &mut listed, review.take()).await {
                 Ok(TargetList { targets, skipped }) => {
                     debug!(pool = %self.pool, targets = targets.len(), "source listed targets");
                     failures = 0;
@@ -99,7 +102,7 @@ impl SourceWatcher {
                     }
                     drop(first.take());
                     if !source.has_own_retry_delay() {
-                        sleep(retry_delay(failures - 1, self.random.next_u64())).await;
+                        backoff = Some(retry_delay(failures - 1, self.random.next_u64()));
                     }
                 }
             }
@@ -107,25 +110,28 @@ impl SourceWatcher {
     }
 
     /// Waits for the source's next result. That may take months, so meanwhile unlisted targets are
-    /// removed when their time is up, and the targets are stored if `state_dir` changes.
+    /// removed when their time is up, and the targets are stored if `state_dir` changes or the last
+    /// write has failed.
     async fn next_listing(
         &mut self,
-        source: &mut Provider,
+        next: impl Future<Output = ListingResult>,
         store: &mut TargetStore,
         listed: &mut Vec<Target>,
         mut review: Option<Review>,
     ) -> ListingResult {
-        let mut next = pin!(source.next());
+        let mut next = pin!(next);
         loop {
             let at = review.as_ref().map(|review| review.at);
+            let retry_at = store.retry_at;
             tokio::select! {
                 response = &mut next => return response,
                 Ok(()) = self.state_dir_changed.changed() => {}
+                () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => {}
                 () = sleep_until(at.unwrap_or_else(Instant::now)), if at.is_some() => {
                     review = review.and_then(|review| self.apply_again(listed, review.wanted));
                 }
             }
-            if !listed.is_empty() && !self.source_changed {
+            if retry_at.is_some() || (!listed.is_empty() && !self.source_changed) {
                 self.store(store, listed).await;
             }
         }
@@ -235,9 +241,22 @@ impl SourceWatcher {
     }
 
     async fn store(&self, store: &mut TargetStore, listed: &[Target]) {
+        store.retry_at = None;
         let Some(dir) = self.state_dir() else { return };
         if let Some(problem) = store.write(dir, listed).await {
             warn!("pool {}: {problem}", self.pool);
         }
+
+        if store.retry_at.is_some() {
+            let subject = format!("pool {}", self.pool);
+            self.registry.limits().report_unstored(&subject, RETRY_INTERVAL);
+        }
     }
+}
+
+async fn next_after(backoff: Option<Duration>, source: &mut Provider) -> ListingResult {
+    if let Some(backoff) = backoff {
+        sleep(backoff).await;
+    }
+    source.next().await
 }

@@ -2,17 +2,24 @@
 //!
 //! The file is `NAME.list.txt`: a comment with the version and a hash of the URLs, then the networks.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use evenkeel_config::{AddressList, AddressRanges};
 use evenkeel_disk::{ReplaceOptions, replace_file};
+use evenkeel_state::ReachedLimits;
 use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use crate::dns::system_files::describe_io_error;
 
 const VERSION: u32 = 1;
+/// The delay between writes grows, because a list may have megabytes.
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(16);
 
 /// A file of another version, or for other URLs, is ignored, and later replaced.
 pub(super) async fn restore(list: &Arc<AddressList>, folder: &Path) {
@@ -27,23 +34,44 @@ pub(super) async fn restore(list: &Arc<AddressList>, folder: &Path) {
     let _ = spawn_blocking(reading).await;
 }
 
-pub(super) async fn store(list: &Arc<AddressList>, folder: &Path) {
+/// Stores the list, and repeats a failed write until `deadline`. Returns whether the list is stored.
+pub(super) async fn store(
+    list: &Arc<AddressList>,
+    folder: &Path,
+    limits: &ReachedLimits,
+    deadline: Instant,
+) -> bool {
+    let Err(error) = write(list, folder).await else { return true };
+    let title = format!("list {}", list.name);
+    let path = folder.join(file_name(list));
+    warn!("{title}: it cannot be stored in {}: {}", path.display(), describe_io_error(&error));
+
+    let mut delay = MIN_RETRY_DELAY;
+    loop {
+        limits.report_unstored(&title, delay);
+        if Instant::now() + delay >= deadline {
+            return false;
+        }
+
+        sleep(delay).await;
+        if write(list, folder).await.is_ok() {
+            return true;
+        }
+        delay = (2 * delay).min(MAX_RETRY_DELAY);
+    }
+}
+
+async fn write(list: &Arc<AddressList>, folder: &Path) -> io::Result<()> {
     let (list, folder) = (Arc::clone(list), folder.to_owned());
     let writing = move || {
         let Some(text) = list.content.with(|ranges| format!("{}{ranges}", heading(&list))) else {
-            return;
+            return Ok(());
         };
 
-        let path = folder.join(file_name(&list));
-        let created = std::fs::create_dir_all(&folder);
-        if let Err(error) =
-            created.and_then(|()| replace_file(&path, &text, &ReplaceOptions::default()))
-        {
-            let cause = describe_io_error(&error);
-            warn!("list {}: it cannot be stored in {}: {cause}", list.name, path.display());
-        }
+        std::fs::create_dir_all(&folder)?;
+        replace_file(&folder.join(file_name(&list)), &text, &ReplaceOptions::default())
     };
-    let _ = spawn_blocking(writing).await;
+    spawn_blocking(writing).await?
 }
 
 fn file_name(list: &AddressList) -> String {
