@@ -5,6 +5,7 @@ mod calls;
 mod guards;
 mod keys;
 mod operation;
+mod recovery;
 
 use evenkeel_testkit::{
     Client, Config, Evenkeel, Origin, Response, TempDir, WAIT_TIMEOUT, wait_until,

@@ -75,6 +75,8 @@ pub enum Limit {
     CacheMemory,
     /// The disk of the state folder.
     StoredState,
+    /// `cpu_time` or `memory` of a script.
+    ScriptResources,
 }
 
 impl Limit {
@@ -104,6 +106,7 @@ impl Limit {
                 | Self::Gossip
                 | Self::LogLines
                 | Self::SkippedEntries
+                | Self::ScriptResources
                 | Self::StoredState
         )
     }
@@ -189,6 +192,11 @@ impl Limit {
             Self::StoredState => format!(
                 "A restart would lose changes to {subject}; make room in state_dir, and keep it writable"
             ),
+            Self::ScriptResources => {
+                "A script exceeds its limits and loses its variables; see the log, \
+                and raise its cpu_time or memory"
+                    .into()
+            }
         }
     }
 }

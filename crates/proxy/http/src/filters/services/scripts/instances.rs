@@ -12,7 +12,7 @@ use evenkeel_net::budget::{self, Work};
 use evenkeel_script::{
     Call, Clock, FailureKind, Input, Instance, Level, Message, RequestState, ScriptError, Step,
 };
-use evenkeel_state::{SharedScriptCounters, Worker, uptime};
+use evenkeel_state::{Limit, SharedScriptCounters, Worker, uptime};
 use evenkeel_types::Reason;
 use tracing::{debug, error, info, warn};
 
@@ -30,12 +30,18 @@ pub const SCRIPT_CLOCK: Clock = Clock {
 const LOG_TARGET: &str = "evenkeel_script";
 /// Loading may take long, so a script that has failed to load is not tried for each request.
 const LOAD_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// One overrun may be due to its request. After this many, the script's variables are suspected.
+const MAX_OVERRUNS: u32 = 3;
+/// How many replaced instances of a script may still finish calls. Each has its own memory limit.
+const MAX_REPLACED: usize = 4;
 
 /// All scripts of a worker.
 #[derive(Debug, Default)]
 pub(super) struct Instances {
     /// By the id of the program, so an unchanged script keeps its variables through a reload.
     loaded: RefCell<BTreeMap<u128, Rc<Loaded>>>,
+    /// The instances that were replaced, each with the id of its program.
+    replaced: RefCell<Vec<(u128, Weak<Instance>)>>,
     owner: OnceCell<(Weak<Worker>, Rc<LogBudget>)>,
     /// The snapshot for which `loaded` was last cleaned up.
     generation: Cell<u64>,
@@ -52,6 +58,8 @@ pub(super) struct Loaded {
     pub(super) instance: Result<Rc<Instance>, ScriptError>,
     pub(super) counters: SharedScriptCounters,
     since: Duration,
+    /// How many calls have run out of CPU time, or found the memory full.
+    overruns: Cell<u32>,
 }
 
 impl Instances {
@@ -91,6 +99,7 @@ impl Instances {
             instance: Instance::new(program, SCRIPT_CLOCK, seed, Some(Rc::clone(request))),
             counters: counters.unwrap_or_default(),
             since: uptime(),
+            overruns: Cell::new(0),
         });
         self.loaded.borrow_mut().insert(program.id(), Rc::clone(&loaded));
         loaded
@@ -107,19 +116,53 @@ impl Instances {
         let name = loaded.script.name.as_str();
         loaded.counters.failures[error.kind as usize].add(1);
         self.log(name, Level::Warn, &format!("failed: {error}"));
-
-        // Otherwise a variable that keeps growing would fail every later request. While other calls wait,
-        // the memory may be theirs. Each holds the instance, as do `loaded` and the failed call.
-        let is_leaking = |it: &Rc<Instance>| Rc::strong_count(it) <= 2 && it.is_exhausted();
-        if error.kind == FailureKind::Memory && loaded.instance.as_ref().is_ok_and(is_leaking) {
-            self.loaded.borrow_mut().remove(&loaded.script.code.program.id());
-            self.log(name, Level::Warn, "its variables fill its memory, so it is loaded again");
-        }
+        self.recover(loaded, error.kind);
 
         match on_error {
             OnFilterError::Pass => Ok(()),
             OnFilterError::Reject => Err(Reason::ScriptFailed),
         }
+    }
+
+    /// Has the script loaded again if its variables would probably make later calls fail too.
+    fn recover(&self, loaded: &Loaded, failure: FailureKind) {
+        let id = loaded.script.code.program.id();
+        let is_current =
+            self.loaded.borrow().get(&id).is_some_and(|own| std::ptr::eq(&raw const **own, loaded));
+        let (true, Ok(instance)) = (is_current, &loaded.instance) else { return };
+
+        let cause = match failure {
+            FailureKind::CpuTime => "it keeps running out of CPU time",
+            FailureKind::Memory if instance.is_exhausted() => "its variables fill its memory",
+            FailureKind::Memory | FailureKind::Error => return,
+        };
+        loaded.overruns.update(|count| count.saturating_add(1));
+
+        // While other calls wait, the memory may be theirs. Each holds the instance, as do `loaded` and
+        // the failed call.
+        let has_other_calls = Rc::strong_count(instance) > 2;
+        let is_leak = failure == FailureKind::Memory && !has_other_calls;
+        if !is_leak && loaded.overruns.get() < MAX_OVERRUNS {
+            return;
+        }
+        if let Some(worker) = self.worker() {
+            worker.report_limit(Limit::ScriptResources);
+        }
+
+        let mut replaced = self.replaced.borrow_mut();
+        replaced.retain(|(_, instance)| instance.strong_count() > 0);
+        if has_other_calls && replaced.iter().filter(|(own, _)| *own == id).count() >= MAX_REPLACED
+        {
+            return;
+        }
+
+        replaced.push((id, Rc::downgrade(instance)));
+        self.loaded.borrow_mut().remove(&id);
+        self.log(
+            loaded.script.name.as_str(),
+            Level::Warn,
+            &format!("{cause}, so it is loaded again"),
+        );
     }
 
     /// Adds a line to the output of `explain`, if that is running.
