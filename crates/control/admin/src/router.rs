@@ -45,7 +45,11 @@ impl AdminApi {
         let app = Arc::new(AppState::new(registry, control, access, audit));
         let counts = Arc::downgrade(&app.transitions);
         let events = app.registry.events();
-        tokio::spawn(TransitionCounters::run(counts, Arc::downgrade(events), events.subscribe()));
+        tokio::spawn(TransitionCounters::run(
+            counts,
+            Arc::downgrade(&app.registry),
+            events.subscribe(),
+        ));
         tokio::spawn(TlsRates::run(Arc::downgrade(&app.rates), Arc::downgrade(&app.registry)));
         tokio::spawn(TrafficHistory::run(
             Arc::downgrade(&app.history),

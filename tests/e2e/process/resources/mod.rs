@@ -1,5 +1,6 @@
 //! Running short of memory, file descriptors and ports.
 
+mod churn;
 pub(crate) mod descriptors;
 mod full_disk;
 mod limits;

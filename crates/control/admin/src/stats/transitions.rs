@@ -4,14 +4,14 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Mutex, PoisonError, Weak};
 
-use evenkeel_state::{Event, EventKind, Events, Snapshot};
+use evenkeel_state::{Event, EventKind, Events, Registry, Snapshot};
 use evenkeel_types::{PoolName, Reason, TargetAddr};
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 
-/// The maximum number of series. Targets that are added and removed with ever new ports would
-/// otherwise grow it without limit. Beyond this, the series of removed targets are dropped; if that
-/// is not enough, new transitions only increase a total.
+/// The maximum number of series. Beyond this, new transitions only increase a total.
 const MAX_SERIES: usize = 50_000;
+/// The newest series of removed targets stay, so that a scrape sees their last transitions.
+const MAX_REMOVED_SERIES: usize = 128;
 
 /// The state label of a removed target.
 const REMOVED: &str = "removed";
@@ -28,25 +28,43 @@ pub(crate) struct TransitionCounters {
 #[derive(Debug, Default)]
 struct TransitionCounts {
     last_sequence: u64,
-    series: BTreeMap<SeriesLabels, u64>,
+    series: BTreeMap<SeriesLabels, Series>,
+    /// The sequence number from which removed targets are dropped even without a scrape.
+    next_cleanup: u64,
     /// Transitions that are in no series, because events were lost or there were too many series.
     uncounted: u64,
 }
 
+#[derive(Debug)]
+struct Series {
+    count: u64,
+    last_sequence: u64,
+}
+
 impl TransitionCounters {
     /// Counts events as they arrive, until the counts or the stream are dropped.
-    pub(crate) async fn run(this: Weak<Self>, events: Weak<Events>, mut stream: Receiver<Event>) {
+    pub(crate) async fn run(
+        this: Weak<Self>,
+        registry: Weak<Registry>,
+        mut stream: Receiver<Event>,
+    ) {
         loop {
             let received = stream.recv().await;
-            let (Some(this), Some(events)) = (this.upgrade(), events.upgrade()) else { return };
+            let (Some(this), Some(registry)) = (this.upgrade(), registry.upgrade()) else { return };
+            let events = registry.events();
             match received {
                 Ok(event) => {
                     if !this.counts_next(&event) {
-                        this.catch_up(&events);
+                        this.catch_up(events);
                     }
                 }
-                Err(RecvError::Lagged(_)) => this.catch_up(&events),
+                Err(RecvError::Lagged(_)) => this.catch_up(events),
                 Err(RecvError::Closed) => return,
+            }
+
+            let mut counts = this.lock();
+            if counts.last_sequence >= counts.next_cleanup {
+                counts.drop_removed_targets(&registry.snapshot());
             }
         }
     }
@@ -78,10 +96,8 @@ impl TransitionCounters {
         mut visit: impl FnMut(&SeriesLabels, u64),
     ) -> u64 {
         let mut counts = self.lock();
-        if counts.series.len() >= MAX_SERIES {
-            counts.drop_removed_targets(snapshot);
-        }
-        counts.series.iter().for_each(|(series, count)| visit(series, *count));
+        counts.drop_removed_targets(snapshot);
+        counts.series.iter().for_each(|(labels, series)| visit(labels, series.count));
         counts.uncounted
     }
 
@@ -102,10 +118,12 @@ impl TransitionCounts {
         let series = (pool.clone(), target.clone(), to.unwrap_or(REMOVED), event.reason);
         let is_full = self.series.len() >= MAX_SERIES;
         match self.series.get_mut(&series) {
-            Some(count) => *count += 1,
+            Some(known) => {
+                *known = Series { count: known.count + 1, last_sequence: event.sequence }
+            }
             None if is_full => self.uncounted += 1,
             None => {
-                self.series.insert(series, 1);
+                self.series.insert(series, Series { count: 1, last_sequence: event.sequence });
             }
         }
     }
@@ -116,6 +134,14 @@ impl TransitionCounts {
             .values()
             .flat_map(|pool| pool.targets.iter().map(|target| (pool.name(), &target.address)))
             .collect();
-        self.series.retain(|(pool, target, ..), _| there.contains(&(pool, target)));
+
+        let is_removed =
+            |(pool, target, ..): &SeriesLabels, _: &mut Series| !there.contains(&(pool, target));
+        let mut removed: Vec<_> = self.series.extract_if(.., is_removed).collect();
+        removed.sort_unstable_by_key(|(_, series)| series.last_sequence);
+        self.series.extend(removed.into_iter().rev().take(MAX_REMOVED_SERIES));
+
+        // This interval keeps the work per event constant.
+        self.next_cleanup = self.last_sequence + there.len().max(MAX_REMOVED_SERIES) as u64;
     }
 }
