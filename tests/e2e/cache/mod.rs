@@ -1,5 +1,6 @@
 //! The cache.
 
+mod buffering;
 mod conformance;
 mod deployments;
 mod fetches;

@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Poll, ready};
+use std::task::{Context, Poll, ready};
 
 use evenkeel_config::DEFAULT_BUFFER_BYTES;
 use evenkeel_http1::Framing;
@@ -14,6 +14,7 @@ use evenkeel_types::Reason;
 
 use super::{ConnectionNext, Exchange};
 use crate::body::framing::{BodyDecoder, FramingMode};
+use crate::body::reader::TransferError;
 use crate::body::spool::{Filled, SpooledBody};
 use crate::filters::{FilterChain, ReadError, buffering};
 use crate::message::event_stream::is_stream_type;
@@ -159,36 +160,59 @@ impl Exchange<'_> {
         };
 
         let admitted = self.admitted;
-        let source = &mut ResponseBody::Stream(&body, buffers.buffer());
+        let fill = |cx: &mut Context<'_>| {
+            let filled = body.poll_fill(cx, &mut pool.target.transport.source(pool.recv_buffer));
+            match ready!(filled) {
+                Ok(Filled::Part | Filled::Full) => return Poll::Pending,
+                Ok(Filled::All) => pool.finish(&request, &received, None, Instant::now()),
+                Err(error) => {
+                    let reason = pool.target.body_error_reason(error);
+                    pool.lease.attribute_failure(&request);
+                    pool.lease.body_failed(reason);
+                    body.fail(reason);
+                }
+            }
+            pool.release(&admitted.live);
+            Poll::Ready(())
+        };
+        self.deliver_spooled(response, &body, fill).await
+    }
+
+    /// Sends a body that the cache is still receiving, while reading ahead of the client.
+    pub(super) async fn deliver_buffered_stream(
+        &mut self,
+        response: &mut Response,
+        source: &mut ResponseBody<'_>,
+        max_bytes: u64,
+    ) -> ConnectionNext {
+        let body = self.spool(source.decoder(response.framing), max_bytes);
+        let fill = |cx: &mut Context<'_>| {
+            match ready!(body.poll_fill(cx, &mut source.body())) {
+                Ok(Filled::Part | Filled::Full) => return Poll::Pending,
+                Ok(Filled::All) => {}
+                Err(TransferError::Aborted(reason)) => body.fail(reason),
+                Err(_) => body.fail(Reason::Internal),
+            }
+            Poll::Ready(())
+        };
+        self.deliver_spooled(response, &body, fill).await
+    }
+
+    /// `fill` adds at most one buffer to `body`, and is ready once the body has ended.
+    async fn deliver_spooled(
+        &mut self,
+        response: &mut Response,
+        body: &SpooledBody,
+        mut fill: impl FnMut(&mut Context<'_>) -> Poll<()>,
+    ) -> ConnectionNext {
+        let source = &mut ResponseBody::Stream(body, self.shared.buffers.buffer());
         let mut delivery = pin!(self.deliver(response, source, Instant::now()));
         let mut is_filling = true;
         poll_fn(|cx| {
             loop {
                 // One buffer at a time, so that nothing piles up before a client that keeps pace.
                 let moved = body.moved();
-                if is_filling {
-                    let filled =
-                        body.poll_fill(cx, &mut pool.target.transport.source(pool.recv_buffer));
-                    is_filling = matches!(
-                        filled,
-                        Poll::Pending | Poll::Ready(Ok(Filled::Part | Filled::Full))
-                    );
-                    match filled {
-                        Poll::Ready(Ok(Filled::All)) => {
-                            pool.finish(&request, &received, None, Instant::now());
-                        }
-                        Poll::Ready(Err(error)) => {
-                            let reason = pool.target.body_error_reason(error);
-                            pool.lease.attribute_failure(&request);
-                            pool.lease.body_failed(reason);
-                            body.fail(reason);
-                        }
-                        _ => {}
-                    }
-                    if !is_filling {
-                        pool.release(&admitted.live);
-                    }
-                }
+                is_filling = is_filling && fill(cx).is_pending();
 
                 let polled = delivery.as_mut().poll(cx);
                 if polled.is_ready() || body.moved() == moved {

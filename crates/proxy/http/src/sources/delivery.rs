@@ -51,7 +51,7 @@ impl<'s> ResponseBody<'s> {
     }
 
     #[inline]
-    pub(super) fn body(&mut self) -> BodySource<'_> {
+    pub(crate) fn body(&mut self) -> BodySource<'_> {
         match self {
             Self::Pool(pool) => pool.target.transport.source(pool.recv_buffer),
             Self::Whole(_, buffer) => BodySource { input: BodyInput::None, buffer },

@@ -19,7 +19,7 @@ use crate::cache::encoding::add_compressed_form;
 use crate::cache::fill::StoredResponse;
 use crate::exchange::{Exchange, Served};
 use crate::files::conditions::Selection;
-use crate::filters::{Phase, negotiated_compression};
+use crate::filters::{Phase, buffering, negotiated_compression};
 use crate::message::response::{Response, write_persistence};
 use crate::sources::delivery::ResponseBody;
 use crate::sources::local::reason_phrase;
@@ -89,6 +89,16 @@ impl Exchange<'_> {
         };
 
         self.stats.first_byte = now - self.started;
+
+        // A body of unknown length may outgrow the cache, and its target then waits for this client.
+        if matches!(response.framing, Framing::Chunked | Framing::UntilClose)
+            && let Some(config) = chain.and_then(buffering)
+            && config.response
+        {
+            let delivery =
+                self.deliver_buffered_stream(&mut response, &mut source, config.max_bytes);
+            return Served::Done(Box::pin(delivery).await);
+        }
         Served::Done(self.deliver(&mut response, &mut source, now).await)
     }
 
