@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use evenkeel_net::budget::TurnTimer;
 use evenkeel_net::process::Thread;
-use evenkeel_net::rt;
+use evenkeel_net::{pause, rt};
 use evenkeel_state::Counter;
 use evenkeel_types::BindAddr;
 
@@ -36,6 +36,7 @@ impl Heartbeat {
 
         for at in (0..REPORTED_BEATS).cycle() {
             self.beats.add(1);
+            pause::expect_heartbeat(HEARTBEAT_INTERVAL);
             rt::sleep(HEARTBEAT_INTERVAL).await;
 
             longest_us[at] = timer.take_longest().as_micros() as u64;

@@ -16,6 +16,7 @@ mod drain;
 mod fd_reserve;
 #[cfg(target_os = "linux")]
 pub mod netlink;
+pub mod pause;
 pub mod process;
 pub mod quic;
 mod relay;

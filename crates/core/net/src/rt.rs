@@ -2,6 +2,7 @@
 //! its use is defined in one place. Each data worker is one thread with a single-threaded runtime;
 //! nothing here is `Send`.
 
+use std::cmp::Ordering;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
@@ -10,6 +11,7 @@ use std::time::Duration;
 pub use tokio::time::Instant;
 
 use crate::budget::Budgeted;
+use crate::pause;
 
 /// A running task; it continues if this is dropped.
 pub type Task<T> = tokio::task::JoinHandle<T>;
@@ -101,14 +103,17 @@ pub fn timeout<F: Future>(
     duration: Duration,
     future: F,
 ) -> impl Future<Output = Option<F::Output>> {
-    TimeoutFuture { future: tokio::time::timeout(duration, future) }
+    TimeoutFuture { future, sleep: tokio::time::sleep(duration), is_postponed: false }
 }
 
 pin_project_lite::pin_project! {
     /// An `async fn` would store the future twice, as its argument and as what it awaits.
     struct TimeoutFuture<F> {
         #[pin]
-        future: tokio::time::Timeout<F>,
+        future: F,
+        #[pin]
+        sleep: tokio::time::Sleep,
+        is_postponed: bool,
     }
 }
 
@@ -116,7 +121,22 @@ impl<F: Future> Future for TimeoutFuture<F> {
     type Output = Option<F::Output>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.project().future.poll(cx).map(Result::ok)
+        let mut this = self.project();
+        if let Poll::Ready(output) = this.future.poll(cx) {
+            return Poll::Ready(Some(output));
+        }
+
+        loop {
+            // A future that always uses up tokio's budget must still time out.
+            let mut sleep = tokio::task::coop::unconstrained(this.sleep.as_mut());
+            std::task::ready!(Pin::new(&mut sleep).poll(cx));
+
+            match pause::grace_end() {
+                Some(end) if !*this.is_postponed => this.sleep.as_mut().reset(end),
+                _ => return Poll::Ready(None),
+            }
+            *this.is_postponed = true;
+        }
     }
 }
 
@@ -217,10 +237,15 @@ impl Deadline {
     pub fn poll_expired(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             std::task::ready!(self.sleep.as_mut().poll(cx));
-            if self.due <= self.sleep.deadline() {
-                return Poll::Ready(());
-            }
-            self.sleep.as_mut().reset(self.due);
+
+            let next = match self.sleep.deadline().cmp(&self.due) {
+                Ordering::Less => Some(self.due),
+                Ordering::Equal => pause::grace_end().filter(|end| *end > self.due),
+                // A deadline is postponed only once, so it also expires on a worker that keeps stalling.
+                Ordering::Greater => None,
+            };
+            let Some(next) = next else { return Poll::Ready(()) };
+            self.sleep.as_mut().reset(next);
         }
     }
 
@@ -253,6 +278,22 @@ mod tests {
             assert!(matches!(waiting.await, Either::Left(_)));
         })
         .unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_postpones_timeouts_only_once() {
+        let second = Duration::from_secs(1);
+        let cx = &mut Context::from_waker(Waker::noop());
+        let mut deadline = Deadline::after(second);
+        let mut limited = std::pin::pin!(timeout(second, std::future::pending::<()>()));
+
+        for has_expired in [false, true] {
+            pause::expect_heartbeat(second);
+            sleep(60 * second).await;
+
+            assert_eq!(deadline.poll_expired(cx).is_ready(), has_expired);
+            assert_eq!(limited.as_mut().poll(cx).is_ready(), has_expired);
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@ mod full_disk;
 mod limits;
 pub(crate) mod memory;
 pub(crate) mod memory_release;
+mod pause;
 pub(crate) mod ports;
 mod threads;
 mod workers;

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use evenkeel_types::{Destination, DialAddr, Reason};
 use socket2::{Domain, Protocol, SockAddr, Socket as RawSocket, Type};
-use tokio::time::{Instant, sleep, timeout};
 
+use crate::rt::{Instant, sleep, timeout};
 use crate::socket::connected::Socket;
 use crate::socket::failed_addrs::{self, DialAttempt};
 use crate::socket::proxy_protocol::send_proxy_header;
@@ -139,8 +139,8 @@ pub async fn connect(to: &Destination) -> Result<Socket, DialError> {
 async fn connect_once(to: &Destination) -> Result<Socket, DialError> {
     let socket = match to.addr() {
         DialAddr::Unix(path) => match timeout(to.timeout(), connect_unix(path)).await {
-            Ok(connected) => connected?,
-            Err(_) => return Err(Reason::ConnectTimeout.into()),
+            Some(connected) => connected?,
+            None => return Err(Reason::ConnectTimeout.into()),
         },
         DialAddr::Addresses(addresses) => connect_any(addresses, to).await?,
         // An agent is only reachable through the tunnel that it opened.
@@ -159,7 +159,7 @@ async fn connect_any(addresses: &[SocketAddr], to: &Destination) -> Result<Socke
         // With a single address there is nothing to reorder, so nothing is recorded.
         let attempt = (addresses.len() > 1).then(|| DialAttempt::new(*address));
         let result = timeout(share, connect_ip(*address, to)).await;
-        let result = result.unwrap_or_else(|_| Err(Reason::ConnectTimeout.into()));
+        let result = result.unwrap_or_else(|| Err(Reason::ConnectTimeout.into()));
         if let Some(attempt) = attempt {
             attempt.finish(result.as_ref().err().map(|error| error.reason));
         }
