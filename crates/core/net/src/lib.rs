@@ -50,7 +50,8 @@ pub use relay::{
 pub use socket::activation::ActivatedSocket;
 pub use socket::connected::Socket;
 pub use socket::dial::{
-    Dial, DialError, DialFuture, DirectDialer, connect, is_local, may_use_any_address, source_ip,
+    Dial, DialError, DialFuture, DirectDialer, connect, is_local, may_use_any_address,
+    port_shortages, source_ip,
 };
 pub use socket::fd_passing::FdChannel;
 pub use socket::listen::{

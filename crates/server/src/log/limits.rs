@@ -73,6 +73,7 @@ fn losses(registry: &Registry, snapshot: &Snapshot) -> Losses {
 
     add(Limit::Bans, "", registry.bans().rejected_total());
     add(Limit::RateLimitReports, "", registry.sharing().unshared.load(Relaxed));
+    add(Limit::LocalPorts, "", evenkeel_net::port_shortages());
     add(Limit::Spans, "", registry.spans().dropped());
     add(Limit::CacheVariants, "", registry.cache().dropped_variants());
     add(Limit::LogLines, "process log", ProcessLog::current().map_or(0, |log| log.dropped()));

@@ -1,9 +1,11 @@
 //! Budgets this process's file descriptors. When they run out, new clients wait, while the admin
 //! API, reloads and logs keep working.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_net::{descriptor_limit, reserve_descriptors, wait_for_descriptor_shortage};
+use evenkeel_state::{Limit, Registry};
 use tracing::warn;
 
 /// A shortage is reported at most this often.
@@ -28,9 +30,11 @@ fn api_connections(limit: u64) -> u64 {
 }
 
 /// Reports when clients have to wait for descriptors.
-pub(crate) async fn report_shortage() {
+pub(crate) async fn report_shortage(registry: Arc<Registry>) {
     loop {
         wait_for_descriptor_shortage().await;
+        registry.limits().report(Limit::Descriptors, "");
+
         let limit = descriptor_limit();
         warn!(
             "the limit of {limit} descriptors is reached: new connections wait; raise LimitNOFILE= of the \

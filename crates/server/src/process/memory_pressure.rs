@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use evenkeel_state::MEMORY_FULL_PERCENT;
+use evenkeel_state::{Limit, MEMORY_FULL_PERCENT};
 use evenkeel_telemetry::humanize::bytes;
 use evenkeel_worker::MemoryTrimmer;
 use tracing::{info, warn};
@@ -49,6 +49,9 @@ pub(crate) async fn watch(balancer: Arc<Balancer>, trimmer: Arc<MemoryTrimmer>) 
         cache_sizer.update(fullest, &balancer.registry, &trimmer);
 
         let is_short = fullest.percent() >= MEMORY_FULL_PERCENT;
+        if is_short {
+            balancer.registry.limits().report(Limit::Memory, "");
+        }
         if is_short != was_short {
             was_short = is_short;
             let used = bytes(fullest.used);

@@ -101,7 +101,7 @@ pub(crate) async fn create(
         Box::new(affinity_sync::AffinitySync::new(own(), with.sync_socket)),
         finite_task("event log", events::log_errors_and_events(registry())),
         task("memory pressure", memory_pressure::watch(own(), Arc::clone(&with.trimmer))),
-        task("descriptor shortage", fd_limits::report_shortage()),
+        task("descriptor shortage", fd_limits::report_shortage(registry())),
         task("dropped log lines", dropped::watch(own())),
         task("limits", crate::log::limits::watch(Arc::clone(&own().registry))),
         task("memory trimming", with.trimmer.watch()),

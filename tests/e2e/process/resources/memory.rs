@@ -203,11 +203,11 @@ fn both_ways_small(addr: SocketAddr) {
 }
 
 /// A memory cgroup of 64 MiB; removed on drop, after its process.
-struct Cgroup(PathBuf);
+pub(super) struct Cgroup(PathBuf);
 
 impl Cgroup {
     /// Works with cgroup v2 and v1; a shell moves the process into it.
-    fn new() -> Result<Self, String> {
+    pub(super) fn new() -> Result<Self, String> {
         let (root, limit) = if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
             ("/sys/fs/cgroup", "memory.max")
         } else {
@@ -224,12 +224,12 @@ impl Cgroup {
         Ok(cgroup)
     }
 
-    fn start(&self, config: Config) -> Evenkeel {
+    pub(super) fn start(&self, config: Config) -> Evenkeel {
         launch(config).wrap(&["sh", "-c", &self.enter_script(), "sh"]).start()
     }
 
     /// Takes memory from the cgroup, until the file is removed from its tmpfs.
-    fn occupy(&self, file: &Path, bytes: u64) {
+    pub(super) fn occupy(&self, file: &Path, bytes: u64) {
         let mut shell = evenkeel_testkit::command("sh");
         shell.args(["-c", &self.enter_script(), "sh", "fallocate", "-l", &bytes.to_string()]);
         assert!(shell.arg(file).status().unwrap().success());

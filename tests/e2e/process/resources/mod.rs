@@ -8,6 +8,7 @@ pub(crate) mod memory;
 pub(crate) mod memory_release;
 mod pause;
 pub(crate) mod ports;
+mod recovery;
 mod threads;
 mod workers;
 

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use evenkeel_types::{Destination, DialAddr, Reason};
@@ -20,6 +21,13 @@ use crate::{fd_reserve, sys};
 
 /// Maximum delay between attempts to connect to a unix socket whose accept queue is full.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(50);
+
+static PORT_SHORTAGES: AtomicU64 = AtomicU64::new(0);
+
+/// How many connections of this process have found no free local port.
+pub fn port_shortages() -> u64 {
+    PORT_SHORTAGES.load(Relaxed)
+}
 
 /// Why a target could not be reached.
 #[derive(Debug)]
@@ -131,6 +139,10 @@ pub async fn connect(to: &Destination) -> Result<Socket, DialError> {
     loop {
         match connect_once(to).await {
             Err(error) if error.lacks_descriptor() && wait.retry().await => wait.end_priority(),
+            Err(error) if error.reason == Reason::LocalPortsExhausted => {
+                PORT_SHORTAGES.fetch_add(1, Relaxed);
+                return Err(error);
+            }
             result => return result,
         }
     }

@@ -16,7 +16,7 @@ const DISPLAY_TIME: Duration = Duration::from_mins(5);
 /// How long a failed write stays shown while it is repeated.
 const WRITE_TIME: Duration = Duration::from_secs(3);
 
-/// A limit beyond which something is dropped or ignored, and no caller gets an error.
+/// A limit beyond which something is dropped or ignored, or a resource that has run out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Limit {
     /// The probes of a pool wait for their server or for a slot.
@@ -77,6 +77,14 @@ pub enum Limit {
     StoredState,
     /// `cpu_time` or `memory` of a script.
     ScriptResources,
+    /// A cgroup's memory limit.
+    Memory,
+    /// The limit of open files.
+    Descriptors,
+    /// The local ports for connections to one address.
+    LocalPorts,
+    /// `buffers.max_bytes`, or the disk of `buffers.folder`.
+    BufferSpace,
 }
 
 impl Limit {
@@ -106,6 +114,9 @@ impl Limit {
                 | Self::Gossip
                 | Self::LogLines
                 | Self::SkippedEntries
+                | Self::BufferSpace
+                | Self::Descriptors
+                | Self::Memory
                 | Self::ScriptResources
                 | Self::StoredState
         )
@@ -153,7 +164,9 @@ impl Limit {
             Self::Gossip => {
                 "Some nodes or agents of the cluster are ignored, because there are too many".into()
             }
-            Self::LogLines => format!("The {subject} loses lines, because its output is too slow"),
+            Self::LogLines => format!(
+                "The {subject} loses lines, because its output is too slow or full; make room, or log less"
+            ),
             Self::Spans => "Spans are dropped, because the collector does not keep up".into(),
             Self::MirroredRequests => {
                 "Some requests are not mirrored, because too many copies are in progress".into()
@@ -197,6 +210,20 @@ impl Limit {
                 and raise its cpu_time or memory"
                     .into()
             }
+            Self::Memory => "New work was rejected, because memory was nearly full; raise the \
+                memory limit, or lower max_connections"
+                .into(),
+            Self::Descriptors => {
+                "File descriptors have run out; raise LimitNOFILE= of the service, \
+                or `ulimit -n`"
+                    .into()
+            }
+            Self::LocalPorts => "Local ports have run out; widen net.ipv4.ip_local_port_range, or \
+                let targets keep connections alive"
+                .into(),
+            Self::BufferSpace => "Some bodies cannot be buffered; make room in buffers.folder and \
+                keep it writable, or raise buffers.max_bytes"
+                .into(),
         }
     }
 }

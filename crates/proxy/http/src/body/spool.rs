@@ -5,10 +5,10 @@ use std::io::ErrorKind;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
-use evenkeel_config::BufferStorage;
 use evenkeel_disk::{Spool, SpoolLimits};
 use evenkeel_http1::Head;
 use evenkeel_net::Buffer;
+use evenkeel_state::{Limit, Worker};
 use evenkeel_types::Reason;
 use tracing::warn;
 
@@ -29,6 +29,7 @@ pub(crate) struct SpooledBody {
     moved: Cell<u64>,
     /// Taken by the one warning that it may log.
     budget: RefCell<Option<Rc<LogBudget>>>,
+    worker: Rc<Worker>,
 }
 
 /// A request's body that has arrived completely, and the buffer through which it is sent.
@@ -53,9 +54,10 @@ impl SpooledBody {
     pub(crate) fn new(
         decoder: BodyDecoder,
         max_bytes: u64,
-        storage: &BufferStorage,
+        worker: &Rc<Worker>,
         budget: Rc<LogBudget>,
     ) -> Self {
+        let storage = &worker.config().buffers;
         let limits = SpoolLimits {
             folder: storage.folder.clone(),
             max_bytes,
@@ -67,6 +69,7 @@ impl SpooledBody {
             end: Cell::new(None),
             moved: Cell::new(0),
             budget: RefCell::new(Some(budget)),
+            worker: Rc::clone(worker),
         }
     }
 
@@ -131,9 +134,12 @@ impl SpooledBody {
 
     #[cold]
     fn warn(&self, cause: ErrorKind) {
-        if cause != ErrorKind::FileTooLarge
-            && self.budget.take().is_some_and(|budget| budget.take())
-        {
+        if cause == ErrorKind::FileTooLarge {
+            return;
+        }
+
+        self.worker.report_limit(Limit::BufferSpace);
+        if self.budget.take().is_some_and(|budget| budget.take()) {
             let reason = Reason::BufferFailed;
             warn!(%reason, "cannot buffer a body: {cause}; see `folder` and `max_bytes` in [buffers]");
         }

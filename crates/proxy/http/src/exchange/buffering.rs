@@ -225,7 +225,6 @@ impl Exchange<'_> {
     }
 
     fn spool(&self, decoder: BodyDecoder, max_bytes: u64) -> SpooledBody {
-        let config = self.admitted.worker.config();
-        SpooledBody::new(decoder, max_bytes, &config.buffers, self.shared.state.get())
+        SpooledBody::new(decoder, max_bytes, &self.admitted.worker, self.shared.state.get())
     }
 }
