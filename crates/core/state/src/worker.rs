@@ -15,7 +15,9 @@ use evenkeel_bans::{Bans, Offender};
 use evenkeel_cache::{Purge, ResponseCache};
 use evenkeel_config::{Config, Country};
 use evenkeel_rate_limit::RateLimitKey;
-use evenkeel_types::{ClientAddr, ListenerName, PoolName, Reason, SplitMix64, TargetId, WorkerId};
+use evenkeel_types::{
+    ClientAddr, IdMap, ListenerName, PoolName, Reason, SplitMix64, TargetId, WorkerId,
+};
 
 use self::outcomes::OutcomeRecorder;
 use crate::access::jwt::{TokenVerifier, VerifiedToken, WorkerTokenCache};
@@ -126,7 +128,7 @@ pub struct Worker {
     listeners: RefCell<HashMap<ListenerName, Rc<LocalListener>>>,
     token_cache: RefCell<WorkerTokenCache>,
     /// By [`Pool::number`].
-    pools: RefCell<Vec<Option<PoolRef>>>,
+    pools: RefCell<IdMap<u32, PoolRef>>,
 }
 
 /// A pool as one worker holds it: one shared reference per worker, which requests and connections
@@ -268,8 +270,7 @@ impl Worker {
     /// This worker's own reference to a pool.
     #[inline]
     pub fn hold(&self, pool: &Arc<Pool>) -> PoolRef {
-        let number = pool.number as usize;
-        if let Some(Some(held)) = self.pools.borrow().get(number)
+        if let Some(held) = self.pools.borrow().get(&pool.number)
             && Arc::ptr_eq(&held.0.0, pool)
         {
             return held.clone();
@@ -279,13 +280,8 @@ impl Worker {
 
     #[cold]
     fn hold_anew(&self, pool: &Arc<Pool>) -> PoolRef {
-        let mut pools = self.pools.borrow_mut();
-        let number = pool.number as usize;
-        if pools.len() <= number {
-            pools.resize(number + 1, None);
-        }
         let held = PoolRef::from(Arc::clone(pool));
-        pools[number] = Some(held.clone());
+        self.pools.borrow_mut().insert(pool.number, held.clone());
         held
     }
 
@@ -359,11 +355,7 @@ impl Worker {
         let is_current = |held: &PoolRef| {
             snapshot.pools.get(held.name()).is_some_and(|pool| Arc::ptr_eq(pool, &held.0.0))
         };
-        for entry in self.pools.borrow_mut().iter_mut() {
-            if !entry.as_ref().is_some_and(is_current) {
-                *entry = None;
-            }
-        }
+        self.pools.borrow_mut().retain(|_, held| is_current(held));
     }
 
     /// Drops a removed listener, once its sockets on this worker are closed.
@@ -417,5 +409,31 @@ impl Worker {
             is_upgrade: false,
             affinity_addr: client.ip(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_config::{EmptySource, load};
+
+    use super::*;
+
+    #[test]
+    fn a_worker_keeps_no_entry_for_a_removed_pool() {
+        let config = |pool: &str| {
+            let listener = "[listener.web]\nbind = '127.0.0.1:0'\nprotocol = 'tcp'";
+            let text =
+                format!("{listener}\npool = '{pool}'\n[pool.{pool}]\ntargets = ['unix:/{pool}']");
+            load(&text, "test", &EmptySource).unwrap()
+        };
+        let registry = Registry::new(1, config("a"), 1);
+        let worker = Worker::new(WorkerId(0), &registry, 7, LogBatch::new(None));
+
+        for pool in ["b", "c", "d"] {
+            registry.apply(config(pool));
+            worker.pool(&PoolName::new(pool).unwrap()).unwrap();
+            worker.tick();
+        }
+        assert_eq!(worker.pools.borrow().len(), 1);
     }
 }
