@@ -1,8 +1,8 @@
 //! State that could not be stored is written once there is room, and survives a restart.
 
 use evenkeel_testkit::{
-    Client, Config, Evenkeel, Origin, ScriptedServer, SmallDisk, TempDir, WAIT_TIMEOUT, skip,
-    wait_until,
+    Client, Config, Evenkeel, NewProcess, Origin, ScriptedServer, SmallDisk, TempDir, WAIT_TIMEOUT,
+    skip, wait_until,
 };
 
 use super::{has_problem, wait_problem};
@@ -85,4 +85,23 @@ fn a_list_is_stored_before_its_next_refresh() {
 
     let stored = std::fs::read_to_string(disk.path().join("own.list.txt")).unwrap();
     assert!(stored.contains("127.0.0.1"), "{stored}");
+}
+
+#[test]
+fn the_new_process_of_an_upgrade_stores_what_the_old_one_could_not() {
+    let Ok(disk) = SmallDisk::mount(DISK_BYTES) else { skip!("needs a tmpfs") };
+    let [a, b, c] = ["a", "b", "c"].map(Origin::start);
+    let config = stored_on(&disk).target(&a);
+    let proxy = start(&config);
+    run_cli_on(&proxy, &["deploy", "app", &b.to_string(), &c.to_string()]).expect_success();
+
+    disk.set_full(true);
+    run_cli_on(&proxy, &["target", "remove", "app", &b.to_string()]).expect_failure(1);
+    run_cli_on(&proxy, &["upgrade"]).expect_success();
+    let new = NewProcess::wait(&proxy.admin, proxy.pid());
+    assert_eq!(proxy.admin.targets("app").len(), 1);
+    recover_and_kill(proxy, &disk, "deployed targets");
+    drop(new);
+
+    assert_eq!(start(&config).admin.targets("app").len(), 1);
 }
