@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use evenkeel_admin_api::{ProblemKind, Severity};
 use evenkeel_outcomes::{Outcome, Phase, Scope};
-use evenkeel_types::{PoolName, Reason};
+use evenkeel_types::{PoolName, Reason, TargetId};
 
 /// What makes the findings of two moments the same problem.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -38,6 +38,8 @@ pub(crate) struct Finding {
     pub(crate) cause: Option<Cause>,
     /// Whose requests suffer, the worst first.
     pub(crate) scopes: Vec<Scope>,
+    /// The target that nearly all of these requests went to.
+    pub(crate) target: Option<TargetId>,
     /// How many recent requests have suffered.
     pub(crate) affected: u64,
     /// How many other findings have been folded into this one.
@@ -64,6 +66,7 @@ impl Finding {
             undo: None,
             cause: None,
             scopes: Vec::new(),
+            target: None,
             affected: 0,
             consequences: 0,
             seconds: None,

@@ -26,36 +26,38 @@ pub(crate) fn add_setting(finding: &mut Finding, snapshot: &Snapshot) {
     }
 }
 
-/// Names the target that the `recorded` requests of a finding have in common, and what is known about
-/// their errors.
-pub(crate) fn add_targets(finding: &mut Finding, pool: &Pool, recorded: &[RecorderEntry]) {
-    const MIN_RECORDS: usize = 8;
-
-    let address_of = |entry: &RecorderEntry| entry.address(entry.request.target?).cloned();
-    let Some(address) = recorded.first().and_then(address_of) else { return };
-    let is_common = recorded.iter().all(|entry| address_of(entry).as_ref() == Some(&address));
+/// Names the target that the requests of a finding have in common.
+pub(crate) fn add_target(finding: &mut Finding, pool: &Pool) {
+    let Some(Target { address, .. }) = finding.target.and_then(|id| Some(&**pool.target(id)?))
+    else {
+        return;
+    };
 
     let name = pool.name();
     let is_usable = |target: &&Arc<Target>| matches!(target.status(), Available | Unknown);
     let usable = pool.targets.iter().filter(is_usable).count();
 
     // Targets that are down are named by the problem of their pool.
-    if is_common && usable == 1 && pool.targets.len() == 1 {
+    if usable == 1 && pool.targets.len() == 1 {
         finding.add_evidence(&format!("The target is {address} of pool {name}"));
-    } else if is_common && usable > 1 && recorded.len() >= MIN_RECORDS {
-        let count = recorded.len();
-        finding
-            .add_evidence(&format!("All {count} recorded ones went to {address} of pool {name}"));
+    } else if usable > 1 {
+        finding.add_evidence(&format!("Nearly all of them go to {address} of pool {name}"));
         if let Some(fix) = &mut finding.fix {
             fix.push_str(&format!(
                 " `evenkeel target drain {name} {address}` takes that target out."
             ));
         }
     }
+}
+
+/// Adds what the targets of a pool, or its last `failed` requests, know about a finding's reason.
+pub(crate) fn add_last_error(finding: &mut Finding, pool: &Pool, failed: &[RecorderEntry]) {
+    let Some(Cause::Reason(reason)) = finding.cause else { return };
 
     let mut errors = pool.targets.iter().filter_map(|target| target.live.error());
-    let of_target = errors.find(|error| finding.cause == Some(Cause::Reason(error.reason)));
-    let of_request = recorded.iter().find_map(|entry| entry.request.detail.as_ref());
+    let of_target = errors.find(|error| error.reason == reason);
+    let last = failed.iter().find(|entry| entry.request.reason == reason);
+    let of_request = last.and_then(|entry| entry.request.detail.as_ref());
     if let Some(detail) = of_target.as_ref().map(|error| &error.what).or(of_request) {
         finding.add_evidence(&format!("The last error was: {detail}"));
     }

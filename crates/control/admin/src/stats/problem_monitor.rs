@@ -1,17 +1,15 @@
 //! Feeds the [diagnosis](crate::diagnosis) from the registry, and logs when problems begin and end.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use evenkeel_admin_api::{Problem, Severity};
-use evenkeel_outcomes::Phase;
-use evenkeel_state::{Event, EventKind, Limit, RecorderEntry, Registry, Snapshot, uptime};
+use evenkeel_state::{Event, EventKind, Limit, Registry, Snapshot, uptime};
 use evenkeel_types::Reason;
 use tracing::{info, warn};
 
 use crate::diagnosis::causes::Causes;
-use crate::diagnosis::finding::{Cause, Finding};
+use crate::diagnosis::finding::Finding;
 use crate::diagnosis::ledger::{Ledger, Moment};
-use crate::diagnosis::samples::SAMPLE_SECONDS;
 use crate::diagnosis::{Diagnosis, settings};
 
 /// The most findings about traffic; those with the fewest requests are left out.
@@ -56,8 +54,9 @@ impl ProblemMonitor {
         for symptom in &mut self.symptoms {
             settings::add_setting(symptom, snapshot);
             if let Some(pool) = symptom.pool().and_then(|name| snapshot.pools.get(name)) {
-                let recorded = recorded_requests(symptom, registry.recorder().of_pool(pool.name()));
-                settings::add_targets(symptom, pool, &recorded);
+                settings::add_target(symptom, pool);
+                let (_, failed) = registry.recorder().of_pool(pool.name());
+                settings::add_last_error(symptom, pool, &failed);
             }
         }
 
@@ -85,29 +84,6 @@ impl ProblemMonitor {
         events.retain(|event| event.sequence > self.last_event);
         self.last_event = events.last().map_or(self.last_event, |event| event.sequence);
         events
-    }
-}
-
-/// The requests in the flight recorder that are examples of a symptom.
-fn recorded_requests(
-    symptom: &Finding,
-    (mut slowest, mut failed): (Vec<RecorderEntry>, Vec<RecorderEntry>),
-) -> Vec<RecorderEntry> {
-    let oldest = SystemTime::now() - Duration::from_secs(SAMPLE_SECONDS);
-
-    match symptom.cause {
-        Some(Cause::Phase(Phase::Target)) => {
-            // Requests that still wait have no record, and the slowest others may have been fast.
-            let min_total = Duration::from_millis(400);
-            slowest.retain(|entry| entry.request.ended > oldest && entry.request.total > min_total);
-            slowest
-        }
-        Some(Cause::Reason(reason)) => {
-            let reason = if reason == Reason::TargetFailed { Reason::Finished } else { reason };
-            failed.retain(|entry| entry.request.ended > oldest && entry.request.reason == reason);
-            failed
-        }
-        _ => Vec::new(),
     }
 }
 

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use evenkeel_outcomes::{ByPhase, LatencyBucket, Outcome, Outcomes, Phase, Scope};
-use evenkeel_types::WorkerId;
+use evenkeel_types::{TargetId, WorkerId};
 
 use crate::stats::request_record::RequestLine;
 
@@ -52,6 +52,8 @@ pub struct RequestFacts {
     pub client: Option<IpAddr>,
     /// The client forwards the request for another one, but is not a trusted proxy.
     pub is_from_untrusted_proxy: bool,
+    /// The target that was tried last.
+    pub target: Option<TargetId>,
     /// The method and the path.
     pub line: RequestLine,
     /// The URL or the headers suggest that the server holds the request on purpose.
@@ -79,6 +81,7 @@ impl RequestFacts {
         Self {
             client,
             is_from_untrusted_proxy: false,
+            target: None,
             line: RequestLine::of(b""),
             may_be_long_poll: false,
             is_for_page: false,

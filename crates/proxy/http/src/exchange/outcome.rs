@@ -70,6 +70,7 @@ impl Exchange<'_> {
         RequestFacts {
             client: self.client_addr().ip(),
             is_from_untrusted_proxy: self.request.client.untrusted_proxy.is_some(),
+            target: self.stats.last_target,
             line: RequestLine::of(head.as_bytes()),
             may_be_long_poll: may_be_long_poll(head),
             is_for_page: self.request.prefers_html,

@@ -308,3 +308,13 @@ fn deploy_double_chunked() {
     release.set_broken(true);
     incident.expect(&["bad-response", "after a deployment", "`evenkeel deploy app`"]);
 }
+
+/// <https://github.com/haproxy/haproxy/issues/830>
+#[test]
+#[ignore = "second tier: takes long"]
+fn one_target_404() {
+    let [server, empty] = [Server::working(ok), Server::broken(|_| response(404, ""))];
+    let config = server.config().target(empty.addr).pool("algorithm = 'round-robin'");
+    Incident::simple(config)
+        .expect(&["application's 404", &format!("target drain app {}", empty.addr)]);
+}

@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 
 use evenkeel_outcomes::{Outcome, Outcomes, Phase};
-use evenkeel_types::Reason;
+use evenkeel_types::{Reason, TargetId};
 
 use crate::diagnosis::finding::{Finding, percent};
-use crate::diagnosis::samples::{Sample, by_client, by_path, matching, weight};
+use crate::diagnosis::samples::{Sample, by_client, by_path, grouped, matching, weight};
 use crate::diagnosis::traffic::{Episode, RouteTraffic};
 
 /// A healthy system may have this share of errors.
@@ -56,6 +56,15 @@ pub(super) fn add_common_path(finding: &mut Finding, route: &RouteTraffic<'_>, b
     {
         finding.add_evidence(&format!("Nearly all of them are for {path}"));
     }
+}
+
+/// The target of nearly all of these samples, if they are too many for that to be chance.
+pub(super) fn common_target(samples: &[&Sample]) -> Option<TargetId> {
+    const MIN_COMMON: usize = 10;
+
+    let (target, own) =
+        grouped(samples, |sample| sample.request.facts.target).into_iter().next()?;
+    (own.len() >= MIN_COMMON && is_nearly_all(&own, samples)).then_some(target)
 }
 
 pub(super) fn is_nearly_all(part: &[&Sample], all: &[&Sample]) -> bool {

@@ -29,7 +29,10 @@ pub(super) fn find(route: &RouteTraffic<'_>, traffic: &Traffic<'_>) -> Option<Fi
 
     finding.set_reason(Reason::TargetFailed);
     evidence::add_episode(&mut finding, episode, outcome.reason, traffic.now);
-    evidence::add_common_path(&mut finding, route, &evidence::samples_with(route, outcome));
+
+    let failed = evidence::samples_with(route, outcome);
+    finding.target = evidence::common_target(&failed);
+    evidence::add_common_path(&mut finding, route, &failed);
     if matches!(outcome.reason, Reason::QueueFull | Reason::QueueTimeout) {
         evidence::add_slow_clients(&mut finding, &route.recent);
     }

@@ -1,9 +1,11 @@
 //! Finds rejections that hit real clients.
 //!
 //! Scanners cause most 4xx responses, so their number says nothing. Rejections are a problem if a
-//! limit causes many of them, if they hit paths that have worked, or if a route serves nobody while
+//! limit causes many of them, if they hit paths that work elsewhere or have worked, or if a route serves nobody while
 //! clients keep asking for the same paths. Missing pages and files that many visitors ask for are a
 //! notice.
+
+use std::collections::HashSet;
 
 use evenkeel_admin_api::{ProblemKind, Severity};
 use evenkeel_outcomes::{Outcome, OutcomeClass, Outcomes};
@@ -33,7 +35,7 @@ pub(super) fn find(route: &RouteTraffic<'_>, traffic: &Traffic<'_>) -> Option<Fi
         let is_nearly_all = count >= MIN_REJECTED && count * 10 >= total * 9;
         let severity = if is_limit(outcome) {
             Severity::Warning
-        } else if have_worked(&rejected, outcome, traffic) {
+        } else if have_worked(&rejected, outcome, traffic) || work_elsewhere(route, &rejected) {
             Severity::Critical
         } else if is_nearly_all && serves_nobody(route, &rejected) {
             Severity::Warning
@@ -66,6 +68,23 @@ fn have_worked(rejected: &[&Sample], outcome: Outcome, traffic: &Traffic<'_>) ->
             && (is_same_client || !depends_on_client)
     });
     broken.len() >= MIN_SAMPLES && traffic.samples.would_show(&broken) && !is_scan(rejected)
+}
+
+/// Returns true if one target rejects nearly all requests for paths that other targets serve. With
+/// affinity, a client without a login stays at one target, so 401 and 403 show nothing.
+fn work_elsewhere(route: &RouteTraffic<'_>, rejected: &[&Sample]) -> bool {
+    let Some(target) = evidence::common_target(rejected) else { return false };
+    let Some(first) = rejected.first() else { return false };
+    if first.outcome().is_some_and(|outcome| matches!(outcome.status, 401 | 403)) {
+        return false;
+    }
+
+    let paths: HashSet<_> = rejected.iter().map(|sample| &sample.path).collect();
+    let alike =
+        matching(&route.samples, |one| one.second > first.second && paths.contains(&one.path));
+    let served = matching(&alike, |sample| sample.is(OutcomeClass::Succeeded));
+    served.len() >= 2 * MIN_SAMPLES
+        && served.iter().all(|one| one.request.facts.target != Some(target))
 }
 
 fn serves_nobody(route: &RouteTraffic<'_>, rejected: &[&Sample]) -> bool {
@@ -125,6 +144,7 @@ fn describe(
     finding.fix = Some(fix.to_owned());
 
     let rejected = evidence::samples_with(route, outcome);
+    finding.target = evidence::common_target(&rejected);
     evidence::add_episode(&mut finding, episode, outcome.reason, traffic.now);
     if let Some((path, _)) = by_path(&rejected).first() {
         finding.add_evidence(&format!("The most frequent one is {path}"));

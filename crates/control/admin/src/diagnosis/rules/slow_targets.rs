@@ -10,7 +10,7 @@ use evenkeel_admin_api::{ProblemKind, Severity};
 use evenkeel_outcomes::{OutcomeClass, Phase, Symptom};
 use evenkeel_telemetry::humanize::{latency, plural};
 
-use super::evidence::is_significant;
+use super::evidence::{common_target, is_significant};
 use crate::diagnosis::finding::{Cause, Finding, percent};
 use crate::diagnosis::samples::{Sample, by_path, matching, median_us, weight};
 use crate::diagnosis::traffic::{LONG_POLL_US, RouteTraffic, Traffic};
@@ -91,6 +91,7 @@ fn judge(route: &RouteTraffic<'_>, traffic: &Traffic<'_>, samples: &[&Sample]) -
     };
 
     let mut finding = new_finding(route, severity, text, weight(&slow));
+    finding.target = common_target(&slow);
     add_slowest_path(&mut finding, samples, &slow);
     Some(finding)
 }
