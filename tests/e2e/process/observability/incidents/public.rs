@@ -318,3 +318,13 @@ fn one_target_404() {
     Incident::simple(config)
         .expect(&["application's 404", &format!("target drain app {}", empty.addr)]);
 }
+
+/// <https://github.com/tiangolo/meinheld-gunicorn-flask-docker/issues/24>
+#[test]
+#[ignore = "second tier: takes long"]
+fn worker_killed() {
+    let server =
+        Server::broken(|head| if head.contains("/export") { String::new() } else { ok(head) });
+    let requests = ["/", "/a", "/b", "/export"].map(|path| request(path, ""));
+    Incident::start(server.config(), &requests).expect(&["GET /export", "a timeout of its own"]);
+}

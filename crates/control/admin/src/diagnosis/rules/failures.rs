@@ -4,9 +4,9 @@ use evenkeel_admin_api::{ProblemKind, Severity};
 use evenkeel_outcomes::{Outcome, OutcomeClass, Outcomes};
 use evenkeel_types::Reason;
 
-use super::evidence::{self, TOLERATED_SHARE, is_significant};
+use super::evidence::{self, MIN_SAMPLES, TOLERATED_SHARE, is_significant};
 use crate::diagnosis::finding::{Finding, describe_outcome, percent};
-use crate::diagnosis::samples::SAMPLE_SECONDS;
+use crate::diagnosis::samples::{SAMPLE_SECONDS, Sample, by_path, matching, weight};
 use crate::diagnosis::traffic::{RouteTraffic, Traffic};
 
 const KIND: ProblemKind = ProblemKind::RequestsFailing;
@@ -47,12 +47,23 @@ fn has_too_many(route: &RouteTraffic<'_>, others: u64, traffic: &Traffic<'_>) ->
     if failed < 3 || (failed as f64) < total as f64 * TOLERATED_SHARE {
         return false;
     }
-    if is_significant(failed, total) || traffic.had(KIND, route) {
+    if is_significant(failed, total) || traffic.had(KIND, route) || has_broken_path(route) {
         return true;
     }
 
     let minute = route.during(traffic.now.saturating_sub(SAMPLE_SECONDS)..u64::MAX);
     others == 0 && is_significant(failures(&minute), minute.requests())
+}
+
+/// Returns true if all requests for one path fail, and they are over a twentieth of the route's.
+fn has_broken_path(route: &RouteTraffic<'_>) -> bool {
+    let has_failed = |sample: &&Sample| sample.outcome().is_some_and(is_unintended_failure);
+    let ended = matching(&route.recent_samples(), |sample| sample.outcome().is_some());
+
+    by_path(&ended).iter().any(|(_, own)| {
+        let is_large = own.len() >= MIN_SAMPLES && weight(own) * 20 > route.recent.ended.total();
+        is_large && own.iter().all(has_failed)
+    })
 }
 
 fn failures(record: &Outcomes) -> u64 {
