@@ -62,7 +62,7 @@ fn needed_pools<'p>(symptom: &'p Finding, snapshot: &'p Snapshot) -> Vec<&'p Poo
     let services = || route().into_iter().map(|route| &route.policies.subrequests);
 
     match symptom.cause {
-        Some(Cause::Reason(Reason::AuthFailed)) => {
+        Some(Cause::Reason(Reason::AuthFailed) | Cause::Phase(Phase::Authentication)) => {
             services().flat_map(|all| &all.forward_auth).map(|service| &service.pool).collect()
         }
         Some(Cause::Reason(Reason::FilterFailed)) => {
@@ -153,6 +153,12 @@ fn is_more_specific(symptom: &Finding, cause: &Finding) -> bool {
     else {
         return false;
     };
+
+    // The timeout of a service is a key of its filter.
+    if of_target == Reason::RequestTimeout {
+        return matches!(own, Reason::AuthFailed | Reason::FilterFailed);
+    }
+
     let is_passive = matches!(of_target, ConnectErrors | BrokenAnswers | ErrorShare);
     is_passive && own.is_failure() && !matches!(own, NoTarget | BreakerOpen)
 }

@@ -328,3 +328,48 @@ fn worker_killed() {
     let requests = ["/", "/a", "/b", "/export"].map(|path| request(path, ""));
     Incident::start(server.config(), &requests).expect(&["GET /export", "a timeout of its own"]);
 }
+
+/// <https://github.com/thomseddon/traefik-forward-auth/issues/46>
+#[test]
+#[ignore = "second tier: takes long"]
+fn auth_service_hangs() {
+    let [server, service] = [Server::working(ok), Server::broken(|_| ok_after(9_000))];
+    let config = server.config().route("path = '/**'", "pool = 'app'\nforward_auth.pool = 'auth'");
+    let incident =
+        Incident::simple(config.append(format!("[pool.auth]\ntargets = ['{}']", service.addr)));
+
+    incident.expect(&["Pool auth has no", "auth-failed", "`forward_auth.timeout`"]);
+    assert_eq!(incident.proxy.admin.status().problems.len(), 1);
+}
+
+/// <https://github.com/ZoeyVid/NPMplus/issues/1314>
+#[test]
+#[ignore = "second tier: takes long"]
+fn listener_full() {
+    let server = Server::broken(|_| ok_after(3_000));
+    Incident::simple(server.config().listener("max_connections = 2"))
+        .expect(&["listener-full", "`max_connections = 2`"]);
+}
+
+/// <https://github.com/magento/magento-cloud-docker/issues/295>
+#[test]
+#[ignore = "second tier: takes long"]
+fn proxy_to_itself() {
+    let server = Server::working(ok);
+    let incident = Incident::simple(server.config()).warm_up();
+
+    incident.proxy.reload(Config::http().target(incident.proxy.web()));
+    incident.expect(&["508", "`evenkeel rollback`"]);
+}
+
+/// <https://github.com/haproxy/haproxy/issues/2211>
+#[test]
+#[ignore = "second tier: takes long"]
+fn target_left_disabled() {
+    let server = Server::working(ok);
+    let incident = Incident::simple(server.config());
+
+    run_cli_on(&incident.proxy, &["target", "disable", "app", &server.addr.to_string()])
+        .expect_success();
+    incident.expect(&["503 (no-target)", "`evenkeel target enable`"]);
+}
