@@ -1,5 +1,5 @@
-//! Reads from a listener's counters what workers do not report: datagrams, and connections that
-//! ended before a request or a choice of a pool.
+//! Reads from a listener's counters what workers do not report: datagrams, connections that
+//! ended before a request or a choice of a pool, and TCP connections that were closed as idle.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -60,7 +60,9 @@ impl ListenerReading {
         }
 
         let protocol = view.config.protocol();
-        for &reason in Reason::ALL.iter().filter(|reason| reason.is_error()) {
+        let errors = Reason::ALL.iter().copied().filter(|reason| reason.is_error());
+        let idle_timeout = (protocol == Protocol::Tcp).then_some(Reason::IdleTimeout);
+        for reason in errors.chain(idle_timeout) {
             let connections = used.iter().map(|set| set.connection_ends.get(reason)).sum();
             let requests = used.iter().map(|set| set.request_ends.get(reason)).sum();
 

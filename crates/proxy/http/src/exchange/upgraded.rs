@@ -1,7 +1,7 @@
 //! The rest of an exchange whose target has switched protocols.
 
 use evenkeel_net::{Relay, RelayDirection, RelayTimeouts};
-use evenkeel_types::HandoverRecord;
+use evenkeel_types::{HandoverRecord, Reason};
 
 use super::{ConnectionNext, Exchange};
 use crate::message::response::Response;
@@ -50,6 +50,11 @@ impl Exchange<'_> {
             record
         };
         let reason = upgraded.run(relay, || target.count_bytes(lease), describe).await;
+
+        // The upgrade was counted as a success. A close by our timeout is an outcome of its own.
+        if reason == Reason::IdleTimeout {
+            self.begin_outcome();
+        }
         self.close_with(reason)
     }
 }

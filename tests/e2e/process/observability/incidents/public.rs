@@ -1,6 +1,6 @@
 //! Incidents that are modelled on public reports about other proxies. Their causes are model-labelled.
 
-use evenkeel_testkit::{Config, TempDir, TestCa, TlsTerminator, reserve_port};
+use evenkeel_testkit::{Config, Origin, TempDir, TestCa, TlsTerminator, reserve_port};
 
 use super::harness::{FORWARDED, Incident, Server, ok, ok_after, request, response};
 use crate::process::helpers::run_cli_on;
@@ -372,4 +372,23 @@ fn target_left_disabled() {
     run_cli_on(&incident.proxy, &["target", "disable", "app", &server.addr.to_string()])
         .expect_success();
     incident.expect(&["503 (no-target)", "`evenkeel target enable`"]);
+}
+
+/// <https://github.com/patroni/patroni/issues/820> and
+/// <https://github.com/kubernetes/ingress-nginx/issues/2917>
+#[test]
+#[ignore = "second tier: takes long"]
+fn idle_connections_are_cut() {
+    let origin = Origin::start("a");
+    let upgrade = request("/", "upgrade: echo\r\n").replace("close", "upgrade");
+
+    let incidents = [Config::tcp(), Config::http()].map(|config| {
+        Incident::start(
+            config.target(&origin).listener("idle_timeout = '2s'"),
+            std::slice::from_ref(&upgrade),
+        )
+    });
+    for incident in incidents {
+        incident.expect(&["because they are idle", "`idle_timeout`"]);
+    }
 }

@@ -2,6 +2,7 @@
 
 mod evidence;
 mod failures;
+mod idle_timeouts;
 mod load;
 mod redirects;
 mod rejections;
@@ -17,8 +18,14 @@ use super::traffic::{RouteTraffic, Traffic};
 
 type Rule = fn(&RouteTraffic<'_>, &Traffic<'_>) -> Option<Finding>;
 
-const ROUTE_RULES: [Rule; 5] =
-    [failures::find, rejections::find, redirects::find, slow_phases::find, slow_targets::find];
+const ROUTE_RULES: [Rule; 6] = [
+    failures::find,
+    rejections::find,
+    redirects::find,
+    slow_phases::find,
+    slow_targets::find,
+    idle_timeouts::find,
+];
 
 pub(super) fn apply(traffic: &Traffic<'_>, loads: &[WorkerLoad]) -> Vec<Finding> {
     let mut by_subject = BTreeMap::<_, Vec<_>>::new();
