@@ -4,12 +4,13 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use evenkeel_admin_api::{ProblemKind, Severity};
-use evenkeel_outcomes::OutcomeClass::Succeeded;
+use evenkeel_outcomes::OutcomeClass::{Rejected, Succeeded};
 use evenkeel_outcomes::{History, Period, Phase, Regression, Scope, SiteKey, Symptom, Verdict};
 use evenkeel_state::{ChangedParts, Reload};
 use evenkeel_types::PoolName;
 
 use super::finding::{Finding, FindingKey, describe_outcome, percent};
+use super::samples::{Samples, is_scan};
 use super::traffic::{LONG_POLL_US, site_name, subject_of};
 
 /// How long a change is watched after it was made, or was last seen to do harm. Probes with the
@@ -78,6 +79,7 @@ impl ChangeWatch {
         findings: &mut Vec<Finding>,
         history: &History,
         waiting: &Period,
+        samples: &Samples,
         now: u64,
     ) {
         self.0.retain(|change| change.watched_until > now);
@@ -90,6 +92,7 @@ impl ChangeWatch {
             for (site, verdict) in after.compare_sites(&change.baseline) {
                 if let Verdict::Worse(regression) = verdict
                     && let Some(scope) = change.harmed_scope(&site, regression, &after)
+                    && !is_due_to_scan(&site, regression, &after, samples, now)
                     && blamed.insert(site)
                 {
                     change.report(findings, &scope, regression, &after);
@@ -235,6 +238,27 @@ impl Change {
 /// Returns true if most requests with the symptom do not arrive at their site any more.
 fn has_moved(site: &SiteKey, regression: Regression, after: &Period) -> bool {
     regression.symptom.share(&after.sum_of_site(site)).bad * 2 < regression.new.bad
+}
+
+/// A scan that meets a dip in traffic looks like a regression. Returns true if the site still has
+/// successes, and the rejected paths are those of a scan.
+fn is_due_to_scan(
+    site: &SiteKey,
+    regression: Regression,
+    after: &Period,
+    samples: &Samples,
+    now: u64,
+) -> bool {
+    if regression.symptom != Symptom::Rejected || after.sum_of_site(site).count(Succeeded) == 0 {
+        return false;
+    }
+
+    let sites = [site.clone(), site.unrouted()];
+    let mut rejected: Vec<_> = samples.iter().filter(|sample| sample.is(Rejected)).collect();
+    rejected.retain(|one| {
+        one.second + COMPARED_SECONDS >= now && sites.contains(&one.request.scope.site)
+    });
+    is_scan(&rejected)
 }
 
 /// A finding for a regression that no rule has found; `None` if few requests suffer. `site` has the

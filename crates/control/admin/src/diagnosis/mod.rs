@@ -52,7 +52,7 @@ impl Diagnosis {
 
         let traffic = Traffic::new(history, &waiting, &self.samples, &self.streaks, now);
         let mut findings = rules::apply(&traffic, &loads);
-        self.changes.blame(&mut findings, history, &waiting, now);
+        self.changes.blame(&mut findings, history, &waiting, &self.samples, now);
 
         let before = std::mem::take(&mut self.streaks);
         findings.retain(|finding| {

@@ -15,6 +15,9 @@ const MAX_SAMPLES: usize = 2048;
 const MAX_SAMPLES_PER_SECOND: usize = 128;
 /// The most paths whose successes are remembered.
 const MAX_WORKING_PATHS: usize = 1024;
+/// Parts of the paths that scanners try on every server.
+const SCANNED_PATHS: [&str; 7] =
+    ["/.", "/wp-", "xmlrpc", "phpmyadmin", "/cgi-bin", "/actuator", "/vendor/"];
 
 #[derive(Debug, Default)]
 pub(crate) struct Samples {
@@ -170,6 +173,15 @@ pub(super) fn by_path<'s>(samples: &[&'s Sample]) -> Vec<(&'s str, Vec<&'s Sampl
 
 pub(crate) fn by_client<'s>(samples: &[&'s Sample]) -> Vec<(IpAddr, Vec<&'s Sample>)> {
     grouped(samples, |sample| sample.request.facts.client)
+}
+
+/// A scanner seldom repeats a path, or tries well-known ones.
+pub(super) fn is_scan(rejected: &[&Sample]) -> bool {
+    let scanned = matching(rejected, |sample| {
+        let path = sample.path.as_deref().unwrap_or_default();
+        SCANNED_PATHS.iter().any(|part| path.contains(part))
+    });
+    scanned.len() * 5 > rejected.len() || by_path(rejected).len() * 3 > rejected.len()
 }
 
 /// Turns `GET /users/17;jsessionid=a` into `GET /users/*`. Numbers and long segments with a digit

@@ -369,8 +369,9 @@ fn target_left_disabled() {
     let server = Server::working(ok);
     let incident = Incident::simple(server.config());
 
-    run_cli_on(&incident.proxy, &["target", "disable", "app", &server.addr.to_string()])
-        .expect_success();
+    let output =
+        run_cli_on(&incident.proxy, &["target", "disable", "app", &server.addr.to_string()]);
+    assert_eq!(output.code, Some(0));
     incident.expect(&["503 (no-target)", "`evenkeel target enable`"]);
 }
 

@@ -13,12 +13,9 @@ use evenkeel_types::Reason;
 
 use super::evidence::{self, MIN_SAMPLES, is_significant};
 use crate::diagnosis::finding::{Finding, describe_outcome, percent};
-use crate::diagnosis::samples::{Sample, by_client, by_path, matching};
+use crate::diagnosis::samples::{Sample, by_client, by_path, is_scan, matching};
 use crate::diagnosis::traffic::{RouteTraffic, Traffic};
 
-/// Parts of the paths that scanners try on every server.
-const SCANNED_PATHS: [&str; 7] =
-    ["/.", "/wp-", "xmlrpc", "phpmyadmin", "/cgi-bin", "/actuator", "/vendor/"];
 /// Fewer rejections do not show that a route serves nobody.
 const MIN_REJECTED: u64 = 10;
 
@@ -111,15 +108,6 @@ fn are_of_visitors(rejected: &[&Sample], outcome: Outcome) -> bool {
         }
     });
     outcome.status == 404 && of_visitors.len() * 2 > rejected.len() && !is_scan(rejected)
-}
-
-/// A scanner seldom repeats a path, or tries well-known ones.
-fn is_scan(rejected: &[&Sample]) -> bool {
-    let scanned = matching(rejected, |sample| {
-        let path = sample.path.as_deref().unwrap_or_default();
-        SCANNED_PATHS.iter().any(|part| path.contains(part))
-    });
-    scanned.len() * 5 > rejected.len() || by_path(rejected).len() * 3 > rejected.len()
 }
 
 /// `None` if the rejections are over, or if only their clients can do something about them.
