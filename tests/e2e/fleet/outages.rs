@@ -180,3 +180,32 @@ fn idle_nodes_only_renew_their_leases() {
         before > 0 && etcd.calls() == before
     });
 }
+
+#[test]
+#[ignore = "second tier: needs etcd"]
+fn a_node_authenticates_again_after_etcd_is_restored_from_a_snapshot() {
+    need!("etcd", "etcdctl");
+    let mut etcd = Etcd::stopped();
+    etcd.restart(&["--bcrypt-cost=4"]);
+    for line in ["user add root:hello", "user grant-role root root", "auth enable"] {
+        etcd.control(&Vec::from_iter(line.split(' ')));
+    }
+    // The token has the index of etcd's log, which begins anew after the restore.
+    for _ in 0..20 {
+        etcd.control(&["--user=root:hello", "put", "other", "value"]);
+    }
+
+    let keys = format!("{}\nuser = 'root'\npassword.env = 'GREETING'", etcd.keys());
+    let node = Node::start("n0", &keys);
+    wait_current(&node, 1);
+    node.apply(&responding(201), &[]).expect_success();
+
+    etcd.control(&["--user=root:hello", "snapshot", "save", "backup"]);
+    etcd.kill();
+    fs::remove_dir_all(etcd.data()).unwrap();
+    etcd.control(&["snapshot", "restore", "backup", "--data-dir=data"]);
+    etcd.restart(&[]);
+
+    wait_current(&node, 1);
+    node.apply(&responding(202), &[]).expect_success();
+}

@@ -162,6 +162,10 @@ impl Etcd {
 
             match result.unwrap_or_else(late) {
                 Err(error) if error.is_of_member() => {
+                    // After a restore, etcd delays a request until its log reaches the index in the
+                    // token, instead of rejecting the token.
+                    *lock(&self.token) = None;
+
                     // Another call may have moved on already.
                     if *self.member.borrow() == index {
                         self.member.send_replace(index.wrapping_add(1));
