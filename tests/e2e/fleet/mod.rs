@@ -53,6 +53,11 @@ fn wait_current(node: &Node, count: usize) {
     });
 }
 
+#[track_caller]
+fn wait_problem(node: &Node, text: &str) {
+    wait_until(text, LEASE_TIMEOUT, || node.problems().contains(text));
+}
+
 fn load_on(node: &Node) -> Load {
     let load =
         Load::start(node.web(), LoadPlan { connections: 2, rate: 100, ..LoadPlan::default() });

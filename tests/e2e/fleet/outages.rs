@@ -209,3 +209,20 @@ fn a_node_authenticates_again_after_etcd_is_restored_from_a_snapshot() {
     wait_current(&node, 1);
     node.apply(&responding(202), &[]).expect_success();
 }
+
+#[test]
+#[ignore = "second tier: needs etcd"]
+fn a_full_etcd_is_a_problem_until_it_has_space() {
+    need!("etcd", "etcdctl");
+    let mut etcd = Etcd::start();
+    let [node] = start_fleet(&etcd, &responding(201));
+
+    etcd.restart(&["--quota-backend-bytes=1"]);
+    assert!(node.apply(&responding(202), &[]).expect_failure(1).contains("space exceeded"));
+    wait_problem(&node, "etcd is full");
+    assert_eq!(node.status_of("/"), 201);
+
+    etcd.restart(&[]);
+    etcd.control(&["alarm", "disarm"]);
+    wait_until("the recovery", LEASE_TIMEOUT, || node.problems().is_empty());
+}

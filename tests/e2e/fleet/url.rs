@@ -48,11 +48,6 @@ impl Publisher {
     }
 }
 
-#[track_caller]
-fn wait_problem(node: &Node, text: &str) {
-    wait_until(text, WAIT_TIMEOUT, || node.problems().contains(text));
-}
-
 /// "fleet.url", "fleet.interval", "fleet.token.env", "fleet.token.file"
 #[test]
 fn a_node_follows_a_url_and_keeps_its_last_valid_copy() {

@@ -3,6 +3,9 @@
 use evenkeel_admin::ApiRejection;
 use evenkeel_types::Reason;
 
+pub(crate) const ETCD_FULL: &str = "The database of etcd is full, so the fleet cannot be changed; \
+    run `etcdctl compact`, `etcdctl defrag` and `etcdctl alarm disarm`";
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StoreError {
     #[error("{url}: {source}{}", tls_advice(url, source))]
@@ -36,6 +39,11 @@ impl StoreError {
     /// Whether it concerns only the member that was asked.
     pub(crate) fn is_of_member(&self) -> bool {
         matches!(self, Self::Http { .. } | Self::Unavailable { .. })
+    }
+
+    pub(crate) fn is_out_of_space(&self) -> bool {
+        matches!(self, Self::Rejected { message, .. } | Self::Unavailable { message, .. }
+            if message.contains("database space exceeded"))
     }
 
     /// For a write that may have arrived.

@@ -3,6 +3,7 @@
 //! Keys and values are in Base64, numbers of 64 bits are strings, and a field with its default value
 //! is left out.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -14,8 +15,9 @@ use evenkeel_state::Registry;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
 
-use crate::error::StoreError;
+use crate::error::{ETCD_FULL, StoreError};
 
 /// An election takes one to two seconds, during which a member delays its response.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -31,6 +33,8 @@ pub(crate) struct Etcd {
     /// Counts the failures. The member in use is the one at this index, modulo their number.
     member: watch::Sender<usize>,
     token: Mutex<Option<String>>,
+    /// etcd has rejected a write for lack of space, and has accepted none since.
+    is_full: AtomicBool,
     /// The last connection, so that renewing a lease costs no handshake.
     idle: Mutex<Option<(ServiceUrl, Connection)>>,
 }
@@ -69,6 +73,7 @@ impl Etcd {
             registry,
             member: watch::Sender::new(first.into()),
             token: Mutex::default(),
+            is_full: AtomicBool::new(false),
             idle: Mutex::default(),
         }
     }
@@ -102,7 +107,7 @@ impl Etcd {
 
         let body =
             json!({ "compare": Vec::from_iter(compare), "success": [{ "request_put": write }] });
-        Ok(self.call("kv/txn", &body).await?["succeeded"] == true)
+        Ok(self.write("kv/txn", &body).await?["succeeded"] == true)
     }
 
     pub(crate) async fn delete(&self, key: &str) -> Result<(), StoreError> {
@@ -111,7 +116,7 @@ impl Etcd {
 
     /// Returns the ID of a new lease.
     pub(crate) async fn grant(&self, ttl: Duration) -> Result<String, StoreError> {
-        let response = self.call("lease/grant", &json!({ "TTL": ttl.as_secs() })).await?;
+        let response = self.write("lease/grant", &json!({ "TTL": ttl.as_secs() })).await?;
         Ok(response["ID"].as_str().unwrap_or_default().to_owned())
     }
 
@@ -142,6 +147,27 @@ impl Etcd {
         let response = timeout(CALL_TIMEOUT, opening).await.unwrap_or(Err(Error::Timeout));
         let response = response.map_err(|source| StoreError::Http { url: url.url, source })?;
         Ok(Watch { response, buffer: Vec::new(), member })
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.is_full.load(Relaxed)
+    }
+
+    /// Makes a call that needs space. Reads and renewals still succeed while etcd is full.
+    async fn write(&self, path: &str, body: &Value) -> Result<Value, StoreError> {
+        let result = self.call(path, body).await;
+        let is_full = match &result {
+            Ok(_) => false,
+            Err(error) if error.is_out_of_space() => true,
+            Err(_) => return result,
+        };
+
+        match (self.is_full.swap(is_full, Relaxed), is_full) {
+            (false, true) => warn!("fleet: {ETCD_FULL}"),
+            (true, false) => info!("fleet: etcd accepts changes again"),
+            _ => {}
+        }
+        result
     }
 
     fn settings(&self) -> Result<Arc<Fleet>, StoreError> {

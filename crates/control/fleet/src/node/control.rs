@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::changes::state_of;
 use super::reconcile::is_shared;
 use super::{Node, proposals};
-use crate::error::StoreError;
+use crate::error::{ETCD_FULL, StoreError};
 use crate::store::Member;
 
 /// The command line waits five seconds for a read.
@@ -64,6 +64,12 @@ impl FleetControl for Node {
             )
         });
 
+        let mut warnings = Vec::from_iter(displaced);
+        warnings.extend(state.copy_error.clone());
+        if self.store.etcd.is_full() {
+            warnings.push(ETCD_FULL.to_owned());
+        }
+
         FleetStatus {
             name: self.settings.name.clone(),
             node: self.name.clone(),
@@ -74,7 +80,7 @@ impl FleetControl for Node {
                 .rejection
                 .clone()
                 .or_else(|| Some(state.withdrawn.as_ref()?.why.clone())),
-            warnings: displaced.into_iter().chain(state.copy_error.clone()).collect(),
+            warnings,
         }
     }
 

@@ -35,7 +35,8 @@ impl Node {
                 }
             }
 
-            if std::mem::take(&mut self.state().is_report_stale) {
+            // Only a write shows that etcd has space again.
+            if std::mem::take(&mut self.state().is_report_stale) || self.store.etcd.is_full() {
                 written = None;
             }
             let report = self.report();
