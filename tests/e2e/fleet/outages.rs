@@ -218,11 +218,26 @@ fn a_full_etcd_is_a_problem_until_it_has_space() {
     let [node] = start_fleet(&etcd, &responding(201));
 
     etcd.restart(&["--quota-backend-bytes=1"]);
-    assert!(node.apply(&responding(202), &[]).expect_failure(1).contains("space exceeded"));
+    let result = node.apply(&responding(202), &[]);
+    assert!(result.code == Some(1) && result.stderr.contains("space exceeded"), "{result:?}");
     wait_problem(&node, "etcd is full");
     assert_eq!(node.status_of("/"), 201);
 
     etcd.restart(&[]);
     etcd.control(&["alarm", "disarm"]);
     wait_until("the recovery", LEASE_TIMEOUT, || node.problems().is_empty());
+}
+
+#[test]
+#[ignore = "second tier: needs etcd"]
+fn a_dead_node_is_a_problem_until_it_is_forgotten() {
+    need!("etcd");
+    let etcd = Etcd::start();
+    let [n0, mut n1] = start_fleet(&etcd, &responding(201));
+
+    n1.kill();
+    wait_problem(&n0, "`evenkeel fleet forget n1`");
+
+    n0.run(&["fleet", "forget", "n1"]).expect_success();
+    wait_until("the end of the problem", LEASE_TIMEOUT, || n0.problems().is_empty());
 }

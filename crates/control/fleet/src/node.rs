@@ -13,6 +13,7 @@ mod control;
 mod coordinator;
 mod follow;
 mod heartbeat;
+mod members;
 mod proposals;
 mod reconcile;
 mod rollouts;
@@ -41,7 +42,7 @@ use crate::document::Document;
 use crate::etcd::Etcd;
 use crate::host::Host;
 use crate::records::{Proposal, Rollout, RolloutProgress};
-use crate::store::{KeyRevisions, Store};
+use crate::store::{KeyRevisions, Member, Store};
 use crate::traffic::{Sample, TrafficWindow};
 
 /// The name under which readiness waits for the first shared configuration.
@@ -94,6 +95,8 @@ struct State {
     /// As of the last read of the shared keys.
     key_revisions: KeyRevisions,
     lease: Option<String>,
+    /// The other nodes, as of the last heartbeat.
+    others: BTreeMap<String, Member>,
     /// The name that it uses while another process is registered under its own.
     alias: Option<String>,
     /// etcd may have lost the report, as in a restore.

@@ -39,7 +39,7 @@ pub(crate) struct Shared {
 /// When each of those keys was last changed.
 pub(crate) type KeyRevisions = BTreeMap<String, u64>;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Member {
     /// `None` if its lease has expired.
     pub(crate) lease: Option<String>,
@@ -125,11 +125,6 @@ impl Store {
             }
         }
         Ok(members)
-    }
-
-    pub(crate) async fn lease_of(&self, node: &str) -> Result<Option<String>, StoreError> {
-        let (entries, _) = self.range(&format!("{NODES}{node}/lease"), false).await?;
-        Ok(entries.first().and_then(|entry| decode(&entry.value).ok()))
     }
 
     pub(crate) async fn put_lease(&self, node: &str, lease: &str) -> Result<(), StoreError> {

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::changes::state_of;
 use super::reconcile::is_shared;
-use super::{Node, proposals};
+use super::{Node, members, proposals};
 use crate::error::{ETCD_FULL, StoreError};
 use crate::store::Member;
 
@@ -40,6 +40,7 @@ impl Node {
 
             match timeout(SHOW_TIMEOUT, reading).await {
                 Ok(Ok((members, shared))) => {
+                    self.set_members(members.clone());
                     let in_trial =
                         shared.proposal.filter(|one| one.state == FleetChangeState::Trial);
                     return (members, in_trial.as_ref().map(proposals::view), None);
@@ -68,6 +69,9 @@ impl FleetControl for Node {
         warnings.extend(state.copy_error.clone());
         if self.store.etcd.is_full() {
             warnings.push(ETCD_FULL.to_owned());
+        }
+        if state.store_error.is_none() {
+            warnings.extend(members::unreachable_warnings(&state.others));
         }
 
         FleetStatus {
@@ -146,7 +150,11 @@ impl FleetControl for Node {
         Box::pin(async move {
             self.check_store().await?;
             match self.store.members().await?.get(&node) {
-                Some(Member { lease: None, .. }) => Ok(self.store.delete_report(&node).await?),
+                Some(Member { lease: None, .. }) => {
+                    self.store.delete_report(&node).await?;
+                    self.state().others.remove(&node);
+                    Ok(())
+                }
                 Some(_) => {
                     let message =
                         format!("node {node} is running; it leaves the list when it is stopped");

@@ -121,8 +121,12 @@ impl Node {
             self.watch_is_stale.notify_waiters();
         }
 
+        let members = self.store.members().await?;
+        let listed_lease = members.get(&self.name).and_then(|own| own.lease.clone());
+        self.set_members(members);
+
         let has_alias = self.state().alias.is_some();
-        match self.store.lease_of(&self.name).await? {
+        match listed_lease {
             // In an upgrade, the new process takes the name.
             Some(listed) if listed == lease || has_alias || self.host.is_stopping() => Ok(()),
             Some(_) => self.register_alias(lease).await,
