@@ -121,3 +121,13 @@ fn a_text_that_fails_requests_is_withdrawn_until_it_changes() {
     publisher.publish(&shared(&[&b]));
     node.wait_origin("b");
 }
+
+#[test]
+fn an_invalid_text_at_the_start_is_logged() {
+    let publisher = Publisher::start();
+    publisher.publish("site.'a.test'.files.root = '/'");
+
+    let node = Node::start("n0", &(publisher.keys() + "token.env = 'GREETING'"));
+    wait_until("the log", WAIT_TIMEOUT, || node.log().contains("revision 1 of the fleet: "));
+    assert!(!node.is_ready() && node.log().contains("does not allow the path"));
+}

@@ -38,7 +38,10 @@ pub(crate) async fn log_errors_and_events(registry: Arc<Registry>) {
     log_startup_errors(&registry.snapshot());
     for event in registry.events().recent() {
         if matches!(event.reason, Reason::KeysSkipped | Reason::SeveralPrimaries)
-            || matches!(event.kind, EventKind::Contribution { .. })
+            || matches!(
+                event.kind,
+                EventKind::Contribution { .. } | EventKind::Config { applied: false, .. }
+            )
         {
             log_event(&event);
         }
