@@ -2,12 +2,14 @@
 
 mod changes;
 mod dashboard;
+mod lan;
 mod namespaces;
 mod node;
 mod outages;
 mod pools;
 mod together;
 mod url;
+mod vrrp;
 
 use std::time::Duration;
 

@@ -20,18 +20,33 @@ pub struct Etcd {
     pub dir: TempDir,
     /// It has the files `ca.pem`, `etcd.pem` and `etcd.key`, and wants client certificates.
     pub has_tls: bool,
+    listens_everywhere: bool,
 }
 
 impl Etcd {
     /// A member that does not run yet.
     pub fn stopped() -> Self {
         let (port, peer_port) = (reserve_port(), reserve_port());
-        Self { process: None, port, peer_port, dir: TempDir::new(), has_tls: false }
+        Self {
+            process: None,
+            port,
+            peer_port,
+            dir: TempDir::new(),
+            has_tls: false,
+            listens_everywhere: false,
+        }
     }
 
     /// Starts a member, and waits until it serves.
     pub fn start() -> Self {
         let mut etcd = Self::stopped();
+        etcd.restart(&[]);
+        etcd
+    }
+
+    /// Like [`Etcd::start`], for a caller in a namespace whose neighbours are the clients.
+    pub fn start_on_all_addresses() -> Self {
+        let mut etcd = Self { listens_everywhere: true, ..Self::stopped() };
         etcd.restart(&[]);
         etcd
     }
@@ -61,10 +76,12 @@ impl Etcd {
         self.kill();
 
         let (url, peer_url) = (self.url(), format!("http://{}", self.peer_port));
+        let listen_url =
+            if self.listens_everywhere { url.replace("127.0.0.1", "0.0.0.0") } else { url.clone() };
         let mut etcd = command("etcd");
         etcd.current_dir(self.dir.path()).args(options);
         etcd.args(["--data-dir=data", "--heartbeat-interval=50", "--election-timeout=250"]);
-        etcd.args(["--listen-client-urls", &url, "--advertise-client-urls", &url]);
+        etcd.args(["--listen-client-urls", &listen_url, "--advertise-client-urls", &url]);
         etcd.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url]);
         etcd.arg(format!("--initial-cluster=default={peer_url}"));
         if self.has_tls {

@@ -4,11 +4,15 @@
 use evenkeel_config::VirtualRouter;
 use evenkeel_state::{Pool, Registry, TargetStatus};
 
-/// What is wrong with the workers or the pools, if anything.
+/// What is wrong with the workers, the configuration or the pools, if anything.
 pub(crate) fn unfit_reason(router: &VirtualRouter, registry: &Registry) -> Option<String> {
     if *registry.process_stats().stalled.borrow() > 0 {
         return Some("a worker is stalled".to_owned());
     }
+    if let Some(source) = registry.sources().awaited_source() {
+        return Some(format!("it has no configuration from {source:?} yet"));
+    }
+
     let snapshot = registry.snapshot();
     let mut pools = router.pools.iter().filter_map(|name| snapshot.pools.get(name));
     pools.find_map(|pool| shortage(pool, router.min_available_percent))

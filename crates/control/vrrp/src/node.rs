@@ -259,6 +259,9 @@ impl RouterNode {
                 if is_active && attachment.rivals.poll(now) {
                     self.repeat_on_change();
                 }
+
+                // The wait for a source ends after the snapshot with its routes is published.
+                return Ok(attachment.election.set_fitness(self.is_fit(), now));
             }
             Input::OutdatedHook if is_active => {}
             Input::OutdatedHook => attachment.network.notify_active(PRIORITY_RESIGN),
