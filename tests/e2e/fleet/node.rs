@@ -56,6 +56,12 @@ impl Node {
         }
     }
 
+    pub(super) fn stop(&mut self) {
+        let process = self.process.take().unwrap();
+        process.signal(signal::SIGTERM);
+        process.wait_exit(6 * WAIT_TIMEOUT);
+    }
+
     pub(super) fn restart(&mut self) {
         self.kill();
 

@@ -203,3 +203,29 @@ fn a_node_that_rejects_a_change_never_returns_to_a_retired_server() {
     let plan = lenient.run(&["rollback"]).stdout;
     assert!(plan.contains(&address(&deployed)) && !plan.contains(&address(&old)), "{plan}");
 }
+
+#[test]
+#[ignore = "second tier: needs etcd"]
+fn a_server_is_kept_for_a_node_that_has_restarted_without_etcd() {
+    need!("etcd");
+    let (etcd, [old, new]) = (Etcd::start(), ["old", "new"].map(Origin::start));
+    let [n0, mut n1] = start_fleet(&etcd, &shared(&[&old]));
+    let deploy = |to: &Origin| n0.run(&["deploy", "app", &address(to)]);
+
+    let closed = evenkeel_testkit::reserve_port();
+    n1.stop();
+    n1.write(&format!("etcd = 'http://{closed}'"));
+    n1.restart();
+
+    let result = deploy(&new);
+    assert_eq!(n1.origin(), "old");
+    assert!(result.stderr.contains(&format!("keep {old} running for node n1")), "{result:?}");
+    assert!(result.stderr.contains("`evenkeel fleet forget n1`"), "{result:?}");
+    assert!(!result.stdout.contains("may be stopped"), "{result:?}");
+
+    // The node's copy has never had the new server.
+    assert!(deploy(&old).stdout.ends_with(&format!("{new} may be stopped\n")));
+
+    n0.run(&["fleet", "forget", "n1"]).expect_success();
+    assert!(deploy(&new).stdout.ends_with(&format!("{old} may be stopped\n")));
+}

@@ -163,6 +163,7 @@ fn join_fleet(
     });
 
     wait_peers(nodes, 1.0);
+    run_cli_on(&nodes[0], &["fleet", "forget", "n0"]).expect_success();
     processes
 }
 

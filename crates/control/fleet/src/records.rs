@@ -1,6 +1,6 @@
 //! The values in etcd besides the document.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use evenkeel_admin_api::{
     BusyTarget, DeploymentState, FailedProbe, FleetChangeState, FleetTraffic, NewDeployment,
@@ -72,4 +72,11 @@ pub(crate) struct EarlierConfig {
     pub(crate) deployments: DeployedById,
     pub(crate) until_ms: u64,
     pub(crate) changes: Vec<String>,
+}
+
+/// A node that has stopped gracefully. If it starts again without reaching etcd, it serves its copy.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct StoppedNode {
+    /// The addresses of the targets in that copy.
+    pub(crate) targets: BTreeSet<String>,
 }

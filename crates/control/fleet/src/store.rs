@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
 use crate::document::{Document, decode, encode};
 use crate::error::StoreError;
 use crate::etcd::{Entry, Etcd, Put, Watch};
-use crate::records::{EarlierConfig, Proposal, Report, Rollout};
+use crate::records::{EarlierConfig, Proposal, Report, Rollout, StoppedNode};
 
 /// Every node watches the keys that begin with this.
 const SHARED: &str = "shared/";
@@ -16,6 +17,9 @@ const DOCUMENT: &str = "shared/document";
 const PROPOSAL: &str = "shared/proposal";
 const ROLLOUTS: &str = "shared/rollouts/";
 const NODES: &str = "nodes/";
+const STOPPED: &str = "stopped/";
+/// Machines that are scaled away never return, so their records must expire.
+const STOPPED_TTL: Duration = Duration::from_hours(7 * 24);
 const HISTORY: &str = "history/";
 /// How many earlier configurations are kept.
 const MAX_HISTORY: usize = 10;
@@ -143,6 +147,28 @@ impl Store {
     pub(crate) async fn delete_node(&self, node: &str) -> Result<(), StoreError> {
         self.delete_report(node).await?;
         self.etcd.delete(&self.key(&format!("{NODES}{node}/lease"))).await
+    }
+
+    pub(crate) async fn put_stopped(
+        &self,
+        node: &str,
+        record: &StoppedNode,
+    ) -> Result<(), StoreError> {
+        let lease = self.etcd.grant(STOPPED_TTL).await?;
+        self.put(&format!("{STOPPED}{node}"), &encode(record), Some(&lease)).await
+    }
+
+    pub(crate) async fn delete_stopped(&self, node: &str) -> Result<(), StoreError> {
+        self.etcd.delete(&self.key(&format!("{STOPPED}{node}"))).await
+    }
+
+    /// The nodes that have left and not registered since, by name.
+    pub(crate) async fn stopped(&self) -> Result<BTreeMap<String, StoppedNode>, StoreError> {
+        let mut nodes = BTreeMap::new();
+        for entry in self.range(STOPPED, false).await?.0 {
+            nodes.insert(entry.key[STOPPED.len()..].to_owned(), self.decode(&entry)?);
+        }
+        Ok(nodes)
     }
 
     /// The configurations before that of `current`, the newest first.

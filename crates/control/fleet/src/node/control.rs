@@ -160,6 +160,9 @@ impl FleetControl for Node {
                         format!("node {node} is running; it leaves the list when it is stopped");
                     Err(ApiRejection::new(Reason::BadInput, message))
                 }
+                None if self.store.stopped().await?.contains_key(&node) => {
+                    Ok(self.store.delete_stopped(&node).await?)
+                }
                 None => {
                     Err(ApiRejection::new(Reason::NotFound, format!("there is no node {node:?}")))
                 }

@@ -105,9 +105,18 @@ impl Node {
 
         let mut view = shared.borrow().view.clone();
         view.warnings = pool_warnings(&self.registry.snapshot(), pool);
-        if view.state == DeploymentState::Draining && self.are_unused(pool, &view.old_targets).await
-        {
-            view.state = DeploymentState::Done;
+        if view.state == DeploymentState::Draining {
+            view.other_nodes = self.stopped_users(&view.old_targets).await;
+            for name in view.other_nodes.iter().filter_map(|other| other.node.as_ref()) {
+                view.warnings.push(format!(
+                    "node {name} was stopped, and uses the old targets if it has started again without \
+                     etcd; if it has gone for good, run `evenkeel fleet forget {name}`"
+                ));
+            }
+
+            if self.are_unused(pool, &view.old_targets).await {
+                view.state = DeploymentState::Done;
+            }
         }
         Ok(Some(view))
     }

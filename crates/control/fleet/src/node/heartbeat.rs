@@ -10,7 +10,7 @@ use tracing::{debug, warn};
 
 use super::{Node, random};
 use crate::error::StoreError;
-use crate::records::Report;
+use crate::records::{Report, StoppedNode};
 
 const LEASE_TTL: Duration = Duration::from_secs(10);
 const RENEW_INTERVAL: Duration = Duration::from_secs(3);
@@ -58,11 +58,19 @@ impl Node {
         let has_alias = self.state().alias.is_some();
         let Some(lease) = self.state().lease.take() else { return };
 
-        // Otherwise, the node is listed as unreachable once its lease has expired.
-        if has_alias || !is_replaced {
+        // A node whose report stays is listed as unreachable once its lease has ended.
+        let may_unlist = if is_replaced { has_alias } else { self.record_stop().await.is_ok() };
+        if may_unlist {
             let _ = self.store.delete_report(&self.listed_name()).await;
         }
         let _ = self.store.etcd.revoke(&lease).await;
+    }
+
+    async fn record_stop(&self) -> Result<(), StoreError> {
+        let snapshot = self.registry.snapshot();
+        let targets = snapshot.config.pools.iter().flat_map(|pool| &pool.targets);
+        let targets = targets.map(|target| target.address.to_string()).collect();
+        self.store.put_stopped(&self.name, &StoppedNode { targets }).await
     }
 
     async fn renew_lease(&self, checked_revision: &mut u64) -> Result<(), StoreError> {
@@ -86,6 +94,7 @@ impl Node {
         // First, since a proposal may follow at once.
         self.state().lease = Some(lease.to_owned());
         self.store.put_lease(&self.name, lease).await?;
+        self.store.delete_stopped(&self.name).await?;
 
         let alias = self.state().alias.clone();
         if let Some(alias) = alias {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_admin_api::OtherNode;
 use tracing::{info, warn};
 
 use super::Node;
@@ -22,6 +23,26 @@ impl Node {
             }
         }
         state.others = members;
+    }
+
+    /// The stopped nodes whose copies have some of these targets.
+    pub(super) async fn stopped_users(&self, addresses: &[String]) -> Vec<OtherNode> {
+        let (Ok(members), Ok(stopped)) = (self.store.members().await, self.store.stopped().await)
+        else {
+            return vec![OtherNode { node: None, targets: addresses.to_vec() }];
+        };
+
+        let mut users = Vec::new();
+        for (name, record) in stopped {
+            let mut targets = addresses.to_vec();
+            targets.retain(|address| record.targets.contains(address));
+
+            // Release 0.5.0 registers without deleting the record.
+            if !members.contains_key(&name) && !targets.is_empty() {
+                users.push(OtherNode { node: Some(name), targets });
+            }
+        }
+        users
     }
 }
 
