@@ -2,6 +2,7 @@
 
 mod changes;
 mod dashboard;
+mod joining;
 mod lan;
 mod namespaces;
 mod node;

@@ -5,7 +5,8 @@ use std::process::Command;
 
 use evenkeel_admin_api::Fleet;
 use evenkeel_testkit::{
-    Addr, AdminClient, ChildProcess, Client, Netns, TempDir, WAIT_TIMEOUT, signal, wait_until,
+    Addr, AdminClient, ChildProcess, Client, Netns, NewProcess, TempDir, WAIT_TIMEOUT, signal,
+    wait_until,
 };
 
 use crate::process::helpers::{CommandOutput, run_cli};
@@ -27,24 +28,38 @@ impl Node {
     }
 
     pub(super) fn start_at(name: &str, keys: &str, place: Option<(&Netns, &str)>) -> Self {
-        let dir = TempDir::new();
-        let admin = AdminClient::new(Addr::Unix(dir.path().join("admin.sock")), None);
-        let place = place.map(|(netns, bind)| (netns.name().to_owned(), bind.to_owned()));
-
-        let mut node = Self { process: None, admin, dir, name: name.to_owned(), place };
+        let mut node = Self::stopped(name, place);
         node.write(keys);
         node.restart();
         node
     }
 
+    /// Starts a balancer with these tables, and without `[fleet]`.
+    pub(super) fn start_alone(name: &str, tables: &str) -> Self {
+        let mut node = Self::stopped(name, None);
+        node.write_tables(tables);
+        node.restart();
+        node
+    }
+
+    pub(super) fn stopped(name: &str, place: Option<(&Netns, &str)>) -> Self {
+        let dir = TempDir::new();
+        let admin = AdminClient::new(Addr::Unix(dir.path().join("admin.sock")), None);
+        let place = place.map(|(netns, bind)| (netns.name().to_owned(), bind.to_owned()));
+
+        Self { process: None, admin, dir, name: name.to_owned(), place }
+    }
+
     pub(super) fn write(&self, keys: &str) {
-        let bind = self.place.as_ref().map_or("127.0.0.1:0", |(_, bind)| bind);
         let trial = if keys.contains("trial") { "" } else { "trial = '300ms'" };
+        self.write_tables(&format!("[fleet]\nnode = '{}'\n{trial}\n{keys}\n", self.name));
+    }
+
+    fn write_tables(&self, tables: &str) {
+        let bind = self.place.as_ref().map_or("127.0.0.1:0", |(_, bind)| bind);
         let text = format!(
             "state_dir = '{{dir}}/state'\nworkers.count = 1\nadmin.bind = 'unix:{{dir}}/admin.sock'\n\
-             listener.web = {{ bind = '{bind}', protocol = 'http' }}\n\
-             [fleet]\nnode = '{}'\n{trial}\n{keys}\n",
-            self.name
+             [listener.web]\nbind = '{bind}'\nprotocol = 'http'\n{tables}"
         );
         self.dir.write("evenkeel.toml", &text);
     }
@@ -78,6 +93,14 @@ impl Node {
         let process = self.process.insert(ChildProcess::spawn(command).unwrap());
         let is_up = process.wait_stderr("admin API: ", WAIT_TIMEOUT * 2).is_some();
         assert!(is_up, "{}", process.stderr());
+    }
+
+    /// Runs a command that upgrades the process. Dropping the result ends the new process.
+    #[track_caller]
+    pub(super) fn upgrade_with(&self, args: &[&str]) -> NewProcess {
+        let old = self.admin.status().pid;
+        self.run(args).expect_success();
+        NewProcess::wait(&self.admin, old)
     }
 
     pub(super) fn log(&self) -> String {

@@ -131,3 +131,14 @@ fn an_invalid_text_at_the_start_is_logged() {
     wait_until("the log", WAIT_TIMEOUT, || node.log().contains("revision 1 of the fleet: "));
     assert!(!node.is_ready() && node.log().contains("does not allow the path"));
 }
+
+#[test]
+fn a_balancer_that_begins_to_follow_a_url_keeps_its_deployments() {
+    let (publisher, [old, new]) = (Publisher::start(), ["old", "new"].map(Origin::start));
+    publisher.publish(&shared(&[&old]));
+    let mut node = joining::start_deployed("n0", &old, &new);
+
+    node.write(&(publisher.keys() + "token.env = 'GREETING'"));
+    node.restart();
+    assert_eq!(node.origin(), "new");
+}

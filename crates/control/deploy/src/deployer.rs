@@ -58,6 +58,11 @@ impl Deployer {
         Ok(Self { context, restored: Arc::new(stored), latest: Mutex::default() })
     }
 
+    /// The deployments that were stored at the start, including those of pools that were missing.
+    pub fn restored(&self) -> &DeployedPools {
+        &self.restored
+    }
+
     /// Stores what reloads and edits do to deployed targets, until dropped.
     pub async fn store_changes(self: Arc<Self>) {
         let Context { registry, host, .. } = &*self.context;

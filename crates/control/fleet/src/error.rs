@@ -26,6 +26,31 @@ pub(crate) enum StoreError {
     OtherSource,
 }
 
+/// Why a balancer cannot join a fleet without changing what its clients get.
+#[derive(Debug, thiserror::Error)]
+pub enum JoinError {
+    /// A call to etcd has failed.
+    #[error("the store of the fleet cannot be used: {0}")]
+    Store(#[source] Box<dyn std::error::Error + Send + Sync>),
+    /// The other nodes use the targets that a deployment has replaced on this one.
+    #[error(
+        "this node has deployed {targets} in pool {pool}, but the fleet uses the configured targets; \
+         to keep the deployment, run `evenkeel deploy {pool} {targets}` on a node of the fleet"
+    )]
+    DeploymentMissing {
+        /// The name of the pool.
+        pool: String,
+        /// The deployed addresses, separated by spaces.
+        targets: String,
+    },
+}
+
+impl From<StoreError> for JoinError {
+    fn from(error: StoreError) -> Self {
+        Self::Store(Box::new(error))
+    }
+}
+
 /// Why a stored value cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FormatError {

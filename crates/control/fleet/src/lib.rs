@@ -19,6 +19,7 @@ mod store;
 mod traffic;
 
 pub use copy::{CopyError, stored_config};
+pub use error::JoinError;
 pub use host::{Deployments, Host};
 pub use node::{Node, Task, deploy_rejection};
 

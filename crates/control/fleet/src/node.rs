@@ -13,6 +13,7 @@ mod control;
 mod coordinator;
 mod follow;
 mod heartbeat;
+mod join;
 mod members;
 mod proposals;
 mod reconcile;
@@ -39,6 +40,7 @@ pub use self::coordinator::deploy_rejection;
 use self::reconcile::Reconciler;
 use crate::copy::{self, Withdrawn};
 use crate::document::Document;
+use crate::error::JoinError;
 use crate::etcd::Etcd;
 use crate::host::Host;
 use crate::records::{Proposal, Rollout, RolloutProgress};
@@ -95,6 +97,8 @@ struct State {
     /// As of the last read of the shared keys.
     key_revisions: KeyRevisions,
     lease: Option<String>,
+    /// The node has joined at this start, and found no other node.
+    is_first_member: bool,
     /// The other nodes, as of the last heartbeat.
     others: BTreeMap<String, Member>,
     /// The name that it uses while another process is registered under its own.
@@ -111,14 +115,19 @@ struct State {
 impl Node {
     /// Brings the process to the latest shared document, or to its copy if the store does not respond.
     /// Returns the node and its tasks, each with a name; `None` without `[fleet]`.
+    ///
+    /// # Errors
+    /// If the process `takes_over` from a balancer whose deployments the fleet would undo.
     pub async fn start(
         registry: Arc<Registry>,
         deployer: Arc<Deployer>,
         host: Arc<dyn Host>,
         default_name: &str,
-    ) -> Option<(Arc<Self>, Vec<(&'static str, Task)>)> {
-        let settings = registry.snapshot().base.fleet.clone()?;
+        takes_over: bool,
+    ) -> Result<Option<(Arc<Self>, Vec<(&'static str, Task)>)>, JoinError> {
+        let Some(settings) = registry.snapshot().base.fleet.clone() else { return Ok(None) };
         let state = restore(&registry, &*host);
+        let is_new = state.document.is_none();
         registry.sources().await_source(SOURCE);
 
         let etcd = Etcd::new(Arc::clone(&registry), random() as u16);
@@ -141,6 +150,13 @@ impl Node {
 
         let mut reconciler = Reconciler::new(Arc::clone(&node));
         node.fetch_first().await;
+        if is_new && !node.is_read_only() && node.document().is_some() {
+            match node.share_deployments().await {
+                Err(error) if takes_over => return Err(error),
+                Err(error) => warn!("fleet: {error}"),
+                Ok(()) => {}
+            }
+        }
         reconciler.run_once().await;
 
         let own = || Arc::clone(&node);
@@ -155,7 +171,7 @@ impl Node {
             tasks.push(("fleet lease", Box::pin(own().keep_alive())));
             tasks.push(("fleet deployments", Box::pin(own().join_rollouts())));
         }
-        Some((node, tasks))
+        Ok(Some((node, tasks)))
     }
 
     /// Whether it serves a shared configuration.

@@ -9,7 +9,7 @@ use evenkeel_admin_api::Plan;
 use evenkeel_config::edit::RouteChange;
 use evenkeel_config::{Config, Hints};
 use evenkeel_deploy::Deployer;
-use evenkeel_fleet::{Deployments, Host, Node};
+use evenkeel_fleet::{Deployments, Host, JoinError, Node};
 use evenkeel_types::Reason;
 use tokio::time::Instant;
 
@@ -51,7 +51,8 @@ impl Fleet {
 
         let host = Arc::new(FleetHost(Arc::clone(balancer)));
         let (registry, name) = (Arc::clone(&balancer.registry), &balancer.peers.own().name);
-        let (node, tasks) = Node::start(registry, Arc::clone(deployer), host, name).await.unzip();
+        let started = Node::start(registry, Arc::clone(deployer), host, name, takes_over).await;
+        let (node, tasks) = started.map_err(|error| cannot_join(&error))?.unzip();
 
         if let Some(node) = &node
             && takes_over
@@ -67,6 +68,12 @@ impl Fleet {
 
         let (balancer, tasks) = (Arc::clone(balancer), tasks.unwrap_or_default());
         Ok(Self { balancer, node, tasks, leaving: None })
+    }
+
+    /// Call this once the state of the old process has been applied.
+    pub(super) async fn share_pool_states(&self) -> Result<(), StartError> {
+        let Some(node) = &self.node else { return Ok(()) };
+        node.share_pool_states().await.map_err(|error| cannot_join(&error))
     }
 
     pub(super) fn node(&self) -> Option<Arc<Node>> {
@@ -158,6 +165,10 @@ impl Host for FleetHost {
     fn is_stopping(&self) -> bool {
         self.0.is_stopping()
     }
+}
+
+fn cannot_join(error: &JoinError) -> StartError {
+    StartError::Source(format!("cannot join the fleet: {error}"))
 }
 
 fn not_editable(error: &SaveError) -> ApiRejection {

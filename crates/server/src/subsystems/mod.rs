@@ -89,6 +89,9 @@ pub(crate) async fn create(
     let purges = Arc::clone(&balancer.purger).run(balancer.peers.subscribe(Topic::Purges));
     // These three learn the targets, so that the first client finds them.
     let discovery = discovery::Discovery::start(balancer, with.preserved).await;
+    if handover.is_some() {
+        fleet.share_pool_states().await?;
+    }
     let cluster = cluster::join(balancer, router, handover.is_some(), with.shutdown).await?;
     let takeover = takeover::begin(balancer, handover, workers.clone(), with.features).await?;
     let admin = admin::Admin::new(own(), Arc::clone(&deployer), fleet.node(), with.admin);

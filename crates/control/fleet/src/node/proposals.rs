@@ -226,6 +226,9 @@ impl Node {
             }
 
             draft.set_config(text.clone(), &self.registry.snapshot().base, &proposal.changes);
+            if draft.base.revision == 0 {
+                draft.next.deployments = self.earlier_deployments(&self.registry.snapshot().base);
+            }
             if let Some(document) = self.commit(draft).await? {
                 return Ok(document.revision);
             }

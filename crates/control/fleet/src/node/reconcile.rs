@@ -184,9 +184,16 @@ impl Reconciler {
         let _alone = registry.lock_changes().await;
         let (config, _) = host.load(text.map(|text| &**text)).await?;
 
+        let is_first = !self.node.has_config();
         let deployments = match shared {
             Some(document) => {
                 Deployments::Replace(wanted_deployments(&registry.snapshot(), document))
+            }
+            // The shared pools were missing when the process read its stored deployments.
+            None if is_first => {
+                let mut all = deployed_pools(&self.node.earlier_deployments(&config));
+                all.extend(DeployedPools::clone(&registry.snapshot().deployed));
+                Deployments::Replace(all)
             }
             None if self.node.state().valid.as_ref() == text => Deployments::Restore,
             None => Deployments::Keep,
