@@ -7,6 +7,7 @@ mod lan;
 mod namespaces;
 mod node;
 mod outages;
+mod peers;
 mod pools;
 mod together;
 mod url;

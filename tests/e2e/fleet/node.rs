@@ -12,6 +12,9 @@ use evenkeel_testkit::{
 use crate::process::helpers::{CommandOutput, run_cli};
 use crate::support::binary;
 
+/// Each node has this in the variable `SECRET`.
+pub(super) const SECRET: &str = "0123456789abcdef0123456789abcdef";
+
 pub(super) struct Node {
     pub(super) process: Option<ChildProcess>,
     pub(super) admin: AdminClient,
@@ -89,6 +92,7 @@ impl Node {
             None => Command::new(binary()),
         };
         command.arg("run").current_dir(self.dir.path()).env("GREETING", "hello");
+        command.env("SECRET", SECRET);
 
         let process = self.process.insert(ChildProcess::spawn(command).unwrap());
         let is_up = process.wait_stderr("admin API: ", WAIT_TIMEOUT * 2).is_some();
@@ -123,6 +127,15 @@ impl Node {
     #[track_caller]
     pub(super) fn wait_origin(&self, name: &str) {
         wait_until(&format!("{name} at {}", self.name), WAIT_TIMEOUT * 2, || self.origin() == name);
+    }
+
+    /// Waits until the node expects exactly this number of peers, and is connected to them.
+    #[track_caller]
+    pub(super) fn wait_peers(&self, count: u8) {
+        wait_until(&format!("{count} peers of {}", self.name), WAIT_TIMEOUT * 4, || {
+            let names = ["evenkeel_peers_connected", "evenkeel_peers_expected"];
+            names.map(|name| self.admin.metric(name, &[]) as u8) == [count; 2]
+        });
     }
 
     pub(super) fn is_ready(&self) -> bool {

@@ -181,10 +181,10 @@ impl Manager {
         });
         let shared = Arc::clone(self.registry.automatic_certificates());
         if !is_same {
-            if self.exchange.is_none() && self.sync != snapshot.config.sync {
+            if self.exchange.is_none() && self.sync.as_ref() != snapshot.config.peer_sync() {
                 self.peers.expect_changes();
             }
-            self.sync.clone_from(&snapshot.config.sync);
+            self.sync = snapshot.config.peer_sync().cloned();
             self.follow_settings(&snapshot);
             if last.as_ref().is_none_or(|last| has_new_demand(&last.config, &snapshot.config)) {
                 self.peers.request_offers();

@@ -1,5 +1,7 @@
 //! The file from which a node starts while its store cannot be reached. Its functions block.
 
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -16,6 +18,9 @@ pub(crate) struct LocalCopy {
     /// The last valid configuration, if the node has rejected that of the document.
     pub(crate) valid_config: Option<String>,
     pub(crate) withdrawn: Option<Withdrawn>,
+    /// Where the other nodes accept the peer channel.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) peers: BTreeSet<SocketAddr>,
 }
 
 /// The content of a URL that has failed its trial. It is not tried again.

@@ -15,14 +15,16 @@ mod follow;
 mod heartbeat;
 mod join;
 mod members;
+mod peers;
 mod proposals;
 mod reconcile;
 mod rollouts;
 mod trial;
 mod url;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -37,6 +39,7 @@ use tracing::{info, warn};
 
 use self::coordinator::Coordination;
 pub use self::coordinator::deploy_rejection;
+use self::peers::Peers;
 use self::reconcile::Reconciler;
 use crate::copy::{self, Withdrawn};
 use crate::document::Document;
@@ -70,6 +73,8 @@ pub struct Node {
     requested: watch::Sender<u64>,
     completed: watch::Sender<u64>,
     rollouts: watch::Sender<BTreeMap<String, Rollout>>,
+    /// `None` until the node has registered and read the others, or has failed to.
+    peer_addresses: watch::Sender<Option<BTreeSet<SocketAddr>>>,
     report_changed: Notify,
     read_again: Notify,
     watch_is_stale: Notify,
@@ -109,6 +114,7 @@ struct State {
     proposal: Option<Proposal>,
     progress: BTreeMap<String, RolloutProgress>,
     coordinated: HashMap<String, watch::Sender<Coordination>>,
+    peers: Peers,
     traffic: TrafficWindow,
 }
 
@@ -142,6 +148,7 @@ impl Node {
             requested: watch::Sender::new(0),
             completed: watch::Sender::new(0),
             rollouts: watch::Sender::default(),
+            peer_addresses: watch::Sender::default(),
             report_changed: Notify::new(),
             read_again: Notify::new(),
             watch_is_stale: Notify::new(),
@@ -265,11 +272,15 @@ impl std::fmt::Debug for Node {
 
 /// The process has loaded its configuration from the same copy, and has reported a broken one.
 fn restore(registry: &Registry, host: &dyn Host) -> State {
-    let copy = host.copy_path().and_then(|path| copy::read(&path).ok()?);
-    let (document, withdrawn) = copy.map(|copy| (Arc::new(copy.document), copy.withdrawn)).unzip();
-
     let valid = registry.snapshot().base.texts.shared.clone();
-    State { document, withdrawn: withdrawn.flatten(), valid, ..State::default() }
+    let mut state = State { valid, ..State::default() };
+
+    if let Some(copy) = host.copy_path().and_then(|path| copy::read(&path).ok()?) {
+        state.document = Some(Arc::new(copy.document));
+        state.withdrawn = copy.withdrawn;
+        state.peers.addresses = copy.peers;
+    }
+    state
 }
 
 fn random() -> u64 {

@@ -1,6 +1,7 @@
 //! The values in etcd besides the document.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use evenkeel_admin_api::{
     BusyTarget, DeploymentState, FailedProbe, FleetChangeState, FleetTraffic, NewDeployment,
@@ -51,6 +52,9 @@ pub(crate) struct Report {
     pub(crate) busy: Vec<BusyTarget>,
     /// By pool.
     pub(crate) rollouts: BTreeMap<String, RolloutProgress>,
+    /// Where the node accepts the peer channel.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) peer_address: Option<SocketAddr>,
 }
 
 /// How far one node is in a [`Rollout`].

@@ -11,6 +11,7 @@
 mod batch;
 mod connection;
 mod node;
+mod peer_list;
 mod receive;
 mod rounds;
 mod send;
@@ -22,10 +23,11 @@ use evenkeel_config::AffinitySyncConfig;
 use evenkeel_peer_channel::{PeerChannel, Route, Topic};
 use evenkeel_state::Registry;
 use tokio::net::TcpListener;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use node::LocalNode;
+pub use peer_list::PeerList;
 pub use tables::SyncTables;
 
 /// Sends entries to the peers and receives theirs, until dropped. Logs a warning when a
@@ -33,35 +35,18 @@ pub use tables::SyncTables;
 pub fn run(
     registry: Arc<Registry>,
     config: Arc<AffinitySyncConfig>,
+    peers: PeerList,
     listener: TcpListener,
     channel: Arc<PeerChannel>,
 ) -> impl Future<Output = ()> {
-    registry
-        .process_stats()
-        .peers
-        .send_replace(config.peers.iter().map(|peer| (*peer, false)).collect());
     channel.set_expected(Route::Sync, None);
     let streams = channel.subscribe(Topic::Affinity);
     let node =
         Arc::new(LocalNode { registry, config, channel, confirmed: watch::Sender::default() });
     async move {
-        let (first_attempt, mut attempts) = mpsc::channel(1);
-        let senders = node
-            .config
-            .peers
-            .iter()
-            .map(|peer| send::sync_to_peer(Arc::clone(&node), *peer, first_attempt.clone()));
-        let mut tasks: JoinSet<()> = senders.collect();
+        let mut tasks = JoinSet::new();
         tasks.spawn(rounds::serve_channel(Arc::clone(&node), streams));
-        drop(first_attempt);
-        let settling = async {
-            attempts.recv().await;
-            node.channel.set_expected(
-                Route::Sync,
-                Some(node.registry.process_stats().peers.borrow().len()),
-            );
-        };
-        tokio::join!(settling, receive::accept(&node, &listener));
+        tokio::join!(peer_list::follow(&node, peers), receive::accept(&node, &listener));
     }
 }
 

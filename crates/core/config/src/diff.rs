@@ -245,11 +245,12 @@ impl Changes {
         {
             self.push("fleet.password changed");
         }
-        if let (Some(old), Some(new)) = (&old.sync, &new.sync)
+        let table = if new.sync.is_some() { "sync" } else { "fleet" };
+        if let (Some(old), Some(new)) = (old.peer_sync(), new.peer_sync())
             && old.key != new.key
             && old.secret_from == new.secret_from
         {
-            self.push("sync.secret changed");
+            self.push(format!("{table}.secret changed"));
         }
     }
 

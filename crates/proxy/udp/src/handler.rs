@@ -286,7 +286,7 @@ impl SocketHandler {
         // Other flows end before they could be synced.
         let lasts = matches!(flow, FlowKeyMode::Client | FlowKeyMode::Quic)
             && expected_replies.unwrap_or(0) == 0;
-        self.is_synced = lasts && self.worker.config().sync.is_some();
+        self.is_synced = lasts && self.worker.config().peer_sync().is_some();
     }
 
     /// Ends idle flows, and closes sockets that are no longer needed.

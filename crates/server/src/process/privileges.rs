@@ -101,7 +101,7 @@ pub(crate) fn needed(config: &Config) -> Vec<Capability> {
         .admin
         .iter()
         .map(|admin| &admin.bind)
-        .chain(config.sync.iter().map(|sync| &sync.bind));
+        .chain(config.peer_sync().map(|sync| &sync.bind));
     let own = own.chain(config.cluster.iter().map(|cluster| &cluster.bind));
     let mut ports = config
         .listeners

@@ -1,18 +1,21 @@
-//! Starts, restarts and stops affinity table sync (`[sync]`) as the configuration changes. The
-//! socket stays open as long as its address is unchanged.
+//! Starts, restarts and stops affinity table sync (`[sync]` or `fleet.secret`) as the configuration
+//! changes. The socket stays open as long as its address is unchanged.
 
 // This runs on the control plane, which uses the tokio runtime directly.
 #![allow(clippy::disallowed_types)]
 
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
-use evenkeel_config::{AffinitySyncConfig, Config};
+use evenkeel_config::{AffinitySyncConfig, Config, Fleet};
+use evenkeel_fleet::Node;
 use evenkeel_net::{AcceptQueue, BindError, Transport};
-use evenkeel_types::BindAddr;
+use evenkeel_types::{BindAddr, TargetAddr};
 use evenkeel_worker::ListenAddr;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 use crate::balancer::Balancer;
 use crate::config::reload_error::ReloadError;
@@ -23,6 +26,7 @@ const QUEUE: AcceptQueue = AcceptQueue { backlog: 128, defer: false };
 
 pub(super) struct AffinitySync {
     balancer: Arc<Balancer>,
+    fleet: Option<Arc<Node>>,
     /// With the configured address.
     socket: Option<(BindAddr, OwnedFd)>,
     running: Option<(Arc<AffinitySyncConfig>, Task)>,
@@ -36,7 +40,7 @@ impl Subsystem for AffinitySync {
     /// tried.
     fn check<'f>(&'f mut self, config: &'f Config) -> BoxFuture<'f, Result<(), ReloadError>> {
         Box::pin(async move {
-            let Some(sync) = &config.sync else { return Ok(()) };
+            let Some(sync) = config.peer_sync() else { return Ok(()) };
             let wanted = port(&sync.bind);
             if wanted.is_some() && self.socket.as_ref().is_none_or(|(at, _)| port(at) != wanted) {
                 evenkeel_net::bind(Transport::Stream, &sync.bind, 1, false, false)?;
@@ -57,8 +61,16 @@ impl Subsystem for AffinitySync {
                 });
                 opened.map_err(|source| BindError { address: sync.bind.clone(), source })
             };
-            let opened = to.config.sync.as_ref().map(prepare).transpose()?;
-            Ok(prepared(async move { self.switch_to(opened) }))
+            let opened = to.config.peer_sync().map(prepare).transpose()?;
+            let settings = to.config.fleet.clone();
+            Ok(prepared(async move {
+                if let (Some(node), Some(settings)) = (&self.fleet, settings) {
+                    let bound =
+                        opened.as_ref().and_then(|(.., listener)| listener.local_addr().ok());
+                    node.set_peer_address(bound.and_then(|bound| advertised(&settings, bound)));
+                }
+                self.switch_to(opened);
+            }))
         })
     }
 
@@ -78,8 +90,12 @@ impl Subsystem for AffinitySync {
 
 impl AffinitySync {
     /// `socket` is the one inherited from the old process, if any.
-    pub(super) fn new(balancer: Arc<Balancer>, socket: Option<(BindAddr, OwnedFd)>) -> Self {
-        Self { balancer, socket, running: None }
+    pub(super) fn new(
+        balancer: Arc<Balancer>,
+        fleet: Option<Arc<Node>>,
+        socket: Option<(BindAddr, OwnedFd)>,
+    ) -> Self {
+        Self { balancer, fleet, socket, running: None }
     }
 
     fn switch_to(&mut self, prepared: Option<PreparedSync>) {
@@ -91,9 +107,14 @@ impl AffinitySync {
         registry.process_stats().peers.send_modify(std::collections::BTreeMap::clear);
         self.balancer.peers.set_expected(evenkeel_peer_channel::Route::Sync, Some(0));
         let Some((sync, socket, listener)) = prepared else { return };
+        let peers = match &self.fleet {
+            Some(node) if sync.peers.is_empty() => node.peer_addresses(),
+            _ => watch::channel(Some(sync.peers.iter().copied().collect())).1,
+        };
         let syncing = evenkeel_peer_sync::affinity::run(
             registry,
             Arc::clone(&sync),
+            peers,
             listener,
             Arc::clone(&self.balancer.peers),
         );
@@ -119,6 +140,23 @@ impl AffinitySync {
         socket.listen(QUEUE)?;
         socket.as_fd().try_clone_to_owned()
     }
+}
+
+/// The address at which the other nodes of a fleet reach the socket that is `bound`.
+fn advertised(fleet: &Fleet, bound: SocketAddr) -> Option<SocketAddr> {
+    if fleet.advertise.is_some() {
+        return fleet.advertise;
+    }
+
+    let mut members = Vec::new();
+    for member in fleet.members() {
+        if let TargetAddr::Ip(address) = member.address {
+            members.push(address);
+        }
+    }
+
+    let ip = evenkeel_cluster::own_ip(bound.ip(), &members)?;
+    Some(SocketAddr::new(ip, bound.port()))
 }
 
 fn port(address: &BindAddr) -> Option<u16> {

@@ -89,11 +89,9 @@ pub(crate) async fn create(
     let purges = Arc::clone(&balancer.purger).run(balancer.peers.subscribe(Topic::Purges));
     // These three learn the targets, so that the first client finds them.
     let discovery = discovery::Discovery::start(balancer, with.preserved).await;
-    if handover.is_some() {
-        fleet.share_pool_states().await?;
-    }
     let cluster = cluster::join(balancer, router, handover.is_some(), with.shutdown).await?;
     let takeover = takeover::begin(balancer, handover, workers.clone(), with.features).await?;
+    fleet.share_pool_states().await?;
     let admin = admin::Admin::new(own(), Arc::clone(&deployer), fleet.node(), with.admin);
     let api = admin.api();
     Ok(vec![
@@ -101,7 +99,7 @@ pub(crate) async fn create(
         #[cfg(not(portable))]
         Box::new(dsr::Dsr::new(registry())),
         Box::new(listeners::Listeners(own())),
-        Box::new(affinity_sync::AffinitySync::new(own(), with.sync_socket)),
+        Box::new(affinity_sync::AffinitySync::new(own(), fleet.node(), with.sync_socket)),
         finite_task("event log", events::log_errors_and_events(registry())),
         task("memory pressure", memory_pressure::watch(own(), Arc::clone(&with.trimmer))),
         task("descriptor shortage", fd_limits::report_shortage(registry())),

@@ -38,4 +38,4 @@ mod usage;
 #[doc(hidden)]
 pub use error::JoinError;
 pub use gossip::validate::validate;
-pub use start::{Cluster, ClusterDeps};
+pub use start::{Cluster, ClusterDeps, own_ip};

@@ -228,7 +228,7 @@ fn listen(socket: BoundSocket) -> io::Result<TcpListener> {
 
 /// The address that was bound, or else the one that the kernel would use towards a seed or the
 /// internet. Nothing is sent.
-fn own_ip(bound: IpAddr, seeds: &[SocketAddr]) -> Option<IpAddr> {
+pub fn own_ip(bound: IpAddr, seeds: &[SocketAddr]) -> Option<IpAddr> {
     let far =
         ["192.0.2.1:9", "[2001:db8::1]:9"].into_iter().filter_map(|address| address.parse().ok());
     // A machine's own name, which may be among the seeds, often stands for a loopback address.

@@ -44,6 +44,12 @@ impl KeySuite {
         {
             // A process that was started as a node of a fleet.
             Some(suite!("fleet/url.rs"))
+        } else if ["fleet.secret", "fleet.bind", "fleet.advertise"]
+            .iter()
+            .any(|name| key.starts_with(name))
+        {
+            // etcd and several nodes.
+            Some(suite!("fleet/peers.rs"))
         } else if key.starts_with("fleet.") {
             // etcd.
             Some(suite!("fleet/changes.rs"))

@@ -72,6 +72,9 @@ impl FleetControl for Node {
         }
         if state.store_error.is_none() {
             warnings.extend(members::unreachable_warnings(&state.others));
+            if self.current_settings().peer_channel.is_some() {
+                warnings.extend(state.peers.warnings(&state.others));
+            }
         }
 
         FleetStatus {

@@ -46,6 +46,8 @@ impl Node {
                 written = result.is_ok().then_some(report);
             }
 
+            self.check_peers().await;
+
             let wake_at =
                 if is_busy { renew_at.min(Instant::now() + BUSY_INTERVAL) } else { renew_at };
             let _ = timeout_at(wake_at, self.report_changed.notified()).await;
@@ -154,6 +156,7 @@ impl Node {
             traffic: state.traffic.rates(),
             busy,
             rollouts: state.progress.clone(),
+            peer_address: state.peers.own_address,
         }
     }
 }

@@ -13,6 +13,8 @@ impl Node {
     pub(super) fn set_members(&self, mut members: BTreeMap<String, Member>) {
         members.remove(&self.listed_name());
 
+        self.set_peers(&members);
+
         let mut state = self.state();
         for (name, member) in &members {
             let was_running = state.others.get(name).is_none_or(|known| known.lease.is_some());

@@ -255,7 +255,8 @@ impl Reconciler {
         let (Some(valid), Some(path)) = (valid, self.node.host.copy_path()) else { return };
 
         let valid_config = (*valid != document.config).then(|| valid.to_string());
-        let copy = LocalCopy { document: document.clone(), valid_config, withdrawn };
+        let peers = self.node.state().peers.addresses.clone();
+        let copy = LocalCopy { document: document.clone(), valid_config, withdrawn, peers };
         if self.stored.as_ref() == Some(&copy) {
             return;
         }

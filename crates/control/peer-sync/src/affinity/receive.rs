@@ -38,7 +38,7 @@ pub(crate) async fn accept(node: &Arc<LocalNode>, listener: &TcpListener) {
                 let identity = node.identity();
                 // A peer may connect from another of its addresses, so unlisted addresses may
                 // authenticate too, but in a queue of their own.
-                let is_listed = node.config.peers.iter().any(|peer| peer.ip() == from.ip().to_canonical());
+                let is_listed = node.registry.process_stats().peers.borrow().keys().any(|peer| peer.ip() == from.ip().to_canonical());
                 let Some(permit) = preauth.admit(&stream, is_listed).await else {
                     node.registry.process_stats().unauthenticated_connections.add(1);
                     continue;

@@ -54,7 +54,7 @@ pub(crate) async fn run(
     let mut last_round = Instant::now();
     loop {
         let snapshot = registry.snapshot();
-        let has_peers = snapshot.config.cluster.is_some() || snapshot.config.sync.is_some();
+        let has_peers = snapshot.config.cluster.is_some() || snapshot.config.peer_sync().is_some();
         if has_peers
             && config
                 .replace(Arc::clone(&snapshot.config))

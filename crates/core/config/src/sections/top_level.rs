@@ -11,7 +11,7 @@ use evenkeel_types::{
 
 use super::addresses;
 use super::cluster::affinity_sync::AffinitySyncConfig;
-use super::cluster::fleet::Fleet;
+use super::cluster::fleet::{FLEET, Fleet};
 use super::cluster::node::{self, Cluster};
 use super::cluster::vrrp::{self, VirtualRouter, VrrpKeys};
 use super::issuer::{Issuer, IssuerKeys};
@@ -99,7 +99,9 @@ section! {
         };
     workers: SubTable<WorkersKeys> = one(),
         print |config, out| out.put_table(TOP.workers.definition, false, |out| config.workers.print(out));
-    let () = cx.is_alone.set(!tops.iter().any(|top| top.has(TOP.cluster) || top.has(TOP.sync)));
+    let fleet_table = reader.setting(TOP.fleet).table(TOP.fleet);
+    let has_fleet_secret = fleet_table.as_ref().is_some_and(|table| table.has(FLEET.secret));
+    let () = cx.is_alone.set(!has_fleet_secret && !tops.iter().any(|top| top.has(TOP.cluster) || top.has(TOP.sync)));
     let () = cx.has_sources.set(tops.iter().any(|top| top.has(TOP.docker) || top.has(TOP.kubernetes) || top.has(TOP.fleet)));
     let running = cx.source.attachment::<Self>();
     pub geo: Option<Arc<Geo>> = one(),
@@ -144,7 +146,12 @@ section! {
     pub metrics: Option<Arc<MetricsExport>> = one();
     pub docker: Option<Arc<Docker>> = one().privileged();
     pub kubernetes: Option<Arc<Kubernetes>> = one().privileged();
-    pub fleet: Option<Arc<Fleet>> = one().privileged();
+    pub fleet: Option<Arc<Fleet>> = one().privileged(),
+        read fleet_table.as_ref().and_then(Fleet::read).map(Arc::new);
+    let () = if has_fleet_secret && sync.is_some() {
+        let advice = "remove [sync]; nodes that still have it connect if the secret is the same";
+        reader.setting(TOP.sync).conflict(TOP.sync, "`fleet.secret` takes the place of [sync]", advice);
+    };
     listener: NamedTables<ListenerKeys> = named().required();
     pool: NamedTables<PoolKeys> = named();
     site: NamedTables<SiteKeys> = named();
@@ -199,6 +206,11 @@ impl Config {
         if let (Some(geo), Some(previous)) = (&self.geo, &before.geo) {
             geo.continue_from(previous);
         }
+    }
+
+    /// The settings of `[sync]`, or else those that `fleet.secret` stands for.
+    pub fn peer_sync(&self) -> Option<&Arc<AffinitySyncConfig>> {
+        self.sync.as_ref().or_else(|| self.fleet.as_ref()?.peer_channel.as_ref())
     }
 
     /// The pool with this name.

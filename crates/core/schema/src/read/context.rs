@@ -115,7 +115,7 @@ impl<'s> ReadContext<'s> {
     /// Reports a key `shared` if there is no node to share with.
     pub fn check_peers(&self, position: &Position) {
         if self.is_alone.get() {
-            let advice = "add [cluster] or [sync], or remove `shared`".to_owned();
+            let advice = "add [cluster], [sync] or `fleet.secret`, or remove `shared`".to_owned();
             self.problem(position, "`shared` needs [cluster] or [sync]".to_owned(), Some(advice));
         }
     }

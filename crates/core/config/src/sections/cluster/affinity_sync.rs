@@ -57,7 +57,7 @@ fn peers(reader: &Reader<'_, SyncKeys>) -> Vec<SocketAddr> {
     BTreeSet::from_iter(listed).into_iter().collect()
 }
 
-fn key(item: &Item<'_>, secret: &str) -> Option<(TokenKey, ClusterKeys)> {
+pub(super) fn key(item: &Item<'_>, secret: &str) -> Option<(TokenKey, ClusterKeys)> {
     if secret.trim().len() < MIN_SECRET_BYTES {
         let message = format!("the secret has fewer than {MIN_SECRET_BYTES} characters");
         item.problem(message, Some("make one with `openssl rand -hex 32`".into()));
@@ -66,7 +66,7 @@ fn key(item: &Item<'_>, secret: &str) -> Option<(TokenKey, ClusterKeys)> {
     Some((TokenKey::of(secret.as_bytes()), ClusterKeys::new(&format!("sync\n{secret}"), None)?))
 }
 
-fn bind(text: &str) -> Result<BindAddr, ValueError> {
+pub(super) fn bind(text: &str) -> Result<BindAddr, ValueError> {
     match address::bind(text)? {
         BindAddr::Unix(_) => Err(ValueError::new(
             "other machines cannot reach a unix socket",

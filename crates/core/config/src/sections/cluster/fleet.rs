@@ -1,10 +1,14 @@
 //! `[fleet]`.
 
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_tls::{Certificate, ClientTlsConfig, TlsClient};
-use evenkeel_types::TargetAddr;
+use evenkeel_types::{BindAddr, TargetAddr};
 
+use super::affinity_sync::{self, AffinitySyncConfig};
+use super::node::advertised;
 use crate::sections::pool::tls_files;
 use crate::{CertificateFiles, ServiceUrl};
 use evenkeel_schema::prelude::*;
@@ -13,6 +17,8 @@ use evenkeel_schema::values::service_url::service_url_without_token;
 
 /// The longest time for which a first node may be observed. An API request may wait for it.
 pub const MAX_FLEET_TRIAL: Duration = Duration::from_secs(90);
+
+const DEFAULT_PEER_PORT: u16 = 9910;
 
 const MEMBER: ValueKind = ValueKind::Text { what: "a URL", max: MAX_URL_BYTES };
 const PATH: ValueKind = ValueKind::Text { what: "a file or a folder", max: MAX_PATH_BYTES };
@@ -40,6 +46,20 @@ section! {
     /// else the host name.
     pub node: Option<String> = text("a name", 64).needs_restart(),
         parse parse_name;
+    let peer_channel = peer_channel(reader);
+    /// A secret of at least 32 characters that all nodes have, and that never enters etcd. With it,
+    /// the nodes connect to each other, and [share](../operations/shared-state.md) certificates,
+    /// limits, bans, purges and affinity. It takes the place of `[sync]`.
+    pub secret as secret_from: Option<SecretSource> = one(),
+        read peer_channel.as_ref().map(|channel| channel.secret_from.clone());
+    /// With `secret`: where the other nodes connect, by TCP. Without this key, `":9910"`.
+    bind: CustomSyntax = form("an address such as \":9910\""),
+        print |fleet, out| fleet.peer_channel.iter().for_each(|channel| out.text(FLEET.bind, &channel.bind));
+    /// With `secret`: the IP address and port at which other nodes reach this one. Without this key,
+    /// those of `bind`; if that has no IP address, the one that this machine uses towards etcd or its
+    /// default route.
+    pub advertise: Option<SocketAddr> = form("an address such as \"10.0.0.1:9910\""),
+        parse advertised;
     /// The files, folders and unix sockets that the shared configuration may name, written as they
     /// are there. A folder includes everything in it.
     pub files: Vec<String> = one_or_list(&PATH, MAX_ENTRIES).privileged();
@@ -78,6 +98,8 @@ section! {
     let source = source(reader, own.flatten().as_ref(), token);
     /// Where the shared configuration is.
     pub source: FleetSource => source?;
+    /// The settings that `secret` stands for. The peers are found in etcd, so none is listed.
+    pub peer_channel: Option<Arc<AffinitySyncConfig>> => peer_channel;
     /// The files of the client certificate.
     pub certificate: Option<CertificateFiles> => certificate;
     /// The password of `user`.
@@ -119,6 +141,30 @@ fn parse_name(text: &str) -> Result<String, ValueError> {
         return Err(ValueError::new(format!("{text:?} is not a name"), advice));
     }
     Ok(text.to_owned())
+}
+
+fn peer_channel(reader: &Reader<'_, FleetKeys>) -> Option<Arc<AffinitySyncConfig>> {
+    if !reader.has(FLEET.secret) {
+        if reader.has(FLEET.bind) || reader.has(FLEET.advertise) {
+            let message = "`bind` and `advertise` are not used without `secret`";
+            reader.conflict(FLEET.bind, message, "add `secret.file`, or remove them");
+        }
+        return None;
+    }
+    if reader.has(FLEET.url) {
+        let message = "with `url`, the nodes cannot find each other";
+        reader.conflict(FLEET.secret, message, "list them in [sync] instead");
+    }
+
+    let bind = match reader.item(FLEET.bind) {
+        Some(item) => item.read(affinity_sync::bind)?,
+        None => BindAddr::Any(DEFAULT_PEER_PORT),
+    };
+    reader.cx.reserve(&bind, "[fleet]", Some(reader.key_position(FLEET.bind)));
+
+    let ((key, channel_keys), secret_from) =
+        secret::read(reader, FLEET.secret, "EVENKEEL_FLEET_SECRET", affinity_sync::key)?;
+    Some(Arc::new(AffinitySyncConfig { bind, peers: Vec::new(), secret_from, key, channel_keys }))
 }
 
 fn source(

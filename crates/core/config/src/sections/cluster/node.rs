@@ -307,7 +307,7 @@ fn host_and_port(text: &str) -> Result<TargetAddr, ValueError> {
     }
 }
 
-fn advertised(text: &str) -> Result<SocketAddr, ValueError> {
+pub(super) fn advertised(text: &str) -> Result<SocketAddr, ValueError> {
     let usable =
         text.parse().ok().filter(|at: &SocketAddr| at.port() != 0 && !at.ip().is_unspecified());
     let advice = "write an IP address and a port, such as \"10.0.0.1:7946\"";
