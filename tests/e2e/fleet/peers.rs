@@ -119,3 +119,29 @@ fn nodes_move_from_sync_to_the_secret_one_at_a_time() {
         nodes.iter().for_each(|node| node.wait_peers(1));
     }
 }
+
+#[test]
+#[ignore = "second tier: needs etcd"]
+fn apply_warns_of_what_needs_a_peer_channel() {
+    need!("etcd");
+    let etcd = Etcd::start();
+    let nodes: [Node; 2] = start_fleet(&etcd, &responding(200));
+    let plan = |config: &str| nodes[0].apply(config, &["--dry-run"]).expect_success();
+    let secure = "pool.app = { targets = ['127.0.0.1:1'], affinity = true }\n\
+                  [listener.secure]\nbind = '127.0.0.1:0'\nprotocol = 'http'\npool = 'app'\n\
+                  tls.automatic.names = 'example.com'\n\
+                  [issuer.test]\ndirectory = 'https://127.0.0.1:1/dir'\naccept_terms = true";
+
+    assert!(!plan(&responding(201)).contains("fleet.secret"));
+    let printed = plan(secure);
+    for expected in ["set `fleet.secret` on n0, n1", "automatic certificates", "their affinity"] {
+        assert!(printed.contains(expected), "{printed}");
+    }
+
+    for node in &nodes {
+        node.write(&keys(&etcd, &"127.0.0.1:0"));
+        node.admin.reload();
+    }
+    nodes.iter().for_each(|node| node.wait_peers(1));
+    assert!(!plan(secure).contains("fleet.secret"));
+}

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use evenkeel_config::Config;
 use evenkeel_config::limits::MAX_SYNC_PEERS;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -102,4 +103,52 @@ impl Peers {
         }
         warnings
     }
+}
+
+/// Names the features of a configuration that need a peer channel, if some nodes have none.
+pub(super) fn unshared_warning(
+    config: &Config,
+    members: &BTreeMap<String, Member>,
+) -> Option<String> {
+    let lacks_address =
+        |member: &Member| member.lease.is_some() && member.report.peer_address.is_none();
+    let names = members.iter().filter(|(_, member)| lacks_address(member));
+    let names: Vec<_> = names.map(|(name, _)| name.as_str()).collect();
+    if members.len() < 2 || names.is_empty() || config.sync.is_some() || config.cluster.is_some() {
+        return None;
+    }
+
+    let mut effects = BTreeSet::new();
+    for listener in &config.listeners {
+        if listener.automatic_tls().is_some() {
+            effects.insert(
+                "automatic certificates are ordered by each node, and may fail their challenges",
+            );
+        }
+        if listener.ban.is_some() {
+            effects.insert("bans apply to one node");
+        }
+
+        let of_routes = listener.routes().iter().map(|route| &route.policies);
+        for policies in of_routes.chain(listener.http().map(|http| &http.policies)) {
+            if policies.cache.on().is_some() {
+                effects.insert("purges of the cache reach one node");
+            }
+            if policies.access_control.rate_limit.is_some() {
+                effects.insert("rate limits count on each node");
+            }
+        }
+    }
+    if config.pools.iter().any(|pool| pool.affinity.is_some()) {
+        effects.insert("clients lose their affinity on another node");
+    }
+    if effects.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "set `fleet.secret` on {} to connect the nodes; until then, {}",
+        names.join(", "),
+        Vec::from_iter(effects).join("; ")
+    ))
 }

@@ -14,6 +14,7 @@ use evenkeel_types::Reason;
 use tokio::time::sleep;
 
 use super::changes::{Draft, MAX_ATTEMPTS, check_size, conflict, shortened};
+use super::peers::unshared_warning;
 use super::{Node, describe, new_id};
 use crate::error::StoreError;
 use crate::records::Proposal;
@@ -50,9 +51,10 @@ impl Node {
         check_size(&text)?;
 
         let (config, hints) = self.host.load(Some(&text)).await?;
-        let plan = self.host.plan(&config, &hints).await?;
-        let (node, lease) =
-            first_node(&self.store.members().await?, &self.listed_name(), options.node.as_deref())?;
+        let mut plan = self.host.plan(&config, &hints).await?;
+        let members = self.store.members().await?;
+        plan.warnings.extend(unshared_warning(&config, &members));
+        let (node, lease) = first_node(&members, &self.listed_name(), options.node.as_deref())?;
 
         // New comments need no trial.
         let trial = options.trial.unwrap_or(self.current_settings().trial);
