@@ -81,9 +81,7 @@ enum ConfigSource {
 fn peer_channel(registry: &Registry) -> Arc<PeerChannel> {
     let snapshot = registry.snapshot();
     let cluster = snapshot.config.cluster.as_ref();
-    let name = cluster
-        .and_then(|cluster| Some(cluster.node.as_ref()?.to_string()))
-        .or_else(evenkeel_net::host_name);
+    let name = snapshot.config.node_name().map(str::to_owned).or_else(evenkeel_net::host_name);
     PeerChannel::new(
         Peer {
             id: std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ()),

@@ -35,23 +35,25 @@ fn limits_purges_affinity_and_bans_work_across_nodes() {
 
     let mut client = Client::connect(n0.web());
     assert!((0..=1_000).any(|_| client.get("/limited").status == 429));
-    let mut own_requests = 0;
+    let own_requests = std::cell::Cell::new(0);
     wait_until("the limit", WAIT_TIMEOUT, || {
-        own_requests += 1;
+        own_requests.update(|count| count + 1);
         n1.status_of("/limited") == 429
     });
-    assert!(own_requests < 1_000);
+    assert!(own_requests.get() < 1_000);
 
     let purged = n1.run(&["cache", "purge", "--all"]).expect_success();
-    assert!(purged.contains("2 other nodes"), "{purged}");
+    assert!(purged.contains("n0") && purged.contains("n2"), "{purged}");
 
     let chosen = n0.origin();
-    wait_until("the affinity", WAIT_TIMEOUT, || n2.admin.metric("AFFINITY", &[]) > 0.0);
+    wait_until("the affinity", WAIT_TIMEOUT, || {
+        n2.admin.metric("evenkeel_pool_clients", &[]) > 0.0
+    });
     assert_eq!(n2.origin(), chosen);
 
     n2.run(&["ban", "add", "192.0.2.7", "--listener", "guarded"]).expect_success();
     wait_until("the ban", WAIT_TIMEOUT, || {
-        n0.admin.get("/api/v1/bans").text().contains("192.0.2.7")
+        n0.admin.request("GET", "/api/v1/bans", "").text().contains("192.0.2.7")
     });
 
     n2.stop();
@@ -126,7 +128,11 @@ fn apply_warns_of_what_needs_a_peer_channel() {
     need!("etcd");
     let etcd = Etcd::start();
     let nodes: [Node; 2] = start_fleet(&etcd, &responding(200));
-    let plan = |config: &str| nodes[0].apply(config, &["--dry-run"]).expect_success();
+    let plan = |config: &str| {
+        let result = nodes[0].apply(config, &["--dry-run"]);
+        assert_eq!(result.code, Some(0), "{result:?}");
+        result.stderr
+    };
     let secure = "pool.app = { targets = ['127.0.0.1:1'], affinity = true }\n\
                   [listener.secure]\nbind = '127.0.0.1:0'\nprotocol = 'http'\npool = 'app'\n\
                   tls.automatic.names = 'example.com'\n\
@@ -144,4 +150,19 @@ fn apply_warns_of_what_needs_a_peer_channel() {
     }
     nodes.iter().for_each(|node| node.wait_peers(1));
     assert!(!plan(secure).contains("fleet.secret"));
+}
+
+#[test]
+#[ignore = "second tier: needs etcd"]
+fn a_node_has_the_same_name_in_its_cluster() {
+    need!("etcd");
+    let (etcd, port) = (Etcd::start(), reserve_port());
+    let keys = format!("{}\n[cluster]\nbind = '{port}'\nkey.env = 'SECRET'", etcd.keys());
+    let node = Node::start("north", &keys);
+
+    let listed = node.admin.request("GET", "/api/v1/nodes", "").text();
+    assert!(listed.contains("\"north\""), "{listed}");
+
+    node.write(&(keys + "\nnode = 'south'"));
+    assert!(node.admin.reload().hints.concat().contains("called both north and south"));
 }

@@ -84,6 +84,7 @@ impl Cluster {
         let name = settings
             .node
             .clone()
+            .or_else(|| registry.snapshot().config.node_name()?.parse().ok())
             .or_else(|| evenkeel_net::host_name()?.parse().ok())
             .ok_or(JoinError::InvalidHostName)?;
         let identity =

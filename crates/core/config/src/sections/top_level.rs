@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_types::{
-    IssuerName, ListName, ListenerName, LoginName, PoolName, RouterName, ScriptName,
+    IssuerName, ListName, ListenerName, LoginName, NodeName, PoolName, RouterName, ScriptName,
 };
 
 use super::addresses;
@@ -167,6 +167,7 @@ section! {
 
     let () = sources::check(&reader.setting(TOP.docker).key_position(TOP.docker), docker.iter().flat_map(|own| &own.listeners), cx, &listeners);
     let () = sources::check(&reader.setting(TOP.kubernetes).key_position(TOP.kubernetes), kubernetes.iter().flat_map(|own| &own.ingress).flat_map(|own| &own.listeners), cx, &listeners);
+    let () = hint_at_two_names(reader.setting(TOP.fleet), fleet.as_deref(), cluster.as_deref());
     let () = check_across_tables(cx, tops, &pools, &listeners, &routers);
     let () = listener::subrequest_pools::check(cx, &pools, &listeners, &scripts);
     let () = hint_at_unused_scripts(cx, &script_positions, &listeners);
@@ -211,6 +212,12 @@ impl Config {
     /// The settings of `[sync]`, or else those that `fleet.secret` stands for.
     pub fn peer_sync(&self) -> Option<&Arc<AffinitySyncConfig>> {
         self.sync.as_ref().or_else(|| self.fleet.as_ref()?.peer_channel.as_ref())
+    }
+
+    /// The name by which other nodes know this one; `None` if that is the host name.
+    pub fn node_name(&self) -> Option<&str> {
+        let of_cluster = self.cluster.as_ref().and_then(|cluster| cluster.node.as_ref());
+        of_cluster.map(NodeName::as_str).or_else(|| self.fleet.as_ref()?.node.as_deref())
     }
 
     /// The pool with this name.
@@ -373,6 +380,17 @@ fn cluster(top: &TopReader<'_>, listeners: &[NamedSection<'_, Listener>]) -> Opt
     let reader = top.table(TOP.cluster)?;
     node::check_listeners(reader.cx, listeners);
     Cluster::read(&reader, top.key_position(TOP.cluster)).map(Arc::new)
+}
+
+fn hint_at_two_names(top: &TopReader<'_>, fleet: Option<&Fleet>, cluster: Option<&Cluster>) {
+    if let Some(Fleet { node: Some(in_fleet), .. }) = fleet
+        && let Some(Cluster { node: Some(in_cluster), .. }) = cluster
+        && in_fleet != in_cluster.as_str()
+    {
+        let message = format!("this node is called both {in_fleet} and {in_cluster}");
+        let advice = "set only one of `fleet.node` and `cluster.node`";
+        top.cx.hint(&top.key_position(TOP.fleet), message, advice);
+    }
 }
 
 fn check_across_tables(

@@ -48,7 +48,8 @@ section! {
     /// Why this default: The first node has no other to join, and a single node can serve its own
     /// agents.
     pub require_join: bool = flag(false).needs_restart();
-    /// The name of this node, unique in the cluster. Without this key, the host name.
+    /// The name of this node, unique in the cluster. Without this key, `fleet.node`, or else the host
+    /// name.
     pub node: Option<NodeName> = text("a name such as \"lb1\"", 64).needs_restart();
     /// Where other nodes connect, by TCP.
     /// Why this default: It is the usual gossip port, which firewalls often allow already.
