@@ -58,6 +58,7 @@ pub use config::loader::{
     FileSource, LoadError, load_file, load_file_with, load_stdin, load_text, read_config_text,
 };
 pub use config::reload_error::ReloadError;
+pub use config::save::fleet_init::{FleetInit, FleetInitError};
 pub use doctor::{
     MissingRequirement, advice_for_targets, doctor, doctor_of_issuers, doctor_of_service,
     needs_doctor, try_dns_providers, try_login_providers,

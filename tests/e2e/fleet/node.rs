@@ -67,6 +67,10 @@ impl Node {
         self.dir.write("evenkeel.toml", &text);
     }
 
+    pub(super) fn file(&self) -> String {
+        self.dir.expand("{dir}/evenkeel.toml")
+    }
+
     pub(super) fn kill(&mut self) {
         if let Some(process) = self.process.take() {
             process.signal(signal::SIGKILL);

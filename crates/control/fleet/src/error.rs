@@ -32,6 +32,15 @@ pub enum JoinError {
     /// A call to etcd has failed.
     #[error("the store of the fleet cannot be used: {0}")]
     Store(#[source] Box<dyn std::error::Error + Send + Sync>),
+    /// The shared configuration cannot be loaded here.
+    #[error("the shared configuration is not valid on this node: {0}")]
+    Invalid(String),
+    /// The fleet has a configuration, with these differences from that of the balancer.
+    #[error(
+        "the fleet has another configuration ({0}); to accept it, remove the shared sites and pools \
+         from this node's files, and run `evenkeel upgrade`"
+    )]
+    OtherConfig(String),
     /// The other nodes use the targets that a deployment has replaced on this one.
     #[error(
         "this node has deployed {targets} in pool {pool}, but the fleet uses the configured targets; \

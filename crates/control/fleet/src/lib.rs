@@ -21,7 +21,7 @@ mod traffic;
 pub use copy::{CopyError, stored_config};
 pub use error::JoinError;
 pub use host::{Deployments, Host};
-pub use node::{Node, Task, deploy_rejection};
+pub use node::{Node, StartOptions, Task, deploy_rejection};
 
 // Its tests are built with the features of the workspace, so that they share its build.
 #[cfg(test)]

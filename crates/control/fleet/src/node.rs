@@ -59,6 +59,17 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(3);
 /// A task of a node. It ends once the process stops.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
+/// How the process has been started.
+#[derive(Debug)]
+pub struct StartOptions<'s> {
+    /// The name of the node without `fleet.node`.
+    pub default_name: &'s str,
+    /// The process replaces another one in an upgrade.
+    pub takes_over: bool,
+    /// The shared configuration that the balancer has served from its own files until this start.
+    pub first_config: Option<String>,
+}
+
 /// This process as a node of a fleet.
 pub struct Node {
     registry: Arc<Registry>,
@@ -102,7 +113,7 @@ struct State {
     /// As of the last read of the shared keys.
     key_revisions: KeyRevisions,
     lease: Option<String>,
-    /// The node has joined at this start, and found no other node.
+    /// The node has joined at this start, and found no other node or no document.
     is_first_member: bool,
     /// The other nodes, as of the last heartbeat.
     others: BTreeMap<String, Member>,
@@ -123,14 +134,15 @@ impl Node {
     /// Returns the node and its tasks, each with a name; `None` without `[fleet]`.
     ///
     /// # Errors
-    /// If the process `takes_over` from a balancer whose deployments the fleet would undo.
+    /// If the process `takes_over` from a balancer whose deployments the fleet would undo, or if
+    /// the fleet cannot have its `first_config`.
     pub async fn start(
         registry: Arc<Registry>,
         deployer: Arc<Deployer>,
         host: Arc<dyn Host>,
-        default_name: &str,
-        takes_over: bool,
+        options: StartOptions<'_>,
     ) -> Result<Option<(Arc<Self>, Vec<(&'static str, Task)>)>, JoinError> {
+        let StartOptions { default_name, takes_over, first_config } = options;
         let Some(settings) = registry.snapshot().base.fleet.clone() else { return Ok(None) };
         let state = restore(&registry, &*host);
         let is_new = state.document.is_none();
@@ -157,6 +169,9 @@ impl Node {
 
         let mut reconciler = Reconciler::new(Arc::clone(&node));
         node.fetch_first().await;
+        if is_new && let Some(text) = first_config {
+            node.share_config(text).await?;
+        }
         if is_new && !node.is_read_only() && node.document().is_some() {
             match node.share_deployments().await {
                 Err(error) if takes_over => return Err(error),

@@ -1,6 +1,7 @@
 //! Writes a change to the file that has its pool, route or site: the main one or an included one.
 
 pub(crate) mod files;
+pub(crate) mod fleet_init;
 
 use std::collections::HashSet;
 use std::io;

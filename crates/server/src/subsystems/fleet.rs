@@ -7,16 +7,18 @@ use std::time::Duration;
 use evenkeel_admin::{ApiRejection, ControlFuture, FleetControl, RouteLocator, SavedEdit};
 use evenkeel_admin_api::Plan;
 use evenkeel_config::edit::RouteChange;
+use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{Config, Hints};
 use evenkeel_deploy::Deployer;
-use evenkeel_fleet::{Deployments, Host, JoinError, Node};
+use evenkeel_fleet::{Deployments, Host, JoinError, Node, StartOptions};
 use evenkeel_types::Reason;
 use tokio::time::Instant;
 
 use crate::balancer::Balancer;
 use crate::config::file_watcher::run_in_background;
-use crate::config::loader::reload_shared;
+use crate::config::loader::{read_regular, reload_shared};
 use crate::config::reload_error::{ReloadError, no_thread};
+use crate::config::save::fleet_init::first_shared_path;
 use crate::config::save::{SaveError, edit_shared};
 use crate::config::{edit_route, plan};
 use crate::lifecycle::{BoxFuture, Subsystem, Task, Tasks};
@@ -27,7 +29,7 @@ use crate::startup::error::StartError;
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 const NO_DOCUMENT: &str =
-    "the fleet has none yet; first run `evenkeel fleet apply` on a temporary node without traffic";
+    "the fleet has none yet; leave the sites in this file, and run `evenkeel fleet init`";
 
 pub(super) struct Fleet {
     balancer: Arc<Balancer>,
@@ -35,6 +37,7 @@ pub(super) struct Fleet {
     node: Option<Arc<Node>>,
     tasks: Vec<(&'static str, evenkeel_fleet::Task)>,
     leaving: Option<Task>,
+    takes_over: bool,
 }
 
 impl Fleet {
@@ -51,7 +54,9 @@ impl Fleet {
 
         let host = Arc::new(FleetHost(Arc::clone(balancer)));
         let (registry, name) = (Arc::clone(&balancer.registry), &balancer.peers.own().name);
-        let started = Node::start(registry, Arc::clone(deployer), host, name, takes_over).await;
+        let first_config = if base.fleet.is_some() { read_first_shared(balancer)? } else { None };
+        let options = StartOptions { default_name: name, takes_over, first_config };
+        let started = Node::start(registry, Arc::clone(deployer), host, options).await;
         let (node, tasks) = started.map_err(|error| cannot_join(&error))?.unzip();
 
         if let Some(node) = &node
@@ -67,12 +72,12 @@ impl Fleet {
         }
 
         let (balancer, tasks) = (Arc::clone(balancer), tasks.unwrap_or_default());
-        Ok(Self { balancer, node, tasks, leaving: None })
+        Ok(Self { balancer, node, tasks, leaving: None, takes_over })
     }
 
     /// Call this once the state of the old process has been applied.
     pub(super) async fn share_pool_states(&self) -> Result<(), StartError> {
-        let Some(node) = &self.node else { return Ok(()) };
+        let (Some(node), true) = (&self.node, self.takes_over) else { return Ok(()) };
         node.share_pool_states().await.map_err(|error| cannot_join(&error))
     }
 
@@ -165,6 +170,15 @@ impl Host for FleetHost {
     fn is_stopping(&self) -> bool {
         self.0.is_stopping()
     }
+}
+
+/// The shared part that `evenkeel fleet init` has taken out of the node's files, if any.
+fn read_first_shared(balancer: &Balancer) -> Result<Option<String>, StartError> {
+    let path = balancer.file.as_deref().map(first_shared_path);
+    let Some(path) = path.filter(|path| path.exists()) else { return Ok(None) };
+
+    let text = read_regular(&path, MAX_FILE_BYTES);
+    text.map(Some).map_err(|cause| StartError::Source(format!("{}: {cause}", path.display())))
 }
 
 fn cannot_join(error: &JoinError) -> StartError {

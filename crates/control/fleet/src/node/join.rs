@@ -7,12 +7,13 @@
 
 use std::sync::Arc;
 
-use evenkeel_config::Config;
+use evenkeel_config::{Config, diff};
 use evenkeel_state::{AdminState, TargetOrigin, continued_deployments};
 use evenkeel_types::TargetAddr;
 
+use super::changes::{check_size, shortened};
 use super::reconcile::is_shared;
-use super::{Node, new_id, now_ms};
+use super::{Node, describe, new_id, now_ms};
 use crate::document::{Deployed, DeployedById, Document};
 use crate::error::{JoinError, StoreError};
 use crate::store::Shared;
@@ -58,13 +59,36 @@ impl Node {
         self.store_at_start(next, &read).await
     }
 
+    /// Stores the first document. If the fleet has one, its configuration must mean the same.
+    pub(super) async fn share_config(&self, text: String) -> Result<(), JoinError> {
+        let invalid = |rejection| JoinError::Invalid(describe(&rejection));
+        check_size(&text).map_err(invalid)?;
+        let (own, _) = self.host.load(Some(&text)).await.map_err(invalid)?;
+
+        let read = self.sync().await?;
+        if let Some(document) = &read.document {
+            let (of_fleet, _) = self.host.load(Some(&document.config)).await.map_err(invalid)?;
+            let changes: Vec<_> = diff(&own, &of_fleet).iter().map(ToString::to_string).collect();
+            if changes.is_empty() {
+                return Ok(());
+            }
+            return Err(JoinError::OtherConfig(shortened(&changes).join("; ")));
+        }
+
+        let mut first = Document::default().successor(new_id(), now_ms());
+        first.set_config(text, &own);
+        first.deployments = self.earlier_deployments(&own);
+        self.state().is_first_member = true;
+        self.store_at_start(first, &read).await
+    }
+
     /// Stores the node's earlier deployments, or fails if the fleet would undo them.
     pub(super) async fn share_deployments(&self) -> Result<(), JoinError> {
         let read = self.sync().await?;
         let Some(base) = &read.document else { return Ok(()) };
 
         let is_alone = self.store.members().await?.keys().all(|name| *name == self.name);
-        self.state().is_first_member = is_alone;
+        self.state().is_first_member |= is_alone;
 
         // The reconciler reports a configuration that cannot be loaded.
         let Ok((config, _)) = self.host.load(Some(&base.config)).await else { return Ok(()) };

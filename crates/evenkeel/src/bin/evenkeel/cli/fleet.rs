@@ -9,6 +9,7 @@ use super::values::duration;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
+  evenkeel fleet init
   evenkeel fleet apply shared.toml
   evenkeel fleet status
   evenkeel fleet show > shared.toml
@@ -18,6 +19,15 @@ Any node of the fleet can be asked. `evenkeel rollback` returns all nodes to an 
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum FleetCommand {
+    /// Move the sites and deployments of the balancer on this machine into its fleet
+    #[command(after_help = EXAMPLES)]
+    Init {
+        /// The balancer's file, to which you have added the fleet table [default: the file in use]
+        file: Option<PathBuf>,
+        /// Only print the shared configuration
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Replace the shared configuration, on one node first and then on all
     #[command(after_help = EXAMPLES)]
     Apply(FleetApply),

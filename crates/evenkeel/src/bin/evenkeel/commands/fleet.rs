@@ -1,5 +1,7 @@
 //! `evenkeel fleet`: shows the nodes of a fleet, and changes their shared configuration.
 
+mod init;
+
 use std::fmt::Write as _;
 use std::path::Path;
 use std::thread;
@@ -25,6 +27,7 @@ pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) fn run(global: &GlobalArgs, command: &FleetCommand) -> Result<Exit, CliError> {
     let mut client = ApiClient::new(global)?;
     match command {
+        FleetCommand::Init { file, dry_run } => init::run(&mut client, file.as_deref(), *dry_run),
         FleetCommand::Apply(args) => apply(&mut client, args),
         FleetCommand::Status { json } => {
             let fleet: Fleet = client.read(&format!("{PREFIX}/fleet"))?;
