@@ -30,6 +30,7 @@ const ZONE: &str = "$ORIGIN example.com.
 ns 1 A 127.0.0.1
 @ 1 A 127.0.0.1
 www 1 A 127.0.0.1
+fleet 1 A 10.93.0.100
 elsewhere 1 A 192.0.2.1
 *.apps 1 CNAME www
 _acme-challenge.alias 1 CNAME delegated
@@ -40,7 +41,7 @@ const DUCKDNS_ZONE: &str = "$ORIGIN duckdns.org.
 @ 1 NS ns.example.com.
 ";
 const KNOT: &str = "server:
-  listen: 127.0.0.1@53
+  listen: [127.0.0.1@53, 0.0.0.0@5353]
   rundir: {dir}
   background-workers: 1
 database:
@@ -107,7 +108,8 @@ pub(crate) fn with_pebble(options: &Options, test: impl FnOnce(&World) + Send) {
     netns.enter(|| {
         let dir = TempDir::new();
         let authority = TestCa::new("Pebble's server");
-        authority.issue(&["127.0.0.1"]).write_separately(dir.path(), "server");
+        // The second address is for nodes in neighbouring namespaces.
+        authority.issue(&["127.0.0.1", "10.93.0.1"]).write_separately(dir.path(), "server");
         let trusted = dir.write("ca.pem", &authority.pem());
         dir.write("zone", ZONE);
         dir.write("duckdns-zone", DUCKDNS_ZONE);
@@ -116,7 +118,7 @@ pub(crate) fn with_pebble(options: &Options, test: impl FnOnce(&World) + Send) {
         knot.arg("-c").arg(dir.write("knot.conf", &KNOT.replace("KEY", KEY)));
         let _knot = ExternalProcess::spawn(knot, &ReadyCheck::Prints("[example.com.] loaded, serial".into()));
         let config = json!({ "pebble": {
-            "listenAddress": "127.0.0.1:14000", "managementListenAddress": "127.0.0.1:15000",
+            "listenAddress": "0.0.0.0:14000", "managementListenAddress": "127.0.0.1:15000",
             "certificate": "{dir}/server.pem", "privateKey": "{dir}/server.key",
             "httpPort": 80, "tlsPort": 443, "certificateValidityPeriod": options.lifetime_s,
             "externalAccountBindingRequired": options.requires_eab, "externalAccountMACKeys": { "k1": KEY, "k2": KEY },

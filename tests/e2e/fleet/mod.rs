@@ -9,6 +9,7 @@ mod node;
 mod outages;
 mod peers;
 mod pools;
+mod recipe;
 mod together;
 mod url;
 mod vrrp;
