@@ -36,7 +36,7 @@ pub(crate) fn run(root: &Path, commit: &str) -> TaskResult {
 
     let mut together = cargo(root);
     together.args(["test", "-p", "evenkeel-tests", "--test", "e2e"]);
-    together.args(["--", "--include-ignored", "::together::"]);
+    together.args(["--", "--include-ignored", "::together::", "fleet::mixed_versions::"]);
     execute(together.env(PREVIOUS_BINARY, binary)).map(drop)
 }
 

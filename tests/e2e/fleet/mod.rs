@@ -4,6 +4,7 @@ mod changes;
 mod dashboard;
 mod joining;
 mod lan;
+mod mixed_versions;
 mod namespaces;
 mod node;
 mod outages;

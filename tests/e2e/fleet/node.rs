@@ -1,6 +1,7 @@
 //! A node that can start without being ready, and can be restarted with its state.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::process::Command;
 
 use evenkeel_admin_api::Fleet;
@@ -19,6 +20,7 @@ pub(super) struct Node {
     pub(super) process: Option<ChildProcess>,
     pub(super) admin: AdminClient,
     pub(super) dir: TempDir,
+    pub(super) program: PathBuf,
     name: String,
     /// The namespace, and the address of its listener there.
     place: Option<(String, String)>,
@@ -50,7 +52,7 @@ impl Node {
         let admin = AdminClient::new(Addr::Unix(dir.path().join("admin.sock")), None);
         let place = place.map(|(netns, bind)| (netns.name().to_owned(), bind.to_owned()));
 
-        Self { process: None, admin, dir, name: name.to_owned(), place }
+        Self { process: None, admin, dir, program: binary().into(), name: name.to_owned(), place }
     }
 
     pub(super) fn write(&self, keys: &str) {
@@ -90,10 +92,10 @@ impl Node {
         let mut command = match &self.place {
             Some((netns, _)) => {
                 let mut ip = evenkeel_testkit::command("ip");
-                ip.args(["netns", "exec", netns]).arg(binary());
+                ip.args(["netns", "exec", netns]).arg(&self.program);
                 ip
             }
-            None => Command::new(binary()),
+            None => Command::new(&self.program),
         };
         command.arg("run").current_dir(self.dir.path()).env("GREETING", "hello");
         command.env("SECRET", SECRET);
