@@ -12,6 +12,7 @@ mod error;
 mod etcd;
 mod host;
 mod node;
+mod protocol;
 mod records;
 #[cfg(test)]
 mod released;

@@ -3,14 +3,14 @@
 //! ```text
 //! follow, url ──document──▶ State ──▶ reconcile ──▶ registry, local copy
 //! changes, proposals ──▶ etcd ◀──report, lease── heartbeat
-//! coordinator ──rollout──▶ etcd ──▶ rollouts ──▶ deployer
+//! deployments ──rollout──▶ etcd ──▶ rollouts ──▶ deployer
 //! ```
 //!
 //! Only `reconcile` changes what the node serves. All others set what is wanted, and wait for it.
 
 mod changes;
 mod control;
-mod coordinator;
+mod deployments;
 mod follow;
 mod heartbeat;
 mod join;
@@ -37,8 +37,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use self::coordinator::Coordination;
-pub use self::coordinator::deploy_rejection;
+pub use self::deployments::deploy_rejection;
 use self::peers::Peers;
 use self::reconcile::Reconciler;
 use crate::copy::{self, Withdrawn};
@@ -46,6 +45,7 @@ use crate::document::Document;
 use crate::error::JoinError;
 use crate::etcd::Etcd;
 use crate::host::Host;
+use crate::protocol::coordinator::Coordinator;
 use crate::records::{Proposal, Rollout, RolloutProgress};
 use crate::store::{KeyRevisions, Member, Store};
 use crate::traffic::{Sample, TrafficWindow};
@@ -124,7 +124,7 @@ struct State {
     /// The last proposal for this node, with its result once there is one.
     proposal: Option<Proposal>,
     progress: BTreeMap<String, RolloutProgress>,
-    coordinated: HashMap<String, watch::Sender<Coordination>>,
+    coordinated: HashMap<String, watch::Sender<Coordinator>>,
     peers: Peers,
     traffic: TrafficWindow,
 }

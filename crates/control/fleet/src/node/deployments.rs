@@ -1,66 +1,40 @@
 //! Leads a deployment that all nodes go through, on the node that was asked.
 //!
-//! It waits until the slowest node is ready, releases the canary, and then writes the switch to the
-//! document. The rollout has this node's lease, so the others cancel it if this node dies.
+//! This module reads and writes etcd for the [`Coordinator`]. The rollout has this node's lease, so the
+//! others cancel it if this node dies.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_admin::{ApiRejection, DeploymentCommand};
 use evenkeel_admin_api::{
-    Deployment, DeploymentState, EditDeployment, FailedProbe, FleetNodeState, NewDeployment,
+    Deployment, DeploymentState, EditDeployment, FleetNodeState, NewDeployment,
 };
 use evenkeel_config::Target;
-use evenkeel_deploy::{CLIENT_TIMEOUT, DEFAULT_MIN_REQUESTS, DeployError, pool_warnings};
-use evenkeel_state::{DeployedTargets, PoolIdentity};
+use evenkeel_deploy::{DeployError, pool_warnings};
+use evenkeel_state::{DeployedTargets, PoolIdentity, uptime};
 use evenkeel_types::Reason;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::changes::{MAX_ATTEMPTS, state_of};
 use super::{Node, describe, new_id};
 use crate::document::Deployed;
 use crate::error::StoreError;
-use crate::records::{Rollout, RolloutProgress};
+use crate::protocol::coordinator::{Coordinator, Failure, Step};
+use crate::records::Rollout;
 use crate::store::Member;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long etcd, or the report of a running node, may be missing. It is longer than a lease.
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(14);
 
-/// What a coordinator and its client tell each other.
-pub(super) struct Coordination {
-    view: Deployment,
-    /// The last state that the client has allowed it to leave.
-    released: DeploymentState,
-    /// `None` without `hold`.
-    last_contact: Option<Instant>,
-    is_cancelled: bool,
-}
-
-struct Coordinator {
+/// The task that carries out the steps of a coordinator.
+struct Driver {
     node: Arc<Node>,
     pool: String,
     lease: String,
     rollout: Rollout,
     targets: Vec<Target>,
-    /// For all nodes together.
-    min_requests: u64,
-    shared: watch::Sender<Coordination>,
-}
-
-/// Why a deployment does not switch.
-struct Failure {
-    reason: String,
-    message: String,
-    probes: Vec<FailedProbe>,
-}
-
-impl Failure {
-    fn new(reason: Reason, message: impl Into<String>) -> Self {
-        Self { reason: reason.to_string(), message: message.into(), probes: Vec::new() }
-    }
+    shared: watch::Sender<Coordinator>,
 }
 
 impl From<ApiRejection> for Failure {
@@ -85,7 +59,7 @@ impl Node {
         }
 
         let Some(shared) = self.state().coordinated.get(pool).cloned() else { return Ok(None) };
-        let own_id = shared.borrow().view.id.clone();
+        let own_id = shared.borrow().view().id.clone();
         let is_replaced = self.rollouts.borrow().get(pool).is_some_and(|now| now.id != own_id);
 
         match command {
@@ -95,15 +69,15 @@ impl Node {
             DeploymentCommand::Cancel(id)
                 if id.as_ref().map_or(!is_replaced, |id| *id == own_id) =>
             {
-                shared.send_modify(|now| now.is_cancelled = true);
+                shared.send_modify(Coordinator::handle_cancel);
                 // It cannot fail while this function has a sender.
-                let _ = shared.subscribe().wait_for(|now| !now.view.state.is_in_progress()).await;
+                let _ = shared.subscribe().wait_for(|now| !now.view().state.is_in_progress()).await;
             }
             DeploymentCommand::Show if !is_replaced => {}
             _ => return Ok(None),
         }
 
-        let mut view = shared.borrow().view.clone();
+        let mut view = shared.borrow().view().clone();
         view.warnings = pool_warnings(&self.registry.snapshot(), pool);
         if view.state == DeploymentState::Draining {
             view.other_nodes = self.stopped_users(&view.old_targets).await;
@@ -137,8 +111,9 @@ impl Node {
 
         // A node may have no traffic, so the requests of all nodes are added up.
         let mut request = NewDeployment { hold: true, ..new.clone() };
-        let min_requests =
-            request.canary.as_mut().and_then(|canary| canary.min_requests.replace(0));
+        if let Some(canary) = &mut request.canary {
+            canary.min_requests = Some(0);
+        }
         let rollout = Rollout { id: draft.next.id.clone(), request, is_released: false };
 
         let unregistered = || {
@@ -157,19 +132,11 @@ impl Node {
         }
 
         let view = self.first_view(pool, &rollout.id, &targets);
-        let shared = watch::Sender::new(Coordination {
-            view: view.clone(),
-            released: if new.hold { DeploymentState::Waiting } else { DeploymentState::Passed },
-            last_contact: new.hold.then(Instant::now),
-            is_cancelled: false,
-        });
+        let shared = watch::Sender::new(Coordinator::new(pool, new, view.clone(), uptime()));
         self.state().coordinated.insert(pool.to_owned(), shared.clone());
 
-        let min_requests = min_requests.unwrap_or(DEFAULT_MIN_REQUESTS).into();
         let (node, pool) = (Arc::clone(self), pool.to_owned());
-        tokio::spawn(
-            Coordinator { node, pool, lease, rollout, targets, min_requests, shared }.run(),
-        );
+        tokio::spawn(Driver { node, pool, lease, rollout, targets, shared }.run());
         Ok(view)
     }
 
@@ -195,15 +162,12 @@ impl Node {
     async fn proceed(
         &self,
         pool: &str,
-        shared: &watch::Sender<Coordination>,
+        shared: &watch::Sender<Coordinator>,
         edit: &EditDeployment,
     ) -> Result<(), ApiRejection> {
         match edit.proceed {
             None | Some(DeploymentState::Ready | DeploymentState::Passed) => {
-                shared.send_modify(|now| {
-                    now.last_contact = now.last_contact.map(|_| Instant::now());
-                    now.released = now.released.max(edit.proceed.unwrap_or(now.released));
-                });
+                shared.send_modify(|coordinator| coordinator.handle_client(edit.proceed, uptime()));
                 Ok(())
             }
             Some(DeploymentState::Draining) => self.close_old_targets(pool, &edit.id).await,
@@ -240,139 +204,48 @@ impl Node {
     }
 }
 
-impl Coordinator {
-    async fn run(mut self) {
+impl Driver {
+    async fn run(self) {
         let result = match self.wait_for_nodes().await {
             Ok(figures) => self.switch().await.map(|()| figures),
             Err(failure) => Err(failure),
         };
         self.remove_rollout().await;
 
-        self.shared.send_modify(|now| {
-            let view = &mut now.view;
-            match result {
-                Ok(figures) => {
-                    view.state = DeploymentState::Draining;
-                    view.reason = Some(Reason::Deployed.to_string());
-                    view.message = format!("switched to {} {figures}", view.targets.join(", "));
-                    view.probes.clear();
-                }
-                Err(Failure { reason, message, probes }) => {
-                    view.state = DeploymentState::Failed;
-                    (view.reason, view.message, view.probes) = (Some(reason), message, probes);
-                }
-            }
-        });
+        self.shared.send_modify(|coordinator| coordinator.handle_result(result));
     }
 
     /// Returns a phrase about the nodes once all of them may switch.
-    async fn wait_for_nodes(&mut self) -> Result<String, Failure> {
-        let has_canary = self.rollout.request.canary.is_some();
-        let last_hold = if has_canary { DeploymentState::Passed } else { DeploymentState::Ready };
-        let mut last_complete = Instant::now();
-
+    async fn wait_for_nodes(&self) -> Result<String, Failure> {
         loop {
             sleep(POLL_INTERVAL).await;
-            self.check_wanted()?;
-
             let members = self.node.store.members().await;
-            let all =
-                match members.map_err(|error| error.to_string()).and_then(|all| self.progress(all))
-                {
-                    Ok(all) => all,
-                    Err(why) if last_complete.elapsed() > SILENCE_TIMEOUT => {
-                        return Err(Failure::new(
-                            Reason::DeploymentCancelled,
-                            format!("did not deploy: {why}"),
-                        ));
-                    }
-                    Err(_) => continue,
-                };
-            last_complete = Instant::now();
 
-            if let Some((name, failed)) = all.iter().find(|(_, one)| !one.state.is_in_progress()) {
-                let reason = failed.reason.clone().unwrap_or_default();
-                let message = format!("node {name}: {}", failed.message);
-                return Err(Failure { reason, message, probes: failed.probes.clone() });
-            }
-            let Some((name, slowest)) = all.iter().min_by_key(|(_, one)| one.state) else {
-                continue;
-            };
-
-            let requests = all.values().map(|one| one.canary_requests).sum();
-            if slowest.state == DeploymentState::Passed {
-                self.check_requests(requests)?;
+            let has_lease = self.node.state().lease.as_ref() == Some(&self.lease);
+            if !has_lease || self.node.host.is_stopping() {
+                self.shared.send_modify(Coordinator::handle_lease_lost);
             }
 
-            let may_leave = self.shared.borrow().released >= slowest.state;
-            if may_leave && slowest.state == last_hold {
-                let canary =
-                    if has_canary { format!(", after {requests} requests") } else { String::new() };
-                return Ok(format!("on all running nodes ({}){canary}", all.len()));
+            let mut step = Ok(Step::Wait);
+            self.shared
+                .send_modify(|coordinator| step = coordinator.poll(members.as_ref(), uptime()));
+            match step? {
+                Step::Wait => {}
+                Step::Release => self.release().await?,
+                Step::Switch(figures) => return Ok(figures),
             }
-            if may_leave && slowest.state == DeploymentState::Ready && !self.rollout.is_released {
-                self.release().await?;
-            }
-
-            self.shared.send_modify(|now| {
-                now.view.state = slowest.state;
-                now.view.message = format!("node {name}: {}", slowest.message);
-                now.view.probes.clone_from(&slowest.probes);
-            });
         }
     }
 
-    /// That of each running node, or why one of them has none.
-    fn progress(
-        &self,
-        members: BTreeMap<String, Member>,
-    ) -> Result<BTreeMap<String, RolloutProgress>, String> {
-        let running = members.into_iter().filter(|(_, member)| member.lease.is_some());
-        running
-            .map(|(name, mut member)| match member.report.rollouts.remove(&self.pool) {
-                Some(progress) if progress.id == self.rollout.id => Ok((name, progress)),
-                _ => Err(format!("node {name} does not report its progress")),
-            })
-            .collect()
-    }
-
-    fn check_wanted(&self) -> Result<(), Failure> {
-        let now = self.shared.borrow();
-        let why = if now.is_cancelled {
-            "it was cancelled"
-        } else if now.last_contact.is_some_and(|at| at.elapsed() > CLIENT_TIMEOUT) {
-            "the command that started it has gone"
-        } else if self.node.host.is_stopping()
-            || self.node.state().lease.as_ref() != Some(&self.lease)
-        {
-            "this node has stopped, or lost its lease in etcd"
-        } else {
-            return Ok(());
-        };
-        Err(Failure::new(Reason::DeploymentCancelled, format!("did not deploy: {why}")))
-    }
-
-    fn check_requests(&self, requests: u64) -> Result<(), Failure> {
-        if requests >= self.min_requests {
-            return Ok(());
-        }
-
-        let message = format!(
-            "rolled back: too few requests to compare: {requests} on all nodes, and {} are needed; \
-             raise the share or the time, or lower --min-requests",
-            self.min_requests
-        );
-        Err(Failure::new(Reason::CanaryTooFewRequests, message))
-    }
-
-    async fn release(&mut self) -> Result<(), ApiRejection> {
+    async fn release(&self) -> Result<(), ApiRejection> {
         let store = &self.node.store;
         let read = store.read().await?;
 
         if read.rollouts.get(&self.pool).is_some_and(|stored| stored.id == self.rollout.id) {
             let released = Rollout { is_released: true, ..self.rollout.clone() };
-            self.rollout.is_released =
-                store.put_rollout(&self.pool, &released, &self.lease, &read).await?;
+            if store.put_rollout(&self.pool, &released, &self.lease, &read).await? {
+                self.shared.send_modify(Coordinator::handle_released);
+            }
         }
         Ok(())
     }
