@@ -84,6 +84,11 @@ impl Document {
             .is_none_or(|other| other.lineage == self.lineage && other.written_ms < self.written_ms)
     }
 
+    /// Whether a node that has `own` must follow this document instead.
+    pub(crate) fn replaces(&self, own: Option<&Self>) -> bool {
+        own.is_none_or(|own| own.id != self.id && !own.is_newer_than(Some(self)))
+    }
+
     /// Sets the shared configuration, which loads as `loaded`, and drops what does not apply to it.
     pub(crate) fn set_config(&mut self, text: String, loaded: &Config) {
         self.config = text;

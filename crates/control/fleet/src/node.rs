@@ -46,7 +46,8 @@ use crate::error::JoinError;
 use crate::etcd::Etcd;
 use crate::host::Host;
 use crate::protocol::coordinator::Coordinator;
-use crate::records::{Proposal, Rollout, RolloutProgress};
+use crate::protocol::proposal::ProposalState;
+use crate::records::{Rollout, RolloutProgress};
 use crate::store::{KeyRevisions, Member, Store};
 use crate::traffic::{Sample, TrafficWindow};
 
@@ -121,8 +122,7 @@ struct State {
     alias: Option<String>,
     /// etcd may have lost the report, as in a restore.
     is_report_stale: bool,
-    /// The last proposal for this node, with its result once there is one.
-    proposal: Option<Proposal>,
+    proposal: ProposalState,
     progress: BTreeMap<String, RolloutProgress>,
     coordinated: HashMap<String, watch::Sender<Coordinator>>,
     peers: Peers,
@@ -251,9 +251,7 @@ impl Node {
     /// Makes this the document that the node follows, unless it knows a later one.
     fn accept(&self, document: &Arc<Document>) {
         let mut state = self.state();
-        let is_known =
-            |own: &Arc<Document>| own.id == document.id || own.is_newer_than(Some(document));
-        if !state.document.as_ref().is_some_and(is_known) {
+        if document.replaces(state.document.as_deref()) {
             state.document = Some(Arc::clone(document));
             self.requested.send_modify(|count| *count += 1);
         }

@@ -4,3 +4,4 @@
 //! tasks in `node` carry that out.
 
 pub(crate) mod coordinator;
+pub(crate) mod proposal;

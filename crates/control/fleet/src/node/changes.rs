@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::{Node, new_id, now_ms, random};
 use crate::document::{Document, MAX_CONFIG_BYTES, deployed_pools};
 use crate::error::StoreError;
+use crate::protocol::proposal::conflict;
 use crate::records::EarlierConfig;
 use crate::store::{Member, Shared};
 
@@ -348,12 +349,6 @@ pub(super) fn state_of(member: &Member, written_ms: u64) -> FleetNodeState {
     } else {
         FleetNodeState::Current
     }
-}
-
-pub(super) fn conflict() -> ApiRejection {
-    let message = "the shared configuration was changed meanwhile, so nothing was stored; \
-                   `evenkeel fleet show` prints it";
-    ApiRejection::new(Reason::Conflict, message)
 }
 
 pub(super) fn check_size(text: &str) -> Result<(), ApiRejection> {

@@ -3,7 +3,6 @@
 //! That node needs nothing further from the command or from the node that was asked. If it dies, the
 //! proposal ends with its lease, and it restarts from its copy, which has only stored documents.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,12 +12,15 @@ use evenkeel_config::edit::RouteChange;
 use evenkeel_types::Reason;
 use tokio::time::sleep;
 
-use super::changes::{Draft, MAX_ATTEMPTS, check_size, conflict, shortened};
+use super::changes::{Draft, MAX_ATTEMPTS, check_size, shortened};
 use super::peers::unshared_warning;
 use super::{Node, describe, new_id};
 use crate::error::StoreError;
+use crate::protocol::proposal::{
+    ProposalStep, check_no_trial, check_storable, conflict, first_node,
+};
 use crate::records::Proposal;
-use crate::store::{Member, Shared};
+use crate::store::Shared;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -163,25 +165,17 @@ impl Node {
         self: &Arc<Self>,
         shared: &Shared,
     ) -> Result<(), StoreError> {
-        let Some(proposal) = &shared.proposal else { return Ok(()) };
-        let known = {
-            let state = self.state();
-            if proposal.state != FleetChangeState::Trial
-                || state.lease.as_ref() != Some(&proposal.lease)
-            {
-                return Ok(());
-            }
-            state.proposal.clone()
-        };
+        let lease = self.state().lease.clone();
+        let step = self.state().proposal.handle_read(shared, lease.as_deref());
 
-        match known {
-            // If it is an earlier one, whose lease has expired, this is called again when it ends.
-            Some(own) if own.state == FleetChangeState::Trial => {}
-            Some(own) if own.id == proposal.id => _ = self.store.put_proposal(&own, shared).await?,
-            _ => {
-                self.state().proposal = Some(proposal.clone());
-                tokio::spawn(Arc::clone(self).try_proposal(proposal.clone()));
+        match step {
+            Some(ProposalStep::Try(proposal)) => {
+                tokio::spawn(Arc::clone(self).try_proposal(proposal));
             }
+            Some(ProposalStep::WriteResult(result)) => {
+                self.store.put_proposal(&result, shared).await?;
+            }
+            None => {}
         }
         Ok(())
     }
@@ -199,13 +193,12 @@ impl Node {
         };
         self.end_trial(result.as_ref().err().map(String::as_str)).await;
 
-        let message;
-        (proposal.state, proposal.revision, message) = match result {
-            Ok((revision, figures)) => (FleetChangeState::Applied, revision, figures),
-            Err(why) => (FleetChangeState::Withdrawn, proposal.revision, why),
+        let (revision, message) = match result {
+            Ok((revision, figures)) => (Some(revision), figures),
+            Err(why) => (None, why),
         };
-        proposal.message = format!("on {}, {message}", self.name);
-        self.state().proposal = Some(proposal);
+        let message = format!("on {}, {message}", self.name);
+        self.state().proposal.handle_result(proposal, revision, message);
 
         // The watch reads the proposal again, and writes the result, also after an outage.
         self.read_again.notify_one();
@@ -216,16 +209,7 @@ impl Node {
         let _writing = self.writing.lock().await;
         for _ in 0..MAX_ATTEMPTS {
             let mut draft = self.draft(proposal.id.clone()).await?;
-            if draft.base.config_id != proposal.base_id {
-                return Err(conflict());
-            }
-            // The command has reported that it is withdrawn.
-            if draft.read.proposal.as_ref().is_none_or(|stored| stored.id != proposal.id) {
-                return Err(ApiRejection::new(
-                    Reason::ChangeWithdrawn,
-                    "the node's lease has expired",
-                ));
-            }
+            check_storable(proposal, &draft.read)?;
 
             draft.set_config(text.clone(), &self.registry.snapshot().base, &proposal.changes);
             if draft.base.revision == 0 {
@@ -247,69 +231,5 @@ pub(super) fn view(proposal: &Proposal) -> FleetChange {
         revision: proposal.revision,
         message: proposal.message.clone(),
         plan: None,
-    }
-}
-
-fn check_no_trial(shared: &Shared) -> Result<(), ApiRejection> {
-    match &shared.proposal {
-        Some(Proposal { state: FleetChangeState::Trial, node, .. }) => {
-            let message = format!("node {node} is trying another change; try again afterwards");
-            Err(ApiRejection::new(Reason::ChangeRunning, message))
-        }
-        _ => Ok(()),
-    }
-}
-
-/// The name and lease of the node that gets a change first. A node without traffic, such as the
-/// standby of a pair, would show nothing. So it is the one that was asked only if no other has twice
-/// its requests.
-fn first_node(
-    members: &BTreeMap<String, Member>,
-    own: &str,
-    wanted: Option<&str>,
-) -> Result<(String, String), ApiRejection> {
-    let weight = |name: &str, member: &Member| {
-        let requests = member.report.traffic.requests;
-        (if name == own { requests.saturating_mul(2) } else { requests }, name == own)
-    };
-
-    let running = members.iter().filter_map(|(name, one)| Some((name, one, one.lease.as_ref()?)));
-    let allowed = running.filter(|(name, ..)| wanted.is_none_or(|wanted| wanted == *name));
-    match (allowed.max_by_key(|(name, member, _)| weight(name, member)), wanted) {
-        (Some((name, _, lease)), _) => Ok((name.clone(), lease.clone())),
-        (None, Some(name)) => {
-            let message =
-                format!("no running node is called {name:?}; see `evenkeel fleet status`");
-            Err(ApiRejection::new(Reason::NotFound, message).at("node"))
-        }
-        (None, None) => {
-            let message = "no node is registered in etcd yet; try again";
-            Err(ApiRejection::new(Reason::StoreUnavailable, message))
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_first_node_runs_and_has_traffic() {
-        let first = |rates: [u64; 3], wanted| {
-            let mut members = BTreeMap::new();
-            for (name, rate) in ["a", "b", "gone"].into_iter().zip(rates) {
-                let mut member =
-                    Member { lease: (name != "gone").then(String::new), ..Member::default() };
-                member.report.traffic.requests = rate;
-                members.insert(name.to_owned(), member);
-            }
-            first_node(&members, "a", wanted).ok().map(|(name, _)| name)
-        };
-
-        assert_eq!(first([0, 0, 0], None).unwrap(), "a");
-        assert_eq!(first([60, 100, 900], None).unwrap(), "a");
-        assert_eq!(first([0, 100, 900], None).unwrap(), "b");
-        assert_eq!(first([0, 100, 900], Some("a")).unwrap(), "a");
-        assert_eq!(first([0, 100, 900], Some("gone")), None);
     }
 }
