@@ -142,3 +142,18 @@ fn a_balancer_that_begins_to_follow_a_url_keeps_its_deployments() {
     node.restart();
     assert_eq!(node.origin(), "new");
 }
+
+#[test]
+fn a_text_that_has_changed_while_a_node_was_stopped_gets_its_trial() {
+    let (publisher, origin) = (Publisher::start(), Origin::start("a"));
+    publisher.publish(&shared(&[&origin]));
+    let mut node = Node::start("n0", &(publisher.keys() + "token.env = 'GREETING'\ntrial = '60s'"));
+
+    node.kill();
+    publisher.publish(&responding(500));
+    node.restart();
+
+    let _load = load_on(&node);
+    wait_problem(&node, "requests failed");
+    node.wait_origin("a");
+}

@@ -31,7 +31,8 @@ impl Node {
         let mut fetched = Fetched::default();
         self.fetch(&mut fetched).await?;
 
-        if !self.is_withdrawn(&fetched.text) {
+        // A node that has a copy serves that first, and gives a new text its trial afterwards.
+        if !self.has_config() && !self.is_withdrawn(&fetched.text) {
             self.accept_text(&fetched.text);
         }
         Ok(())
@@ -41,8 +42,13 @@ impl Node {
         let mut fetched = Fetched::default();
         let mut rejected: Option<(String, Instant)> = None;
 
+        // The text may have changed while the node was stopped.
+        let mut delay = Duration::ZERO;
+
         while !self.host.is_stopping() {
-            sleep(self.current_settings().interval).await;
+            sleep(delay).await;
+            delay = self.current_settings().interval;
+
             let error = self.fetch(&mut fetched).await.err().map(|error| error.to_string());
             let has_failed = error.is_some();
             self.set_store_error(error);
