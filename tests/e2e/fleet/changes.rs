@@ -102,7 +102,7 @@ fn the_fleet_ends_in_one_version_whatever_dies_in_a_trial() {
     };
 
     let command = begin(&asked, &b, "3s");
-    // Requests that stop coming would withdraw the change.
+    // A few requests would make the trial wait for more.
     let wait_trial = |first: &Node, of: &Origin| {
         let is_new = |target: &Target| target.address == of.to_string();
         wait_until("the trial", WAIT_TIMEOUT, || first.admin.targets("app").iter().any(is_new));

@@ -12,6 +12,7 @@ mod peers;
 mod pools;
 mod recipe;
 mod together;
+mod trials;
 mod url;
 mod vrrp;
 

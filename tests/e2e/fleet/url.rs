@@ -106,7 +106,7 @@ fn a_text_that_fails_requests_is_withdrawn_until_it_changes() {
     publisher.publish(&shared(&[&a]));
     let keys = publisher.keys() + "token.env = 'GREETING'\ntrial = ";
     let mut node = Node::start("n0", &format!("{keys}'0s'"));
-    node.write(&format!("{keys}'60s'"));
+    node.write(&format!("{keys}'3s'"));
     node.admin.reload();
 
     let load = load_on(&node);
@@ -147,7 +147,7 @@ fn a_balancer_that_begins_to_follow_a_url_keeps_its_deployments() {
 fn a_text_that_has_changed_while_a_node_was_stopped_gets_its_trial() {
     let (publisher, origin) = (Publisher::start(), Origin::start("a"));
     publisher.publish(&shared(&[&origin]));
-    let mut node = Node::start("n0", &(publisher.keys() + "token.env = 'GREETING'\ntrial = '60s'"));
+    let mut node = Node::start("n0", &(publisher.keys() + "token.env = 'GREETING'\ntrial = '3s'"));
 
     node.kill();
     publisher.publish(&responding(500));

@@ -32,7 +32,8 @@ use std::time::{Duration, SystemTime};
 use evenkeel_admin::ApiRejection;
 use evenkeel_config::Fleet;
 use evenkeel_deploy::Deployer;
-use evenkeel_state::Registry;
+use evenkeel_outcomes::Period;
+use evenkeel_state::{Registry, uptime};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -40,6 +41,7 @@ use tracing::{info, warn};
 pub use self::deployments::deploy_rejection;
 use self::peers::Peers;
 use self::reconcile::Reconciler;
+use self::trial::Withdrawal;
 use crate::copy::{self, Withdrawn};
 use crate::document::Document;
 use crate::error::JoinError;
@@ -80,6 +82,8 @@ pub struct Node {
     /// As at the start.
     settings: Arc<Fleet>,
     name: String,
+    /// The uptime at the start.
+    started: Duration,
     state: Mutex<State>,
     /// How many runs of the reconciler have been asked for, and how many of them it has covered.
     requested: watch::Sender<u64>,
@@ -100,6 +104,8 @@ struct State {
     document: Option<Arc<Document>>,
     /// Takes the place of the document's configuration, until the trial is over.
     trial: Option<Arc<str>>,
+    trial_baseline: Option<Period>,
+    withdrawal: Option<Withdrawal>,
     trial_rejection: Option<ApiRejection>,
     /// The last configuration outside of a trial that could be applied.
     valid: Option<Arc<str>>,
@@ -156,6 +162,7 @@ impl Node {
             deployer,
             host,
             settings,
+            started: uptime(),
             state: Mutex::new(state),
             requested: watch::Sender::new(0),
             completed: watch::Sender::new(0),
@@ -221,6 +228,7 @@ impl Node {
         while !self.host.is_stopping() {
             let sample = Sample::take(&self.registry);
             self.state().traffic.push(sample);
+            self.state().withdrawal.take_if(|last| last.has_expired());
             sleep(SAMPLE_INTERVAL).await;
         }
     }

@@ -49,6 +49,9 @@ pub(crate) struct Report {
     pub(crate) revision: u64,
     pub(crate) rejection: Option<String>,
     pub(crate) traffic: FleetTraffic,
+    /// The requests of the last minute, which release 0.5.0 does not report.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) recent_requests: Option<u64>,
     pub(crate) busy: Vec<BusyTarget>,
     /// By pool.
     pub(crate) rollouts: BTreeMap<String, RolloutProgress>,

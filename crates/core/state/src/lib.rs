@@ -146,7 +146,7 @@ pub use stats::reached_limits::{Limit, ReachedLimit, ReachedLimits};
 pub use stats::request_record::{
     FailedAttempt, RequestLine, RequestRecord, RequestSampler, SLOW_THRESHOLD,
 };
-pub use stats::route_stats::RouteStats;
+pub use stats::route_stats::{RouteStats, shown_label};
 pub use stats::script_stats::{ScriptCounters, ScriptStats, SharedScriptCounters};
 pub use status::discovery_status::{DiscoveryState, DiscoveryStatus};
 pub use status::error_detail::ErrorDetail;

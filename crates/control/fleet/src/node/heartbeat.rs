@@ -154,6 +154,7 @@ impl Node {
             revision: state.served_revision,
             rejection: state.rejection.clone(),
             traffic: state.traffic.rates(),
+            recent_requests: Some(state.traffic.recent_requests()),
             busy,
             rollouts: state.progress.clone(),
             peer_address: state.peers.own_address,

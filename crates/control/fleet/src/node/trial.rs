@@ -1,18 +1,35 @@
 //! Serves a new configuration on this node alone, and watches what the clients get.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use evenkeel_config::duration_text;
-use evenkeel_deploy::RequestCounts;
-use evenkeel_types::Reason;
-use tokio::time::{Instant, sleep};
+use evenkeel_config::Config;
+use evenkeel_outcomes::{Period, Scope, SiteKey};
+use evenkeel_state::{ChangedParts, OutcomeWatch, shown_label, uptime};
+use evenkeel_types::{ListenerName, Reason};
+use tokio::time::sleep;
 
 use super::{Node, describe};
-use crate::traffic::Sample;
+use crate::protocol::baseline::{
+    BASELINE_TIME, WITHDRAWAL_MEMORY, around_withdrawal, measuring_time,
+};
+use crate::protocol::trial::{Decision, Trial};
 
-/// How long the traffic is measured before the change, besides what is known of the last minute.
-const MEASURE_TIME: Duration = Duration::from_secs(1);
-const COMPARE_INTERVAL: Duration = Duration::from_millis(50);
+/// Workers report their outcomes at this interval.
+const COMPARE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The traffic around the last change that was withdrawn.
+pub(super) struct Withdrawal {
+    at: Duration,
+    before: Period,
+    after: OutcomeWatch,
+}
+
+impl Withdrawal {
+    pub(super) fn has_expired(&self) -> bool {
+        uptime() > self.at + WITHDRAWAL_MEMORY
+    }
+}
 
 /// Why a configuration has failed its trial.
 #[derive(Debug, thiserror::Error)]
@@ -35,46 +52,71 @@ impl Node {
         // The first configuration cannot be worse than none.
         let time = if self.has_config() { time } else { Duration::ZERO };
 
-        let recent = Sample::take(&self.registry);
-        sleep(time.min(MEASURE_TIME)).await;
-        let baseline = self.state().traffic.baseline(&recent, &Sample::take(&self.registry));
+        sleep(measuring_time(uptime().saturating_sub(self.started), time)).await;
+
+        let baseline = self.baseline();
+        let before = self.registry.snapshot();
+        let watch = self.serve_in_trial(text).await?;
+        if time.is_zero() {
+            return Ok("it was accepted".to_owned());
+        }
+        self.state().trial_baseline = Some(baseline.clone());
+
+        let after = self.registry.snapshot();
+        let touched = touched_sites(&before.config, &after.config);
+        let closed = closed_listeners(&before.config, &after.config);
+        let trial = Trial { time, baseline, touched, closed };
+        self.observe(&trial, &watch).await
+    }
+
+    fn baseline(&self) -> Period {
+        match &self.state().withdrawal {
+            Some(last) => around_withdrawal(&last.before, last.after.period()),
+            None => self.registry.outcomes().recent(BASELINE_TIME),
+        }
+    }
+
+    /// Applies a configuration, and watches the requests from its first snapshot on. The very first
+    /// requests may be the only ones, if their clients get no response.
+    async fn serve_in_trial(&self, text: &str) -> Result<OutcomeWatch, TrialFailure> {
+        let mut snapshots = self.registry.subscribe();
+        let published = async {
+            while snapshots.changed().await.is_ok() {
+                if self.registry.snapshot().base.texts.shared.as_deref() == Some(text) {
+                    break;
+                }
+            }
+        };
 
         self.state().trial = Some(text.into());
+        tokio::select! {
+            () = published => {}
+            () = self.reconciled() => {}
+        }
+        let watch = self.watch_outcomes();
+
         self.reconciled().await;
-        if let Some(rejection) = self.state().trial_rejection.take() {
-            return Err(TrialFailure::Rejected(describe(&rejection)));
-        }
+        let rejection = self.state().trial_rejection.take();
+        rejection.map_or(Ok(watch), |rejection| Err(TrialFailure::Rejected(describe(&rejection))))
+    }
 
-        let (start, begun) = (Sample::take(&self.registry), Instant::now());
-        let mut counts = RequestCounts::default();
-        while begun.elapsed() < time && !self.host.is_stopping() {
+    async fn observe(&self, trial: &Trial, watch: &OutcomeWatch) -> Result<String, TrialFailure> {
+        loop {
             sleep(COMPARE_INTERVAL).await;
+            if self.host.is_stopping() {
+                return Err(TrialFailure::Stopping);
+            }
 
-            counts = Sample::take(&self.registry).since(&start);
-            if let Some(why) = baseline.regression(counts) {
-                return Err(TrialFailure::Worse(why));
+            match trial.poll(&watch.period()) {
+                Some(Decision::Pass(figures)) => return Ok(figures),
+                Some(Decision::Withdraw(why)) => return Err(TrialFailure::Worse(why)),
+                None => {}
             }
         }
+    }
 
-        if self.host.is_stopping() {
-            return Err(TrialFailure::Stopping);
-        }
-        if let Some(why) = baseline.lost_traffic(counts, time) {
-            return Err(TrialFailure::Worse(why));
-        }
-        Ok(match (counts.requests, time) {
-            (_, Duration::ZERO) => "it was accepted".to_owned(),
-            (0, _) => {
-                format!("it had no requests in {}, so nothing was compared", duration_text(time))
-            }
-            (requests, _) => {
-                format!(
-                    "{} of {requests} requests failed in {}",
-                    counts.errors,
-                    duration_text(time)
-                )
-            }
-        })
+    fn watch_outcomes(&self) -> OutcomeWatch {
+        self.registry.outcomes().watch(self.registry.snapshot().generation)
     }
 
     /// Returns to the configuration of the document, which may be the one that was tried.
@@ -82,12 +124,79 @@ impl Node {
         self.state().trial = None;
         self.reconciled().await;
 
+        let baseline = self.state().trial_baseline.take();
         if let Some(why) = failure {
-            let sample = Sample::take(&self.registry);
-            self.state().traffic.restart(sample);
+            if let Some(before) = baseline {
+                let after = self.watch_outcomes();
+                self.state().withdrawal = Some(Withdrawal { at: uptime(), before, after });
+            }
 
             let line = format!("a change of the shared configuration was withdrawn: {why}");
             self.registry.report_rejected(vec![line], Reason::ChangeWithdrawn);
         }
     }
+}
+
+/// The sites of either configuration whose listener, routes or pools differ.
+fn touched_sites(old: &Config, new: &Config) -> BTreeSet<SiteKey> {
+    let changed = ChangedParts::between(old, new);
+
+    let mut touched = BTreeSet::new();
+    for listener in old.listeners.iter().chain(&new.listeners) {
+        let unrouted = SiteKey { listener: listener.name.clone(), name: None };
+        let mut scopes = Vec::new();
+        if listener.pool().is_some() || (listener.http().is_none() && listener.routes().is_empty())
+        {
+            scopes.push(Scope {
+                site: unrouted.clone(),
+                route: None,
+                pool: listener.pool().cloned(),
+            });
+        }
+
+        for route in listener.routes() {
+            let label = shown_label(route);
+            let name =
+                route.site.as_ref().map_or_else(|| label.clone(), |site| site.name.as_str().into());
+            let site = SiteKey { name: Some(name), ..unrouted.clone() };
+
+            // A site also depends on the pools of its authentication and its scripts.
+            let mut pools = vec![None];
+            pools.extend(route.action.pools().map(Some));
+            for policies in
+                listener.http().map(|http| &http.policies).into_iter().chain([&route.policies])
+            {
+                pools.extend(policies.subrequests.pools().map(Some));
+                pools.extend(
+                    policies.scripts.iter().flat_map(|script| script.all_pools()).map(Some),
+                );
+            }
+            for pool in pools {
+                scopes.push(Scope {
+                    site: site.clone(),
+                    route: Some(label.clone()),
+                    pool: pool.cloned(),
+                });
+            }
+        }
+
+        scopes.retain(|scope| changed.touches(scope));
+        touched.extend(scopes.into_iter().map(|scope| scope.site));
+    }
+    touched
+}
+
+/// The listeners of `old` with an address that `new` does not serve in the same protocol.
+fn closed_listeners(old: &Config, new: &Config) -> BTreeSet<ListenerName> {
+    let mut closed = BTreeSet::new();
+    for listener in &old.listeners {
+        let successors =
+            new.listeners.iter().filter(|other| other.protocol() == listener.protocol());
+        let open: Vec<_> = successors.flat_map(|other| &other.bind).collect();
+
+        if !listener.bind.iter().all(|address| open.contains(&address)) {
+            closed.insert(listener.name.clone());
+        }
+    }
+    closed
 }

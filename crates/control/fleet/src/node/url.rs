@@ -9,6 +9,7 @@ use evenkeel_discovery::RemoteService;
 use evenkeel_http_client::{Request, StatusCode, header};
 use evenkeel_types::decode_text;
 use tokio::time::{Instant, sleep};
+use tracing::info;
 
 use super::trial::TrialFailure;
 use super::{Node, now_ms};
@@ -72,7 +73,11 @@ impl Node {
 
     /// Returns whether the node serves the text.
     async fn try_text(&self, text: &str) -> bool {
-        let failure = self.try_config(text, self.current_settings().trial).await.err();
+        let result = self.try_config(text, self.current_settings().trial).await;
+        if let Ok(figures) = &result {
+            info!("fleet: a new text has passed its trial: {figures}");
+        }
+        let failure = result.err();
 
         let withdrawn = match &failure {
             None => {

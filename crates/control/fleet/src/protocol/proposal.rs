@@ -115,8 +115,10 @@ pub(crate) fn first_node(
     wanted: Option<&str>,
 ) -> Result<(String, String), ApiRejection> {
     let weight = |name: &str, member: &Member| {
-        let requests = member.report.traffic.requests;
-        (if name == own { requests.saturating_mul(2) } else { requests }, name == own)
+        let rate = member.report.traffic.requests;
+        let recent = member.report.recent_requests.unwrap_or(rate);
+        let factor = if name == own { 2 } else { 1 };
+        (rate.saturating_mul(factor), recent.saturating_mul(factor), name == own)
     };
 
     let running = members.iter().filter_map(|(name, one)| Some((name, one, one.lease.as_ref()?)));

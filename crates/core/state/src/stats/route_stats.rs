@@ -125,7 +125,7 @@ impl RouteStats {
 }
 
 /// The label of a route, or [`Route::OTHER`] if that may show a secret.
-pub(crate) fn shown_label(route: &Route) -> Arc<str> {
+pub fn shown_label(route: &Route) -> Arc<str> {
     if may_show_secret(route) { Route::OTHER.into() } else { Arc::clone(&route.label) }
 }
 

@@ -1,0 +1,279 @@
+//! Decides whether a configuration passes its trial, by comparing the outcomes of each touched site.
+//!
+//! A site that fares worse ends the trial at once. The trial passes after its time if each touched site
+//! with traffic has enough successes, and otherwise continues up to its limit. At the limit, a site
+//! whose clients are not served fails the trial, and one with too few requests is named as unchecked.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use evenkeel_config::{MAX_FLEET_TRIAL, duration_text};
+use evenkeel_health::BadShare;
+use evenkeel_outcomes::OutcomeClass::{Failed, Rejected, Succeeded};
+use evenkeel_outcomes::{Outcomes, Period, Regression, SiteKey, Symptom, Timing, Verdict, compare};
+use evenkeel_types::ListenerName;
+
+/// With too little evidence, a trial lasts up to this many times its time.
+const EXTENSION_FACTOR: u32 = 6;
+/// A change that fails every seventh request shows no failure in this many in one of 2,000 trials.
+const WANTED_SUCCESSES: u64 = 50;
+/// With this many successes, the comparison can tell added long polls from requests that hang.
+const CONCLUSIVE_SUCCESSES: u64 = 500;
+/// By how much the share of requests without service may rise while the evidence is not conclusive.
+const UNSERVED_MARGIN: f64 = 0.15;
+/// Fewer requests without service may be chance, unless none has succeeded.
+const MIN_UNSERVED: u64 = 5;
+/// If fewer successes are expected, their absence may be chance.
+const MIN_EXPECTED_SUCCESSES: f64 = 10.0;
+const NEARLY_ALL: f64 = 0.9;
+const MAX_NAMED_SITES: usize = 5;
+
+/// The trial of one change.
+#[derive(Debug, Default)]
+pub(crate) struct Trial {
+    /// The shortest time that the trial takes.
+    pub(crate) time: Duration,
+    pub(crate) baseline: Period,
+    /// The sites of both configurations that the change touches.
+    pub(crate) touched: BTreeSet<SiteKey>,
+    /// The listeners with an address that the change closes. Clients who fail there leave no record.
+    pub(crate) closed: BTreeSet<ListenerName>,
+}
+
+/// The end of a trial, with a text for the operator.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Decision {
+    Pass(String),
+    Withdraw(String),
+}
+
+/// What is known about one site so far.
+enum Finding {
+    Worse(String),
+    /// The site fails the trial unless further requests clear it.
+    Doubtful(String),
+    /// More requests are wanted. Without them, the site is checked only if it is not worse.
+    Open {
+        is_checked: bool,
+    },
+    Cleared,
+}
+
+/// The outcomes of one site during the trial and before it.
+#[derive(Default, Clone)]
+struct Records {
+    new: Outcomes,
+    old: Outcomes,
+}
+
+type Sites<'p> = BTreeMap<&'p SiteKey, Records>;
+
+impl Trial {
+    /// `served` has the requests since the change, and its length is the time since then. Returns
+    /// `None` while the trial continues.
+    pub(crate) fn poll(&self, served: &Period) -> Option<Decision> {
+        let limit = self.time.saturating_mul(EXTENSION_FACTOR).min(MAX_FLEET_TRIAL);
+        let is_at_limit = served.length >= limit;
+        let mut must_continue = served.length < self.time;
+
+        let mut unchecked: BTreeSet<_> = self.touched.iter().collect();
+        let findings = self.findings(served);
+        for (site, finding) in &findings {
+            match finding {
+                Finding::Doubtful(_) | Finding::Open { .. } if !is_at_limit => must_continue = true,
+                Finding::Worse(why) | Finding::Doubtful(why) => {
+                    return Some(Decision::Withdraw(format!("{}: {why}", site.title())));
+                }
+                Finding::Open { is_checked: false } => {}
+                Finding::Open { is_checked: true } | Finding::Cleared => {
+                    unchecked.remove(site);
+                }
+            }
+        }
+        if must_continue {
+            return None;
+        }
+
+        Some(Decision::Pass(self.summary(served, &unchecked)))
+    }
+
+    /// The findings for the sites with traffic that the change may have affected.
+    fn findings(&self, served: &Period) -> Vec<(SiteKey, Finding)> {
+        let mut sites = Sites::new();
+        for (site, outcomes) in served.by_site() {
+            sites.entry(site).or_default().new = outcomes;
+        }
+        for (site, outcomes) in self.baseline.by_site() {
+            sites.entry(site).or_default().old = outcomes;
+        }
+
+        let listeners: BTreeSet<_> = self.touched.iter().map(|site| &site.listener).collect();
+        let compared = sites.keys().filter(|site| self.touched.contains(site)).count();
+        let dead_ends = dead_ends(&sites);
+        let ratio =
+            served.length.div_duration_f64(self.baseline.length.max(Duration::from_secs(1)));
+
+        let mut findings = Vec::new();
+        for (site, verdict) in served.compare_sites(&self.baseline) {
+            let Some(records) = sites.get(&site) else { continue };
+            let is_touched = self.touched.contains(&site);
+            // A changed route can take the requests of a site that is unchanged itself.
+            let is_displaced = records.new.requests() == 0 && listeners.contains(&site.listener);
+
+            let finding = match verdict {
+                Verdict::Worse(regression)
+                    if (is_touched || is_displaced) && holds_among(regression, compared) =>
+                {
+                    Finding::Worse(regression.to_string())
+                }
+                _ if !is_touched => continue,
+                _ if self.closed.contains(&site.listener) && records.has_lost_successes(ratio) => {
+                    Finding::Doubtful(
+                        "its requests have stopped, and the change closes their address".to_owned(),
+                    )
+                }
+                _ => match records.diversion(dead_ends.get(&site.listener), ratio) {
+                    Some(regression) => Finding::Doubtful(regression.to_string()),
+                    None => records.finding(verdict),
+                },
+            };
+            findings.push((site, finding));
+        }
+        findings
+    }
+
+    fn summary(&self, served: &Period, unchecked: &BTreeSet<&SiteKey>) -> String {
+        let touched = served.scopes.iter().filter(|(scope, _)| self.touched.contains(&scope.site));
+        let sum: Outcomes = touched.map(|(_, outcomes)| outcomes).sum();
+        let time = duration_text(self.time.max(Duration::from_secs(served.length.as_secs())));
+
+        let figures = match sum.requests() {
+            0 => format!("it had no requests in {time}, so nothing was compared"),
+            all => format!(
+                "{} of {all} requests succeeded and {} failed in {time}",
+                sum.count(Succeeded),
+                sum.count(Failed)
+            ),
+        };
+
+        let names = unchecked.iter().take(MAX_NAMED_SITES).map(|site| site_name(site));
+        let names = Vec::from_iter(names).join(", ");
+        match unchecked.len() {
+            0 => figures,
+            1..=MAX_NAMED_SITES => {
+                format!("{figures}; unchecked, with too little evidence: {names}")
+            }
+            all => format!(
+                "{figures}; unchecked, with too little evidence: {names} and {} more",
+                all - MAX_NAMED_SITES
+            ),
+        }
+    }
+}
+
+impl Records {
+    /// For a site that is not clearly worse.
+    fn finding(&self, verdict: Verdict) -> Finding {
+        let is_checked = verdict == Verdict::NotWorse;
+        let successes = self.new.count(Succeeded);
+        if is_checked && successes >= CONCLUSIVE_SUCCESSES {
+            return Finding::Cleared;
+        }
+
+        // Clients that wait for a response send nothing further, so their requests can be very few.
+        let [new, old] = [&self.new, &self.old].map(unserved);
+        let has_stalled = successes == 0 && self.old.count(Succeeded) >= MIN_UNSERVED;
+        if new.rate() > old.rate() + UNSERVED_MARGIN && (new.bad >= MIN_UNSERVED || has_stalled) {
+            return Finding::Doubtful(format!(
+                "{} of {} requests failed or got no response, against {} of {} before",
+                new.bad, new.total, old.bad, old.total
+            ));
+        }
+
+        // A short baseline cannot show that the slow requests have replaced the fast ones.
+        let without_rates = Timing::Successive { new: Duration::ZERO, old: Duration::ZERO };
+        if let Verdict::Worse(regression) = compare(&self.new, &self.old, without_rates)
+            && matches!(regression.symptom, Symptom::SlowerThan(_))
+            && regression.new.rate() > NEARLY_ALL
+        {
+            return Finding::Doubtful(regression.to_string());
+        }
+
+        // A site that has never worked, or that only rejects, will have no successes.
+        let evidence = if self.old.count(Succeeded) == 0 { new.total } else { successes };
+        if is_checked && evidence >= WANTED_SUCCESSES {
+            Finding::Cleared
+        } else {
+            Finding::Open { is_checked }
+        }
+    }
+
+    /// `ratio` is the length of the trial so far, divided by that of the baseline.
+    fn has_lost_successes(&self, ratio: f64) -> bool {
+        let expected = self.old.count(Succeeded) as f64 * ratio;
+        expected >= MIN_EXPECTED_SUCCESSES && (self.new.count(Succeeded) as f64) < expected / 20.0
+    }
+
+    /// A short baseline does not prove a rate, so the comparison of periods takes rejections for added
+    /// traffic. If the successes have stopped too, the shares are compared without regard to rates.
+    fn diversion(&self, dead_end: Option<&Self>, ratio: f64) -> Option<Regression> {
+        if !self.has_lost_successes(ratio) {
+            return None;
+        }
+
+        let mut both = dead_end.cloned().unwrap_or_default();
+        both.add(self);
+        let has_clients = both.new.requests() as f64 >= both.old.requests() as f64 * ratio / 4.0;
+        match compare(&both.new, &both.old, Timing::Concurrent) {
+            Verdict::Worse(regression) if has_clients => Some(regression),
+            _ => None,
+        }
+    }
+
+    fn add(&mut self, other: &Self) {
+        self.new.add(&other.new);
+        self.old.add(&other.old);
+    }
+}
+
+/// A site with HTTPS has a second listener for its redirect.
+fn site_name(site: &SiteKey) -> String {
+    match &site.name {
+        Some(name) => format!("{name} (listener {})", site.listener),
+        None => format!("listener {}", site.listener),
+    }
+}
+
+/// For each listener, the sum of the sites that have no successes, such as requests without a route.
+fn dead_ends<'p>(sites: &Sites<'p>) -> BTreeMap<&'p ListenerName, Records> {
+    let mut sums = BTreeMap::<_, Records>::new();
+    for (site, records) in sites {
+        if records.new.count(Succeeded) == 0 && records.old.count(Succeeded) == 0 {
+            sums.entry(&site.listener).or_default().add(records);
+        }
+    }
+    sums
+}
+
+/// The requests that have failed, still wait, or were given up by their clients.
+fn unserved(record: &Outcomes) -> BadShare {
+    let total = record.requests();
+    BadShare { bad: total - record.count(Succeeded) - record.count(Rejected), total }
+}
+
+/// Among many sites, one looks worse by chance. So a regression must also show in a part of its
+/// requests, which amounts to the Bonferroni correction of the comparison's threshold.
+fn holds_among(regression: Regression, sites: usize) -> bool {
+    const THRESHOLD: f64 = 6.5;
+
+    let part = THRESHOLD / (THRESHOLD + (sites.max(1) as f64).ln());
+    let [new, old] = [regression.new, regression.old].map(|share| BadShare {
+        bad: (share.bad as f64 * part).round() as u64,
+        total: (share.total as f64 * part).round() as u64,
+    });
+    new.is_worse_than(old, 0.0)
+        || (sites <= 1 || regression.new.bad >= MIN_UNSERVED) && new.rate() > 0.5
+}
