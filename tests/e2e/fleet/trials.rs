@@ -91,3 +91,21 @@ fn a_change_that_passes_names_the_sites_that_stayed_unchecked() {
     assert!(printed.contains("requests succeeded and 0 failed"), "{printed}");
     assert!(printed.contains("too little evidence: idle.test (listener web)\n"), "{printed}");
 }
+
+#[test]
+#[ignore = "second tier: needs etcd"]
+fn a_wrong_health_path_is_withdrawn_before_its_probes_are_due() {
+    need!("etcd");
+    let (etcd, origin) = (Etcd::start(), Origin::start("a"));
+    origin.set(|origin| origin.health = 404);
+    let config = |path| {
+        shared(&[&origin])
+            + &format!("[pool.app.health]\ncheck = 'http'\npath = '{path}'\ninterval = '10s'\n")
+    };
+    let [node] = start_fleet(&etcd, &config("/"));
+    let load = load_on(&node);
+
+    assert_withdrawn(&node, &config("/healthz"), "404");
+    node.apply(&config("/other"), &["--trial", "3s"]).expect_success();
+    assert_eq!(failures(&load.stop()), 0);
+}

@@ -10,14 +10,15 @@ use evenkeel_config::Target;
 use evenkeel_health_check::{MAX_PROBES, RECOVERY_INTERVAL};
 use evenkeel_net::WorkerDialer;
 use evenkeel_state::{
-    DeployedPools, DeployedTargets, PoolEdit, PoolIdentity, Registry, TargetOrigin, TargetStatus,
-    follow_renames,
+    DeployedPools, DeployedTargets, PoolEdit, PoolIdentity, Registry, Snapshot, TargetOrigin,
+    TargetStatus, follow_renames,
 };
 use evenkeel_types::{PoolName, Reason};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::error;
 
+use crate::changed_checks::{self, FailingCheck};
 use crate::checks::Checks;
 use crate::context::{Context, Host};
 use crate::error::DeployError;
@@ -227,6 +228,14 @@ impl Deployer {
     pub fn check(&self, name: &str, new: &NewDeployment) -> Result<Vec<Target>, DeployError> {
         let pool = self.context.pool(name)?;
         Ok(Request::new(new, &pool.config, &self.context.registry.snapshot().config)?.targets)
+    }
+
+    /// Runs the health checks of the pools that have changed since `before`.
+    ///
+    /// # Errors
+    /// The first check that would take working targets out of their pool.
+    pub async fn probe_changed_pools(&self, before: &Snapshot) -> Result<(), Box<FailingCheck>> {
+        changed_checks::probe_all(&self.context, before).await
     }
 
     /// How many requests the canary of a pool's latest deployment has had.

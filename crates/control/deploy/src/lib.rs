@@ -7,6 +7,7 @@
 //! probes work, or other nodes. A client that deploys to several nodes uses `hold` on each, and
 //! so does a fleet.
 
+mod changed_checks;
 mod checks;
 mod comparison;
 mod context;
@@ -20,6 +21,7 @@ mod rollout;
 mod storage;
 mod warnings;
 
+pub use changed_checks::FailingCheck;
 pub use comparison::{Excess, RequestCounts, more_errors};
 pub use context::Host;
 pub use deployer::Deployer;

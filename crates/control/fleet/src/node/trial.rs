@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use evenkeel_config::Config;
+use evenkeel_config::{Config, MAX_FLEET_TRIAL};
 use evenkeel_outcomes::{Period, Scope, SiteKey};
-use evenkeel_state::{ChangedParts, OutcomeWatch, shown_label, uptime};
+use evenkeel_state::{ChangedParts, OutcomeWatch, Snapshot, shown_label, uptime};
 use evenkeel_types::{ListenerName, Reason};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{Node, describe};
 use crate::protocol::baseline::{
@@ -66,7 +66,17 @@ impl Node {
         let touched = touched_sites(&before.config, &after.config);
         let closed = closed_listeners(&before.config, &after.config);
         let trial = Trial { time, baseline, touched, closed };
-        self.observe(&trial, &watch).await
+        let (figures, ()) = tokio::try_join!(self.observe(&trial, &watch), self.probe(&before))?;
+        Ok(figures)
+    }
+
+    async fn probe(&self, before: &Snapshot) -> Result<(), TrialFailure> {
+        match timeout(MAX_FLEET_TRIAL, self.deployer.probe_changed_pools(before)).await {
+            Ok(result) => result.map_err(|check| TrialFailure::Worse(check.to_string())),
+            Err(_) => {
+                Err(TrialFailure::Worse("the health checks did not finish in time".to_owned()))
+            }
+        }
     }
 
     fn baseline(&self) -> Period {
