@@ -71,7 +71,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
         "acme",
         "aws-lc-rs data-encoding hickory-proto http http-body-util httpdate instant-acme ipnet rcgen rustix serde serde_json time tokio",
     ),
-    ("deploy", "serde_json tokio"),
+    ("deploy", "serde serde_json tokio"),
     ("fleet", "data-encoding serde serde_json tokio"),
     ("peer-sync", "aws-lc-rs serde serde_json tokio toml_edit"),
     ("discovery", "hickory-proto httpdate ipnet serde_json tokio"),

@@ -1,148 +1,143 @@
 //! Compares the traffic of a canary with that of the old targets. Has no clock and does no I/O.
 
-use evenkeel_health::BadShare;
+use std::collections::BTreeMap;
+
+use evenkeel_outcomes::{
+    LatencyBucket, Outcome, Outcomes, Regression, Symptom, Timing, Verdict, compare,
+};
 use evenkeel_state::{Distribution, TargetTotals};
 use evenkeel_telemetry::humanize::latency;
 use evenkeel_types::Reason;
+use serde::{Deserialize, Serialize};
 
-/// By how much the rate of errors may exceed the old one.
-const ERROR_MARGIN: f64 = 0.001;
-/// Clients cause most 4xx responses, so only a large rise points to missing pages or a broken login.
-const CLIENT_ERROR_MARGIN: f64 = 0.2;
-/// The percentiles of the old targets that latency is judged by, each with the share of further
-/// requests that may be slow by that standard.
-const LATENCY_MARGINS: [(u8, f64); 2] = [(50, 0.25), (95, 0.05)];
-/// A request is slow if it takes twice the percentile, and this much more.
-const LATENCY_SLACK_US: u64 = 10_000;
-
-/// Some requests and their results.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct RequestCounts {
-    /// All of them.
-    pub requests: u64,
-    /// Those that failed, or got a 5xx response.
-    pub errors: u64,
-    /// Those that got a 4xx response.
-    pub client_errors: u64,
-}
-
-/// Errors that are clearly more frequent than before.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Excess {
-    /// What has happened to the requests, such as `failed`.
-    pub what: String,
-    /// How many of the new requests, such as `3 of 10 (30.0%)`.
-    pub new: String,
-    /// The same for the old ones.
-    pub old: String,
-}
-
-/// Compares the errors of any two sets of requests by the standard for a canary.
-pub fn more_errors(new: RequestCounts, old: RequestCounts) -> Option<Excess> {
-    let [new, old] = [new, old].map(|RequestCounts { requests, errors, client_errors }| Traffic {
-        requests,
-        errors,
-        client_errors,
-        latencies: Distribution::default(),
-    });
-    Comparison { new, old }.more_errors()
+/// The traffic of both versions in the same period. The nodes of a fleet report it in etcd.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Comparison {
+    /// The attempts of the new targets.
+    pub new: Traffic,
+    /// The attempts of the old targets.
+    pub old: Traffic,
+    /// The new targets are still filling their caches, so latency does not count.
+    pub is_warming_up: bool,
 }
 
 /// The attempts of some targets.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Traffic {
-    pub(crate) requests: u64,
-    errors: u64,
-    client_errors: u64,
-    latencies: Distribution,
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Traffic {
+    /// All attempts, including those without a response.
+    pub requests: u64,
+    /// The attempts that failed, or got a 5xx response.
+    pub errors: u64,
+    /// The attempts that got a 4xx response.
+    pub client_errors: u64,
+    /// The number of responses for each latency, which is rounded down and in microseconds.
+    pub latencies_us: BTreeMap<u64, u64>,
+}
+
+impl Comparison {
+    /// Adds the traffic of another node.
+    pub fn add(&mut self, other: &Self) {
+        self.new.add_traffic(&other.new);
+        self.old.add_traffic(&other.old);
+        self.is_warming_up |= other.is_warming_up;
+    }
+
+    /// Why the new targets are worse, if they are. `min_requests` decides what is enough evidence.
+    pub fn regression(&self) -> Option<(Reason, String)> {
+        let [new, old] = [&self.new, &self.old].map(Traffic::outcomes);
+        let Verdict::Worse(Regression { symptom, new, old }) =
+            compare(&new, &old, Timing::Concurrent)
+        else {
+            return None;
+        };
+
+        let reason = match symptom {
+            Symptom::SlowerThan(_) if self.is_warming_up => return None,
+            Symptom::SlowerThan(_) => Reason::CanarySlow,
+            _ => Reason::CanaryErrors,
+        };
+        let [new, old] = [new, old].map(|share| {
+            format!("{} of {} ({:.1}%)", share.bad, share.total, 100.0 * share.rate())
+        });
+        Some((
+            reason,
+            format!("{new} requests to the new targets {symptom}, against {old} to the old ones"),
+        ))
+    }
 }
 
 impl Traffic {
+    fn add_traffic(&mut self, other: &Self) {
+        self.requests = self.requests.saturating_add(other.requests);
+        self.errors = self.errors.saturating_add(other.errors);
+        self.client_errors = self.client_errors.saturating_add(other.client_errors);
+
+        for (us, count) in &other.latencies_us {
+            let sum = self.latencies_us.entry(*us).or_default();
+            *sum = sum.saturating_add(*count);
+        }
+    }
+
+    fn outcomes(&self) -> Outcomes {
+        let mut record = Outcomes::default();
+        let others = self.requests.saturating_sub(self.errors).saturating_sub(self.client_errors);
+        for (status, count) in [(500, self.errors), (400, self.client_errors), (200, others)] {
+            record.ended.add(Outcome::of_status(status), count);
+        }
+        for (us, count) in &self.latencies_us {
+            record.latencies.add(LatencyBucket::of(*us), *count);
+        }
+
+        // Requests that hang, or whose clients have left, count as slow.
+        let unanswered = self.requests.saturating_sub(record.latencies.total());
+        record.latencies.add(LatencyBucket::of(u64::MAX), unanswered);
+        record
+    }
+}
+
+/// The attempts of some targets of this process, with their exact latencies.
+#[derive(Debug, Default)]
+pub(crate) struct Measurement {
+    counts: Traffic,
+    latencies: Distribution,
+}
+
+impl Measurement {
     /// Adds what a target has done between two readings of its counters.
     pub(crate) fn add(&mut self, before: &TargetTotals, now: &TargetTotals) {
         let errors =
             |totals: &TargetTotals| totals.responses[4] + totals.failures + totals.failed_calls;
 
-        self.requests += now.started.saturating_sub(before.started);
-        self.errors += errors(now).saturating_sub(errors(before));
-        self.client_errors += now.responses[3].saturating_sub(before.responses[3]);
+        self.counts.requests += now.started.saturating_sub(before.started);
+        self.counts.errors += errors(now).saturating_sub(errors(before));
+        self.counts.client_errors += now.responses[3].saturating_sub(before.responses[3]);
         self.latencies.add(&now.distribution.since(&before.distribution));
     }
 
-    fn share(&self, bad: u64) -> BadShare {
-        BadShare { bad: bad.min(self.requests), total: self.requests }
-    }
+    pub(crate) fn traffic(&self) -> Traffic {
+        let mut traffic = self.counts.clone();
 
-    /// Counts what had no response in time, which includes requests that hang or whose clients left.
-    fn slower_than(&self, us: u64) -> BadShare {
-        self.share(self.requests.saturating_sub(self.latencies.count_up_to(us)))
-    }
+        // From the slowest bucket down.
+        let mut remaining = self.latencies.count_up_to(u64::MAX);
+        let mut us = self.latencies.percentile_us(100);
+        while remaining > 0 {
+            let limit_us = LatencyBucket::of(us).lower_limit_us();
+            us = limit_us.saturating_sub(1);
 
-    fn summary(&self) -> String {
-        let [median, p95] =
-            [50, 95].map(|percent| latency(self.latencies.percentile_us(percent), self.requests));
-        format!("{} requests, {} failed, median {median}, p95 {p95}", self.requests, self.errors)
-    }
-}
-
-/// The traffic of both versions in the same period.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Comparison {
-    pub(crate) new: Traffic,
-    pub(crate) old: Traffic,
-}
-
-impl Comparison {
-    /// Why the new targets are worse, if they are. Their latency counts only if `is_warm`.
-    pub(crate) fn regression(&self, is_warm: bool) -> Option<(Reason, String)> {
-        let describe = |Excess { what, new, old }| {
-            format!("{new} requests to the new targets {what}, against {old} to the old ones")
-        };
-        if let Some(excess) = self.more_errors() {
-            return Some((Reason::CanaryErrors, describe(excess)));
+            let faster = if limit_us == 0 { 0 } else { self.latencies.count_up_to(us) };
+            if faster < remaining {
+                traffic.latencies_us.insert(limit_us, remaining - faster);
+            }
+            remaining = faster;
         }
-        if !is_warm {
-            return None;
-        }
-
-        LATENCY_MARGINS.into_iter().find_map(|(percent, margin)| {
-            let limit_us = 2 * self.old.latencies.percentile_us(percent) + LATENCY_SLACK_US;
-            let what = format!("took longer than {}", latency(limit_us, 1));
-            let excess = self.excess(|side| side.slower_than(limit_us), margin, &what)?;
-            Some((Reason::CanarySlow, describe(excess)))
-        })
-    }
-
-    fn more_errors(&self) -> Option<Excess> {
-        let errors = self.excess(|side| side.share(side.errors), ERROR_MARGIN, "failed");
-        let client_errors = self.excess(
-            |side| side.share(side.client_errors),
-            CLIENT_ERROR_MARGIN,
-            "got a 4xx response",
-        );
-        errors.or(client_errors)
+        traffic
     }
 
     pub(crate) fn summary(&self) -> String {
-        format!("new: {}; old: {}", self.new.summary(), self.old.summary())
-    }
-
-    fn excess(
-        &self,
-        share: impl Fn(&Traffic) -> BadShare,
-        margin: f64,
-        what: &str,
-    ) -> Option<Excess> {
-        let new = share(&self.new);
-        let old = share(&self.old);
-        if !new.is_worse_than(old, margin) {
-            return None;
-        }
-
-        let [new, old] = [new, old].map(|share| {
-            format!("{} of {} ({:.1}%)", share.bad, share.total, 100.0 * share.rate())
-        });
-        Some(Excess { what: what.to_owned(), new, old })
+        let Traffic { requests, errors, .. } = self.counts;
+        let [median, p95] =
+            [50, 95].map(|percent| latency(self.latencies.percentile_us(percent), requests));
+        format!("{requests} requests, {errors} failed, median {median}, p95 {p95}")
     }
 }
 
@@ -187,7 +182,7 @@ mod tests {
                 if comparison.new.requests > requests {
                     break;
                 }
-                if comparison.regression(true).is_some() {
+                if comparison.regression().is_some() {
                     return true;
                 }
             }
@@ -213,7 +208,10 @@ mod tests {
             latencies.push(factor * ((20_000 + random.below(20_000)) << doublings));
         }
         totals.distribution = latencies.into_iter().collect();
-        side.add(&TargetTotals::default(), &totals);
+
+        let mut measured = Measurement::default();
+        measured.add(&TargetTotals::default(), &totals);
+        side.add_traffic(&measured.traffic());
     }
 
     #[test]
@@ -247,7 +245,7 @@ mod tests {
         let mut hanging = Comparison::default();
         serve(&mut hanging.old, 100, 0, 0, &mut SplitMix64::new(1));
         hanging.new.requests = 10;
-        assert_eq!(hanging.regression(false), None);
-        assert_eq!(hanging.regression(true).unwrap().0, Reason::CanarySlow);
+        assert_eq!(Comparison { is_warming_up: true, ..hanging.clone() }.regression(), None);
+        assert_eq!(hanging.regression().unwrap().0, Reason::CanarySlow);
     }
 }

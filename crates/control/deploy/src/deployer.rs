@@ -20,6 +20,7 @@ use tracing::error;
 
 use crate::changed_checks::{self, FailingCheck};
 use crate::checks::Checks;
+use crate::comparison::Comparison;
 use crate::context::{Context, Host};
 use crate::error::DeployError;
 use crate::readiness::Readiness;
@@ -156,7 +157,7 @@ impl Deployer {
             last_contact: Instant::now(),
             is_cancelled: false,
             is_switched: false,
-            canary_requests: 0,
+            canary: None,
         });
 
         let mut latest = self.latest();
@@ -238,9 +239,9 @@ impl Deployer {
         changed_checks::probe_all(&self.context, before).await
     }
 
-    /// How many requests the canary of a pool's latest deployment has had.
-    pub fn canary_requests(&self, pool: &str) -> u64 {
-        self.find(pool, None).map_or(0, |progress| progress.borrow().canary_requests)
+    /// The traffic during the canary of a pool's latest deployment, once that has begun.
+    pub fn canary(&self, pool: &str) -> Option<Comparison> {
+        self.find(pool, None).ok()?.borrow().canary.clone()
     }
 
     /// Switches because the fleet has decided so. That completes a deployment in progress. The caller

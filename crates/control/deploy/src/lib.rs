@@ -22,7 +22,7 @@ mod storage;
 mod warnings;
 
 pub use changed_checks::FailingCheck;
-pub use comparison::{Excess, RequestCounts, more_errors};
+pub use comparison::{Comparison, Traffic};
 pub use context::Host;
 pub use deployer::Deployer;
 pub use error::DeployError;

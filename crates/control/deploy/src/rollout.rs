@@ -21,7 +21,7 @@ use evenkeel_types::{Reason, TargetId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::comparison::Comparison;
+use crate::comparison::{Comparison, Measurement};
 use crate::context::Context;
 use crate::loops::OwnListeners;
 use crate::readiness::Readiness;
@@ -44,7 +44,7 @@ pub(crate) struct Progress {
     pub(crate) is_cancelled: bool,
     /// The fleet has switched, so this deployment only reports that.
     pub(crate) is_switched: bool,
-    pub(crate) canary_requests: u64,
+    pub(crate) canary: Option<Comparison>,
 }
 
 /// Why a deployment does not switch.
@@ -169,22 +169,23 @@ impl Rollout {
         loop {
             checked = self.check_route(Some(checked))?;
 
-            let mut comparison = Comparison::default();
+            let mut new = Measurement::default();
+            let mut old = Measurement::default();
             for (target, before) in members.iter().zip(&at_start) {
-                let side =
-                    if target.is_staged() { &mut comparison.new } else { &mut comparison.old };
+                let side = if target.is_staged() { &mut new } else { &mut old };
                 side.add(before, &target.live.totals());
             }
 
-            let is_warm = begun.elapsed() >= WARM_UP.min(canary.duration / 2);
-            if let Some((reason, why)) = comparison.regression(is_warm) {
+            let is_warming_up = begun.elapsed() < WARM_UP.min(canary.duration / 2);
+            let comparison = Comparison { new: new.traffic(), old: old.traffic(), is_warming_up };
+            if let Some((reason, why)) = comparison.regression() {
                 return Err(Failure { reason, why });
             }
-            let figures = comparison.summary();
+            let figures = format!("new: {}; old: {}", new.summary(), old.summary());
             check_health(&*self.current_pool()?)?;
 
             let requests = comparison.new.requests;
-            self.progress.send_modify(|progress| progress.canary_requests = requests);
+            self.progress.send_modify(|progress| progress.canary = Some(comparison));
             if begun.elapsed() < canary.duration {
                 self.show(DeploymentState::Canary, figures);
             } else if requests < canary.min_requests {

@@ -92,6 +92,7 @@ impl Node {
             false => self.deployer.show(pool),
         };
 
+        let canary = self.deployer.canary(pool);
         match view {
             Ok(view) => RolloutProgress {
                 id: rollout.id.clone(),
@@ -99,7 +100,7 @@ impl Node {
                 reason: view.reason,
                 message: view.message,
                 probes: view.probes.into_iter().take(MAX_REPORTED_PROBES).collect(),
-                canary_requests: self.deployer.canary_requests(pool),
+                canary_requests: canary.as_ref().map_or(0, |traffic| traffic.new.requests),
             },
             Err(error) => failed(&error),
         }
