@@ -229,3 +229,33 @@ fn a_server_is_kept_for_a_node_that_has_restarted_without_etcd() {
     n0.run(&["fleet", "forget", "n1"]).expect_success();
     assert!(deploy(&new).stdout.ends_with(&format!("{old} may be stopped\n")));
 }
+
+#[test]
+#[ignore = "second tier: needs etcd"]
+fn a_canary_that_fails_every_seventh_request_on_five_nodes_is_rolled_back() {
+    need!("etcd");
+    let (etcd, [old, new]) = (Etcd::start(), ["old", "new"].map(Origin::start));
+    let nodes: [Node; 5] = start_fleet(&etcd, &shared(&[&old]));
+    let command = nodes[0].spawn(&[
+        "deploy",
+        "app",
+        &address(&new),
+        "--health=/healthz",
+        "--canary=20",
+        "--for=1h",
+    ]);
+    nodes.iter().for_each(|node| node.wait_origin("new"));
+
+    // No node sees more than two failures, which may be chance.
+    for node in &nodes {
+        for number in 1..=14 {
+            new.set(|origin| origin.status = if number % 7 == 0 { 500 } else { 200 });
+            wait_until("the canary or its end", WAIT_TIMEOUT, || {
+                node.origin() == "new" || node.admin.targets("app").len() == 1
+            });
+        }
+    }
+
+    assert_eq!(command.wait_exit(LEASE_TIMEOUT).code(), Some(1));
+    assert!(command.stderr().contains("on all nodes together"), "{}", command.stderr());
+}

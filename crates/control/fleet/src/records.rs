@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use evenkeel_admin_api::{
     BusyTarget, DeploymentState, FailedProbe, FleetChangeState, FleetTraffic, NewDeployment,
 };
+use evenkeel_deploy::Comparison;
 use serde::{Deserialize, Serialize};
 
 use crate::document::DeployedById;
@@ -69,6 +70,9 @@ pub(crate) struct RolloutProgress {
     pub(crate) message: String,
     pub(crate) probes: Vec<FailedProbe>,
     pub(crate) canary_requests: u64,
+    /// Release 0.5.0 reports only `canary_requests`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) canary: Option<Comparison>,
 }
 
 /// A shared configuration as it was when it was replaced.

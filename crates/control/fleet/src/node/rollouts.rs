@@ -78,6 +78,7 @@ impl Node {
             message: error.to_string(),
             probes: Vec::new(),
             canary_requests: 0,
+            canary: None,
         };
         let id = match &own.local {
             Ok(id) => id.clone(),
@@ -101,6 +102,7 @@ impl Node {
                 message: view.message,
                 probes: view.probes.into_iter().take(MAX_REPORTED_PROBES).collect(),
                 canary_requests: canary.as_ref().map_or(0, |traffic| traffic.new.requests),
+                canary,
             },
             Err(error) => failed(&error),
         }

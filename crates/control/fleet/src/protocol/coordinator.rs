@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use evenkeel_admin_api::{Deployment, DeploymentState, FailedProbe, NewDeployment};
-use evenkeel_deploy::{CLIENT_TIMEOUT, DEFAULT_MIN_REQUESTS};
+use evenkeel_deploy::{CLIENT_TIMEOUT, Comparison, DEFAULT_MIN_REQUESTS};
 use evenkeel_types::Reason;
 
 use crate::error::StoreError;
@@ -174,6 +174,13 @@ impl Coordinator {
         let Some((name, slowest)) = all.iter().min_by_key(|(_, one)| one.state) else {
             return Ok(Step::Wait);
         };
+
+        // Each node may have too few errors to rule out chance.
+        let mut sum = Comparison::default();
+        all.values().filter_map(|one| one.canary.as_ref()).for_each(|canary| sum.add(canary));
+        if let Some((reason, why)) = sum.regression() {
+            return Err(Failure::new(reason, format!("rolled back: on all nodes together, {why}")));
+        }
 
         let requests = all.values().map(|one| one.canary_requests).fold(0, u64::saturating_add);
         if slowest.state == DeploymentState::Passed {

@@ -1,4 +1,6 @@
 use DeploymentState::{Canary, Failed, Passed, Ready, Waiting};
+use evenkeel_deploy::Traffic;
+use evenkeel_types::SplitMix64;
 use serde_json::json;
 
 use super::*;
@@ -29,6 +31,7 @@ fn nodes(states: &[DeploymentState]) -> BTreeMap<String, Member> {
             message: state.to_string(),
             probes: Vec::new(),
             canary_requests: 50,
+            canary: None,
         };
 
         let mut member = Member { lease: Some(String::new()), ..Member::default() };
@@ -97,4 +100,27 @@ fn nothing_switches_without_the_client_or_the_lease() {
     held.handle_client(None, CLIENT_TIMEOUT);
     assert_eq!(held.poll(Ok(&passed), 2 * CLIENT_TIMEOUT), Ok(Step::Wait));
     held.poll(Ok(&passed), 2 * CLIENT_TIMEOUT + MOMENT).unwrap_err();
+}
+
+/// Five nodes give the canary 40 requests each, of which one in `odds` fails. One in 200 is normal.
+fn is_rolled_back(seed: u64, odds: u64) -> bool {
+    let mut random = SplitMix64::new(seed);
+    let mut draw = |requests: u64, odds| {
+        let errors = (0..requests).filter(|_| random.below(odds) == 0).count() as u64;
+        Traffic { requests, errors, client_errors: 0, latencies_us: [(2_048, requests)].into() }
+    };
+
+    let mut members = nodes(&[Passed; 5]);
+    for progress in members.values_mut().flat_map(|member| member.report.rollouts.values_mut()) {
+        progress.canary =
+            Some(Comparison { new: draw(40, odds), old: draw(360, 200), is_warming_up: false });
+    }
+    start(false).poll(Ok(&members), START).is_err_and(|failure| failure.reason == "canary-errors")
+}
+
+#[test]
+fn the_errors_of_all_nodes_are_added_up() {
+    let rollbacks = |odds| (0..1_000).filter(|seed| is_rolled_back(*seed, odds)).count();
+    assert_eq!(rollbacks(7), 1_000);
+    assert!(rollbacks(200) <= 10);
 }
