@@ -6,4 +6,6 @@
 pub(crate) mod baseline;
 pub(crate) mod coordinator;
 pub(crate) mod proposal;
+#[cfg(test)]
+mod simulation;
 pub(crate) mod trial;
