@@ -241,3 +241,22 @@ fn a_dead_node_is_a_problem_until_it_is_forgotten() {
     n0.run(&["fleet", "forget", "n1"]).expect_success();
     wait_until("the end of the problem", LEASE_TIMEOUT, || n0.problems().is_empty());
 }
+
+#[test]
+#[ignore = "second tier: needs etcd"]
+fn status_on_any_node_shows_the_problems_of_all() {
+    need!("etcd");
+    let etcd = Etcd::start();
+    let [n0, n1] = start_fleet(&etcd, &responding(201));
+    let is_shown =
+        || n0.run(&["status"]).stdout.contains("warning on n1: The last reload was rejected");
+
+    n1.dir.write("evenkeel.toml", "[fleet");
+    n1.run(&["reload"]);
+    wait_until("the problem", LEASE_TIMEOUT, is_shown);
+    assert_eq!(n0.fleet().nodes[1].problems[0].kind, "reload-rejected");
+
+    n1.write(&etcd.keys());
+    n1.admin.reload();
+    wait_until("the end of the problem", LEASE_TIMEOUT, || !is_shown());
+}

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::change::Plan;
 use crate::keywords::keyword_enum;
+use crate::problem::Problem;
 
 /// What one node knows of its place in the fleet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +72,9 @@ pub struct FleetNode {
     pub traffic: FleetTraffic,
     /// Its targets that are draining, disabled or removed, and still have work; at most 1,000.
     pub busy: Vec<BusyTarget>,
+    /// The worst ten problems of a running node. Release 0.5.0 reports none.
+    #[serde(default)]
+    pub problems: Vec<Problem>,
 }
 
 /// The traffic of one node, or of all.

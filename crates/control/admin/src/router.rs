@@ -69,6 +69,11 @@ impl AdminApi {
             .with_state(Arc::clone(&self.0))
     }
 
+    /// The problems of this process, worst first.
+    pub fn problems(&self) -> Vec<evenkeel_admin_api::Problem> {
+        self.0.problems(&self.0.registry.snapshot())
+    }
+
     /// Serves the requests that other nodes of the cluster forward, until dropped.
     pub async fn serve_nodes(self) {
         let paths = api_router();

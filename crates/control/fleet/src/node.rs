@@ -30,6 +30,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use evenkeel_admin::ApiRejection;
+use evenkeel_admin_api::Problem;
 use evenkeel_config::Fleet;
 use evenkeel_deploy::Deployer;
 use evenkeel_outcomes::Period;
@@ -131,6 +132,7 @@ struct State {
     proposal: ProposalState,
     progress: BTreeMap<String, RolloutProgress>,
     coordinated: HashMap<String, watch::Sender<Coordinator>>,
+    problems: Vec<Problem>,
     peers: Peers,
     traffic: TrafficWindow,
 }

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use evenkeel_admin_api::{
     BusyTarget, DeploymentState, FailedProbe, FleetChangeState, FleetTraffic, NewDeployment,
+    Problem,
 };
 use evenkeel_deploy::Comparison;
 use serde::{Deserialize, Serialize};
@@ -56,6 +57,8 @@ pub(crate) struct Report {
     pub(crate) busy: Vec<BusyTarget>,
     /// By pool.
     pub(crate) rollouts: BTreeMap<String, RolloutProgress>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) problems: Vec<Problem>,
     /// Where the node accepts the peer channel.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) peer_address: Option<SocketAddr>,

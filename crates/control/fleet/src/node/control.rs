@@ -118,6 +118,7 @@ impl FleetControl for Node {
                     rejection,
                     traffic: own,
                     busy,
+                    problems: if lease.is_some() { report.problems } else { Vec::new() },
                 });
             }
             Ok(Fleet {

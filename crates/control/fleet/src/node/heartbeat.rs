@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_admin_api::BusyTarget;
+use evenkeel_admin_api::{BusyTarget, Problem};
 use evenkeel_state::{Snapshot, TargetStatus};
 use tokio::time::{Instant, timeout_at};
 use tracing::{debug, warn};
@@ -18,6 +18,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// A command waits for the end of a drain.
 const BUSY_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_BUSY_TARGETS: usize = 1_000;
+/// Every node reads the reports of all others.
+const MAX_PROBLEMS: usize = 10;
 
 impl Node {
     pub(super) async fn keep_alive(self: Arc<Self>) {
@@ -52,6 +54,12 @@ impl Node {
                 if is_busy { renew_at.min(Instant::now() + BUSY_INTERVAL) } else { renew_at };
             let _ = timeout_at(wake_at, self.report_changed.notified()).await;
         }
+    }
+
+    /// Sets the problems for the next report, worst first.
+    pub fn set_problems(&self, mut problems: Vec<Problem>) {
+        problems.truncate(MAX_PROBLEMS);
+        self.state().problems = problems;
     }
 
     /// Ends the node's lease, and with it the trial or deployments that it leads. Unless another
@@ -157,6 +165,7 @@ impl Node {
             recent_requests: Some(state.traffic.recent_requests()),
             busy,
             rollouts: state.progress.clone(),
+            problems: state.problems.clone(),
             peer_address: state.peers.own_address,
         }
     }

@@ -24,6 +24,8 @@ use socket::AdminSocket;
 
 /// How long responses may take once an upgrade has stopped the API. One of them is its result.
 const RESPONSE_GRACE: Duration = Duration::from_secs(120);
+/// A node of a fleet writes its report at this interval.
+const PROBLEM_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Set when [`Admin`] runs. An API that existed earlier would sample the counters of an upgrade's
 /// old process as a burst of traffic.
@@ -79,6 +81,9 @@ impl Subsystem for Admin {
             let audit = Arc::clone(&balancer.logs) as Arc<dyn AuditLog>;
             let api =
                 self.api.get_or_init(|| AdminApi::new(registry, control, access, audit)).clone();
+            if let Some(node) = self.fleet.clone().filter(|node| !node.is_read_only()) {
+                tasks.spawn("problems for the fleet", report_problems(api.clone(), node));
+            }
             let Some(socket) = self.socket.as_mut().and_then(AdminSocket::take_listener) else {
                 return;
             };
@@ -135,6 +140,13 @@ async fn serve(api: AdminApi, socket: BoundSocket, stopped: oneshot::Receiver<()
             .await
     {
         error!("the admin API has stopped: {error}");
+    }
+}
+
+async fn report_problems(api: AdminApi, node: Arc<Node>) {
+    loop {
+        node.set_problems(api.problems());
+        tokio::time::sleep(PROBLEM_INTERVAL).await;
     }
 }
 

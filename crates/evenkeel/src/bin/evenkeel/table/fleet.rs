@@ -1,5 +1,6 @@
 //! The nodes of a fleet.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use evenkeel_admin_api::{Fleet, FleetNode, FleetNodeState};
@@ -20,6 +21,7 @@ pub(crate) fn page(fleet: &Fleet, table_style: TableStyle) -> String {
         rejection: None,
         traffic: fleet.traffic,
         busy: Vec::new(),
+        problems: Vec::new(),
     };
     let rows: Vec<_> = fleet.nodes.iter().map(|node| (node, false)).chain([(&sum, true)]).collect();
 
@@ -60,7 +62,27 @@ pub(crate) fn page(fleet: &Fleet, table_style: TableStyle) -> String {
     for line in lines {
         let _ = writeln!(page, "{}", sanitize(&line));
     }
-    page
+    page + &problems(&fleet.nodes)
+}
+
+/// Each problem once, with the nodes that have it; the worst first.
+fn problems(nodes: &[FleetNode]) -> String {
+    let mut groups = BTreeMap::<_, Vec<&str>>::new();
+    for node in nodes {
+        for problem in &node.problems {
+            groups.entry((problem.severity, &problem.message)).or_default().push(&node.name);
+        }
+    }
+    if groups.is_empty() {
+        return String::new();
+    }
+
+    let mut text = "\nProblems by node:\n".to_owned();
+    for ((severity, message), names) in groups {
+        let line = format!("{severity} on {}: {message}", names.join(", "));
+        let _ = writeln!(text, "{}", sanitize(&line));
+    }
+    text
 }
 
 fn unless(is_sum: bool, value: &dyn ToString) -> String {
