@@ -131,9 +131,13 @@ impl Trial {
                 }
                 _ if !is_touched => continue,
                 _ if self.closed.contains(&site.listener) && records.has_lost_successes(ratio) => {
-                    Finding::Doubtful(
-                        "its requests have stopped, and the change closes their address".to_owned(),
-                    )
+                    let why =
+                        "its requests have stopped, and the change closes their address".to_owned();
+                    if served.length >= self.time {
+                        Finding::Worse(why)
+                    } else {
+                        Finding::Doubtful(why)
+                    }
                 }
                 _ => match records.diversion(dead_ends.get(&site.listener), ratio) {
                     Some(regression) => Finding::Doubtful(regression.to_string()),

@@ -63,7 +63,8 @@ fn traffic_that_stops_counts_only_if_its_address_was_closed() {
     assert_ends(&trial, &period(60, &[]), "Pass");
 
     trial.closed.insert(scope("shop").site.listener);
-    assert_ends(&trial, &period(60, &[]), "closes their address");
+    assert_eq!(trial.poll(&period(9, &[])), None);
+    assert_ends(&trial, &period(10, &[]), "closes their address");
 }
 
 #[test]
