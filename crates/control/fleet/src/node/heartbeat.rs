@@ -59,6 +59,9 @@ impl Node {
     /// Sets the problems for the next report, worst first.
     pub fn set_problems(&self, mut problems: Vec<Problem>) {
         problems.truncate(MAX_PROBLEMS);
+
+        // The evidence may have the paths and addresses of clients, which do not belong in etcd.
+        problems.iter_mut().for_each(|problem| problem.evidence.clear());
         self.state().problems = problems;
     }
 

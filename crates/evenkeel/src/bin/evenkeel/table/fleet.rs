@@ -70,7 +70,10 @@ fn problems(nodes: &[FleetNode]) -> String {
     let mut groups = BTreeMap::<_, Vec<&str>>::new();
     for node in nodes {
         for problem in &node.problems {
-            groups.entry((problem.severity, &problem.message)).or_default().push(&node.name);
+            groups
+                .entry((problem.severity, &problem.message, &problem.fix))
+                .or_default()
+                .push(&node.name);
         }
     }
     if groups.is_empty() {
@@ -78,9 +81,12 @@ fn problems(nodes: &[FleetNode]) -> String {
     }
 
     let mut text = "\nProblems by node:\n".to_owned();
-    for ((severity, message), names) in groups {
+    for ((severity, message, fix), names) in groups {
         let line = format!("{severity} on {}: {message}", names.join(", "));
         let _ = writeln!(text, "{}", sanitize(&line));
+        if let Some(fix) = fix {
+            let _ = writeln!(text, "  {}", sanitize(fix));
+        }
     }
     text
 }
