@@ -5,6 +5,14 @@ use evenkeel_testkit::{TestCa, reserve_port, signal};
 
 use super::*;
 
+/// For each node, whether it reports requests. The reported sum must be that of the nodes.
+fn has_traffic(asked: &Node) -> Vec<bool> {
+    let fleet = asked.fleet();
+    let rates = fleet.nodes.iter().map(|node| node.traffic.requests);
+    assert_eq!(rates.clone().sum::<u64>(), fleet.traffic.requests);
+    rates.map(|rate| rate > 0).collect()
+}
+
 #[test]
 #[ignore = "second tier: needs etcd"]
 fn one_command_changes_all_nodes_and_a_rollback_returns_them() {
@@ -52,7 +60,7 @@ fn a_change_that_fails_requests_reaches_one_node() {
 
     // The node that is asked has no traffic, like the standby of a pair.
     let loads = [load_on(&nodes[1]), load_on(&nodes[2])];
-    wait_until("the rates", WAIT_TIMEOUT * 2, || nodes[0].fleet().traffic.requests > 150);
+    wait_until("the rates", WAIT_TIMEOUT * 2, || has_traffic(&nodes[0]) == [false, true, true]);
 
     let closed = shared(&[&origin]).replace(&origin.to_string(), &reserve_port().to_string());
     let elsewhere = shared(&[&origin]) + "when.host = 'other.test'";
@@ -69,17 +77,12 @@ fn a_change_that_fails_requests_reaches_one_node() {
     assert!(failures(&first) > 0 && failures(&other) == 0);
 
     let load = load_on(&nodes[2]);
-    wait_until("the rates", WAIT_TIMEOUT * 2, || {
-        nodes[0]
-            .fleet()
-            .nodes
-            .iter()
-            .map(|node| node.traffic.requests > 50)
-            .eq([false, false, true])
-    });
+    wait_until("the rates", WAIT_TIMEOUT * 2, || has_traffic(&nodes[0]) == [false, false, true]);
     let result = nodes[0].apply(&responding(503), &["--trial", "20s"]);
     assert!(result.stderr.contains("withdrawn: on n2"), "{result:?}");
 
+    nodes[0].write(&format!("{}\ntrial = '20s'", etcd.keys()));
+    nodes[0].admin.reload();
     let route = nodes[0].run(&["route", "set", "web", "all", "respond.status=500"]);
     assert!(route.code == Some(1) && route.stderr.contains("withdrawn: on n2"), "{route:?}");
     assert_eq!(nodes[0].fleet().status.revision, 1);
@@ -105,21 +108,22 @@ fn the_fleet_ends_in_one_version_whatever_dies_in_a_trial() {
     // A few requests would make the trial wait for more.
     let wait_trial = |first: &Node, of: &Origin| {
         let is_new = |target: &Target| target.address == of.to_string();
-        wait_until("the trial", WAIT_TIMEOUT, || first.admin.targets("app").iter().any(is_new));
+        wait_until("the trial", LEASE_TIMEOUT, || first.admin.targets("app").iter().any(is_new));
     };
     wait_trial(&first, &b);
     command.signal(signal::SIGKILL);
     asked.kill();
 
-    let second = other.apply(&shared(&[&c]), &[]).expect_failure(1);
-    assert!(second.contains("node n1 is trying another change"), "{second}");
-    assert_eq!(other.origin(), "a");
     other.wait_origin("b");
     asked.restart();
     assert_eq!(asked.origin(), "b");
 
     let command = begin(&asked, &c, "60s");
     wait_trial(&first, &c);
+    let second = other.apply(&shared(&[&a]), &[]).expect_failure(1);
+    assert!(second.contains("node n1 is trying another change"), "{second}");
+    assert_eq!(other.origin(), "b");
+
     first.restart();
     assert_eq!(command.wait_exit(LEASE_TIMEOUT).code(), Some(1), "{}", command.stdout());
     assert!(command.stderr().contains("its node has gone"), "{}", command.stderr());
