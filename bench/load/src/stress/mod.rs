@@ -3,6 +3,7 @@
 //! `docs/internals/stress-test.md`.
 
 mod checks;
+mod churn;
 mod deployment;
 mod faults;
 mod report;
@@ -55,6 +56,10 @@ pub(crate) struct Options {
     /// Duration in minutes, 0.5 to 120; under 2 the results show little more than that it works
     #[arg(long, value_name = "N", default_value_t = 5.0, value_parser = minutes)]
     pub(crate) minutes: f64,
+    /// Instead, compare memory, descriptors and metric series after N and 10 N rounds of changes
+    #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "300")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=5000), conflicts_with_all = ["minutes", "write"])]
+    churn: Option<u32>,
     /// This program instead of one built now
     #[arg(long = "peer", value_name = "evenkeel=PATH", value_parser = named_path)]
     extra: Vec<(String, PathBuf)>,
@@ -75,6 +80,10 @@ fn minutes(word: &str) -> Result<f64, &'static str> {
 pub(crate) fn run(options: &Options) -> Result<()> {
     let peer = &peers::find(&["evenkeel".to_owned()], &options.extra)?[0];
     println!("{}: {}", peer.version, machine::description()?);
+    if let Some(rounds) = options.churn {
+        return churn::run(&peer.program, rounds);
+    }
+
     let bench_env = BenchEnv::new(CorePlacement::Wide)?;
     let [step, steady, overload] = parts_of(options.minutes);
 
