@@ -302,17 +302,16 @@ impl ListenerManager {
         self.broadcast(|| WorkerCommand::Connect(agents.clone())).await;
         let closed = self.close(self.removed_sockets(config)).await;
         let is_gone = |name: &&ListenerName| config.listener(name.as_str()).is_none();
-        let gone: Vec<ListenerName> = self.held.keys().filter(is_gone).cloned().collect();
+
+        // A listener that is only an agent holds no sockets.
+        let mut gone = std::mem::replace(&mut self.agents, agents);
+        gone.retain(|name| is_gone(&name) && !self.held.contains_key(name));
+        gone.extend(self.held.keys().filter(is_gone).cloned());
         for name in &gone {
             self.held.remove(name);
             self.broadcast(|| WorkerCommand::Remove { name: name.clone() }).await;
         }
-        let agents_before = std::mem::replace(&mut self.agents, agents);
-        let gone = agents_before
-            .into_iter()
-            .filter(|name| is_gone(&name) && !gone.contains(name))
-            .chain(gone.clone());
-        let gone = gone.collect();
+
         wait_until_closed(closed).await;
         gone
     }
