@@ -1,5 +1,5 @@
 //! Replaces targets, sites, agents, scripts and certificates again and again, and checks that
-//! nothing grows. Each round has new names, and its requests use everything that it has added.
+//! nothing grows. Each round has new names, and sends requests through what it has added.
 
 use std::io::{Read, Write};
 use std::path::Path;
