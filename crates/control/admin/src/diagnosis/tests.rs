@@ -9,7 +9,7 @@ use evenkeel_state::{
     ChangedParts, Observations, Progress, Redirect, Reload, RequestFacts, RequestLine,
     RequestSample, WorkerLoad,
 };
-use evenkeel_types::{Reason, SplitMix64};
+use evenkeel_types::{Reason, SplitMix64, TargetId};
 
 use super::Diagnosis;
 use super::ledger::{Ledger, Moment};
@@ -33,7 +33,11 @@ fn request(path: &str, status: u16, latency_ms: u64) -> RequestSample {
         latency_us: latency_ms * 1_000,
         longest_phase: Phase::Target,
         weight: 1,
-        facts: RequestFacts { line, ..RequestFacts::of_client(client(1)) },
+        facts: RequestFacts {
+            line,
+            target: Some(TargetId(1)),
+            ..RequestFacts::of_client(client(1))
+        },
     }
 }
 
@@ -115,7 +119,11 @@ fn slow_in(phase: Phase, request: &mut RequestSample) {
 #[test]
 fn each_symptom_is_one_problem_with_a_fix_a_start_and_an_end() {
     type Fault = fn(&mut RequestSample);
-    let incidents: [(Fault, &[&str]); 11] = [
+    let incidents: [(Fault, &[&str]); 12] = [
+        (
+            |it| (it.progress, it.facts.target) = (ended(404, Reason::Finished), None),
+            &["cache purge"],
+        ),
         (
             |it| it.progress = ended(502, Reason::Finished),
             &["critical requests-failing: shop: 33 % of requests fail with the application's 502"],
@@ -231,6 +239,24 @@ fn a_saturated_worker_is_a_warning_once_it_delays_requests() {
 
         let expected = format!("{severity} worker-saturated: One of 2 workers is saturated.");
         assert!(world.only_problem().starts_with(&expected));
+    }
+}
+
+#[test]
+fn a_guard_that_begins_to_reject_many_clients_is_critical_and_a_retired_page_is_not() {
+    for (progress, others, expected) in [
+        (ended(401, Reason::TokenUntrusted), 1, "critical"),
+        (ended(404, Reason::Finished), 6, "notice"),
+    ] {
+        let mut world = World::healthy();
+        for second in 0..14 {
+            let mut rejected = RequestSample { progress, weight: 2, ..request("/cart", 0, 1) };
+            rejected.facts.client = client(2 + second);
+            world.add(rejected);
+            (0..2 * others).for_each(|_| world.add(request("/", 200, 1)));
+            world.tick();
+        }
+        assert!(world.only_problem().starts_with(expected), "{}", world.only_problem());
     }
 }
 

@@ -91,6 +91,23 @@ pub(super) fn add_untrusted_proxy(finding: &mut Finding, proxy: IpAddr) {
     ));
 }
 
+/// Says so if the application's error is a stored one, for which no target was asked.
+pub(super) fn add_cache(finding: &mut Finding, samples: &[&Sample], outcome: Outcome) {
+    let stored = matching(samples, |sample| sample.request.facts.target.is_none());
+
+    if outcome.reason == Reason::Finished
+        && finding.pool().is_some()
+        && is_nearly_all(&stored, samples)
+    {
+        finding.add_evidence("These responses come from the cache");
+        finding.fix = Some(
+            "Remove them with `evenkeel cache purge`. Check the `Cache-Control` of the application's \
+             errors, and `cache.ttl_statuses`."
+                .to_owned(),
+        );
+    }
+}
+
 /// Says so if the targets of a full pool mostly wait for clients.
 pub(super) fn add_slow_clients(finding: &mut Finding, recent: &Outcomes) {
     let client_us = recent.time_us[Phase::Client];

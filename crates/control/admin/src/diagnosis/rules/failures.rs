@@ -32,6 +32,7 @@ pub(super) fn find(route: &RouteTraffic<'_>, traffic: &Traffic<'_>) -> Option<Fi
 
     let failed = evidence::samples_with(route, outcome);
     finding.target = evidence::common_target(&failed);
+    evidence::add_cache(&mut finding, &failed, outcome);
     evidence::add_common_path(&mut finding, route, &failed);
     if matches!(outcome.reason, Reason::QueueFull | Reason::QueueTimeout) {
         evidence::add_slow_clients(&mut finding, &route.recent);

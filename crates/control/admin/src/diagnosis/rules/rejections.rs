@@ -30,11 +30,15 @@ pub(super) fn find(route: &RouteTraffic<'_>, traffic: &Traffic<'_>) -> Option<Fi
 
         let rejected = evidence::samples_with(route, outcome);
         let is_nearly_all = count >= MIN_REJECTED && count * 10 >= total * 9;
-        let severity = if is_limit(outcome) {
-            Severity::Warning
-        } else if have_worked(&rejected, outcome, traffic) || work_elsewhere(route, &rejected) {
-            Severity::Critical
-        } else if is_nearly_all && serves_nobody(route, &rejected) {
+        let is_broken =
+            have_worked(&rejected, outcome, traffic) || work_elsewhere(route, &rejected);
+        let may_be_retired = matches!(outcome.status, 404 | 410)
+            && count * 4 < total
+            && by_path(&rejected).len() == 1;
+
+        let severity = if is_broken && outcome.status != 429 {
+            if may_be_retired { Severity::Notice } else { Severity::Critical }
+        } else if is_limit(outcome) || (is_nearly_all && serves_nobody(route, &rejected)) {
             Severity::Warning
         } else if count * 5 >= total && are_of_visitors(&rejected, outcome) {
             Severity::Notice
@@ -53,11 +57,11 @@ fn is_limit(outcome: Outcome) -> bool {
 }
 
 /// Returns true if the paths of these samples worked a while ago, and have not since. A guard admits
-/// only some clients, so there the client must be the same too.
+/// only some clients, so there the client must be the same too, or several must be rejected.
 fn have_worked(rejected: &[&Sample], outcome: Outcome, traffic: &Traffic<'_>) -> bool {
     const MIN_BROKEN_SECONDS: u64 = 3;
 
-    let depends_on_client = matches!(outcome.status, 401 | 403);
+    let depends_on_client = matches!(outcome.status, 401 | 403) && by_client(rejected).len() < 3;
     let broken = matching(rejected, |sample| {
         let Some(path) = traffic.samples.successes_of(sample) else { return false };
         let is_same_client = path.last_client == sample.request.facts.client;
@@ -143,6 +147,7 @@ fn describe(
         finding.fix =
             Some(format!("{fix} An application under a prefix must know that base path."));
     }
+    evidence::add_cache(&mut finding, &rejected, outcome);
     if matches!(outcome.reason, Reason::RateLimited | Reason::AddressDenied | Reason::ClientBanned)
     {
         add_clients(&mut finding, &rejected);
