@@ -7,9 +7,9 @@ use evenkeel_admin_api::{ProblemKind, Severity};
 use evenkeel_outcomes::OutcomeClass::{Rejected, Succeeded};
 use evenkeel_outcomes::{History, Period, Phase, Regression, Scope, SiteKey, Symptom, Verdict};
 use evenkeel_state::{ChangedParts, Reload};
-use evenkeel_types::PoolName;
+use evenkeel_types::{PoolName, Reason};
 
-use super::finding::{Finding, FindingKey, describe_outcome, percent};
+use super::finding::{Cause, Finding, FindingKey, describe_outcome, percent};
 use super::samples::{Samples, is_scan};
 use super::traffic::{LONG_POLL_US, site_name, subject_of};
 
@@ -22,6 +22,9 @@ const BASELINE_SECONDS: u64 = 60;
 const PRECEDING_SECONDS: u64 = 3;
 /// How many of the seconds after a change are compared at a time.
 const COMPARED_SECONDS: u64 = 15;
+/// A site that has worked for this long after a change has another problem, unless probes needed
+/// that time.
+const PROOF_SECONDS: u64 = 10;
 /// The most changes that are watched at once.
 const MAX_CHANGES: usize = 4;
 
@@ -36,6 +39,10 @@ struct Change {
     parts: ChangedParts,
     baseline: Period,
     preceding: Period,
+    /// The second of the change.
+    made: u64,
+    /// The first [`PROOF_SECONDS`] after the change, once they have passed.
+    early: Option<Period>,
     /// The first second that is compared. A later change moves it, because that may be the fix.
     compared_from: u64,
     watched_until: u64,
@@ -89,10 +96,15 @@ impl ChangeWatch {
             change.report_loops(findings, now);
 
             let after = change.period_after(history, waiting, now);
+            if change.early.is_none() && now >= change.made + PROOF_SECONDS {
+                change.early = Some(after.clone());
+            }
+
             for (site, verdict) in after.compare_sites(&change.baseline) {
                 if let Verdict::Worse(regression) = verdict
                     && let Some(scope) = change.harmed_scope(&site, regression, &after)
                     && !is_due_to_scan(&site, regression, &after, samples, now)
+                    && !change.has_worked_at_first(&site, regression, &after)
                     && blamed.insert(site)
                 {
                     change.report(findings, &scope, regression, &after);
@@ -118,6 +130,8 @@ impl ChangeWatch {
             parts: change.parts,
             baseline: history.period(second.saturating_sub(BASELINE_SECONDS)..second),
             preceding: history.period(second.saturating_sub(PRECEDING_SECONDS)..second),
+            made: second,
+            early: None,
             compared_from,
             watched_until: second + WATCH_SECONDS,
         });
@@ -155,6 +169,21 @@ impl Change {
         Some(scope.clone())
     }
 
+    fn has_worked_at_first(&self, site: &SiteKey, regression: Regression, after: &Period) -> bool {
+        const MIN_SUCCESSES: u64 = 20;
+
+        let Some(early) = self.early.as_ref().map(|period| period.sum_of_site(site)) else {
+            return false;
+        };
+        let has_worked = early.count(Succeeded) >= MIN_SUCCESSES
+            && early.waiting.without_client() == 0
+            && regression.symptom.share(&early).rate() * 5.0 < regression.new.rate();
+
+        let lacks_targets =
+            after.sum_of_site(site).ended.count(|one| one.reason == Reason::NoTarget) > 0;
+        has_worked && !lacks_targets && !has_moved(site, regression, after)
+    }
+
     fn report(
         &self,
         findings: &mut Vec<Finding>,
@@ -181,9 +210,15 @@ impl Change {
         {
             finding.severity = finding.severity.min(severity_of(regression.symptom));
             finding.add_evidence(&self.describe());
-            finding.undo = Some(self.undo());
+            finding.seconds.get_or_insert(self.made..=u64::MAX);
+
+            // A rollback reads the same certificate files again.
+            if finding.cause != Some(Cause::Reason(Reason::CertificateRejected)) {
+                finding.undo = Some(self.undo());
+            }
 
             let Regression { symptom, old, .. } = regression;
+            let symptom = wording(symptom);
             if old.total > 0 {
                 finding.add_evidence(&format!(
                     "Before it, {} of {} requests {symptom}",
@@ -214,7 +249,7 @@ impl Change {
 
     fn describe(&self) -> String {
         let name = match self.kind {
-            ChangeKind::LatestReload | ChangeKind::EarlierReload => "reload",
+            ChangeKind::LatestReload | ChangeKind::EarlierReload => "change of the configuration",
             ChangeKind::Deployment(_) => "deployment",
         };
         format!("This began after a {name} ({})", self.summary)
@@ -222,9 +257,9 @@ impl Change {
 
     fn undo(&self) -> String {
         match &self.kind {
-            ChangeKind::LatestReload => "Run `evenkeel rollback` to undo the reload.".to_owned(),
+            ChangeKind::LatestReload => "Run `evenkeel rollback` to undo the change.".to_owned(),
             ChangeKind::EarlierReload => {
-                "Find the reload with `evenkeel rollback --list`, and undo it with `evenkeel \
+                "Find the change with `evenkeel rollback --list`, and undo it with `evenkeel \
                  rollback N`."
                     .to_owned()
             }
@@ -289,7 +324,8 @@ fn finding_of(
     } else {
         new.bad.to_string()
     };
-    let message = format!("{}: {amount} recent requests {symptom}", site_name(&scope.site));
+    let message =
+        format!("{}: {amount} recent requests {}", site_name(&scope.site), wording(symptom));
     let key = FindingKey::new(kind_of(symptom), Some(subject_of(scope)));
     let mut finding = Finding::new(key, severity_of(symptom), &message);
     finding.scopes.push(scope.clone());
@@ -302,6 +338,11 @@ fn finding_of(
         finding.set_reason(outcome.reason);
     }
     Some(finding)
+}
+
+/// A rejected connection gets no 4xx response.
+fn wording(symptom: Symptom) -> String {
+    if symptom == Symptom::Rejected { "were rejected".to_owned() } else { symptom.to_string() }
 }
 
 fn kind_of(symptom: Symptom) -> ProblemKind {

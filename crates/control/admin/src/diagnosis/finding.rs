@@ -153,7 +153,10 @@ fn general_fix(kind: ProblemKind) -> Option<&'static str> {
         Kind::LoginFailing => return Reason::LoginUnavailable.advice(),
         Kind::DiscoveryFailing => "Check the pool's `discover` or `[resolver]`, and that server.",
         Kind::NodeDegraded => "Run `evenkeel status nodes`, and add nodes if all are busy.",
-        Kind::UnsavedChanges => "Make the same changes in the file, or repeat them with `--save`.",
+        Kind::UnsavedChanges => {
+            "Make the same changes in the file, or repeat them with `--save`. After a rollback, the \
+             file still has the change that was undone."
+        }
         Kind::WorkerSaturated => {
             "Add cores and raise `workers.count`, or reduce costly work such as scripts, \
              compression and TLS handshakes. Check whether other processes take the CPU."

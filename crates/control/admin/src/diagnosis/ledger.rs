@@ -163,8 +163,11 @@ impl Entry {
         let undo = if self.until.is_some() { None } else { finding.undo.as_deref() };
         let fixes: Vec<_> = undo.into_iter().chain(finding.fix.as_deref()).collect();
 
-        let last_second =
-            self.latest.seconds.as_ref().map_or(u64::MAX, |seconds| seconds.end() + 1);
+        let last_second = self
+            .latest
+            .seconds
+            .as_ref()
+            .map_or(u64::MAX, |seconds| seconds.end().saturating_add(1));
         Problem {
             kind: finding.key.kind.to_string(),
             severity: finding.severity,

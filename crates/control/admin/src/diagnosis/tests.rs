@@ -260,6 +260,23 @@ fn a_guard_that_begins_to_reject_many_clients_is_critical_and_a_retired_page_is_
     }
 }
 
+#[test]
+fn a_change_after_which_a_site_has_worked_is_blamed_only_for_its_probes() {
+    type Fault = fn(&mut RequestSample);
+    let faults: [(Fault, bool); 2] = [
+        (|it| it.progress = ended(500, Reason::Finished), false),
+        (|it| it.progress = ended(503, Reason::NoTarget), true),
+    ];
+
+    for (fault, is_blamed) in faults {
+        let mut world = World::healthy();
+        world.reload("app");
+        world.run(20, |_| ());
+        world.run(14, fault);
+        assert_eq!(world.only_problem().contains("rollback"), is_blamed);
+    }
+}
+
 /// One in a hundred requests fails, one in twenty is cancelled, and one in fifty takes a second.
 fn ordinary_request(random: &mut SplitMix64) -> RequestSample {
     let path = ["/", "/cart", "/items/17"][random.below(3) as usize];
