@@ -87,6 +87,10 @@ fn explains(cause: &Finding, symptom: &Finding, pools: &[&PoolName]) -> bool {
         (Kind::RequestsFailing, Cause::Phase(phase)) => {
             cause.key.subject == symptom.key.subject && failing_phase(cause) == Some(phase)
         }
+        // One change, such as that of a snippet, can make several sites reject their clients.
+        (Kind::RequestsRejected, _) => {
+            cause.undo.is_some() && cause.undo == symptom.undo && cause.cause == symptom.cause
+        }
         (Kind::LoginFailing, _) => cause.cause == symptom.cause,
         (Kind::ListFailing, Cause::Reason(Reason::AddressDenied)) => {
             cause.severity == Severity::Critical
@@ -127,7 +131,7 @@ fn absorb(cause: &mut Finding, symptom: &Finding) {
     let has_failures = cause.consequences > 0 || cause.key.kind == Kind::RequestsFailing;
     let is_repetition = has_failures && symptom.key.kind == Kind::RequestsSlow;
     if cause.consequences < MAX_CONSEQUENCES && !is_repetition {
-        cause.add_evidence(&symptom.message);
+        cause.evidence.push(symptom.message.clone());
         symptom.evidence.iter().for_each(|text| cause.add_evidence(text));
     }
     cause.consequences += 1;

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, SystemTime};
 
-use evenkeel_admin_api::{Problem, Severity};
+use evenkeel_admin_api::{Problem, ProblemKind, Severity};
 
 use super::finding::{Finding, FindingKey};
 use crate::time_format::rfc3339;
@@ -44,6 +44,8 @@ struct Entry {
     until: Option<Moment>,
     /// The start has been reported, and the end has not.
     is_reported: bool,
+    /// Another problem describes the same incident, so this one is not listed as ended.
+    is_superseded: bool,
 }
 
 impl Ledger {
@@ -69,6 +71,7 @@ impl Ledger {
             self.ended.push_front(Entry { until: Some(now), ..entry });
         }
 
+        self.merge_superseded();
         let mut reports = self.take_reports(now);
         self.forget(now, &mut reports);
         reports
@@ -87,6 +90,22 @@ impl Ledger {
     fn reopen(&mut self, key: &FindingKey) -> Option<Entry> {
         let index = self.ended.iter().position(|one| one.is_reported && one.latest.key == *key)?;
         self.ended.remove(index)
+    }
+
+    /// Failing requests often precede their cause, as when probes find an outage later.
+    fn merge_superseded(&mut self) {
+        let just_ended = self.ended.iter_mut().take(MAX_ENDED);
+        for ended in just_ended.filter(|entry| entry.is_reported && entry.is_kept()) {
+            let successor =
+                self.open.iter_mut().find(|open| supersedes(&open.latest, &ended.worst));
+            let Some(successor) = successor else { continue };
+
+            ended.is_superseded = true;
+            if ended.since.second < successor.since.second {
+                successor.since = ended.since;
+            }
+            successor.keep_if_worst(&ended.worst);
+        }
     }
 
     fn take_reports(&mut self, now: Moment) -> Vec<Problem> {
@@ -137,19 +156,30 @@ impl Moment {
 impl Entry {
     fn new(finding: Finding, now: Moment) -> Self {
         let since = finding.seconds.as_ref().map_or(now, |seconds| now.back_to(*seconds.start()));
-        Self { worst: finding.clone(), latest: finding, since, until: None, is_reported: false }
+        Self {
+            worst: finding.clone(),
+            latest: finding,
+            since,
+            until: None,
+            is_reported: false,
+            is_superseded: false,
+        }
     }
 
     fn continued(mut self, finding: Finding) -> Self {
+        self.keep_if_worst(&finding);
+        Self { latest: finding, until: None, is_superseded: false, ..self }
+    }
+
+    fn keep_if_worst(&mut self, finding: &Finding) {
         let rank = |one: &Finding| (Reverse(one.severity), one.undo.is_some(), one.affected);
-        if rank(&finding) > rank(&self.worst) {
+        if rank(finding) > rank(&self.worst) {
             self.worst = finding.clone();
         }
-        Self { latest: finding, until: None, ..self }
     }
 
     fn is_kept(&self) -> bool {
-        self.worst.severity != Severity::Notice
+        self.worst.severity != Severity::Notice && !self.is_superseded
     }
 
     fn seconds_since_end(&self, now: Moment) -> u64 {
@@ -179,4 +209,19 @@ impl Entry {
             until: self.until.map(|until| rfc3339(until.back_to(last_second).time)),
         }
     }
+}
+
+/// Returns true if `new` is about the same incident as `old`, and is at least as severe.
+fn supersedes(new: &Finding, old: &Finding) -> bool {
+    use ProblemKind::{PoolUnavailable, RequestsFailing, RequestsSlow, TargetsDown};
+
+    let is_of_pool = |finding: &Finding| {
+        matches!(finding.key.kind, PoolUnavailable | TargetsDown | RequestsFailing | RequestsSlow)
+    };
+    let has_same_pool = is_of_pool(new) && is_of_pool(old) && new.key.subject == old.key.subject;
+
+    let scopes = new.scopes.first().zip(old.scopes.first());
+    let has_same_site = scopes.is_some_and(|(new, old)| new.site == old.site);
+    new.severity <= old.severity
+        && (has_same_pool || (has_same_site && new.key.kind == old.key.kind))
 }

@@ -277,6 +277,18 @@ fn a_change_after_which_a_site_has_worked_is_blamed_only_for_its_probes() {
     }
 }
 
+#[test]
+fn requests_that_hang_and_then_time_out_are_one_ended_problem() {
+    let mut world = World::healthy();
+    world.run(20, |it| slow_in(Phase::Target, it));
+    let since = world.ledger.open().remove(0).since;
+
+    world.run(20, |it| it.progress = ended(504, Reason::RequestTimeout));
+    world.run(20, |_| ());
+    let ended: Vec<_> = world.ledger.ended().into_iter().map(|one| (one.kind, one.since)).collect();
+    assert_eq!(ended, [("requests-failing".to_owned(), since)]);
+}
+
 /// One in a hundred requests fails, one in twenty is cancelled, and one in fifty takes a second.
 fn ordinary_request(random: &mut SplitMix64) -> RequestSample {
     let path = ["/", "/cart", "/items/17"][random.below(3) as usize];

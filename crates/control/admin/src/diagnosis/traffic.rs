@@ -177,7 +177,7 @@ impl<'t> RouteTraffic<'t> {
         count_bad: &dyn Fn(&Outcomes) -> u64,
     ) -> Option<Episode> {
         const MIN_QUIET_SECONDS: u64 = 3;
-        const MIN_MISSING: u64 = 10;
+        const MAX_CHANCE: f64 = 0.0001;
 
         let recent = self.slots.iter().take_while(|slot| slot.last >= self.from);
         let bad_slots: Vec<_> = recent.filter(|slot| count_bad(&slot.outcomes) > 0).collect();
@@ -188,8 +188,10 @@ impl<'t> RouteTraffic<'t> {
         let bad = count_bad(&within);
         let later = self.during(last + 1..u64::MAX).requests();
 
-        let missing = later.saturating_mul(bad) / within.requests().max(1);
-        if last + MIN_QUIET_SECONDS <= now && missing >= MIN_MISSING {
+        // The chance that all later requests lack the symptom although it goes on.
+        let share = bad as f64 / (within.requests() + 1) as f64;
+        let chance = (1.0 - share).powf(later as f64);
+        if last + MIN_QUIET_SECONDS <= now && chance < MAX_CHANCE {
             return None;
         }
 
@@ -251,9 +253,13 @@ fn route_key(scope: &Scope) -> (&SiteKey, &Option<Arc<str>>) {
     (&scope.site, &scope.route)
 }
 
-/// Orders the pools of a route by their failures, and then by their time.
-fn trouble(slots: &[Slot], from: u64) -> (u64, u64) {
+/// Orders the pools of a route by their failures, their rejections, and then their time.
+fn trouble(slots: &[Slot], from: u64) -> (u64, u64, u64) {
     let recent = slots.iter().filter(|slot| slot.last >= from);
     let sum: Outcomes = recent.map(|slot| &slot.outcomes).sum();
-    (sum.count(OutcomeClass::Failed), sum.time_us.without_client())
+    (
+        sum.count(OutcomeClass::Failed),
+        sum.count(OutcomeClass::Rejected),
+        sum.time_us.without_client(),
+    )
 }

@@ -67,7 +67,7 @@ fn has_broken_path(route: &RouteTraffic<'_>) -> bool {
     })
 }
 
-fn failures(record: &Outcomes) -> u64 {
+pub(super) fn failures(record: &Outcomes) -> u64 {
     record.ended.count(is_unintended_failure)
 }
 

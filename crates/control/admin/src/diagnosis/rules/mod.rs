@@ -18,14 +18,8 @@ use super::traffic::{RouteTraffic, Traffic};
 
 type Rule = fn(&RouteTraffic<'_>, &Traffic<'_>) -> Option<Finding>;
 
-const ROUTE_RULES: [Rule; 6] = [
-    failures::find,
-    rejections::find,
-    redirects::find,
-    slow_phases::find,
-    slow_targets::find,
-    idle_timeouts::find,
-];
+const ROUTE_RULES: [Rule; 5] =
+    [rejections::find, redirects::find, slow_phases::find, slow_targets::find, idle_timeouts::find];
 
 pub(super) fn apply(traffic: &Traffic<'_>, loads: &[WorkerLoad]) -> Vec<Finding> {
     let mut by_subject = BTreeMap::<_, Vec<_>>::new();
@@ -37,7 +31,7 @@ pub(super) fn apply(traffic: &Traffic<'_>, loads: &[WorkerLoad]) -> Vec<Finding>
     for routes in by_subject.values() {
         let found = ROUTE_RULES.iter().filter_map(|rule| apply_to_pool(*rule, routes, traffic));
         findings.extend(found);
-        findings.extend(failures_of_quiet_routes(routes, traffic));
+        findings.extend(failures_of_pool(routes, traffic));
     }
 
     findings.extend(load::saturated_workers(loads));
@@ -62,13 +56,13 @@ fn apply_to_pool(
     findings.into_iter().min_by_key(|finding| finding.severity)
 }
 
-/// Routes with too few requests for a finding of their own can have enough together.
-fn failures_of_quiet_routes(
-    routes: &[&RouteTraffic<'_>],
-    traffic: &Traffic<'_>,
-) -> Option<Finding> {
-    if routes.len() < 2 || routes.iter().any(|route| failures::find(route, traffic).is_some()) {
-        return None;
+/// Routes with few requests each can have enough together to show that failures have begun or ended.
+fn failures_of_pool(routes: &[&RouteTraffic<'_>], traffic: &Traffic<'_>) -> Option<Finding> {
+    if let [only] = routes {
+        return failures::find(only, traffic);
     }
-    failures::find(&RouteTraffic::union(routes), traffic)
+
+    let all = RouteTraffic::union(routes);
+    all.episode(traffic.now, &failures::failures)?;
+    apply_to_pool(failures::find, routes, traffic).or_else(|| failures::find(&all, traffic))
 }
