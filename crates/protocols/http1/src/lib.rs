@@ -40,7 +40,9 @@ pub use head_writer::{
     LAST_CHUNK, end_head, write_chunk_size, write_chunked, write_content_length, write_field,
     write_request_line, write_status_line,
 };
-pub use headers::cookies::{cookie, cookie_values, remove_cookies, remove_other_cookies};
+pub use headers::cookies::{
+    cookie, cookie_values, remove_cookies, remove_other_cookies, set_cookie_value,
+};
 pub use headers::forwarding::{
     ForwardedClient, ForwardingInfo, add_forwarded, forwarded_client, forwarded_for, is_loop,
     write_ip,

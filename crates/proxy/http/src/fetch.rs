@@ -155,6 +155,12 @@ impl Fetch<'_> {
                 Box::pin(self.attempt_until_down(&mut selector, lease, output)).await?;
             }
         }
+
+        if let Some(LeasedResponse { lease, response, .. }) = &output.response
+            && lease.pool().reads_requests
+        {
+            lease.pool().learn_affinity(&response.head, lease.target());
+        }
         Ok(())
     }
 

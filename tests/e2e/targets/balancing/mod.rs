@@ -7,4 +7,5 @@ pub(crate) mod limits;
 pub(crate) mod permit_leaks;
 pub(crate) mod request_affinity;
 pub(crate) mod round_robin;
+mod sessions;
 pub(crate) mod splits;

@@ -165,7 +165,9 @@ fn proxy(listener: &Listener) -> Option<&ServiceUrl> {
 fn cookie(pool: &Pool) -> Option<&AffinityCookie> {
     match &pool.affinity.as_ref()?.by {
         AffinitySource::Cookie(cookie) => Some(cookie),
-        AffinitySource::ClientIp | AffinitySource::Header(_) => None,
+        AffinitySource::ClientIp
+        | AffinitySource::Header(_)
+        | AffinitySource::ApplicationCookie(_) => None,
     }
 }
 

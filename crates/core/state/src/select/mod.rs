@@ -2,5 +2,6 @@
 
 pub(crate) mod dns_selection;
 pub(crate) mod dsr_weights;
+mod learned_affinity;
 pub(crate) mod selection;
 pub(crate) mod split;

@@ -10,7 +10,7 @@ use evenkeel_balance::{
     hash_ip_port, pick,
 };
 use evenkeel_config::AffinitySource;
-use evenkeel_http1::Fields;
+use evenkeel_http1::{Fields, cookie};
 use evenkeel_types::{ClientAddr, SplitMix64, TargetId, Weight, WorkerId};
 
 use crate::pools::pool::{Canary, Pool, TargetSlot};
@@ -206,6 +206,10 @@ impl Pool {
             }
             AffinitySource::Header(name) => {
                 Some(fields.find(name).map_or(AffinityKey::Unknown, AffinityKey::of_value))
+            }
+            AffinitySource::ApplicationCookie(name) => {
+                let value = cookie(fields, name).filter(|value| !value.is_empty());
+                Some(value.map_or(AffinityKey::Unknown, AffinityKey::of_value))
             }
         }
     }

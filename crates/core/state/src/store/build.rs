@@ -234,7 +234,11 @@ fn build_pool(
             .iter()
             .any(|target| target.awaits_probe() && target.status() == TargetStatus::Unknown);
     let by = state.config.affinity.as_ref().map(|affinity| &affinity.by);
-    let header_hash_table = matches!(by, Some(AffinitySource::Header(_))).then(|| {
+    let header_hash_table = matches!(
+        by,
+        Some(AffinitySource::Header(_) | AffinitySource::ApplicationCookie(_))
+    )
+    .then(|| {
         let weights = weights_of(state, &targets, None);
         let candidates = candidates(&targets, &weights, |target| target.tier(fail_open) == Some(0));
         build(Algorithm::Rendezvous, &candidates)

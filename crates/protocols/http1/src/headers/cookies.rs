@@ -18,6 +18,13 @@ pub fn cookie_values<'b, 'n>(
     fields.values(FieldKind::Cookie).flat_map(pairs).filter_map(move |pair| value_of(pair, name))
 }
 
+/// The value to which a response sets this cookie, as [`cookie`] finds it in later requests.
+pub fn set_cookie_value<'h>(response: &'h Head, name: &str) -> Option<&'h [u8]> {
+    let values =
+        response.get_all("set-cookie").filter_map(|field| value_of(pairs(field).next()?, name));
+    values.last()
+}
+
 /// Removes every cookie that a target may read as `name`, unless it has the `verified` value.
 pub fn remove_other_cookies(head: &mut Head, name: &str, verified: Option<&[u8]>) {
     let is_other = |pair: &[u8]| {

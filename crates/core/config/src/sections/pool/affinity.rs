@@ -24,9 +24,10 @@ section! {
     /// What identifies a client. `client-ip`: its address. `cookie` (HTTP): a cookie that it gets
     /// with its first response, which also works after a restart, and behind other proxies.
     /// `header:NAME` (HTTP): the value of this header, such as a user or tenant; requests without
-    /// it are balanced as usual.
+    /// it are balanced as usual. `cookie:NAME` (HTTP): the same for a cookie of the application. A
+    /// new value in a response is bound to the target that sent it.
     /// Why this default: It works with every protocol.
-    pub by?: AffinitySource = form("\"client-ip\", \"cookie\" or \"header:NAME\"").or_text("client-ip"),
+    pub by?: AffinitySource = form("\"client-ip\", \"cookie\", \"cookie:NAME\" or \"header:NAME\"").or_text("client-ip"),
         read reader.item(AFFINITY.by).map_or(Some(AffinitySource::ClientIp), |item| item.read(|text| source(text, reader, pool))),
         print |affinity, out| affinity.by.print(out);
     /// The name of the cookie. Without this key, `ek-` and the pool's name.
@@ -76,6 +77,8 @@ pub enum AffinitySource {
     ClientIp,
     /// The value of this header, whose name is in lower case.
     Header(String),
+    /// The value of this cookie, which the application sets.
+    ApplicationCookie(String),
     /// A cookie of ours.
     Cookie(AffinityCookie),
 }
@@ -129,6 +132,7 @@ impl AffinitySource {
         match self {
             Self::ClientIp => out.text(AFFINITY.by, "client-ip"),
             Self::Header(name) => out.text(AFFINITY.by, &format!("header:{name}")),
+            Self::ApplicationCookie(name) => out.text(AFFINITY.by, &format!("cookie:{name}")),
             Self::Cookie(cookie) => {
                 out.text(AFFINITY.by, "cookie");
                 let is_default =
@@ -156,9 +160,16 @@ fn source(
         "cookie" => return Ok(AffinitySource::Cookie(cookie(reader, pool))),
         _ => {}
     }
+
+    if let Some(name) = text.strip_prefix("cookie:")
+        && is_token(name.as_bytes())
+    {
+        return Ok(AffinitySource::ApplicationCookie(name.to_owned()));
+    }
+
     let header = text.strip_prefix("header:").filter(|name| is_token(name.as_bytes()));
     header.map(|name| AffinitySource::Header(name.to_ascii_lowercase())).ok_or_else(|| {
-        let advice = "it may be \"client-ip\", \"cookie\", or \"header:\" and a header's name";
+        let advice = "it may be \"client-ip\", \"cookie\", \"cookie:NAME\" or \"header:NAME\"";
         ValueError::new(format!("{text:?} is not a value of `by`"), advice)
     })
 }
