@@ -125,6 +125,7 @@ impl Backends {
                 })
             }
             "affinity.fail_back" => self.reported(pool("affinity = { fail_back = true }")),
+            "affinity.wait" => self.reported(pool("affinity = { wait = true }")),
             "health" => self.observable(pool("health = '/one'"), |world| {
                 world.received_request(|probe| probe.path == "/one")
             }),

@@ -1,6 +1,8 @@
 //! Sessions stay at the server that has issued them.
 
-use evenkeel_testkit::{Client, Config, Evenkeel, NewProcess, Origin, Response};
+use evenkeel_testkit::{
+    Client, Config, Evenkeel, HangPoint, NewProcess, Origin, Response, WAIT_TIMEOUT, wait_until,
+};
 
 use crate::process::helpers::run_cli_on;
 use crate::support::start;
@@ -54,5 +56,37 @@ fn an_issued_session_keeps_its_server_across_a_reload_and_an_upgrade() {
         assert_eq!(run_cli_on(&proxy, &["upgrade"]).code, Some(0));
         let _new = NewProcess::wait(&proxy.admin, before);
         assert_kept();
+    }
+}
+
+#[test]
+fn a_bound_client_waits_for_its_full_target_but_not_for_a_dead_one() {
+    for by in ["header:x-session", "cookie"] {
+        let mut origins = ["a", "b"].map(Origin::start);
+        let config = Config::http()
+            .target_with(&origins[0], "max_connections = 1")
+            .target_with(&origins[1], "max_connections = 1")
+            .pool(format!("affinity = {{ by = '{by}', wait = true }}"))
+            .pool("limits.queue_timeout = '60s'");
+        let proxy = start(config);
+
+        let first = get(&proxy, "x-session: 1");
+        let cookie = first.header("set-cookie").and_then(|value| value.split(';').next());
+        let session = cookie.map_or("x-session: 1".to_owned(), |pair| format!("cookie: {pair}"));
+        let own = origins.iter_mut().find(|origin| origin.name() == first.origin()).unwrap();
+
+        own.set(|it| it.hang = Some(HangPoint::Respond));
+        let clients = [(); 3].map(|()| send(&proxy, &session));
+        own.wait_requests(2);
+        wait_until("two requests to wait", WAIT_TIMEOUT, || proxy.admin.pool("app").waiting == 2);
+        assert_ne!(get(&proxy, "x: new client").origin(), own.name());
+
+        own.reset_behaviour();
+        for mut client in clients {
+            assert_eq!(client.response("GET").origin(), own.name());
+        }
+
+        own.kill();
+        assert_ne!(get(&proxy, &session).origin(), own.name());
     }
 }

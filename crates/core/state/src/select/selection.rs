@@ -239,13 +239,7 @@ impl Pool {
     /// Binds a client to a target, although its request is served without one. Limits and pauses do
     /// not matter, since they only make a request wait for that target.
     pub(crate) fn assign(&self, context: &SelectionContext) -> Option<&Target> {
-        let remembered =
-            || Some(self.clients.as_ref()?.peek(context.affinity_addr?, context.now)?.target);
-        let own =
-            context.bound_target.or_else(remembered).and_then(|id| self.slots.get(&id).copied());
-        let own = own.filter(|slot| self.keeps_clients(&self.targets[slot.0 as usize]));
-
-        let slot = own.or_else(|| self.first_target(context))?;
+        let slot = self.own_slot(context).or_else(|| self.first_target(context))?;
         self.remember(context, slot);
         Some(&self.targets[slot.0 as usize])
     }
@@ -301,6 +295,7 @@ impl Pool {
         let remembered = || self.select_by_affinity::<TAKES>(context, tried);
         let chosen = match wanted.map(plain(SelectionCause::Binding)).or_else(remembered) {
             Some(choice) => Ok(choice),
+            None if self.waits_for_own_target(context, tried) => Err(SelectError::Saturated),
             None => {
                 self.by_algorithm::<TAKES>(context, tried).map(plain(SelectionCause::Algorithm))
             }
@@ -347,7 +342,29 @@ impl Pool {
         }
         self.select_previous::<TAKES>(entry.target, tried)
             .map(plain(SelectionCause::AffinityTable))
-            .or_else(by_number)
+            .or_else(|| if self.waits_for_own_target(context, tried) { None } else { by_number() })
+    }
+
+    /// Returns true if the pool has `affinity.wait`, and only a limit can keep a client from its
+    /// target.
+    #[inline]
+    fn waits_for_own_target(&self, context: &SelectionContext, tried: &TriedTargets) -> bool {
+        if !self.config.affinity.as_ref().is_some_and(|affinity| affinity.wait) {
+            return false;
+        }
+        let Some(slot) = self.own_slot(context) else { return false };
+
+        let target = &self.targets[slot.0 as usize];
+        let is_on_trial = matches!(target.status(), TargetStatus::HalfOpen(_));
+        !tried.contains(slot) && !target.emergency && !is_on_trial
+    }
+
+    /// The target that a client is bound to or remembered with, if that keeps its clients.
+    fn own_slot(&self, context: &SelectionContext) -> Option<TargetIndex> {
+        let remembered =
+            || Some(self.clients.as_ref()?.peek(context.affinity_addr?, context.now)?.target);
+        let slot = *self.slots.get(&context.bound_target.or_else(remembered)?)?;
+        self.keeps_clients(&self.targets[slot.0 as usize]).then_some(slot)
     }
 
     #[cold]

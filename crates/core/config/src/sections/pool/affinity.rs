@@ -55,6 +55,10 @@ section! {
     /// Why this default: A client that moved has its session on the new target, and moving back
     /// would lose it again.
     pub fail_back: bool = flag(false);
+    /// If a client's target is at its limit, wait for it in the pool's queue, for up to
+    /// `limits.queue_timeout`, instead of moving to a free target.
+    /// Why this default: Where affinity only serves a cache, another target is better than a wait.
+    pub wait: bool = flag(false);
 }
 
 table! {
