@@ -2,7 +2,7 @@
 
 use evenkeel_http_filters::Rewrite;
 use evenkeel_http1::{Head, Method};
-use evenkeel_outcomes::Outcome;
+use evenkeel_outcomes::{Outcome, Phase};
 use evenkeel_state::{RequestEnd, RequestFacts, RequestLine, SLOW_THRESHOLD};
 use evenkeel_types::Reason;
 
@@ -40,7 +40,9 @@ impl Exchange<'_> {
 
         let has_later_phases =
             !stats.client_download.is_zero() || !stats.filter_times.response_scripts.is_zero();
-        if until_head >= SLOW_THRESHOLD || has_later_phases {
+        // Most requests are sent at once over an idle connection, and wait only for their target.
+        let has_one_phase = stats.waited == until_head && open.phase() == Phase::Target;
+        if (until_head >= SLOW_THRESHOLD && !has_one_phase) || has_later_phases {
             let time_us = stats.time_by_phase(until_head, open.phase());
             end.latency_us = time_us.without_client();
             end.time_us = Some(time_us);
