@@ -146,6 +146,11 @@ impl Fetch<'_> {
         self.check_protocol(pool)?;
 
         let mut selector = self.selector(pool);
+        // Without a note, the outcome counts for the first pool of the route.
+        if self.chain.is_some() || self.request.pool_index != 0 {
+            self.stats.note_pool(selector.pool());
+        }
+
         while output.response.is_none() {
             let lease = self.next_lease(&mut selector).await?;
             if !lease.pool().closes_on_down {
@@ -212,11 +217,7 @@ impl Fetch<'_> {
                 return Err(FetchError::Failed(Reason::DeadlineExceeded));
             }
 
-            if let Some(open) = &self.stats.open {
-                open.set_pool(selector.pool());
-                open.enter(Queue);
-            }
-
+            self.stats.enter(Queue);
             self.set_total_deadline();
             let found = if self.purpose == Purpose::Mirror {
                 selector.try_next(worker, now).map(Some)

@@ -108,6 +108,10 @@ impl Exchange<'_> {
             self.stats.pool = Some(self.admitted.worker.hold(query.pool));
         }
 
+        if self.request.pool_index != 0 {
+            self.stats.note_pool(&self.admitted.worker.hold(query.pool));
+        }
+
         let lookup = self.look_up(&query);
         let Some(stored) = self.usable_response(&query, &lookup, CacheResult::Hit) else {
             // Boxed, so that it does not enlarge the state of every request.

@@ -61,6 +61,7 @@ impl Fetch<'_> {
         if let Some(affinity_key) = request.affinity_key {
             selector.set_affinity_key(affinity_key);
         }
+        self.stats.note_pool(selector.pool());
         Some(selector)
     }
 }

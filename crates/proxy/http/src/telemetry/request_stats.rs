@@ -64,6 +64,13 @@ impl RequestStats {
         }
     }
 
+    /// Notes the pool that the request goes to.
+    pub(crate) fn note_pool(&self, pool: &PoolRef) {
+        if let Some(open) = &self.open {
+            open.set_pool(pool);
+        }
+    }
+
     /// Notes that the response has begun, but could not be sent at once.
     pub(crate) fn note_long_response(&mut self) {
         if !std::mem::replace(&mut self.has_long_response, true)
