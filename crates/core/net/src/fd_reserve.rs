@@ -64,22 +64,21 @@ pub fn idle_descriptor_share() -> u64 {
 
 /// Returns true once for each waiting request. The caller must then close a connection.
 pub fn take_wanted_descriptor() -> bool {
-    WANTED.fetch_update(Relaxed, Relaxed, |wanted| wanted.checked_sub(1)).is_ok()
+    WAITING_REQUESTS.load(Relaxed) > 0
+        && WANTED.fetch_update(Relaxed, Relaxed, |wanted| wanted.checked_sub(1)).is_ok()
 }
 
-/// The retries of a request that has found no free descriptor. From the first retry until this is
-/// dropped, workers accept no clients.
+/// The retries of a request that has found no free descriptor.
 #[derive(Debug)]
 pub struct DescriptorWait {
     waited: Duration,
     limit: Duration,
-    counted: Option<CountGuard>,
 }
 
 impl DescriptorWait {
     /// Waits for at most `limit` in all, and never for more than 100 ms.
     pub fn new(limit: Duration) -> Self {
-        Self { waited: Duration::ZERO, limit: limit.min(MAX_WAIT), counted: None }
+        Self { waited: Duration::ZERO, limit: limit.min(MAX_WAIT) }
     }
 
     /// Asks the workers for a descriptor, and pauses. Returns whether to try again.
@@ -89,7 +88,7 @@ impl DescriptorWait {
             return false;
         }
 
-        self.counted.get_or_insert_with(|| CountGuard::new(&WAITING_REQUESTS));
+        let _waiting = CountGuard::new(&WAITING_REQUESTS);
         WANTED.store(WAITING_REQUESTS.load(Relaxed), Relaxed);
         SHORTAGE.notify_waiters();
 
@@ -97,11 +96,6 @@ impl DescriptorWait {
         self.waited += pause;
         tokio::time::sleep(pause).await;
         true
-    }
-
-    /// Lets workers accept clients again, before an attempt that may take long.
-    pub(crate) fn end_priority(&mut self) {
-        self.counted = None;
     }
 }
 

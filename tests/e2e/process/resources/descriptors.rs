@@ -277,9 +277,10 @@ fn idle_connections_give_way_to_a_file() {
     let config = Config::http().targets(&origins).pool("algorithm = 'round-robin'");
     let proxy = start(config.route("path = '/file'", format!("files.root = {:?}", files.path())));
     let web: Addr = proxy.web().into();
-    let mut clients = origins.each_ref().map(|_| Client::idle(&web));
 
-    let _others = flood(&web, 100);
-    wait_until_exhausted(&proxy);
+    let mut clients = Vec::new();
+    while used(&proxy) < FD_LIMIT - RESERVED_FDS {
+        clients.push(Client::idle(&web));
+    }
     assert_eq!(clients[0].get("/file").text(), "text");
 }

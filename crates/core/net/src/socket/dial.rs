@@ -138,7 +138,7 @@ pub async fn connect(to: &Destination) -> Result<Socket, DialError> {
     let mut wait = fd_reserve::DescriptorWait::new(to.timeout() / 4);
     loop {
         match connect_once(to).await {
-            Err(error) if error.lacks_descriptor() && wait.retry().await => wait.end_priority(),
+            Err(error) if error.lacks_descriptor() && wait.retry().await => {}
             Err(error) if error.reason == Reason::LocalPortsExhausted => {
                 PORT_SHORTAGES.fetch_add(1, Relaxed);
                 return Err(error);
