@@ -95,7 +95,7 @@ fn setting(cause: Cause, scope: &Scope, snapshot: &Snapshot) -> Option<String> {
 /// The lowest limit on the concurrent requests of a pool.
 fn pool_limit(pool: &Pool) -> Option<String> {
     let limits = &pool.config.limits;
-    let of_targets = || pool.targets.iter().map(|target| target.max_connections.map(u32::from));
+    let of_targets = || pool.targets.iter().map(|target| target.max_connections);
     let sum: Option<u64> = of_targets().map(|limit| limit.map(u64::from)).sum();
 
     match limits.connections {

@@ -319,7 +319,7 @@ fn healthy_traffic_with_scanners_long_polls_and_reloads_gives_no_problem() {
             }
             if (scan_from..scan_from + 15).contains(&world.now) {
                 (0..20).for_each(|_| {
-                    world.add(request(&format!("/{}.zip", random.below(999)), 404, 1))
+                    world.add(request(&format!("/{}.zip", random.below(999)), 404, 1));
                 });
             }
             if let Some(age) = world.now.checked_sub(polls_from) {

@@ -123,6 +123,7 @@ impl Limit {
     }
 
     /// What has happened, and what helps.
+    #[expect(clippy::too_many_lines, reason = "a table with one text for each limit")]
     fn describe(self, subject: &str) -> String {
         match self {
             Self::Probes => format!(

@@ -102,7 +102,8 @@ impl Incident {
     pub(super) fn start(config: Config, requests: &[String]) -> Self {
         let incident = Self { proxy: start(config), running: Arc::default() };
 
-        for request in requests.iter().cloned() {
+        for request in requests {
+            let request = request.clone();
             incident.repeat(move |web| {
                 let mut stream = TcpStream::connect(web)?;
                 stream.write_all(request.as_bytes())?;
