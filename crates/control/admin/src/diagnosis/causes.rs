@@ -91,7 +91,7 @@ fn explains(cause: &Finding, symptom: &Finding, pools: &[&PoolName]) -> bool {
         (Kind::RequestsRejected, _) => {
             cause.undo.is_some() && cause.undo == symptom.undo && cause.cause == symptom.cause
         }
-        (Kind::LoginFailing, _) => cause.cause == symptom.cause,
+        (Kind::LoginFailing | Kind::LimitReached, _) => cause.cause == symptom.cause,
         (Kind::ListFailing, Cause::Reason(Reason::AddressDenied)) => {
             cause.severity == Severity::Critical
         }

@@ -9,8 +9,8 @@ use evenkeel_admin_api::Severity::{Critical, Notice, Warning};
 use evenkeel_admin_api::{FleetStatus, Problem, ProblemKind, Severity};
 use evenkeel_config::{Action, DiscoverySource};
 use evenkeel_state::{
-    AutomaticCertificates, NodeDirectory, NodeState, Pool, ReachedLimit, RouterRole, Snapshot,
-    Target, TargetStatus, unix_time, used_pools,
+    AutomaticCertificates, Limit, NodeDirectory, NodeState, Pool, ReachedLimit, RouterRole,
+    Snapshot, Target, TargetStatus, unix_time, used_pools,
 };
 use evenkeel_telemetry::humanize;
 use evenkeel_types::{PoolName, Reason};
@@ -203,6 +203,14 @@ impl Problems {
             let severity = if limit.is_harmless_to_clients() { Notice } else { Warning };
             let subject = Some(subject.as_str()).filter(|subject| !subject.is_empty());
             self.add(severity, ProblemKind::LimitReached, subject, &message);
+
+            let reason = match limit {
+                Limit::Memory | Limit::Descriptors => Reason::Overloaded,
+                Limit::LocalPorts => Reason::LocalPortsExhausted,
+                Limit::BufferSpace => Reason::BufferFailed,
+                _ => continue,
+            };
+            self.advise(reason);
         }
     }
 
