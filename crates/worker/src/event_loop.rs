@@ -196,7 +196,7 @@ pub struct WorkerDeps {
 const MAX_PENDING_COMMANDS: usize = 4096;
 /// How often log lines are handed over and idle connections checked.
 const TICK_INTERVAL: Duration = Duration::from_millis(250);
-/// The least time between two searches for descriptors, each of which visits all idle connections.
+/// The pause after a search for descriptors, which visits all idle connections.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Starts a worker. After [`WorkerCommand::Drain`], its thread ends when all its connections have.
@@ -343,7 +343,10 @@ async fn release_descriptors(shared: Rc<WorkerContext>, workers: usize) {
 
         let share = evenkeel_net::idle_descriptor_share() / workers as u64;
         shared.http.release_descriptors(share);
+
+        // A request that begins to wait during this pause does not wake the task.
         rt::sleep(RELEASE_INTERVAL).await;
+        shared.http.release_descriptors(share);
     }
 }
 
