@@ -138,7 +138,8 @@ fn f35_descriptor_exhaustion_is_logged_and_the_admin_api_works() {
         assert!(!proxy.reload(more).changes.is_empty());
         assert!(!run_cli_on(&proxy, &["status"]).expect_success().is_empty());
     }
-    let logged = proxy.stderr().lines().filter(|line| line.contains("LimitNOFILE")).count();
+    let logged =
+        proxy.stderr().lines().filter(|line| line.contains("descriptors is reached")).count();
     assert!(
         logged as u64 <= 1 + begun.elapsed().as_secs() / 60,
         "more than once a minute: {}",
