@@ -64,6 +64,13 @@ impl History {
         });
     }
 
+    /// Forgets the scopes that do not exist any more, once their last request is 20 seconds old.
+    pub fn forget_removed(&mut self, now: u64, exists: &dyn Fn(&Scope) -> bool) {
+        self.scopes.retain(|scope, slots| {
+            slots.last().is_some_and(|slot| slot.last + DETAILED_SECONDS > now) || exists(scope)
+        });
+    }
+
     /// Each scope with its slots, the oldest first.
     pub fn iter(&self) -> impl Iterator<Item = (&Scope, &[Slot])> {
         self.scopes.iter().map(|(scope, slots)| (scope, slots.as_slice()))
@@ -122,6 +129,19 @@ mod tests {
 
         history.expire(1_000 + HISTORY_SECONDS);
         assert_eq!(history.iter().count(), 0);
+    }
+
+    #[test]
+    fn a_removed_scope_is_forgotten_early() {
+        let mut history = History::default();
+        for name in ["kept", "removed"] {
+            history.record_mut(scope(name), 0).record(Outcome::of_status(200), 0, 1);
+        }
+
+        for (now, expected) in [(1, 2), (DETAILED_SECONDS, 1)] {
+            history.forget_removed(now, &|known| *known == scope("kept"));
+            assert_eq!(history.iter().count(), expected);
+        }
     }
 
     #[test]

@@ -147,6 +147,12 @@ impl OutcomeLog {
         let now = uptime();
         collected.history.expire(now.as_secs());
 
+        let snapshot = self.published.load();
+        collected.history.forget_removed(now.as_secs(), &|scope| {
+            let has_pool = scope.pool.as_ref().is_none_or(|pool| snapshot.pools.contains_key(pool));
+            has_pool && snapshot.listeners.contains_key(&scope.site.listener)
+        });
+
         let mut seen = Observations {
             samples: std::mem::take(&mut collected.samples),
             reloads: std::mem::take(&mut collected.reloads),
