@@ -22,7 +22,9 @@ impl World {
     /// Orders these names with dns-01 only.
     fn with_provider(&self, mock: &Mock, names: &[&str]) -> String {
         let keys = format!("challenges = 'dns-01'\n{}", mock.keys(&self.dir));
-        self.site(&format!("{names:?}"), &keys).to_string()
+
+        // No request reaches the target, but a pool without any would be logged as a problem.
+        self.site(&format!("{names:?}"), &keys).target("127.0.0.1:1").to_string()
     }
 
     fn check_live(&self, config: &str) -> (bool, String) {
