@@ -8,8 +8,10 @@ use super::read_file;
 use super::routers::Router;
 use super::settings::{Setting, Settings, implied};
 use crate::draft::DraftConfig;
+use crate::statement::Error;
 use crate::statement::Status::{Changed, Missing, Required, Unneeded};
 use crate::table::Table;
+use crate::validation::make_valid;
 use crate::values::{list, text};
 
 const ISSUER: &str = "issuer.letsencrypt";
@@ -27,8 +29,14 @@ const DNS_SECRETS: [(&str, &str, &[&str]); 6] = [
 const UNTRANSLATED_NOTE: &str = "this setting is not translated";
 
 /// The text of a draft that has no certificates yet, with an issuer that makes it valid.
-pub(super) fn stand_in(draft: &DraftConfig) -> String {
-    format!("{ISSUER}.accept_terms = true\n{}", draft.text())
+pub(super) fn stand_in(draft: &mut DraftConfig, main_file: &str) -> Result<String, Error> {
+    let key = format!("{ISSUER}.accept_terms");
+    draft.top.set(&key, true, &implied());
+    make_valid(draft, main_file)?;
+
+    let text = draft.text();
+    draft.top.unset(&key);
+    Ok(text)
 }
 
 pub(super) fn add(settings: &Settings<'_>, routers: &[Router<'_>], draft: &mut DraftConfig) {

@@ -77,8 +77,7 @@ impl ComposeImport {
 
         // Both texts are loaded, so each must be valid.
         let main_file = files.first().unwrap_or(&"");
-        validation::make_valid(&mut draft, main_file)?;
-        let toml_without_secrets = certificates::stand_in(&draft);
+        let toml_without_secrets = certificates::stand_in(&mut draft, main_file)?;
 
         certificates::add(&settings, &routers, &mut draft);
         validation::make_valid(&mut draft, main_file)?;

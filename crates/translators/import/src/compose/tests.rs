@@ -417,3 +417,27 @@ fn the_folder_of_the_project_can_be_mounted() {
     assert_eq!(decisions(&import), [""; 0]);
     assert_has(&import, &["[listener.tls]"]);
 }
+
+#[test]
+fn a_passthrough_router_for_a_public_host_closes_only_that_host() {
+    for resolver in ["--certificatesresolvers.le.acme.tlschallenge=true", ""] {
+        let compose = format!(
+            "services:
+  traefik:
+    image: traefik:v3
+    command: --providers.docker --entrypoints.websecure.address=:443 {resolver}
+  shop:
+    labels:
+      - traefik.http.routers.shop.rule=Host(`shop.example.org`)
+      - traefik.http.routers.shop.tls.certresolver=le
+  vault:
+    labels:
+      - traefik.tcp.routers.vault.rule=HostSNI(`vault.example.org`)
+      - traefik.tcp.routers.vault.tls.passthrough=true"
+        );
+        let import = import(&[("compose.yaml", &compose)]);
+
+        assert_has(&import, &["host = \"vault.example.org\" }\nrespond.status = 403"]);
+        assert_eq!(import.translation.toml.contains("accept_terms"), !resolver.is_empty());
+    }
+}
