@@ -1,5 +1,8 @@
 //! Routes that are written as a `[site."HOST"]`.
 
+use evenkeel_config::CertificateName;
+use evenkeel_route::HostPattern;
+
 use crate::output::route_blocks;
 use crate::pattern::Pattern;
 use crate::request_set::Field;
@@ -101,7 +104,7 @@ impl Site {
             for mut route in self.routes.iter().cloned() {
                 route.when.texts.entry(Field::Host).or_insert_with(|| hosts.clone());
                 route.table.cite(&self.line);
-                route.table.extend(&self.keys);
+                self.add_host_keys(&mut route);
                 all.push(route);
             }
         }
@@ -143,6 +146,10 @@ impl Site {
         }
         main.extend(&shared);
 
+        for route in &mut routes {
+            self.add_host_keys(route);
+        }
+
         let header = text(&self.header);
         let main = Block {
             origin: Origin::Site { listener: position.0, site: position.1 },
@@ -155,6 +162,15 @@ impl Site {
             style,
         );
         std::iter::once(main).chain(others).collect()
+    }
+
+    /// A host that a route names gets a certificate of its own, so the route needs the site's issuer.
+    fn add_host_keys(&self, route: &mut Route) {
+        let patterns = route.when.rank().host;
+        let mut hosts = patterns.iter().flat_map(HostPattern::entries);
+        if hosts.any(|host| CertificateName::new(&host.to_string()).is_some()) {
+            route.table.extend(&self.keys);
+        }
     }
 
     /// Zero for an exact host. The fewer labels a wildcard has, the broader it is.

@@ -139,3 +139,19 @@ fn only_the_sites_with_tls_internal_choose_the_local_issuer() {
     assert!(site("a.example").unwrap().contains("issuer = \"local\""), "{toml}");
     assert!(!site("b.example").unwrap().contains("issuer = "), "{toml}");
 }
+
+#[test]
+fn the_hosts_within_a_wildcard_site_have_its_issuer() {
+    for matcher in ["host a.example.com", "host a.example.com b.example.com"] {
+        for others in ["", "example.org {\n}", "example.org {\nbind 10.0.0.1\n}"] {
+            let bind = if others.contains("bind") { "bind 10.0.0.1" } else { "" };
+            let text = format!(
+                "*.example.com {{\n{bind}\ntls internal\n@a {matcher}\nrespond @a 204\n}}\n{others}"
+            );
+            let toml = checked(Caddy, &text).0.brief_toml;
+
+            let route = toml.split("\n[").find(|table| table.contains("status = 204"));
+            assert!(route.unwrap().contains("issuer = \"local\""), "{toml}");
+        }
+    }
+}
