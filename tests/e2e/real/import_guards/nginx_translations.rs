@@ -5,6 +5,7 @@ use std::io::Write;
 use evenkeel_testkit::{ScriptedServer, need};
 
 use super::{Balancers, PASSWORD};
+use crate::differential::TestRequest;
 use crate::real::php::PhpFpm;
 
 /// Responds with this head, and with the request's `Range` as its body.
@@ -199,4 +200,51 @@ fn the_variables_of_an_auth_service_reach_the_target_and_the_login_page() {
 
     both.assert_alike(&[("/open", 200), ("/out", 302)], &["location"]);
     assert_eq!(both.get("/open", "range: forged\r\n")[0].text(), "bytes=1-2");
+}
+
+#[test]
+#[ignore = "second tier: needs nginx"]
+fn every_kind_of_location_finds_the_same_files_and_folders() {
+    need!("nginx");
+    let locations = [
+        "TRY",
+        "location / { TRY }",
+        "location /admin { TRY }",
+        "location ^~ /admin/ { TRY }",
+        "location = /admin/ { TRY }",
+        "location ~ ^/admin { TRY }",
+        "location / { location /admin/ { TRY } }",
+        "location / { try_files /none @files; } location @files { TRY }",
+        "location /admin/ { alias {dir}/www/admin/; TRY }",
+    ];
+    let candidates = [
+        "$uri =404",
+        "$uri $uri/ =404",
+        "$uri /index.html /app.html",
+        "$uri $uri/ /index.html /app.html",
+        "$uri /none.html /index.html =404",
+        "/none.html $uri =404",
+        "/index.html $uri /app.html",
+    ];
+    let mut servers = Vec::new();
+    for location in locations {
+        servers.extend(
+            candidates.map(|names| location.replace("TRY", &format!("try_files {names};"))),
+        );
+    }
+    let both = Balancers::start(&servers);
+
+    for (at, server) in servers.iter().enumerate() {
+        for path in
+            ["/", "/admin", "/admin/", "/admin/a.txt", "/admin/sub", "/admin/sub/", "/admin/none"]
+        {
+            let [ours, theirs] = both.ports.each_ref().map(|port| {
+                let response =
+                    TestRequest::get(&format!("{at}.test"), path).send_with(port.addr(), "");
+                (response.status, (response.status == 200).then(|| response.text()))
+            });
+            assert_eq!(ours, theirs, "{path} with {server}");
+        }
+    }
+    assert_eq!(both.exit_code, Some(0));
 }

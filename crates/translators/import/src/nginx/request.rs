@@ -236,7 +236,10 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
             self.script.variables.case.cite(page);
             last = page.words().pop().unwrap_or(last);
         }
-        let tried = Candidates::new(tries, &mut self.script.variables);
+        let tried = Candidates::new(tries, &self.scope, &mut self.script.variables)?;
+        if tried.always_finds {
+            last = "=404";
+        }
         route.cite(line);
 
         let mut served = Table::default();

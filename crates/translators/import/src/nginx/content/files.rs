@@ -11,7 +11,7 @@ use crate::nginx::variables::{NEW_PATH, Variables, template};
 use crate::pattern::Pattern;
 use crate::request_set::{Field, RequestSet};
 use crate::routes::RequestCase;
-use crate::statement::{Line, Status};
+use crate::statement::{Line, Source, Status};
 use crate::table::{RuleResult, Table};
 use crate::values::{list, text};
 
@@ -29,40 +29,91 @@ pub(in crate::nginx) struct Candidates {
     extensions: Vec<String>,
     /// A file that is named without `$uri`.
     other: Option<String>,
+    /// Whether `other` exists, so that no request gets to the last resort.
+    pub(in crate::nginx) always_finds: bool,
 }
 
 impl Candidates {
-    pub(in crate::nginx) fn new(tries: Option<&Line>, variables: &mut Variables<'_, '_>) -> Self {
+    pub(in crate::nginx) fn new(
+        tries: Option<&Line>,
+        scope: &Scope<'_>,
+        variables: &mut Variables<'_, '_>,
+    ) -> RuleResult<Self> {
         let Some(line) = tries else {
-            return Self { has_uri: true, has_folder: true, ..Self::default() };
+            return Ok(Self { has_uri: true, has_folder: true, ..Self::default() });
         };
         let mut words = line.rest(1);
-        let ends_with_status = words.pop().is_some_and(|last| last.starts_with('='));
+        let last_resort = words.pop().unwrap_or_default();
+
+        let folder = scope.last("root, alias");
+        let is_in_regex =
+            scope.owner("root, alias").is_some_and(|owner| parts(owner).0.starts_with('~'));
+        if is_in_regex && folder.is_some_and(|folder| folder.is("alias")) && words != [""] {
+            return Err(Table::closed(
+                line,
+                "in a location with a regular expression, nginx appends these names to the whole `alias`",
+            ));
+        }
+        let folder = folder.and_then(|folder| variables.expand(folder.word(1)));
 
         let mut all = Self::default();
-        for word in words {
-            if variables
-                .expand(word)
-                .and_then(|path| {
-                    all.add(&path.replace("${new_uri}", "${uri}"), ends_with_status, line)
-                })
-                .is_none()
-            {
+        for (at, word) in words.iter().enumerate() {
+            let path = variables.expand(word).map(|path| path.replace("${new_uri}", "${uri}"));
+            // A route looks for its fallback with each request, and responds with 404 without it.
+            let is_fallback = at + 1 == words.len() && last_resort == "=404";
+            let added = match path {
+                Some(path) if is_fallback || path.contains('$') => all.add(&path, line),
+                Some(path) => {
+                    let exists = folder
+                        .as_ref()
+                        .map_or(Some(false), |folder| has_file(folder, &path, scope.site.source));
+                    all.add_fixed(&path, exists, last_resort, line)
+                }
+                None => None,
+            };
+
+            if added.is_none() {
                 line.note(Status::Required, "a route can try `$uri` in several folders, or with extensions and index files in a single folder, and then one fallback file");
             }
+            if all.always_finds {
+                break;
+            }
         }
-        all
+        Ok(all)
     }
 
-    fn add(&mut self, path: &str, ends_with_status: bool, line: &Line) -> Option<()> {
-        let Some((prefix, suffix)) = path.split_once("${uri}") else {
-            if ends_with_status || path.contains('$') {
-                let is_usable = self.other.is_none() && !(self.has_uri && path.contains('$'));
-                return is_usable.then(|| self.other = Some(path.to_owned()));
+    /// Adds a file without variables. `exists` is `None` if this machine lacks the folder.
+    fn add_fixed(
+        &mut self,
+        path: &str,
+        exists: Option<bool>,
+        last_resort: &str,
+        line: &Line,
+    ) -> Option<()> {
+        match exists {
+            Some(true) => {
+                line.note(
+                    Status::Changed,
+                    &format!("{path} exists, so what follows it is never tried"),
+                );
+                self.always_finds = true;
+                return self.add(path, line);
             }
+            None if last_resort.starts_with('=') => return self.add(path, line),
+            None if self.has_uri => line.note(
+                Status::Required,
+                &format!("the result depends on whether {path} exists; import where the files are"),
+            ),
             // Such a name is a placeholder, or the switch for a maintenance page.
-            line.note(Status::Changed, &format!("{path} is taken not to exist"));
-            return Some(());
+            _ => line.note(Status::Changed, &format!("{path} is taken not to exist")),
+        }
+        Some(())
+    }
+
+    fn add(&mut self, path: &str, line: &Line) -> Option<()> {
+        let Some((prefix, suffix)) = path.split_once("${uri}") else {
+            let is_usable = self.other.is_none() && !(self.has_uri && path.contains('$'));
+            return is_usable.then(|| self.other = Some(path.to_owned()));
         };
 
         let prefix = prefix.trim_end_matches('/');
@@ -88,6 +139,7 @@ impl Candidates {
             None => self.has_uri = true,
             Some(("/", "")) => self.has_folder = true,
             Some(("/", name)) if is_page(name) && !name.contains('/') => {
+                line.note(Status::Changed, "a folder is redirected to its URL with a final slash");
                 self.index.push(name.to_owned());
             }
             Some((".", name)) if name != "php" && name.chars().all(char::is_alphanumeric) => {
@@ -97,6 +149,16 @@ impl Candidates {
         }
         Some(())
     }
+}
+
+/// Returns `None` if the folder is not on this machine.
+fn has_file(folder: &str, path: &str, source: &dyn Source) -> Option<bool> {
+    source.names_in(folder)?;
+
+    let file = format!("{folder}{path}");
+    let (parent, name) = file.rsplit_once('/')?;
+    let names = source.names_in(parent).unwrap_or_default();
+    Some(names.iter().any(|own| own == name) && !source.is_folder(&file))
 }
 
 /// Makes the route serve these files, if the scope has a folder. Returns the path in the root of the
