@@ -2,6 +2,7 @@
 //! and with Debian's examples, which are read where they are installed.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -285,5 +286,31 @@ fn a_proof_needs_further_loopback_addresses_only_for_rules_about_clients() {
             isolated(&dir.expand(&format!("{setup}; \"$0\" import nginx {{dir}}/a.conf --prove")));
         assert!(String::from_utf8_lossy(&output.stderr).contains(expected), "{output:?}");
         assert_eq!(output.status.success(), rule.is_empty());
+    }
+}
+
+#[test]
+fn a_certificate_that_the_user_cannot_reload_needs_a_decision() {
+    let dir = TempDir::new();
+    let certificate = dir.path().join("site.pem");
+    TestCa::new("import").issue(&["example.com"]).write(&certificate);
+
+    let haproxy =
+        "global\nuser daemon\nchroot /var/empty\nlisten a\nserver a 127.0.0.1:1\nbind :443 ssl crt";
+    let nginx = "user daemon; http { server { listen 443 ssl; return 204;
+        ssl_certificate site.pem; ssl_certificate_key site.pem; } }";
+    for (program, text) in [
+        ("haproxy", format!("{haproxy} site.pem")),
+        ("haproxy", format!("{haproxy} .")),
+        ("nginx", nginx.to_owned()),
+    ] {
+        let original = dir.write("original", &text);
+        for (mode, code, words) in [(0o600, 1, "site.pem, so a renewal"), (0o644, 0, "is valid")] {
+            fs::set_permissions(&certificate, fs::Permissions::from_mode(mode)).unwrap();
+
+            let imported = ImportResult::new(&[program, original.to_str().unwrap()]);
+            imported.assert(code, words);
+            assert!(!imported.toml.contains("chroot"), "{}", imported.toml);
+        }
     }
 }

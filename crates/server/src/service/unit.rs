@@ -69,7 +69,6 @@ impl Service {
         is_same_file(start.as_ref(), program).then_some(service)
     }
 
-    #[cfg(test)]
     pub(crate) fn of_text(text: &str) -> Self {
         Self { text: text.to_owned(), folder: PathBuf::new() }
     }

@@ -177,6 +177,7 @@ impl SourceConfig<'_> {
             return Err(Error::at(quote, &format!("there would be no listener: {why}")));
         }
         validation::make_valid(&mut draft, self.name)?;
+        process::check_certificate_access(&draft, self.source);
         Ok(draft)
     }
 }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use crate::draft::{DraftConfig, NameLookup};
-use crate::statement::{Line, Status};
+use crate::statement::{Line, Source, Status};
 use crate::values::{list, text};
 
 /// In a container, the system asks Docker's name server too.
@@ -50,12 +50,51 @@ pub(crate) fn identity(draft: &mut DraftConfig, key: &str, name: &str, line: &Li
     );
 }
 
+/// Notes the certificates that `user` cannot read. The originals keep a process with root's rights
+/// for reloads, and we do not.
+pub(crate) fn check_certificate_access(draft: &DraftConfig, source: &dyn Source) {
+    let key = key!("privileges.user");
+    let Some((user, line)) = draft.top.string(key).zip(draft.top.line(key)) else { return };
+    let group = draft.top.string(key!("privileges.group"));
+
+    for path in certificate_paths(draft) {
+        let names = source.names_in(path).unwrap_or_default();
+        let mut files = names.iter().map(|name| format!("{path}/{name}")).chain([path.to_owned()]);
+        if let Some(file) = files.find(|file| source.is_unreadable_for(user, group, file)) {
+            line.note(Status::Required, &format!("{user} cannot read {file}, so a renewal would never be loaded; give this user access"));
+        }
+    }
+}
+
+/// The files and folders with the certificates, keys and revocation lists of listeners and pools.
+fn certificate_paths(draft: &DraftConfig) -> Vec<&str> {
+    const KEYS: [&str; 10] = [
+        "cert",
+        "key",
+        "directory",
+        "tls.client_ca",
+        "tls.client_crl",
+        "tls.ca",
+        "tls.certificate",
+        "tls.key",
+        "health.ca",
+        "health.certificate",
+    ];
+
+    let mut tables: Vec<_> = draft.pools.iter().map(|pool| &pool.table).collect();
+    for listener in &draft.listeners {
+        tables.push(&listener.table);
+        tables.extend(&listener.certificates);
+    }
+    tables.into_iter().flat_map(|table| KEYS.iter().filter_map(|key| table.string(key))).collect()
+}
+
 /// Sets `chroot`, unless the result needs files that HAProxy opens before it enters the folder.
 pub(crate) fn chroot(draft: &mut DraftConfig, folder: &str, line: &Line) {
     let resolves = draft.pools.iter().any(|pool| !pool.lookups.is_empty());
     let mut binds = draft.listeners.iter().flat_map(|listener| &listener.binds);
     let is_unix = |address: &str| address.trim_start_matches('"').starts_with("unix:");
-    if !resolves && !binds.any(|address| is_unix(address)) {
+    if !resolves && certificate_paths(draft).is_empty() && !binds.any(|address| is_unix(address)) {
         draft.top.set(key!("privileges.chroot"), text(folder), line);
         return line.note(
             Status::Changed,
@@ -68,6 +107,6 @@ pub(crate) fn chroot(draft: &mut DraftConfig, folder: &str, line: &Line) {
     }
     line.note(
         Status::Missing,
-        "host names and listening sockets need files inside of `privileges.chroot`; see docs/operations/systemd.md",
+        "certificates, host names and listening sockets need files inside of `privileges.chroot`; see docs/operations/systemd.md",
     );
 }

@@ -30,6 +30,10 @@ pub trait Source {
     fn names_in(&self, _folder: &str) -> Option<Vec<String>> {
         None
     }
+    /// Whether the file exists, and this user may not read it.
+    fn is_unreadable_for(&self, _user: &str, _group: Option<&str>, _path: &str) -> bool {
+        false
+    }
     /// The value of an environment variable.
     fn env(&self, name: &str) -> Option<String>;
     /// Whether the built-in CA certifies this host, so that it needs no issuer.

@@ -103,6 +103,16 @@ impl Table {
         self.entries.iter().find(|entry| entry.key == key).map(|entry| &*entry.value)
     }
 
+    /// The value of a key without its quotes. Escapes stay as they are written.
+    pub(crate) fn string(&self, key: &str) -> Option<&str> {
+        Some(self.value(key)?.trim_matches(['"', '\'']))
+    }
+
+    /// The line that a key comes from.
+    pub(crate) fn line(&self, key: &str) -> Option<&Line> {
+        self.entries.iter().find(|entry| entry.key == key).map(|entry| &entry.line)
+    }
+
     /// `replace` gets each key with its value and its line, and may return another value.
     pub(crate) fn replace_values(&mut self, replace: impl Fn(&str, &str, &Line) -> Option<String>) {
         for KeyValue { key, value, line } in &mut self.entries {

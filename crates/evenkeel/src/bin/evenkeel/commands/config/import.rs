@@ -139,6 +139,11 @@ impl Source for Folder {
         entries.map(|entry| Some(entry.ok()?.file_name().to_string_lossy().into_owned())).collect()
     }
 
+    fn is_unreadable_for(&self, user: &str, group: Option<&str>, path: &str) -> bool {
+        let path = self.0.join(path);
+        path.exists() && evenkeel_server::is_unreadable_for(user, group, &path)
+    }
+
     fn env(&self, name: &str) -> Option<String> {
         FileSource::here().env(name)
     }
