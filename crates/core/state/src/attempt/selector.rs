@@ -302,6 +302,8 @@ impl TargetSelector {
         let live = &self.pool.live;
         let now = uptime();
         match failure {
+            // A container that presents a certificate has finished its start.
+            Some(Reason::TlsVerifyFailed) => return false,
             Some(reason) if reason.is_dial_failure() => {
                 live.restart.handle_failed_dial(now, timeout);
             }

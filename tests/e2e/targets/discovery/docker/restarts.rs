@@ -3,7 +3,8 @@
 use std::thread::{JoinHandle, spawn};
 
 use evenkeel_testkit::{
-    Config, Evenkeel, Origin, ReservedPort, WAIT_TIMEOUT, reserve_port, wait_until,
+    Config, Evenkeel, IssuedCert, Origin, ReservedPort, TlsTerminator, WAIT_TIMEOUT, reserve_port,
+    wait_until,
 };
 use serde_json::json;
 
@@ -79,4 +80,15 @@ fn a_running_container_takes_the_host_of_a_stopped_one() {
     daemon.change(&[labelled(&new, &[SHOP, "evenkeel.pool.algorithm=random"])], "container die");
     wait_addresses(&proxy, "docker-shop", &[&new.to_string()]);
     assert_eq!(outcome(proxy.web(), "shop.test/"), new.name());
+}
+
+#[test]
+fn a_request_does_not_wait_for_a_container_with_an_untrusted_certificate() {
+    let origin = Origin::start("web");
+    let tls = TlsTerminator::start(origin.addr().clone(), &IssuedCert::self_signed(&["web.test"]));
+    let daemon = Daemon::start(Engine::Docker, &[container("web", &tls.addr().to_string())]);
+    let proxy = daemon.start_proxy(Config::http().pool("tls = true\nlimits.queue_timeout = '1h'"));
+    wait_addresses(&proxy, "app", &[&tls.addr().to_string()]);
+
+    assert_eq!(outcome(proxy.web(), "shop.test/"), "tls-verify-failed");
 }
