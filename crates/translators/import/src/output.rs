@@ -1,10 +1,11 @@
 //! The text of a result.
 //!
 //! ```text
-//! draft ──▶ blocks ──▶ defaults, pools, snippets (only if brief) ──▶ TOML
+//! draft ──▶ blocks ──▶ media types ──▶ defaults, pools, snippets (only if brief) ──▶ TOML
 //! ```
 
 mod defaults;
+mod media_types;
 mod pools;
 mod routes;
 mod snippets;
@@ -15,11 +16,12 @@ use crate::table::{Block, Style};
 
 /// The text of all blocks.
 pub(crate) fn join(mut blocks: Vec<Block>, style: Style) -> String {
+    let types = media_types::extract(&mut blocks);
     if style == Style::Brief {
         blocks.iter_mut().for_each(defaults::omit);
         pools::inline(&mut blocks);
         let shared = snippets::extract(&mut blocks);
         blocks.extend(shared);
     }
-    blocks.iter().map(Block::text).collect()
+    blocks.iter().chain(&types).map(Block::text).collect()
 }

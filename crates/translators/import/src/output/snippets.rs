@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::table::{Block, Item, Origin};
-use crate::values::list;
 
 /// These say what a route is for, so a reader looks for them in the route.
 const KEPT_IN_PLACE: [&str; 11] = [
@@ -26,7 +25,6 @@ const MIN_SAVED_BYTES: usize = 120;
 /// Returns the snippets. Keys share one if exactly the same blocks have them.
 pub(super) fn extract(blocks: &mut [Block]) -> Vec<Block> {
     let mut snippets = Vec::new();
-    let mut names = vec![Vec::new(); blocks.len()];
     let mut numbers = BTreeMap::new();
 
     for (users, items) in shared_items(blocks) {
@@ -39,18 +37,11 @@ pub(super) fn extract(blocks: &mut [Block]) -> Vec<Block> {
         let keys: BTreeSet<_> = items.iter().map(|item| &item.key).collect();
         for user in users {
             blocks[user].items.retain(|item| !keys.contains(&item.key));
-            names[user].push(name.clone());
+            blocks[user].snippets.push(name.clone());
         }
         snippets.push(Block { head: format!("[snippet.{name}]\n"), items, ..Block::default() });
     }
 
-    for (block, names) in blocks.iter_mut().zip(names).filter(|(_, names)| !names.is_empty()) {
-        block.items.push(Item {
-            key: "snippets".to_owned(),
-            value: list(names),
-            ..Item::default()
-        });
-    }
     snippets
 }
 

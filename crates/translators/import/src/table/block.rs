@@ -24,6 +24,8 @@ pub(crate) struct Block {
     /// Its header, and any keys that no line of the original accounts for.
     pub(crate) head: String,
     pub(crate) items: Vec<Item>,
+    /// The names of the snippets that have its other keys.
+    pub(crate) snippets: Vec<String>,
     pub(crate) origin: Origin,
     /// A line that it comes from.
     pub(crate) line: Option<Line>,
@@ -83,6 +85,9 @@ impl Block {
 
         for Item { key, value, comment, .. } in &self.items {
             out.push_str(&commented(&format!("{key} = {value}"), comment.as_deref()));
+        }
+        if !self.snippets.is_empty() {
+            let _ = writeln!(out, "snippets = {}", list(&self.snippets));
         }
         out
     }

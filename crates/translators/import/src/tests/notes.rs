@@ -155,3 +155,18 @@ fn the_hosts_within_a_wildcard_site_have_its_issuer() {
         }
     }
 }
+
+#[test]
+fn a_long_table_of_media_types_is_written_once_in_short_lines() {
+    let types: Vec<_> = (0..100).map(|n| format!("application/x-{n} e{n};")).collect();
+    let text = format!(
+        "http {{ types {{ {} }} server {{ root /a; location /b/ {{ root /b; }} }} }}",
+        types.concat()
+    );
+    let (translation, config) = checked(Nginx, &text);
+
+    let toml = translation.brief_toml;
+    assert!(toml.lines().all(|line| line.len() <= 100), "{toml}");
+    assert_eq!(toml.matches("e99 = ").count(), 1, "{toml}");
+    assert_eq!(evenkeel_config::to_toml(&config).matches("application/x-99").count(), 2);
+}

@@ -33,7 +33,15 @@ fn servers_become_sites_and_shared_keys_are_written_once() {
         format!("http {{ types {{ {} }} server {{ return 404; }} {servers} }}", types.concat());
 
     let toml = checked(Nginx, &original).0.brief_toml;
-    assert_has(&toml, &["[site.\"b.test\"]", "aliases = [\"www.b.test\"]", "[snippet.files]"]);
+    assert_has(
+        &toml,
+        &[
+            "[site.\"b.test\"]",
+            "aliases = [\"www.b.test\"]",
+            "[snippet.media-types.files.types]",
+            "[snippet.headers]",
+        ],
+    );
     assert_eq!(toml.matches("application/type59").count(), 1, "{toml}");
 }
 
