@@ -10,6 +10,7 @@ mod responses;
 mod rules;
 mod sandbox;
 mod sections;
+mod server;
 mod syntax;
 
 pub(crate) use sandbox::{Checks, sandboxed_copy};
