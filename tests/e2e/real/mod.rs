@@ -10,6 +10,7 @@ mod dsr;
 mod examples;
 mod identity;
 mod import;
+mod import_balancing;
 mod import_guards;
 mod login;
 mod otel_collector;

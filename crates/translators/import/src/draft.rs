@@ -1,5 +1,7 @@
 //! The configuration under construction, and its TOML text.
 
+mod cookies;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::output::{self, route_blocks};
@@ -93,11 +95,17 @@ impl DraftConfig {
     pub(crate) fn pool(&mut self, mut pool: Pool) -> String {
         pool.join_repeated_targets();
         let targets: Vec<_> = pool.targets.iter().map(Table::content).collect();
-        let identity = format!("{:?}", (&pool.name, pool.table.content(), targets));
+        let own_name = if cookies::allows_merging(&pool) { "" } else { &pool.name };
+        let identity = format!("{:?}", (own_name, pool.table.content(), targets));
+        if own_name.is_empty() && self.known_pools.contains_key(&identity) {
+            pool.targets.iter().chain([&pool.table]).for_each(Table::mark_cited);
+        }
+
         let name = self.known_pools.entry(identity).or_insert_with(|| {
             self.pool_names.taken.insert(REJECT_POOL_NAME.to_owned());
             let name = self.pool_names.unique(&pool.name);
             self.original_pool_names.insert(std::mem::replace(&mut pool.name, name.clone()));
+            cookies::separate(&mut pool, &self.pools);
             self.pools.push(pool);
             name
         });
@@ -186,6 +194,10 @@ impl DraftConfig {
 }
 
 impl Pool {
+    pub(crate) fn has_target_limits(&self) -> bool {
+        self.targets.iter().any(|target| target.has(key!("max_connections")))
+    }
+
     /// A pool has each address once. Targets that differ at most in their weights become one, with
     /// the sum of those.
     fn join_repeated_targets(&mut self) {

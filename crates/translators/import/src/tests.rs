@@ -2,6 +2,7 @@
 //! are in `tests/e2e/real`.
 
 mod access;
+mod balancing;
 mod caches;
 mod completeness;
 mod notes;

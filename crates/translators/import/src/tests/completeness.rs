@@ -9,7 +9,7 @@ fn backend(lines: &str) -> String {
 }
 
 #[track_caller]
-fn assert_complete(dialect: Dialect, original: &str, wanted: &[&str]) {
+pub(super) fn assert_complete(dialect: Dialect, original: &str, wanted: &[&str]) {
     let (translation, _) = checked(dialect, original);
     let is_complete = translation.notes.iter().all(|note| note.status > Status::Required);
     let toml = translation.toml;

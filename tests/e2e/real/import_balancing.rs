@@ -1,0 +1,102 @@
+//! Each scenario runs through the real HAProxy, and then through the import of its configuration.
+//! The same assertions about clients and servers must hold for both.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
+use std::net::SocketAddr;
+use std::process::Command;
+use std::time::Duration;
+
+use evenkeel_testkit::{
+    Client, ExternalProcess, Head, Origin, ReadyCheck, Response, ScriptedServer, TempDir, get,
+    need, reserve_port,
+};
+
+use crate::real::helpers::{stderr_of, stdout_of};
+use crate::support::{binary, start};
+
+/// `lines` continue a `listen` section, in which `PORT` stands for its port.
+fn through_both(lines: &str, scenario: impl Fn(SocketAddr)) {
+    let dir = TempDir::new();
+    for program in ["haproxy", "evenkeel"] {
+        println!("through {program}: {lines}");
+        let [port, ready] = [(); 2].map(|()| reserve_port());
+        let lines = lines.replace("PORT", &port.addr().port().to_string());
+        let text = format!(
+            "defaults\nmode http\nlisten web\nbind {port}\n{lines}\nfrontend ready\nbind {ready}\n"
+        );
+        let file = dir.write("haproxy.cfg", &text);
+        let file = file.to_str().unwrap();
+
+        if program == "haproxy" {
+            let ready = ReadyCheck::Accepts(ready.addr().into());
+            let _haproxy =
+                ExternalProcess::start(program, &["-db", "-n", "100", "-f", file], &ready);
+            scenario(port.addr());
+        } else {
+            let import = Command::new(binary()).args(["import", "haproxy", file]).output().unwrap();
+            assert!(import.status.success(), "{}", stderr_of(&import));
+            let _proxy = start(stdout_of(&import));
+            scenario(port.addr());
+        }
+    }
+}
+
+fn request(web: SocketAddr, path: &str, headers: &str) -> Response {
+    let mut client = Client::connect(web);
+    client.send(format!("GET {path} HTTP/1.1\r\nhost: a.test\r\n{headers}\r\n"));
+    client.response("GET")
+}
+
+/// The `NAME=VALUE` that a response sets.
+fn new_cookie(response: &Response) -> Option<&str> {
+    response.header("set-cookie")?.split(';').next()
+}
+
+/// `respond` returns the status, which headers may follow.
+fn server(respond: impl Fn(&Head) -> String + Send + Sync + 'static) -> ScriptedServer {
+    ScriptedServer::start(move |call| {
+        let mut wire = call.into_reader();
+        let Ok(head) = wire.head() else { return };
+        let response = format!(
+            "HTTP/1.1 {}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n",
+            respond(&head)
+        );
+        let _ = wire.stream().write_all(response.as_bytes());
+    })
+}
+
+#[test]
+#[ignore = "second tier: needs haproxy"]
+fn a_client_keeps_its_servers_in_two_backends_with_one_cookie() {
+    need!("haproxy");
+    let origins = ["a", "b", "c", "d"].map(Origin::start);
+    let backend = |at: usize| {
+        format!(
+            "cookie SRV insert indirect\nserver 1 {} cookie 1\nserver 2 {} cookie 2",
+            origins[at],
+            origins[at + 1]
+        )
+    };
+
+    for (second, servers) in [(0, 1), (2, 2)] {
+        let lines = format!(
+            "use_backend api if {{ path /api }}\n{}\nbackend api\n{}",
+            backend(0),
+            backend(second)
+        );
+        through_both(&lines, |web| {
+            let mut jar = BTreeMap::<String, String>::new();
+            let mut seen = BTreeSet::new();
+            for path in ["/", "/api"].repeat(6) {
+                let cookies = Vec::from_iter(jar.values().cloned()).join("; ");
+                let response = request(web, path, &format!("cookie: {cookies}\r\n"));
+                if let Some(pair) = new_cookie(&response) {
+                    jar.insert(pair.split('=').next().unwrap().to_owned(), pair.to_owned());
+                }
+                seen.insert(response.origin().to_owned());
+            }
+            assert_eq!(seen.len(), servers, "{seen:?}");
+        });
+    }
+}
