@@ -100,3 +100,30 @@ fn a_client_keeps_its_servers_in_two_backends_with_one_cookie() {
         });
     }
 }
+
+#[test]
+#[ignore = "second tier: needs haproxy"]
+fn a_hashed_value_keeps_its_server() {
+    need!("haproxy");
+    let [a, b] = ["a", "b"].map(Origin::start);
+    for (rule, hashed) in [("uri", 0), ("url_param user", 1), ("hdr(X-User)", 2)] {
+        through_both(&format!("balance {rule}\nserver a {a}\nserver b {b}"), |web| {
+            let mut servers = BTreeMap::new();
+            for number in 0..64 {
+                let mut values = [number; 3];
+                values[hashed] = number / 2;
+                let [path, query, header] = values;
+                let response = request(
+                    web,
+                    &format!("/p{path}?user={query}"),
+                    &format!("x-user: {header}\r\n"),
+                );
+
+                let first =
+                    servers.entry(number / 2).or_insert_with(|| response.origin().to_owned());
+                assert_eq!(first, response.origin());
+            }
+            assert_eq!(servers.values().collect::<BTreeSet<_>>().len(), 2);
+        });
+    }
+}

@@ -231,6 +231,17 @@ impl Table {
         }
     }
 
+    /// Makes a pool choose its target by these parts of a request.
+    pub(crate) fn set_hash(&mut self, parts: &[impl AsRef<str>], line: &Line) {
+        let parts = parts.iter().map(|part| match part.as_ref() {
+            "header:host" => "host",
+            other => other,
+        });
+        self.set(key!("algorithm"), text("consistent-hash"), line);
+        self.set(key!("hash_by"), list(parts), line);
+        line.note(Status::Changed, "a value may get another target than before, and a request without it is hashed by its client's address");
+    }
+
     /// Raises a listener's limits for request heads, if the original's are higher.
     pub(crate) fn set_head_limit(&mut self, bytes: u64, line: &Line) {
         const DEFAULT_HEAD_BYTES: u64 = 16 << 10;

@@ -3,6 +3,7 @@
 use super::probes::{has_protocol, health};
 use super::sections::{Proxy, Sections};
 use super::server::Server;
+use super::syntax::request_part;
 use crate::draft::Pool;
 use crate::statement::{Line, Status};
 use crate::table::Table;
@@ -130,6 +131,20 @@ fn prefer(rule: &Line, servers: &mut Vec<(&Line, Server)>) -> Result<(), Table> 
     Ok(())
 }
 
+/// The parts of a request that a `balance` hashes.
+fn hashed_parts(rule: &[&str]) -> Option<Vec<String>> {
+    let part = match *rule {
+        ["uri"] | ["uri", "path-only"] | ["hash", "path"] => "path".to_owned(),
+        ["uri", "whole"] | ["hash", "url" | "pathq"] => {
+            return Some(vec!["path".to_owned(), "query".to_owned()]);
+        }
+        ["url_param", name] => format!("query:{name}"),
+        ["hash", fetch] | [fetch] => request_part(fetch)?,
+        _ => return None,
+    };
+    Some(vec![part])
+}
+
 fn sorted(table: &Table) -> Vec<(&str, &str)> {
     let mut content = table.content();
     content.sort_unstable();
@@ -145,6 +160,15 @@ fn setting(proxy: &Proxy, line: &Line, table: &mut Table) -> Option<()> {
         // HAProxy falls back to round robin without an RDP cookie, which HTTP clients never send.
         ["balance", name, ..] if name.starts_with("rdp-cookie") && proxy.is_http() => {
             table.set(key!("algorithm"), text("round-robin"), line);
+        }
+        ["balance", ref rule @ ..]
+            if proxy.is_http()
+                && let Some(parts) = hashed_parts(rule) =>
+        {
+            if let Some(kind) = proxy.last("hash-type") {
+                table.cite(kind);
+            }
+            table.set_hash(&parts, line);
         }
         ["balance", name] => {
             let ours = match name {

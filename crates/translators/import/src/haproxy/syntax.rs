@@ -169,3 +169,19 @@ pub(super) fn address(word: &str) -> Option<String> {
         host => format!("{host}:{port}"),
     })
 }
+
+/// Our name for what a sample fetch reads, such as `cookie:id` for `req.cook(id)`.
+pub(super) fn request_part(fetch: &str) -> Option<String> {
+    if fetch == "src" {
+        return Some("client-ip".to_owned());
+    }
+
+    let (function, name) = fetch.strip_suffix(')')?.split_once('(')?;
+    match function.trim_start_matches("req.").trim_start_matches("res.") {
+        _ if name.is_empty() || name.contains(',') => None,
+        "hdr" | "fhdr" | "shdr" => Some(format!("header:{}", name.to_ascii_lowercase())),
+        "cook" | "cookie" | "scook" | "set-cookie" => Some(format!("cookie:{name}")),
+        "url_param" | "urlp" => Some(format!("query:{name}")),
+        _ => None,
+    }
+}

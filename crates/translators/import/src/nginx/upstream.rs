@@ -234,6 +234,10 @@ fn setting(line: &Line, table: &mut Table) -> Option<()> {
         ["hash", "$remote_addr" | "$binary_remote_addr", "consistent"] => {
             ("algorithm", text("consistent-hash"))
         }
+        ["hash", key] | ["hash", key, "consistent"] => {
+            table.set_hash(&hashed_parts(key)?, line);
+            return Some(());
+        }
         ["random"] => ("algorithm", text("random")),
         ["random", "two", ..] => ("algorithm", text("p2c")),
         ["keepalive", count] => ("max_idle", number(count)?.to_string()),
@@ -285,4 +289,30 @@ fn setting(line: &Line, table: &mut Table) -> Option<()> {
     };
     table.set(key, value, line);
     Some(())
+}
+
+/// The parts of a request in the key of a `hash`. Fixed text between them tells no requests apart.
+fn hashed_parts(key: &str) -> Option<Vec<String>> {
+    let mut parts = Vec::new();
+    for rest in key.split('$').skip(1) {
+        let name = rest
+            .trim_start_matches('{')
+            .split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
+            .next()?;
+        match (name, name.split_once('_')) {
+            ("scheme" | "is_args", _) => {}
+            ("remote_addr" | "binary_remote_addr", _) => parts.push("client-ip".to_owned()),
+            ("host", _) => parts.push("host".to_owned()),
+            ("uri" | "document_uri", _) => parts.push("path".to_owned()),
+            ("args" | "query_string", _) => parts.push("query".to_owned()),
+            ("request_uri", _) => parts.extend(["path", "query"].map(str::to_owned)),
+            (_, Some(("arg", name))) => parts.push(format!("query:{name}")),
+            (_, Some(("cookie", name))) => parts.push(format!("cookie:{name}")),
+            (_, Some(("http", name))) => {
+                parts.push(format!("header:{}", name.replace('_', "-").to_ascii_lowercase()))
+            }
+            _ => return None,
+        }
+    }
+    (!parts.is_empty()).then_some(parts)
 }

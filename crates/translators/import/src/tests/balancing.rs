@@ -23,3 +23,19 @@ fn pools_do_not_share_the_name_of_a_cookie() {
     assert_complete(Caddy, &original("c:1 d:1"), &["cookie = \"lb\"", "cookie = \"lb-2\""]);
     assert_needs_decision(Caddy, &original("a:2 b:2"), "each pool has its own cookie");
 }
+
+#[test]
+fn hashes_of_requests_keep_their_parts() {
+    let nginx = |key: &str| format!("upstream z {{ hash {key}; server a; }} {}", around(Nginx, ""));
+    for (dialect, original, parts) in [
+        (Haproxy, around(Haproxy, "balance uri whole"), r#"["path", "query"]"#),
+        (Haproxy, around(Haproxy, "balance hdr(Host)"), r#"["host"]"#),
+        (Haproxy, around(Haproxy, "balance hash req.cook(Id)"), r#"["cookie:Id"]"#),
+        (Nginx, nginx("$scheme$host$request_uri consistent"), r#"["host", "path", "query"]"#),
+        (Nginx, nginx("$http_x_user:$arg_a"), r#"["header:x-user", "query:a"]"#),
+        (Caddy, around(Caddy, "reverse_proxy /a a b {\nlb_policy query id\n}"), r#"["query:id"]"#),
+    ] {
+        assert_complete(dialect, &original, &[&format!("hash_by = {parts}")]);
+    }
+    assert_needs_decision(Nginx, &nginx("$uri$request_body"), "no such setting");
+}

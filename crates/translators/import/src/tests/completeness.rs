@@ -203,7 +203,7 @@ fn long_lists_give_valid_results() {
 #[test]
 fn what_is_needed_and_not_translated_fails_the_import() {
     let haproxy = [
-        "balance uri",
+        "balance uri depth 2",
         "server-template a 3 a:1",
         "server a a:1 check addr 10.0.0.1",
         "server a a:1 track other/a",

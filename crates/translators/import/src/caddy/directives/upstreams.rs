@@ -217,6 +217,14 @@ fn balancing(line: &Line, pool: &mut Pool) -> Option<()> {
         ["lb_policy", name @ ("random" | "first" | "round_robin")] => {
             ("algorithm", text(name.replace('_', "-")))
         }
+        ["lb_policy", "uri_hash"] => {
+            pool.table.set_hash(&["path", "query"], line);
+            return Some(());
+        }
+        ["lb_policy", "query", name] => {
+            pool.table.set_hash(&[format!("query:{name}")], line);
+            return Some(());
+        }
         ["lb_policy", "least_conn"] => ("algorithm", text("least-connections")),
         ["lb_policy", "random_choose", "2"] => ("algorithm", text("p2c")),
         ["lb_policy", "ip_hash" | "client_ip_hash"] => ("algorithm", text("rendezvous")),
