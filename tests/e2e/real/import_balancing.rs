@@ -127,3 +127,61 @@ fn a_hashed_value_keeps_its_server() {
         });
     }
 }
+
+#[test]
+#[ignore = "second tier: needs haproxy"]
+fn a_session_stays_on_the_server_that_has_issued_it() {
+    need!("haproxy");
+    let [a, b] = ["a", "b"].map(|name| {
+        server(move |head| {
+            let cookie = head.header("cookie").and_then(|pair| pair.strip_prefix("ID="));
+            let new = format!("{name}{}", &head.word(1)[1..]);
+            match head.header("mcp-session-id").or(cookie) {
+                Some(id) if id.starts_with(name) => "200 OK".to_owned(),
+                Some(_) => "404 Not Found".to_owned(),
+                None => format!("200 OK\r\nmcp-session-id: {new}\r\nset-cookie: ID={new}"),
+            }
+        })
+    });
+    for rules in [
+        "stick match req.hdr(Mcp-Session-Id)\nstick store-response res.hdr(mcp-session-id)",
+        "stick on req.cook(ID)\nstick store-response res.cook(ID)",
+        "cookie ID prefix",
+    ] {
+        let servers = format!("server a {a} cookie a\nserver b {b} cookie b");
+        through_both(&format!("stick-table type string size 1k\n{rules}\n{servers}"), |web| {
+            for client in 0..12 {
+                let first = request(web, &format!("/{client}"), "");
+                let header = match rules.contains("hdr") {
+                    true => {
+                        format!("mcp-session-id: {}\r\n", first.header("mcp-session-id").unwrap())
+                    }
+                    false => format!("cookie: {}\r\n", new_cookie(&first).unwrap()),
+                };
+                assert_eq!(request(web, "/", &header).status, 200);
+            }
+        });
+    }
+}
+
+#[test]
+#[ignore = "second tier: needs haproxy"]
+fn a_bound_client_waits_for_its_full_server() {
+    need!("haproxy");
+    let [a, b] = ["a", "b"].map(Origin::start);
+    for origin in [&a, &b] {
+        origin.set(|behaviour| behaviour.delay_head = Duration::from_millis(30));
+    }
+    for rule in ["balance source", "stick-table type ip size 1k\nstick on src"] {
+        through_both(&format!("{rule}\nserver a {a} maxconn 1\nserver b {b} maxconn 1"), |web| {
+            let first = request(web, "/", "");
+            let mut clients = [(); 4].map(|()| Client::connect(web));
+            for client in &mut clients {
+                client.send(get("/"));
+            }
+            for mut client in clients {
+                assert_eq!(client.response("GET").origin(), first.origin());
+            }
+        });
+    }
+}

@@ -1,6 +1,7 @@
 //! HAProxy: a frontend becomes a listener for each kind of `bind`, a backend a pool, and the rules
 //! of both routes.
 
+mod affinity;
 mod backend;
 mod cache;
 mod conditions;

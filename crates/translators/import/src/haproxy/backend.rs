@@ -1,13 +1,17 @@
 //! Translates a backend into a pool.
 
+use super::affinity;
 use super::probes::{has_protocol, health};
 use super::sections::{Proxy, Sections};
 use super::server::Server;
 use super::syntax::request_part;
 use crate::draft::Pool;
 use crate::statement::{Line, Status};
-use crate::table::Table;
-use crate::values::{MIN_TABLE_SIZE, duration, milliseconds, number, size, text};
+use crate::table::{MAX_TIMEOUT_MS, Table};
+use crate::values::{number, text};
+
+/// HAProxy's queue has room for all clients. This is our default limit for those of a listener.
+const QUEUE_LENGTH: u64 = 50_000;
 
 /// The pool, or the rejection that replaces it. Servers without a port get `port`, the listener's.
 pub(super) fn pool(
@@ -18,7 +22,7 @@ pub(super) fn pool(
 ) -> Result<Pool, Table> {
     let mut pool = Pool { name: proxy.head.word(1).to_owned(), ..Pool::default() };
     pool.table.cite(&proxy.head);
-    for keyword in ["balance", "retries", "source", "stick on src", "cookie"] {
+    for keyword in ["balance", "retries", "source"] {
         if let Some(line) = proxy.last(keyword)
             && setting(proxy, line, &mut pool.table).is_none()
         {
@@ -54,6 +58,7 @@ pub(super) fn pool(
         pool.name = format!("{}-{}", pool.name, rule.word(1));
     }
     add_servers(proxy, &servers, &mut pool)?;
+    affinity::translate(sections, proxy, &mut pool);
     Ok(pool)
 }
 
@@ -91,11 +96,11 @@ fn add_servers(proxy: &Proxy, servers: &[(&Line, Server)], pool: &mut Pool) -> R
         pool.table.extend(&server.shared);
         pool.targets.push(server.target.clone());
     }
-    // HAProxy's default for the queue.
-    if pool.targets.iter().any(|target| target.has("max_connections")) && !pool.table.has("limits.")
-    {
-        pool.table
-            .set_longest(key!("limits.queue_timeout"), proxy.timeout_ms("connect").as_slice());
+    if pool.has_target_limits() {
+        let unlimited = (MAX_TIMEOUT_MS, proxy.head.clone());
+        let timeout = proxy.timeout_ms("queue").or_else(|| proxy.timeout_ms("connect"));
+        pool.table.set_longest(key!("limits.queue_timeout"), &[timeout.unwrap_or(unlimited)]);
+        pool.table.set(key!("limits.pending"), QUEUE_LENGTH, &proxy.head);
     }
     if let Some((line, server)) = checked {
         pool.table.set(key!("health.check"), text("tcp"), line);
@@ -190,36 +195,6 @@ fn setting(proxy: &Proxy, line: &Line, table: &mut Table) -> Option<()> {
         }
         ["source", address] => {
             table.set(key!("source"), text(address.parse::<std::net::IpAddr>().ok()?), line);
-        }
-        ["cookie", name, ref options @ ..] if proxy.is_http() => {
-            table.set(key!("affinity.by"), text("cookie"), line);
-            // Otherwise, the name is that of the application's own cookie.
-            if options.contains(&"insert") {
-                table.set(key!("affinity.cookie"), text(name), line);
-            }
-            line.note(
-                Status::Changed,
-                "clients get a new, signed cookie; set `affinity.secret` to keep it valid over restarts",
-            );
-        }
-        ["stick", "on", "src"] => {
-            table.set(key!("affinity.by"), text("client-ip"), line);
-            let line = proxy.last("stick-table")?;
-            for pair in line.words().windows(2) {
-                match pair {
-                    ["size", count] => {
-                        table.set(
-                            key!("affinity.table_size"),
-                            size(count)?.max(MIN_TABLE_SIZE),
-                            line,
-                        );
-                    }
-                    ["expire", time] => {
-                        table.set(key!("affinity.ttl"), duration(milliseconds(time, 1)?), line);
-                    }
-                    _ => {}
-                }
-            }
         }
         _ => return None,
     }

@@ -14,7 +14,7 @@ pub(super) const RULES: &str = "http-request, http-response, http-after-response
 
 /// The other keywords that are translated.
 const SETTINGS: &str = "bind, mode http, mode tcp, acl, default_backend, server, default-server, balance, hash-type, cookie, \
-    stick on src, stick-table, retries, maxconn, backlog, source, monitor-uri, compression algo, compression type, disabled, \
+    stick, stick-table, retries, maxconn, backlog, source, monitor-uri, compression algo, compression type, disabled, \
     enabled, timeout connect, timeout client, timeout server, timeout queue, timeout check, timeout tunnel, \
     timeout http-request, timeout http-keep-alive, option httpchk, http-check, option redis-check, option pgsql-check, \
     option mysql-check, option smtpchk, option forwardfor, option httplog, option tcplog, option allbackups, no option, \
@@ -53,7 +53,7 @@ const PROXY_NOTES: &[NoteRule] = &[
     ),
     (
         Unneeded,
-        "description, id, fullconn, option dontlog*, option log*, option splice-*, option tcp-smart-*, option tcpka, option clitcpka, \
+        "description, id, dynamic-cookie-key, fullconn, option dontlog*, option log*, option splice-*, option tcp-smart-*, option tcpka, option clitcpka, \
          option srvtcpka, option contstats, option socket-stats, option http-ignore-probes, option prefer-last-server",
         "it tunes HAProxy",
     ),
@@ -81,7 +81,7 @@ const PROXY_NOTES: &[NoteRule] = &[
     ),
     (
         Required,
-        "stick, monitor, option forwarded, option http_proxy, option transparent",
+        "monitor, option forwarded, option http_proxy, option transparent",
         "there is no such setting",
     ),
     (Required, "server-template", "see `discover` in docs/guides/service-discovery.md"),
@@ -103,6 +103,7 @@ pub(super) struct Sections<'a> {
     /// The positions of backends in `proxies`.
     backends: BTreeMap<String, usize>,
     resolvers: Vec<Line>,
+    pub(super) peers: Vec<Line>,
     pub(super) caches: Vec<Line>,
     /// Whether a rule or a server uses the port that a client has connected to.
     pub(super) reads_port: bool,
@@ -164,13 +165,14 @@ impl<'a> Sections<'a> {
         let backends = proxies.iter().enumerate().filter(|(_, proxy)| !proxy.head.is("frontend"));
         let backends = backends.map(|(at, proxy)| (proxy.head.word(1).to_owned(), at)).collect();
         let resolvers = sections.iter().filter(|head| head.is("resolvers")).cloned().collect();
+        let peers = sections.iter().filter(|head| head.is("peers")).cloned().collect();
         let caches = sections.iter().filter(|head| head.is("cache")).cloned().collect();
         let mut words =
             proxies.iter().flat_map(|proxy| &proxy.rules).flat_map(|(line, _)| line.words());
         let mut servers = proxies.iter().flat_map(|proxy| proxy.all("server"));
         let reads_port = words.any(|word| word.contains("%[dst_port]"))
             || servers.any(|line| !line.word(2).contains([':', '/', '@']));
-        Ok(Self { global, proxies, backends, resolvers, caches, reads_port, source })
+        Ok(Self { global, proxies, backends, resolvers, peers, caches, reads_port, source })
     }
 
     pub(super) fn resolvers(&self, name: &str) -> Option<&Line> {

@@ -39,3 +39,28 @@ fn hashes_of_requests_keep_their_parts() {
     }
     assert_needs_decision(Nginx, &nginx("$uri$request_body"), "no such setting");
 }
+
+#[test]
+fn the_bindings_of_haproxy_are_translated() {
+    let original =
+        |lines: &str| around(Haproxy, &format!("stick-table type string size 1k\n{lines}"));
+    for (lines, wanted) in [
+        ("stick match src\nstick store-request src", &["by = \"client-ip\"", "ttl = \"30d\""][..]),
+        (
+            "cookie S insert dynamic domain .a.test attr SameSite=None",
+            &["domain = \"a.test\"", "same_site = \"none\""],
+        ),
+        ("balance source\ndefault-server maxconn 1", &["by = \"client-ip\"", "wait = true"]),
+        ("balance hdr(a)\ndefault-server maxconn 1", &["by = \"header:a\"", "wait = true"]),
+    ] {
+        assert_complete(Haproxy, &original(lines), wanted);
+    }
+    for lines in [
+        "stick on src table other",
+        "stick on src if { path /a }",
+        "stick match req.hdr(a)\nstick store-response res.hdr(b)",
+        "stick on src\ncookie S insert dynamic",
+    ] {
+        assert_needs_decision(Haproxy, &original(lines), "a pool binds");
+    }
+}

@@ -27,7 +27,7 @@ backend app
     option httpchk GET /healthz
     http-check expect status 204
     default-server check inter 3s fall 5
-    server a 10.0.0.1:8080 weight 3 maxconn 50
+    server a 10.0.0.1:8080 weight 3 maxconn 50 cookie a
     server b b.internal:8080 backup
     server c /run/c.sock backup
 ";
@@ -97,7 +97,8 @@ fn the_settings_of_haproxy_keep_their_values() {
         connect_timeout = '5s'
         limits.queue_timeout = '5s'
         retry.attempts = 1
-        affinity = { by = 'cookie', cookie = 'SERVER' }
+        affinity = { by = 'cookie', cookie = 'SERVER', wait = true }
+        limits.pending = 50_000
         health = { check = 'http', path = '/healthz', expect.status = '204', interval = '3s', timeout = '3s', fall = 5 }
         targets = [
             { address = '10.0.0.1:8080', weight = 3, max_connections = 50 },
