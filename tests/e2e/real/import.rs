@@ -227,8 +227,9 @@ fn a_proof_that_misses_a_pool_fails() {
 fn a_proof_counts_the_attempts_of_a_failing_request() {
     need!("haproxy");
     let text = "listen web\n mode http\n bind :80\n retries 2\n retry-on 500\n server a a:80\n";
-    ImportResult::proved("haproxy", text)
-        .assert(1, "  haproxy   makes 3 attempts\n  evenkeel  makes 1 attempt\n");
+    ImportResult::proved("haproxy", text).assert_alike();
+    ImportResult::proved("haproxy", &text.replace("retries 2", "retries 12"))
+        .assert(1, "  haproxy   makes 13 attempts\n  evenkeel  makes ");
 }
 
 #[test]

@@ -185,3 +185,22 @@ fn a_bound_client_waits_for_its_full_server() {
         });
     }
 }
+
+#[test]
+#[ignore = "second tier: needs haproxy"]
+fn a_status_is_retried_unless_its_method_is_exempt() {
+    need!("haproxy");
+    let app = Origin::start("app");
+    for (rule, method, status) in [
+        ("", "POST", 200),
+        ("http-request disable-l7-retry if METH_POST", "POST", 503),
+        ("http-request disable-l7-retry if METH_POST", "GET", 200),
+    ] {
+        through_both(&format!("retry-on all-retryable-errors\n{rule}\nserver a {app}"), |web| {
+            app.once(|behaviour| behaviour.status = 503);
+            let mut client = Client::connect(web);
+            client.send(format!("{method} / HTTP/1.1\r\nhost: a\r\ncontent-length: 0\r\n\r\n"));
+            assert_eq!(client.response(method).status, status);
+        });
+    }
+}

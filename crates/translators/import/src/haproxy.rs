@@ -8,6 +8,7 @@ mod conditions;
 mod frontend;
 mod probes;
 mod responses;
+mod retries;
 mod rules;
 mod sandbox;
 mod sections;

@@ -1,10 +1,10 @@
 //! Translates a backend into a pool.
 
-use super::affinity;
 use super::probes::{has_protocol, health};
 use super::sections::{Proxy, Sections};
 use super::server::Server;
 use super::syntax::request_part;
+use super::{affinity, retries};
 use crate::draft::Pool;
 use crate::statement::{Line, Status};
 use crate::table::{MAX_TIMEOUT_MS, Table};
@@ -22,12 +22,12 @@ pub(super) fn pool(
 ) -> Result<Pool, Table> {
     let mut pool = Pool { name: proxy.head.word(1).to_owned(), ..Pool::default() };
     pool.table.cite(&proxy.head);
-    for keyword in ["balance", "retries", "source"] {
+    for keyword in ["balance", "retries", "retry-on", "source"] {
         if let Some(line) = proxy.last(keyword)
             && setting(proxy, line, &mut pool.table).is_none()
         {
             line.note(
-                if keyword == "retries" { Status::Missing } else { Status::Required },
+                Status::Required,
                 "pools have no such setting; see docs/reference/configuration.md",
             );
         }
@@ -187,9 +187,8 @@ fn setting(proxy: &Proxy, line: &Line, table: &mut Table) -> Option<()> {
             };
             table.set(key!("algorithm"), text(ours), line);
         }
-        ["retries", count] => {
-            table.set(key!("retry.attempts"), number(count).filter(|count| *count <= 10)?, line);
-        }
+        ["retries", count] => table.set(key!("retry.attempts"), number(count)?, line),
+        ["retry-on", ..] => retries::translate(proxy, line, table)?,
         ["source", _, "usesrc", "client" | "clientip"] => {
             table.set(key!("source"), text("client"), line);
         }

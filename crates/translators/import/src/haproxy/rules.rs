@@ -9,6 +9,7 @@ use super::backend;
 use super::cache::CacheActions;
 use super::conditions::{Condition, Layer, RuleContext};
 use super::responses::{error_file, monitor_page, redirect, response, template, with_error_file};
+use super::retries::exempts_post;
 use super::sections::{Proxy, Sections};
 use crate::draft::DraftConfig;
 use crate::pattern::Pattern;
@@ -275,7 +276,7 @@ impl<'a> RuleInterpreter<'a> {
                 search = self.case.search(at + 1..rules.len());
                 continue;
             }
-            if line.remark(HARMLESS_ACTIONS).is_some() {
+            if line.remark(HARMLESS_ACTIONS).is_some() || exempts_post(proxy, line) {
                 continue;
             }
 

@@ -14,7 +14,7 @@ pub(super) const RULES: &str = "http-request, http-response, http-after-response
 
 /// The other keywords that are translated.
 const SETTINGS: &str = "bind, mode http, mode tcp, acl, default_backend, server, default-server, balance, hash-type, cookie, \
-    stick, stick-table, retries, maxconn, backlog, source, monitor-uri, compression algo, compression type, disabled, \
+    stick, stick-table, retries, retry-on, maxconn, backlog, source, monitor-uri, compression algo, compression type, disabled, \
     enabled, timeout connect, timeout client, timeout server, timeout queue, timeout check, timeout tunnel, \
     timeout http-request, timeout http-keep-alive, option httpchk, http-check, option redis-check, option pgsql-check, \
     option mysql-check, option smtpchk, option forwardfor, option httplog, option tcplog, option allbackups, no option, \
@@ -86,7 +86,6 @@ const PROXY_NOTES: &[NoteRule] = &[
     ),
     (Required, "server-template", "see `discover` in docs/guides/service-discovery.md"),
     (Unneeded, "filter cache", "the cache needs no filter"),
-    (Required, "retry-on", "see `retry.on` of pools"),
     (
         Missing,
         "option accept-*, option checkcache, option disable-h2-upgrade, option h1-case-adjust-*, \

@@ -129,7 +129,16 @@ pub(super) fn pool(scope: &Scope<'_>, to: &Destination<'_>) -> Pool {
             );
         }
     }
-    limit_retries(&mut pool, scope.last(&in_module("proxy_next_upstream")));
+    let causes = scope.last(&in_module("proxy_next_upstream"));
+    if causes.is_none() && pool.targets.len() > 1 && scope.site.top.is("http") {
+        // nginx's default is `error timeout`.
+        pool.table.set(
+            key!("retry.on"),
+            list(["connect", "stale", "failure", "timeout"]),
+            upstream.unwrap_or(pass),
+        );
+    }
+    limit_retries(&mut pool, causes);
     pool
 }
 

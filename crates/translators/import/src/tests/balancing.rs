@@ -64,3 +64,9 @@ fn the_bindings_of_haproxy_are_translated() {
         assert_needs_decision(Haproxy, &original(lines), "a pool binds");
     }
 }
+
+#[test]
+fn nginx_retries_a_timeout_by_default() {
+    let original = format!("upstream z {{ server a; server b; }} {}", around(Nginx, ""));
+    assert_complete(Nginx, &original, &[r#""failure", "timeout"]"#]);
+}
