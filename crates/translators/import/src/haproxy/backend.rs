@@ -38,13 +38,13 @@ pub(super) fn pool(
     let mut defaults = Vec::new();
     let mut servers = Vec::new();
     let mut backups = 0;
-    for line in proxy.all("server, default-server") {
+    for line in proxy.all("server, server-template, default-server") {
         if line.is("default-server") {
             defaults.push(line);
             continue;
         }
         let mut server = Server::new(sections, &defaults, line, port)?;
-        pool.lookups.extend(server.lookup.take());
+        pool.lookups.extend(server.lookup.clone());
         if server.is_backup {
             // Without this option, only the first available backup is used.
             let all = proxy.last("option allbackups");
@@ -94,7 +94,11 @@ fn add_servers(proxy: &Proxy, servers: &[(&Line, Server)], pool: &mut Pool) -> R
         }
         pool.table.extend(&server.transport);
         pool.table.extend(&server.shared);
-        pool.targets.push(server.target.clone());
+        if line.is("server-template") && server.lookup.is_some() {
+            discover(line, &server.target, servers.len() == 1, &mut pool.table);
+        } else {
+            pool.targets.push(server.target.clone());
+        }
     }
     if pool.has_target_limits() {
         let unlimited = (MAX_TIMEOUT_MS, proxy.head.clone());
@@ -112,6 +116,23 @@ fn add_servers(proxy: &Proxy, servers: &[(&Line, Server)], pool: &mut Pool) -> R
         }
     }
     Ok(())
+}
+
+/// Makes each address of a template's name a target. `is_alone` is true without other servers.
+fn discover(line: &Line, template: &Table, is_alone: bool, table: &mut Table) {
+    if table.has(key!("discover.dns")) {
+        return line.note(Status::Required, "a pool discovers its targets under one name");
+    }
+
+    line.note(Status::Changed, "all addresses of this name are targets, whatever their number");
+    for (key, value) in template.content() {
+        match key {
+            "address" => table.set(key!("discover.dns"), value, line),
+            "health_port" if is_alone => table.set(key!("health.port"), value, line),
+            "weight" if is_alone && value != "0" => {}
+            _ => line.note(Status::Required, &format!("discovered targets have no `{key}`")),
+        }
+    }
 }
 
 /// Gives the server that a `use-server` names all requests while it is up, even with weight 0.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::probes::{CHECKS, has_protocol};
 use super::sections::Sections;
-use super::syntax::{address, options};
+use super::syntax::{address, first_option, options};
 use crate::comparison::{Invocation, Sandbox, SandboxedConfig};
 use crate::draft::DraftConfig;
 use crate::statement::{Error, Line, Source, Statement, flattened};
@@ -74,12 +74,12 @@ impl Checks {
                 connecting.insert(proxy.head.word(1).to_owned());
             }
             let mut defaults = Vec::new();
-            for line in proxy.all("server, default-server") {
+            for line in proxy.all("server, server-template, default-server") {
                 if line.is("default-server") {
                     defaults.extend(options(&line.rest(1)));
                     continue;
                 }
-                let all = [&defaults[..], &options(&line.rest(3))].concat();
+                let all = [&defaults[..], &options(&line.rest(first_option(line)))].concat();
                 let last = |names: [&str; 2]| {
                     all.iter().map(|(name, _)| *name).rfind(|name| names.contains(name))
                 };
@@ -116,7 +116,9 @@ pub(crate) fn sandboxed_copy(
                     lines.extend(binds(line, to)?);
                     continue;
                 }
-                "server" | "default-server" => Some(server(section, line, checks, to)?),
+                "server" | "server-template" | "default-server" => {
+                    Some(server(section, line, checks, to)?)
+                }
                 "http-check" | "tcp-check" if checks.is_some() => {
                     Some(check_rule(section, line, to)?)
                 }
@@ -187,7 +189,7 @@ fn server(
 ) -> Result<Vec<String>, Error> {
     let backend = section.word(1);
     let is_default = line.is("default-server");
-    let options = line.rest(if is_default { 1 } else { 3 });
+    let options = line.rest(first_option(line));
     let role = options.iter().find(|word| matches!(**word, "backup" | "disabled"));
     let is_named = section.all("use-server").iter().any(|rule| rule.word(1) == line.word(1));
     let is_idle = role.is_some() || options.windows(2).any(|pair| pair == ["weight", "0"]);

@@ -13,7 +13,7 @@ pub(super) const RULES: &str = "http-request, http-response, http-after-response
     tcp-request content, redirect, use_backend, use-server";
 
 /// The other keywords that are translated.
-const SETTINGS: &str = "bind, mode http, mode tcp, acl, default_backend, server, default-server, balance, hash-type, cookie, \
+const SETTINGS: &str = "bind, mode http, mode tcp, acl, default_backend, server, server-template, default-server, balance, hash-type, cookie, \
     stick, stick-table, retries, retry-on, maxconn, backlog, source, monitor-uri, compression algo, compression type, disabled, \
     enabled, timeout connect, timeout client, timeout server, timeout queue, timeout check, timeout tunnel, \
     timeout http-request, timeout http-keep-alive, option httpchk, http-check, option redis-check, option pgsql-check, \
@@ -84,7 +84,6 @@ const PROXY_NOTES: &[NoteRule] = &[
         "monitor, option forwarded, option http_proxy, option transparent",
         "there is no such setting",
     ),
-    (Required, "server-template", "see `discover` in docs/guides/service-discovery.md"),
     (Unneeded, "filter cache", "the cache needs no filter"),
     (
         Missing,

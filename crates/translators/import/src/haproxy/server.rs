@@ -1,7 +1,7 @@
 //! Translates the options of one server.
 
 use super::sections::Sections;
-use super::syntax::{address, options};
+use super::syntax::{address, first_option, options};
 use crate::draft::NameLookup;
 use crate::statement::{Line, Status};
 use crate::table::Table;
@@ -42,8 +42,15 @@ impl Server {
         port: Option<u64>,
     ) -> Result<Self, Table> {
         let mut server = Self { interval_ms: 2_000, ..Self::default() };
-        let written = line.word(2);
-        let address = address(written)
+        let written = line.word(first_option(line) - 1);
+        // The SRV records of such a name have the ports.
+        let is_service = line.is("server-template") && written.starts_with('_');
+        let complete = if is_service {
+            written.split(':').next().map(str::to_owned)
+        } else {
+            address(written)
+        };
+        let address = complete
             .or_else(|| address(&format!("{written}:{}", port.filter(|_| !written.contains(':'))?)))
             .filter(|address| !address.starts_with("0.0.0.0:"))
             .ok_or_else(|| Table::closed(line, "a target needs a fixed address and port"))?;
@@ -52,7 +59,9 @@ impl Server {
             .then(|| NameLookup { nameservers: Vec::new(), line: line.clone() });
         let lax = sections.global("ssl-server-verify none");
         server.transport.set(key!("tls.verify"), lax.is_none(), lax.unwrap_or(line));
-        for (line, first) in defaults.iter().map(|line| (*line, 1)).chain([(line, 3)]) {
+        for (line, first) in
+            defaults.iter().map(|line| (*line, 1)).chain([(line, first_option(line))])
+        {
             for (name, value) in options(&line.rest(first)) {
                 if server.option(sections, name, value, line).is_none() {
                     let is_tuning = TUNING.split_whitespace().any(|start| name.starts_with(start));

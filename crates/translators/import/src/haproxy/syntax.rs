@@ -185,3 +185,12 @@ pub(super) fn request_part(fetch: &str) -> Option<String> {
         _ => None,
     }
 }
+
+/// The position of the first option of a `server`, `server-template` or `default-server`.
+pub(super) fn first_option(line: &Line) -> usize {
+    match line.word(0) {
+        "default-server" => 1,
+        "server-template" => 4,
+        _ => 3,
+    }
+}

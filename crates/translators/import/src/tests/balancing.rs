@@ -70,3 +70,20 @@ fn nginx_retries_a_timeout_by_default() {
     let original = format!("upstream z {{ server a; server b; }} {}", around(Nginx, ""));
     assert_complete(Nginx, &original, &[r#""failure", "timeout"]"#]);
 }
+
+#[test]
+fn a_server_template_discovers_its_targets() {
+    for (rest, wanted) in [
+        ("3 app.test:80 check port 81", ["dns = \"app.test:80\"", "health.port = 81"]),
+        (
+            "1-9 _http._tcp.app.test resolvers dns init-addr none",
+            ["dns = \"_http._tcp.app.test\"", "10.0.0.53:53"],
+        ),
+    ] {
+        let original = format!(
+            "resolvers dns\nnameserver a 10.0.0.53:53\nlisten web\nmode http\nbind :80\n\
+             errorfile 503 robots.http\nserver-template app {rest}"
+        );
+        assert_complete(Haproxy, &original, &wanted);
+    }
+}

@@ -204,7 +204,8 @@ fn long_lists_give_valid_results() {
 fn what_is_needed_and_not_translated_fails_the_import() {
     let haproxy = [
         "balance uri depth 2",
-        "server-template a 3 a:1",
+        "server-template a 3 a:1 maxconn 5",
+        "server-template a 3 a:1\nserver-template b 3 b:1",
         "server a a:1 check addr 10.0.0.1",
         "server a a:1 track other/a",
         "server a a:1 check check-ssl verify none\nserver b b:1 check",
