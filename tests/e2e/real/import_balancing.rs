@@ -204,3 +204,49 @@ fn a_status_is_retried_unless_its_method_is_exempt() {
         });
     }
 }
+
+#[test]
+#[ignore = "second tier: needs haproxy"]
+fn a_userlist_admits_its_users_and_groups() {
+    need!("haproxy");
+    let app = Origin::start("app");
+    let lines = format!(
+        "acl known http_auth(staff)
+         http-request auth realm Staff unless known || {{ path /open }}
+         http-request return status 204 if {{ path /local }}
+         http-request set-header Authorization 'Basic YTph' if {{ path /replaced }}
+         http-request del-header Authorization if {{ path /removed }}
+         server a {app}"
+    );
+    let of_group = format!(
+        "http-request auth if {{ path /admin }} !{{ http_auth_group(staff) admins }}\nserver a {app}"
+    );
+    let users = "userlist staff\ngroup admins users b\nuser a insecure-password a
+        user b password $5$salt$x64yQPdSldgQ.a3peJ2CG28dkkr72QnCs9bSDG.rxe6";
+
+    // The columns are for no password, and for `a:b`, `a:a` and `b:b`.
+    let known = [401, 401, 200, 200];
+    for (lines, expected) in [
+        (
+            lines,
+            &[
+                ("/", known),
+                ("/replaced", known),
+                ("/removed", known),
+                ("/open", [200; 4]),
+                ("/local", [401, 401, 204, 204]),
+            ][..],
+        ),
+        (of_group, &[("/", [200; 4]), ("/admin", [401, 401, 401, 200])]),
+    ] {
+        through_both(&format!("{lines}\n{users}"), |web| {
+            for (path, statuses) in expected {
+                let seen = ["", "YTpi", "YTph", "Yjpi"].map(|encoded| match encoded {
+                    "" => request(web, path, "").status,
+                    _ => request(web, path, &format!("authorization: Basic {encoded}\r\n")).status,
+                });
+                assert_eq!(seen, *statuses, "{path}");
+            }
+        });
+    }
+}

@@ -44,7 +44,10 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ),
     ("translation", "ipnet"),
     ("docker-labels", "ipnet regex-syntax serde_json"),
-    ("import", "data-encoding ipnet regex-automata regex-syntax serde-saphyr serde_json shlex"),
+    (
+        "import",
+        "bcrypt data-encoding ipnet regex-automata regex-syntax serde-saphyr serde_json shlex",
+    ),
     ("state", "arc-swap crossbeam-utils tokio"),
     (
         "telemetry",

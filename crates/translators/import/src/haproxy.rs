@@ -14,6 +14,7 @@ mod sandbox;
 mod sections;
 mod server;
 mod syntax;
+mod users;
 
 pub(crate) use sandbox::{Checks, sandboxed_copy};
 pub(crate) use syntax::read;

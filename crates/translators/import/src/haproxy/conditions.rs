@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use super::users::Admitted;
 use crate::networks::network;
 use crate::pattern::Pattern;
 use crate::request_set::{Field, MAX_NETWORKS, RequestSet};
@@ -30,6 +31,8 @@ enum AclTest {
     Env(bool),
     /// Whether the client has made more requests than this.
     Exceeds(u64),
+    /// Whether the request has the password of one of these users.
+    Password(Admitted),
     Unknown,
 }
 
@@ -151,6 +154,29 @@ impl Condition {
         Some(any(&self.alternatives, |terms| Some(!any(terms, &mut fails)?))? != self.is_unless)
     }
 
+    /// Splits a condition that never holds for a request with a valid password. Returns whose
+    /// passwords are valid, and the condition for all other requests.
+    pub(super) fn without_password(&self) -> Option<(&Admitted, Self)> {
+        let admitted = self.alternatives.iter().flatten().find_map(|(_, acl)| password_of(acl))?;
+        let is_exemption = |(wanted, acl): &(bool, Acl)| {
+            *wanted == self.is_unless && password_of(acl) == Some(admitted)
+        };
+
+        let mut alternatives = self.alternatives.clone();
+        if self.is_unless {
+            let at = alternatives
+                .iter()
+                .position(|terms| matches!(&terms[..], [only] if is_exemption(only)))?;
+            alternatives.remove(at);
+        } else {
+            for terms in &mut alternatives {
+                let at = terms.iter().position(is_exemption)?;
+                terms.remove(at);
+            }
+        }
+        Some((admitted, Self { start: self.start, is_unless: self.is_unless, alternatives }))
+    }
+
     /// The request limit, if the condition only tests whether a client has exceeded it.
     pub(super) fn rate(&self) -> Option<(u64, &Line)> {
         if let [terms] = &self.alternatives[..]
@@ -162,6 +188,14 @@ impl Condition {
         }
         None
     }
+}
+
+/// The users of an ACL that only tests a password.
+fn password_of(acl: &Acl) -> Option<&Admitted> {
+    let [(test, line)] = &acl[..] else { return None };
+    let AclTest::Password(admitted) = &**test else { return None };
+    drop(line.cite());
+    Some(admitted)
 }
 
 /// Only a ClientHello has a server name, so a test of the name is enough.
@@ -233,7 +267,7 @@ impl AclTest {
                 let with_name = RequestSet::text(Field::Host, Pattern::search(".", false)?);
                 Some(case.holds(&[with_name], line))
             }
-            Self::IsHello | Self::Exceeds(_) | Self::Unknown => None,
+            Self::IsHello | Self::Exceeds(_) | Self::Password(_) | Self::Unknown => None,
         }
     }
 }
@@ -303,6 +337,13 @@ fn test(
         (_, None, [operator @ ("eq" | "gt"), "0"]) if fetch.contains("hdr_cnt(") => {
             let found = text_test(&fetch.replacen("_cnt", "", 1), Some("found"), false, &[])?;
             if *operator == "eq" { AclTest::Not(found.into()) } else { found }
+        }
+        (_, None, []) if let Some(list) = fetch.strip_prefix("http_auth(") => {
+            AclTest::Password(Admitted { list: list.strip_suffix(')')?.to_owned(), groups: None })
+        }
+        (_, None, _) if let Some(list) = fetch.strip_prefix("http_auth_group(") => {
+            let groups = Some(values.iter().map(|name| (*name).to_owned()).collect());
+            AclTest::Password(Admitted { list: list.strip_suffix(')')?.to_owned(), groups })
         }
         ("ssl_fc", None, []) => AclTest::IsTls,
         ("req.ssl_hello_type" | "req_ssl_hello_type", None, ["1"] | ["eq", "1"]) => {

@@ -17,8 +17,10 @@ use crate::request_set::{Field, RequestSet};
 use crate::routes::RequestCase;
 use crate::statement::{Line, NoteRule, Status, UNKNOWN_DIRECTIVE_NOTE};
 use crate::table::{HeaderChange, RuleResult, Table};
-use crate::values::{list, milliseconds, replacement, verbatim};
+use crate::values::{list, milliseconds, replacement, text, verbatim};
 
+const PASSWORD_NOTE: &str =
+    "a route can ask for the passwords of one `userlist`, as in `auth unless { http_auth(NAME) }`";
 const UNSUPPORTED_CONDITION_NOTE: &str = "routes do not support this condition";
 
 /// Actions that neither allow nor reject. Conditions that read what they store are unknown.
@@ -43,6 +45,8 @@ pub(super) struct RuleInterpreter<'a> {
     route: Table,
     /// The rate limit, which also counts requests that get no target.
     limit: Table,
+    /// The `basic_auth`, which also guards the responses of later rules.
+    password: Table,
     cache: CacheActions,
     /// The rule that has asked for the Prometheus exporter.
     exporter: Option<Line>,
@@ -62,6 +66,7 @@ impl<'a> RuleInterpreter<'a> {
             view: RuleContext { layer, is_tls, port, changed: Vec::new(), is_rejection: false },
             route: Table::default(),
             limit: Table::default(),
+            password: Table::default(),
             cache: CacheActions::default(),
             exporter: None,
             is_denied: false,
@@ -81,6 +86,7 @@ impl<'a> RuleInterpreter<'a> {
             self.route = self.exporter.take().map_or(response, |line| draft.metrics_route(&line));
         }
         self.route.extend(&self.limit);
+        self.route.extend(&self.password);
         self.run(front, "http-after-response").err().unwrap_or(self.route)
     }
 
@@ -268,11 +274,12 @@ impl<'a> RuleInterpreter<'a> {
             if matches!(action, ["allow" | "accept"]) && at + 1 == rules.len() {
                 break;
             }
-            if action == ["track-sc0", "src"] || self.rate_limit(proxy, line, condition).is_some() {
-                search = self.case.search(at + 1..rules.len());
-                continue;
-            }
-            if action.len() + skipped == words.len() && self.replace_in_response(line).is_some() {
+            let is_translated = action == ["track-sc0", "src"]
+                || self.rate_limit(proxy, line, condition).is_some()
+                || self.require_password(proxy, line, condition)?
+                || (action.len() + skipped == words.len()
+                    && self.replace_in_response(line).is_some());
+            if is_translated {
                 search = self.case.search(at + 1..rules.len());
                 continue;
             }
@@ -320,10 +327,7 @@ impl<'a> RuleInterpreter<'a> {
                     }
                 }
                 (["auth", ..], _) => {
-                    return Err(Table::closed(
-                        line,
-                        "make a file with `htpasswd -B`, and name it in `basic_auth`",
-                    ));
+                    return Err(Table::closed(line, PASSWORD_NOTE));
                 }
                 (_, None) => return Err(Table::closed(line, UNSUPPORTED_CONDITION_NOTE)),
                 (_, Some(true)) => {
@@ -334,6 +338,39 @@ impl<'a> RuleInterpreter<'a> {
             search = self.case.search(at + 1..rules.len());
         }
         Ok(())
+    }
+
+    /// Returns whether the rule is an `auth` for the requests without a valid password.
+    fn require_password(
+        &mut self,
+        proxy: &Proxy,
+        line: &Line,
+        condition: &Condition,
+    ) -> RuleResult<bool> {
+        if !line.is("http-request auth") {
+            return Ok(false);
+        }
+        let Some((admitted, others)) = condition.without_password() else { return Ok(false) };
+
+        self.view.is_rejection = true;
+        let applies = others.holds(self.case, &self.view);
+        self.view.is_rejection = false;
+        if !applies.ok_or_else(|| Table::closed(line, UNSUPPORTED_CONDITION_NOTE))? {
+            return Ok(true);
+        }
+
+        let hashes =
+            proxy.users.hashes(admitted).ok_or_else(|| Table::closed(line, PASSWORD_NOTE))?;
+        let earlier = self.password.part(&[key!("basic_auth.hashes")]);
+        let is_replaced = self.view.changed.contains(&Field::Header("authorization".to_owned()));
+        if is_replaced || (earlier.has("") && earlier.content() != hashes.content()) {
+            return Err(Table::closed(line, PASSWORD_NOTE));
+        }
+
+        let realm = if line.word(2) == "realm" { line.word(3) } else { proxy.head.word(1) };
+        self.password.set(key!("basic_auth.realm"), text(realm), line);
+        self.password.extend(&hashes);
+        Ok(true)
     }
 
     fn act(&mut self, action: &[&str], line: &Line) -> Option<RuleResult> {

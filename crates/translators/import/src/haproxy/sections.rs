@@ -1,8 +1,10 @@
 //! Frontends and backends with their defaults, and the keywords that are not translated.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use super::conditions::{Acls, Condition};
+use super::users::Users;
 use crate::statement::Status::{Changed, Closed, Missing, Required, Unneeded};
 use crate::statement::{Error, Line, NoteRule, Source, UNKNOWN_DIRECTIVE_NOTE};
 use crate::table::MAX_TIMEOUT_MS;
@@ -118,10 +120,12 @@ pub(super) struct Proxy {
     keywords: BTreeMap<&'static str, Vec<usize>>,
     /// A line that is not understood, so that all requests must be rejected.
     pub(super) unknown: Option<Line>,
+    pub(super) users: Rc<Users>,
 }
 
 impl<'a> Sections<'a> {
     pub(super) fn new(sections: &[Line], source: &'a dyn Source) -> Result<Self, Error> {
+        let users = Rc::new(Users::new(sections));
         let mut global = Vec::new();
         let mut proxies = Vec::new();
         let mut defaults: Vec<(&str, Vec<Line>)> = Vec::new();
@@ -130,7 +134,7 @@ impl<'a> Sections<'a> {
                 global.extend_from_slice(head.children());
                 continue;
             }
-            if head.is("resolvers, cache") {
+            if head.is("resolvers, cache, userlist") {
                 continue;
             }
             if !head.is("defaults, frontend, backend, listen") {
@@ -157,7 +161,7 @@ impl<'a> Sections<'a> {
             {
                 head.note(Unneeded, "it is disabled");
             } else {
-                proxies.push(Proxy::new(head, lines, source));
+                proxies.push(Proxy::new(head, lines, Rc::clone(&users), source));
             }
         }
         let backends = proxies.iter().enumerate().filter(|(_, proxy)| !proxy.head.is("frontend"));
@@ -196,7 +200,7 @@ impl<'a> Sections<'a> {
 }
 
 impl Proxy {
-    fn new(head: &Line, mut lines: Vec<Line>, source: &dyn Source) -> Self {
+    fn new(head: &Line, mut lines: Vec<Line>, users: Rc<Users>, source: &dyn Source) -> Self {
         let acls = Acls::new(&lines, source);
         let rules: Vec<_> = lines
             .extract_if(.., |line| line.is(RULES))
@@ -213,7 +217,7 @@ impl Proxy {
         let positions = |keyword| (0..rules.len()).filter(|at| rules[*at].0.is(keyword)).collect();
         let keywords =
             RULES.split(',').map(|keyword| (keyword.trim(), positions(keyword))).collect();
-        Self { head: head.clone(), lines, rules, keywords, unknown }
+        Self { head: head.clone(), lines, rules, keywords, unknown, users }
     }
 
     /// The rules with one of the keywords in [`RULES`].

@@ -87,3 +87,19 @@ fn a_server_template_discovers_its_targets() {
         assert_complete(Haproxy, &original, &wanted);
     }
 }
+
+#[test]
+fn other_uses_of_a_userlist_are_closed() {
+    for condition in [
+        "if { http_auth(a) }",
+        "unless { http_auth(a) } { src 10.0.0.1 }",
+        "if !{ http_auth(a) } || { path /a }",
+        "unless { http_auth(none) }",
+        "unless { http_auth(a) }\nhttp-request auth unless { http_auth(b) }",
+    ] {
+        let users =
+            "userlist a\nuser a insecure-password a\nuserlist b\nuser b insecure-password b";
+        let original = around(Haproxy, &format!("http-request auth {condition}")) + users;
+        assert_needs_decision(Haproxy, &original, "one `userlist`");
+    }
+}
