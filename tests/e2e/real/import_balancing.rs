@@ -250,3 +250,19 @@ fn a_userlist_admits_its_users_and_groups() {
         });
     }
 }
+
+#[test]
+#[ignore = "second tier: needs haproxy"]
+fn the_backends_of_a_frontend_share_its_rate_limit() {
+    need!("haproxy");
+    let app = Origin::start("app");
+    let lines = format!(
+        "stick-table type ip size 1k store http_req_rate(1h)\nhttp-request track-sc0 src
+         http-request deny deny_status 429 if {{ sc_http_req_rate(0) gt 3 }}
+         use_backend api if {{ path /api }}\nserver a {app}\nbackend api\nserver a {app}"
+    );
+    through_both(&lines, |web| {
+        let statuses = ["/", "/api", "/", "/api", "/"].map(|path| request(web, path, "").status);
+        assert_eq!(statuses, [200, 200, 200, 429, 429]);
+    });
+}

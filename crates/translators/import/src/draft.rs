@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::output::{self, route_blocks};
 use crate::request_set::{Field, RequestSet};
-use crate::routes::Route;
+use crate::routes::{Route, rate_limits};
 use crate::site::Site;
 use crate::statement::{Line, Note, Status, collect_notes};
 use crate::table::{Block, Item, Origin, Style, Table, commented_list};
@@ -87,6 +87,8 @@ impl DraftConfig {
         listener.name = self.listener_names.unique(&listener.name);
         listener.routes_mut().for_each(|route| route.table.note_canonical_paths());
         listener.note_tests_of_identity();
+        let limit = rate_limits::take_for_listener(listener.routes_mut().collect());
+        listener.table.extend(&limit);
         self.listeners.push(listener);
     }
 
@@ -127,8 +129,10 @@ impl DraftConfig {
 
     /// The TOML texts, followed by notes on the original's `lines`.
     pub(crate) fn finish(&self, program: &str, lines: &[Line]) -> Translation {
-        let [mut toml, mut brief_toml] =
-            [Style::Annotated, Style::Brief].map(|style| output::join(self.blocks(style), style));
+        let brief_blocks = self.blocks(Style::Brief);
+        rate_limits::note_divided(&brief_blocks);
+        let mut brief_toml = output::join(brief_blocks, Style::Brief);
+        let mut toml = output::join(self.blocks(Style::Annotated), Style::Annotated);
 
         // Only the annotated text shows which lines are accounted for.
         let notes = collect_notes(lines);

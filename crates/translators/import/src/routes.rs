@@ -6,6 +6,7 @@
 //! the requests that give `true`. Those get their routes first, so that no route needs a negation.
 
 mod index;
+pub(crate) mod rate_limits;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};

@@ -6,7 +6,7 @@ use evenkeel_route::HostPattern;
 use crate::output::route_blocks;
 use crate::pattern::Pattern;
 use crate::request_set::Field;
-use crate::routes::Route;
+use crate::routes::{Route, rate_limits};
 use crate::statement::Line;
 use crate::table::{Block, Origin, Style, Table};
 use crate::values::{list, text};
@@ -181,7 +181,7 @@ impl Site {
 }
 
 fn take_shared_keys(routes: &mut [Route]) -> Table {
-    let mut shared = Table::default();
+    let mut shared = rate_limits::take_for_site(routes);
 
     for start in SHARED {
         // A local response is not compressed, and waits for no target.

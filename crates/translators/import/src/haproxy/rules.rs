@@ -488,13 +488,14 @@ impl<'a> RuleInterpreter<'a> {
             .unwrap_or(("d", 86_400_000));
         [table, tracking, acl].into_iter().for_each(|line| self.limit.cite(line));
         self.limit.set(
-            key!("rate_limit"),
-            format!("{{ rate = \"{}/{unit}\", burst = {max} }}", max * ms / period_ms),
+            key!("rate_limit.rate"),
+            text(format!("{}/{unit}", max * ms / period_ms)),
             line,
         );
+        self.limit.set(key!("rate_limit.burst"), max, line);
         line.note(
             Status::Changed,
-            "each route counts separately, rejected requests are not counted, and they get 429",
+            "each listener counts separately, rejected requests are not counted, and they get 429",
         );
         Some(())
     }

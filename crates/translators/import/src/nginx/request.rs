@@ -382,7 +382,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
             match self.rate_limit(line, route) {
                 Some(()) => line.note(
                     Status::Changed,
-                    "each route counts separately, nothing is delayed, and rejected requests get 429",
+                    "each listener counts separately, nothing is delayed, and rejected requests get 429",
                 ),
                 None => line.note(
                     Status::Required,
@@ -408,6 +408,9 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
             key if let Some(name) = key.strip_prefix("$cookie_") => format!("cookie:{name}"),
             key => format!("header:{}", key.strip_prefix("$http_")?.replace('_', "-")),
         };
+        if key != "client-ip" {
+            zone.note(Status::Required, "requests without this value are limited by their address; nginx does not limit them");
+        }
         let rate = option(zone, "rate=")?.replace("r/", "/");
         let burst = option(line, "burst=").map_or(Some(0), number)?;
         route.set(key!("rate_limit.key"), text(key), zone);

@@ -24,8 +24,9 @@ pub(crate) fn route_blocks(
 
     while let Some((first, others)) = routes[start..].split_first() {
         let field = others.first().and_then(|second| only_difference(first, second));
-        let field = field
-            .filter(|field| style == Style::Brief || (site.is_some() && *field == Field::Path));
+        // Joined routes share their rate limit, which must not depend on the style.
+        let joins_any = style == Style::Brief || first.table.has(key!("rate_limit"));
+        let field = field.filter(|field| joins_any || (site.is_some() && *field == Field::Path));
 
         let limit = if field > Some(Field::Path) { MAX_ALTERNATIVES } else { MAX_ENTRIES };
         let is_alike = |other: &&Route| field.is_some() && only_difference(first, other) == field;

@@ -103,3 +103,20 @@ fn other_uses_of_a_userlist_are_closed() {
         assert_needs_decision(Haproxy, &original, "one `userlist`");
     }
 }
+
+#[test]
+fn a_rate_limit_is_shared_within_a_site_or_needs_a_decision() {
+    let zone = "limit_req_zone $binary_remote_addr zone=a:1m rate=1r/s;";
+    let locations = "location /a { limit_req zone=a; proxy_pass http://a; }
+        location /b { limit_req zone=a; proxy_pass http://b; }";
+    assert_needs_decision(
+        Nginx,
+        &format!("{zone} {}", around(Nginx, locations)),
+        "each counts separately",
+    );
+
+    let site = around(Nginx, &format!("server_name a.test; {locations}"));
+    let original = format!("{zone} server {{ return 404; }} {site}");
+    assert_complete(Nginx, &original, &["skip_guards = [\"rate_limit\"]"]);
+    assert_eq!(checked(Nginx, &original).0.toml.matches("rate_limit.rate").count(), 1);
+}
