@@ -16,7 +16,7 @@ use crate::pattern::Pattern;
 use crate::request_set::{Field, RequestSet};
 use crate::routes::RequestCase;
 use crate::statement::{Line, NoteRule, Status, UNKNOWN_DIRECTIVE_NOTE};
-use crate::table::{HeaderChange, RuleResult, Table};
+use crate::table::{HeaderChange, MAX_TIMEOUT_MS, RuleResult, Table};
 use crate::values::{list, milliseconds, replacement, text, verbatim};
 
 const PASSWORD_NOTE: &str =
@@ -142,16 +142,12 @@ impl<'a> RuleInterpreter<'a> {
             draft.pool(backend::pool(sections, back, self.view.port, server)?),
             &line,
         );
-        if back.last("timeout server").is_none() {
-            back.head.note(
-                Status::Changed,
-                "without `timeout server`, HAProxy waits without limit; Evenkeel's default timeouts apply",
-            );
-        }
+        // Without the setting, HAProxy waits without limit.
+        let timeout = back.timeout_ms("server").unwrap_or((MAX_TIMEOUT_MS, back.head.clone()));
         if self.view.layer == Layer::Http {
-            self.route.set_response_timeout(back.timeout_ms("server"));
+            self.route.set_response_timeout(Some(timeout));
         } else {
-            timeouts_ms.extend(back.timeout_ms("server"));
+            timeouts_ms.push(timeout);
         }
         Ok(())
     }

@@ -120,3 +120,9 @@ fn a_rate_limit_is_shared_within_a_site_or_needs_a_decision() {
     assert_complete(Nginx, &original, &["skip_guards = [\"rate_limit\"]"]);
     assert_eq!(checked(Nginx, &original).0.toml.matches("rate_limit.rate").count(), 1);
 }
+
+#[test]
+fn haproxy_without_a_timeout_waits_for_slow_servers() {
+    assert_complete(Haproxy, &around(Haproxy, ""), &["timeouts.response = \"1d\""]);
+    assert_complete(Haproxy, "listen a\nbind :1\nserver a a:1", &["idle_timeout = \"1d\""]);
+}
