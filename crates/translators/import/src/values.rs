@@ -11,6 +11,9 @@ pub(crate) const MIN_TABLE_SIZE: u64 = 64;
 /// Our default `idle_timeout`.
 pub(crate) const DEFAULT_IDLE_MS: u64 = 600_000;
 
+/// The default `max_head_bytes` of a pool.
+pub(crate) const DEFAULT_RESPONSE_HEAD_BYTES: u64 = 32 << 10;
+
 /// The paths in which our `php` sees a script.
 pub(crate) const SCRIPT_PATHS: &str = r"\.php(?:$|/)";
 

@@ -8,7 +8,7 @@ use super::{affinity, retries};
 use crate::draft::Pool;
 use crate::statement::{Line, Status};
 use crate::table::{MAX_TIMEOUT_MS, Table};
-use crate::values::{number, text};
+use crate::values::{DEFAULT_RESPONSE_HEAD_BYTES, number, text};
 
 /// HAProxy's queue has room for all clients. This is our default limit for those of a listener.
 const QUEUE_LENGTH: u64 = 50_000;
@@ -59,7 +59,30 @@ pub(super) fn pool(
     }
     add_servers(proxy, &servers, &mut pool)?;
     affinity::translate(sections, proxy, &mut pool);
+    if proxy.is_http() {
+        http_settings(sections, proxy, &mut pool.table);
+    }
     Ok(pool)
+}
+
+fn http_settings(sections: &Sections<'_>, proxy: &Proxy, table: &mut Table) {
+    let mode = proxy.last("option http-server-close, option httpclose, option http-keep-alive");
+    for line in mode.into_iter().chain(proxy.last("http-reuse")) {
+        if line.is("* http-server-close, * httpclose, * never") {
+            table.set(key!("max_idle"), 0, line);
+        }
+    }
+    if let Some(line) = proxy.last(
+        "option accept-invalid-http-response, option accept-unsafe-violations-in-http-response",
+    ) {
+        table.set(key!("lenient"), true, line);
+    }
+    if let Some(line) = sections.global("tune.bufsize")
+        && let Some(bytes) = number(line.word(1))
+        && bytes > DEFAULT_RESPONSE_HEAD_BYTES
+    {
+        table.set(key!("max_head_bytes"), bytes, line);
+    }
 }
 
 /// Adds the targets, and the settings that a pool has for all of them.

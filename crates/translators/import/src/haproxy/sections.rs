@@ -47,6 +47,14 @@ pub(super) const GLOBAL_NOTES: &[NoteRule] = &[
 ];
 
 const PROXY_NOTES: &[NoteRule] = &[
+    (Changed, "http-reuse never", "each request gets a new connection to its server"),
+    (
+        Changed,
+        "option accept-invalid-http-response, option accept-unsafe-violations-in-http-response",
+        "see `lenient` of pools for what is accepted",
+    ),
+    (Required, "option accept-*", "invalid requests are rejected"),
+    (Required, "option persist", "the clients of a target that is down move to another one"),
     (Unneeded, "log, no log", "logs go to standard output and standard error"),
     (
         Unneeded,
@@ -62,7 +70,7 @@ const PROXY_NOTES: &[NoteRule] = &[
     (
         Changed,
         "option http-server-close, option httpclose",
-        "connections are kept open and used again",
+        "this closes only connections to servers, and only if their backend has the option",
     ),
     (Changed, "stats", "the dashboard replaces the page, at the address of the admin API"),
     (Missing, "errorloc*, errorfiles, http-error", "see docs/guides/error-pages.md"),
@@ -89,9 +97,9 @@ const PROXY_NOTES: &[NoteRule] = &[
     (Unneeded, "filter cache", "the cache needs no filter"),
     (
         Missing,
-        "option accept-*, option checkcache, option disable-h2-upgrade, option h1-case-adjust-*, \
+        "option checkcache, option disable-h2-upgrade, option h1-case-adjust-*, \
          option http-buffer-request, option http-no-delay, option http-pretend-keepalive, option http-use-*, option httpslog, \
-         option idle-close-on-response, option independent-streams, option nolinger, option persist, option forceclose, \
+         option idle-close-on-response, option independent-streams, option nolinger, option forceclose, \
          option http-tunnel, option http-restrict-req-hdr-names preserve, timeout, compression, filter compression, email-alert, rate-limit, hash-balance-factor",
         "there is no such setting",
     ),

@@ -171,6 +171,7 @@ impl Server {
             ("on-marked-up", "shutdown-backup-sessions") => {
                 self.health.set(key!("health.close_on_failback"), true, line);
             }
+            ("pool-max-conn", _) => self.shared.set(key!("max_idle"), number(value)?, line),
             ("slowstart", _) => {
                 self.shared.set(key!("slow_start"), duration(milliseconds(value, 1)?), line);
             }
@@ -206,6 +207,12 @@ impl Server {
                 );
             }
             ("verifyhost", _) => self.transport.set(key!("tls.server_name"), text(value), line),
+            ("ssl-min-ver", "TLSv1.3") | ("force-tlsv13", _) => {
+                self.transport.set(key!("tls.min_version"), text("1.3"), line)
+            }
+            ("sni", _) if is_host(value) => {
+                self.transport.set(key!("tls.server_name_from_host"), true, line)
+            }
             ("sni", _) => self.transport.set(
                 key!("tls.server_name"),
                 text(value.strip_prefix("str(")?.strip_suffix(')')?),
@@ -215,4 +222,11 @@ impl Server {
         }
         Some(())
     }
+}
+
+/// Returns true for a sample fetch of the request's host.
+fn is_host(fetch: &str) -> bool {
+    let fetch = fetch.to_ascii_lowercase();
+    let converter = fetch.trim_start_matches("req.").strip_prefix("hdr(host)");
+    matches!(converter, Some("" | ",lower" | ",host_only" | ",field(1,:)"))
 }

@@ -6,13 +6,14 @@ use super::variables::Variables;
 use crate::draft::{NameLookup, Pool};
 use crate::statement::{Line, Status};
 use crate::table::{RuleResult, Table};
-use crate::values::{duration, has_host_name, list, milliseconds, number, size, text};
+use crate::values::{
+    DEFAULT_RESPONSE_HEAD_BYTES, duration, has_host_name, list, milliseconds, number, size, text,
+};
 
 const MAX_RETRIES: u64 = 10;
 /// The largest weight of a target.
 const MAX_WEIGHT: u64 = 1_000;
-/// The default and the largest `max_head_bytes` of a pool.
-const DEFAULT_HEAD_BYTES: u64 = 32 << 10;
+/// The largest `max_head_bytes` of a pool.
 const MAX_HEAD_BYTES: u64 = 1 << 20;
 
 /// A `proxy_pass` for one case of requests.
@@ -82,7 +83,7 @@ pub(super) fn pool(scope: &Scope<'_>, to: &Destination<'_>) -> Pool {
     };
     if let Some(line) =
         scope.last(&in_module("proxy_buffer_size")).filter(|_| scope.site.top.is("http"))
-        && let Some(bytes) = size(line.word(1)).filter(|bytes| *bytes > DEFAULT_HEAD_BYTES)
+        && let Some(bytes) = size(line.word(1)).filter(|bytes| *bytes > DEFAULT_RESPONSE_HEAD_BYTES)
     {
         pool.table.set(key!("max_head_bytes"), bytes.min(MAX_HEAD_BYTES), line);
     }

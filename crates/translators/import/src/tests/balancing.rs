@@ -126,3 +126,31 @@ fn haproxy_without_a_timeout_waits_for_slow_servers() {
     assert_complete(Haproxy, &around(Haproxy, ""), &["timeouts.response = \"1d\""]);
     assert_complete(Haproxy, "listen a\nbind :1\nserver a a:1", &["idle_timeout = \"1d\""]);
 }
+
+#[test]
+fn the_settings_of_connections_to_targets_are_translated() {
+    for (dialect, lines, wanted) in [
+        (Haproxy, "option http-server-close", "max_idle = 0"),
+        (Haproxy, "http-reuse never", "max_idle = 0"),
+        (Haproxy, "default-server pool-max-conn 7", "max_idle = 7"),
+        (Haproxy, "option accept-invalid-http-response", "lenient = true"),
+        (Haproxy, "default-server ssl sni req.hdr(Host)", "server_name_from_host = true"),
+        (Haproxy, "default-server ssl ssl-min-ver TLSv1.3", "min_version = \"1.3\""),
+        (Caddy, "reverse_proxy /a a b {\nfail_duration 9s\n}", "passive.eject_for = \"9s\""),
+        (Caddy, "reverse_proxy /a a b {\nmax_fails 7\n}", "connect_errors = 7"),
+    ] {
+        assert_complete(dialect, &around(dialect, lines), &[wanted]);
+    }
+}
+
+#[test]
+fn a_difference_that_can_fail_a_request_needs_a_decision() {
+    for (dialect, lines, words) in [
+        (Haproxy, "option accept-invalid-http-request", "invalid requests"),
+        (Haproxy, "option persist", "move to another"),
+        (Haproxy, "balance url_param id\ndefault-server maxconn 1", "instead of waiting"),
+        (Caddy, "reverse_proxy /a a {\nlb_try_duration 9s\n}", "does not wait"),
+    ] {
+        assert_needs_decision(dialect, &around(dialect, lines), words);
+    }
+}

@@ -20,6 +20,11 @@ const REMARKS: &[NoteRule] = &[
         "it tunes Caddy",
     ),
     (
+        Required,
+        "lb_try_duration",
+        "a request does not wait for a target to come back; see docs/guides/retries.md",
+    ),
+    (
         Changed,
         "lb_try_*, lb_retry_match",
         "a failed attempt is repeated at once; see docs/guides/retries.md",
@@ -228,6 +233,11 @@ fn balancing(line: &Line, pool: &mut Pool) -> Option<()> {
         ["lb_policy", "least_conn"] => ("algorithm", text("least-connections")),
         ["lb_policy", "random_choose", "2"] => ("algorithm", text("p2c")),
         ["lb_policy", "ip_hash" | "client_ip_hash"] => ("algorithm", text("rendezvous")),
+        ["max_fails", count] => ("passive.connect_errors", number(count)?.max(1).to_string()),
+        ["fail_duration", value] if milliseconds(value, 1) != Some(0) => {
+            pool.table.set(key!("passive.max_eject_for"), time(value)?, line);
+            ("passive.eject_for", time(value)?)
+        }
         ["lb_retries", count] => ("retry.attempts", number(count)?.min(MAX_RETRIES).to_string()),
         ["unhealthy_request_count" | "max_conns_per_host", count] => {
             let count = number(count)?;
