@@ -114,7 +114,8 @@ section! {
     /// `interval`. While a pool has no available target, it is at most 250 ms, unless many pools
     /// share the server.
     pub down_interval: Option<Duration> = inherited_wait();
-    /// The longest time for one probe; at most `interval`.
+    /// The longest time for one probe. If a probe takes longer than `interval`, the next one begins
+    /// when it ends.
     /// Why this default: A healthy target responds within a second, and each probe ends before the
     /// next begins.
     pub timeout: Duration = wait(seconds(1));
@@ -139,11 +140,6 @@ section! {
     /// Why this default: A backup that works can finish what it has begun.
     pub close_on_failback: bool = flag(false);
 
-    let () = if timeout > interval {
-        let key = if reader.has(HEALTH.timeout) { HEALTH.timeout } else { HEALTH.interval };
-        let message = "the timeout of a probe is longer than its interval";
-        reader.conflict(key, message, "make `timeout` at most `interval`");
-    };
     /// The checks of one probe, run concurrently; all must pass. At least one.
     pub probes: Vec<ProbeSpec> => probes?;
 }
