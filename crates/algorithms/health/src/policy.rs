@@ -34,6 +34,8 @@ pub struct PassivePolicy {
     pub ejects_for_errors: bool,
     /// The percentage of 5xx responses within `window` that ejects a target; 0: off.
     pub http_5xx_percent: u8,
+    /// Consecutive 5xx responses that eject a target if another one has succeeded meanwhile; 0: off.
+    pub consecutive_5xx: u16,
     /// A target that is this many times as slow as the pool's median is ejected; 0: off.
     pub slow_factor: u8,
     /// The minimum number of responses within `window` for error rate and latency to be evaluated;
@@ -129,6 +131,7 @@ pub(crate) mod tests {
         connect_errors: 3,
         ejects_for_errors: true,
         http_5xx_percent: 50,
+        consecutive_5xx: 0,
         slow_factor: 0,
         min_requests: 10,
         window: Duration::from_secs(10),

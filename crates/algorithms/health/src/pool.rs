@@ -35,6 +35,8 @@ pub struct PoolHealth<K: Copy + Ord> {
     deadlines: BTreeSet<(Duration, K)>,
     count: PoolCounts,
     median: CachedMedian,
+    /// When a target last reported responses without any error.
+    last_success: Option<Duration>,
     latest: Duration,
 }
 
@@ -47,6 +49,7 @@ impl<K: Copy + Ord> PoolHealth<K> {
             deadlines: BTreeSet::new(),
             count: PoolCounts::default(),
             median: CachedMedian::default(),
+            last_success: None,
             latest: Duration::ZERO,
         }
     }
@@ -109,6 +112,10 @@ impl<K: Copy + Ord> PoolHealth<K> {
     /// targets, and those that the policy does not use, are ignored.
     pub fn handle(&mut self, key: K, outcome: Outcome, now: Duration) -> Option<Transition<K>> {
         let now = self.advance(now);
+        if matches!(outcome, Outcome::Responses { requests: 1.., failures_5xx: 0 }) {
+            self.last_success = Some(now);
+        }
+
         let settled = self.update_target(key, |target, policy| target.handle_timeout(policy, now));
         let taken =
             self.update_target(key, |target, policy| target.handle_outcome(outcome, policy, now));
@@ -209,7 +216,15 @@ impl<K: Copy + Ord> PoolHealth<K> {
         if !target.state(&self.policy).is_available() {
             return None;
         }
-        let ejection_reason = target.ejection_reason(&self.policy, median, now);
+
+        let mut ejection_reason = target.ejection_reason(&self.policy, median, now);
+        // A success since the target's errors began can only be that of another target.
+        if let Some(since) = target.failing_since(&passive)
+            && self.last_success.is_some_and(|success| success >= since)
+        {
+            ejection_reason.get_or_insert(Reason::ErrorShare);
+        }
+
         self.update_target(key, |target, policy| match ejection_reason {
             Some(reason) if spare && passive.ejects_for(reason) => {
                 target.eject(reason, policy, now)

@@ -22,6 +22,7 @@ const POLICY: HealthPolicy = HealthPolicy {
         connect_errors: 3,
         ejects_for_errors: true,
         http_5xx_percent: 50,
+        consecutive_5xx: 0,
         slow_factor: 0,
         min_requests: 20,
         window: Duration::from_secs(10),

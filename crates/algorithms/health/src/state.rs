@@ -19,7 +19,8 @@ use evenkeel_types::Reason;
 ///     └───────────────────► Down ──────────┘
 ///
 ///  A  consecutive connect errors or broken responses ≥ connect_errors, or share of 5xx ≥
-///     http_5xx_percent; provided that the target is available, is not the last available one, and
+///     http_5xx_percent, or consecutive 5xx ≥ consecutive_5xx while another target succeeds;
+///     provided that the target is available, is not the last available one, and
 ///     the ejected share stays within max_ejected_percent
 ///  B  `rise` consecutive successes, times 2, 4 or 8 after repeated flapping
 ///  C  any of these:

@@ -160,6 +160,11 @@ impl TargetHealth {
         self.ejector.ejection_reason(policy.passive.as_ref()?, median_us, now)
     }
 
+    /// See [`Ejector::failing_since`].
+    pub(crate) fn failing_since(&self, policy: &PassivePolicy) -> Option<Duration> {
+        self.ejector.failing_since(policy)
+    }
+
     /// The mean latency within the window, in microseconds, if there were enough responses.
     pub(crate) fn mean_us(&mut self, policy: &PassivePolicy, now: Duration) -> Option<u64> {
         self.ejector.mean_us(policy, now)

@@ -307,7 +307,10 @@ impl SampledTarget {
 }
 
 fn needs_sampling(pool: &Pool) -> bool {
-    pool.config.passive.as_ref().is_some_and(|passive| passive.http_5xx_percent > 0)
+    pool.config
+        .passive
+        .as_ref()
+        .is_some_and(|passive| passive.http_5xx_percent > 0 || passive.max_consecutive_5xx() > 0)
         || pool.config.breaker.is_some()
         || pool.config.uses_latency()
 }

@@ -23,6 +23,13 @@ pub(crate) struct Ejection {
     probe_successes: u32,
 }
 
+/// The 5xx responses of a target since its last success.
+#[derive(Debug, Clone, Copy)]
+struct ConsecutiveErrors {
+    count: u64,
+    since: Duration,
+}
+
 /// The traffic statistics that can eject a target, its current ejection, and a count of earlier
 /// ones.
 #[derive(Debug, Clone)]
@@ -34,6 +41,7 @@ pub(crate) struct Ejector {
     /// The end of the last ejection, moved forward for each repetition already forgotten.
     stable_since: Duration,
     streak: FailureStreak,
+    consecutive_5xx: Option<ConsecutiveErrors>,
     /// Counts of all responses and of failed ones.
     responses: SlidingWindow,
     /// The count of responses and their total latency, in microseconds.
@@ -48,6 +56,7 @@ impl Ejector {
             repetitions: 0,
             stable_since: now,
             streak: FailureStreak::default(),
+            consecutive_5xx: None,
             responses: SlidingWindow::new(window),
             latencies: SlidingWindow::new(window),
         }
@@ -97,9 +106,26 @@ impl Ejector {
 
     pub(crate) fn record_responses(&mut self, requests: u64, failures: u64, now: Duration) {
         // Responses from an ejected target belong to earlier requests.
-        if self.ejection.is_none() {
-            self.responses.add(now, requests, failures.min(requests));
+        if self.ejection.is_some() {
+            return;
         }
+        self.responses.add(now, requests, failures.min(requests));
+
+        // The order of the responses within a report is unknown, so its success may be the last.
+        if failures < requests {
+            self.consecutive_5xx = None;
+        } else {
+            let errors =
+                self.consecutive_5xx.get_or_insert(ConsecutiveErrors { count: 0, since: now });
+            errors.count = errors.count.saturating_add(requests);
+        }
+    }
+
+    /// When the consecutive 5xx responses began, if there are enough for an ejection.
+    pub(crate) fn failing_since(&self, policy: &PassivePolicy) -> Option<Duration> {
+        let errors = self.consecutive_5xx?;
+        let max = u64::from(policy.consecutive_5xx);
+        (max > 0 && errors.count >= max).then_some(errors.since)
     }
 
     pub(crate) fn record_latencies(&mut self, responses: u64, total_us: u64, now: Duration) {
@@ -191,6 +217,7 @@ impl Ejector {
     /// Discards earlier responses and connect errors.
     pub(crate) fn reset_counts(&mut self) {
         self.streak.consume();
+        self.consecutive_5xx = None;
         self.responses.clear();
         self.latencies.clear();
     }

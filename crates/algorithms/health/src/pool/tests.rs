@@ -29,6 +29,25 @@ fn ejected(reason: Reason, until: u64) -> HealthState {
 }
 
 #[test]
+fn few_consecutive_errors_eject_only_while_another_target_succeeds() {
+    let passive = Some(PassivePolicy { consecutive_5xx: 3, ..PASSIVE });
+    for (own, other, is_ejected) in [
+        ([1, 1, 1, 1], [0, 0, 0, 0], true),
+        ([1, 1, 0, 1], [0, 0, 0, 0], false),
+        ([0, 1, 1, 1], [0, 1, 1, 1], false),
+    ] {
+        let mut health = pool(HealthPolicy { passive, ..BOTH }, 2);
+        for step in 0..4 {
+            let now = at(20 * step as u64);
+            health.handle(0, Outcome::Responses { requests: 1, failures_5xx: own[step] }, now);
+            health.handle(1, Outcome::Responses { requests: 1, failures_5xx: other[step] }, now);
+        }
+        assert_eq!(health.state(0) == Some(ejected(Reason::ErrorShare, 70)), is_ejected);
+        assert_eq!(health.available(), 2 - usize::from(is_ejected), "{own:?}");
+    }
+}
+
+#[test]
 fn penalties_continue_on_another_timeline() {
     let with_breaker = HealthPolicy { breaker: Some(BREAKER), ..BOTH };
     let penalty =
@@ -485,6 +504,7 @@ fn policies() -> impl Strategy<Value = HealthPolicy> {
                 // Half of them.
                 ejects_for_errors: min_requests % 2 == 0,
                 http_5xx_percent: percent,
+                consecutive_5xx: 0,
                 slow_factor: 0,
                 min_requests,
                 window,

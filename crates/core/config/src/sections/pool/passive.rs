@@ -25,6 +25,10 @@ section! {
     /// Why this default: A server that fails half of its requests is broken, while a lower share
     /// may be one broken page.
     pub http_5xx_percent: u8 = count(0, 100).or(50);
+    /// Consecutive 5xx responses after which a target is ejected, however few its requests are, if
+    /// another target has succeeded meanwhile; 0 disables this. Without this key, 5, unless the pool
+    /// changes `connect_errors`, `http_5xx_percent` or `min_requests`.
+    pub consecutive_5xx: Option<u16> = count(0, MAX_STREAK);
     /// A target whose responses take this many times as long as the median of the pool's targets is
     /// ejected; 0 disables this. Only the time until a response begins counts, averaged over
     /// `window`, and no target is ejected for less than 10 ms.
@@ -59,7 +63,21 @@ section! {
     pub max_ejected_percent: u8 = count(0, 100).or(50);
 }
 
+/// Envoy's `consecutive_5xx` has the same default.
+const DEFAULT_CONSECUTIVE_5XX: u16 = 5;
+
 impl PassiveHealth {
+    /// The value of `consecutive_5xx` that is in effect. The default must not undercut a threshold
+    /// that the pool has chosen.
+    pub fn max_consecutive_5xx(&self) -> u16 {
+        let thresholds = |of: &Self| (of.connect_errors, of.http_5xx_percent, of.min_requests);
+        match self.consecutive_5xx {
+            Some(configured) => configured,
+            None if thresholds(self) == thresholds(&Self::default()) => DEFAULT_CONSECUTIVE_5XX,
+            None => 0,
+        }
+    }
+
     fn validate(&self, reader: &Reader<'_, PassiveKeys>) {
         if self.eject_for > self.max_eject_for {
             let key = if reader.has(PASSIVE.eject_for) {
