@@ -110,7 +110,7 @@ impl WorkerContext {
     pub(crate) fn release_upstream(
         &self,
         lease: &Lease,
-        target: Upstream,
+        mut target: Upstream,
         client: Option<&AdmittedConnection>,
         reuse_check: ReuseCheck,
         now: Instant,
@@ -123,6 +123,13 @@ impl WorkerContext {
             if identified_client.is_none() {
                 self.tunnel_streams.put(lease, target, reuse_check, now);
             }
+            return;
+        }
+
+        // A connection has no deadline yet if a reload has added the key.
+        if let Some(max_age) = config.max_connection_age
+            && *target.reuse_until.get_or_insert(now + max_age) <= now
+        {
             return;
         }
 

@@ -37,7 +37,7 @@ pub(crate) struct Upstream {
     /// The peer's address, if the target is configured by name, since the name may resolve to
     /// another address by now. Boxed, so that other idle connections need fewer cache lines.
     peer: Option<Box<SocketAddr>>,
-    /// For a stream through a tunnel: until when it may be reused.
+    /// The end of reuse, for a stream through a tunnel and with `max_connection_age`.
     pub(crate) reuse_until: Option<Instant>,
 }
 
@@ -48,18 +48,19 @@ pub(super) struct DetachedUpstream {
     terms: u64,
     server_name: Option<ServerName>,
     peer: Option<Box<SocketAddr>>,
+    reuse_until: Option<Instant>,
 }
 
 impl DetachedUpstream {
     /// Closes a connection that cannot move.
     pub(super) fn new(upstream: Upstream) -> Option<Self> {
-        let Upstream { transport, meter, terms, server_name, peer, .. } = upstream;
+        let Upstream { transport, meter, terms, server_name, peer, reuse_until, .. } = upstream;
         let Transport::Http1(stream) = transport else { return None };
-        Some(Self { stream: stream.detach()?, meter, terms, server_name, peer })
+        Some(Self { stream: stream.detach()?, meter, terms, server_name, peer, reuse_until })
     }
 
     pub(super) fn attach(self, buffers: &BufferPool) -> Option<Upstream> {
-        let Self { stream, meter, terms, server_name, peer } = self;
+        let Self { stream, meter, terms, server_name, peer, reuse_until } = self;
         Some(Upstream {
             transport: Transport::Http1(stream.attach(buffers).ok()?),
             meter,
@@ -69,7 +70,7 @@ impl DetachedUpstream {
             terms,
             server_name,
             peer,
-            reuse_until: None,
+            reuse_until,
         })
     }
 }
@@ -90,7 +91,12 @@ impl Upstream {
     pub(crate) fn new(stream: Stream, lease: &Lease) -> Self {
         // Cleared by `mark_response_complete`.
         stream.reset_on_drop_if_tunnelled();
-        let reuse_until = stream.is_tunnelled().then(|| Instant::now() + STREAM_REUSE_PERIOD);
+        let max_age = if stream.is_tunnelled() {
+            Some(STREAM_REUSE_PERIOD)
+        } else {
+            lease.pool().config.max_connection_age
+        };
+        let reuse_until = max_age.map(|age| Instant::now() + age);
         let by_name = matches!(lease.target().address, TargetAddr::Name { .. });
         let peer = by_name.then(|| stream.peer_addr()).flatten().map(Box::new);
         let terms = lease.destination().settings_hash();

@@ -48,7 +48,8 @@ pub(crate) struct IdleConnection {
 impl IdleConnection {
     /// Whether it has neither expired nor been closed.
     pub(super) fn is_alive(&self, now: Instant) -> bool {
-        now < self.expires && !self.upstream.is_stale(false)
+        let is_too_old = self.upstream.reuse_until.is_some_and(|until| until <= now);
+        now < self.expires && !is_too_old && !self.upstream.is_stale(false)
     }
 }
 

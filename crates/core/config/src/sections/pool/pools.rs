@@ -94,6 +94,10 @@ section! {
     /// Why this default: It is below the 60 to 75 s of many servers, so the balancer closes first.
     /// If a server closes earlier (Node.js and Apache after 5 s), the `stale` retry applies.
     pub keep_alive_timeout: Duration = keep(seconds(30));
+    /// HTTP: a connection to a target gets no further requests after this time, like nginx's
+    /// `keepalive_time`. Use it if the target is itself a balancer, whose new servers would otherwise
+    /// get no traffic. Without this key, a busy connection stays open.
+    pub max_connection_age: Option<Duration> = inherited_wait();
     /// HTTP: the most idle connections per target and worker.
     /// Why this default: Idle connections never outnumber recent concurrent requests, so targets
     /// can handle them. A limit below that concurrency causes constant reconnecting.

@@ -74,6 +74,7 @@ pub(super) struct H2Connection {
     /// The address of a target that is configured by name, as the name may have another address
     /// later.
     peer: Option<SocketAddr>,
+    opened_at: Instant,
     /// It takes no more requests.
     is_retired: Cell<bool>,
     /// Requests in flight.
@@ -156,6 +157,7 @@ impl H2Connection {
             scheme: if target.peer.is_some() { "https" } else { "http" },
             terms: target.destination.settings_hash(),
             peer,
+            opened_at: now,
             is_retired: Cell::new(false),
             streams: Cell::new(0),
             window_shares: Cell::new(0),
@@ -215,9 +217,13 @@ impl H2Connection {
     pub(super) fn can_serve(&self, lease: &Lease, check_socket: bool) -> bool {
         let destination = lease.destination();
         let has_same_address = self.peer.is_none_or(|peer| destination.addresses().contains(&peer));
+        let max_age = lease.pool().config.max_connection_age;
+        let is_too_old =
+            max_age.is_some_and(|max| !self.is_new() && self.opened_at.elapsed() >= max);
         // Retire a connection that allows no streams: it would count towards the limit, and we
         // would not notice if it allowed streams again.
         if !has_same_address
+            || is_too_old
             || self.terms != destination.settings_hash()
             || self.is_spent()
             || self.max_streams() == 0
