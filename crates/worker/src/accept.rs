@@ -19,8 +19,8 @@ use evenkeel_net::{
     Stream, TlsAcceptError, accept_tls,
 };
 use evenkeel_state::{
-    AcceptedConnection, AdmittedConnection, ClientInfo, HandshakeCounters, ProxyHeaderInfo,
-    TlsInfo, Worker,
+    AcceptedConnection, Admission, AdmittedConnection, ClientInfo, HandshakeCounters,
+    ProxyHeaderInfo, QueuedConnection, TlsInfo, Worker,
 };
 use evenkeel_tls::{ClientIdentity, client_cert, sha256};
 use evenkeel_tls::{Ja4, ja4};
@@ -174,9 +174,32 @@ impl WorkerContext {
         stream: Stream,
         client: ClientAddr,
     ) {
-        match self.worker.accept(&listener.name) {
-            Ok(entered) => self.admit_behind_proxy(listener, entered, stream, client),
+        match self.worker.accept_or_enqueue(&listener.name) {
+            Ok(Admission::Accepted(entered)) => {
+                self.admit_behind_proxy(listener, entered, stream, client)
+            }
+            Ok(Admission::Queued(queued)) => {
+                self.track(Rc::clone(self).admit_queued(
+                    Rc::clone(listener),
+                    queued,
+                    stream,
+                    client,
+                ));
+            }
             Err(reason) => self.reject(listener, client, stream, reason),
+        }
+    }
+
+    async fn admit_queued(
+        self: Rc<Self>,
+        listener: Rc<WorkerListener>,
+        queued: QueuedConnection,
+        stream: Stream,
+        client: ClientAddr,
+    ) {
+        match queued.wait().await {
+            Ok(entered) => self.admit_behind_proxy(&listener, entered, stream, client),
+            Err(reason) => self.reject(&listener, client, stream, reason),
         }
     }
 

@@ -4,6 +4,7 @@
 //! something: accepting takes a permit, and identifying the client admits it.
 
 mod handover;
+pub(crate) mod queue;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -62,6 +63,7 @@ impl Drop for ListenerPermit {
         }
         counters.connection_ends.count_all(self.reason(), u64::from(!self.has_moved));
         self.listener.release();
+        self.listener.queue.notify_release();
     }
 }
 

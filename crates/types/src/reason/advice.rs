@@ -43,7 +43,7 @@ advice! {
     Drained Disabled => "When the work is done, run `evenkeel target enable` or `evenkeel pool enable`.";
     QueueFull QueueTimeout => "Raise the targets' `max_connections` or the pool's `limits`, or add targets.";
     RouteFull => "Raise the route's `max_requests`.";
-    ListenerFull => "Raise the listener's `max_connections`, or close idle connections sooner.";
+    ListenerFull => "Raise the listener's `max_connections` or `queue_timeout`, or close idle connections sooner.";
     LocalPortsExhausted => "Let the target keep connections alive, widen `net.ipv4.ip_local_port_range`, or give the target more addresses.";
     Overloaded => "Raise the limits of the process for memory and open files; `evenkeel doctor` checks them.";
     RequestTimeout => "Find out why the application is slow or hangs. If it needs that long, raise `timeouts.response`, or `timeouts.stream_idle` for a stream.";

@@ -123,6 +123,10 @@ section! {
     /// Why this default: It bounds memory and file descriptors, and normal traffic rarely reaches
     /// it.
     pub max_connections: u32 = count(1, MAX_CONNECTIONS).or(50_000);
+    /// How long a connection beyond `max_connections` waits for another one to end before it is
+    /// rejected. At most `backlog` connections wait, and the oldest is served first. Without this
+    /// key, and over HTTP/3, no connection waits.
+    pub queue_timeout: Option<Duration> = inherited_wait();
     /// Length of each worker's accept queue. The kernel limits it to `net.core.somaxconn`.
     /// Why this default: It equals the default `somaxconn` since Linux 5.4, so a burst of
     /// connections waits instead of being dropped.
@@ -145,7 +149,8 @@ section! {
     /// to the target is aborted. Otherwise it still gets its response, since some clients
     /// half-close right after their only request.
     /// Why this default: A client may half-close after its request and still read the response (RFC
-    /// 9112 §9.6), as `nc -N` does. HAProxy's `abortonclose` is off, too.
+    /// 9112 §9.6), as `nc -N` does. Turn it on if requests are expensive, as those for
+    /// [model servers](../guides/model-servers.md) are.
     pub abort_on_close: bool = flag(false);
     /// Counts all requests of a client, whatever their routes, which may have limits of their own.
     /// Only with `protocol = "http"`.

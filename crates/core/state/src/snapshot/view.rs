@@ -18,6 +18,7 @@ use evenkeel_types::{IdMap, ListenerName, PoolName, TargetId, WorkerId};
 
 use crate::access::jwt::KeySet;
 use crate::access::login::LoginState;
+use crate::admission::queue::ListenerQueue;
 use crate::certificates::{CertificateStore, ListenerCertificates};
 use crate::counters::ListenerCounters;
 use crate::pools::affinity_table::AffinityTables;
@@ -246,6 +247,7 @@ pub struct ListenerLive {
     open: CachePadded<AtomicU32>,
     /// How many of those are in the old processes of upgrades.
     elsewhere: AtomicU32,
+    pub(crate) queue: ListenerQueue,
     worker_counters: Box<[CachePadded<ListenerCounters>]>,
     log_dropped: AtomicU64,
     flow_affinity: OnceLock<AffinityTables>,
@@ -267,6 +269,7 @@ impl ListenerLive {
         Self {
             open: CachePadded::default(),
             elsewhere: AtomicU32::new(0),
+            queue: ListenerQueue::default(),
             worker_counters: (0..workers).map(|_| CachePadded::default()).collect(),
             log_dropped: AtomicU64::new(0),
             flow_affinity: OnceLock::new(),

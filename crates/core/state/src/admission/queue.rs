@@ -1,0 +1,119 @@
+//! Connections that wait at their listener's `max_connections`.
+//!
+//! The connections of all workers line up at one fair lock. Only its holder waits for a permit, so
+//! they are served in the order of their arrival.
+
+use std::rc::Rc;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use evenkeel_types::{ListenerName, Reason};
+use tokio::sync::{Mutex, Notify};
+use tokio::time::timeout;
+
+use super::{AcceptedConnection, ListenerPermit};
+use crate::worker::{CachedView, Worker};
+
+/// How often the first connection looks for room that no notification announces: a reload may raise
+/// the limit, and connections may end in the old process of an upgrade.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Default)]
+pub(crate) struct ListenerQueue {
+    length: AtomicU32,
+    first: Mutex<()>,
+    released: Notify,
+}
+
+impl ListenerQueue {
+    #[inline]
+    pub(crate) fn notify_release(&self) {
+        if self.length.load(SeqCst) > 0 {
+            self.released.notify_one();
+        }
+    }
+}
+
+/// The result of [`Worker::accept_or_enqueue`].
+#[derive(Debug)]
+pub enum Admission {
+    /// The connection has its permit.
+    Accepted(AcceptedConnection),
+    /// The connection has to wait for a permit.
+    Queued(QueuedConnection),
+}
+
+/// A place in a listener's queue.
+#[derive(Debug)]
+pub struct QueuedConnection {
+    worker: Rc<Worker>,
+    view: CachedView,
+}
+
+impl Worker {
+    /// Like [`Worker::accept`], for a connection that can wait.
+    pub fn accept_or_enqueue(self: &Rc<Self>, name: &ListenerName) -> Result<Admission, Reason> {
+        let view = self.view(name).ok_or(Reason::Draining)?;
+        let worker = Rc::clone(self);
+        if view.config.queue_timeout.is_none() || self.is_short_of_memory() {
+            let permit = self.acquire_permit(&view)?;
+            return Ok(Admission::Accepted(AcceptedConnection { worker, view, permit }));
+        }
+
+        view.live.counters(self.id).accepted.add(1);
+        let ahead = view.live.queue.length.fetch_add(1, SeqCst);
+        let queued = QueuedConnection { worker, view };
+        if ahead == 0
+            && let Some(accepted) = queued.try_accept()
+        {
+            return Ok(Admission::Accepted(accepted));
+        }
+        if ahead >= queued.view.config.backlog {
+            return Err(queued.reject());
+        }
+        Ok(Admission::Queued(queued))
+    }
+}
+
+impl QueuedConnection {
+    /// Waits for a permit, up to the listener's `queue_timeout`.
+    pub async fn wait(self) -> Result<AcceptedConnection, Reason> {
+        let max_wait = self.view.config.queue_timeout.unwrap_or_default();
+        timeout(max_wait, self.wait_for_permit()).await.map_err(|_| self.reject())
+    }
+
+    async fn wait_for_permit(&self) -> AcceptedConnection {
+        let queue = &self.view.live.queue;
+        let _first = queue.first.lock().await;
+
+        loop {
+            if let Some(accepted) = self.try_accept() {
+                return accepted;
+            }
+            let _ = timeout(POLL_INTERVAL, queue.released.notified()).await;
+        }
+    }
+
+    fn try_accept(&self) -> Option<AcceptedConnection> {
+        let mut view = self.view.clone();
+        self.worker.refresh(&mut view);
+        if !view.live.try_acquire(view.config.max_connections) {
+            return None;
+        }
+
+        let permit = ListenerPermit::new(self.worker.id, &view);
+        Some(AcceptedConnection { worker: Rc::clone(&self.worker), view, permit })
+    }
+
+    fn reject(&self) -> Reason {
+        self.view.live.counters(self.worker.id).connection_ends.count(Reason::ListenerFull);
+        Reason::ListenerFull
+    }
+}
+
+impl Drop for QueuedConnection {
+    fn drop(&mut self) {
+        self.view.live.queue.length.fetch_sub(1, SeqCst);
+    }
+}
