@@ -136,6 +136,7 @@ reasons! {
     NameUnknown "name-unknown" [500] "The DNS query is for a name that its zone does not have.";
     DatagramTooLarge "datagram-too-large" [500] "The datagram is too large for the network path to its receiver.";
     RateLimited "rate-limited" [429] "The client has made more requests than its rate limit allows.";
+    TooManyConnections "too-many-connections" [429] "The client has as many open connections as max_connections_per_client allows.";
     ClientBanned "client-banned" [403] "The client's address is banned, by an operator or for too many offences.";
     CredentialsMissing "credentials-missing" [401] "The route requires a password or a token, and the request has none.";
     CredentialsRefused "credentials-refused" [401] "The user name or the password is wrong.";

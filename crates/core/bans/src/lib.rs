@@ -17,5 +17,5 @@ mod table;
 
 pub use ban::{Ban, BanKey, Cause};
 pub use bans::{Bans, ChangeCursor, Clock, Offender, TableFull};
-pub use network::{NetworkError, display_network, parse_network};
+pub use network::{NetworkError, client_network, display_network, parse_network};
 pub use record::{BanRecord, MalformedRecord};

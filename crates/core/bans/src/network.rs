@@ -50,7 +50,7 @@ pub fn display_network(network: IpNet) -> impl fmt::Display {
 }
 
 /// One client: an IPv4 address, also [behind a translator](untranslated), or an IPv6 /64.
-pub(crate) fn client_network(ip: IpAddr) -> IpNet {
+pub fn client_network(ip: IpAddr) -> IpNet {
     match untranslated(ip) {
         IpAddr::V6(v6) if !is_locally_translated(v6) => {
             IpNet::new_assert(ip, CLIENT_PREFIX).trunc()

@@ -4,6 +4,7 @@
 //! something: accepting takes a permit, and identifying the client admits it.
 
 mod handover;
+pub(crate) mod per_client;
 pub(crate) mod queue;
 
 use std::rc::Rc;
@@ -35,6 +36,8 @@ pub struct ListenerPermit {
     reason: Reason,
     /// The connection continues in another process, which counts its end.
     has_moved: bool,
+    /// The connection counts towards `max_connections_per_client`.
+    is_client_counted: bool,
 }
 
 impl ListenerPermit {
@@ -42,7 +45,20 @@ impl ListenerPermit {
     fn new(worker: WorkerId, view: &ListenerView) -> Self {
         // Unless the task names another reason, an operator closed the connection.
         let reason = Reason::ClosedByAdmin;
-        Self { worker, listener: Arc::clone(&view.live), reason, has_moved: false }
+        Self {
+            worker,
+            listener: Arc::clone(&view.live),
+            reason,
+            has_moved: false,
+            is_client_counted: false,
+        }
+    }
+
+    /// Returns false if the client has `max` connections. Clients on unix sockets have no limit.
+    fn count_client(&mut self, client: ClientAddr, max: u32) -> bool {
+        let Some(ip) = client.ip() else { return true };
+        self.is_client_counted = self.listener.client_counts().try_acquire(ip, max);
+        self.is_client_counted
     }
 
     fn reason(&self) -> Reason {
@@ -321,6 +337,14 @@ impl AcceptedConnection {
             self.permit.reason = Reason::ClientBanned;
             return Err(Reason::ClientBanned);
         }
+
+        if let Some(max) = self.view.config.max_connections_per_client
+            && !self.permit.count_client(client, max)
+        {
+            self.permit.reason = Reason::TooManyConnections;
+            return Err(Reason::TooManyConnections);
+        }
+
         let Self { worker, view, permit } = self;
         let live = worker.connections.register(
             worker.id,
@@ -341,6 +365,13 @@ impl AcceptedConnection {
 
 impl Drop for AdmittedConnection {
     fn drop(&mut self) {
+        if let Accounting::Connection(permit) = &self.accounting
+            && permit.is_client_counted
+            && let Some(ip) = self.live.client.ip()
+        {
+            permit.listener.client_counts().release(ip);
+        }
+
         if let Accounting::Connection(permit @ ListenerPermit { has_moved: false, .. }) =
             &self.accounting
         {

@@ -85,6 +85,7 @@ advice! {
     HeaderTimeout => "Raise `timeouts.header` if clients are that slow. If they do not speak HTTP, use a TCP listener.";
     RateLimited => "If these clients are legitimate, raise `rate_limit.rate` or `rate_limit.burst`, or choose another `rate_limit.key`.";
     AddressDenied => "Check `allow` and `deny` of the listener and the route.";
+    TooManyConnections => "If many users share this address, raise the listener's `max_connections_per_client`.";
     ClientBanned => "Run `evenkeel status bans`, and list legitimate clients in `ban.except`.";
     NoRoute => "Add a site or a route for this host and path, or correct its host; `evenkeel explain` shows why none matches.";
     FileMissing => "Check `files.root` and `files.index`. A single-page application needs `files.fallback`.";

@@ -127,6 +127,10 @@ section! {
     /// rejected. At most `backlog` connections wait, and the oldest is served first. Without this
     /// key, and over HTTP/3, no connection waits.
     pub queue_timeout: Option<Duration> = inherited_wait();
+    /// The maximum number of concurrent connections from one IPv4 address or IPv6 /64 network;
+    /// further ones are rejected with `too-many-connections`. The address in a PROXY header counts,
+    /// but not the one in `X-Forwarded-For`. Without this key, there is no such limit.
+    pub max_connections_per_client: Option<u32> = count(1, MAX_CONNECTIONS);
     /// Length of each worker's accept queue. The kernel limits it to `net.core.somaxconn`.
     /// Why this default: It equals the default `somaxconn` since Linux 5.4, so a burst of
     /// connections waits instead of being dropped.

@@ -65,7 +65,7 @@ impl Worker {
         record: &HandoverRecord,
     ) -> Option<AdmittedConnection> {
         let view = self.view(listener)?;
-        let permit =
+        let mut permit =
             view.live.try_acquire(u32::MAX).then(|| ListenerPermit::new(self.id, &view))?;
         let proxy_header_info = record.get("proxy").map(|proxy| {
             let unique_id = record.bytes("proxy.unique_id").map(<[u8]>::to_vec);
@@ -73,9 +73,13 @@ impl Worker {
             let tlvs = Vec::new();
             Arc::new(ProxyHeaderInfo { proxy, to: record.get("proxy.to"), unique_id, tlvs })
         });
+        let live = self.connections.resume(self.id, proxy_header_info, listener, record)?;
+        if view.config.max_connections_per_client.is_some() {
+            permit.count_client(live.client, u32::MAX);
+        }
         Some(AdmittedConnection {
             worker: Rc::clone(self),
-            live: self.connections.resume(self.id, proxy_header_info, listener, record)?,
+            live,
             view,
             tls_info: TlsInfo::resume(record).map(Rc::new),
             accounting: Accounting::Connection(permit),

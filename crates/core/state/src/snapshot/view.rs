@@ -18,6 +18,7 @@ use evenkeel_types::{IdMap, ListenerName, PoolName, TargetId, WorkerId};
 
 use crate::access::jwt::KeySet;
 use crate::access::login::LoginState;
+use crate::admission::per_client::ClientCounts;
 use crate::admission::queue::ListenerQueue;
 use crate::certificates::{CertificateStore, ListenerCertificates};
 use crate::counters::ListenerCounters;
@@ -248,6 +249,7 @@ pub struct ListenerLive {
     /// How many of those are in the old processes of upgrades.
     elsewhere: AtomicU32,
     pub(crate) queue: ListenerQueue,
+    client_counts: OnceLock<Box<ClientCounts>>,
     worker_counters: Box<[CachePadded<ListenerCounters>]>,
     log_dropped: AtomicU64,
     flow_affinity: OnceLock<AffinityTables>,
@@ -270,6 +272,7 @@ impl ListenerLive {
             open: CachePadded::default(),
             elsewhere: AtomicU32::new(0),
             queue: ListenerQueue::default(),
+            client_counts: OnceLock::new(),
             worker_counters: (0..workers).map(|_| CachePadded::default()).collect(),
             log_dropped: AtomicU64::new(0),
             flow_affinity: OnceLock::new(),
@@ -319,6 +322,10 @@ impl ListenerLive {
         }
         self.release();
         false
+    }
+
+    pub(crate) fn client_counts(&self) -> &ClientCounts {
+        self.client_counts.get_or_init(Box::default)
     }
 
     /// Releases a permit.

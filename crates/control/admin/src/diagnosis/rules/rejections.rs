@@ -148,8 +148,13 @@ fn describe(
             Some(format!("{fix} An application under a prefix must know that base path."));
     }
     evidence::add_cache(&mut finding, &rejected, outcome);
-    if matches!(outcome.reason, Reason::RateLimited | Reason::AddressDenied | Reason::ClientBanned)
-    {
+    if matches!(
+        outcome.reason,
+        Reason::RateLimited
+            | Reason::TooManyConnections
+            | Reason::AddressDenied
+            | Reason::ClientBanned
+    ) {
         add_clients(&mut finding, &rejected);
     }
     Some(finding)

@@ -200,6 +200,7 @@ fn udp(named: &NamedListener<'_>) -> Option<UdpService> {
         LISTENER.tls.untyped(),
         LISTENER.route.untyped(),
         LISTENER.backlog.untyped(),
+        LISTENER.max_connections_per_client.untyped(),
         LISTENER.queue_timeout.untyped(),
         LISTENER.defer_accept.untyped(),
         LISTENER.abort_on_close.untyped(),
