@@ -1,6 +1,6 @@
 //! Finds the listener that would receive a request.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use evenkeel_config::{Listener, Protocol};
 use evenkeel_types::{BindAddr, ListenerName};
@@ -60,11 +60,19 @@ pub(super) fn find<'c>(
     };
     let fitting: Vec<_> =
         all.iter().copied().filter(|(listener, _)| speaks(listener) && has_tls(listener)).collect();
-    let at: Vec<_> = fitting
+    let mut at: Vec<_> = fitting
         .iter()
         .copied()
         .filter(|(_, binds)| binds.iter().any(|bind| is_at(input, bind)))
         .collect();
+
+    // The kernel prefers a specific address to a wildcard.
+    if let Some(address) = named_address(input).map(BindAddr::Ip)
+        && let Some(specific) = at.iter().find(|(_, binds)| binds.contains(&address))
+    {
+        at = vec![*specific];
+    }
+
     match (&at[..], &fitting[..]) {
         ([(listener, _)], _) => Ok((listener, None)),
         ([], [(listener, _)]) => {
@@ -97,6 +105,20 @@ fn has_port(input: &ExplainInput) -> bool {
     !matches!(input, ExplainInput::Http(request) if request.port.is_none())
 }
 
+/// The IP address and the port, if the input names both.
+fn named_address(input: &ExplainInput) -> Option<SocketAddr> {
+    match input {
+        ExplainInput::Http(request) => Some((literal(&request.host)?, request.port?).into()),
+        ExplainInput::Tls { host, port } => Some((literal(host)?, *port).into()),
+        ExplainInput::Tcp(BindAddr::Ip(address)) => Some(*address),
+        ExplainInput::Tcp(_) | ExplainInput::Udp(_) => None,
+    }
+}
+
+fn literal(host: &str) -> Option<IpAddr> {
+    host.trim_matches(['[', ']']).parse().ok()
+}
+
 fn is_at(input: &ExplainInput, bind: &BindAddr) -> bool {
     let reaches = |host: Option<IpAddr>, port: u16| match bind {
         BindAddr::Any(bound) => *bound == port,
@@ -106,7 +128,6 @@ fn is_at(input: &ExplainInput, bind: &BindAddr) -> bool {
         }
         BindAddr::Unix(_) => false,
     };
-    let literal = |host: &str| host.trim_matches(['[', ']']).parse().ok();
     match input {
         ExplainInput::Http(request) => {
             request.port.is_none_or(|port| reaches(literal(&request.host), port))

@@ -12,7 +12,8 @@ use evenkeel_schema::read::{Bind, NamedSection, ReadContext};
 use evenkeel_schema::values::networks::{ANY_IPV4, ANY_IPV6, expand, hint_unless_local_address};
 
 /// Reports each address that overlaps an earlier one. Otherwise `bind` would fail as if another
-/// process were using the address.
+/// process were using the address. TCP listeners may have a wildcard beside a specific address on one
+/// port: the kernel gives a connection to the more specific socket.
 pub(crate) fn check(
     cx: &ReadContext<'_>,
     binds: &[Bind],
@@ -24,10 +25,19 @@ pub(crate) fn check(
         .flat_map(|router| &router.addresses)
         .map(|(ip, _)| *ip)
         .collect();
-    let mut tcp = UsedAddresses::default();
+    let mut tcp_listeners = UsedAddresses::default();
+    let mut other_tcp = UsedAddresses::default();
     let mut udp = UsedAddresses::default();
     for bind in binds {
-        let taken = if bind.is_udp { &mut udp } else { &mut tcp };
+        let address = &bind.address;
+        let (conflict, taken) = if bind.is_udp {
+            (udp.overlapping(address), &mut udp)
+        } else if bind.is_listener {
+            (tcp_listeners.equal(address).or(other_tcp.overlapping(address)), &mut tcp_listeners)
+        } else {
+            (tcp_listeners.overlapping(address).or(other_tcp.overlapping(address)), &mut other_tcp)
+        };
+
         if let (BindAddr::Ip(address), Some(position)) = (&bind.address, &bind.position)
             && !(bind.is_listener && virtual_ips.contains(&address.ip()))
         {
@@ -38,7 +48,7 @@ pub(crate) fn check(
                 "nothing can listen on this address until it is added",
             );
         }
-        if let (Some(other), Some(position)) = (taken.overlapping(&bind.address), &bind.position) {
+        if let (Some(other), Some(position)) = (conflict, &bind.position) {
             let whose = if other.owner == bind.owner { "this listener" } else { &other.owner };
             let mut message = format!("{} is already in use by {whose}", bind.address);
             if other.address != bind.address {
@@ -69,9 +79,16 @@ struct UsedAddresses<'b> {
 }
 
 impl<'b> UsedAddresses<'b> {
-    fn overlapping(&self, address: &BindAddr) -> Option<&'b Bind> {
+    fn equal(&self, address: &BindAddr) -> Option<&'b Bind> {
         if let BindAddr::Unix(path) = address {
             return self.sockets.get(path.as_path()).copied();
+        }
+        expand(address).iter().find_map(|form| self.addresses.get(form).copied())
+    }
+
+    fn overlapping(&self, address: &BindAddr) -> Option<&'b Bind> {
+        if matches!(address, BindAddr::Unix(_)) {
+            return self.equal(address);
         }
         expand(address).into_iter().find_map(|(ip, port)| {
             if ip.is_unspecified() {
