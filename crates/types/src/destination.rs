@@ -168,6 +168,12 @@ impl Destination {
         }
     }
 
+    /// Returns this destination with another port for its clients.
+    #[must_use]
+    pub fn with_port(&self, port: u16) -> Self {
+        Self { proxy_header: self.proxy_header, ..self.for_probe(Some(port), self.timeout) }
+    }
+
     /// Returns this destination with a probe's port and timeout. No PROXY header is sent to a
     /// different port, since that port does not serve clients.
     #[must_use]

@@ -1,5 +1,6 @@
 //! One TCP connection.
 
+use std::borrow::Cow;
 use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use evenkeel_state::{
     AdmittedConnection, AttemptFailure, ByteMeter, ClientInfo, ErrorDetail, FailedAttempt, Lease,
     Pool, RetryDecision, SendState, TargetSelector,
 };
-use evenkeel_types::{ClientAddr, Reason};
+use evenkeel_types::{ClientAddr, Destination, Reason};
 
 use crate::context::WorkerContext;
 use crate::early_data::send_early_data;
@@ -182,11 +183,11 @@ async fn connect(
         stats.outcome.enter(Phase::Connect);
         let dialled = rt::Instant::now();
         let dialling = async {
-            if shared.own_listeners.loops_back(&admitted.view.config.name, lease.destination()) {
+            let to = destination(admitted, &lease, client);
+            if shared.own_listeners.loops_back(&admitted.view.config.name, &to) {
                 return Err(Reason::Loop.into());
             }
             let target = lease.target();
-            let to = admitted.destination_for(&lease, || client.local_addr());
             dial_with_tls(&*shared.dial, &to, target.peer.as_deref(), &shared.buffers).await
         };
         let stream = match rt::either(dialling, client_gone(admitted, client, ahead)).await {
@@ -305,4 +306,20 @@ impl ClientConnection {
             None => reason,
         }
     }
+}
+
+/// Where to connect for this client.
+fn destination<'l>(
+    admitted: &AdmittedConnection,
+    lease: &'l Lease,
+    client: &Stream,
+) -> Cow<'l, Destination> {
+    let to = admitted.destination_for(lease, || client.local_addr());
+    if lease.pool().config.keep_port
+        && !client.is_tunnelled()
+        && let Some(local) = client.local_addr()
+    {
+        return Cow::Owned(to.with_port(local.port()));
+    }
+    to
 }

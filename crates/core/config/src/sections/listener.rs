@@ -13,6 +13,7 @@ pub(crate) mod forwarded;
 pub(crate) mod http;
 pub(crate) mod http3;
 pub(crate) mod https_redirect;
+pub(crate) mod port_ranges;
 pub(crate) mod request_timeouts;
 pub(crate) mod service;
 pub(crate) mod subrequest_pools;
@@ -50,7 +51,6 @@ use evenkeel_policy::route_keys::RouteKeys;
 use evenkeel_schema::extension::FILTER;
 use evenkeel_schema::prelude::*;
 use evenkeel_schema::read::Bind;
-use evenkeel_schema::values::address;
 
 type ListenerReader<'a> = Reader<'a, ListenerKeys>;
 
@@ -71,7 +71,9 @@ section! {
     let protocol = reader.try_get(LISTENER.protocol);
     let mut service = service::read(protocol, named, added);
     /// The addresses to listen on. `:PORT` means all IPv4 and IPv6 addresses; for port 0 the kernel
-    /// chooses a free port. Required unless there is an `agent`. With `protocol = "dsr"`: addresses
+    /// chooses a free port. `:5000-5100` is a range, with up to 1,024 ports for a listener. A TCP
+    /// connection goes to a listener with its specific address before one with a wildcard.
+    /// Required unless there is an `agent`. With `protocol = "dsr"`: addresses
     /// that the targets have, too, with a port, a range (`10.0.0.9:5000-5999`) or all ports
     /// (`10.0.0.9:*`).
     pub bind: Vec<BindAddr> = one_or_list(
@@ -312,7 +314,7 @@ impl Listener {
     pub fn bind_texts(&self) -> Vec<String> {
         let forwarded =
             self.dsr().into_iter().flat_map(|dsr| &dsr.addresses).map(ToString::to_string);
-        self.bind.iter().map(ToString::to_string).chain(forwarded).collect()
+        port_ranges::print(&self.bind).into_iter().chain(forwarded).collect()
     }
 
     /// The settings that only HTTP listeners have.
@@ -496,19 +498,31 @@ fn addresses(named: &NamedListener<'_>, protocol: Option<Protocol>) -> Vec<BindA
         Some(Protocol::Udp) => &[true],
         _ => &[false],
     };
-    reader.get_with(LISTENER.bind, |entry| {
-        let address = entry.read(address::bind)?;
-        if sockets.contains(&true) && matches!(address, BindAddr::Unix(_)) {
+
+    let mut all = Vec::new();
+    for entry in reader.entries(LISTENER.bind) {
+        let addresses = entry.read(port_ranges::parse).unwrap_or_default();
+        if all.len() + addresses.len() > port_ranges::MAX_ADDRESSES {
+            let message =
+                format!("a listener can have at most {} ports", port_ranges::MAX_ADDRESSES);
+            entry.problem(message, Some("move some of them to another listener".into()));
+            break;
+        }
+        if sockets.contains(&true) && matches!(addresses[..], [BindAddr::Unix(_)]) {
             let advice = "write an address with a port, such as \":53\"";
             entry.problem("a UDP listener cannot use a unix socket", Some(advice.into()));
         }
-        reader.cx.binds.borrow_mut().extend(sockets.iter().map(|is_udp| Bind {
-            address: address.clone(),
-            is_udp: *is_udp,
-            is_listener: true,
-            owner: format!("listener {:?}", named.name),
-            position: Some(entry.position.clone()),
-        }));
-        Some(address)
-    })
+
+        for address in addresses {
+            reader.cx.binds.borrow_mut().extend(sockets.iter().map(|is_udp| Bind {
+                address: address.clone(),
+                is_udp: *is_udp,
+                is_listener: true,
+                owner: format!("listener {:?}", named.name),
+                position: Some(entry.position.clone()),
+            }));
+            all.push(address);
+        }
+    }
+    all
 }

@@ -86,6 +86,11 @@ section! {
     /// checks send it, too, except to another `port`. An HTTP target connection then serves only
     /// one client connection.
     pub send_proxy_protocol: Option<ProxyVersion> = word();
+    /// TCP: connect to the port that the client has connected to, as passive FTP needs it with a
+    /// range in `bind`. The ports of the targets then only serve probes. A refused connection does not
+    /// count against its target, since the client has chosen the port.
+    /// Why this default: Targets usually listen on another port than the balancer.
+    pub keep_port: bool = flag(false);
     /// The longest time to connect to a target, including any TLS handshake.
     /// Why this default: It allows one retransmission of a lost SYN, after 1 s. A longer timeout
     /// slows every failover.

@@ -17,6 +17,8 @@ pub(crate) fn check(
     let listeners = listeners.iter().filter_map(|listener| listener.value.as_ref());
     let routes = listeners.clone().flat_map(Listener::routes).filter(|route| needs_fastcgi(route));
     let script_pools: HashSet<_> = routes.flat_map(|route| route.action.pools()).collect();
+    let with_datagrams = listeners.clone().filter(|listener| listener.udp().is_some());
+    let udp_pools: HashSet<&str> = with_datagrams.flat_map(pools_of).collect();
     let (http, tcp): (Vec<_>, Vec<_>) =
         listeners.partition(|listener| matches!(listener.service, Service::Http(_)));
     let relayed: HashSet<&str> = tcp.into_iter().flat_map(pools_of).collect();
@@ -26,6 +28,9 @@ pub(crate) fn check(
         let Some(pool) = &named.value else { continue };
         if relayed.contains(named.name) {
             check_relayed(cx, &named.position, pool);
+        }
+        if udp_pools.contains(named.name) {
+            reject_keep_port(cx, &named.position, pool);
         }
         if script_pools.contains(&pool.name) {
             check_fastcgi(cx, &named.position, pool);
@@ -69,8 +74,20 @@ pub(crate) fn check_relayed(cx: &ReadContext<'_>, position: &Position, pool: &Po
     }
 }
 
+fn reject_keep_port(cx: &ReadContext<'_>, position: &Position, pool: &Pool) {
+    if pool.keep_port {
+        let message = format!(
+            "`keep_port` of the pool {:?} works only for TCP listeners",
+            pool.name.as_str()
+        );
+        cx.problem(position, message, Some("remove it, and use a pool for each port".into()));
+    }
+}
+
 /// Checks a pool of an HTTP listener.
 pub(crate) fn check_http(cx: &ReadContext<'_>, position: &Position, pool: &Pool) {
+    reject_keep_port(cx, position, pool);
+
     let offers_http2 =
         pool.tls.as_ref().is_some_and(|tls| tls.alpn.iter().any(|name| name == "h2"));
     if offers_http2 && !pool.protocol.allows_http2() {

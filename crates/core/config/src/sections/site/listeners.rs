@@ -4,11 +4,11 @@
 
 use super::address::Port;
 use super::{Generated, SITE, SiteKeys};
+use crate::sections::listener::port_ranges;
 use crate::sections::listener::tls::TLS;
 use crate::sections::listener::{LISTENER, ListenerKeys};
 use evenkeel_schema::prelude::*;
 use evenkeel_schema::tree::{self, Data};
-use evenkeel_schema::values::address;
 
 /// A listener that sites may use.
 #[derive(Debug, Clone)]
@@ -42,7 +42,8 @@ impl KnownListener {
         if let Some(bind) = reader.item(LISTENER.bind)
             && protocol != Some("udp")
         {
-            ports.extend(bind.value.strings().filter_map(|text| address::bind(text).ok()?.port()));
+            let addresses = bind.value.strings().flat_map(port_ranges::parse).flatten();
+            ports.extend(addresses.filter_map(|address| address.port()));
         }
 
         Self {
