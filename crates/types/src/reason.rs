@@ -301,7 +301,7 @@ reasons! {
     CanaryTooFewRequests "canary-too-few-requests" [500] "The new targets of a deployment got too few requests for a comparison.";
     Enabled "enabled" [500] "An operator enabled the target.";
     Disabled "disabled" [500] "An operator disabled the target.";
-    Drained "drained" [500] "An operator is draining the target: it gets no new work.";
+    Drained "drained" [500] "An operator, or the server itself, is draining the target: it gets no new work.";
     WeightChanged "weight-changed" [500] "The target's weight changed.";
     Resolved "resolved" [500] "The target's name has an address again, or a name server confirms its addresses again.";
     CertificateRenewed "certificate-renewed" [500] "A certificate file has a new certificate, which is now in use.";

@@ -61,4 +61,4 @@ pub use pick_context::{Loads, PickContext};
 pub use strategies::custom::Picker;
 pub use strategies::maglev::{MAGLEV_ENTRIES, maglev_table};
 pub use table::{Table, build, build_custom, pick};
-pub use weight_scaling::reduced_weights;
+pub use weight_scaling::{fitted_weights, reduced_weights};

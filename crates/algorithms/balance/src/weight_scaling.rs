@@ -12,7 +12,11 @@ pub fn reduced_weights(targets: &[(u16, u8)]) -> Vec<u16> {
         return targets.iter().map(|(weight, _)| *weight).collect();
     }
     let parts = targets.iter().map(|(weight, tenths)| u32::from(*weight) * u32::from(*tenths));
-    let parts: Vec<u32> = parts.collect();
+    fitted_weights(parts.collect())
+}
+
+/// Weights in the proportions of `parts`, scaled down if one would exceed the largest weight.
+pub fn fitted_weights(parts: Vec<u32>) -> Vec<u16> {
     let max = parts.iter().copied().max().unwrap_or(0).max(Weight::MAX.into());
     let scaled =
         |part: u32| u16::try_from(u64::from(part) * u64::from(Weight::MAX) / u64::from(max));

@@ -35,6 +35,7 @@ mod policy;
 mod pool;
 mod retry_budget;
 mod rise_fall;
+mod server_report;
 #[cfg(test)]
 mod simulation;
 mod sliding_window;
@@ -51,5 +52,6 @@ pub use percentile::percentile;
 pub use policy::{BreakerPolicy, HealthPolicy, PassivePolicy, ProbePolicy};
 pub use pool::PoolHealth;
 pub use retry_budget::RetryBudget;
+pub use server_report::ServerReport;
 pub use slow_start::SlowStart;
 pub use state::{HealthState, Outcome, Penalty, Transition};

@@ -21,6 +21,7 @@ use crate::checks::line_protocol::close;
 use crate::checks::mysql::MysqlCheck;
 use crate::checks::postgres::PostgresCheck;
 use crate::error::ProbeError;
+use crate::server_report;
 use crate::spec::{CheckDestination, TargetProbeSpec};
 use crate::stall_timeout::timeout_excluding_stalls;
 use crate::transport::Transport;
@@ -51,10 +52,12 @@ pub(crate) async fn run_probe(spec: &TargetProbeSpec, dialer: &WorkerDialer) -> 
             Err(_) => return None,
         };
         let checking = async { making_room(spec, run_checks(spec, streams?)).await };
-        let waited = timeout_excluding_stalls(spec.health.timeout, checking).await;
+        let checking = timeout_excluding_stalls(spec.health.timeout, checking);
+        let (waited, agent_line) = tokio::join!(checking, server_report::ask_agent(spec));
         let timeout_error = spec.take_timeout_error();
         let has_switched_tls = spec.take_switched_tls();
-        let (reason, detail) = match waited.output.unwrap_or(Err(timeout_error)) {
+        let checks = waited.output.unwrap_or(Err(timeout_error));
+        let (reason, detail) = match server_report::apply(spec, agent_line.as_deref(), checks) {
             // If we were stalled, a healthy target looks just like this.
             Err(ProbeError::Target {
                 reason: Reason::ProbeTimeout | Reason::ProbeFailed | Reason::TargetClosedEarly,
@@ -299,12 +302,12 @@ async fn check(
         Check::Http(check) if spec.protocol.is_cgi() => {
             let route = call.script_route.as_deref();
             let response = FastCgiProbe::run(transport, &call.host, route, check).await?;
-            http::check_response(response, check, spec.form, None, spec.transcript.clone()).await
+            http::check_response(response, check, spec, None).await
         }
         Check::Http(check) if is_http2 => {
             let scheme = if call.tls.is_some() { "https" } else { "http" };
             let response = Http2Probe::send_request(transport, scheme, &call.host, check).await?;
-            http::check_response(response, check, spec.form, None, spec.transcript.clone()).await
+            http::check_response(response, check, spec, None).await
         }
         Check::Http(check) => {
             let response = Http1Probe::send_request(transport, &call.host, check).await?;
@@ -314,8 +317,7 @@ async fn check(
             };
             let is_suspect = !spec.is_agent() && !spec.live.has_responded();
             let if_silent = is_suspect.then_some(silence);
-            http::check_response(response, check, spec.form, if_silent, spec.transcript.clone())
-                .await
+            http::check_response(response, check, spec, if_silent).await
         }
         Check::Redis { login, role } => {
             let result = redis::check(&mut transport, login, *role).await;

@@ -15,6 +15,7 @@ use evenkeel_types::{AgentId, Destination, DialAddr, PoolName, Reason, TargetAdd
 use crate::checks::http::{ResponseRules, Transcript};
 use crate::checks::starttls::StartTls;
 use crate::error::ProbeError;
+use crate::server_report::ReportFlags;
 
 /// Everything that a probe needs to know.
 #[derive(Debug, Clone)]
@@ -34,6 +35,7 @@ pub(crate) struct TargetProbeSpec {
     pub(crate) form: ResponseRules,
     /// Where to describe an HTTP response that fails the probe, if that is wanted.
     pub(crate) transcript: Option<Transcript>,
+    pub(crate) report_flags: Arc<ReportFlags>,
     /// The destination of each check in `health`.
     pub(crate) destinations: Vec<CheckDestination>,
 }
@@ -150,6 +152,7 @@ impl TargetProbeSpec {
                 lenient: pool.config.lenient,
             },
             transcript: None,
+            report_flags: Arc::default(),
             destinations: health.probes.iter().map(call).collect(),
         })
     }
@@ -183,11 +186,14 @@ impl TargetProbeSpec {
             live: _,
             followers: _,
             transcript: _,
+            report_flags: _,
         } = self;
         let dialled = destinations.iter().map(|call| &call.destination);
 
         health.probes == other.health.probes
             && health.timeout == other.health.timeout
+            && health.drain_status == other.health.drain_status
+            && health.agent_check == other.health.agent_check
             && *protocol == other.protocol
             && *pool_uses_tls == other.pool_uses_tls
             && *form == other.form

@@ -603,6 +603,10 @@ impl RoutingState {
     fn apply_outcomes(&mut self, pool: &str, outcomes: &[(TargetId, Outcome)], now: Duration) {
         let Some(state) = self.pools.get_mut(pool) else { return };
         for (target, outcome) in outcomes {
+            if state.lives.get(target).is_some_and(|live| live.take_new_report()) {
+                state.built = None;
+                self.is_changed = true;
+            }
             self.is_changed |= state.record_probe(*target, *outcome);
             if let Some(transition) = state.health.handle(*target, *outcome, now) {
                 state.record_transition(transition, now);

@@ -51,6 +51,7 @@ pub(crate) fn target(pool: &Pool, target: &Target, history: &TrafficHistory) -> 
     } else {
         status.reason().or(target.is_staged().then_some(Reason::Staged))
     };
+    let error = target.live.error().map(|error| error.what.clone());
     api::Target {
         pool: pool.name().to_string(),
         address: target.address.to_string(),
@@ -67,7 +68,7 @@ pub(crate) fn target(pool: &Pool, target: &Target, history: &TrafficHistory) -> 
         resolved: target.resolved().iter().map(ToString::to_string).collect(),
         stale_since: target.stale.map(|stale| rfc3339(stale.since)),
         stale_reason: target.stale.map(|stale| stale.reason.as_str().to_owned()),
-        fault: target.live.error().map(|error| error.what.clone()).or_else(|| {
+        fault: error.or_else(|| target.report.describe()).or_else(|| {
             let (used, others) = pool.several_primaries.split_first()?;
             others
                 .contains(&target.address)

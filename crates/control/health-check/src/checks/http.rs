@@ -1,5 +1,6 @@
 //! The HTTP probe: one request over one connection, parsed by the same rules as real traffic.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::checks::substring::SubstringSearch;
 use crate::error::ProbeError;
+use crate::spec::TargetProbeSpec;
 use crate::transport::Transport;
 
 /// The text must be within this many bytes of the body. Health pages are small, and a probe should
@@ -90,10 +92,11 @@ impl ResponseBody for Http1Probe {
 pub(crate) async fn check_response(
     source: impl ResponseBody,
     check: &HttpCheck,
-    rules: ResponseRules,
+    spec: &TargetProbeSpec,
     if_silent: Option<ResponseDefect>,
-    transcript: Option<Transcript>,
 ) -> Result<(), ProbeError> {
+    let rules = spec.form;
+    let transcript = spec.transcript.clone();
     let mut response = ResponseReader { source, bytes: Vec::new(), defect: None, transcript };
     let method = Method::from_bytes(check.method.as_bytes());
     let head = response.head(method, rules).await;
@@ -107,6 +110,10 @@ pub(crate) async fn check_response(
         };
         ProbeError::of_response(reason, defect)
     })?;
+    if spec.health.drain_status == Some(status) {
+        spec.report_flags.has_drain_status.store(true, Relaxed);
+        return Ok(());
+    }
     if !check.status.iter().any(|(from, to)| (*from..=*to).contains(&status)) {
         // The body, which often says why, may come in a later packet.
         if response.transcript.is_some() && response.bytes.is_empty() && framing != Framing::None {

@@ -35,6 +35,7 @@ pub use crate::sections::pool::affinity::{Affinity, AffinityCookie, AffinitySour
 pub use crate::sections::pool::breaker::Breaker;
 pub use crate::sections::pool::discovery::{Discovery, DiscoverySource};
 pub use crate::sections::pool::hash_input::HashInput;
+pub use crate::sections::pool::health::agent_check::AgentCheck;
 pub use crate::sections::pool::health::checks::{
     Check, HealthTls, HttpCheck, Login, ProbeSpec, ReplicationRole,
 };

@@ -1,14 +1,14 @@
 //! A target as the proxies see it.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwapOption;
 use evenkeel_balance::ResponseHistory;
 use evenkeel_config::edit::AdminState;
-use evenkeel_health::{Activity, HealthState};
+use evenkeel_health::{Activity, HealthState, ServerReport};
 use evenkeel_tls::TlsConnector;
 use evenkeel_types::{Destination, Reason, TargetAddr, TargetId, TargetName, Weight, WorkerId};
 
@@ -145,6 +145,8 @@ pub struct Target {
     pub stale: Option<StaleAddresses>,
     /// Its share of the traffic.
     pub weight: Weight,
+    /// What the server has reported. `weight` is 0 while the server takes no new clients.
+    pub report: ServerReport,
     /// Lower is preferred.
     pub priority: u16,
     /// The most leases and idle connections together.
@@ -187,6 +189,11 @@ impl Target {
     /// socket or an unresolved name.
     pub fn resolved(&self) -> &[SocketAddr] {
         self.destination.addresses()
+    }
+
+    /// The weight in hundredths, with the percentage that the server has reported.
+    pub(crate) fn reported_weight(&self) -> u32 {
+        u32::from(self.weight.as_u16()) * u32::from(self.report.weight_percent.unwrap_or(100))
     }
 
     /// Whether it belongs to a deployment that has yet to switch.
@@ -318,6 +325,7 @@ impl Target {
             && !self.awaits_probe()
             && !self.is_held_back
             && !self.ends_affinity
+            && !self.report.is_out_of_service()
     }
 }
 
@@ -360,6 +368,8 @@ pub struct TargetLive {
     /// See [`UNPROVED`].
     proof: AtomicU8,
     error: ArcSwapOption<ErrorDetail>,
+    report: ArcSwapOption<ServerReport>,
+    has_new_report: AtomicBool,
     /// The uptime in seconds from which a bad response is an event again.
     next_bad_response_event_s: AtomicU64,
     pub(crate) down_signal: DownSignal,
@@ -387,6 +397,8 @@ impl TargetLive {
             upgraded: 0.into(),
             proof: AtomicU8::new(UNPROVED),
             error: ArcSwapOption::empty(),
+            report: ArcSwapOption::empty(),
+            has_new_report: AtomicBool::new(false),
             next_bad_response_event_s: AtomicU64::new(0),
             inherited: OnceLock::new(),
             down_signal: DownSignal::default(),
@@ -432,6 +444,23 @@ impl TargetLive {
             self.prove();
         }
         self.proof.load(Relaxed) == PROVED
+    }
+
+    /// What the server has reported about itself.
+    pub fn report(&self) -> ServerReport {
+        self.report.load().as_deref().copied().unwrap_or_default()
+    }
+
+    /// Replaces the server's report, which takes effect with the outcome of its probe.
+    pub fn set_report(&self, report: ServerReport) {
+        if self.report() != report {
+            self.report.store(Some(Arc::new(report)));
+            self.has_new_report.store(true, SeqCst);
+        }
+    }
+
+    pub(crate) fn take_new_report(&self) -> bool {
+        self.has_new_report.swap(false, SeqCst)
     }
 
     /// What was wrong when it was last reached.

@@ -218,7 +218,7 @@ fn by_hash(pool: &Pool, hash: u64, serves: impl Fn(&TargetIndex) -> bool) -> Opt
     let score = |target: &Target| {
         let roll =
             SplitMix64::new(hash ^ u64::from(target.id.0)).next_u64() as f64 / u64::MAX as f64;
-        roll.ln() / f64::from(target.weight.as_u16())
+        roll.ln() / f64::from(target.reported_weight())
     };
     let all = (0..).map(TargetIndex).zip(&pool.targets).filter(|(slot, _)| serves(slot));
     all.map(|(slot, target)| (slot, score(target)))

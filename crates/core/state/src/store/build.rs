@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_balance::{
-    Algorithm, Candidate, Table, TargetIndex, build, build_custom, hash_bytes, hash_target,
-    reduced_weights,
+    Algorithm, Candidate, Table, TargetIndex, build, build_custom, fitted_weights, hash_bytes,
+    hash_target, reduced_weights,
 };
 use evenkeel_config::edit::AdminState;
 use evenkeel_config::{
     Action, AffinitySource, EligibleTarget, ReplicationRole, Service, SourceAddr,
 };
-use evenkeel_health::HealthState;
-use evenkeel_types::{AgentId, Destination, DialAddr, IdMap, PoolName, Reason, TargetAddr};
+use evenkeel_health::{HealthState, ServerReport};
+use evenkeel_types::{AgentId, Destination, DialAddr, IdMap, PoolName, Reason, TargetAddr, Weight};
 
 use super::agents::{Vacancy, headroom_of, uses_headroom};
 use super::{CompiledListener, PoolState, RoutingState, TargetState};
@@ -339,11 +339,19 @@ fn weights_of(
     targets: &[Arc<Target>],
     headroom: Option<&HashMap<AgentId, u8>>,
 ) -> Vec<u16> {
-    let share = |target: &Arc<Target>| {
+    let share = |(target, weight): (&Arc<Target>, u16)| {
         let room = headroom.map_or(10, |tenths| headroom_of(tenths, &target.address));
-        (target.weight.as_u16(), (state.slow_start.tenths(target.id) * room.min(10)).div_ceil(10))
+        (weight, (state.slow_start.tenths(target.id) * room.min(10)).div_ceil(10))
     };
-    reduced_weights(&targets.iter().map(share).collect::<Vec<_>>())
+    reduced_weights(&targets.iter().zip(reported_weights(targets)).map(share).collect::<Vec<_>>())
+}
+
+/// The weights of targets, with the percentages that their servers have reported.
+fn reported_weights(targets: &[Arc<Target>]) -> Vec<u16> {
+    if targets.iter().all(|target| target.report.weight_percent.is_none()) {
+        return targets.iter().map(|target| target.weight.as_u16()).collect();
+    }
+    fitted_weights(targets.iter().map(|target| target.reported_weight()).collect())
 }
 
 /// The shortest streak of failures that the breaker or passive health checks react to.
@@ -396,6 +404,13 @@ fn build_target(
         && probes.any(|probe| probe.port.is_none() && probe.check != evenkeel_config::Check::Tcp);
     let is_proved = member.live.is_proved();
     let is_new_agent = matches!(config.address, TargetAddr::Agent(_)) && !is_proved;
+
+    // Without probes, nothing would ever replace the last report.
+    if pool.config.health.is_none() {
+        member.live.set_report(ServerReport::default());
+    }
+    let report = member.live.report();
+
     Target {
         id: member.id,
         address: config.address.clone(),
@@ -404,9 +419,10 @@ fn build_target(
         peer: member.peer.clone(),
         is_looked_up: location.is_looked_up,
         stale: location.stale,
-        weight: config.weight,
+        weight: if report.takes_new_clients() { config.weight } else { Weight::ZERO },
+        report,
         priority: config.priority,
-        max_connections: config.max_connections,
+        max_connections: report.max_connections.or(config.max_connections).filter(|max| *max > 0),
         probes_need_room,
         health_port: config.health_port,
         admin_state: member.admin_state,

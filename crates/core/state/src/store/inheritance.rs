@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use evenkeel_config::Target;
-use evenkeel_health::{HealthState, Penalty};
+use evenkeel_health::{HealthState, Penalty, ServerReport};
 use evenkeel_types::TargetAddr;
 
 use super::{PoolState, RoutingState};
@@ -21,6 +21,7 @@ pub(crate) struct MemberState {
     pub(crate) slow_start: Option<Duration>,
     /// Its ejection and its circuit breaker.
     pub(crate) penalties: [Penalty; 2],
+    pub(crate) report: ServerReport,
 }
 
 impl RoutingState {
@@ -31,7 +32,11 @@ impl RoutingState {
             let members = members.map(|(address, member)| {
                 let slow_start = state.slow_start.elapsed(member.id, now);
                 let penalties = state.health.penalties(member.id, now);
-                (address.to_string(), MemberState { joined: member.joined, slow_start, penalties })
+                let report = member.live.report();
+                (
+                    address.to_string(),
+                    MemberState { joined: member.joined, slow_start, penalties, report },
+                )
             });
             members.collect()
         };
@@ -73,6 +78,7 @@ impl PoolState {
             let Some(before) = members.get(&member.id) else { continue };
             let (joined, slow_start) = before.map_or(new, |old| (old.joined, old.slow_start));
             member.joined = joined;
+            member.live.set_report(before.map(|old| old.report).unwrap_or_default());
             match slow_start {
                 Some(elapsed) => self.slow_start.resume(member.id, elapsed, now),
                 None => self.slow_start.forget(member.id),

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use evenkeel_health::Penalty;
+use evenkeel_health::{Penalty, ServerReport};
 use evenkeel_types::Reason;
 
 use crate::store::{MemberState, MemberStates};
 
 /// Followed by the pool, the address, whether it has joined a serving pool, the milliseconds of its
-/// slow start, its ejection and its breaker.
+/// slow start, its ejection, its breaker, and the server's report if there is one.
 const MEMBER: &str = "member\n";
 /// Stands for a missing value.
 const NONE: &str = "-";
@@ -16,12 +16,15 @@ const NONE: &str = "-";
 pub(super) fn export(pools: &MemberStates) -> Vec<String> {
     let mut records = Vec::new();
     for (pool, members) in pools {
-        for (address, MemberState { joined, slow_start, penalties }) in members {
+        for (address, MemberState { joined, slow_start, penalties, report }) in members {
             let slow_start = slow_start.map_or(NONE.into(), |time| time.as_millis().to_string());
             let [ejection, breaker] = penalties.map(penalty_text);
-            records.push(format!(
-                "{MEMBER}{pool}\n{address}\n{joined}\n{slow_start}\n{ejection}\n{breaker}"
-            ));
+            let mut record =
+                format!("{MEMBER}{pool}\n{address}\n{joined}\n{slow_start}\n{ejection}\n{breaker}");
+            if *report != ServerReport::default() {
+                record = format!("{record}\n{report}");
+            }
+            records.push(record);
         }
     }
     records
@@ -31,10 +34,15 @@ pub(super) fn parse(records: &[&str]) -> MemberStates {
     let mut pools = MemberStates::new();
     for record in records.iter().filter_map(|record| record.strip_prefix(MEMBER)) {
         let fields: Vec<&str> = record.split('\n').collect();
-        let [pool, address, joined, slow_start, ejection, breaker, ..] = fields[..] else {
+        let [pool, address, joined, slow_start, ejection, breaker, ref rest @ ..] = fields[..]
+        else {
             continue;
         };
+        let mut report = ServerReport::default();
+        report.update(rest.first().unwrap_or(&""));
+
         let state = MemberState {
+            report,
             joined: joined == "true",
             slow_start: slow_start.parse().ok().map(Duration::from_millis),
             penalties: [ejection, breaker].map(|text| parse_penalty(text).unwrap_or_default()),

@@ -1,5 +1,6 @@
 //! Health checks.
 
+pub(crate) mod agent_check;
 pub(crate) mod checks;
 pub(crate) mod dns_types;
 mod payload;

@@ -87,6 +87,8 @@ fn check_list(
         HEALTH.close_on_down.untyped(),
         HEALTH.close_on_failback.untyped(),
         HEALTH.multi_primary.untyped(),
+        HEALTH.drain_status.untyped(),
+        HEALTH.agent_check.untyped(),
     ];
     for (other, key) in others.iter().flat_map(|other| shared.map(|key| (other, key))) {
         if other.has(key) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use evenkeel_types::Regex;
 
+use super::agent_check::AgentCheck;
 use super::checks::{Check, CheckKind, HealthTls, HttpCheck, Login, ProbeSpec, ReplicationRole};
 use super::dns_types::{DnsCode, DnsRecord};
 use super::payload::print_bytes;
@@ -139,6 +140,10 @@ section! {
     /// that sets this key affects only later connections and requests.
     /// Why this default: A backup that works can finish what it has begun.
     pub close_on_failback: bool = flag(false);
+    /// HTTP: a target whose health page responds with this status passes the check, but drains: it
+    /// serves only clients with affinity. HAProxy's `disable-on-404` does that for 404.
+    pub drain_status: Option<u16> = count(200, 599);
+    pub agent_check: Option<AgentCheck> = one();
 
     /// The checks of one probe, run concurrently; all must pass. At least one.
     pub probes: Vec<ProbeSpec> => probes?;
@@ -181,6 +186,8 @@ impl HealthCheck {
             multi_primary: false,
             close_on_down: false,
             close_on_failback: false,
+            drain_status: None,
+            agent_check: None,
         }
     }
 
@@ -206,6 +213,11 @@ impl HealthCheck {
     }
 
     fn validate(&self, reader: &Reader<'_, HealthKeys>) {
+        let has_http_check = self.probes.iter().any(|probe| matches!(probe.check, Check::Http(_)));
+        if self.drain_status.is_some() && !has_http_check {
+            let message = "`drain_status` is only for check = \"http\"";
+            reader.conflict(HEALTH.drain_status, message, "add such a check, or remove it");
+        }
         if self.multi_primary && self.role() != ReplicationRole::Primary {
             let message = "`multi_primary` has no effect without role = \"primary\"";
             reader.conflict(HEALTH.multi_primary, message, "add the role, or remove it");

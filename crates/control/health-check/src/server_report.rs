@@ -1,0 +1,92 @@
+//! Collects what a server reports about itself during a probe: `agent_check` and `drain_status`.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use evenkeel_health::ServerReport;
+use evenkeel_net::connect;
+use evenkeel_types::{Destination, Reason};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::time::timeout;
+use tracing::warn;
+
+use crate::error::ProbeError;
+use crate::spec::TargetProbeSpec;
+
+const MAX_LINE_BYTES: u64 = 1024;
+
+/// What the probes of one target have seen.
+#[derive(Debug, Default)]
+pub(crate) struct ReportFlags {
+    /// A check of the running probe has got the `drain_status`.
+    pub(crate) has_drain_status: AtomicBool,
+    /// The last agent check has failed, and that is logged.
+    has_agent_failed: AtomicBool,
+}
+
+/// The line from the server's agent; `None` if there is no agent check, or if it fails. As in
+/// HAProxy, such a failure changes nothing, because the server itself may well work.
+pub(crate) async fn ask_agent(spec: &TargetProbeSpec) -> Option<String> {
+    let check = spec.health.agent_check.as_ref()?;
+    // A silent agent must not look like a probe that has timed out.
+    let max_time = spec.health.timeout / 2;
+    let destination = spec.destinations.first()?.destination.for_probe(Some(check.port), max_time);
+
+    let reading = read_line(&destination, check.send.as_deref().unwrap_or_default());
+    let line = timeout(max_time, reading).await.ok().flatten();
+    let line = line.filter(|line| ServerReport::default().update(line));
+
+    let had_failed = spec.report_flags.has_agent_failed.swap(line.is_none(), Relaxed);
+    if line.is_none() && !had_failed {
+        let address = destination.addresses().first().map(ToString::to_string);
+        warn!(pool = %spec.pool, address, "the agent check gets no valid response; the last report stays in effect");
+    }
+    line
+}
+
+async fn read_line(destination: &Destination, request: &str) -> Option<String> {
+    // Unix sockets and tunnels have no other ports.
+    if destination.addresses().is_empty() {
+        return None;
+    }
+
+    let mut socket = connect(destination).await.ok()?;
+    socket.write_all(request.as_bytes()).await.ok()?;
+
+    let mut line = Vec::new();
+    BufReader::new(socket.take(MAX_LINE_BYTES)).read_until(b'\n', &mut line).await.ok()?;
+    Some(String::from_utf8_lossy(&line).trim().to_owned())
+}
+
+/// Records the server's report, and returns the result of the whole probe.
+pub(crate) fn apply(
+    spec: &TargetProbeSpec,
+    agent_line: Option<&str>,
+    checks: Result<(), ProbeError>,
+) -> Result<(), ProbeError> {
+    let previous = spec.live.report();
+    let mut report =
+        if spec.health.agent_check.is_some() { previous } else { ServerReport::default() };
+    report.update(agent_line.unwrap_or_default());
+
+    // A draining server that stops must not get new clients until it is found down.
+    let stays_draining = previous.has_drain_status && checks.is_err();
+    report.has_drain_status =
+        spec.report_flags.has_drain_status.swap(false, Relaxed) || stays_draining;
+
+    // A deployment must not switch to a server that takes no clients. Its checks may be others than
+    // the pool's, so their report is not recorded.
+    let is_on_demand = spec.transcript.is_some();
+    if !is_on_demand {
+        spec.lives().for_each(|live| live.set_report(report));
+    }
+
+    checks?;
+    if report.is_out_of_service() || is_on_demand && !report.takes_new_clients() {
+        return Err(ProbeError::Target {
+            reason: Reason::ProbeNotReady,
+            detail: report.describe(),
+        });
+    }
+    Ok(())
+}
