@@ -17,7 +17,7 @@ use std::sync::{PoisonError, RwLock};
 
 /// Only disk threads and the control plane lock it, and never across I/O.
 static MARKED: RwLock<Marked> =
-    RwLock::new(Marked { by_name: BTreeMap::new(), versions: BTreeSet::new() });
+    RwLock::new(Marked { by_name: BTreeMap::new(), versions: BTreeMap::new() });
 
 static MARK_COUNT: AtomicU64 = AtomicU64::new(0);
 
@@ -38,7 +38,7 @@ pub fn mark_private(path: &Path, what: PrivatePath) {
     let spellings = [std::path::absolute(path), path.canonicalize()];
 
     let mut marked = MARKED.write().unwrap_or_else(PoisonError::into_inner);
-    marked.versions.extend(file.as_ref().map(FileVersion::of));
+    marked.versions.extend(file.map(|file| (file_id(&file), FileVersion::of(&file))));
     for path in spellings.into_iter().flatten() {
         marked.by_name.entry(folded_name(&path)).or_default().insert((path, what));
     }
@@ -62,7 +62,7 @@ pub fn is_private(root: &Path, path: &Path, file: &File, metadata: &Metadata) ->
     let mut candidates = Vec::new();
     {
         let marked = MARKED.read().unwrap_or_else(PoisonError::into_inner);
-        if marked.versions.contains(&FileVersion::of(metadata)) {
+        if marked.versions.get(&file_id(metadata)) == Some(&FileVersion::of(metadata)) {
             return Ok(true);
         }
         for own in real.ancestors().chain([&*requested]) {
@@ -84,13 +84,19 @@ pub fn is_private(root: &Path, path: &Path, file: &File, metadata: &Metadata) ->
 struct Marked {
     by_name: BTreeMap<OsString, BTreeSet<(PathBuf, PrivatePath)>>,
     /// Recognises a file under another name: a hard link, a second mount, or an editor's backup.
-    versions: BTreeSet<FileVersion>,
+    /// An inode has one content at a time, so a file that is rewritten keeps one entry.
+    versions: BTreeMap<FileId, FileVersion>,
 }
 
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+/// The device and the inode.
+type FileId = (u64, u64);
+
+fn file_id(file: &Metadata) -> FileId {
+    (file.dev(), file.ino())
+}
+
+#[derive(PartialEq, Eq)]
 struct FileVersion {
-    device: u64,
-    inode: u64,
     /// With the length, this tells it from a later file that has got its inode.
     modified: [i64; 2],
     length: u64,
@@ -98,12 +104,7 @@ struct FileVersion {
 
 impl FileVersion {
     fn of(file: &Metadata) -> Self {
-        Self {
-            device: file.dev(),
-            inode: file.ino(),
-            modified: [file.mtime(), file.mtime_nsec()],
-            length: file.len(),
-        }
+        Self { modified: [file.mtime(), file.mtime_nsec()], length: file.len() }
     }
 }
 
@@ -113,7 +114,7 @@ fn folded_name(path: &Path) -> OsString {
 }
 
 fn is_same(one: &Path, other: &Path) -> bool {
-    let identity = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
+    let identity = |path: &Path| path.metadata().ok().map(|found| file_id(&found));
     // Equal paths need no system calls, between which the file could be replaced.
     one == other || identity(one).is_some_and(|one| Some(one) == identity(other))
 }
