@@ -179,6 +179,8 @@ struct Sampler {
     /// Those of one pool are neighbours.
     targets: Vec<SampledTarget>,
     ticks: usize,
+    /// The highest number of a target in the earlier snapshots.
+    newest_target: u32,
 }
 
 #[derive(Debug)]
@@ -235,8 +237,8 @@ impl MissingReplyTracker {
 }
 
 impl Sampler {
-    /// Returns the outcomes since the last sample. A target's first sample only sets the baseline,
-    /// so traffic from before the policy applied does not count against it.
+    /// Returns the outcomes since the last sample. Traffic from before a pool's policy applied does
+    /// not count against its targets.
     fn take(&mut self, snapshot: &Snapshot) -> Vec<(PoolName, Vec<(TargetId, Outcome)>)> {
         if self.generation.replace(snapshot.generation) != Some(snapshot.generation) {
             self.follow(snapshot);
@@ -264,6 +266,13 @@ impl Sampler {
                 }
             }
         }
+
+        // Errors are judged by the successes of the other targets, so those come first.
+        for (_, of_pool) in &mut outcomes {
+            of_pool.sort_by_key(|(_, outcome)| {
+                matches!(outcome, Outcome::Responses { failures_5xx: 1.., .. })
+            });
+        }
         outcomes
     }
 
@@ -283,6 +292,14 @@ impl Sampler {
         let ids: HashSet<_> = self.targets.iter().map(|sampled| sampled.target.id).collect();
         self.last.retain(|id, _| ids.contains(id));
         self.missing_replies.retain(|id, _| ids.contains(id));
+
+        // All traffic of a new target counts. For the others, the first sample is the baseline.
+        for id in ids.into_iter().filter(|id| id.0 > self.newest_target) {
+            self.last.insert(id, ResponseCounts::of([0; 5], 0));
+        }
+        for target in snapshot.pools.values().flat_map(|pool| &pool.targets) {
+            self.newest_target = self.newest_target.max(target.id.0);
+        }
     }
 }
 
