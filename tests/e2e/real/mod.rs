@@ -13,6 +13,7 @@ mod import;
 mod import_balancing;
 mod import_guards;
 mod login;
+mod models;
 mod otel_collector;
 pub(crate) mod php;
 mod recipes;
