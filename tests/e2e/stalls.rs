@@ -1,6 +1,5 @@
-//! For scenarios in which a healthy target must always respond within a short timeout: a probe's
-//! timeout cannot be longer than its interval. There is no single step to measure, so a thread
-//! watches for stalls of the machine.
+//! For scenarios in which a healthy target must always respond within a short timeout. There is
+//! no single step to measure, so a thread watches for stalls of the machine.
 
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};

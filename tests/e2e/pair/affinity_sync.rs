@@ -119,6 +119,29 @@ fn flows_keep_their_targets_without_affinity() {
 }
 
 #[test]
+fn sessions_that_servers_issue_are_shared() {
+    let ports = [reserve_port(), reserve_port()];
+    let origins = ["a", "b", "c"].map(Origin::start);
+    let config = Config::http().targets(&origins).pool("affinity.by = 'header:mcp-session-id'");
+    let [a, b] = [0, 1].map(|own| start(shared(&config, &ports, own)));
+
+    let mut issuers = Vec::new();
+    for id in 0..21 {
+        for origin in &origins {
+            origin.set(|it| it.headers = vec![("mcp-session-id".into(), id.to_string())]);
+        }
+        issuers.push(Client::connect(a.web()).get("/").origin().to_owned());
+    }
+
+    wait_clients(&b, 21);
+    let mut client = Client::connect(b.web());
+    for (id, issuer) in issuers.iter().enumerate() {
+        client.send(format!("GET / HTTP/1.1\r\nhost: a\r\nmcp-session-id: {id}\r\n\r\n"));
+        assert_eq!(client.response("GET").origin(), issuer);
+    }
+}
+
+#[test]
 fn entries_for_a_target_added_later_are_fetched_again() {
     let ports = [reserve_port(), reserve_port()];
     let origins = ["a", "b"].map(Origin::start);

@@ -1,5 +1,5 @@
 //! End to end: the TCP proxy. The real binary, real sockets, one topic per file.
-mod helpers;
+pub(crate) mod helpers;
 mod transport;
 
 mod accounting;

@@ -6,6 +6,17 @@ pub(super) struct KeySuite {
     source: &'static str,
 }
 
+/// These keys need several clients, ports or servers.
+const BALANCING_KEYS: [&str; 7] = [
+    "listener.NAME.queue_timeout",
+    ".max_connections_per_client",
+    "pool.NAME.max_connection_age",
+    ".keep_port",
+    ".consecutive_5xx",
+    ".drain_status",
+    ".agent_check",
+];
+
 macro_rules! suite {
     ($file:literal) => {
         KeySuite { file: $file, source: include_str!(concat!("../../", $file)) }
@@ -17,6 +28,8 @@ impl KeySuite {
     pub(super) fn of(key: &str) -> Option<Self> {
         if key.starts_with("snippet.") {
             Some(suite!("http/short_forms.rs"))
+        } else if BALANCING_KEYS.iter().any(|part| key.contains(part)) {
+            Some(suite!("targets/balancing/keys.rs"))
         } else if key.starts_with("listener.NAME.dsr.") {
             // An interface of its own.
             Some(suite!("real/dsr/keys.rs"))

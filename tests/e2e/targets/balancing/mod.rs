@@ -3,6 +3,7 @@
 pub(crate) mod affinity;
 pub(crate) mod algorithms;
 pub(crate) mod auto;
+mod keys;
 pub(crate) mod limits;
 pub(crate) mod permit_leaks;
 pub(crate) mod request_affinity;
