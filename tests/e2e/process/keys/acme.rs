@@ -73,6 +73,9 @@ impl Backends {
             "dns.propagation_timeout" => {
                 (update(env), update(&format!("{env}, propagation_timeout = '1s'")))
             }
+            "dns.propagation_delay" => {
+                (update(env), update(&format!("{env}, propagation_delay = '1s'")))
+            }
             "accept_terms" => {
                 let after = self.base().append("[issuer.a]\naccept_terms = true");
                 return Some(self.observable(after, |world| {

@@ -17,6 +17,7 @@ use evenkeel_schema::values::service_url::{
 
 const URL: ValueKind =
     ValueKind::Text { what: "a URL such as \"https://example.com/list.txt\"", max: MAX_URL_BYTES };
+const LABEL: ValueKind = ValueKind::Text { what: "a name or a value in the JSON", max: 256 };
 
 section! {
     /// A [list of addresses](../guides/address-lists.md), which `allow`, `deny`, `trusted` and
@@ -32,6 +33,9 @@ section! {
     pub url as urls: Vec<ServiceUrl> = one_or_list(&URL, 8),
         read reader.entries(LIST.url).iter().filter_map(|item| url(reader, item)).collect::<Vec<_>>(),
         print |list, out| out.texts(LIST.url, list.urls.iter().map(|url| &url.url));
+    /// For a list in JSON: take only the addresses that have [all of these labels](../guides/address-lists.md#formats),
+    /// such as `"CLOUDFRONT"`.
+    pub select: Vec<String> = one_or_list(&LABEL, 8);
     /// How often the URLs are fetched.
     /// Why this default: Block lists change within minutes, and their servers are shared by many.
     pub refresh: Duration = time(seconds(1), seconds(7 * 86_400), seconds(300));

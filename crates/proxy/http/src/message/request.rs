@@ -184,7 +184,8 @@ pub(crate) fn header_name(field: LogField) -> &'static str {
         | LogField::Proxy
         | LogField::UniqueId
         | LogField::Country
-        | LogField::Asn => "",
+        | LogField::Asn
+        | LogField::User => "",
     }
 }
 

@@ -57,6 +57,11 @@ section! {
     /// to validate anyway.
     /// Why this default: Most DNS providers publish a change within a minute.
     pub propagation_timeout: Duration = wait(seconds(120)).zero_is("do not check");
+    /// How long to [wait after that](../guides/wildcard-certificates.md#when-the-ca-is-asked), before the
+    /// CA is asked. The wait grows with each failed validation.
+    /// Why this default: The CA may reach other machines behind the same anycast address, which get the
+    /// record some seconds later.
+    pub propagation_delay: Duration = wait(seconds(15)).zero_is("never wait");
 
     /// The content of `secret`.
     pub key: Option<Secret> => key;

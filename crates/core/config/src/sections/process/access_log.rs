@@ -21,7 +21,8 @@ section! {
     /// Additional fields. For HTTP, the request's headers `User-Agent`, `Referer` and
     /// `X-Request-Id`. For clients that use TLS, `ja4`: a fingerprint of the client program, taken
     /// from its TLS handshake. For clients behind a proxy (`proxy_protocol`): `proxy`, the address
-    /// of that proxy. `unique_id`: the id of the connection that the PROXY protocol passes on.
+    /// of that proxy. `unique_id`: the id of the connection that the PROXY protocol passes on. `user`:
+    /// the user of a `login`, or the subject of a `jwt`.
     fields: Vec<LogField> = list(&ValueKind::Keyword { words: keywords::<LogField>, later: &[] }, LogField::ALL.len()),
         print |log, out| {
             let fields = LogField::ALL.into_iter().filter(|field| log.fields.has(*field));
@@ -72,6 +73,8 @@ keyword_enum! {
         Country = "country",
         /// The client's autonomous system.
         Asn = "asn",
+        /// The user of a login, or the subject of a token.
+        User = "user",
     }
 }
 

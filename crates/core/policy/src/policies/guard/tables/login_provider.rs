@@ -14,7 +14,9 @@ use crate::redirects::{is_local, redirect_tls};
 use evenkeel_schema::diagnostics::suggest::nearest;
 use evenkeel_schema::prelude::*;
 use evenkeel_schema::values::secret::{self, Secret, SecretSource};
-use evenkeel_schema::values::service_url::{ServiceUrl, ServiceUrlTls, service_url_without_token};
+use evenkeel_schema::values::service_url::{
+    self, ServiceUrl, ServiceUrlTls, service_url_without_token,
+};
 
 /// Anyone gets a sealed value by asking for a page, and can then try to guess its key.
 const MIN_SECRET_BYTES: usize = 32;
@@ -33,6 +35,10 @@ section! {
     /// The provider's issuer, or the URL of its `/.well-known/openid-configuration`.
     openid: Text = text("a URL such as \"https://id.example.com\"", MAX_URL_BYTES).required(),
         print |provider, out| out.text(LOGIN_PROVIDER.openid, &provider.url.url);
+    /// The provider's issuer, if `openid` is an [internal URL](../guides/login.md#an-internal-url-for-the-provider)
+    /// that only the balancer uses.
+    pub issuer: Option<String> = text("a URL such as \"https://id.example.com\"", MAX_URL_BYTES),
+        read reader.item(LOGIN_PROVIDER.issuer).and_then(|item| item.read(issuer_url));
     /// The ID under which the balancer is registered at the provider.
     pub client_id?: String = text("the ID of a client", MAX_URL_BYTES).required();
     let (client_secret, client_secret_from) =
@@ -153,6 +159,11 @@ fn metadata_url(reader: &Reader<'_, LoginProviderKeys>) -> Option<ServiceUrl> {
         );
     }
     Some(ServiceUrl { path: metadata_path(&url.path), ..url })
+}
+
+fn issuer_url(text: &str) -> Result<String, ValueError> {
+    service_url::url(text)?;
+    Ok(text.to_owned())
 }
 
 fn secrets(item: &Item<'_>, text: &str) -> Option<Vec<String>> {
