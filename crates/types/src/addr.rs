@@ -160,6 +160,14 @@ impl TargetAddr {
             Self::Unix(_) | Self::Agent(_) => None,
         }
     }
+
+    /// The `Host` of a request to this address. The scheme's default port is left out, as browsers do,
+    /// because servers build their own URLs from the header.
+    pub fn host_header(&self, is_secure: bool) -> String {
+        let Some(authority) = self.authority() else { return "localhost".to_owned() };
+        let default_port = if is_secure { ":443" } else { ":80" };
+        authority.strip_suffix(default_port).unwrap_or(&authority).to_owned()
+    }
 }
 
 impl fmt::Display for TargetAddr {

@@ -359,7 +359,7 @@ fn request(
     token: Option<&str>,
 ) -> Result<Request<Bytes>, Error> {
     let mut request = Request::post(format!("/v3/{path}"))
-        .header(header::HOST, url.address.authority().unwrap_or_default())
+        .header(header::HOST, url.host_header())
         .header(header::CONTENT_TYPE, "application/json")
         .header(REQUIRE_LEADER.0, REQUIRE_LEADER.1);
     if let Some(token) = token.filter(|token| !token.is_empty()) {

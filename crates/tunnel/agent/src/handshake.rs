@@ -182,11 +182,7 @@ impl Handshake<'_> {
         let remote = self.remote;
         let mut out = Vec::new();
         write_request_line(&mut out, "GET", format!("{prefix}{}{}", self.path, remote.endpoint));
-        write_field(
-            &mut out,
-            "host",
-            remote.address.authority().as_deref().unwrap_or("localhost").as_bytes(),
-        );
+        write_field(&mut out, "host", remote.address.host_header(remote.tls.is_some()).as_bytes());
         write_field(&mut out, "connection", b"Upgrade");
         write_field(
             &mut out,

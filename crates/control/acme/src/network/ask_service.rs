@@ -53,7 +53,7 @@ pub(super) async fn ask(
         let client = Client {
             destination: target.destination.clone(),
             tls: target.peer.as_deref().cloned(),
-            host: target.address.authority().unwrap_or_else(|| "localhost".to_owned()),
+            host: target.address.host_header(target.peer.is_some()),
             token: None,
         };
         cause = match client.get(&path, &[], Duration::ZERO).await.map(|response| response.status) {

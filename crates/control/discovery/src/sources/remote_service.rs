@@ -138,10 +138,15 @@ impl RemoteService {
             }
         };
         let token = self.endpoint.as_ref().and_then(|endpoint| endpoint.token.as_ref());
+        let host = match &self.endpoint {
+            Some(url) => url.host_header(),
+            None => self.address.host_header(false),
+        };
+
         Ok(Client {
             destination: Destination::new(way, None, CONNECT_TIMEOUT),
             tls: self.endpoint.as_ref().and_then(ServiceUrl::tls_connector),
-            host: self.address.authority().unwrap_or_else(|| "localhost".to_owned()),
+            host,
             token: token.map(|token| token.0.clone()),
         })
     }

@@ -50,6 +50,15 @@ impl ServiceUrl {
         })
     }
 
+    /// The `Host` of a request. A default port is included only if the URL spells it out.
+    pub fn host_header(&self) -> String {
+        let written = self.url.split(['/', '?']).nth(2).unwrap_or_default();
+        match self.address.authority() {
+            Some(with_port) if written.eq_ignore_ascii_case(&with_port) => with_port,
+            _ => self.address.host_header(self.url.starts_with("https://")),
+        }
+    }
+
     /// The TLS parameters; `None`: no TLS.
     pub fn tls_connector(&self) -> Option<TlsConnector> {
         self.tls.as_ref().map(|tls| tls.client.connector(&default_server_name(&self.address)))
@@ -142,6 +151,24 @@ pub fn url(text: &str) -> Result<(bool, TargetAddr, String), ValueError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_host_header_has_the_port_that_the_url_has() {
+        for (text, expected) in [
+            ("https://a.test/x:443", "a.test"),
+            ("http://a.test?x", "a.test"),
+            ("https://[::443]/", "[::443]"),
+            ("https://a.test:443/", "a.test:443"),
+            ("https://a.test:80/", "a.test:80"),
+            ("http://a.test:8080", "a.test:8080"),
+        ] {
+            let (_, address, path) = url(text).unwrap();
+            let url = text.to_owned();
+            let parsed =
+                ServiceUrl { url, address, path, tls: None, token: None, token_from: None };
+            assert_eq!(parsed.host_header(), expected);
+        }
+    }
 
     #[test]
     fn urls_are_split() {
