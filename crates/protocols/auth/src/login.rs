@@ -23,7 +23,7 @@ use evenkeel_types::Reason;
 
 pub use attempt::{Attempt, Callback, Prompt};
 pub use identity::Identity;
-pub use metadata::Metadata;
+pub use metadata::{AuthMethod, Metadata};
 pub use seal::{Binding, SealingKeys, Seed};
 pub use session::{ClaimTest, Session};
 pub use tokens::{TokenRequest, Tokens};

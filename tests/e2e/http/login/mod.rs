@@ -6,6 +6,7 @@ mod keys;
 mod policies;
 pub(crate) mod provider;
 mod responses;
+mod variants;
 
 use evenkeel_testkit::{Config, Evenkeel, Origin, WAIT_TIMEOUT, wait_until};
 use serde_json::json;

@@ -23,6 +23,8 @@ pub(super) struct State {
     pub(super) edits: Value,
     /// The paths that fail, with their statuses.
     pub(super) failing: HashMap<&'static str, u16>,
+    /// Whether credentials in `Authorization` are percent-decoded, as RFC 6749 demands.
+    pub(super) decodes_basic: bool,
     pub(super) key: KeyPair,
     /// It signs instead of the published key.
     pub(super) other_key: Option<KeyPair>,
@@ -38,6 +40,7 @@ impl Provider {
         let state = Arc::new(Mutex::new(State {
             edits: json!({}),
             failing: HashMap::new(),
+            decodes_basic: true,
             key: new_key(),
             other_key: None,
             asked: HashMap::new(),
@@ -150,6 +153,9 @@ impl State {
             basic,
             self.edits["metadata"]["token_endpoint_auth_methods_supported"].is_array(),
         ) {
+            (Some(pair), false) if !self.decodes_basic => {
+                pair.split_once(':').map(|(id, secret)| (id.to_owned(), secret.to_owned())).unwrap()
+            }
             (Some(pair), false) => {
                 pair.split_once(':').map(|(id, secret)| (unescape(id), unescape(secret))).unwrap()
             }

@@ -20,10 +20,30 @@ pub struct Metadata {
     /// Where its keys are. `None` if it signs only with the client's secret.
     pub jwks_uri: Option<String>,
     end_session_endpoint: Option<String>,
-    /// It takes the client's secret only in the body of a request.
-    pub(super) wants_secret_in_body: bool,
+    /// The method to try first.
+    pub auth_method: AuthMethod,
     /// It names itself in each authorization response (RFC 9207).
     pub(super) names_issuer: bool,
+}
+
+/// Where the client's secret is sent (Core §9).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AuthMethod {
+    /// `client_secret_basic`: in `Authorization`.
+    Basic,
+    /// `client_secret_post`: in the body.
+    Post,
+}
+
+impl AuthMethod {
+    /// The method to try if this one is rejected.
+    #[must_use]
+    pub fn other(self) -> Self {
+        match self {
+            Self::Basic => Self::Post,
+            Self::Post => Self::Basic,
+        }
+    }
 }
 
 impl Metadata {
@@ -58,6 +78,8 @@ impl Metadata {
         let has_no_keys =
             !algorithms.is_empty() && algorithms.iter().all(|name| name.starts_with("HS"));
         let methods = list("token_endpoint_auth_methods_supported");
+        let needs_post =
+            methods.contains(&"client_secret_post") && !methods.contains(&"client_secret_basic");
 
         Ok(Self {
             issuer: issuer.to_owned(),
@@ -66,8 +88,7 @@ impl Metadata {
             userinfo_endpoint: optional("userinfo_endpoint")?,
             jwks_uri: if has_no_keys { None } else { Some(required("jwks_uri")?) },
             end_session_endpoint: optional("end_session_endpoint")?,
-            wants_secret_in_body: methods.contains(&"client_secret_post")
-                && !methods.contains(&"client_secret_basic"),
+            auth_method: if needs_post { AuthMethod::Post } else { AuthMethod::Basic },
             names_issuer: all["authorization_response_iss_parameter_supported"] == true,
         })
     }

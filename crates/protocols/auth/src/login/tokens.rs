@@ -6,7 +6,7 @@ use data_encoding::BASE64;
 use evenkeel_types::Reason;
 use serde_json::Value;
 
-use super::{Attempt, Client, Identity, LoginError, Metadata, form, quoted};
+use super::{Attempt, AuthMethod, Client, Identity, LoginError, Metadata, form, quoted};
 use crate::jwt::{Claims, ValidationRules, VerifyingKeys};
 
 /// By how much the provider's clock may differ from ours.
@@ -30,7 +30,7 @@ pub struct Tokens {
 impl TokenRequest {
     /// The request for the code of this attempt.
     pub fn new(
-        metadata: &Metadata,
+        method: AuthMethod,
         client: Client<'_>,
         attempt: &Attempt,
         code: &str,
@@ -47,7 +47,7 @@ impl TokenRequest {
         let mut authorization = None;
         match client.secret {
             None => parameters.push(("client_id", client.id)),
-            Some(secret) if metadata.wants_secret_in_body => {
+            Some(secret) if method == AuthMethod::Post => {
                 parameters.extend([("client_id", client.id), ("client_secret", secret)]);
             }
             Some(secret) => {

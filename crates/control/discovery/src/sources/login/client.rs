@@ -5,7 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use evenkeel_auth::jwt::VerifyingKeys;
 use evenkeel_auth::login::{
-    Attempt, Identity, LoginError, Metadata, Prompt, Seed, Session, TokenRequest, Tokens,
+    Attempt, AuthMethod, Identity, LoginError, Metadata, Prompt, Seed, Session, TokenRequest,
+    Tokens,
 };
 use evenkeel_config::{Admission, LoginProvider, RouteLogin, ServiceUrl, redirected_url};
 use evenkeel_http_client::{Bytes, Error, Request, Response};
@@ -28,6 +29,8 @@ pub(super) struct ProviderClient {
     pub(super) names: NameResolver,
     /// The provider's keys, and when they were fetched.
     keys: Mutex<Option<(Arc<VerifyingKeys>, Instant)>>,
+    /// The method that the provider has accepted after it rejected the other one.
+    auth_method: Mutex<Option<AuthMethod>>,
 }
 
 /// What a provider does with a redirect address.
@@ -48,7 +51,7 @@ pub(super) struct Reply {
 
 impl ProviderClient {
     pub(super) fn new(config: Arc<LoginProvider>, names: NameResolver) -> Self {
-        Self { config, names, keys: Mutex::default() }
+        Self { config, names, keys: Mutex::default(), auth_method: Mutex::default() }
     }
 
     pub(super) async fn metadata(&self) -> Result<Metadata, LoginError> {
@@ -99,6 +102,8 @@ impl ProviderClient {
         Some(LoginError::new(Reason::LoginClaimMissing, detail))
     }
 
+    /// Sends the secret the other way if the provider rejects the client. The metadata cannot tell which
+    /// method a client is registered for, and LemonLDAP::NG does not decode a secret in `Authorization`.
     pub(super) async fn redeem(
         &self,
         metadata: &Metadata,
@@ -106,9 +111,35 @@ impl ProviderClient {
         code: &str,
         redirect_uri: &str,
     ) -> Result<Reply, LoginError> {
-        let TokenRequest { authorization, body } =
-            TokenRequest::new(metadata, self.config.client(), attempt, code, redirect_uri);
+        let client = self.config.client();
+        let accepted = *self.auth_method.lock().unwrap_or_else(PoisonError::into_inner);
+        let method = accepted.unwrap_or(metadata.auth_method);
 
+        let request = TokenRequest::new(method, client, attempt, code, redirect_uri);
+        let first = self.request_tokens(metadata, request).await?;
+        if client.secret.is_none() || !first.may_reject_client() {
+            return Ok(first);
+        }
+
+        let request = TokenRequest::new(method.other(), client, attempt, code, redirect_uri);
+        let second = self.request_tokens(metadata, request).await?;
+
+        // The first request may have used up the code. That excuses a failure only once, so that a wrong
+        // secret is still reported as such.
+        let is_excused = accepted.is_none() && second.status < 500;
+        if second.may_reject_client() || second.status != 200 && !is_excused {
+            return Ok(first);
+        }
+
+        *self.auth_method.lock().unwrap_or_else(PoisonError::into_inner) = Some(method.other());
+        Ok(second)
+    }
+
+    async fn request_tokens(
+        &self,
+        metadata: &Metadata,
+        TokenRequest { authorization, body }: TokenRequest,
+    ) -> Result<Reply, LoginError> {
         let mut headers = vec![("content-type", FORM)];
         headers.extend(authorization.as_deref().map(|value| ("authorization", value)));
         self.send("POST", &metadata.token_endpoint, &headers, body.into()).await
@@ -238,6 +269,16 @@ impl ProviderClient {
 }
 
 impl Reply {
+    /// Whether a token endpoint may have failed to authenticate the client. Some call that an invalid
+    /// request.
+    fn may_reject_client(&self) -> bool {
+        match Tokens::parse(self.status, &self.body) {
+            Err(error) if error.reason == Reason::LoginInvalid => self.status >= 400,
+            Err(error) => error.reason == Reason::LoginClientRejected,
+            Ok(_) => false,
+        }
+    }
+
     async fn read(response: Response) -> Result<Self, Error> {
         let status = response.status.as_u16();
         let [date, location] =
