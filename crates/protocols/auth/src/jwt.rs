@@ -75,9 +75,22 @@ impl ValidationRules {
         token: &str,
         now: Duration,
     ) -> Result<Claims, Reason> {
+        if token.len() > MAX_TOKEN_BYTES {
+            return Err(Reason::TokenMalformed);
+        }
+        self.verify_any_length(keys, token, now)
+    }
+
+    /// For a token that no client can choose, and whose length the caller has bounded.
+    pub(crate) fn verify_any_length(
+        &self,
+        keys: &VerifyingKeys,
+        token: &str,
+        now: Duration,
+    ) -> Result<Claims, Reason> {
         let mut parts = token.split('.');
-        let (Some(header), Some(payload), Some(signature), None, ..=MAX_TOKEN_BYTES) =
-            (parts.next(), parts.next(), parts.next(), parts.next(), token.len())
+        let (Some(header), Some(payload), Some(signature), None) =
+            (parts.next(), parts.next(), parts.next(), parts.next())
         else {
             return Err(Reason::TokenMalformed);
         };

@@ -12,3 +12,13 @@ fn a_secret_that_is_rejected_in_the_header_is_sent_in_the_body_from_then_on() {
     world.logged_in();
     assert_eq!((world.provider.count("/token"), &*world.problems()), (3, ""));
 }
+
+#[test]
+fn an_id_token_may_be_longer_than_a_bearer_token() {
+    let world = World::new(EDITORS);
+    let mut groups: Vec<_> = (0..150).map(|number| format!("{number:0200}")).collect();
+    groups.push("editors".to_owned());
+
+    world.provider.edit(json!({ "claims": { "groups": groups } }));
+    world.logged_in();
+}

@@ -102,7 +102,7 @@ impl Tokens {
             allow_missing_exp: true,
             ..Default::default()
         };
-        let claims = rules.verify(keys, &self.id_token, now).map_err(|reason| {
+        let claims = rules.verify_any_length(keys, &self.id_token, now).map_err(|reason| {
             LoginError::invalid(format!("its ID token is rejected as {reason}"))
         })?;
 
