@@ -50,6 +50,13 @@ pub struct ValidationRules {
     pub allow_missing_exp: bool,
 }
 
+/// Whether the header of a token names an HMAC. Nothing is verified.
+pub(crate) fn names_hmac(token: &str) -> bool {
+    let encoded = token.split('.').next().unwrap_or_default();
+    let Ok(header) = JsonObject::decode(encoded) else { return false };
+    matches!(header.text("alg"), Ok(Some("HS256" | "HS384" | "HS512")))
+}
+
 impl Verifier {
     /// Verifies a token; `now` is the time since the Unix epoch.
     ///

@@ -5,6 +5,7 @@ use std::io::Write as _;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::SystemTime;
 
+use aws_lc_rs::hmac;
 use data_encoding::{BASE64, BASE64URL_NOPAD};
 use evenkeel_testkit::{Head, ScriptedServer};
 use rcgen::{KeyPair, SigningKey as _};
@@ -192,8 +193,13 @@ impl State {
             [&header, claims].map(|part| BASE64URL_NOPAD.encode(part.to_string().as_bytes()));
         let signed = signed.join(".");
 
-        let signature =
-            self.other_key.as_ref().unwrap_or(&self.key).sign(signed.as_bytes()).unwrap();
+        let signature = match self.edits["hs512_secret"].as_str() {
+            Some(secret) => {
+                let key = hmac::Key::new(hmac::HMAC_SHA512, secret.as_bytes());
+                hmac::sign(&key, signed.as_bytes()).as_ref().to_vec()
+            }
+            None => self.other_key.as_ref().unwrap_or(&self.key).sign(signed.as_bytes()).unwrap(),
+        };
         let signature = if header["alg"] == "none" { &[][..] } else { &signature };
         format!("{signed}.{}", BASE64URL_NOPAD.encode(signature))
     }

@@ -22,3 +22,22 @@ fn an_id_token_may_be_longer_than_a_bearer_token() {
     world.provider.edit(json!({ "claims": { "groups": groups } }));
     world.logged_in();
 }
+
+/// The default of LemonLDAP::NG 2.16.
+#[test]
+fn a_provider_with_public_keys_may_sign_with_the_secret_of_the_client() {
+    let world = World::new(EDITORS);
+    for (hours, offered, secret, status) in [
+        (1, "HS512", CLIENT_SECRET, 200),
+        (2, "HS512", "the secret of another client, 0123456789", 502),
+        (3, "ES256", CLIENT_SECRET, 502),
+    ] {
+        world.provider.edit(json!({
+            "metadata": { "id_token_signing_alg_values_supported": ["RS256", offered] },
+            "header": { "alg": "HS512" },
+            "hs512_secret": secret,
+        }));
+        world.reload(&format!("lifetime = '{hours}h'"), EDITORS);
+        assert_eq!(world.browser().visit("/").status, status, "{offered} {secret}");
+    }
+}

@@ -19,6 +19,8 @@ pub struct Metadata {
     pub userinfo_endpoint: Option<String>,
     /// Where its keys are. `None` if it signs only with the client's secret.
     pub jwks_uri: Option<String>,
+    /// The provider may sign ID tokens with the client's secret.
+    pub offers_hmac: bool,
     end_session_endpoint: Option<String>,
     /// The method to try first.
     pub auth_method: AuthMethod,
@@ -87,6 +89,7 @@ impl Metadata {
             token_endpoint: required("token_endpoint")?,
             userinfo_endpoint: optional("userinfo_endpoint")?,
             jwks_uri: if has_no_keys { None } else { Some(required("jwks_uri")?) },
+            offers_hmac: algorithms.iter().any(|name| name.starts_with("HS")),
             end_session_endpoint: optional("end_session_endpoint")?,
             auth_method: if needs_post { AuthMethod::Post } else { AuthMethod::Basic },
             names_issuer: all["authorization_response_iss_parameter_supported"] == true,

@@ -7,7 +7,7 @@ use evenkeel_types::Reason;
 use serde_json::Value;
 
 use super::{Attempt, AuthMethod, Client, Identity, LoginError, Metadata, form, quoted};
-use crate::jwt::{Claims, ValidationRules, VerifyingKeys};
+use crate::jwt::{Claims, ValidationRules, VerifyingKeys, names_hmac};
 
 /// By how much the provider's clock may differ from ours.
 const LEEWAY: Duration = Duration::from_secs(120);
@@ -82,6 +82,11 @@ impl Tokens {
             return Err(LoginError::invalid("its access token is no bearer token"));
         }
         Ok(Self { access_token: access_token.to_owned(), id_token: id_token.to_owned() })
+    }
+
+    /// Whether the key of the ID token is the client's secret (Core §10.1).
+    pub fn is_signed_with_secret(&self) -> bool {
+        names_hmac(&self.id_token)
     }
 
     /// Validates the ID token (Core §3.1.3.7). `now` is the time since the Unix epoch.

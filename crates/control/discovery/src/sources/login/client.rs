@@ -150,16 +150,26 @@ impl ProviderClient {
         &self,
         metadata: &Metadata,
     ) -> Result<Arc<VerifyingKeys>, LoginError> {
-        let keys = match &metadata.jwks_uri {
-            Some(location) => VerifyingKeys::jwks(&self.get(self.url(location)?).await?),
-            None => VerifyingKeys::secret(self.config.client().secret.unwrap_or("").as_bytes()),
-        };
+        let Some(location) = &metadata.jwks_uri else { return self.secret_key().map(Arc::new) };
+
+        let keys = VerifyingKeys::jwks(&self.get(self.url(location)?).await?);
         let unusable = |error| LoginError::invalid(format!("its keys cannot be used: {error}"));
         let keys = Arc::new(keys.map_err(unusable)?);
 
         let mut known = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
         *known = Some((Arc::clone(&keys), Instant::now()));
         Ok(keys)
+    }
+
+    /// The client's secret as the key of ID tokens.
+    pub(super) fn secret_key(&self) -> Result<VerifyingKeys, LoginError> {
+        let secret = self.config.client().secret.unwrap_or_default();
+        VerifyingKeys::secret(secret.as_bytes()).map_err(|error| {
+            LoginError::invalid(format!(
+                "it signs ID tokens with the client's secret, but {error}; choose a longer one, or \
+                 let the provider sign with RS256"
+            ))
+        })
     }
 
     /// With `prompt=none`, a provider redirects at once to an address that it knows, and never to
@@ -190,6 +200,10 @@ impl ProviderClient {
         let verify = |keys: &VerifyingKeys| {
             tokens.verify(keys, metadata, self.config.client(), attempt, unix_time())
         };
+
+        if metadata.offers_hmac && tokens.is_signed_with_secret() {
+            return verify(&self.secret_key()?);
+        }
 
         let known = self.keys.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some((keys, fetched)) = known

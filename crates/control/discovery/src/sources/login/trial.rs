@@ -100,7 +100,15 @@ async fn try_provider(client: &ProviderClient, addresses: &[Vec<String>]) -> Vec
     };
 
     let mut findings = Vec::new();
-    findings.extend(client.fetch_keys(&metadata).await.err().map(Err));
+    if let Err(error) = client.fetch_keys(&metadata).await {
+        let may_need_no_keys = metadata.offers_hmac && client.secret_key().is_ok();
+        findings.push(match error.reason {
+            Reason::LoginInvalid if may_need_no_keys => {
+                Ok(format!("{error}, so it must sign with the client's secret"))
+            }
+            _ => Err(error),
+        });
+    }
 
     for (index, spellings) in addresses.iter().enumerate() {
         let is_known = !spellings[0].contains(&format!("://{ANY_HOST}"));
