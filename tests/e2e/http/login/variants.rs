@@ -41,3 +41,14 @@ fn a_provider_with_public_keys_may_sign_with_the_secret_of_the_client() {
         assert_eq!(world.browser().visit("/").status, status, "{offered} {secret}");
     }
 }
+
+#[test]
+fn a_verified_address_has_several_spellings() {
+    let world = World::new("login = { provider = 'staff', emails = '*@a.test' }");
+    for (flags, status) in [(json!(["1", 1, "True"]), 200), (json!(["0", 0, "", "False"]), 403)] {
+        for flag in flags.as_array().unwrap() {
+            world.provider.edit(json!({ "claims": { "email_verified": null, "xms_edov": flag } }));
+            assert_eq!(world.browser().visit("/").status, status, "{flag}");
+        }
+    }
+}

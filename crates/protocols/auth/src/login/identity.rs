@@ -79,9 +79,17 @@ impl Identity {
 fn has_verified_email(claims: &Claims) -> bool {
     let address = claims.get(EMAIL).and_then(Value::as_str).unwrap_or_default();
 
-    // Amazon Cognito and Apple send a string.
-    let flag = VERIFIED_CLAIMS.iter().find_map(|name| claims.get(name));
-    let is_verified = flag.is_some_and(|flag| *flag == true || *flag == "true");
+    let flag =
+        VERIFIED_CLAIMS.iter().filter_map(|name| claims.get(name)).find(|flag| !flag.is_null());
+    let is_verified = flag.is_some_and(is_true);
 
     is_verified && address.matches('@').count() == 1
+}
+
+/// Amazon Cognito and Apple send `"true"`, Entra ID may send `"1"`, and LDAP attributes are `"TRUE"`.
+fn is_true(flag: &Value) -> bool {
+    match flag {
+        Value::String(text) => text == "1" || text.eq_ignore_ascii_case("true"),
+        _ => *flag == true || *flag == 1,
+    }
 }
