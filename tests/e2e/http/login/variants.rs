@@ -52,3 +52,19 @@ fn a_verified_address_has_several_spellings() {
         }
     }
 }
+
+/// ADFS.
+#[test]
+fn refused_userinfo_costs_only_the_claims_that_the_id_token_lacks() {
+    let site = EDITORS.replace("'email'", "'nickname'") + &route("/a", "login.require.roles = 'a'");
+    let world = World::new(&site);
+    world.provider.state().failing.insert("/userinfo", 401);
+
+    let mut browser = world.logged_in();
+    assert_eq!(world.seen("x-user"), None);
+    assert_eq!(browser.fetch("/a").status_and_reason(), (403, "login-claim-missing"));
+    world.assert_logged("status 401; only the claims of ID tokens are used");
+
+    world.provider.state().failing.insert("/userinfo", 503);
+    assert_eq!(world.browser().visit("/").status_and_reason(), (503, "login-unavailable"));
+}

@@ -1,6 +1,6 @@
 //! The requests that go to a login provider directly, and not through a browser.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use evenkeel_auth::jwt::VerifyingKeys;
@@ -13,6 +13,7 @@ use evenkeel_http_client::{Bytes, Error, Request, Response};
 use evenkeel_state::ReturnedLogin;
 use evenkeel_types::{Reason, decode_text};
 use tokio::time::{Instant, timeout};
+use tracing::warn;
 
 use crate::sources::document;
 use crate::sources::remote_service::{NameResolver, RemoteService};
@@ -22,6 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a key that the provider has withdrawn is still trusted.
 const MAX_KEY_AGE: Duration = Duration::from_secs(300);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
+/// The beginning of a JSON object in Base64.
+const JWT_PREFIX: &[u8] = b"ey";
 const FORM: &str = "application/x-www-form-urlencoded";
 
 pub(super) struct ProviderClient {
@@ -31,6 +34,7 @@ pub(super) struct ProviderClient {
     keys: Mutex<Option<(Arc<VerifyingKeys>, Instant)>>,
     /// The method that the provider has accepted after it rejected the other one.
     auth_method: Mutex<Option<AuthMethod>>,
+    refusal_warning: Once,
 }
 
 /// What a provider does with a redirect address.
@@ -51,7 +55,13 @@ pub(super) struct Reply {
 
 impl ProviderClient {
     pub(super) fn new(config: Arc<LoginProvider>, names: NameResolver) -> Self {
-        Self { config, names, keys: Mutex::default(), auth_method: Mutex::default() }
+        Self {
+            config,
+            names,
+            keys: Mutex::default(),
+            auth_method: Mutex::default(),
+            refusal_warning: Once::new(),
+        }
     }
 
     pub(super) async fn metadata(&self) -> Result<Metadata, LoginError> {
@@ -73,12 +83,17 @@ impl ProviderClient {
 
         let rules = self.rules_of(host);
         let lacks_claim = rules.iter().flat_map(|rule| rule.claims()).any(|own| !identity.has(own));
+        let mut refusal = None;
         if let Some(endpoint) = &metadata.userinfo_endpoint
             && (lacks_claim || !identity.has_name())
         {
             match self.userinfo(endpoint, &tokens).await {
                 Ok(body) => identity.add_userinfo(&body)?,
-                Err(error) if lacks_claim => return Err(error),
+                // A session would keep the gap long after the outage.
+                Err(error) if lacks_claim && error.reason == Reason::LoginUnavailable => {
+                    return Err(error);
+                }
+                Err(error) if lacks_claim => refusal = Some(error),
                 // The name is only for display.
                 Err(_) => {}
             }
@@ -87,6 +102,16 @@ impl ProviderClient {
         let mut session = Session::new(&identity, unix_time());
         rules.iter().for_each(|rule| rule.prepare(&identity, &mut session));
         session.set_scopes(&self.config.scopes);
+
+        // ADFS refuses all requests for userinfo, so the user gets the routes that the ID token opens.
+        if let Some(error) = refusal {
+            if self.missing_claim(host, &session).is_some() {
+                return Err(error);
+            }
+            self.refusal_warning.call_once(|| {
+                warn!("login {}: {error}; only the claims of ID tokens are used", self.config.name);
+            });
+        }
         Ok(session)
     }
 
@@ -233,6 +258,10 @@ impl ProviderClient {
         let reply = self.send("GET", endpoint, &[("authorization", &bearer)], Bytes::new()).await?;
 
         let reason = match reply.status {
+            200 if reply.body.starts_with(JWT_PREFIX) => {
+                let detail = "its userinfo is a JWT; turn off signing and encryption for it";
+                return Err(LoginError::invalid(detail));
+            }
             200 => return Ok(reply.body),
             429 | 500.. => Reason::LoginUnavailable,
             _ => Reason::LoginInvalid,
