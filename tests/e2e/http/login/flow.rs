@@ -52,6 +52,7 @@ fn no_path_leads_to_another_site() {
         "//evil.test/",
         "/%2F/evil.test",
         "/%5Cevil.test",
+        "/_login/staff/start?//evil.test",
         "/_login/staff/again?//evil.test",
         "/_login/staff/again?https://evil.test/",
         "/_login/staff/again?.evil.test/",

@@ -68,3 +68,22 @@ fn refused_userinfo_costs_only_the_claims_that_the_id_token_lacks() {
     world.provider.state().failing.insert("/userinfo", 503);
     assert_eq!(world.browser().visit("/").status_and_reason(), (503, "login-unavailable"));
 }
+
+#[test]
+fn a_browser_with_a_service_worker_can_log_in() {
+    let world = World::new(EDITORS);
+    let mut browser = world.browser();
+    let passed_on = "accept: text/html\r\nsec-fetch-mode: same-origin\r\n";
+    assert_eq!(browser.send("GET /", passed_on).status, 302);
+    assert_eq!(browser.send("GET /", "accept: */*\r\nsec-fetch-mode: same-origin\r\n").status, 401);
+
+    // The link of the error page works in any mode.
+    let rebuilt = "accept: text/html\r\nsec-fetch-mode: cors\r\n";
+    let page = browser.send("GET /a?b", rebuilt).text();
+    let (_, link) = page.split_once("href=\"https://wiki.test").unwrap();
+    let (path, _) = link.split_once('"').unwrap();
+
+    let redirect = browser.send(&format!("GET {path}"), rebuilt);
+    assert_eq!(browser.visit(redirect.header("location").unwrap()).status, 200);
+    assert_eq!(browser.trail.last().unwrap(), "https://wiki.test/a?b");
+}

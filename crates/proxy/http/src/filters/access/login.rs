@@ -246,11 +246,12 @@ fn is_navigation(ctx: &RequestContext<'_>) -> bool {
     }
 
     match fields.find("sec-fetch-mode") {
-        Some(mode) => mode == b"navigate",
-        // Browsers send that header only over TLS.
-        None => {
+        // Browsers send that header only over TLS. A navigation that a service worker passes on has
+        // the mode `same-origin`.
+        None | Some(b"same-origin") => {
             fields.find("accept").is_some_and(prefers_html)
                 && fields.find("x-requested-with").is_none_or(|by| by != b"XMLHttpRequest")
         }
+        Some(mode) => mode == b"navigate",
     }
 }

@@ -9,6 +9,8 @@ pub(super) enum Endpoint {
     /// The provider sends browsers back here.
     Callback,
     Logout,
+    /// Logs in, whatever the headers of the request are. The query is the page to return to.
+    Start,
     /// Logs in anew, with the provider's form. Its query is the page to return to.
     Again,
 }
@@ -18,7 +20,7 @@ impl Endpoint {
     #[inline]
     pub(super) fn of(path: &str) -> Option<(&str, Self)> {
         let (provider, name) = path.strip_prefix("/_login/")?.split_once('/')?;
-        let all = [Self::Callback, Self::Logout, Self::Again];
+        let all = [Self::Callback, Self::Logout, Self::Start, Self::Again];
         Some((provider, all.into_iter().find(|endpoint| endpoint.name() == name)?))
     }
 
@@ -30,6 +32,7 @@ impl Endpoint {
         match self {
             Self::Callback => "callback",
             Self::Logout => "logout",
+            Self::Start => "start",
             Self::Again => "again",
         }
     }

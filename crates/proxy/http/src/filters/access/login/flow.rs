@@ -95,6 +95,7 @@ impl LoginFlow {
         let stop = match (endpoint, ctx.request.method) {
             _ if ctx.parse_ctx.is_dry_run => Stop::Respond(302),
             (Endpoint::Callback, Method::Get) => return self.callback(ctx, state),
+            (Endpoint::Start, Method::Get) => self.begin(ctx, query, Prompt::IfNeeded, state),
             (Endpoint::Again, Method::Get) => self.begin(ctx, query, Prompt::Always, state),
             (Endpoint::Logout, Method::Get | Method::Post) => self.log_out(ctx).stop(ctx, state),
             _ => self.fail(ctx, "/", Reason::LoginMismatch, state),

@@ -59,14 +59,15 @@ impl Page<'_> {
         // Writing to memory does not fail.
         let _ = write!(html, "<p>{} <code>{reason}</code><p>", reason.meaning());
 
+        let start = format!("{}?{}", Endpoint::Start.path(self.provider), self.target);
         match (user, reason) {
             (Some(_), _) => {
                 self.link(&mut html, &Endpoint::Logout.path(self.provider), "Log out");
                 self.link_to_form(&mut html);
             }
             (None, Reason::LoginRefused) => self.link_to_form(&mut html),
-            (None, Reason::LoginRequired) => self.link(&mut html, &self.target, "Log in"),
-            (None, _) => self.link(&mut html, &self.target, "Try again"),
+            (None, Reason::LoginRequired) => self.link(&mut html, &start, "Log in"),
+            (None, _) => self.link(&mut html, &start, "Try again"),
         }
         state.insert(self.worker_state, RejectionPage(reason, html));
     }
