@@ -12,6 +12,7 @@
 mod attempt;
 mod form;
 mod identity;
+mod logout_hint;
 mod metadata;
 mod seal;
 mod session;
@@ -23,6 +24,7 @@ use evenkeel_types::Reason;
 
 pub use attempt::{Attempt, Callback, Prompt};
 pub use identity::Identity;
+pub use logout_hint::LogoutHint;
 pub use metadata::{AuthMethod, Metadata};
 pub use seal::{Binding, SealingKeys, Seed};
 pub use session::{ClaimTest, Session};
@@ -37,6 +39,14 @@ pub struct Client<'c> {
     pub secret: Option<&'c str>,
     /// The scopes that it asks for.
     pub scopes: &'c [String],
+}
+
+/// What a browser keeps of a login.
+pub struct CompletedLogin {
+    /// Sent with every request.
+    pub session: Session,
+    /// `None` if the provider has no logout.
+    pub logout_hint: Option<LogoutHint>,
 }
 
 /// Why a login cannot be completed.

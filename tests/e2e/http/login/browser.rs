@@ -15,6 +15,8 @@ pub(crate) struct Browser {
     /// Without it, the browser acts as if a proxy had ended TLS.
     pub(crate) tls: Option<TlsClient>,
     pub(crate) cookies: BTreeMap<String, String>,
+    /// The cookies that are limited to the path of the logout.
+    pub(crate) logout_cookies: BTreeMap<String, String>,
     /// The URLs of the last visit.
     pub(crate) trail: Vec<String>,
 }
@@ -26,6 +28,7 @@ impl Browser {
             origin: "https://wiki.test",
             tls: None,
             cookies: BTreeMap::new(),
+            logout_cookies: BTreeMap::new(),
             trail: Vec::new(),
         }
     }
@@ -70,8 +73,11 @@ impl Browser {
     /// `line` has the method and the target.
     pub(crate) fn send(&mut self, line: &str, fields: &str) -> Response {
         let (scheme, host) = self.origin.split_once("://").unwrap();
-        let pairs: Vec<_> =
-            self.cookies.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let mut cookies = self.cookies.clone();
+        if line.contains("/logout") {
+            cookies.extend(self.logout_cookies.clone());
+        }
+        let pairs: Vec<_> = cookies.iter().map(|(name, value)| format!("{name}={value}")).collect();
         let cookie = if pairs.is_empty() {
             String::new()
         } else {
@@ -83,11 +89,14 @@ impl Browser {
         );
         let response = self.exchange(host, &request);
 
-        if let Some(set) = response.header("set-cookie") {
+        for (_, set) in response.headers.iter().filter(|(name, _)| name == "set-cookie") {
             let (name, value) = set.split(';').next().unwrap().split_once('=').unwrap();
             assert!(name.len() + value.len() <= 4_096, "browsers drop this: {set}");
-            self.cookies.insert(name.to_owned(), value.to_owned());
-            self.cookies.retain(|_, value| !value.is_empty());
+
+            let jar =
+                if set.contains("/logout;") { &mut self.logout_cookies } else { &mut self.cookies };
+            jar.insert(name.to_owned(), value.to_owned());
+            jar.retain(|_, value| !value.is_empty());
         }
         response
     }

@@ -206,7 +206,8 @@ fn a_logout_does_not_log_in_again() {
     assert!(asked.text().contains("Do you want to log out?") && browser.fetch("/").status == 200);
 
     let location = browser.step("/_login/staff/logout");
-    assert_eq!(location, format!("{}/logout?client_id=lb", world.provider.issuer()));
+    let (url, _) = location.split_once("&id_token_hint=").unwrap();
+    assert_eq!(url, format!("{}/logout?client_id=lb", world.provider.issuer()));
     assert_eq!(browser.fetch("/").status, 401);
 
     world.provider.edit(json!({ "metadata": { "end_session_endpoint": null } }));

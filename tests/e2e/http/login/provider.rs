@@ -32,6 +32,7 @@ pub(super) struct State {
     /// The parameters of the last request of a browser.
     pub(super) asked: HashMap<String, String>,
     pub(super) paths: Vec<String>,
+    pub(super) last_id_token: String,
     codes: HashMap<String, HashMap<String, String>>,
     issuer: String,
 }
@@ -46,6 +47,7 @@ impl Provider {
             other_key: None,
             asked: HashMap::new(),
             paths: Vec::new(),
+            last_id_token: String::new(),
             codes: HashMap::new(),
             issuer: String::new(),
         }));
@@ -182,6 +184,7 @@ impl State {
             "email": "anna@a.test", "email_verified": true, "groups": ["editors"],
         });
         let token = self.sign(&self.edited("claims", own));
+        self.last_id_token.clone_from(&token);
         let own = json!({ "id_token": token, "access_token": "access", "token_type": "Bearer" });
         (200, self.edited("response", own))
     }

@@ -87,3 +87,22 @@ fn a_browser_with_a_service_worker_can_log_in() {
     assert_eq!(browser.visit(redirect.header("location").unwrap()).status, 200);
     assert_eq!(browser.trail.last().unwrap(), "https://wiki.test/a?b");
 }
+
+/// Okta.
+#[test]
+fn a_logout_has_the_id_token_as_its_hint_if_that_fits_into_a_cookie() {
+    let world = World::new(EDITORS);
+    let logout = format!("{}/logout?client_id=lb", world.provider.issuer());
+
+    let mut browser = world.logged_in();
+    assert_eq!((browser.fetch("/_login/staff/logout/a").status, world.seen("cookie")), (200, None));
+    let token = world.provider.state().last_id_token.clone();
+    assert_eq!(browser.step("/_login/staff/logout"), format!("{logout}&id_token_hint={token}"));
+    assert!(browser.logout_cookies.is_empty());
+
+    // The hint of the previous user must not stay.
+    let mut browser = world.logged_in();
+    world.provider.edit(json!({ "claims": { "picture": "x".repeat(3_000) } }));
+    assert_eq!(browser.visit("/_login/staff/again?/").status, 200);
+    assert_eq!(browser.step("/_login/staff/logout"), logout);
+}

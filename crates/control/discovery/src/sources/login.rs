@@ -6,7 +6,7 @@ mod trial;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_auth::login::{LoginError, Session};
+use evenkeel_auth::login::{CompletedLogin, LoginError};
 use evenkeel_state::{LoginCall, LoginState, ReturnedLogin};
 use evenkeel_types::Reason;
 use tokio::sync::Semaphore;
@@ -70,7 +70,7 @@ async fn finish(
     state: &LoginState,
     client: &ProviderClient,
     login: &ReturnedLogin,
-) -> Result<Session, LoginError> {
+) -> Result<CompletedLogin, LoginError> {
     // Another node, or an earlier process, may have begun this login.
     let metadata = match state.status().metadata.clone() {
         Some(known) => known,
@@ -79,7 +79,9 @@ async fn finish(
 
     let result = client.finish(&metadata, login).await;
     match &result {
-        Ok(session) => state.record_login(client.missing_claim(&login.host, session)),
+        Ok(CompletedLogin { session, .. }) => {
+            state.record_login(client.missing_claim(&login.host, session));
+        }
         // Any client can cause the others.
         Err(error) if error.reason.is_failure() => state.record_login(Some(error.clone())),
         Err(_) => {}

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use evenkeel_auth::login::{Attempt, Callback, LoginError, Metadata, Session};
+use evenkeel_auth::login::{Attempt, Callback, CompletedLogin, LoginError, Metadata};
 use evenkeel_config::{Config, LoginProvider};
 use evenkeel_types::Reason;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -48,7 +48,7 @@ pub struct ProviderStatus {
 /// What a worker asks of the control plane.
 pub enum LoginCall {
     /// Exchange the code of a browser that has returned.
-    Finish(Box<ReturnedLogin>, oneshot::Sender<Result<Session, LoginError>>),
+    Finish(Box<ReturnedLogin>, oneshot::Sender<Result<CompletedLogin, LoginError>>),
     /// Find out whether this redirect address is registered. If it is not, no browser returns.
     TryAddress(String),
 }
@@ -98,7 +98,7 @@ impl LoginState {
     ///
     /// # Errors
     /// Why there is no session.
-    pub async fn finish(&self, login: ReturnedLogin) -> Result<Session, LoginError> {
+    pub async fn finish(&self, login: ReturnedLogin) -> Result<CompletedLogin, LoginError> {
         let (reply, result) = oneshot::channel();
         let unavailable = |detail| LoginError::new(Reason::LoginUnavailable, detail);
 

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Client, LoginError, form, quoted};
+use super::{Client, LoginError, LogoutHint, form, quoted};
 
 const GOOGLE: &str = "https://accounts.google.com";
 
@@ -21,7 +21,7 @@ pub struct Metadata {
     pub jwks_uri: Option<String>,
     /// The provider may sign ID tokens with the client's secret.
     pub offers_hmac: bool,
-    end_session_endpoint: Option<String>,
+    pub(super) end_session_endpoint: Option<String>,
     /// The method to try first.
     pub auth_method: AuthMethod,
     /// It names itself in each authorization response (RFC 9207).
@@ -97,9 +97,14 @@ impl Metadata {
     }
 
     /// Where a browser ends its session at the provider (RP-Initiated Logout 1.0 §2).
-    pub fn logout_url(&self, client: Client<'_>) -> Option<String> {
+    pub fn logout_url(&self, client: Client<'_>, hint: Option<&LogoutHint>) -> Option<String> {
         let endpoint = self.end_session_endpoint.as_ref()?;
-        Some(form::add_to_url(endpoint, &[("client_id", client.id)]))
+
+        let mut parameters = vec![("client_id", client.id)];
+        if let Some(LogoutHint(token)) = hint {
+            parameters.push(("id_token_hint", token));
+        }
+        Some(form::add_to_url(endpoint, &parameters))
     }
 
     pub(super) fn is_google(&self) -> bool {

@@ -6,7 +6,9 @@ use data_encoding::BASE64;
 use evenkeel_types::Reason;
 use serde_json::Value;
 
-use super::{Attempt, AuthMethod, Client, Identity, LoginError, Metadata, form, quoted};
+use super::{
+    Attempt, AuthMethod, Client, Identity, LoginError, LogoutHint, Metadata, form, quoted,
+};
 use crate::jwt::{Claims, ValidationRules, VerifyingKeys, names_hmac};
 
 /// By how much the provider's clock may differ from ours.
@@ -82,6 +84,11 @@ impl Tokens {
             return Err(LoginError::invalid("its access token is no bearer token"));
         }
         Ok(Self { access_token: access_token.to_owned(), id_token: id_token.to_owned() })
+    }
+
+    /// `None` if the provider has no logout.
+    pub fn into_logout_hint(self, metadata: &Metadata) -> Option<LogoutHint> {
+        metadata.end_session_endpoint.is_some().then_some(LogoutHint(self.id_token))
     }
 
     /// Whether the key of the ID token is the client's secret (Core §10.1).

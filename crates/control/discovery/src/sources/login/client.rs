@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use evenkeel_auth::jwt::VerifyingKeys;
 use evenkeel_auth::login::{
-    Attempt, AuthMethod, Identity, LoginError, Metadata, Prompt, Seed, Session, TokenRequest,
-    Tokens,
+    Attempt, AuthMethod, CompletedLogin, Identity, LoginError, Metadata, Prompt, Seed, Session,
+    TokenRequest, Tokens,
 };
 use evenkeel_config::{Admission, LoginProvider, RouteLogin, ServiceUrl, redirected_url};
 use evenkeel_http_client::{Bytes, Error, Request, Response};
@@ -75,7 +75,7 @@ impl ProviderClient {
         &self,
         metadata: &Metadata,
         login: &ReturnedLogin,
-    ) -> Result<Session, LoginError> {
+    ) -> Result<CompletedLogin, LoginError> {
         let ReturnedLogin { callback, attempt, redirect_uri, host } = login;
         let reply = self.redeem(metadata, attempt, callback.code(metadata)?, redirect_uri).await?;
         let tokens = Tokens::parse(reply.status, &reply.body)?;
@@ -112,7 +112,7 @@ impl ProviderClient {
                 warn!("login {}: {error}; only the claims of ID tokens are used", self.config.name);
             });
         }
-        Ok(session)
+        Ok(CompletedLogin { session, logout_hint: tokens.into_logout_hint(metadata) })
     }
 
     /// The fault in the set-up, if a missing claim keeps this user from all routes of the host.

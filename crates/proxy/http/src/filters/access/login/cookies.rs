@@ -1,4 +1,5 @@
-//! The two cookies of a login: the session, and a random value that ties an attempt to its browser.
+//! The cookies of a login: the session, a random value that ties an attempt to its browser, and the
+//! hint for the logout.
 
 use std::time::Duration;
 
@@ -7,27 +8,35 @@ use evenkeel_net::BufferPool;
 
 /// By whether the browser uses TLS. With `__Host-`, no other host can set or replace the cookie.
 const PREFIXES: [&str; 2] = ["evenkeel-login-", "__Host-evenkeel-login-"];
+/// The same for a cookie with a path, which `__Host-` does not allow.
+const PATH_PREFIXES: [&str; 2] = [PREFIXES[0], "__Secure-evenkeel-login-"];
 
 /// Removes the cookies of all logins, with which a target could pose as the user.
 #[inline(never)]
 pub(crate) fn hide_login_cookies(head: &mut Head, buffers: &BufferPool) {
-    remove_cookies(head, &PREFIXES, &mut buffers.byte_vec());
+    remove_cookies(head, &[PREFIXES[0], PREFIXES[1], PATH_PREFIXES[1]], &mut buffers.byte_vec());
 }
 
 #[derive(Debug)]
 pub(super) struct CookieNames {
     session: [String; 2],
     browser: [String; 2],
+    logout: [String; 2],
 }
 
 impl CookieNames {
     pub(super) fn new(login: &str) -> Self {
         let named = |kind: &str| PREFIXES.map(|prefix| format!("{prefix}{kind}-{login}"));
-        Self { session: named("session"), browser: named("browser") }
+        let logout = PATH_PREFIXES.map(|prefix| format!("{prefix}logout-{login}"));
+        Self { session: named("session"), browser: named("browser"), logout }
     }
 
     pub(super) fn session(&self, is_secure: bool) -> &str {
         &self.session[usize::from(is_secure)]
+    }
+
+    pub(super) fn logout(&self, is_secure: bool) -> &str {
+        &self.logout[usize::from(is_secure)]
     }
 
     pub(super) fn browser(&self, is_secure: bool) -> &str {
@@ -35,12 +44,12 @@ impl CookieNames {
     }
 }
 
-/// The value of `Set-Cookie`. With `SameSite=Strict`, a browser would send neither cookie when it comes
+/// The value of `Set-Cookie`. With `SameSite=Strict`, a browser would send no cookie when it comes
 /// from the provider.
-pub(super) fn set_cookie(name: &str, value: &str, lifetime: Duration) -> String {
-    let secure = if name.starts_with("__Host-") { "; Secure" } else { "" };
+pub(super) fn set_cookie(name: &str, value: &str, path: &str, lifetime: Duration) -> String {
+    let secure = if name.starts_with("__") { "; Secure" } else { "" };
     format!(
-        "{name}={value}; Path=/; Max-Age={}; HttpOnly; SameSite=Lax{secure}",
+        "{name}={value}; Path={path}; Max-Age={}; HttpOnly; SameSite=Lax{secure}",
         lifetime.as_secs()
     )
 }

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use evenkeel_auth::login::{Attempt, Binding, Callback, LoginError, Prompt, Seed, Session};
+use evenkeel_auth::login::{
+    Attempt, Binding, Callback, CompletedLogin, LoginError, LogoutHint, Prompt, Seed,
+};
 use evenkeel_config::LoginProvider;
 use evenkeel_http1::{Method, cookie_values};
 use evenkeel_net::{BufferPool, rt};
@@ -27,6 +29,9 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(30);
 const BROWSER_COOKIE_LIFETIME: Duration = Duration::from_secs(2 * 3_600);
 /// That of [`Seed::text`].
 const BROWSER_COOKIE_BYTES: usize = 43;
+/// The most that the session and the hint for the logout may have together. A proxy in front, such as
+/// nginx, rejects a response whose head has more than 4 KiB.
+const MAX_BYTES_WITH_HINT: usize = 3_200;
 
 #[derive(Debug)]
 pub(super) struct LoginFlow {
@@ -52,10 +57,10 @@ struct PendingLogin {
     attempt: Attempt,
 }
 
-/// A response of the login, with the cookie that it sets.
+/// A response of the login, with the cookies that it sets.
 struct Step {
     response: GeneratedResponse,
-    cookie: Option<String>,
+    cookies: Vec<String>,
 }
 
 impl LoginFlow {
@@ -122,7 +127,7 @@ impl LoginFlow {
             };
 
         let (worker_state, buffers) = (&request.shared.state, &request.shared.buffers);
-        let result = result.and_then(|session| self.admit(&browser, &attempt, &session));
+        let result = result.and_then(|login| self.admit(&browser, &attempt, &login));
         let result = result.or_else(|error| {
             // A code works once, and for a minute, so the back button leads here.
             let is_stale = error.reason == Reason::LoginMismatch;
@@ -221,8 +226,8 @@ impl LoginFlow {
 
         let url = attempt.url(metadata, self.config().client(), &redirect_uri, &sealed, prompt);
         let name = self.cookies.browser(browser.is_secure);
-        let cookie = Some(set_cookie(name, &cookie, BROWSER_COOKIE_LIFETIME));
-        Ok(Step { response: pages::redirect(&url), cookie })
+        let cookies = vec![set_cookie(name, &cookie, "/", BROWSER_COOKIE_LIFETIME)];
+        Ok(Step { response: pages::redirect(&url), cookies })
     }
 
     fn callback(&self, ctx: &RequestContext<'_>, state: &mut FilterState) -> Result<Flow, Stop> {
@@ -264,7 +269,7 @@ impl LoginFlow {
         &self,
         browser: &Browser,
         attempt: &Attempt,
-        session: &Session,
+        CompletedLogin { session, logout_hint }: &CompletedLogin,
     ) -> Result<Step, LoginError> {
         let no_seed = || LoginError::new(Reason::Internal, "there are no random numbers");
         let binding = self.binding(&browser.host, browser.is_secure);
@@ -273,25 +278,56 @@ impl LoginFlow {
         let sealed = sealed.inspect_err(|error| self.provider.record_login(Some(error.clone())))?;
 
         let name = self.cookies.session(browser.is_secure);
-        let cookie = Some(set_cookie(name, &sealed, self.config().lifetime));
+        let mut cookies = vec![set_cookie(name, &sealed, "/", self.config().lifetime)];
+        if let Some(hint) = logout_hint {
+            let room = MAX_BYTES_WITH_HINT.saturating_sub(sealed.len() + attempt.target().len());
+            let hint =
+                hint.seal(&self.config().keys, binding, Seed::generate().ok_or_else(no_seed)?);
+            let hint = hint.filter(|hint| hint.len() <= room);
+            cookies.push(self.logout_cookie(hint.as_deref(), browser.is_secure));
+        }
+
         let response = pages::redirect(&format!("{}{}", browser.origin, attempt.target()));
-        Ok(Step { response, cookie })
+        Ok(Step { response, cookies })
+    }
+
+    /// Sets the cookie with a sealed hint, or removes it. Only a request for the logout carries it.
+    fn logout_cookie(&self, hint: Option<&str>, is_secure: bool) -> String {
+        let path = Endpoint::Logout.path(self.config().name.as_str());
+        let lifetime = if hint.is_some() { self.config().lifetime } else { Duration::ZERO };
+        set_cookie(self.cookies.logout(is_secure), hint.unwrap_or_default(), &path, lifetime)
+    }
+
+    fn logout_hint(&self, ctx: &RequestContext<'_>) -> Option<LogoutHint> {
+        let name = self.cookies.logout(ctx.client.is_secure);
+        let cookie = cookie_values(&ctx.request.fields, name).next()?;
+
+        let binding = self.binding(ctx.request.host_name(), ctx.client.is_secure);
+        LogoutHint::open(&self.config().keys, binding, str::from_utf8(cookie).ok()?)
     }
 
     fn log_out(&self, ctx: &RequestContext<'_>) -> Step {
         // Otherwise, any page could log the user out.
         if ctx.request.fields.find("sec-fetch-site") == Some(b"cross-site") {
-            return Step { response: self.page(ctx, "/").confirm_logout(), cookie: None };
+            return Step { response: self.page(ctx, "/").confirm_logout(), cookies: Vec::new() };
         }
 
         self.wait_for_status(ctx);
         let status = self.provider.status();
-        let url = status.usable().ok().and_then(|known| known.logout_url(self.config().client()));
+        let hint = self.logout_hint(ctx);
+        let metadata = status.usable().ok();
+        let url =
+            metadata.and_then(|known| known.logout_url(self.config().client(), hint.as_ref()));
         let response =
             url.map_or_else(|| self.page(ctx, "/").logged_out(), |url| pages::redirect(&url));
 
         let name = self.cookies.session(ctx.client.is_secure);
-        Step { response, cookie: Some(set_cookie(name, "", Duration::ZERO)) }
+        let mut cookies = Vec::new();
+        if hint.is_some() {
+            cookies.push(self.logout_cookie(None, ctx.client.is_secure));
+        }
+        cookies.push(set_cookie(name, "", "/", Duration::ZERO));
+        Step { response, cookies }
     }
 
     fn fail(
@@ -319,11 +355,11 @@ impl LoginFlow {
 }
 
 impl Step {
-    /// No header rule can remove the cookie.
+    /// No header rule can remove the cookies.
     fn prepare(self, buffers: &BufferPool, state: &mut FilterState) -> Box<GeneratedResponse> {
         let fields = state.response_fields(buffers);
         pages::add_private_fields(fields);
-        if let Some(cookie) = self.cookie {
+        for cookie in self.cookies {
             fields.add("set-cookie", cookie);
         }
         Box::new(self.response)
