@@ -269,6 +269,14 @@ impl RouteConditions {
         self.precedence() > other.precedence()
     }
 
+    /// Whether every request for one of the route's hosts meets these conditions.
+    pub fn has_only_hosts(&self) -> bool {
+        self.path.is_none()
+            && self.rank.is_none()
+            && self.further_conditions() == 0
+            && self.constraints.is_empty()
+    }
+
     /// Decides among routes with the same host and path.
     pub(crate) fn further_conditions(&self) -> usize {
         if let Some(rank) = self.rank {

@@ -66,6 +66,7 @@ const FILTERS: &[Compile] = &[
     access::handshake::compile,
     access::body_limit::compile,
     access::address::compile,
+    access::login::borrowed_route::compile,
     access::rate_limit::compile,
     access::concurrency_limit::compile_of_site,
     access::concurrency_limit::compile,

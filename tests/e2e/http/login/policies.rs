@@ -253,3 +253,25 @@ fn pages_behind_a_login_are_private_for_outside_caches() {
     world.origin.set(|origin| origin.headers = vec![("cache-control".into(), "max-age=60".into())]);
     assert_eq!(browser.fetch("/").header("cache-control"), Some("private, max-age=60"));
 }
+
+#[test]
+fn a_callback_takes_the_limit_of_its_site_but_not_that_of_another_route() {
+    for key in ["", ", key = 'header:x-user'"] {
+        let limited = format!("{EDITORS}\nrate_limit = {{ rate = '1/h', burst = 1{key} }}");
+        let world = World::new(&(route("/export", &limited) + &route("/page", EDITORS)));
+
+        let mut browser = world.browser();
+        assert_eq!(
+            [world.browser().visit("/page").status, browser.visit("/page").status],
+            [200; 2]
+        );
+        assert_eq!([(); 2].map(|()| browser.fetch("/export").status), [200, 429]);
+    }
+
+    let limit = "rate_limit = { rate = '1/h', burst = 1 }";
+    for site in [format!("{limit}\n{EDITORS}"), limit.to_owned() + &route("/page", EDITORS)] {
+        let world = World::new(&site);
+        let statuses = [(); 2].map(|()| world.browser().open("/_login/staff/callback").status);
+        assert_eq!(statuses, [400, 429]);
+    }
+}

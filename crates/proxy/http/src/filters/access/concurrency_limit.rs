@@ -7,6 +7,7 @@ use evenkeel_http1::Head;
 use evenkeel_state::{ConcurrencyLimit, ConcurrencyPermit};
 use evenkeel_types::Reason;
 
+use super::login::borrowed_route::is_borrowed;
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Phase, RequestContext, Stop,
 };
@@ -50,6 +51,10 @@ impl<const IS_SITE: bool> Filter for MaxRequests<IS_SITE> {
         _: &mut Head,
         state: &mut FilterState,
     ) -> Result<Flow, Stop> {
+        if !IS_SITE && is_borrowed(state) {
+            return Ok(Flow::Continue);
+        }
+
         // A dry run takes no permit: even holding one briefly could get a real request rejected.
         if !ctx.parse_ctx.is_dry_run {
             let permit = self.permits.try_acquire(self.max).ok_or(Reason::RouteFull)?;

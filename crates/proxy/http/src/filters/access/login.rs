@@ -1,5 +1,6 @@
 //! `login`: admits users by their session, and sends browsers without one to the provider.
 
+pub(in crate::filters) mod borrowed_route;
 mod cookies;
 mod endpoints;
 mod flow;

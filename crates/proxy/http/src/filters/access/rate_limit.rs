@@ -7,6 +7,7 @@ use evenkeel_state::{ExportedRateLimit, FilterScope, RateLimiter, uptime};
 use evenkeel_types::Reason;
 
 use super::budget;
+use super::login::borrowed_route::is_borrowed;
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Interrupt, Phase, RequestContext,
     Resumed, Stop, SuspendedRequest,
@@ -146,6 +147,9 @@ impl Limit {
         head: &Head,
         state: &mut FilterState,
     ) -> Result<(), Reason> {
+        if self.scope == ROUTE && is_borrowed(state) {
+            return Ok(());
+        }
         budget::charge(&self.limiter, self.scope, ctx, head, state)
     }
 }
@@ -247,6 +251,10 @@ struct IsGrpc(bool);
 impl LimitsAfterWaiting {
     fn charge(&self, request: &mut SuspendedRequest<'_>, is_verified: bool) -> Result<(), Reason> {
         for Limit { scope, limiter, .. } in &self.0 {
+            if *scope == ROUTE && is_borrowed(request.state) {
+                continue;
+            }
+
             let value = match limiter.by() {
                 ClientKey::Header(name) if is_verified => budget::header_value(request.head, name),
                 _ => None,

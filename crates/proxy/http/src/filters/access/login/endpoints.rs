@@ -54,5 +54,10 @@ pub(crate) fn route_of_login_endpoint(
     let of_host = all.filter(|index| routes[*index].login_at(provider, host).is_some());
 
     // The user must not be locked out by the address list of a route that was not asked for.
-    of_host.min_by_key(|index| !routes[*index].policies.access_control.access.admits(client))
+    // Otherwise, the policies of the whole host fit best.
+    of_host.min_by_key(|index| {
+        let route = &routes[*index];
+        let is_denied = !route.policies.access_control.access.admits(client);
+        (is_denied, route.when.host.is_none(), !route.when.has_only_hosts())
+    })
 }
