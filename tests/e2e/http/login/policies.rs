@@ -275,3 +275,18 @@ fn a_callback_takes_the_limit_of_its_site_but_not_that_of_another_route() {
         assert_eq!(statuses, [400, 429]);
     }
 }
+
+#[test]
+fn a_host_without_a_login_keeps_the_paths_and_cookies_of_a_balancer_behind() {
+    let other_hosts =
+        format!("[[listener.web.route]]\nwhen.host = '*.test'\npool = 'app'\n{EDITORS}");
+    let world = World::new(&other_hosts);
+
+    let mut guarded = Browser { origin: "https://other.test", ..world.browser() };
+    assert_eq!((guarded.visit("/").status, world.seen("cookie")), (200, None));
+
+    let cookie = "__Host-evenkeel-login-browser-staff=inner";
+    let response =
+        world.browser().send("GET /_login/staff/callback", &format!("cookie: {cookie}\r\n"));
+    assert_eq!((response.status, world.seen("cookie")), (200, Some(cookie.to_owned())));
+}

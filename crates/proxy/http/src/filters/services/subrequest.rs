@@ -211,7 +211,7 @@ pub(super) fn append_client_fields(
     }
 
     if !ctx.parse_ctx.view.identity_headers.login_routes.is_empty() {
-        crate::filters::hide_login_cookies(head, ctx.parse_ctx.buffers);
+        crate::filters::hide_login_cookies(head, ctx);
     }
 }
 

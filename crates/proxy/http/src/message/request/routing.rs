@@ -34,17 +34,22 @@ pub(super) fn match_route(
     if view.table.is_empty() && !target.path.is_unresolved() {
         return RouteMatch::of(None, view);
     }
-    if !view.identity_headers.login_routes.is_empty()
-        && let Some(index) =
-            filters::route_of_login_endpoint(view, request.host_name(), &target.path, client)
-    {
-        return RouteMatch::Route(index);
-    }
     let input = RouteInput { view, request, target, client, random };
     let own = match view.config.route_set().find_route(&view.table, &input, &target.path) {
         Ok(found) => RouteMatch::of(found, view),
         Err(reason) => RouteMatch::Reject(reason),
     };
+    if !view.identity_headers.login_routes.is_empty()
+        && let Some(index) = filters::route_of_login_endpoint(
+            view,
+            request.host_name(),
+            &target.path,
+            client,
+            own.route(view),
+        )
+    {
+        return RouteMatch::Route(index);
+    }
     let found = if request.method == Method::Options {
         filters::route_options_request(view, request, &input, own)
     } else {

@@ -29,7 +29,7 @@ pub(super) fn write_end_to_end(out: &mut Head, ctx: &RequestContext<'_>) {
     }
     out.add_received(&request.fields, skip);
     if !parse_ctx.view.identity_headers.login_routes.is_empty() {
-        hide_login_cookies(out, parse_ctx.buffers);
+        hide_login_cookies(out, ctx);
     }
     if request.kinds.has(FieldKind::MaxForwards) {
         write_max_forwards(out, request);

@@ -4,17 +4,36 @@
 use std::time::Duration;
 
 use evenkeel_http1::{Head, remove_cookies};
-use evenkeel_net::BufferPool;
+
+use super::endpoints::login_routes_of;
+use crate::filters::RequestContext;
 
 /// By whether the browser uses TLS. With `__Host-`, no other host can set or replace the cookie.
 const PREFIXES: [&str; 2] = ["evenkeel-login-", "__Host-evenkeel-login-"];
 /// The same for a cookie with a path, which `__Host-` does not allow.
 const PATH_PREFIXES: [&str; 2] = [PREFIXES[0], "__Secure-evenkeel-login-"];
+const ALL_PREFIXES: [&str; 3] = [PREFIXES[0], PREFIXES[1], PATH_PREFIXES[1]];
 
-/// Removes the cookies of all logins, with which a target could pose as the user.
+/// Removes the cookies of all logins, with which a target could pose as the user. On a host without a
+/// login, such cookies belong to another balancer behind this one, so they stay.
 #[inline(never)]
-pub(crate) fn hide_login_cookies(head: &mut Head, buffers: &BufferPool) {
-    remove_cookies(head, &[PREFIXES[0], PREFIXES[1], PATH_PREFIXES[1]], &mut buffers.byte_vec());
+pub(crate) fn hide_login_cookies(head: &mut Head, ctx: &RequestContext<'_>) {
+    if has_login_cookie(head) && host_has_login(ctx) {
+        remove_cookies(head, &ALL_PREFIXES, &mut ctx.parse_ctx.buffers.byte_vec());
+    }
+}
+
+fn has_login_cookie(head: &Head) -> bool {
+    let mut pairs = head.get_all("cookie").flat_map(|value| value.split(|byte| *byte == b';'));
+    pairs.any(|pair| ALL_PREFIXES.iter().any(|own| pair.trim_ascii().starts_with(own.as_bytes())))
+}
+
+fn host_has_login(ctx: &RequestContext<'_>) -> bool {
+    let view = ctx.parse_ctx.view;
+    let matched = ctx.route_match.route(view);
+
+    matched.is_some_and(|route| route.policies.access_control.login.is_some())
+        || login_routes_of(view, ctx.request.host_name(), matched).next().is_some()
 }
 
 #[derive(Debug)]
