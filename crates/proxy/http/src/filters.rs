@@ -23,6 +23,7 @@ use evenkeel_state::{FilterInput, RouteFilters};
 
 pub(crate) use self::access::final_request::served_page;
 pub(crate) use self::access::login::{hide_login_cookies, login_page, route_of_login_endpoint};
+pub(crate) use self::access::user::authenticated_user;
 pub(crate) use self::chain::FilterChain;
 use self::compile::{Compile, CompileContext};
 pub(crate) use self::context::RequestContext;

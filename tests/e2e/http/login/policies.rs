@@ -290,3 +290,26 @@ fn a_host_without_a_login_keeps_the_paths_and_cookies_of_a_balancer_behind() {
         world.browser().send("GET /_login/staff/callback", &format!("cookie: {cookie}\r\n"));
     assert_eq!((response.status, world.seen("cookie")), (200, Some(cookie.to_owned())));
 }
+
+#[test]
+fn the_access_log_names_the_user_but_no_unverified_address() {
+    let log = "[access_log]\npath = '{dir}/access.log'\nfields = ['user']";
+    for (format, expected) in [
+        ("json", ["\"user\":null", "\"user\":\"anna@a.test\"", "\"user\":\"ben b\""]),
+        ("combined", ["1 - - [", "1 - anna@a.test [", "1 - ben_b ["]),
+    ] {
+        let world = World::new(&format!("{EDITORS}\n{log}\nformat = '{format}'"));
+        world.logged_in();
+
+        world.provider.edit(json!({
+            "claims": { "sub": "ben b", "email_verified": false, "groups": ["guests"] },
+            "userinfo": { "sub": "ben b" },
+        }));
+        assert_eq!(world.browser().visit("/").status, 403);
+
+        wait_until(format, WAIT_TIMEOUT, || {
+            let text = std::fs::read_to_string(world.proxy.dir().join("access.log")).unwrap();
+            expected.iter().all(|part| text.contains(part))
+        });
+    }
+}

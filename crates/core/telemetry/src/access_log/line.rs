@@ -19,8 +19,8 @@ pub struct LineWriter<'o> {
 }
 
 /// The fields of the Common and Combined Log Formats.
-const CLF_FIELDS: [&str; 8] =
-    ["client", "method", "path", "version", "status", "bytes_out", "referer", "user_agent"];
+const CLF_FIELDS: [&str; 9] =
+    ["client", "method", "path", "version", "status", "bytes_out", "referer", "user_agent", "user"];
 
 /// The positions of the [`CLF_FIELDS`] values in the buffer. They are reordered once the line is
 /// complete.
@@ -241,9 +241,18 @@ impl ClfFields {
         let host = if is_v6 { 1..host - 1 } else { 0..host };
         let host = self.ranges[0].0 + host.start..self.ranges[0].0 + host.end;
         out.extend_from_within(host);
+        out.extend_from_slice(b" - ");
+
+        // The user has no quotes, so a space would shift the later fields.
+        let user = out.len();
+        copy(out, 8);
+        for byte in out[user..].iter_mut().filter(|byte| **byte == b' ') {
+            *byte = b'_';
+        }
+
         let now = Timestamp::now().strftime("%d/%b/%Y:%H:%M:%S +0000");
         // Writing to memory does not fail.
-        let _ = write!(out, " - - [{now}] \"");
+        let _ = write!(out, " [{now}] \"");
         copy(out, 1);
         // Connections of other protocols have no request.
         if self.ranges[1].0 < self.ranges[1].1 {

@@ -97,7 +97,8 @@ impl Logs {
     pub fn access(&self) -> Option<LogWriter> {
         let AccessLog { format, mut fields, headers, .. } = self.access.settings()?;
         if format == LineFormat::Combined {
-            fields = [LogField::Referer, LogField::UserAgent].into_iter().collect();
+            let user = fields.has(LogField::User).then_some(LogField::User);
+            fields = [LogField::Referer, LogField::UserAgent].into_iter().chain(user).collect();
         }
         Some(LogWriter { sender: self.access.sender()?, format, fields, headers })
     }

@@ -54,6 +54,11 @@ impl Identity {
         name.or(self.token.subject()).unwrap_or_default()
     }
 
+    pub(super) fn is_name_verified(&self) -> bool {
+        let verified = self.source_of(EMAIL).and_then(|claims| claims.get(EMAIL));
+        verified.is_some_and(|address| address == self.name())
+    }
+
     pub(super) fn has_unverified_email(&self) -> bool {
         !self.has(EMAIL) && self.text(EMAIL).is_some()
     }
@@ -66,7 +71,7 @@ impl Identity {
         })
     }
 
-    fn text(&self, claim: &str) -> Option<&str> {
+    pub(super) fn text(&self, claim: &str) -> Option<&str> {
         self.sources().find_map(|own| own.get(claim)?.as_str().filter(|text| !text.is_empty()))
     }
 

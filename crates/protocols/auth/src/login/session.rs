@@ -29,6 +29,9 @@ pub struct Session {
     /// In seconds since the Unix epoch.
     issued: u64,
     name: String,
+    /// The `sub`, if the user may have chosen `name` freely.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    subject: Option<String>,
     claims: BTreeMap<String, KeptClaim>,
     /// The hash of the scopes that were requested, if a claim is missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -65,7 +68,14 @@ impl Session {
     /// A session without claims. `now` is the time since the Unix epoch.
     pub fn new(identity: &Identity, now: Duration) -> Self {
         let name = identity.name().chars().take(MAX_NAME_CHARS).collect();
-        Self { issued: now.as_secs(), name, claims: BTreeMap::new(), scopes: None }
+        Self { issued: now.as_secs(), name, subject: None, claims: BTreeMap::new(), scopes: None }
+    }
+
+    /// Keeps what [`user`](Self::user) needs.
+    pub fn keep_user(&mut self, identity: &Identity) {
+        if !identity.is_name_verified() {
+            self.subject = identity.text("sub").map(str::to_owned);
+        }
     }
 
     /// Keeps a claim with all its values.
@@ -141,6 +151,12 @@ impl Session {
     /// Who the user is, for display only.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Who the user is, for logs: a verified address, or else the `sub`. A session of version 0.5.0 has
+    /// only its [`name`](Self::name).
+    pub fn user(&self) -> &str {
+        self.subject.as_deref().unwrap_or(&self.name)
     }
 
     /// When it ends, since the Unix epoch.

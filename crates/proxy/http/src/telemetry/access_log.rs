@@ -7,7 +7,7 @@ use evenkeel_types::Reason;
 
 use crate::downstream::client::Downstream;
 use crate::exchange::Exchange;
-use crate::filters::CacheRequest;
+use crate::filters::{CacheRequest, authenticated_user};
 use crate::message::malformed::MalformedHead;
 use crate::message::request::{LoggedRequest, header_name};
 use crate::sources::source::Source;
@@ -123,6 +123,7 @@ impl Exchange<'_> {
             fields: LogField::OF_REQUEST.map(|field| text?.field(field)),
             headers: text.and_then(LoggedRequest::headers),
             malformed: None,
+            user: authenticated_user(&request.filter_state),
             trace_id: trace_id.as_ref().map(TraceIdHex::as_str),
             route: request.route_match.route(self.view).map(|route| &*route.label),
             pool: stats.pool.as_ref().map(|pool| pool.name().as_str()),

@@ -30,6 +30,7 @@ pub(crate) struct LogLine<'a> {
     pub(crate) headers: Option<(LineFormat, &'a [u8])>,
     /// Where the configured headers are found otherwise.
     pub(crate) malformed: Option<MalformedHead<'a>>,
+    pub(crate) user: Option<&'a str>,
     pub(crate) trace_id: Option<&'a str>,
     pub(crate) route: Option<&'a str>,
     pub(crate) pool: Option<&'a str>,
@@ -87,6 +88,9 @@ impl<'a> LogLine<'a> {
                 if wanted.has(field) {
                     line.maybe_bytes(field.as_str(), value);
                 }
+            }
+            if wanted.has(LogField::User) {
+                line.maybe_bytes("user", self.user.map(str::as_bytes));
             }
             match self.headers.filter(|(written, _)| *written == format) {
                 Some((_, headers)) => line.append_raw(headers),
@@ -150,6 +154,7 @@ impl<'a> LogLine<'a> {
             let headers = self.headers.filter(|(written, _)| *written == format);
             record.set_bytes(name, headers.map(|(_, headers)| headers));
         }
+        record.set_optional("user", self.user);
         record.set_optional("trace_id", self.trace_id);
         record.set_optional("route", self.route);
         record.set("status", self.status);
@@ -174,6 +179,7 @@ impl<'a> LogLine<'a> {
             fields: LogField::OF_REQUEST.map(|field| record.bytes(field.as_str())),
             headers: (HEADER_FIELDS.into_iter())
                 .find_map(|(name, format)| Some((format, record.bytes(name)?))),
+            user: record.text("user"),
             trace_id: record.text("trace_id"),
             route: record.text("route"),
             pool: record.text("pool"),

@@ -101,6 +101,7 @@ impl ProviderClient {
 
         let mut session = Session::new(&identity, unix_time());
         rules.iter().for_each(|rule| rule.prepare(&identity, &mut session));
+        session.keep_user(&identity);
         session.set_scopes(&self.config.scopes);
 
         // ADFS refuses all requests for userinfo, so the user gets the routes that the ID token opens.

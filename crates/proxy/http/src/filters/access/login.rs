@@ -43,6 +43,11 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
     Some(Box::new(Login { config, flow, schemes: Schemes::of(ctx), number }))
 }
 
+/// The user of a request with a session, whether admitted or not.
+pub(super) fn user(state: &FilterState) -> Option<&str> {
+    Some(&state.get::<Rc<Decision>>()?.logged_user)
+}
+
 #[derive(Debug)]
 struct Login {
     config: Arc<RouteLogin>,
@@ -57,6 +62,8 @@ struct Decision {
     /// The host for which the cookie has opened.
     host: Box<str>,
     user: String,
+    /// The user in the access log.
+    logged_user: String,
     /// The header lines for targets, or why the user is rejected.
     result: Result<Vec<u8>, Reason>,
 }
@@ -113,7 +120,12 @@ impl Login {
                 Err(reason)
             }
         };
-        let decision = Decision { host: host.into(), user: session.name().to_owned(), result };
+        let decision = Decision {
+            host: host.into(),
+            user: session.name().to_owned(),
+            logged_user: session.user().to_owned(),
+            result,
+        };
         Some((Rc::new(decision), expires))
     }
 
@@ -190,7 +202,12 @@ impl Filter for Login {
             return Ok(Flow::Continue);
         };
 
-        match self.decide(ctx).as_deref() {
+        let decision = self.decide(ctx);
+        if let Some(decision) = &decision {
+            state.insert(ctx.parse_ctx.worker_state, Rc::clone(decision));
+        }
+
+        match decision.as_deref() {
             Some(Decision { result: Ok(lines), .. }) => head.add_lines(lines),
             _ if self.config.is_skipped_for(ctx.client_ip()) => {}
             Some(Decision { result: Err(reason), user, .. }) => {

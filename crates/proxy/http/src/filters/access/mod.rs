@@ -12,3 +12,4 @@ pub(super) mod identity_headers;
 pub(super) mod jwt;
 pub(super) mod login;
 pub(super) mod rate_limit;
+pub(super) mod user;
