@@ -12,6 +12,7 @@
 mod attempt;
 mod form;
 mod identity;
+mod internal_url;
 mod logout_hint;
 mod metadata;
 mod seal;

@@ -16,7 +16,8 @@ const OF_ROUTE: [(&str, &str, u16); 8] = [
 ];
 
 #[rustfmt::skip]
-const OF_PROVIDER: [(&str, &str, u16); 8] = [
+const OF_PROVIDER: [(&str, &str, u16); 9] = [
+    ("login.NAME.issuer", "issuer = 'https://127.0.0.1:1'", 401),
     ("login.NAME.client_id", "client_id = 'other'", 401),
     ("login.NAME.client_secret.env", "client_secret.env = 'SECRET'", 401),
     ("login.NAME.client_secret.file", "client_secret.file = 'same'", 200),

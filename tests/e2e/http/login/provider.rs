@@ -34,7 +34,7 @@ pub(super) struct State {
     pub(super) paths: Vec<String>,
     pub(super) last_id_token: String,
     codes: HashMap<String, HashMap<String, String>>,
-    issuer: String,
+    pub(super) issuer: String,
 }
 
 impl Provider {

@@ -106,3 +106,27 @@ fn a_logout_has_the_id_token_as_its_hint_if_that_fits_into_a_cookie() {
     assert_eq!(browser.visit("/_login/staff/again?/").status, 200);
     assert_eq!(browser.step("/_login/staff/logout"), logout);
 }
+
+#[test]
+fn only_the_balancer_uses_the_internal_url_of_a_provider() {
+    const PUBLIC: &str = "https://127.0.0.1:1/sso";
+    let world = World::new(EDITORS);
+    let internal = world.provider.issuer();
+
+    // A provider has a fixed issuer, or builds it from `Host`.
+    for (hours, named) in [(1, PUBLIC), (2, &internal)] {
+        world.provider.state().issuer = named.to_owned();
+        world.provider.edit(json!({ "callback": { "iss": PUBLIC } }));
+        world.reload(&format!("issuer = '{PUBLIC}'\nlifetime = '{hours}h'"), EDITORS);
+
+        let mut browser = world.browser();
+        let location = browser.step("/");
+        let path = location.strip_prefix(PUBLIC).unwrap();
+        assert_eq!(browser.visit(&format!("{internal}{path}")).status, 200, "{named}");
+        assert!(browser.step("/_login/staff/logout").starts_with(PUBLIC));
+    }
+
+    world.provider.state().issuer = "https://127.0.0.1:2".to_owned();
+    world.reload(&format!("issuer = '{PUBLIC}'"), EDITORS);
+    assert_eq!(world.browser().open("/").status_and_reason(), (502, "login-invalid"));
+}

@@ -159,7 +159,7 @@ impl Callback {
     /// If the provider reports an error, or another provider has responded (RFC 9207 §2.4).
     pub fn code(&self, metadata: &Metadata) -> Result<&str, LoginError> {
         let is_expected = match &self.issuer {
-            Some(issuer) => *issuer == metadata.issuer,
+            Some(issuer) => metadata.is_issuer(issuer),
             None => !metadata.names_issuer,
         };
         if !is_expected {

@@ -2,9 +2,11 @@
 
 use serde_json::Value;
 
+use super::internal_url::InternalUrl;
 use super::{Client, LoginError, LogoutHint, form, quoted};
 
 const GOOGLE: &str = "https://accounts.google.com";
+const BROWSER_ENDPOINTS: [&str; 2] = ["authorization_endpoint", "end_session_endpoint"];
 
 /// The checked metadata of a provider.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +28,7 @@ pub struct Metadata {
     pub auth_method: AuthMethod,
     /// It names itself in each authorization response (RFC 9207).
     pub(super) names_issuer: bool,
+    internal_url: Option<InternalUrl>,
 }
 
 /// Where the client's secret is sent (Core §9).
@@ -49,11 +52,16 @@ impl AuthMethod {
 }
 
 impl Metadata {
-    /// Reads the metadata of a provider that must call itself one of `issuers`.
+    /// Reads the metadata of a provider that must call itself one of `issuers`. `internal` is the URL
+    /// under which the balancer reaches the provider, if that is not the issuer.
     ///
     /// # Errors
     /// If it cannot be used for the authorization code flow.
-    pub fn parse(json: &str, issuers: &[String]) -> Result<Self, LoginError> {
+    pub fn parse(
+        json: &str,
+        issuers: &[String; 2],
+        internal: Option<&str>,
+    ) -> Result<Self, LoginError> {
         let all: Value = serde_json::from_str(json).map_err(|error| {
             LoginError::invalid(format!("its OpenID configuration is not JSON: {error}"))
         })?;
@@ -61,16 +69,33 @@ impl Metadata {
             |name: &str| LoginError::invalid(format!("its OpenID configuration has no `{name}`"));
 
         let issuer = all["issuer"].as_str().ok_or_else(|| missing("issuer"))?;
-        if issuers.iter().all(|own| own != issuer) {
+        let is_public = issuers.iter().any(|own| own == issuer);
+        if !is_public && internal != Some(issuer.trim_end_matches('/')) {
             let advice = match issuer.contains("{tenantid}") {
                 true => "write the ID of your tenant in `openid`",
-                false => "write that in `openid`",
+                false => "write that in `openid`, or in `issuer` if `openid` is an internal URL",
             };
             let detail = format!("it names another issuer, {}; {advice}", quoted(issuer));
             return Err(LoginError::invalid(detail));
         }
 
-        let optional = |name| all[name].as_str().map(|url| endpoint(name, url, issuer)).transpose();
+        let internal_url = internal.map(|internal| InternalUrl {
+            public: issuers[0].clone(),
+            internal: internal.to_owned(),
+            is_in_metadata: !is_public,
+        });
+
+        let optional = |name: &str| {
+            let Some(url) = all[name].as_str() else { return Ok(None) };
+            let checked = match &internal_url {
+                None => endpoint(name, url, issuer),
+                Some(both) if BROWSER_ENDPOINTS.contains(&name) => {
+                    endpoint(name, &both.for_browsers(url), &both.public)
+                }
+                Some(both) => endpoint(name, &both.for_balancer(url), &both.internal),
+            };
+            checked.map(Some)
+        };
         let required = |name| optional(name)?.ok_or_else(|| missing(name));
         let list = |name: &str| -> Vec<&str> {
             all[name].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
@@ -93,7 +118,13 @@ impl Metadata {
             end_session_endpoint: optional("end_session_endpoint")?,
             auth_method: if needs_post { AuthMethod::Post } else { AuthMethod::Basic },
             names_issuer: all["authorization_response_iss_parameter_supported"] == true,
+            internal_url,
         })
+    }
+
+    /// Where the balancer itself reaches a URL that is meant for browsers.
+    pub fn direct_url(&self, url: &str) -> String {
+        self.internal_url.as_ref().map_or_else(|| url.to_owned(), |both| both.for_balancer(url))
     }
 
     /// Where a browser ends its session at the provider (RP-Initiated Logout 1.0 §2).
@@ -113,7 +144,9 @@ impl Metadata {
 
     /// Google documents a second spelling for its tokens.
     pub(super) fn is_issuer(&self, name: &str) -> bool {
-        name == self.issuer || self.is_google() && GOOGLE.strip_prefix("https://") == Some(name)
+        name == self.issuer
+            || self.internal_url.as_ref().is_some_and(|both| both.is_alias(name))
+            || self.is_google() && GOOGLE.strip_prefix("https://") == Some(name)
     }
 }
 

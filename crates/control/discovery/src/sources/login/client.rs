@@ -67,7 +67,7 @@ impl ProviderClient {
     pub(super) async fn metadata(&self) -> Result<Metadata, LoginError> {
         let body = self.get(self.config.url.clone()).await?;
         let text = decode_text(&body).map_err(|error| LoginError::invalid(error.to_string()))?;
-        Metadata::parse(&text, &self.config.issuers)
+        Metadata::parse(&text, &self.config.issuers, self.config.internal_url().as_deref())
     }
 
     /// Exchanges the code, and makes a session for the routes of the login's host.
@@ -203,7 +203,8 @@ impl ProviderClient {
     pub(super) async fn try_address(&self, metadata: &Metadata, address: &str) -> AddressTrial {
         let url =
             trial_attempt().url(metadata, self.config.client(), address, TRIAL, Prompt::Never);
-        let Ok(reply) = self.send("GET", &url, &[], Bytes::new()).await else {
+        let Ok(reply) = self.send("GET", &metadata.direct_url(&url), &[], Bytes::new()).await
+        else {
             return AddressTrial::Unknown;
         };
 

@@ -245,7 +245,8 @@ impl Filter for Login {
             }
             Some(Decision { user, .. }) => (false, format!("{user:?} is not admitted")),
             None => {
-                (false, format!("requires a session; a browser is sent to {}", provider.url.url))
+                let url = provider.issuer.as_ref().unwrap_or(&provider.url.url);
+                (false, format!("requires a session; a browser is sent to {url}"))
             }
         };
 

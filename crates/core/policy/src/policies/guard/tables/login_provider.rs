@@ -68,7 +68,7 @@ section! {
         };
 
     let url = metadata_url(reader);
-    let issuers = url.as_ref().map(|url| OpenId::new(&url.url, true).issuers);
+    let issuers = url.as_ref().map(|url| OpenId::new(issuer.as_ref().unwrap_or(&url.url), true).issuers);
     let secrets = secrets.or_else(|| derived_secret(reader, client_secret.as_ref()));
     let keys = secrets.zip(issuers.as_ref()).zip(client_id.as_ref());
     let keys = keys.and_then(|((secrets, [issuer, _]), id)| SealingKeys::new(&secrets, issuer, id));
@@ -102,6 +102,12 @@ impl LoginProvider {
     pub fn client(&self) -> Client<'_> {
         let secret = self.client_secret.as_ref().map(|secret| secret.0.as_str());
         Client { id: &self.client_id, secret, scopes: &self.scopes }
+    }
+
+    /// The URL that stands for the issuer in the balancer's own requests, if `issuer` is set.
+    pub fn internal_url(&self) -> Option<String> {
+        let [without_slash, _] = OpenId::new(&self.url.url, true).issuers;
+        self.issuer.is_some().then_some(without_slash)
     }
 
     /// The address to which the provider sends users back. `origin` is like `https://example.com`.
