@@ -1,5 +1,7 @@
 //! `login` in Chromium, with npm's `oidc-provider`. The scenario is in `scenario.mjs`.
 
+mod django;
+
 use std::path::Path;
 
 use evenkeel_testkit::{command, need, skip};
