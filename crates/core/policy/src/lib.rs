@@ -31,6 +31,7 @@ pub use addresses::access_list::AccessList;
 pub use addresses::geo::{Country, Geo, GeoDatabase, GeoError, GeoFile};
 pub use addresses::group::AddressGroup;
 pub use addresses::list::AddressList;
+pub use addresses::list_text::EntryError;
 pub use addresses::live::Live;
 pub use addresses::ranges::{AddressRanges, ListError};
 pub use final_request::mapped_routes::MappedRoutes;

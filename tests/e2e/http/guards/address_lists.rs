@@ -226,3 +226,14 @@ fn check_explains_mistakes() {
         assert!(is_ok == is_valid && text.contains(message), "{message}: {text}");
     }
 }
+
+#[test]
+fn one_odd_line_does_not_void_a_list() {
+    let server = serving("192.0.2.7/24\n");
+    let proxy = start(config(&format!("url = 'http://{server}/'\nrefresh = '1s'")));
+    assert_eq!((is_listed(&proxy, LISTED), problem(&proxy)), (true, None));
+
+    publish(&server, 200, &format!("192.0.2.0/2\n{OTHER}\n"));
+    wait_problem(&proxy, "line 1 has a very large network");
+    assert_eq!([LISTED, OTHER].map(|client| is_listed(&proxy, client)), [false, true]);
+}

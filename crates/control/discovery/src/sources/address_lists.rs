@@ -1,23 +1,25 @@
 //! Keeps lists of addresses and the databases of `[geo]` up to date.
 
+mod content;
+mod fetch;
 mod size_guard;
 mod stored;
 
-use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::limits::MAX_DATA_BYTES;
-use evenkeel_config::{AddressList, AddressRanges, Config, GeoFile, Live, ServiceUrl};
-use evenkeel_types::{SplitMix64, decode_text_lossy};
+use evenkeel_config::{AddressList, AddressRanges, Config, GeoFile, Live};
+use evenkeel_types::SplitMix64;
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tracing::{debug, info, warn};
+use tracing::warn;
 
+use self::content::{Update, record};
+use self::fetch::{Fetched, fetch, located};
 use self::size_guard::SizeGuard;
-use super::document;
 use super::remote_service::NameResolver;
 use crate::dns::scheduler::retry_delay;
 use crate::dns::system_files::{WatchedFile, describe_io_error};
@@ -40,14 +42,20 @@ pub(super) async fn follow_list(
     };
 
     drop(first);
-    let parse = |bytes: Vec<u8>| AddressRanges::parse(&bytes).map_err(|error| error.to_string());
+    let parse = |bytes: Vec<u8>| {
+        let content = AddressRanges::parse(&bytes).map_err(|error| error.to_string())?;
+        Ok(Update { skipped: content.skipped(), content })
+    };
     follow_file(&format!("list {}", list.name), path, &list.content, parse).await;
 }
 
 /// Runs until it is aborted.
 pub(super) async fn follow_database(file: GeoFile) {
     let checked = file.clone();
-    let parse = move |bytes| checked.parse(bytes).map_err(|error| error.to_string());
+    let parse = move |bytes| {
+        let content = checked.parse(bytes).map_err(|error| error.to_string())?;
+        Ok(Update { content, skipped: None })
+    };
     follow_file(&format!("database {}", file.name), &file.path, &file.content, parse).await;
 }
 
@@ -56,7 +64,7 @@ async fn follow_file<T: Send + Sync + 'static>(
     title: &str,
     path: &Path,
     content: &Live<T>,
-    parse: impl Fn(Vec<u8>) -> Result<T, String> + Clone + Send + 'static,
+    parse: impl Fn(Vec<u8>) -> Result<Update<T>, String> + Clone + Send + 'static,
 ) {
     let mut watched = WatchedFile::new(path.to_owned());
     let mut unconfirmed = None;
@@ -107,9 +115,9 @@ async fn follow_urls(
     let mut is_stored = false;
     let mut must_store = false;
     loop {
-        let result = fetch(list, names).await.and_then(|Fetched { ranges, entries }| {
+        let result = fetch(list, names).await.and_then(|Fetched { update, entries }| {
             let before = list.content.with(AddressRanges::entries).unwrap_or(0);
-            sizes.confirm(before, entries).map(|()| ranges)
+            sizes.confirm(before, entries).map(|()| update)
         });
 
         // A list that is held back has been delivered, so asking sooner would only hasten its use.
@@ -117,10 +125,10 @@ async fn follow_urls(
         let mut retry = (failures > 0).then(|| retry_delay(failures - 1, random.next_u64()));
 
         let is_same = |new| list.content.with(|old| old == new) == Some(true);
-        must_store |= result.as_ref().is_ok_and(|new| !is_stored || !is_same(new));
+        must_store |= result.as_ref().is_ok_and(|new| !is_stored || !is_same(&new.content));
         match (result, sizes.doubt(list.refresh)) {
-            (Ok(ranges), Some((index, delay))) => {
-                list.content.set(ranges);
+            (Ok(update), Some((index, delay))) => {
+                list.content.set(update.content);
                 let problem = located(&list.urls[index], "it is empty");
                 if list.content.set_error(Some(problem.clone())) {
                     warn!("{title}: {problem}; it is fetched again soon");
@@ -155,71 +163,9 @@ pub async fn prefetch_lists(new: &Config, running: &Config, names: &NameResolver
         let (list, names) = (Arc::clone(list), names.clone());
         tasks.spawn(async move {
             if let Ok(fetched) = fetch(&list, &names).await {
-                list.content.set(fetched.ranges);
+                list.content.set(fetched.update.content);
             }
         });
     }
     let _ = timeout(PREFETCH_TIMEOUT, tasks.join_all()).await;
-}
-
-struct Fetched {
-    ranges: AddressRanges,
-    /// How many each URL has.
-    entries: Vec<usize>,
-}
-
-/// All URLs must work, or a part of the list would be missing.
-async fn fetch(list: &AddressList, names: &NameResolver) -> Result<Fetched, String> {
-    let mut text = String::new();
-    let mut entries = Vec::new();
-    for url in &list.urls {
-        let getting = document::get(
-            url.clone(),
-            list.redirect_tls.as_ref(),
-            names,
-            "text/plain, */*;q=0.1",
-            &|_, _| "",
-        );
-        let body = getting.await.map_err(|what| located(url, what))?.body;
-
-        let checking =
-            spawn_blocking(move || AddressRanges::parse(&body).map(|own| (own.entries(), body)));
-        let checked = checking.await.map_err(|error| located(url, error))?;
-        let (count, body) = checked.map_err(|error| located(url, error))?;
-
-        entries.push(count);
-        text += &decode_text_lossy(&body);
-        text.push('\n');
-    }
-
-    let parsing = spawn_blocking(move || AddressRanges::parse(text.as_bytes()));
-    let parsed = parsing.await.map_err(|error| error.to_string())?;
-    Ok(Fetched { ranges: parsed.map_err(|error| error.to_string())?, entries })
-}
-
-fn located(url: &ServiceUrl, what: impl Display) -> String {
-    // The query may have a key.
-    format!("{}: {what}", url.url.split('?').next().unwrap_or(""))
-}
-
-/// Logs only changes.
-fn record<T>(title: &str, content: &Live<T>, result: Result<T, String>) {
-    match result {
-        Ok(new) => {
-            content.set(new);
-            if content.set_error(None) {
-                info!("{title}: it can be read again");
-            }
-            debug!("{title}: refreshed");
-        }
-        Err(error) => {
-            let effect = match content.is_known() {
-                true => "its last valid content stays in use",
-                false => "a rule with it rejects every client",
-            };
-            if content.set_error(Some(error.clone())) {
-                warn!("{title}: {error}; {effect}");
-            }
-        }
-    }
 }

@@ -92,12 +92,24 @@ fn read_file(
     is_running: bool,
 ) -> (PathBuf, Option<AddressRanges>) {
     let (path, bytes) = reader.cx.source.data_file(file);
-    let parsed =
+    let mut parsed =
         bytes.and_then(|bytes| AddressRanges::parse(&bytes).map_err(|bad| bad.to_string()));
+    let position = reader.key_position(LIST.file);
+
+    if let Ok(ranges) = &parsed
+        && let Some(skipped) = ranges.skipped()
+    {
+        if is_running || ranges.is_mostly_valid() {
+            let message = format!("in the list {file:?}, {skipped}");
+            reader.cx.hint(&position, message, "the other lines are used");
+        } else {
+            parsed = Err(skipped);
+        }
+    }
 
     if let Err(cause) = &parsed {
         let message = format!("cannot read the list {file:?}: {cause}");
-        report(reader.cx, &reader.key_position(LIST.file), message, is_running);
+        report(reader.cx, &position, message, is_running);
     }
     (path, parsed.ok())
 }

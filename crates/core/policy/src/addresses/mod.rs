@@ -4,5 +4,6 @@ pub(crate) mod access_list;
 pub mod geo;
 pub mod group;
 pub mod list;
+pub(crate) mod list_text;
 pub(crate) mod live;
 pub(crate) mod ranges;

@@ -6,28 +6,33 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use evenkeel_types::decode_text_lossy;
 use ipnet::{IpNet, Ipv4Subnets, Ipv6Subnets};
 
+use super::list_text::{EntryError, networks_of};
+
 /// Sorted ranges that do not overlap, so that a lookup is a binary search.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AddressRanges {
     v4: Vec<(u32, u32)>,
     v6: Vec<(u128, u128)>,
     entries: usize,
+    skipped_lines: usize,
+    first_skipped: Option<ListError>,
 }
 
-/// A line of a list that is no network. The message does not quote it, since the file may be a secret
-/// that was named by mistake.
+/// Why a text is no list. The message quotes nothing, since the file may be a secret that was named by
+/// mistake.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("line {line} {what}")]
-pub struct ListError {
-    line: usize,
-    what: &'static str,
+pub enum ListError {
+    /// The line with this number is no entry.
+    #[error("line {0} {1}")]
+    Line(usize, #[source] EntryError),
 }
 
 impl AddressRanges {
-    /// Reads addresses and networks, separated by white space or commas. `#` and `;` begin a comment.
+    /// Reads lines with addresses, networks or ranges. `#` and `;` begin a comment. Invalid lines are
+    /// [skipped](Self::skipped), so that one of them cannot hold back all later bans.
     ///
     /// # Errors
-    /// If anything else is in it. An error page, or half a line, must not become the list.
+    /// If most lines are invalid, or the text is HTML. An error page must not become the list.
     pub fn parse(bytes: &[u8]) -> Result<Self, ListError> {
         let text = decode_text_lossy(bytes);
         let mut all = Self::default();
@@ -35,17 +40,40 @@ impl AddressRanges {
         let lines = text.lines().enumerate();
         for (index, line) in lines.flat_map(|(at, own)| own.split('\r').map(move |part| (at, part)))
         {
-            let content = line.split(['#', ';']).next().unwrap_or_default();
-            let words = content.split(|own: char| own.is_whitespace() || own == ',');
-
-            for word in words.filter(|word| !word.is_empty()) {
-                all.add(network(word).map_err(|what| ListError { line: index + 1, what })?);
+            match networks_of(line.split(['#', ';']).next().unwrap_or_default()) {
+                Ok(networks) => networks.into_iter().for_each(|network| all.add(network)),
+                Err(error) => {
+                    all.skipped_lines += 1;
+                    all.first_skipped.get_or_insert(ListError::Line(index + 1, error));
+                }
             }
         }
 
-        merge(&mut all.v4);
-        merge(&mut all.v6);
-        Ok(all)
+        let is_other_text = all.skipped_lines > all.entries || text.trim_start().starts_with('<');
+        match all.first_skipped {
+            Some(error) if is_other_text => Err(error),
+            _ => Ok(all.merged()),
+        }
+    }
+
+    /// A phrase about the invalid lines of the text, if there were any.
+    pub fn skipped(&self) -> Option<String> {
+        let first = self.first_skipped.as_ref()?;
+        Some(format!("{first} (invalid lines: {})", self.skipped_lines))
+    }
+
+    /// Whether the text had more entries than invalid lines, or no invalid line.
+    pub(super) fn is_mostly_valid(&self) -> bool {
+        self.skipped_lines < self.entries.max(1)
+    }
+
+    /// The addresses of both.
+    #[must_use]
+    pub fn union(mut self, other: &Self) -> Self {
+        self.v4.extend(&other.v4);
+        self.v6.extend(&other.v6);
+        self.entries += other.entries;
+        self.merged()
     }
 
     /// How many entries its text had.
@@ -60,6 +88,12 @@ impl AddressRanges {
             IpAddr::V4(ip) => has(&self.v4, ip.to_bits()),
             IpAddr::V6(ip) => has(&self.v6, ip.to_bits()),
         }
+    }
+
+    fn merged(mut self) -> Self {
+        merge(&mut self.v4);
+        merge(&mut self.v6);
+        self
     }
 
     fn add(&mut self, network: IpNet) {
@@ -83,24 +117,6 @@ impl fmt::Display for AddressRanges {
             networks.try_for_each(|network| writeln!(f, "{network}"))?;
         }
         Ok(())
-    }
-}
-
-fn network(word: &str) -> Result<IpNet, &'static str> {
-    let single = || word.parse::<IpAddr>().map(IpNet::from);
-    let net =
-        word.parse().or_else(|_| single()).map_err(|_| "is neither an address nor a network")?;
-    if net.trunc() != net {
-        // `192.0.2.0/24` without its last digit would be a quarter of the internet.
-        return Err("has a network with host bits set");
-    }
-
-    // IPv4 clients always have an IPv4 address.
-    match (net.addr().to_canonical(), net) {
-        (ip @ IpAddr::V4(_), IpNet::V6(mapped)) => {
-            Ok(IpNet::new(ip, mapped.prefix_len().saturating_sub(96)).unwrap_or(net))
-        }
-        _ => Ok(net),
     }
 }
 
@@ -163,8 +179,32 @@ mod tests {
         let ranges = AddressRanges::parse(text.as_bytes()).unwrap();
         assert_eq!(ranges.to_string(), "1.10.16.0/20\n10.0.0.1/32\n10.1.0.0/16\n::/0\n");
 
-        for (text, line) in [("<html>", 1), ("10.0.0.1\n192.0.2.0/2", 2), ("\n\n10.0.", 3)] {
-            assert_eq!(AddressRanges::parse(text.as_bytes()).unwrap_err().line, line);
+        for (text, expected) in [
+            ("203.0.113.7/24 2001:db8::1/64", "203.0.113.0/24\n2001:db8::/64\n"),
+            ("192.0.2.1\t7", "192.0.2.1/32\n"),
+            ("192.0.2.0/27,GB,GB-EN,London,", "192.0.2.0/27\n"),
+            ("192.0.2.0\t192.0.2.255\t24\t342\tA-NET\tUS\ta@a.test", "192.0.2.0/24\n"),
+            ("192.0.2.1 - 192.0.2.3", "192.0.2.1/32\n192.0.2.2/31\n"),
+        ] {
+            let ranges = AddressRanges::parse(text.as_bytes()).unwrap();
+            assert_eq!((&*ranges.to_string(), ranges.skipped()), (expected, None));
+        }
+    }
+
+    #[test]
+    fn an_invalid_line_is_skipped_but_another_text_is_no_list() {
+        for line in ["192.0.2.0/2", "10.0.", "10.0.0.2, 10.0.0.x", "10.0.0.2 is blocked", "::2-::1"]
+        {
+            let ranges = AddressRanges::parse(format!("10.0.0.1\n{line}").as_bytes()).unwrap();
+            assert_eq!(ranges.to_string(), "10.0.0.1/32\n");
+            assert!(ranges.skipped().unwrap().starts_with("line 2 "), "{line}");
+        }
+
+        for (text, line) in
+            [("<html>\n10.0.0.1", 1), ("10.0.0.1\nis\nblocked", 2), ("\n\n10.0.", 3)]
+        {
+            let error = ListError::Line(line, EntryError::Syntax);
+            assert_eq!(AddressRanges::parse(text.as_bytes()), Err(error));
         }
     }
 }

@@ -1,0 +1,31 @@
+//! Puts the result of a read into use, and reports what is wrong with it.
+
+use evenkeel_config::Live;
+use tracing::{debug, info, warn};
+
+/// Content that can be used.
+pub(super) struct Update<T> {
+    pub(super) content: T,
+    /// What was left out of the content.
+    pub(super) skipped: Option<String>,
+}
+
+/// Logs only changes.
+pub(super) fn record<T>(title: &str, live: &Live<T>, result: Result<Update<T>, String>) {
+    let (problem, effect) = match result {
+        Ok(Update { content, skipped }) => {
+            live.set(content);
+            debug!("{title}: refreshed");
+            (skipped, "the other lines are used")
+        }
+        Err(error) if live.is_known() => (Some(error), "its last valid content stays in use"),
+        Err(error) => (Some(error), "a rule with it rejects every client"),
+    };
+
+    if live.set_error(problem.clone()) {
+        match problem {
+            Some(problem) => warn!("{title}: {problem}; {effect}"),
+            None => info!("{title}: it can be read again"),
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Fetches the URLs of a list once.
+
+use std::fmt::Display;
+
+use evenkeel_config::{AddressList, AddressRanges, ServiceUrl};
+use tokio::task::spawn_blocking;
+
+use super::content::Update;
+use crate::sources::document;
+use crate::sources::remote_service::NameResolver;
+
+const ACCEPT: &str = "text/plain, */*;q=0.1";
+
+pub(super) struct Fetched {
+    pub(super) update: Update<AddressRanges>,
+    /// How many entries each URL has.
+    pub(super) entries: Vec<usize>,
+}
+
+/// All URLs must work, or a part of the list would be missing.
+pub(super) async fn fetch(list: &AddressList, names: &NameResolver) -> Result<Fetched, String> {
+    let mut content = AddressRanges::default();
+    let mut skipped = None;
+    let mut entries = Vec::new();
+
+    for url in &list.urls {
+        let tls = list.redirect_tls.as_ref();
+        let body = match document::get(url.clone(), tls, names, ACCEPT, &|_, _| "").await {
+            Ok(document) => document.body,
+            Err(error) => return Err(located(url, error)),
+        };
+
+        let parsing = spawn_blocking(move || {
+            AddressRanges::parse(&body).map(|own| (content.union(&own), own))
+        });
+        let parsed = parsing.await.map_err(|error| located(url, error))?;
+        let (joined, own) = parsed.map_err(|error| located(url, error))?;
+
+        content = joined;
+        skipped = skipped.or(own.skipped().map(|what| located(url, what)));
+        entries.push(own.entries());
+    }
+    Ok(Fetched { update: Update { content, skipped }, entries })
+}
+
+pub(super) fn located(url: &ServiceUrl, what: impl Display) -> String {
+    // The query may have a key.
+    format!("{}: {what}", url.url.split('?').next().unwrap_or(""))
+}
