@@ -237,3 +237,31 @@ fn one_odd_line_does_not_void_a_list() {
     wait_problem(&proxy, "line 1 has a very large network");
     assert_eq!([LISTED, OTHER].map(|client| is_listed(&proxy, client)), [false, true]);
 }
+
+#[test]
+fn the_json_of_spamhaus_and_aws_is_read() {
+    let spamhaus = serving(
+        r#"{"cidr":"203.0.113.0/24","sblid":"SBL1","rir":"apnic"}
+        {"type":"metadata","timestamp":1700000000,"size":55,"records":1}"#,
+    );
+    let aws = serving(
+        r#"{"syncToken": "1", "prefixes": [
+            {"ip_prefix": "192.0.2.0/24", "region": "GLOBAL", "service": "CLOUDFRONT"},
+            {"ip_prefix": "198.51.100.0/24", "region": "GLOBAL", "service": "EC2"}
+        ], "ipv6_prefixes": [
+            {"ipv6_prefix": "2001:db8::/32", "region": "GLOBAL", "service": "CLOUDFRONT"}
+        ]}"#,
+    );
+    let clients = [LISTED, "2001:db8::1", OTHER, "203.0.113.1"];
+
+    let proxy = start(config(&format!("url = ['http://{aws}/', 'http://{spamhaus}/']")));
+    assert_eq!(clients.map(|client| is_listed(&proxy, client)), [true; 4]);
+
+    for (labels, expected) in [
+        ("['GLOBAL', 'CLOUDFRONT']", [true, true, false, false]),
+        ("'EC2'", [false, false, true, false]),
+    ] {
+        proxy.reload(config(&format!("url = 'http://{aws}/'\nselect = {labels}")));
+        assert_eq!(clients.map(|client| is_listed(&proxy, client)), expected, "list.NAME.select");
+    }
+}

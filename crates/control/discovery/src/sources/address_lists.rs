@@ -42,8 +42,10 @@ pub(super) async fn follow_list(
     };
 
     drop(first);
-    let parse = |bytes: Vec<u8>| {
-        let content = AddressRanges::parse(&bytes).map_err(|error| error.to_string())?;
+    let labels = list.select.clone();
+    let parse = move |bytes: Vec<u8>| {
+        let content =
+            AddressRanges::parse_published(&bytes, &labels).map_err(|error| error.to_string())?;
         Ok(Update { skipped: content.skipped(), content })
     };
     follow_file(&format!("list {}", list.name), path, &list.content, parse).await;

@@ -26,8 +26,8 @@ section! {
     LIST: ListKeys = "list.NAME";
     pub struct AddressList, read(reader, name: Option<ListName>, running: &[Arc<Self>]);
 
-    /// A file with an address or a network on each line. `#` and `;` begin a comment. It is read again
-    /// when it changes.
+    /// A file with an address or a network on each line, or with JSON. `#` and `;` begin a comment. It is
+    /// read again when it changes.
     pub file: Option<String> = text("a file name", MAX_PATH_BYTES).privileged();
     /// The URLs of such texts, which together make the list.
     pub url as urls: Vec<ServiceUrl> = one_or_list(&URL, 8),
@@ -47,8 +47,8 @@ section! {
     let () = if reader.has(LIST.file) == reader.has_entries(LIST.url) {
         reader.conflict(LIST.url, "a list needs either `file` or `url`", "write one of them");
     };
-    let is_running = running.iter().any(|own| Some(&own.name) == name.as_ref() && own.file == file);
-    let (path, content) = file.as_ref().map(|file| read_file(reader, file, is_running)).unzip();
+    let is_running = running.iter().any(|own| Some(&own.name) == name.as_ref() && own.file == file && own.select == select);
+    let (path, content) = file.as_ref().map(|file| read_file(reader, file, &select, is_running)).unzip();
     let is_plain = urls.iter().any(|url| url.tls.is_none());
     /// The table's name.
     pub name: ListName => name?;
@@ -66,10 +66,11 @@ impl AddressList {
         TableEntries::all(&["list", self.name.as_str()], |out| self.print(out))
     }
 
-    /// Its file or its URLs, as written.
+    /// Its file or its URLs, as written, and the labels that it selects.
     pub fn source(&self) -> String {
         let urls = self.urls.iter().map(|url| url.url.as_str());
-        self.file.as_deref().into_iter().chain(urls).collect::<Vec<_>>().join(" ")
+        let labels = self.select.iter().map(String::as_str);
+        self.file.as_deref().into_iter().chain(urls).chain(labels).collect::<Vec<_>>().join(" ")
     }
 
     /// Whether both have the same name, and the same file or URLs.
@@ -89,11 +90,13 @@ impl AddressList {
 fn read_file(
     reader: &Reader<'_, ListKeys>,
     file: &str,
+    labels: &[String],
     is_running: bool,
 ) -> (PathBuf, Option<AddressRanges>) {
     let (path, bytes) = reader.cx.source.data_file(file);
-    let mut parsed =
-        bytes.and_then(|bytes| AddressRanges::parse(&bytes).map_err(|bad| bad.to_string()));
+    let mut parsed = bytes.and_then(|bytes| {
+        AddressRanges::parse_published(&bytes, labels).map_err(|bad| bad.to_string())
+    });
     let position = reader.key_position(LIST.file);
 
     if let Ok(ranges) = &parsed

@@ -4,6 +4,7 @@ pub(crate) mod access_list;
 pub mod geo;
 pub mod group;
 pub mod list;
+mod list_json;
 pub(crate) mod list_text;
 pub(crate) mod live;
 pub(crate) mod ranges;

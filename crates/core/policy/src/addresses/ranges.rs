@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use evenkeel_types::decode_text_lossy;
 use ipnet::{IpNet, Ipv4Subnets, Ipv6Subnets};
 
+use super::list_json::networks_in;
 use super::list_text::{EntryError, networks_of};
 
 /// Sorted ranges that do not overlap, so that a lookup is a binary search.
@@ -25,9 +26,47 @@ pub enum ListError {
     /// The line with this number is no entry.
     #[error("line {0} {1}")]
     Line(usize, #[source] EntryError),
+    /// The JSON has a syntax error on this line.
+    #[error("line {0} is not valid JSON")]
+    Json(usize),
+    /// The JSON may be an error message.
+    #[error("its JSON has no address")]
+    NoAddress,
+    /// A label may be mistyped.
+    #[error("no address has all labels of `select`, which needs JSON")]
+    NothingSelected,
 }
 
 impl AddressRanges {
+    /// Reads a list as it is published: in JSON, or as [lines](Self::parse). Of JSON, only the addresses
+    /// with all `labels` are taken.
+    ///
+    /// # Errors
+    /// If the text is neither, or nothing has the labels.
+    pub fn parse_published(bytes: &[u8], labels: &[String]) -> Result<Self, ListError> {
+        let text = decode_text_lossy(bytes);
+        if !text.trim_start().starts_with(['{', '[']) {
+            return if labels.is_empty() {
+                Self::parse(bytes)
+            } else {
+                Err(ListError::NothingSelected)
+            };
+        }
+
+        let networks = networks_in(&text, labels).map_err(|error| ListError::Json(error.line()))?;
+        if networks.is_empty() && text.trim() != "[]" {
+            return Err(if labels.is_empty() {
+                ListError::NoAddress
+            } else {
+                ListError::NothingSelected
+            });
+        }
+
+        let mut all = Self::default();
+        networks.into_iter().for_each(|network| all.add(network));
+        Ok(all.merged())
+    }
+
     /// Reads lines with addresses, networks or ranges. `#` and `;` begin a comment. Invalid lines are
     /// [skipped](Self::skipped), so that one of them cannot hold back all later bans.
     ///
@@ -188,6 +227,24 @@ mod tests {
         ] {
             let ranges = AddressRanges::parse(text.as_bytes()).unwrap();
             assert_eq!((&*ranges.to_string(), ranges.skipped()), (expected, None));
+        }
+    }
+
+    #[test]
+    fn json_is_a_list_only_if_it_is_complete_and_has_addresses() {
+        let github = r#"{"hooks": ["192.0.2.0/24"], "web": ["10.0.0.1"]}"#;
+        for (text, label, expected) in [
+            (github, None, Ok("10.0.0.1/32\n192.0.2.0/24\n")),
+            (github, Some("hooks"), Ok("192.0.2.0/24\n")),
+            (github, Some("hook"), Err(ListError::NothingSelected)),
+            (&github[..30], None, Err(ListError::Json(1))),
+            ("10.0.0.1", Some("hooks"), Err(ListError::NothingSelected)),
+            (r#"{"error": "blocked", "ip": "10.0.0.1"}"#, None, Err(ListError::NoAddress)),
+            ("[]\n", None, Ok("")),
+        ] {
+            let label = label.map(str::to_owned);
+            let parsed = AddressRanges::parse_published(text.as_bytes(), label.as_slice());
+            assert_eq!(parsed.map(|ranges| ranges.to_string()), expected.map(str::to_owned));
         }
     }
 

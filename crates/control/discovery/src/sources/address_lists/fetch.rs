@@ -30,8 +30,9 @@ pub(super) async fn fetch(list: &AddressList, names: &NameResolver) -> Result<Fe
             Err(error) => return Err(located(url, error)),
         };
 
+        let labels = list.select.clone();
         let parsing = spawn_blocking(move || {
-            AddressRanges::parse(&body).map(|own| (content.union(&own), own))
+            AddressRanges::parse_published(&body, &labels).map(|own| (content.union(&own), own))
         });
         let parsed = parsing.await.map_err(|error| located(url, error))?;
         let (joined, own) = parsed.map_err(|error| located(url, error))?;
