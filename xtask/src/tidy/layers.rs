@@ -72,13 +72,13 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ),
     (
         "acme",
-        "aws-lc-rs data-encoding hickory-proto http http-body-util httpdate instant-acme ipnet rcgen rustix serde serde_json time tokio",
+        "aws-lc-rs data-encoding hickory-proto http http-body-util instant-acme ipnet rcgen rustix serde serde_json time tokio",
     ),
     ("deploy", "serde serde_json tokio"),
     ("fleet", "data-encoding serde serde_json tokio"),
     ("peer-sync", "aws-lc-rs serde serde_json tokio toml_edit"),
     ("discovery", "hickory-proto httpdate ipnet serde_json tokio"),
-    ("http-client", "http-body-util hyper hyper-util tokio"),
+    ("http-client", "http-body-util httpdate hyper hyper-util tokio"),
     ("agent", "data-encoding"),
     // `openssl-probe` only knows where systems keep their authorities.
     ("sdk", "http openssl-probe tokio"),

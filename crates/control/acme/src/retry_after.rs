@@ -3,22 +3,19 @@
 use std::time::SystemTime;
 
 use http::HeaderMap;
-use http::header::{DATE, RETRY_AFTER};
 
 use crate::schedule::MAX_RETRY_AFTER;
 
 /// The seconds to wait. A date is taken relative to the server's own clock.
 pub(crate) fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<i64> {
-    let text = |name| headers.get(name)?.to_str().ok().map(str::trim);
-    let date = |name| httpdate::parse_http_date(text(name)?).ok();
-    let seconds = text(RETRY_AFTER)?.parse::<u64>().ok().or_else(|| {
-        Some(date(RETRY_AFTER)?.duration_since(date(DATE).unwrap_or(now)).ok()?.as_secs())
-    })?;
+    let seconds = evenkeel_http_client::retry_after(headers, now)?.as_secs();
     Some(i64::try_from(seconds).unwrap_or(i64::MAX).min(MAX_RETRY_AFTER))
 }
 
 #[cfg(test)]
 mod tests {
+    use http::header::RETRY_AFTER;
+
     use super::*;
     use crate::schedule::HOUR;
 

@@ -9,6 +9,7 @@
 mod client;
 mod connection;
 mod error;
+mod retry_after;
 mod tunnel;
 
 pub use client::{CONNECT_TIMEOUT, Client, percent_encode};
@@ -16,4 +17,5 @@ pub use connection::{Connection, Response};
 pub use error::Error;
 pub use hyper::body::Bytes;
 pub use hyper::{Method, Request, StatusCode, Uri, header};
+pub use retry_after::retry_after;
 pub use tunnel::{Tunnel, TunnelError};

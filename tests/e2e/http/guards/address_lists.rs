@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 
 use evenkeel_admin_api::Severity;
 use evenkeel_testkit::{
-    AfterScript, Config, Evenkeel, NewProcess, Origin, ResponseStyle, TempDir, TestCa,
-    TlsTerminator, WAIT_TIMEOUT, wait_until,
+    AfterScript, Config, Evenkeel, NewProcess, Origin, ResponseStyle, ScriptedServer, TempDir,
+    TestCa, TlsTerminator, WAIT_TIMEOUT, wait_until,
 };
 
 use super::helpers::{get, received};
@@ -264,4 +264,18 @@ fn the_json_of_spamhaus_and_aws_is_read() {
         proxy.reload(config(&format!("url = 'http://{aws}/'\nselect = {labels}")));
         assert_eq!(clients.map(|client| is_listed(&proxy, client)), expected, "list.NAME.select");
     }
+}
+
+#[test]
+fn a_server_is_left_alone_for_as_long_as_it_asks() {
+    let limiting = ScriptedServer::responding_with(
+        "HTTP/1.1 429 A\r\nretry-after: 3600\r\ncontent-length: 0\r\n\r\n",
+    );
+    let other = serving(LISTED);
+    let _proxy = start(config(&format!(
+        "url = 'http://{limiting}/'\nrefresh = '1s'\n[list.b]\nurl = 'http://{other}/'\nrefresh = '1s'"
+    )));
+
+    other.wait_requests(3);
+    assert_eq!(limiting.accepted(), 1);
 }

@@ -26,6 +26,8 @@ use crate::dns::system_files::{WatchedFile, describe_io_error};
 
 /// A file must stay unchanged for this long, so that half of one is never used.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A longer `Retry-After` is cut to this, or to `refresh` if that is longer.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(3_600);
 /// How long a reload waits for new lists.
 const PREFETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -117,10 +119,13 @@ async fn follow_urls(
     let mut is_stored = false;
     let mut must_store = false;
     loop {
-        let result = fetch(list, names).await.and_then(|Fetched { update, entries }| {
-            let before = list.content.with(AddressRanges::entries).unwrap_or(0);
-            sizes.confirm(before, entries).map(|()| update)
-        });
+        let fetched = fetch(list, names).await;
+        let retry_after = fetched.as_ref().err().and_then(|error| error.retry_after);
+        let result =
+            fetched.map_err(|error| error.message).and_then(|Fetched { update, entries }| {
+                let before = list.content.with(AddressRanges::entries).unwrap_or(0);
+                sizes.confirm(before, entries).map(|()| update)
+            });
 
         // A list that is held back has been delivered, so asking sooner would only hasten its use.
         failures = if result.is_ok() || sizes.is_holding_back() { 0 } else { failures + 1 };
@@ -141,8 +146,9 @@ async fn follow_urls(
         }
 
         drop(first.take());
-        let next_fetch =
-            Instant::now() + retry.map_or(list.refresh, |delay| delay.min(list.refresh));
+        let own_delay = retry.map_or(list.refresh, |delay| delay.min(list.refresh));
+        let requested = retry_after.unwrap_or_default().min(MAX_RETRY_AFTER.max(list.refresh));
+        let next_fetch = Instant::now() + own_delay.max(requested);
         if must_store && let Some(folder) = state_dir {
             is_stored = stored::store(list, folder, names.registry().limits(), next_fetch).await;
             must_store = !is_stored;

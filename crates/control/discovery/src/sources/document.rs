@@ -1,10 +1,10 @@
 //! Gets a key set, the metadata of a provider or a list of addresses, and follows redirects.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{ServiceUrl, ServiceUrlTls, redirected_url};
-use evenkeel_http_client::Error;
+use evenkeel_http_client::{Error, StatusCode, retry_after};
 
 use super::remote_service::{NameResolver, RemoteService};
 
@@ -18,6 +18,21 @@ pub(super) struct Document {
     pub(super) body: Vec<u8>,
 }
 
+/// Why there is no document.
+#[derive(Debug, Default, thiserror::Error)]
+#[error("{message}")]
+pub(super) struct DocumentError {
+    pub(super) message: String,
+    /// How long the server wants to be left alone.
+    pub(super) retry_after: Option<Duration>,
+}
+
+impl From<String> for DocumentError {
+    fn from(message: String) -> Self {
+        Self { message, ..Self::default() }
+    }
+}
+
 /// `redirect_tls` applies to a redirect from `http://` to `https://`. The result of `advice` is appended
 /// to an error.
 pub(super) async fn get(
@@ -26,7 +41,7 @@ pub(super) async fn get(
     names: &NameResolver,
     accept: &str,
     advice: &(dyn Fn(&ServiceUrl, &Error) -> &'static str + Sync),
-) -> Result<Document, String> {
+) -> Result<Document, DocumentError> {
     for redirects in 0..=MAX_REDIRECTS {
         let located = |error: Error| {
             let advice = advice(&url, &error);
@@ -42,11 +57,17 @@ pub(super) async fn get(
 
         let is_redirect = matches!(reply.status.as_u16(), 301..=303 | 307 | 308);
         let Some(location) = reply.header("location").filter(|_| is_redirect) else {
-            let reply = reply.require_ok().map_err(located)?;
+            if reply.status != StatusCode::OK {
+                return Err(DocumentError {
+                    message: located(Error::Status(reply.status)),
+                    retry_after: retry_after(&reply.headers, SystemTime::now()),
+                });
+            }
+
             let body = reply.body(MAX_FILE_BYTES).await.map_err(located)?.into();
             return Ok(Document { url, body });
         };
         url = redirected_url(&url, location, redirect_tls)?;
     }
-    Err(format!("it redirects more than {MAX_REDIRECTS} times"))
+    Err(format!("it redirects more than {MAX_REDIRECTS} times").into())
 }

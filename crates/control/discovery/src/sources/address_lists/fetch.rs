@@ -6,7 +6,7 @@ use evenkeel_config::{AddressList, AddressRanges, ServiceUrl};
 use tokio::task::spawn_blocking;
 
 use super::content::Update;
-use crate::sources::document;
+use crate::sources::document::{self, DocumentError};
 use crate::sources::remote_service::NameResolver;
 
 const ACCEPT: &str = "text/plain, */*;q=0.1";
@@ -18,7 +18,10 @@ pub(super) struct Fetched {
 }
 
 /// All URLs must work, or a part of the list would be missing.
-pub(super) async fn fetch(list: &AddressList, names: &NameResolver) -> Result<Fetched, String> {
+pub(super) async fn fetch(
+    list: &AddressList,
+    names: &NameResolver,
+) -> Result<Fetched, DocumentError> {
     let mut content = AddressRanges::default();
     let mut skipped = None;
     let mut entries = Vec::new();
@@ -27,7 +30,7 @@ pub(super) async fn fetch(list: &AddressList, names: &NameResolver) -> Result<Fe
         let tls = list.redirect_tls.as_ref();
         let body = match document::get(url.clone(), tls, names, ACCEPT, &|_, _| "").await {
             Ok(document) => document.body,
-            Err(error) => return Err(located(url, error)),
+            Err(error) => return Err(DocumentError { message: located(url, &error), ..error }),
         };
 
         let labels = list.select.clone();

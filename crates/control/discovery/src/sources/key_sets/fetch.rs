@@ -48,7 +48,10 @@ impl KeySetClient {
 
     async fn get(&self, url: ServiceUrl, source: &KeySource) -> Result<Document, String> {
         let advice = |url: &ServiceUrl, error: &Error| self.advice(url, error);
-        document::get(url, source.redirect_tls.as_ref(), &self.names, document::JSON, &advice).await
+        let result =
+            document::get(url, source.redirect_tls.as_ref(), &self.names, document::JSON, &advice)
+                .await;
+        result.map_err(|error| error.message)
     }
 
     /// What to append to the error if the server wants a token and got none.

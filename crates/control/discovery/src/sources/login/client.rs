@@ -288,8 +288,8 @@ impl ProviderClient {
         );
 
         let result = timeout(TIMEOUT, getting).await;
-        let result = result.unwrap_or_else(|_| Err(Error::Timeout.to_string()));
-        result.map(|document| document.body).map_err(|what| unavailable(&place, &what))
+        let result = result.unwrap_or_else(|_| Err(Error::Timeout.to_string().into()));
+        result.map(|document| document.body).map_err(|error| unavailable(&place, &error.message))
     }
 
     /// Follows no redirect, which could carry credentials elsewhere.
