@@ -279,3 +279,22 @@ fn a_server_is_left_alone_for_as_long_as_it_asks() {
     other.wait_requests(3);
     assert_eq!(limiting.accepted(), 1);
 }
+
+#[test]
+fn the_mirror_of_crowdsec_may_ban_nobody() {
+    let mirror = Origin::start("mirror");
+    publish(&mirror, 404, "no decisions available\n");
+    let proxy = start(config(&format!("url = 'http://{mirror}/'\nrefresh = '1s'")));
+    assert_eq!((statuses(&proxy, LISTED), problem(&proxy)), ([200, 403], None));
+
+    publish(&mirror, 200, LISTED);
+    wait_until("the ban", WAIT_TIMEOUT, || is_listed(&proxy, LISTED));
+
+    publish(&mirror, 404, "404 page not found\n");
+    wait_problem(&proxy, "404");
+    assert!(is_listed(&proxy, LISTED));
+
+    publish(&mirror, 404, "no decisions available\n");
+    wait_until("the end of the ban", WAIT_TIMEOUT, || statuses(&proxy, LISTED) == [200, 403]);
+    assert!(!proxy.stderr().contains("shrunk"));
+}

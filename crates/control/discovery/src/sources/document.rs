@@ -4,11 +4,14 @@ use std::time::{Duration, SystemTime};
 
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{ServiceUrl, ServiceUrlTls, redirected_url};
-use evenkeel_http_client::{Error, StatusCode, retry_after};
+use evenkeel_http_client::{Bytes, Error, Response, StatusCode, retry_after};
+use tokio::time::timeout;
 
 use super::remote_service::{NameResolver, RemoteService};
 
 const MAX_REDIRECTS: usize = 5;
+const MAX_ERROR_BYTES: usize = 256;
+const ERROR_BODY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Servers such as kube-apiserver respond with 406 unless their type is listed.
 pub(super) const JSON: &str = "application/json, application/jwk-set+json, */*;q=0.1";
 
@@ -25,6 +28,8 @@ pub(super) struct DocumentError {
     pub(super) message: String,
     /// How long the server wants to be left alone.
     pub(super) retry_after: Option<Duration>,
+    /// The body of the response, if it is short.
+    pub(super) body: Bytes,
 }
 
 impl From<String> for DocumentError {
@@ -61,6 +66,7 @@ pub(super) async fn get(
                 return Err(DocumentError {
                     message: located(Error::Status(reply.status)),
                     retry_after: retry_after(&reply.headers, SystemTime::now()),
+                    body: short_body(reply).await.unwrap_or_default(),
                 });
             }
 
@@ -70,4 +76,8 @@ pub(super) async fn get(
         url = redirected_url(&url, location, redirect_tls)?;
     }
     Err(format!("it redirects more than {MAX_REDIRECTS} times").into())
+}
+
+async fn short_body(response: Response) -> Option<Bytes> {
+    timeout(ERROR_BODY_TIMEOUT, response.body(MAX_ERROR_BYTES)).await.ok()?.ok()
 }

@@ -10,11 +10,13 @@ use crate::sources::document::{self, DocumentError};
 use crate::sources::remote_service::NameResolver;
 
 const ACCEPT: &str = "text/plain, */*;q=0.1";
+/// What CrowdSec's mirror says with status 404 while it bans nobody. A wrong path has another text.
+const NO_DECISIONS: &[u8] = b"no decisions available";
 
 pub(super) struct Fetched {
     pub(super) update: Update<AddressRanges>,
-    /// How many entries each URL has.
-    pub(super) entries: Vec<usize>,
+    /// How many entries each URL has; `None` if its server has said that there are none.
+    pub(super) entries: Vec<Option<usize>>,
 }
 
 /// All URLs must work, or a part of the list would be missing.
@@ -30,6 +32,10 @@ pub(super) async fn fetch(
         let tls = list.redirect_tls.as_ref();
         let body = match document::get(url.clone(), tls, names, ACCEPT, &|_, _| "").await {
             Ok(document) => document.body,
+            Err(error) if error.body.trim_ascii() == NO_DECISIONS => {
+                entries.push(None);
+                continue;
+            }
             Err(error) => return Err(DocumentError { message: located(url, &error), ..error }),
         };
 
@@ -42,7 +48,7 @@ pub(super) async fn fetch(
 
         content = joined;
         skipped = skipped.or(own.skipped().map(|what| located(url, what)));
-        entries.push(own.entries());
+        entries.push(Some(own.entries()));
     }
     Ok(Fetched { update: Update { content, skipped }, entries })
 }

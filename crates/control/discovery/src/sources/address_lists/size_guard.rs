@@ -10,7 +10,7 @@ const MIN_GUARDED_ENTRIES: usize = 10;
 #[derive(Default)]
 pub(super) struct SizeGuard {
     /// How many entries each URL had when a fetch was last accepted.
-    accepted: Vec<usize>,
+    accepted: Vec<Option<usize>>,
     /// The fetches in a row that were held back.
     short_fetches: u32,
     /// The accepted fetches in a row in which a URL was empty.
@@ -19,16 +19,24 @@ pub(super) struct SizeGuard {
 
 impl SizeGuard {
     /// `before` is the size of the whole list, which may have been stored by an earlier process.
-    pub(super) fn confirm(&mut self, before: usize, entries: Vec<usize>) -> Result<(), String> {
-        let total = entries.iter().sum();
-        let of_urls = self.accepted.iter().copied().zip(entries.iter().copied());
+    /// `None` in `entries` is a URL that is empty on purpose, which is doubted only after a long list.
+    pub(super) fn confirm(
+        &mut self,
+        before: usize,
+        entries: Vec<Option<usize>>,
+    ) -> Result<(), String> {
+        let total = entries.iter().flatten().sum();
+        let has_empty_url = entries.contains(&Some(0));
+        let of_urls = self.accepted.iter().zip(&entries);
+        let of_urls = of_urls.map(|(before, now)| (before.unwrap_or(0), now.unwrap_or(0)));
         let mut sizes = [(before, total)].into_iter().chain(of_urls);
         let shrunk = sizes.find(|&(before, now)| {
-            now < before / 2 && before >= MIN_GUARDED_ENTRIES || now == 0 && before > 0
+            now < before / 2 && before >= MIN_GUARDED_ENTRIES
+                || has_empty_url && now == 0 && before > 0
         });
 
         // After a restart, only the size of the whole list is known.
-        let may_have_lost_url = self.accepted.is_empty() && entries.contains(&0) && total < before;
+        let may_have_lost_url = self.accepted.is_empty() && has_empty_url && total < before;
         let shrunk = shrunk.or(may_have_lost_url.then_some((before, total)));
 
         self.short_fetches = shrunk.map_or(0, |_| (self.short_fetches + 1) % SHRINK_CONFIRMATIONS);
@@ -41,8 +49,7 @@ impl SizeGuard {
             ));
         }
 
-        self.empty_fetches =
-            if entries.contains(&0) { self.empty_fetches.saturating_add(1) } else { 0 };
+        self.empty_fetches = if has_empty_url { self.empty_fetches.saturating_add(1) } else { 0 };
         self.accepted = entries;
         Ok(())
     }
@@ -54,7 +61,7 @@ impl SizeGuard {
     /// The position of an empty URL, and when to fetch it again. A list may well be empty, so the delay
     /// doubles, and the doubt ends when the delay reaches `refresh`.
     pub(super) fn doubt(&self, refresh: Duration) -> Option<(usize, Duration)> {
-        let index = self.accepted.iter().position(|entries| *entries == 0)?;
+        let index = self.accepted.iter().position(|entries| *entries == Some(0))?;
         let delay = Duration::from_secs(1_u64.checked_shl(self.empty_fetches - 1)?);
         (delay < refresh).then_some((index, delay))
     }
@@ -67,18 +74,18 @@ mod tests {
     #[test]
     fn one_url_that_becomes_empty_is_held_back() {
         let mut guard = SizeGuard::default();
-        assert!(guard.confirm(0, vec![15, 7]).is_ok());
+        assert!(guard.confirm(0, vec![Some(15), Some(7)]).is_ok());
 
-        let accepted = [(); 3].map(|()| guard.confirm(22, vec![15, 0]).is_ok());
+        let accepted = [(); 3].map(|()| guard.confirm(22, vec![Some(15), Some(0)]).is_ok());
         assert_eq!(accepted, [false, false, true]);
-        assert!(SizeGuard::default().confirm(22, vec![15, 0]).is_err());
+        assert!(SizeGuard::default().confirm(22, vec![Some(15), Some(0)]).is_err());
     }
 
     #[test]
     fn an_empty_url_is_fetched_again_at_growing_intervals() {
         let mut guard = SizeGuard::default();
         let delays = [0, 0, 0, 0, 5].map(|entries| {
-            guard.confirm(0, vec![1, entries]).unwrap();
+            guard.confirm(0, vec![Some(1), Some(entries)]).unwrap();
             guard.doubt(Duration::from_secs(5)).map(|(index, delay)| (index, delay.as_secs()))
         });
         assert_eq!(delays, [Some((1, 1)), Some((1, 2)), Some((1, 4)), None, None]);
