@@ -298,3 +298,17 @@ fn the_mirror_of_crowdsec_may_ban_nobody() {
     wait_until("the end of the ban", WAIT_TIMEOUT, || statuses(&proxy, LISTED) == [200, 403]);
     assert!(!proxy.stderr().contains("shrunk"));
 }
+
+#[test]
+fn a_file_that_keeps_growing_is_read() {
+    let dir = TempDir::new();
+    let path = dir.write("list.txt", "192.0.2.1\n");
+    let proxy = start(config(&format!("file = {path:?}")));
+
+    let mut file = std::fs::File::options().append(true).open(&path).unwrap();
+    wait_until("the new line", WAIT_TIMEOUT, || {
+        std::io::Write::write_all(&mut file, b"198.51.100.1\n").unwrap();
+        is_listed(&proxy, OTHER)
+    });
+    assert!(is_listed(&proxy, LISTED));
+}

@@ -2,6 +2,7 @@
 
 mod content;
 mod fetch;
+mod file;
 mod size_guard;
 mod stored;
 
@@ -9,23 +10,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_config::limits::MAX_DATA_BYTES;
-use evenkeel_config::{AddressList, AddressRanges, Config, GeoFile, Live};
+use evenkeel_config::{AddressList, AddressRanges, Config};
 use evenkeel_types::SplitMix64;
 use tokio::sync::mpsc;
-use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout};
 use tracing::warn;
 
-use self::content::{Update, record};
+use self::content::record;
 use self::fetch::{Fetched, fetch, located};
+pub(super) use self::file::follow_database;
+use self::file::follow_list_file;
 use self::size_guard::SizeGuard;
 use super::remote_service::NameResolver;
 use crate::dns::scheduler::retry_delay;
-use crate::dns::system_files::{WatchedFile, describe_io_error};
 
-/// A file must stay unchanged for this long, so that half of one is never used.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A longer `Retry-After` is cut to this, or to `refresh` if that is longer.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3_600);
 /// How long a reload waits for new lists.
@@ -44,62 +43,7 @@ pub(super) async fn follow_list(
     };
 
     drop(first);
-    let labels = list.select.clone();
-    let parse = move |bytes: Vec<u8>| {
-        let content =
-            AddressRanges::parse_published(&bytes, &labels).map_err(|error| error.to_string())?;
-        Ok(Update { skipped: content.skipped(), content })
-    };
-    follow_file(&format!("list {}", list.name), path, &list.content, parse).await;
-}
-
-/// Runs until it is aborted.
-pub(super) async fn follow_database(file: GeoFile) {
-    let checked = file.clone();
-    let parse = move |bytes| {
-        let content = checked.parse(bytes).map_err(|error| error.to_string())?;
-        Ok(Update { content, skipped: None })
-    };
-    follow_file(&format!("database {}", file.name), &file.path, &file.content, parse).await;
-}
-
-/// It reads the file once at first too, since that may have changed since the configuration was loaded.
-async fn follow_file<T: Send + Sync + 'static>(
-    title: &str,
-    path: &Path,
-    content: &Live<T>,
-    parse: impl Fn(Vec<u8>) -> Result<Update<T>, String> + Clone + Send + 'static,
-) {
-    let mut watched = WatchedFile::new(path.to_owned());
-    let mut unconfirmed = None;
-
-    loop {
-        // A disk may be slow, and a network file system may hang.
-        let (earlier, parse) = (unconfirmed.take(), parse.clone());
-        let step = spawn_blocking(move || {
-            let step = match watched.read_changed(MAX_DATA_BYTES as u64 + 1) {
-                Ok(Some(bytes)) if bytes.len() > MAX_DATA_BYTES => {
-                    (None, Some(Err("it is too large".to_owned())))
-                }
-                Ok(Some(bytes)) => (Some(bytes), None),
-                Ok(None) => (None, earlier.map(parse)),
-                Err(error) => {
-                    watched.invalidate();
-                    (None, Some(Err(describe_io_error(&error))))
-                }
-            };
-            (watched, step)
-        });
-
-        let result;
-        let Ok(stepped) = step.await else { return };
-        (watched, (unconfirmed, result)) = stepped;
-
-        if let Some(result) = result {
-            record(title, content, result);
-        }
-        sleep(POLL_INTERVAL).await;
-    }
+    follow_list_file(&list, path).await;
 }
 
 async fn follow_urls(
