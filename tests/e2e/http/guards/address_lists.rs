@@ -312,3 +312,13 @@ fn a_file_that_keeps_growing_is_read() {
     });
     assert!(is_listed(&proxy, LISTED));
 }
+
+#[test]
+fn an_emptied_file_is_logged() {
+    let dir = TempDir::new();
+    let proxy = start(config(&format!("file = {:?}", dir.write("list.txt", LISTED))));
+
+    dir.write("list.txt", "");
+    assert!(proxy.wait_stderr("list a: its file has become empty", WAIT_TIMEOUT).is_some());
+    assert_eq!(statuses(&proxy, LISTED), [200, 403]);
+}

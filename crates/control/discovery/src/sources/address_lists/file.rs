@@ -11,6 +11,7 @@ use evenkeel_config::limits::MAX_DATA_BYTES;
 use evenkeel_config::{AddressList, AddressRanges, GeoFile};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
+use tracing::warn;
 
 use super::content::{Update, record};
 use crate::dns::system_files::{WatchedFile, describe_io_error};
@@ -41,7 +42,16 @@ pub(super) async fn follow_list_file(list: &Arc<AddressList>, path: &Path) {
         _ => Ok(parse_changing_list(&shared, &version)),
     };
 
-    follow(path, parse, |result| record(&title, &list.content, result)).await;
+    let apply = |result| {
+        let had_entries = list.content.with(AddressRanges::entries) > Some(0);
+        record(&title, &list.content, result);
+
+        // A download that fails often leaves an empty file.
+        if had_entries && list.content.with(AddressRanges::entries) == Some(0) {
+            warn!("{title}: its file has become empty, so the list has no address");
+        }
+    };
+    follow(path, parse, apply).await;
 }
 
 /// Runs until it is aborted.
