@@ -248,7 +248,13 @@ impl Balancer {
         if !config.lists.is_empty() {
             let names = NameResolver::standalone(Arc::clone(&self.registry));
             let running = Arc::clone(&self.registry.snapshot().base);
-            Box::pin(prefetch_lists(&config, &running, &names)).await;
+            let unfetched = Box::pin(prefetch_lists(&config, &running, &names)).await;
+
+            // A node of a fleet gets its first configuration this way, which must apply as at a start.
+            let is_shared = matches!(source, ConfigSource::Fleet(_));
+            if let Some(list) = unfetched.iter().find(|list| !is_shared || list.replaces_content) {
+                return Err(ReloadError::File(list.to_string()));
+            }
         }
 
         let logs =

@@ -20,6 +20,6 @@ pub use dns::target_names::target_names;
 pub use dns::transport::exchange_tcp;
 pub use dns::watcher::{DnsWatcher, MAX_LOOKUPS};
 pub use sources::{
-    DiscoveryPaths, DiscoverySources, DockerRoutes, LoginTrial, NameResolver, RemoteService,
-    prefetch_lists, try_logins,
+    DiscoveryPaths, DiscoverySources, DockerRoutes, ListTrial, LoginTrial, NameResolver,
+    RemoteService, UnfetchedList, prefetch_lists, try_lists, try_logins,
 };

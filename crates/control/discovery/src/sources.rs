@@ -37,7 +37,7 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use crate::dns::client_cache::DnsClientCache;
-pub use address_lists::prefetch_lists;
+pub use address_lists::{ListTrial, UnfetchedList, prefetch_lists, try_lists};
 pub use docker::DockerRoutes;
 pub use login::{LoginTrial, try_logins};
 pub use remote_service::{NameResolver, RemoteService};

@@ -9,6 +9,7 @@ mod acme;
 mod capabilities;
 mod dsr;
 mod http3;
+mod lists;
 mod login;
 mod paths;
 mod portless;
@@ -27,6 +28,7 @@ use tracing::warn;
 
 pub use self::acme::{doctor_of_issuers, try_dns_providers};
 pub use self::dsr::advice_for_targets;
+pub use self::lists::try_address_lists;
 pub use self::login::try_login_providers;
 pub use self::paths::{doctor_of_service, is_unreadable_for};
 use self::system::{LocalSystem, System};

@@ -305,9 +305,9 @@ fn a_file_that_keeps_growing_is_read() {
     let path = dir.write("list.txt", "192.0.2.1\n");
     let proxy = start(config(&format!("file = {path:?}")));
 
-    let mut file = std::fs::File::options().append(true).open(&path).unwrap();
+    let file = std::fs::File::options().append(true).open(&path).unwrap();
     wait_until("the new line", WAIT_TIMEOUT, || {
-        std::io::Write::write_all(&mut file, b"198.51.100.1\n").unwrap();
+        std::io::Write::write_all(&mut &file, b"198.51.100.1\n").unwrap();
         is_listed(&proxy, OTHER)
     });
     assert!(is_listed(&proxy, LISTED));
@@ -321,4 +321,30 @@ fn an_emptied_file_is_logged() {
     dir.write("list.txt", "");
     assert!(proxy.wait_stderr("list a: its file has become empty", WAIT_TIMEOUT).is_some());
     assert_eq!(statuses(&proxy, LISTED), [200, 403]);
+}
+
+#[test]
+fn a_failing_url_passes_neither_a_live_check_nor_a_reload() {
+    let (first, second) = (serving(LISTED), Origin::start("list"));
+    publish(&second, 500, "");
+    let proxy = start(config(&format!("url = 'http://{first}/'")));
+    let api = proxy.admin.addr().to_string();
+    let file = proxy.config_path().display().to_string();
+
+    let both = config(&format!("url = ['http://{first}/', 'http://{second}/']"));
+    let unused = config(&format!("url = 'http://{first}/'\n[list.b]\nurl = 'http://{second}/'"));
+    for new in [&both, &unused.clone().listener("deny = 'list:b'")] {
+        proxy.write_config(new);
+        for command in [&["check", "--live", &file][..], &["reload"]] {
+            let (is_ok, text) = run_in(proxy.dir(), &[command, &["--api", &api]].concat());
+            assert!(!is_ok && text.contains(&format!("{second}/: it responded")), "{text}");
+        }
+        assert_eq!([statuses(&proxy, LISTED), statuses(&proxy, OTHER)], [[403, 200], [200, 403]]);
+    }
+    proxy.reload(unused);
+
+    publish(&second, 200, OTHER);
+    proxy.reload(both);
+    assert!(is_listed(&proxy, OTHER));
+    assert!(run_in(proxy.dir(), &["check", "--live", &file, "--api", &api]).0);
 }

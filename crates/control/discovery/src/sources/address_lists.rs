@@ -3,6 +3,7 @@
 mod content;
 mod fetch;
 mod file;
+mod prefetch;
 mod size_guard;
 mod stored;
 
@@ -10,25 +11,23 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_config::{AddressList, AddressRanges, Config};
+use evenkeel_config::{AddressList, AddressRanges};
 use evenkeel_types::SplitMix64;
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
 use self::content::record;
 use self::fetch::{Fetched, fetch, located};
 pub(super) use self::file::follow_database;
 use self::file::follow_list_file;
+pub use self::prefetch::{ListTrial, UnfetchedList, prefetch_lists, try_lists};
 use self::size_guard::SizeGuard;
 use super::remote_service::NameResolver;
 use crate::dns::scheduler::retry_delay;
 
 /// A longer `Retry-After` is cut to this, or to `refresh` if that is longer.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3_600);
-/// How long a reload waits for new lists.
-const PREFETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs until it is aborted. Drops `first` after the first result or failure.
 pub(super) async fn follow_list(
@@ -99,25 +98,4 @@ async fn follow_urls(
         }
         sleep_until(next_fetch).await;
     }
-}
-
-/// Fetches the lists that a configuration adds, since their rules would reject every client until they
-/// have content. A list that fails is left to its task.
-pub async fn prefetch_lists(new: &Config, running: &Config, names: &NameResolver) {
-    let is_added = |list: &&Arc<AddressList>| {
-        list.path.is_none()
-            && !list.content.is_known()
-            && !running.lists.iter().any(|own| own.is_same_source(list))
-    };
-
-    let mut tasks = JoinSet::new();
-    for list in new.lists.iter().filter(is_added) {
-        let (list, names) = (Arc::clone(list), names.clone());
-        tasks.spawn(async move {
-            if let Ok(fetched) = fetch(&list, &names).await {
-                list.content.set(fetched.update.content);
-            }
-        });
-    }
-    let _ = timeout(PREFETCH_TIMEOUT, tasks.join_all()).await;
 }

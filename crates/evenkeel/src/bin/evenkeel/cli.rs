@@ -463,7 +463,7 @@ pub(crate) struct Check {
     /// Print the listeners, routes and pools that sites and included files expand to
     #[arg(long, conflicts_with = "schema")]
     pub(crate) expand: bool,
-    /// Also try login providers, and the credentials of DNS providers with a temporary TXT record, and give hints from the traffic of the running balancer
+    /// Also try login providers, the URLs of lists, and the credentials of DNS providers with a temporary TXT record, and give hints from the traffic of the running balancer
     #[arg(long, conflicts_with = "schema")]
     pub(crate) live: bool,
 }

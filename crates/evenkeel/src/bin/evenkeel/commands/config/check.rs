@@ -44,10 +44,13 @@ pub(crate) fn run(global: &GlobalArgs, check: &Check) -> Result<Exit, CliError> 
     }
 }
 
-/// Returns whether the credentials of all DNS providers and login providers work.
+/// Returns whether all lists, and the credentials of all DNS providers and login providers work.
 fn examine_live(global: &GlobalArgs, config: &Config) -> Result<bool, CliError> {
     let mut trials = Vec::new();
     for trial in evenkeel_server::try_dns_providers(config) {
+        trials.push((trial.message, trial.has_failed));
+    }
+    for trial in evenkeel_server::try_address_lists(config) {
         trials.push((trial.message, trial.has_failed));
     }
     for trial in evenkeel_server::try_login_providers(config) {

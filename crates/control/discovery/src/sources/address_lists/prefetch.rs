@@ -1,0 +1,122 @@
+//! Fetches lists before their configuration applies: for a reload, and for `evenkeel check --live`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_config::{AccessList, AddressGroup, AddressList, AddressRanges, Config};
+use evenkeel_state::Registry;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::content::Update;
+use super::fetch::fetch;
+use crate::sources::remote_service::NameResolver;
+
+/// How long a reload waits for new lists.
+const PREFETCH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A list without content that `allow` or `deny` names.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the list {name} cannot be fetched, so its rules would reject every client: {cause}; correct the \
+     URL, or add the list under a new name, and use it once it has content"
+)]
+pub struct UnfetchedList {
+    name: String,
+    cause: String,
+    /// The running configuration has content under this name.
+    pub replaces_content: bool,
+}
+
+/// The finding about one list.
+#[derive(Debug)]
+pub struct ListTrial {
+    /// One sentence that names the list.
+    pub message: String,
+    /// Whether the list would have no content.
+    pub has_failed: bool,
+}
+
+/// Fetches the lists that a configuration adds, since their rules would reject every client until they
+/// have content. Returns the failures that would have that effect.
+pub async fn prefetch_lists(
+    new: &Config,
+    running: &Config,
+    names: &NameResolver,
+) -> Vec<UnfetchedList> {
+    let added = new.lists.iter().filter(|list| {
+        !list.content.is_known() && !running.lists.iter().any(|own| own.is_same_source(list))
+    });
+
+    let mut unfetched = Vec::new();
+    for (list, result) in fetch_all(added.cloned().collect(), names).await {
+        match result {
+            Ok(update) => list.content.set(update.content),
+            Err(cause) if is_in_rule(new, &list) => {
+                let previous = running.lists.iter().find(|own| own.name == list.name);
+                let replaces_content = previous.is_some_and(|own| own.content.is_known());
+                unfetched.push(UnfetchedList {
+                    name: list.name.to_string(),
+                    cause,
+                    replaces_content,
+                });
+            }
+            Err(_) => {}
+        }
+    }
+    unfetched
+}
+
+/// Fetches each list with URLs as a reload would.
+pub async fn try_lists(config: &Config) -> Vec<ListTrial> {
+    if config.lists.is_empty() {
+        return Vec::new();
+    }
+    let names = NameResolver::standalone(Arc::new(Registry::new(1, config.clone(), 0)));
+
+    let mut trials = Vec::new();
+    for (list, result) in fetch_all(config.lists.clone(), &names).await {
+        let has_failed = result.is_err();
+        let text = match result {
+            Ok(Update { skipped: Some(skipped), .. }) => {
+                format!("{skipped}; the other lines are used")
+            }
+            Ok(Update { content, .. }) => format!("fetched (entries: {})", content.entries()),
+            Err(cause) => cause,
+        };
+        trials.push(ListTrial { message: format!("list {}: {text}", list.name), has_failed });
+    }
+    trials
+}
+
+/// The results for the lists that have URLs, ordered by name.
+async fn fetch_all(
+    lists: Vec<Arc<AddressList>>,
+    names: &NameResolver,
+) -> Vec<(Arc<AddressList>, Result<Update<AddressRanges>, String>)> {
+    let mut tasks = JoinSet::new();
+    for list in lists.into_iter().filter(|list| list.path.is_none()) {
+        let names = names.clone();
+        tasks.spawn(async move {
+            let result = match timeout(PREFETCH_TIMEOUT, fetch(&list, &names)).await {
+                Ok(Ok(fetched)) => Ok(fetched.update),
+                Ok(Err(error)) => Err(error.message),
+                Err(_) => Err(format!("it takes longer than {} s", PREFETCH_TIMEOUT.as_secs())),
+            };
+            (list, result)
+        });
+    }
+
+    let mut results = tasks.join_all().await;
+    results.sort_by(|(one, _), (other, _)| one.name.as_str().cmp(other.name.as_str()));
+    results
+}
+
+fn is_in_rule(config: &Config, list: &AddressList) -> bool {
+    config.listeners.iter().any(|listener| {
+        let of_routes =
+            listener.routes().iter().map(|route| &route.own_policies().access_control.access);
+        let mut groups = of_routes.chain([&listener.access]).flat_map(AccessList::groups);
+        groups.any(|group| matches!(group, AddressGroup::List(own) if own.name == list.name))
+    })
+}
