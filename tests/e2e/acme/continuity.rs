@@ -16,7 +16,9 @@ fn a_host_keeps_its_certificate_until_a_new_wildcard_has_one() {
     let state = TempDir::new();
     let closed = reserve_port();
     let config = |names: &str, hook: &str| {
-        let dns = format!("dns = {{ command = '{hook}', propagation_timeout = '0' }}");
+        let dns = format!(
+            "dns = {{ propagation_delay = '0', command = '{hook}', propagation_timeout = '0' }}"
+        );
         site(&state, &format!("names = [{names}]"))
             .top_level(format!("resolver.nameservers = '{closed}'"))
             .append(ca.issuer("main") + &dns)

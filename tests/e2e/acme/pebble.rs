@@ -226,7 +226,7 @@ fn dns_01_by_rfc_2136_follows_aliases_and_keeps_foreign_records() {
         let names = ["example.com", "*.example.com", "*.alias.example.com", "*.apps.example.com"];
         let config = |key: &str| {
             let dns = format!(
-                "dns = {{ update = 'ns.example.com:53', key_name = '{key}', secret.file = '{{dir}}/key' }}"
+                "dns = {{ propagation_delay = '0', update = 'ns.example.com:53', key_name = '{key}', secret.file = '{{dir}}/key' }}"
             );
             world.site(&format!("{names:?}"), &format!("challenges = 'dns-01'\n{dns}"))
         };
@@ -252,7 +252,7 @@ fn dns_01_by_command_survives_a_blocked_propagation_check() {
         world.dir.write("hook", &hook);
         let config = world.site(
             "'*.example.com'",
-            "dns = { command = ['sh', '{dir}/hook'], propagation_timeout = '1s' }",
+            "dns = { propagation_delay = '0', command = ['sh', '{dir}/hook'], propagation_timeout = '1s' }",
         );
         let proxy = start(config.to_string().replace("127.0.0.1:53", "127.0.0.1:54"));
         world.assert_served(&proxy, &["*.example.com"]);

@@ -234,7 +234,8 @@ fn routes_give_the_names_and_valid_files_and_wildcards_win() {
     let state = TempDir::new();
     let own = TestCa::new("Own");
     own.issue(&["file.example"]).write(&state.path().join("file.pem"));
-    let issuer = ca.issuer("main") + "dns = { command = 'true', propagation_timeout = '0' }";
+    let issuer = ca.issuer("main")
+        + "dns = { propagation_delay = '0', command = 'true', propagation_timeout = '0' }";
     let closed = evenkeel_testkit::reserve_port();
     let config =
         evenkeel_testkit::Config::http()

@@ -73,6 +73,7 @@ impl<'a> Attempt<'a> {
     async fn order_with_account(&mut self, transport: &Transport) -> Result<Issued, OrderError> {
         let name = self.records.name.clone();
         let account = &self.issuer.account(transport).await?;
+        let dns_failures = self.record().dns_failures;
         let cx = OrderContext {
             account,
             transport,
@@ -82,6 +83,7 @@ impl<'a> Attempt<'a> {
             peers: &self.issuer.peers,
             claim: self.claim,
             is_superseded: self.is_superseded,
+            dns_failures,
         };
         match self.order(&cx).await {
             Ok(certificate) => {
@@ -105,6 +107,7 @@ impl<'a> Attempt<'a> {
             match result {
                 Ok(Some(certificate)) => {
                     self.remember_challenge(kind);
+                    self.record().dns_failures = 0;
                     return Ok(certificate);
                 }
                 Ok(None) => {
@@ -214,6 +217,9 @@ impl<'a> Attempt<'a> {
         if is_discarded && is_unproved && error.cause != Cause::NotPresented {
             self.merge_validations();
             self.record().count_failed_validation(now);
+            if kind == ChallengeKind::Dns {
+                self.record().dns_failures = cx.dns_failures.saturating_add(1);
+            }
         }
         if was_invalid { Ok(None) } else { Err(error) }
     }

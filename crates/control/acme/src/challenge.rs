@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use evenkeel_state::Challenges;
 
@@ -12,7 +13,8 @@ use evenkeel_tls::Certificate;
 use hickory_proto::rr::Name;
 use instant_acme::KeyAuthorization;
 use rcgen::{CertificateParams, CustomExtension, KeyPair, PKCS_ECDSA_P256_SHA256};
-use tracing::warn;
+use tokio::time::sleep;
+use tracing::{debug, warn};
 
 use crate::client::transport::Transport;
 use crate::clock::unix_time;
@@ -22,6 +24,11 @@ use crate::peers::{Claim, Peers};
 use crate::retry::retry;
 use crate::storage::files::blocking;
 use crate::storage::published::PublishedRecord;
+
+/// Failures lengthen `propagation_delay` up to this time, which lego allows for Porkbun.
+pub(crate) const MAX_GROWN_DELAY: Duration = Duration::from_secs(600);
+/// CAs allow only five failed validations an hour, so the delay must grow quickly.
+const DELAY_FACTOR: u32 = 4;
 
 /// What the CA expects for one challenge.
 pub(crate) struct Proof<'p> {
@@ -39,6 +46,8 @@ pub(crate) struct SolverContext<'c> {
     pub(crate) challenges: &'c Challenges,
     pub(crate) peers: &'c Peers,
     pub(crate) claim: Option<&'c Claim>,
+    /// How many validations with dns-01 have failed in a row.
+    pub(crate) dns_failures: u32,
 }
 
 /// The response of one order.
@@ -67,6 +76,11 @@ impl<'s> Solver<'s> {
         if let Some(record) = &self.record {
             let was_known = self.note(record).await;
             let added = self.update_record(record, Action::Present).await;
+            if added.is_ok() {
+                let delay = propagation_delay(record.dns, self.cx.dns_failures);
+                debug!(record = %record.txt.name, ?delay, "waiting before the validation");
+                sleep(delay).await;
+            }
 
             let is_absent =
                 |error: &OrderError| error.cause == Cause::RecordUnchanged && !was_known;
@@ -171,6 +185,12 @@ pub(crate) async fn claim_record(peers: &Peers, dns: &DnsChallenge, name: &Name)
         return None;
     }
     Some(peers.claim_record(&shared_record(dns, &dns_lookup::text(name))).await)
+}
+
+/// The wait for the machines of an anycast name server that our own queries do not reach.
+fn propagation_delay(dns: &DnsChallenge, failures: u32) -> Duration {
+    let grown = dns.propagation_delay.saturating_mul(DELAY_FACTOR.saturating_pow(failures));
+    grown.min(MAX_GROWN_DELAY).max(dns.propagation_delay)
 }
 
 fn tls_response(proof: &Proof<'_>) -> Result<ChallengeResponse, OrderError> {

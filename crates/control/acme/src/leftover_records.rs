@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use crate::challenge::claim_record;
+use crate::challenge::{MAX_GROWN_DELAY, claim_record};
 use crate::clock::unix_time;
 use crate::network::{Action, Network, TxtRecord};
 use crate::peers::Peers;
@@ -106,7 +106,8 @@ impl LeftoverRecords {
         let certificates = self.registry.automatic_certificates();
         let is_managed = CertificateName::new(&record.certificate)
             .is_some_and(|name| certificates.status(&name).is_some());
-        let longest = dns.propagation_timeout.as_secs().cast_signed() + MAX_TIME_IN_USE;
+        let waits = dns.propagation_timeout + dns.propagation_delay.max(MAX_GROWN_DELAY);
+        let longest = waits.as_secs().cast_signed() + MAX_TIME_IN_USE;
 
         is_managed && unix_time() - record.added_at < longest
     }

@@ -11,7 +11,7 @@ use crate::acme::helpers::{visit, wait_renewed};
 use crate::support::{run_in, start};
 
 const HOST: &str = "example.com";
-const DNS: &str = "dns = { update = '127.0.0.1:53', key_name = 'acme', secret.file = '{dir}/key' }";
+const DNS: &str = "dns = { propagation_delay = '0', update = '127.0.0.1:53', key_name = 'acme', secret.file = '{dir}/key' }";
 
 fn run(proxy: &Evenkeel, line: &str) -> Result<String, String> {
     let line = format!("certificate {line} --api unix:{}/admin.sock", proxy.dir().display());

@@ -34,7 +34,7 @@ fn a_second_issuer_with_dns_is_tried_when_the_ca_cannot_connect() {
     with_pebble(&USUAL, |world| {
         let second = format!(
             "[issuer.second]\ndirectory = '{DIRECTORY}'\naccept_terms = true\nca = '{{dir}}/ca.pem'\n\
-             dns = {{ update = '127.0.0.1:53', key_name = 'acme', secret.file = '{{dir}}/key' }}"
+             dns = {{ propagation_delay = '0', update = '127.0.0.1:53', key_name = 'acme', secret.file = '{{dir}}/key' }}"
         );
         let proxy = start(world.site("'example.com'", &second).bind(["127.0.0.1:8443"]));
         world.assert_served(&proxy, &["example.com"]);

@@ -51,6 +51,8 @@ pub(crate) struct OrderContext<'c> {
     pub(crate) peers: &'c Peers,
     pub(crate) claim: Option<&'c Claim>,
     pub(crate) is_superseded: &'c AtomicBool,
+    /// How many validations with dns-01 have failed in a row.
+    pub(crate) dns_failures: u32,
 }
 
 /// How a CA identifies a certificate (RFC 9773 §4.1).
@@ -99,8 +101,9 @@ impl OrderContext<'_> {
         kind: ChallengeKind,
         is_resumed: bool,
     ) -> Result<Certificate, OrderError> {
-        let Self { transport, root, challenges, peers, claim, .. } = *self;
-        let mut solver = Solver::new(SolverContext { transport, root, challenges, peers, claim });
+        let Self { transport, root, challenges, peers, claim, dns_failures, .. } = *self;
+        let mut solver =
+            Solver::new(SolverContext { transport, root, challenges, peers, claim, dns_failures });
         let mut validated = Ok(());
         if order.state().status == OrderStatus::Pending {
             validated = self.validate(order, kind, &mut solver).await;

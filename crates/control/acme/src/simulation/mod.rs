@@ -8,6 +8,7 @@ mod commands;
 mod faults;
 mod issuers;
 mod network;
+mod propagation;
 mod scenarios;
 mod search;
 mod world;

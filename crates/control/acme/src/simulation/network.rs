@@ -34,6 +34,13 @@ pub(super) struct Internet {
     pub(super) dns_failures: u64,
     /// All names are aliases for this record, and the provider keeps only one value.
     pub(super) txt_record: Option<String>,
+    txt_changed_at: i64,
+    /// The seconds after which the name server that the CA reaches has a new value.
+    pub(super) anycast_lag: i64,
+    /// For how many seconds the CA keeps a value.
+    pub(super) cache_time: i64,
+    /// The value that the CA has, and until when.
+    cached_txt: (Option<String>, i64),
     /// The nodes that a validation may reach.
     pub(super) reachable: BTreeMap<usize, Arc<AutomaticCertificates>>,
     pub(super) calls: Vec<Call>,
@@ -77,6 +84,10 @@ impl Internet {
             has_firewall: false,
             dns_failures: 0,
             txt_record: None,
+            txt_changed_at: 0,
+            anycast_lag: 0,
+            cache_time: 0,
+            cached_txt: (None, 0),
             reachable: BTreeMap::new(),
             calls: Vec::new(),
         }
@@ -116,12 +127,23 @@ impl Internet {
         }
     }
 
+    fn resolve_txt(&mut self) -> Option<String> {
+        let now = unix_time();
+        if self.cache_time == 0 || now >= self.cached_txt.1 {
+            let has_arrived = now.abs_diff(self.txt_changed_at).cast_signed() >= self.anycast_lag;
+            let value = if has_arrived { self.txt_record.clone() } else { None };
+            self.cached_txt = (value, now + self.cache_time);
+        }
+        self.cached_txt.0.clone()
+    }
+
     fn validate(&mut self, id: usize) {
+        let txt_record = self.resolve_txt();
         let order = &self.ca.orders[id];
         let expected = &order.key_authorization;
         let node = self.reachable.values().nth(random() as usize % self.reachable.len().max(1));
         let is_proved = match order.kind.unwrap() {
-            "dns-01" => self.txt_record == Some(digest(expected)),
+            "dns-01" => txt_record == Some(digest(expected)),
             "http-01" => node.is_some_and(|node| {
                 node.challenges.http(&format!("token-{id}")).as_ref() == Some(expected)
             }),
@@ -204,6 +226,7 @@ impl Network for NodeNetwork {
             }
 
             internet.txt_record = (action == Action::Present).then(|| record.value.clone());
+            internet.txt_changed_at = unix_time();
             Ok(())
         })
     }

@@ -1,12 +1,17 @@
 //! Single changes and faults, each with its exact cost.
 
 use super::faults::{Fault, Injection, RETRY_AFTER, STEPS, TRANSIENT, VALIDATION_ERRORS};
-use super::world::{FILE, FILE_HOST, ON_DEMAND, names, pass, simulate, suspend};
+use super::world::{DNS, FILE, FILE_HOST, ON_DEMAND, issuer, names, pass, simulate, suspend};
 use crate::schedule::{DAY, HOUR, MINUTE};
 
 const HOST: &str = "www.shops.example";
 const OTHER_HOST: &str = "other.shops.example";
 const WILDCARD: &str = "*.shops.example";
+
+/// For orders that must be quick. `propagation` tests the delay.
+fn without_dns_delay() -> String {
+    issuer("ca", "", &format!("{DNS}\ndns.propagation_delay = '0'"))
+}
 
 #[test]
 fn a_certificate_serves_until_its_replacement_exists() {
@@ -19,6 +24,7 @@ fn a_certificate_serves_until_its_replacement_exists() {
     ] {
         println!("from {before} to {after}");
         simulate(0, async |world| {
+            world.issuers = without_dns_delay();
             world.add_node(&before).await;
             assert!(world.handshake(0, HOST).await);
 
@@ -80,6 +86,7 @@ fn a_file_is_replaced_after_its_own_renewal_time_and_before_it_expires() {
 fn the_first_handshake_after_a_suspend_starts_the_renewal_and_waits() {
     for keys in [names(&[HOST]), names(&[HOST, WILDCARD]), ON_DEMAND.into()] {
         simulate(0, async |world| {
+            world.issuers = without_dns_delay();
             world.internet().ca.lifetime = DAY;
             world.add_node(&keys).await;
             assert!(world.handshake(0, HOST).await);
@@ -188,6 +195,7 @@ fn a_transient_fault_at_any_step_costs_no_validation_no_order_and_no_long_wait()
 fn a_failing_dns_program_costs_no_order() {
     for (failures, wait) in [(1, 10), (6, 80)] {
         simulate(0, async |world| {
+            world.issuers = without_dns_delay();
             world.internet().dns_failures = failures;
             world.add_node(&names(&[WILDCARD])).await;
             pass(wait).await;
@@ -199,6 +207,7 @@ fn a_failing_dns_program_costs_no_order() {
 #[test]
 fn names_with_one_txt_record_take_turns_across_nodes() {
     simulate(0, async |world| {
+        world.issuers = without_dns_delay();
         world.add_node(&names(&["*.a.example", "*.b.example"])).await;
         world.add_node(&names(&["*.c.example", "*.d.example"])).await;
         pass(MINUTE).await;

@@ -37,6 +37,9 @@ pub(crate) struct Record {
     pub(crate) challenge: Option<String>,
     #[serde(default)]
     pub(crate) validations: ValidationBudget,
+    /// How many validations with dns-01 have failed since the last certificate.
+    #[serde(default)]
+    pub(crate) dns_failures: u32,
 }
 
 /// A certificate with its renewal time.

@@ -32,7 +32,10 @@ fn the_hook_of_the_manual_gets_a_wildcard() {
 
         let hook = GUIDE.split("```bash\n").nth(1).unwrap().split("```").next().unwrap();
         world.dir.write("hook", &hook.replace("/opt/acme.sh", "{dir}/acme.sh"));
-        let config = world.site(&format!("'{WILDCARD}'"), "dns.command = ['bash', '{dir}/hook']");
+        let config = world.site(
+            &format!("'{WILDCARD}'"),
+            "dns.command = ['bash', '{dir}/hook']\ndns.propagation_delay = '0'",
+        );
         let proxy = launch(config).env("CF_Token", TOKEN).start();
 
         world.assert_served(&proxy, &[WILDCARD]);

@@ -41,7 +41,7 @@ impl Mock {
             _ => "token.file = '{dir}/token'",
         };
         format!(
-            "dns = {{ provider = '{}', endpoint = '{}', {credentials} }}",
+            "dns = {{ propagation_delay = '0', provider = '{}', endpoint = '{}', {credentials} }}",
             self.provider,
             self.endpoint()
         )
