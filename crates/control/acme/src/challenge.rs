@@ -29,6 +29,8 @@ use crate::storage::published::PublishedRecord;
 pub(crate) const MAX_GROWN_DELAY: Duration = Duration::from_secs(600);
 /// CAs allow only five failed validations an hour, so the delay must grow quickly.
 const DELAY_FACTOR: u32 = 4;
+/// How long a CA is assumed to cache a TXT record. lego waits as long between two values at DuckDNS.
+const CA_CACHE_TIME: Duration = Duration::from_secs(60);
 
 /// What the CA expects for one challenge.
 pub(crate) struct Proof<'p> {
@@ -62,7 +64,25 @@ struct ExternalRecord<'s> {
     dns: &'s DnsChallenge,
     txt: TxtRecord,
     note: PublishedRecord,
-    _claim: Option<Claim>,
+    claim: Option<Claim>,
+    /// The CA may have seen the value.
+    is_published: bool,
+}
+
+impl ExternalRecord<'_> {
+    /// A name and its wildcard have one record, and the CA would find the first value in its cache. So
+    /// the claim is kept until that value will have expired when the next order, on any node, is validated.
+    fn release_after_caches(self) {
+        let delay = self.dns.propagation_delay;
+        if let Some(claim) = self.claim
+            && !delay.is_zero()
+        {
+            tokio::spawn(async move {
+                sleep(CA_CACHE_TIME.saturating_sub(delay)).await;
+                drop(claim);
+            });
+        }
+    }
 }
 
 impl<'s> Solver<'s> {
@@ -87,6 +107,9 @@ impl<'s> Solver<'s> {
             if added.as_ref().is_err_and(is_absent) {
                 self.forget(record).await;
                 self.record = None;
+            }
+            if let Some(record) = &mut self.record {
+                record.is_published = added.is_ok();
             }
             return added.map_err(|error| error.with_cause(Cause::NotPresented));
         }
@@ -128,15 +151,18 @@ impl<'s> Solver<'s> {
             value: txt.value.clone(),
             added_at: unix_time(),
         };
-        self.record = Some(ExternalRecord { dns, txt, note, _claim: claim });
+        self.record = Some(ExternalRecord { dns, txt, note, claim, is_published: true });
         Ok(())
     }
 
-    pub(crate) async fn clean_up(self) {
-        let Some(record) = &self.record else { return };
-        match self.update_record(record, Action::Cleanup).await {
-            Ok(()) => self.forget(record).await,
+    pub(crate) async fn clean_up(mut self) {
+        let Some(record) = self.record.take() else { return };
+        match self.update_record(&record, Action::Cleanup).await {
+            Ok(()) => self.forget(&record).await,
             Err(error) => warn!("the TXT record {} was not removed: {error}", record.txt.name),
+        }
+        if record.is_published {
+            record.release_after_caches();
         }
     }
 

@@ -27,3 +27,19 @@ fn the_wait_for_a_late_name_server_grows_with_each_failure() {
         });
     }
 }
+
+#[test]
+fn a_name_and_its_wildcard_do_not_meet_in_the_cache_of_the_ca() {
+    for seed in 0..4 {
+        simulate(seed, async |world| {
+            world.internet().cache_time = MINUTE;
+            world.issuers = issuer("ca", "", &format!("{DNS}\nchallenges = 'dns-01'"));
+            for _ in 0..=seed % 2 {
+                world.add_node(&names(&["shops.example", WILDCARD])).await;
+            }
+
+            pass(3 * MINUTE).await;
+            assert_eq!(world.orders(), ["valid"; 2], "seed {seed}");
+        });
+    }
+}
