@@ -132,6 +132,22 @@ fn the_longest_zone_gets_the_record() {
     });
 }
 
+/// go-acme/lego#831
+#[test]
+#[ignore = "second tier: needs dig"]
+fn cloudflare_shows_an_international_zone_in_unicode() {
+    const ZONE: &str = "xn--bcher-kva.example.com";
+
+    with_pebble(&USUAL, |world| {
+        let mock = Mock::start("cloudflare");
+        mock.control("seed", &json!({ "zones": [ZONE] }));
+
+        let (is_ok, printed) =
+            world.check_live(&world.with_provider(&mock, &[&format!("*.{ZONE}")]));
+        assert!(is_ok && printed.contains(&format!(" in {ZONE} was added")), "{printed}");
+    });
+}
+
 /// acmesh-official/acme.sh#2398
 #[test]
 #[ignore = "second tier: needs dig"]

@@ -48,7 +48,7 @@ impl Provider for Cloudflare {
                     };
 
                 // While a domain moves between accounts, both have a zone for it.
-                let found = found.iter().filter(|zone| is_name(&zone["name"], candidate));
+                let found = found.iter().filter(|zone| is_found_name(&zone["name"], candidate));
                 if let Some(zone) = found.max_by_key(|zone| zone["status"] == "active") {
                     return Ok(Zone { id: id_of(zone)?, ..Zone::named(candidate) });
                 }
@@ -91,9 +91,24 @@ async fn own_ids(api: &Api<'_>, record: &ZoneRecord<'_>) -> Result<Vec<String>, 
     let path = format!("/zones/{}/dns_records?type=TXT&name.exact={}", record.zone.id, record.name);
     let found = list(api, &path, RECORDS_PER_PAGE).await?;
 
-    let is_own =
-        |one: &&Value| is_name(&one["name"], record.name) && record.has_value(&one["content"]);
+    let is_own = |one: &&Value| {
+        is_found_name(&one["name"], record.name) && record.has_value(&one["content"])
+    };
     found.iter().filter(is_own).map(id_of).collect()
+}
+
+/// Whether a result of the search for `name` has that name. Cloudflare shows international labels in
+/// Unicode (go-acme/lego#831), and for those its search is trusted.
+fn is_found_name(found: &Value, name: &str) -> bool {
+    let shown = found.as_str().unwrap_or_default();
+    if shown.is_ascii() {
+        return is_name(found, name);
+    }
+
+    shown.split('.').count() == name.split('.').count()
+        && shown.split('.').zip(name.split('.')).all(|(shown, own)| {
+            shown.eq_ignore_ascii_case(own) || own.starts_with("xn--") && !shown.is_ascii()
+        })
 }
 
 /// The results of all pages. `path` has a query.

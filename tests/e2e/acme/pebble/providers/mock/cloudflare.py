@@ -94,7 +94,9 @@ def list_zones(store, request):
     zones = [zone_json(zone) for zone in store.zones]
     if request.query.get("account.id", ACCOUNT_ID) != ACCOUNT_ID:
         zones = []
-    return page(request, select(request, zones, ["name", "status"], ["account.id"]), per_page)
+    found = select(request, zones, ["name", "status"], ["account.id"])
+    in_unicode = [{**zone, "name": zone["name"].encode().decode("idna")} for zone in found]
+    return page(request, in_unicode, per_page)
 
 
 def list_records(store, request, zone):
