@@ -315,3 +315,73 @@ fn a_certificate_that_the_user_cannot_reload_needs_a_decision() {
         }
     }
 }
+
+#[test]
+#[ignore = "second tier: needs haproxy"]
+fn a_proof_compares_the_balancing_of_haproxy() {
+    need!("haproxy");
+    let text = "defaults\nmode http\ntimeout server 5s
+        frontend web\nbind :80\nstick-table type ip size 1k store http_req_rate(10s)
+        http-request track-sc0 src\nhttp-request deny if { sc_http_req_rate(0) gt 50 }
+        use_backend mcp if { path_beg /mcp }\nuse_backend cache if { path_beg /cache }
+        default_backend app
+        backend app\nbalance leastconn\ncookie SRV insert\noption httpchk\nhttp-check expect status 200
+        server a a:1 cookie a check maxconn 9\nserver b b:1 cookie b check maxconn 9
+        backend cache\nbalance uri\nserver-template c 2 c:1\nserver d d:1
+        backend mcp\ntimeout server 1h\nstick-table type string size 1k
+        stick match req.hdr(id)\nstick store-response res.hdr(id)\nserver a a:2\nserver b b:2\n";
+    let imported = ImportResult::proved("haproxy", text);
+    for aspect in ["affinity", "limits of servers", "rate limits", "results of probes", "timeouts"]
+    {
+        imported.assert(0, &format!("agree in the {aspect}"));
+    }
+}
+
+#[test]
+#[ignore = "second tier: needs haproxy"]
+fn a_proof_reports_differences_in_balancing() {
+    need!("haproxy");
+    for (lines, behaviour) in [
+        ("mode http\nbalance uri depth 1", "keeps each client on one server"),
+        (
+            "option httpchk\nhttp-check expect hdr name x-ready\ndefault-server check",
+            "avoids servers whose probes get 200",
+        ),
+        (
+            "timeout server 1s\nuse_backend slow if { src 10.0.0.1 }\nserver c c:1\nbackend slow",
+            "gives up on a response that exceeds the shortest timeout",
+        ),
+    ] {
+        let text = format!("listen web\nbind :80\n{lines}\nserver a a:1\nserver b b:1\n");
+        ImportResult::proved("haproxy", &text)
+            .assert(1, &format!("  haproxy   {behaviour}\n  evenkeel  does not\n"));
+    }
+}
+
+#[test]
+#[ignore = "second tier: needs nginx"]
+fn a_proof_compares_the_balancing_of_nginx() {
+    need!("nginx");
+    let text = "limit_req_zone $binary_remote_addr zone=a:1m rate=9r/s;
+        upstream a { hash $cookie_id; server a max_conns=5; server b max_conns=5; }
+        server { return 404; }
+        server { server_name a.test; location / { proxy_read_timeout 5s; proxy_pass http://c; }
+            location /a { limit_req zone=a; proxy_pass http://a; }
+            location /b { limit_req zone=a; proxy_pass http://b; } }";
+    let imported = ImportResult::proved("nginx", text);
+    for aspect in ["affinity", "limits of servers", "rate limits", "timeouts"] {
+        imported.assert(0, &format!("agree in the {aspect}"));
+    }
+
+    let without_site =
+        text.replace("server { return 404; }", "").replace("proxy_read_timeout 5s;", "");
+    ImportResult::proved("nginx", &without_site).assert(1, "  nginx     admits 0 of 4 requests\n");
+}
+
+#[test]
+#[ignore = "second tier: needs caddy"]
+fn a_proof_compares_the_affinity_of_caddy() {
+    need!("caddy");
+    let text = ":80 {\nreverse_proxy /a* a b {\nlb_policy uri_hash\n}\nreverse_proxy c d {\nlb_policy cookie\n}\n}";
+    ImportResult::proved("caddy", text).assert(0, "agree in the affinity");
+}

@@ -1,10 +1,14 @@
 //! A sandboxed copy of the original that runs on loopback without touching the real deployment.
 
+mod aspect;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 
 use ipnet::{IpNet, Ipv4Net};
 
+use self::aspect::response_timeout_ms;
+pub use self::aspect::{Aspect, SessionNames};
 use crate::draft::{DraftConfig, Pool};
 use crate::networks::network;
 use crate::pattern::Pattern;
@@ -61,6 +65,19 @@ pub struct Comparison {
     pub pools: Vec<ComparedPool>,
     /// What the original has and the copy lacks, such as "files".
     pub omitted: BTreeSet<&'static str>,
+    listeners: BTreeMap<String, SocketAddr>,
+    targets: BTreeMap<SocketAddr, String>,
+}
+
+/// Two balancers with the settings of one [`Aspect`], on the addresses of a [`Comparison`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AspectComparison {
+    /// The original.
+    pub invocations: Vec<Invocation>,
+    /// Our listeners and pools.
+    pub toml: String,
+    /// What identifies a client to the original.
+    pub names: SessionNames,
 }
 
 /// A pool that the requests of a comparison should reach.
@@ -90,8 +107,12 @@ pub(crate) type SandboxedConfig = (Vec<Line>, Vec<Invocation>);
 pub(crate) struct Sandbox<'a> {
     loopback: &'a mut dyn LoopbackProvider,
     listeners: BTreeMap<String, SocketAddr>,
-    /// The names of the targets, by their addresses as TOML values.
-    targets: BTreeMap<String, String>,
+    /// The names of the targets, by their addresses.
+    targets: BTreeMap<SocketAddr, String>,
+    /// The targets of an earlier copy that this one has not used yet.
+    spare_targets: BTreeMap<SocketAddr, String>,
+    pub(crate) aspect: Option<Aspect>,
+    shortest_timeout_ms: Option<u64>,
     /// The IPv6 wildcard addresses that also accept IPv4, in our syntax.
     pub(crate) dual_stack: BTreeMap<String, Line>,
     pub(crate) omitted: BTreeSet<&'static str>,
@@ -131,6 +152,9 @@ impl<'a> Sandbox<'a> {
             loopback,
             listeners: BTreeMap::new(),
             targets: BTreeMap::new(),
+            spare_targets: BTreeMap::new(),
+            aspect: None,
+            shortest_timeout_ms: flattened(lines).into_iter().filter_map(response_timeout_ms).min(),
             dual_stack: BTreeMap::new(),
             omitted: BTreeSet::new(),
             omitted_hosts: Vec::new(),
@@ -139,6 +163,21 @@ impl<'a> Sandbox<'a> {
             request_headers: BTreeSet::new(),
             response_headers: BTreeSet::new(),
         })
+    }
+
+    /// Makes a copy for one aspect, to which the requests of `earlier` can be sent.
+    pub(crate) fn for_aspect(self, aspect: Aspect, earlier: &Comparison) -> Self {
+        Self {
+            aspect: Some(aspect),
+            listeners: earlier.listeners.clone(),
+            spare_targets: earlier.targets.clone(),
+            ..self
+        }
+    }
+
+    /// The time that a timeout for responses has in the copy.
+    pub(crate) fn scaled_timeout(&self, line: &Line) -> &'static str {
+        if response_timeout_ms(line) == self.shortest_timeout_ms { "200ms" } else { "1h" }
     }
 
     /// The IPv4 loopback address for a listener; the same name always maps to the same result.
@@ -185,8 +224,12 @@ impl<'a> Sandbox<'a> {
     }
 
     pub(crate) fn target(&mut self, name: &str, line: &Line) -> Result<SocketAddr, Error> {
-        let address = self.loopback.target(name).map_err(|why| line.error(&why.to_string()))?;
-        self.targets.insert(text(address), name.to_owned());
+        let address = match self.spare_targets.iter().find(|(_, own)| *own == name) {
+            Some((address, _)) => *address,
+            None => self.loopback.target(name).map_err(|why| line.error(&why.to_string()))?,
+        };
+        self.spare_targets.remove(&address);
+        self.targets.insert(address, name.to_owned());
         Ok(address)
     }
 
@@ -209,8 +252,9 @@ impl<'a> Sandbox<'a> {
         let compared = |pool: &Pool| {
             let serving =
                 pool.targets.iter().filter(|target| target.value(key!("weight")) != Some("0"));
-            let names =
-                serving.filter_map(|target| self.targets.get(target.value(key!("address"))?));
+            let names = serving.filter_map(|target| {
+                self.targets.get(&target.string(key!("address"))?.parse::<SocketAddr>().ok()?)
+            });
             Some(ComparedPool {
                 targets: Some(names.cloned().collect::<Vec<_>>())
                     .filter(|names| !names.is_empty())?,
@@ -255,6 +299,8 @@ impl<'a> Sandbox<'a> {
             samples,
             pools,
             omitted: self.omitted,
+            listeners: self.listeners,
+            targets: self.targets,
             response_headers: self.response_headers.into_iter().filter(is_free).collect(),
         }
     }

@@ -36,7 +36,10 @@ mod tests;
 mod validation;
 mod values;
 
-pub use comparison::{ComparedPool, Comparison, Invocation, LoopbackProvider, ProbeComparison};
+pub use comparison::{
+    Aspect, AspectComparison, ComparedPool, Comparison, Invocation, LoopbackProvider,
+    ProbeComparison, SessionNames,
+};
 pub use compose::ComposeImport;
 pub use draft::Translation;
 pub use evenkeel_docker_labels::LabelReport;
@@ -47,7 +50,7 @@ pub use nginx::snippet::{
 pub use samples::SampleRequest;
 pub use statement::{Error, Source};
 
-use comparison::Sandbox;
+use comparison::{Sandbox, SandboxedConfig};
 use draft::DraftConfig;
 use statement::{IncludeReader, Line, collect_notes};
 
@@ -108,12 +111,7 @@ impl SourceConfig<'_> {
         let lines = self.read()?;
         let result = self.draft(&lines)?;
         let mut sandbox = Sandbox::new(loopback, &lines)?;
-        let (copy, invocations) = match self.dialect {
-            Dialect::Pen => pen::sandboxed_copy(&lines, &mut sandbox)?,
-            Dialect::Haproxy => haproxy::sandboxed_copy(&lines, None, &mut sandbox)?,
-            Dialect::Nginx => nginx::sandboxed_copy(&lines, &mut sandbox)?,
-            Dialect::Caddy => caddy::sandboxed_copy(&lines, &mut sandbox)?,
-        };
+        let (copy, invocations) = self.sandboxed_copy(&lines, &mut sandbox)?;
         sandbox.check_families(&result)?;
         let draft = self.draft(&copy)?;
         Ok(sandbox.finish(&draft, &copy, invocations))
@@ -140,6 +138,42 @@ impl SourceConfig<'_> {
         let (copy, invocations) = haproxy::sandboxed_copy(&lines, Some(&checks), &mut sandbox)?;
         let toml = self.draft(&copy)?.tables();
         Ok(Some(ProbeComparison { invocations, toml, servers: checks.servers }))
+    }
+
+    /// A copy with the settings of one aspect. `None` if the original has none.
+    ///
+    /// # Errors
+    /// Like [`SourceConfig::comparison`].
+    pub fn aspect_comparison(
+        &self,
+        aspect: Aspect,
+        earlier: &Comparison,
+        loopback: &mut dyn LoopbackProvider,
+    ) -> Result<Option<AspectComparison>, Error> {
+        let lines = self.read()?;
+        if !aspect.is_used(&lines) {
+            return Ok(None);
+        }
+
+        // The translation records the destinations that variables name, which the copy needs.
+        self.draft(&lines)?;
+        let mut sandbox = Sandbox::new(loopback, &lines)?.for_aspect(aspect, earlier);
+        let (copy, invocations) = self.sandboxed_copy(&lines, &mut sandbox)?;
+        let toml = self.draft(&copy)?.tables();
+        Ok(Some(AspectComparison { invocations, toml, names: SessionNames::new(&lines) }))
+    }
+
+    fn sandboxed_copy(
+        &self,
+        lines: &[Line],
+        sandbox: &mut Sandbox<'_>,
+    ) -> Result<SandboxedConfig, Error> {
+        match self.dialect {
+            Dialect::Pen => pen::sandboxed_copy(lines, sandbox),
+            Dialect::Haproxy => haproxy::sandboxed_copy(lines, None, sandbox),
+            Dialect::Nginx => nginx::sandboxed_copy(lines, sandbox),
+            Dialect::Caddy => caddy::sandboxed_copy(lines, sandbox),
+        }
     }
 
     fn read(&self) -> Result<Vec<Line>, Error> {

@@ -9,7 +9,7 @@ use super::options::GlobalOptions;
 use super::order::DirectiveOrder;
 use super::request::EMPTY_ROOT;
 use super::syntax::{arguments, sites};
-use crate::comparison::{Invocation, Sandbox, SandboxedConfig};
+use crate::comparison::{Aspect, Invocation, Sandbox, SandboxedConfig};
 use crate::pattern::Pattern;
 use crate::statement::{Error, Line, Statement, flattened};
 
@@ -142,6 +142,13 @@ impl Copier<'_, '_> {
 
         let mut options: Vec<_> =
             line.all(ALLOWED_PROXY_OPTIONS).into_iter().map(|option| self.rule(option)).collect();
+        if self.to.aspect == Some(Aspect::Affinity)
+            && let Some(policy) = line.all("lb_policy").pop()
+            && !policy.is("* weighted_round_robin")
+        {
+            options.push(added(&format!("to {}", self.to.target(&name, line)?)));
+            options.push(policy.clone());
+        }
         options.push(block("transport http", transport));
         Ok(Statement::new(&line.location, &[line.word(0), matcher, &address], Some(options)))
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::probes::{CHECKS, has_protocol};
 use super::sections::Sections;
 use super::syntax::{address, first_option, options};
-use crate::comparison::{Invocation, Sandbox, SandboxedConfig};
+use crate::comparison::{Aspect, Invocation, Sandbox, SandboxedConfig};
 use crate::draft::DraftConfig;
 use crate::statement::{Error, Line, Source, Statement, flattened};
 
@@ -123,7 +123,7 @@ pub(crate) fn sandboxed_copy(
                     Some(check_rule(section, line, to)?)
                 }
                 _ if checks.is_some() && line.is(COMPARED_CHECKS) => Some(owned(&line.words())),
-                _ => rule(section, line, to),
+                _ => aspect_line(section, line, to).or_else(|| rule(section, line, to)),
             };
             lines.extend(words.map(|words| Statement::new(&line.location, &words, None)));
         }
@@ -212,6 +212,7 @@ fn server(
         }
     };
     words.extend(allowed_options(&options, &SERVER_OPTIONS));
+    words.extend(aspect_options(&options, to.aspect));
     let Some(checks) = checks else { return Ok(words) };
     words.extend(with_moved_port(allowed_options(&options, &CHECK_OPTIONS), &name, line, to)?);
     if !is_default {
@@ -219,6 +220,54 @@ fn server(
         words.extend((!checks.backends.contains(backend)).then(|| "no-check".to_owned()));
     }
     Ok(words)
+}
+
+/// A line that only the copy for an aspect has.
+fn aspect_line(section: &Line, line: &Line, to: &mut Sandbox<'_>) -> Option<Vec<String>> {
+    let words = line.words();
+    Some(match (to.aspect?, &words[..]) {
+        (Aspect::Affinity | Aspect::RateLimits, ["stick-table", options @ ..]) => {
+            let kind = options.iter().skip_while(|word| **word != "type").nth(1)?;
+            owned(&["stick-table", "type", kind, "size", "1k", "store", "http_req_rate(1h)"])
+        }
+        (Aspect::Affinity, ["cookie" | "dynamic-cookie-key" | "stick", ..]) => {
+            with_moved_conditions(line, to)
+        }
+        (Aspect::RateLimits, _) if words.ends_with(&["track-sc0", "src"]) => owned(&words),
+        (Aspect::ListenerLimits, ["maxconn", count]) if !section.is("global") => {
+            owned(&["maxconn", at_most_one(count)])
+        }
+        (
+            Aspect::Probes,
+            ["option", "httpchk", ..] | ["http-check", "expect" | "disable-on-404", ..],
+        ) => owned(&words),
+        (Aspect::Timeouts, ["timeout", "server", _]) => {
+            owned(&["timeout", "server", to.scaled_timeout(line)])
+        }
+        _ => return None,
+    })
+}
+
+/// The options of a server that only the copy for an aspect has.
+fn aspect_options(words: &[&str], aspect: Option<Aspect>) -> Vec<String> {
+    let mut kept = Vec::new();
+    for (name, value) in options(words) {
+        match (aspect, name) {
+            (Some(Aspect::Affinity), "cookie") => kept.extend([name, value]),
+            (Some(Aspect::Affinity), "weight") | (Some(Aspect::ServerLimits), "maxconn") => {
+                kept.extend([name, at_most_one(value)])
+            }
+            (Some(Aspect::Probes), "check" | "no-check") => {
+                kept.extend([name, "inter", "100ms", "rise", "1", "fall", "1"])
+            }
+            _ => {}
+        }
+    }
+    owned(&kept)
+}
+
+fn at_most_one(count: &str) -> &'static str {
+    if count == "0" { "0" } else { "1" }
 }
 
 /// A line of `http-check` or `tcp-check`. Only `connect` can name an address.
@@ -269,15 +318,23 @@ fn rule(section: &Line, line: &Line, to: &mut Sandbox<'_>) -> Option<Vec<String>
         };
         names.insert(line.word(2).to_ascii_lowercase());
     }
+    Some(with_moved_conditions(line, to))
+}
+
+fn with_moved_conditions(line: &Line, to: &mut Sandbox<'_>) -> Vec<String> {
     let mut words = Vec::new();
     let mut is_source = false;
     let mut rest = line.words().into_iter();
     while let Some(word) = rest.next() {
         is_source = word == "src" || (is_source && word != "}");
         if matches!(word, "sc_http_req_rate(0)" | "sc0_http_req_rate") {
-            // Which requests a rate limit rejects depends on timing.
-            words.push("always_false".to_owned());
-            rest.nth(1);
+            let operator = rest.next().unwrap_or_default();
+            rest.next();
+            words.extend(match to.aspect {
+                Some(Aspect::RateLimits) => owned(&[word, operator, "3"]),
+                // The limit would reject the many requests of other comparisons.
+                _ => owned(&["always_false"]),
+            });
         } else {
             words.push(
                 is_source
@@ -287,5 +344,5 @@ fn rule(section: &Line, line: &Line, to: &mut Sandbox<'_>) -> Option<Vec<String>
             );
         }
     }
-    Some(words)
+    words
 }

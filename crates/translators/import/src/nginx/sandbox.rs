@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::syntax::{address, url, without_path};
-use crate::comparison::{Invocation, Sandbox, SandboxedConfig};
+use crate::comparison::{Aspect, Invocation, Sandbox, SandboxedConfig};
 use crate::statement::{Error, Line, Statement, flattened};
 
 const ALLOWED_DIRECTIVES: &str = "server_name, return, rewrite, break, set, internal, satisfy, auth_basic*, auth_request*, valid_referers, \
@@ -113,7 +113,7 @@ impl Copier<'_, '_> {
             "server" if outer.is("upstream") => {
                 let role = options.iter().find(|word| matches!(**word, "backup" | "down"));
                 let name = format!("{} {}", outer.word(1), role.unwrap_or(&""));
-                with(&self.to.target(name.trim(), line)?.to_string(), &["weight", "backup", "down"])
+                self.server(name.trim(), line)?
             }
             "upstream" if self.script_upstreams.contains(first) => return Ok(Vec::new()),
             "server" | "upstream" | "location" | "limit_except" | "if" => {
@@ -141,9 +141,38 @@ impl Copier<'_, '_> {
             "try_files" if options.last().is_some_and(|last| last.starts_with('@')) => line.clone(),
             "error_page" if is_jump(line) => line.clone(),
             _ if line.is(ALLOWED_DIRECTIVES) => line.clone(),
-            _ => return Ok(Vec::new()),
+            _ => return Ok(Vec::from_iter(self.aspect_line(line))),
         };
         Ok(vec![copy])
+    }
+
+    /// A `server` of an `upstream`.
+    fn server(&mut self, name: &str, line: &Line) -> Result<Line, Error> {
+        let address = self.to.target(name, line)?.to_string();
+        let mut words = vec!["server", &address];
+        for option in line.rest(2) {
+            match (option.split_once('=').unwrap_or((option, "")), self.to.aspect) {
+                (("backup" | "down", _), _) | (("weight", _), None) => words.push(option),
+                (("max_conns", count), Some(Aspect::ServerLimits)) if count != "0" => {
+                    words.push("max_conns=1")
+                }
+                _ => {}
+            }
+        }
+        Ok(Statement::new(&line.location, &words, None))
+    }
+
+    /// A line that only the copy for an aspect has.
+    fn aspect_line(&self, line: &Line) -> Option<Line> {
+        let name = line.word(0);
+        let zone = line.words().into_iter().find(|word| word.starts_with("zone="));
+        let words = match (self.to.aspect?, name) {
+            (Aspect::RateLimits, "limit_req_zone") => vec![name, line.word(1), zone?, "rate=1r/m"],
+            (Aspect::RateLimits, "limit_req") => vec![name, zone?, "burst=2", "nodelay"],
+            (Aspect::Timeouts, "proxy_read_timeout") => vec![name, self.to.scaled_timeout(line)],
+            _ => return None,
+        };
+        Some(Statement::new(&line.location, &words, None))
     }
 
     /// Moves a destination whose host is fixed.

@@ -1,6 +1,9 @@
 //! `evenkeel import`: the configuration of another balancer as ours, on standard output.
 
+mod activity;
+mod aspects;
 mod compose;
+mod experiments;
 mod message;
 mod observe;
 mod original;

@@ -15,6 +15,15 @@ pub(super) const TARGET_HEADER: &str = "x-proof-target";
 pub(super) const ECHO_HEADER: &str = "x-proof-echo";
 /// The header of a request that asks a target for this status.
 pub(super) const STATUS_HEADER: &str = "x-proof-status";
+/// The header `MILLISECONDS TARGET` of a request, which makes that target wait before it responds.
+pub(super) const DELAY_HEADER: &str = "x-proof-delay";
+/// The header `NAME=VALUE` of a request, which asks a target to set that header and that cookie.
+pub(super) const ISSUE_HEADER: &str = "x-proof-issue";
+/// The header with the port of a target, in response to a request with a delay.
+pub(super) const SERVER_HEADER: &str = "x-proof-server";
+/// The header with what else was in progress when such a request arrived: `none`, a request at the
+/// `same` target, or one at an `other`.
+pub(super) const OVERLAP_HEADER: &str = "x-proof-overlap";
 
 pub(super) struct Message {
     /// The words of its first line.
@@ -25,6 +34,10 @@ pub(super) struct Message {
 }
 
 impl Message {
+    pub(super) fn values<'m>(&'m self, name: &'m str) -> impl Iterator<Item = &'m str> {
+        self.headers.iter().filter(move |(own, _)| own == name).map(|(_, value)| &**value)
+    }
+
     /// `None` if the stream ends or fails before the end of a head. Only a body with a length is
     /// read.
     pub(super) fn read(stream: &mut dyn Read, has_body: bool) -> Option<Self> {

@@ -1,13 +1,13 @@
 //! Sends one request, and records the parts of the outcome that should be the same with any
 //! balancer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_import::SampleRequest;
+use evenkeel_import::{ComparedPool, SampleRequest};
 use evenkeel_tls::{ClientTlsConfig, TlsClient};
 use rustls::{ClientConnection, StreamOwned};
 use socket2::{Domain, Socket, Type};
@@ -45,6 +45,11 @@ pub(super) struct Observation {
 /// # Errors
 /// If the balancer cannot be reached at all.
 pub(super) fn observe(sample: &SampleRequest) -> io::Result<Observation> {
+    Ok(Observation::new(sample, send(sample)?))
+}
+
+/// Returns `None` if the balancer sends no response.
+pub(super) fn send(sample: &SampleRequest) -> io::Result<Option<Message>> {
     let SampleRequest { method, path, query, host, .. } = sample;
     let mut request =
         format!("{method} {path}{query} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n");
@@ -54,12 +59,7 @@ pub(super) fn observe(sample: &SampleRequest) -> io::Result<Observation> {
     } else {
         "content-length: 0\r\n\r\n"
     });
-    let response = if sample.is_udp {
-        by_datagram(sample, &request)?
-    } else {
-        by_connection(sample, &request)?
-    };
-    Ok(Observation::new(sample, response))
+    if sample.is_udp { by_datagram(sample, &request) } else { by_connection(sample, &request) }
 }
 
 fn by_datagram(sample: &SampleRequest, request: &str) -> io::Result<Option<Message>> {
@@ -216,4 +216,37 @@ impl Observation {
             |of: &Self| format!("{what}: {}", of.detail(what).unwrap_or("(none)".to_owned()));
         Some((describe(self), describe(ours)))
     }
+}
+
+/// A request that is known to reach a pool.
+#[derive(Clone, Copy)]
+pub(super) struct PoolRequest<'c> {
+    pub(super) sample: &'c SampleRequest,
+    pub(super) pool: &'c ComparedPool,
+    /// The name of the targets that get the request. Backups have another one.
+    pub(super) target: &'c str,
+}
+
+/// One `GET` for each pool. `theirs` is what the original has done with each of the `samples`.
+pub(super) fn pool_requests<'c>(
+    pools: &'c [ComparedPool],
+    samples: &'c [SampleRequest],
+    theirs: &[Observation],
+) -> Vec<PoolRequest<'c>> {
+    let mut used = BTreeSet::new();
+    let mut requests = Vec::new();
+    for (sample, seen) in samples.iter().zip(theirs) {
+        if sample.method != "GET" || sample.is_udp {
+            continue;
+        }
+        for pool in pools {
+            if let Some(target) = pool.targets.iter().find(|own| seen.reached(own))
+                && pool.targets.iter().all(|target| !used.contains(target))
+            {
+                used.extend(&pool.targets);
+                requests.push(PoolRequest { sample, pool, target });
+            }
+        }
+    }
+    requests
 }

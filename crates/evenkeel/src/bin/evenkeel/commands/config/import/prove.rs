@@ -5,11 +5,12 @@ use std::error::Error;
 use std::path::Path;
 
 use evenkeel_config::Config;
-use evenkeel_import::{ComparedPool, Dialect, SampleRequest, SourceConfig};
+use evenkeel_import::{Aspect, ComparedPool, Dialect, SampleRequest, SourceConfig};
 use evenkeel_server::{Server, load_text};
 use evenkeel_telemetry::humanize::plural;
 
-use super::observe::{Observation, observe};
+use super::aspects::AspectRunner;
+use super::observe::{Observation, observe, pool_requests};
 use super::original::{OriginalProcesses, find_program};
 use super::probes::{self, ProbeDifference, ProbeReport};
 use super::retries::FailingRequests;
@@ -47,7 +48,8 @@ pub(super) fn run(original: &SourceConfig<'_>, folder: &Path) -> Result<(), CliE
         .map_err(|why| failed(&why))?;
     processes.wait_for_listeners(&trial.samples).map_err(|why| failed(&why))?;
     let mut theirs = observe_all(name, &trial.samples).map_err(|why| failed(&why))?;
-    let failing = FailingRequests::new(&config, &trial.pools, &trial.samples, &theirs);
+    let requests = pool_requests(&trial.pools, &trial.samples, &theirs);
+    let failing = FailingRequests::new(&config, &requests);
     let their_attempts = failing.count_attempts(&log);
     drop(processes);
 
@@ -62,7 +64,7 @@ pub(super) fn run(original: &SourceConfig<'_>, folder: &Path) -> Result<(), CliE
         theirs.iter_mut().chain(&mut ours).for_each(Observation::normalize_for_caddy);
     }
 
-    let mut omitted = trial.omitted;
+    let mut omitted = trial.omitted.clone();
     omitted.extend(targets.lacks_ipv6.then_some("IPv6, which this machine lacks"));
     if trial.pools.iter().any(|pool| pool.needs_credentials) {
         omitted.insert("pools behind passwords, client certificates or `internal`");
@@ -76,6 +78,17 @@ pub(super) fn run(original: &SourceConfig<'_>, folder: &Path) -> Result<(), CliE
     }
     check_reached(&trial.pools, &visits)?;
     compare_attempts(name, &their_attempts, &our_attempts)?;
+    check_aspects(
+        name,
+        AspectRunner {
+            original,
+            program: &program,
+            folder,
+            trial: &trial,
+            requests: &requests,
+            targets,
+        },
+    )?;
     let report = probes::compare(original, &program, folder, load)
         .map_err(|why| CliError::failed(format!("the probes were not compared: {why}")))?;
     report.map_or(Ok(()), |report| check_probes(name, &report))
@@ -140,6 +153,36 @@ fn compare_attempts(
     }
     let requests = plural(different, "failing request");
     Err(CliError::failed(format!("{name} and evenkeel retry {requests} differently")))
+}
+
+fn check_aspects(name: &str, mut runner: AspectRunner<'_>) -> Result<(), CliError> {
+    let mut different = Vec::new();
+    for aspect in Aspect::ALL {
+        let subject = aspect.as_str();
+        let differences = runner
+            .compare(aspect, load)
+            .map_err(|why| CliError::failed(format!("cannot compare the {subject}: {why}")))?;
+        let Some(differences) = differences else { continue };
+
+        for finding in differences.iter().take(MAX_SHOWN) {
+            print_difference(
+                name,
+                &format!("the {subject} for {}", finding.pool),
+                &finding.behaviour,
+                "does not",
+            );
+        }
+        if differences.is_empty() {
+            output::eprint(&format!("{name} and evenkeel agree in the {subject}\n"));
+        } else {
+            different.push(subject);
+        }
+    }
+
+    if different.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::failed(format!("{name} and evenkeel differ in the {}", different.join(", the "))))
 }
 
 fn check_probes(name: &str, report: &ProbeReport) -> Result<(), CliError> {

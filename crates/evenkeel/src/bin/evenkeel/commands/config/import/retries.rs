@@ -1,12 +1,12 @@
 //! `--prove`: how often each balancer sends a request to which the targets respond with an error.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use evenkeel_config::Config;
 use evenkeel_import::{ComparedPool, SampleRequest};
 
 use super::message::STATUS_HEADER;
-use super::observe::{Observation, observe};
+use super::observe::{PoolRequest, observe};
 use super::visits::{Visit, VisitLog};
 
 /// One request for each pool. A failure can take a target out of use, so these are sent last.
@@ -15,31 +15,15 @@ pub(super) struct FailingRequests<'c> {
 }
 
 impl<'c> FailingRequests<'c> {
-    /// `theirs` is what the original has done with each of the `samples`.
-    pub(super) fn new(
-        config: &Config,
-        pools: &'c [ComparedPool],
-        samples: &[SampleRequest],
-        theirs: &[Observation],
-    ) -> Self {
+    pub(super) fn new(config: &Config, of_pools: &[PoolRequest<'c>]) -> Self {
         let retried = config.pools.iter().flat_map(|pool| &pool.retry.on_status);
         let status = retried.copied().next().unwrap_or(500);
 
-        let mut used = BTreeSet::new();
         let mut requests = Vec::new();
-        for (sample, seen) in samples.iter().zip(theirs) {
-            let has_target =
-                |pool: &&ComparedPool| pool.targets.iter().any(|own| seen.reached(own));
-            if sample.method == "GET"
-                && !sample.is_udp
-                && let Some(pool) = pools.iter().find(has_target)
-                && pool.targets.iter().all(|target| !used.contains(target))
-            {
-                used.extend(&pool.targets);
-                let mut request = sample.clone();
-                request.headers.push((STATUS_HEADER.to_owned(), status.to_string()));
-                requests.push((request, pool));
-            }
+        for &PoolRequest { sample, pool, .. } in of_pools {
+            let mut request = sample.clone();
+            request.headers.push((STATUS_HEADER.to_owned(), status.to_string()));
+            requests.push((request, pool));
         }
         Self { requests }
     }

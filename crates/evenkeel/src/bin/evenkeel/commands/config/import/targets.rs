@@ -12,7 +12,8 @@ use evenkeel_telemetry::humanize::cause;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use super::message::{ECHO_HEADER, IO_TIMEOUT, MAX_BYTES, Message, STATUS_HEADER, TARGET_HEADER};
+use super::activity::Activity;
+use super::message::{ECHO_HEADER, IO_TIMEOUT, MAX_BYTES, Message, TARGET_HEADER};
 use super::visits::{RecordingReader, SharedVisit, VisitLog};
 
 /// Below the ephemeral range, so that the ports stay free between the runs of the two balancers.
@@ -29,6 +30,7 @@ pub(super) struct StubTargets {
     reservations: Vec<TcpListener>,
     /// Whether IPv4 had to stand in for IPv6.
     pub(super) lacks_ipv6: bool,
+    pub(super) activity: Arc<Activity>,
 }
 
 impl StubTargets {
@@ -41,6 +43,7 @@ impl StubTargets {
             sockets: Vec::new(),
             reservations: Vec::new(),
             lacks_ipv6: false,
+            activity: Arc::default(),
         }
     }
 
@@ -69,6 +72,8 @@ impl StubTargets {
                 headers: headers.clone(),
                 tls: Arc::clone(&tls),
                 log: log.clone(),
+                port: tcp.local_addr()?.port(),
+                activity: Arc::clone(&self.activity),
             };
             let same = target.clone();
             Builder::new().spawn(move || same.datagrams(&udp))?;
@@ -149,6 +154,8 @@ struct StubTarget {
     headers: String,
     tls: Arc<ServerConfig>,
     log: VisitLog,
+    port: u16,
+    activity: Arc<Activity>,
 }
 
 impl StubTarget {
@@ -183,19 +190,19 @@ impl StubTarget {
     }
 
     fn respond(&self, stream: &mut dyn Read, visit: &SharedVisit) -> Option<String> {
-        let Message { start, headers, .. } =
-            Message::read(&mut RecordingReader { stream, visit }, true)?;
+        let request = Message::read(&mut RecordingReader { stream, visit }, true)?;
         let transport = visit.update(|visit| visit.transport.clone());
         let Self { name, headers: own, .. } = self;
-        let request_line = start.get(..2)?.join(" ");
-        let asked = headers.iter().find(|(name, _)| name == STATUS_HEADER);
-        let status = asked.map_or("200", |(_, status)| status);
-        let echo: String = headers
+        let request_line = request.start.get(..2)?.join(" ");
+        let status = self.activity.status(&request);
+        let asked = self.activity.handle(&request, name, self.port).unwrap_or_default();
+        let echo: String = request
+            .headers
             .iter()
             .map(|(name, value)| format!("{ECHO_HEADER}: {name}: {value}\r\n"))
             .collect();
         Some(format!(
-            "HTTP/1.1 {status} OK\r\nconnection: close\r\ncontent-length: 0\r\n{own}{TARGET_HEADER}: {name}{transport}\r\n{ECHO_HEADER}: request: {request_line}\r\n{echo}\r\n"
+            "HTTP/1.1 {status} OK\r\nconnection: close\r\ncontent-length: 0\r\n{own}{asked}{TARGET_HEADER}: {name}{transport}\r\n{ECHO_HEADER}: request: {request_line}\r\n{echo}\r\n"
         ))
     }
 }

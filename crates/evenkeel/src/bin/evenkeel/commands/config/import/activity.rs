@@ -1,0 +1,70 @@
+//! What the stub targets of `--prove` do for experiments: wait, issue sessions and fail probes.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use super::message::{
+    DELAY_HEADER, IO_TIMEOUT, ISSUE_HEADER, Message, OVERLAP_HEADER, SERVER_HEADER, STATUS_HEADER,
+};
+use super::visits::lock;
+
+/// The state that all stub targets share.
+#[derive(Default)]
+pub(super) struct Activity {
+    /// The target's port for each request that is being delayed.
+    busy_ports: Mutex<Vec<u16>>,
+    probe_status: Mutex<Option<&'static str>>,
+}
+
+impl Activity {
+    pub(super) fn set_probe_status(&self, status: Option<&'static str>) {
+        *lock(&self.probe_status) = status;
+    }
+
+    /// During an experiment, each request without a delay is a probe.
+    pub(super) fn status<'r>(&self, request: &'r Message) -> &'r str {
+        match *lock(&self.probe_status) {
+            Some(status) if request.values(DELAY_HEADER).next().is_none() => status,
+            _ => request.values(STATUS_HEADER).next().unwrap_or("200"),
+        }
+    }
+
+    /// Delays a request that asks this target for it, and returns further headers for its response.
+    pub(super) fn handle(&self, request: &Message, target: &str, port: u16) -> Option<String> {
+        let (ms, wanted) = request.values(DELAY_HEADER).next()?.split_once(' ')?;
+        let delay = Duration::from_millis(ms.parse().ok()?).min(IO_TIMEOUT);
+        if wanted != target {
+            return None;
+        }
+
+        let overlap = self.enter(port);
+        std::thread::sleep(delay);
+        self.leave(port);
+
+        let mut headers = format!("{SERVER_HEADER}: {port}\r\n{OVERLAP_HEADER}: {overlap}\r\n");
+        for (name, value) in request.values(ISSUE_HEADER).filter_map(|pair| pair.split_once('=')) {
+            headers += &format!("{name}: {value}\r\nset-cookie: {name}={value}\r\n");
+        }
+        Some(headers)
+    }
+
+    fn enter(&self, port: u16) -> &'static str {
+        let mut busy = lock(&self.busy_ports);
+        let overlap = if busy.contains(&port) {
+            "same"
+        } else if busy.is_empty() {
+            "none"
+        } else {
+            "other"
+        };
+        busy.push(port);
+        overlap
+    }
+
+    fn leave(&self, port: u16) {
+        let mut busy = lock(&self.busy_ports);
+        if let Some(at) = busy.iter().position(|own| *own == port) {
+            busy.swap_remove(at);
+        }
+    }
+}
