@@ -321,7 +321,7 @@ fn a_certificate_that_the_user_cannot_reload_needs_a_decision() {
 fn a_proof_compares_the_balancing_of_haproxy() {
     need!("haproxy");
     let text = "defaults\nmode http\ntimeout server 5s
-        frontend web\nbind :80\nstick-table type ip size 1k store http_req_rate(10s)
+        frontend web\nbind :80\nmaxconn 99\nstick-table type ip size 1k store http_req_rate(10s)
         http-request track-sc0 src\nhttp-request deny if { sc_http_req_rate(0) gt 50 }
         use_backend mcp if { path_beg /mcp }\nuse_backend cache if { path_beg /cache }
         default_backend app
@@ -331,8 +331,14 @@ fn a_proof_compares_the_balancing_of_haproxy() {
         backend mcp\ntimeout server 1h\nstick-table type string size 1k
         stick match req.hdr(id)\nstick store-response res.hdr(id)\nserver a a:2\nserver b b:2\n";
     let imported = ImportResult::proved("haproxy", text);
-    for aspect in ["affinity", "limits of servers", "rate limits", "results of probes", "timeouts"]
-    {
+    for aspect in [
+        "affinity",
+        "limits of servers",
+        "limits of listeners",
+        "rate limits",
+        "results of probes",
+        "timeouts",
+    ] {
         imported.assert(0, &format!("agree in the {aspect}"));
     }
 }

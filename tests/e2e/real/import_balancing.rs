@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::net::SocketAddr;
 use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use evenkeel_testkit::{
@@ -264,5 +266,29 @@ fn the_backends_of_a_frontend_share_its_rate_limit() {
     through_both(&lines, |web| {
         let statuses = ["/", "/api", "/", "/api", "/"].map(|path| request(web, path, "").status);
         assert_eq!(statuses, [200, 200, 200, 429, 429]);
+    });
+}
+
+#[test]
+#[ignore = "second tier: needs haproxy"]
+fn clients_wait_at_the_limit_of_a_frontend() {
+    need!("haproxy");
+    let active = AtomicUsize::new(0);
+    let app = server(move |_| {
+        let others = active.fetch_add(1, SeqCst);
+        std::thread::sleep(Duration::from_millis(30));
+        active.fetch_sub(1, SeqCst);
+        if others < 4 { "200 OK" } else { "429 Too Many Requests" }.to_owned()
+    });
+    through_both(&format!("maxconn 4\nbacklog 64\nserver a {app}"), |web| {
+        let mut clients = [(); 12].map(|()| Client::connect(web));
+        for client in &mut clients {
+            client.send("GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+        }
+        std::thread::scope(|scope| {
+            for mut client in clients {
+                scope.spawn(move || assert_eq!(client.response("GET").status, 200));
+            }
+        });
     });
 }

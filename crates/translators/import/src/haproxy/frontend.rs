@@ -11,8 +11,8 @@ use crate::networks::AccessRules;
 use crate::request_set::MAX_NETWORKS;
 use crate::routes::explore;
 use crate::statement::{Error, Line, Status};
-use crate::table::Table;
-use crate::values::{DEFAULT_IDLE_MS, list, number, text};
+use crate::table::{MAX_TIMEOUT_MS, Table};
+use crate::values::{DEFAULT_IDLE_MS, duration, list, number, text};
 
 pub(super) fn translate(
     sections: &Sections<'_>,
@@ -41,6 +41,10 @@ pub(super) fn translate(
             .for_each(|line| listener.table.cite(line));
         limits(sections, proxy, &mut listener.table);
         let closed = bind(sections, binds[0], is_tls, &mut listener);
+        if let Some(line) = listener.table.line(key!("max_connections")).cloned() {
+            // HAProxy leaves further clients in the backlog, for any time.
+            listener.table.set(key!("queue_timeout"), duration(MAX_TIMEOUT_MS), &line);
+        }
         let access = admission(proxy, binds[0], &mut listener.table)?;
         let closed = closed.or(restrict(&access, binds[0], &mut listener));
         let ports: BTreeSet<_> =
@@ -148,10 +152,7 @@ fn limits(sections: &Sections<'_>, proxy: &Proxy, table: &mut Table) {
         {
             table.set(key, count, line);
             if line.is("maxconn") {
-                line.note(
-                    Status::Changed,
-                    "each listener counts separately, and further clients are rejected instead of queued",
-                );
+                line.note(Status::Changed, "each listener counts separately");
             }
         }
     }

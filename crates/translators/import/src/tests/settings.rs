@@ -89,6 +89,7 @@ fn the_settings_of_haproxy_keep_their_values() {
         bind = ['0.0.0.0:80', '[::1]:81']
         protocol = 'http'
         max_connections = 900
+        queue_timeout = '1d'
         http.path = 'as-received'
         timeouts.response = '60s'
         route = [{ pool = 'app', rate_limit = { rate = '150/m', burst = 25 } }]
