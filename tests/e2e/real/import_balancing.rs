@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use evenkeel_testkit::{
-    Client, ExternalProcess, Head, Origin, ReadyCheck, Response, ScriptedServer, TempDir, get,
-    need, reserve_port,
+    Client, ExternalProcess, Head, Origin, ReadyCheck, Response, ScriptedServer, TempDir,
+    WAIT_TIMEOUT, get, need, reserve_port, wait_until,
 };
 
 use crate::real::helpers::{stderr_of, stdout_of};
@@ -291,4 +291,29 @@ fn clients_wait_at_the_limit_of_a_frontend() {
             }
         });
     });
+}
+
+#[test]
+#[ignore = "second tier: needs haproxy"]
+fn a_probe_may_take_longer_than_its_interval() {
+    need!("haproxy");
+    let probes = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&probes);
+    let app = server(move |head| {
+        if head.word(1) == "/slow" {
+            counter.fetch_add(1, SeqCst);
+            std::thread::sleep(Duration::from_millis(400));
+        }
+        "200 OK".to_owned()
+    });
+    through_both(
+        &format!(
+            "option httpchk GET /slow\ntimeout check 1h\nserver a {app} check inter 200ms fall 1 rise 1"
+        ),
+        |web| {
+            probes.store(0, SeqCst);
+            wait_until("a finished probe", WAIT_TIMEOUT, || probes.load(SeqCst) >= 2);
+            wait_until("a response", WAIT_TIMEOUT, || request(web, "/", "").status == 200);
+        },
+    );
 }

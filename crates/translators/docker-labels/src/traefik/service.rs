@@ -104,10 +104,7 @@ fn health_check(options: &Options<'_>, effects: &mut Effects) {
     let timeout = options.duration("timeout").unwrap_or(DEFAULT_TIMEOUT);
     effects.set(key!("health.interval"), interval);
     effects.set(key!("health.down_interval"), down_interval);
-    effects.set(key!("health.timeout"), timeout.min(interval));
-    if timeout > interval {
-        effects.differs("a probe times out after its interval");
-    }
+    effects.set(key!("health.timeout"), timeout);
 
     // In Traefik, each probe decides.
     effects.set(key!("health.rise"), 1);

@@ -25,10 +25,7 @@ pub(super) fn health(
     table: &mut Table,
 ) {
     let (timeout_ms, line) = proxy.timeout_ms("check").unwrap_or((interval_ms, server.clone()));
-    table.set(key!("health.timeout"), duration(timeout_ms.min(interval_ms)), &line);
-    if timeout_ms > interval_ms {
-        line.note(Status::Changed, "a probe takes at most its interval");
-    }
+    table.set(key!("health.timeout"), duration(timeout_ms), &line);
     let Some(option) = proxy.last(CHECKS) else { return };
     let rules = match option.word(1) {
         "httpchk" => proxy.all("http-check"),

@@ -228,7 +228,7 @@ fn the_settings_of_caddy_keep_their_values() {
         [pool.10-0-0-1-81]
         algorithm = 'least-connections'
         connect_timeout = '500ms'
-        health = { check = 'http', path = '/up', interval = '2s', timeout = '2s', rise = 1, fall = 1, expect.status = '200-299' }
+        health = { check = 'http', path = '/up', interval = '2s', timeout = '5s', rise = 1, fall = 1, expect.status = '200-299' }
         targets = ['10.0.0.1:81', '10.0.0.1:82']";
     assert_means(Dialect::Caddy, CADDY, ours);
 }

@@ -6,7 +6,7 @@ use crate::draft::Pool;
 use crate::statement::Status::{Changed, Missing, Required, Unneeded};
 use crate::statement::{Line, NoteRule};
 use crate::table::{RuleResult, Table};
-use crate::values::{duration, key, list, milliseconds, number, text};
+use crate::values::{key, list, milliseconds, number, text};
 
 const MAX_PORT_RANGE: usize = 1_000;
 const MAX_RETRIES: u64 = 10;
@@ -183,13 +183,6 @@ fn set_defaults(line: &Line, pool: &mut Pool) {
 fn finish(line: &Line, pool: &mut Table) -> RuleResult {
     if !pool.has("health.check") {
         pool.unset("health.");
-    }
-
-    let ms = |name| milliseconds(pool.value(name)?.trim_matches('"'), 1);
-    if let Some(interval) =
-        ms("health.interval").filter(|interval| ms("health.timeout") > Some(*interval))
-    {
-        pool.set(key!("health.timeout"), duration(interval), line);
     }
 
     if pool.value(key!("tls.verify")) == Some("false") {
