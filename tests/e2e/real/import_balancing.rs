@@ -2,7 +2,7 @@
 //! The same assertions about clients and servers must hold for both.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -316,4 +316,59 @@ fn a_probe_may_take_longer_than_its_interval() {
             wait_until("a response", WAIT_TIMEOUT, || request(web, "/", "").status == 200);
         },
     );
+}
+
+/// Waits until a run of new clients gets exactly these servers.
+#[track_caller]
+fn wait_for_servers(web: SocketAddr, expected: &[&str]) {
+    wait_until(&format!("the servers {expected:?}"), WAIT_TIMEOUT, || {
+        let seen: BTreeSet<_> = (0..6).map(|_| request(web, "/", "").origin().to_owned()).collect();
+        seen.iter().eq(expected)
+    });
+}
+
+#[test]
+#[ignore = "second tier: needs haproxy"]
+fn a_server_whose_probe_gets_404_keeps_only_its_clients() {
+    need!("haproxy");
+    let [a, b] = ["a", "b"].map(Origin::start);
+    let lines = format!("option httpchk GET /healthz\nhttp-check disable-on-404\ntimeout check 1h\ncookie SRV insert
+         default-server check inter 50ms\nserver a {a} cookie a\nserver b {b} cookie b");
+    through_both(&lines, |web| {
+        wait_for_servers(web, &["a", "b"]);
+        let first = request(web, "/", "");
+        let (own, other) = if first.origin() == "a" { (&a, &b) } else { (&b, &a) };
+
+        own.set(|behaviour| behaviour.health = 404);
+        wait_for_servers(web, &[other.name()]);
+        let cookie = format!("cookie: {}\r\n", new_cookie(&first).unwrap());
+        assert_eq!(request(web, "/", &cookie).origin(), own.name());
+        own.reset_behaviour();
+    });
+}
+
+#[test]
+#[ignore = "second tier: needs haproxy"]
+fn an_agent_takes_its_server_out_of_use_and_back() {
+    need!("haproxy");
+    let app = Origin::start("app");
+    let state = Arc::new(Mutex::new("ready"));
+    let reported = Arc::clone(&state);
+    let agent = ScriptedServer::start(move |call| {
+        let mut wire = call.into_reader();
+        let mut question = [0; 4];
+        if wire.stream().read_exact(&mut question).is_ok() && question == *b"app\n" {
+            let reply = format!("{}\n", reported.lock().unwrap());
+            let _ = wire.stream().write_all(reply.as_bytes());
+        }
+    });
+    let port = agent.to_string().parse::<SocketAddr>().unwrap().port();
+
+    let options = format!("agent-check agent-port {port} agent-inter 50ms agent-send app\\n");
+    through_both(&format!("server a {app} check inter 50ms {options}"), |web| {
+        for (reply, status) in [("drain", 503), ("ready", 200), ("0%", 503), ("100%", 200)] {
+            *state.lock().unwrap() = reply;
+            wait_until(reply, WAIT_TIMEOUT, || request(web, "/", "").status == status);
+        }
+    });
 }

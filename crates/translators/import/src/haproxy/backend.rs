@@ -115,6 +115,13 @@ fn add_servers(proxy: &Proxy, servers: &[(&Line, Server)], pool: &mut Pool) -> R
         {
             line.note(Status::Required, "all probes of a pool share their TLS settings");
         }
+        if sorted(&server.agent) != sorted(&servers[0].1.agent) {
+            line.note(Status::Required, "all targets of a pool have the same `agent_check`");
+        }
+        if checked.is_none() && server.agent.has("") {
+            line.note(Status::Changed, "probes also connect to the server itself");
+        }
+        pool.table.extend(&server.agent);
         pool.table.extend(&server.transport);
         pool.table.extend(&server.shared);
         if line.is("server-template") && server.lookup.is_some() {

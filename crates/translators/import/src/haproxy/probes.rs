@@ -32,6 +32,13 @@ pub(super) fn health(
         "tcp-check" => proxy.all("tcp-check"),
         _ => Vec::new(),
     };
+    // This setting is no step of the probe, so it may precede `connect`.
+    let (drains, rules): (Vec<_>, Vec<_>) =
+        rules.into_iter().partition(|line| line.is("* disable-on-404"));
+    if let Some(line) = drains.last() {
+        table.set(key!("health.drain_status"), 404, line);
+    }
+
     let mut steps = Vec::new();
     let mut seen: Vec<&Line> = Vec::new();
     for line in [option].into_iter().chain(rules.into_iter().filter(|line| !line.is("* comment"))) {

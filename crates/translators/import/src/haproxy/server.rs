@@ -21,6 +21,9 @@ pub(super) struct Server {
     pub(super) shared: Table,
     pub(super) health: Table,
     pub(super) probe_tls: Table,
+    /// Empty without `agent-check`.
+    pub(super) agent: Table,
+    has_agent: bool,
     /// What `probe_tls` is if a `connect` rule asks for TLS.
     pub(super) connect_tls: Table,
     pub(super) lookup: Option<NameLookup>,
@@ -69,6 +72,9 @@ impl Server {
                     line.note(status, &format!("`{name}` is not translated"));
                 }
             }
+        }
+        if !server.has_agent {
+            server.agent = Table::default();
         }
         server.probe_transport(line);
         let uses_tls = server.is_tls || (server.is_checked && server.checks_with_tls == Some(true));
@@ -152,6 +158,12 @@ impl Server {
                     );
                 }
             }
+            ("agent-check" | "no-agent-check", _) => self.has_agent = name == "agent-check",
+            ("agent-port", _) => {
+                self.agent.set(key!("health.agent_check.port"), number(value)?, line)
+            }
+            ("agent-send", _) => self.agent.set(key!("health.agent_check.send"), text(value), line),
+            ("agent-inter", _) => line.note(Status::Changed, "the agent is asked with each probe"),
             ("check-send-proxy", _) => self.checks_with_proxy_header = true,
             ("port", _) => self.target.set(key!("health_port"), number(value)?, line),
             ("fastinter" | "downinter", _) => {
