@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
@@ -371,4 +371,33 @@ fn an_agent_takes_its_server_out_of_use_and_back() {
             wait_until(reply, WAIT_TIMEOUT, || request(web, "/", "").status == status);
         }
     });
+}
+
+#[test]
+#[ignore = "second tier: needs haproxy"]
+fn a_client_has_a_limited_number_of_connections() {
+    need!("haproxy");
+    let app = Origin::start("app");
+    let track = "tcp-request connection track-sc1 src";
+    let reject = "tcp-request connection reject if";
+    for rules in [
+        format!("{track}\n{reject} {{ sc_conn_cur(1) gt 2 }}"),
+        format!("{reject} {{ src_conn_cur ge 2 }}\n{track}"),
+    ] {
+        through_both(
+            &format!("stick-table type ip size 1k store conn_cur\n{rules}\nserver a {app}"),
+            |web| {
+                let _open = [(); 2].map(|()| Client::idle(web));
+
+                let mut response = [0; 12];
+                let third = TcpStream::connect(web).and_then(|mut stream| {
+                    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
+                    stream.write_all(get("/").as_bytes())?;
+                    stream.read_exact(&mut response)
+                });
+                assert!(third.is_err() || response.ends_with(b"429"), "{response:?}");
+                Client::connect_from([127, 0, 0, 2].into(), web).assert_usable();
+            },
+        );
+    }
 }

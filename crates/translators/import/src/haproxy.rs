@@ -4,6 +4,7 @@
 mod affinity;
 mod backend;
 mod cache;
+mod client_limit;
 mod conditions;
 mod frontend;
 mod probes;

@@ -31,6 +31,8 @@ enum AclTest {
     Env(bool),
     /// Whether the client has made more requests than this.
     Exceeds(u64),
+    /// Whether this sample fetch counts at least so many open connections.
+    Connections(String, u64),
     /// Whether the request has the password of one of these users.
     Password(Admitted),
     Unknown,
@@ -179,12 +181,24 @@ impl Condition {
 
     /// The request limit, if the condition only tests whether a client has exceeded it.
     pub(super) fn rate(&self) -> Option<(u64, &Line)> {
+        let (AclTest::Exceeds(max), line) = self.only_test()? else { return None };
+        Some((*max, line))
+    }
+
+    /// The sample fetch and the lowest count that matches, if the condition only tests open connections.
+    pub(super) fn connections(&self) -> Option<(&str, u64)> {
+        let (AclTest::Connections(fetch, count), line) = self.only_test()? else { return None };
+        drop(line.cite());
+        Some((fetch, *count))
+    }
+
+    fn only_test(&self) -> Option<(&AclTest, &Line)> {
         if let [terms] = &self.alternatives[..]
             && let [(true, acl)] = &terms[..]
             && let [(test, line)] = &acl[..]
-            && let (AclTest::Exceeds(max), false) = (&**test, self.is_unless)
+            && !self.is_unless
         {
-            return Some((*max, line));
+            return Some((test, line));
         }
         None
     }
@@ -267,7 +281,11 @@ impl AclTest {
                 let with_name = RequestSet::text(Field::Host, Pattern::search(".", false)?);
                 Some(case.holds(&[with_name], line))
             }
-            Self::IsHello | Self::Exceeds(_) | Self::Password(_) | Self::Unknown => None,
+            Self::IsHello
+            | Self::Exceeds(_)
+            | Self::Connections(..)
+            | Self::Password(_)
+            | Self::Unknown => None,
         }
     }
 }
@@ -344,6 +362,9 @@ fn test(
         (_, None, _) if let Some(list) = fetch.strip_prefix("http_auth_group(") => {
             let groups = Some(values.iter().map(|name| (*name).to_owned()).collect());
             AclTest::Password(Admitted { list: list.strip_suffix(')')?.to_owned(), groups })
+        }
+        (_, None, [operator @ ("gt" | "ge"), count]) if fetch.contains("_conn_cur") => {
+            AclTest::Connections(fetch.to_owned(), number(count)? + u64::from(*operator == "gt"))
         }
         ("ssl_fc", None, []) => AclTest::IsTls,
         ("req.ssl_hello_type" | "req_ssl_hello_type", None, ["1"] | ["eq", "1"]) => {

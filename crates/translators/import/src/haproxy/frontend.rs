@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::client_limit::ClientLimit;
 use super::conditions::Layer;
 use super::rules::RuleInterpreter;
 use super::sections::{Proxy, Sections};
@@ -155,6 +156,11 @@ fn limits(sections: &Sections<'_>, proxy: &Proxy, table: &mut Table) {
                 line.note(Status::Changed, "each listener counts separately");
             }
         }
+    }
+    if let Some(ClientLimit { max, tracking, rejection }) = ClientLimit::find(proxy) {
+        table.cite(tracking);
+        table.set(key!("max_connections_per_client"), max, rejection);
+        rejection.note(Status::Changed, "each listener counts separately");
     }
     let naming =
         proxy.rules("use_backend").map(|(line, _)| line).chain(proxy.last("default_backend"));

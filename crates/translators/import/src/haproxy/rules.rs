@@ -7,6 +7,7 @@ use evenkeel_types::Regex;
 
 use super::backend;
 use super::cache::CacheActions;
+use super::client_limit::ClientLimit;
 use super::conditions::{Condition, Layer, RuleContext};
 use super::responses::{error_file, monitor_page, redirect, response, template, with_error_file};
 use super::retries::exempts_post;
@@ -259,6 +260,8 @@ impl<'a> RuleInterpreter<'a> {
         if keyword.starts_with("http-") && self.view.layer != Layer::Http {
             return Ok(());
         }
+        let client_limit =
+            if self.view.layer == Layer::Address { ClientLimit::find(proxy) } else { None };
         let rules = proxy.positions(keyword);
         let mut search = self.case.search(0..rules.len());
         while let Some(at) = search.next(self.case) {
@@ -271,6 +274,7 @@ impl<'a> RuleInterpreter<'a> {
                 break;
             }
             let is_translated = action == ["track-sc0", "src"]
+                || client_limit.as_ref().is_some_and(|limit| limit.has_rule(line))
                 || self.rate_limit(proxy, line, condition).is_some()
                 || self.require_password(proxy, line, condition)?
                 || (action.len() + skipped == words.len()

@@ -327,11 +327,14 @@ fn with_moved_conditions(line: &Line, to: &mut Sandbox<'_>) -> Vec<String> {
     let mut rest = line.words().into_iter();
     while let Some(word) = rest.next() {
         is_source = word == "src" || (is_source && word != "}");
-        if matches!(word, "sc_http_req_rate(0)" | "sc0_http_req_rate") {
+        let is_rate = matches!(word, "sc_http_req_rate(0)" | "sc0_http_req_rate");
+        let is_count = word.contains("_conn_cur") && matches!(rest.as_slice(), ["gt" | "ge", ..]);
+        to.omitted.extend(is_count.then_some("connections per client"));
+        if is_rate || is_count {
             let operator = rest.next().unwrap_or_default();
             rest.next();
             words.extend(match to.aspect {
-                Some(Aspect::RateLimits) => owned(&[word, operator, "3"]),
+                Some(Aspect::RateLimits) if is_rate => owned(&[word, operator, "3"]),
                 // The limit would reject the many requests of other comparisons.
                 _ => owned(&["always_false"]),
             });
