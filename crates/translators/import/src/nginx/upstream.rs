@@ -251,6 +251,7 @@ fn setting(line: &Line, table: &mut Table) -> Option<()> {
         ["random"] => ("algorithm", text("random")),
         ["random", "two", ..] => ("algorithm", text("p2c")),
         ["keepalive", count] => ("max_idle", number(count)?.to_string()),
+        ["keepalive_time", time] => ("max_connection_age", duration(milliseconds(time, 1_000)?)),
         ["keepalive_timeout", time] => ("keep_alive_timeout", duration(milliseconds(time, 1_000)?)),
         ["zone" | "keepalive_requests" | "resolver", ..]
         | ["proxy_protocol" | "proxy_bind", "off"]

@@ -154,3 +154,9 @@ fn a_difference_that_can_fail_a_request_needs_a_decision() {
         assert_needs_decision(dialect, &around(dialect, lines), words);
     }
 }
+
+#[test]
+fn connections_to_targets_keep_their_maximum_age() {
+    let original = format!("upstream z {{ server a; keepalive_time 5m; }} {}", around(Nginx, ""));
+    assert_complete(Nginx, &original, &["max_connection_age = \"5m\""]);
+}
