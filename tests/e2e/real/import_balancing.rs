@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
@@ -400,4 +400,21 @@ fn a_client_has_a_limited_number_of_connections() {
             },
         );
     }
+}
+
+#[test]
+#[ignore = "second tier: needs haproxy"]
+fn a_range_of_ports_leads_to_the_same_ports_of_a_server() {
+    need!("haproxy");
+    // No other test uses these addresses, and the kernel assigns no such ports.
+    let [_, _, high, low] = std::process::id().to_be_bytes();
+    let [front, back] = [40, 41].map(|net| Ipv4Addr::new(127, net, high, low));
+    let ports = [19_001, 19_002];
+    let _servers = ports.map(|port| Origin::start_on(&port.to_string(), (back, port).into(), 16));
+
+    through_both(&format!("listen range\nbind {front}:19001-19002\nserver a {back}"), |_| {
+        for port in ports {
+            assert_eq!(request((front, port).into(), "/", "").origin(), port.to_string());
+        }
+    });
 }

@@ -2,7 +2,7 @@
 
 use super::probes::{has_protocol, health};
 use super::sections::{Proxy, Sections};
-use super::server::Server;
+use super::server::{ListenPort, Server};
 use super::syntax::request_part;
 use super::{affinity, retries};
 use crate::draft::Pool;
@@ -17,7 +17,7 @@ const QUEUE_LENGTH: u64 = 50_000;
 pub(super) fn pool(
     sections: &Sections<'_>,
     proxy: &Proxy,
-    port: Option<u64>,
+    port: Option<ListenPort>,
     use_server: Option<&Line>,
 ) -> Result<Pool, Table> {
     let mut pool = Pool { name: proxy.head.word(1).to_owned(), ..Pool::default() };

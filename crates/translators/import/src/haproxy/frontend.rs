@@ -6,7 +6,7 @@ use super::client_limit::ClientLimit;
 use super::conditions::Layer;
 use super::rules::RuleInterpreter;
 use super::sections::{Proxy, Sections};
-use super::syntax::{address, options};
+use super::syntax::{bind_address, options, ports};
 use crate::draft::{DraftConfig, Listener, Protocol};
 use crate::networks::AccessRules;
 use crate::request_set::MAX_NETWORKS;
@@ -14,6 +14,9 @@ use crate::routes::explore;
 use crate::statement::{Error, Line, Status};
 use crate::table::{MAX_TIMEOUT_MS, Table};
 use crate::values::{DEFAULT_IDLE_MS, duration, list, number, text};
+
+/// The most ports of a listener.
+const MAX_PORTS: usize = 1_024;
 
 pub(super) fn translate(
     sections: &Sections<'_>,
@@ -106,12 +109,13 @@ fn bind_groups<'b, 'l>(
 
 fn addresses(sections: &Sections<'_>, line: &Line) -> Vec<String> {
     let ours = |word| {
-        let address = address(word);
+        let address = bind_address(word)
+            .filter(|address| ports(address).is_none_or(|range| range.len() <= MAX_PORTS));
         if address.is_none() {
             line.note(
                 Status::Required,
                 &format!(
-                    "nothing listens on {word}: only single ports and unix sockets are translated"
+                    "nothing listens on {word}: only up to {MAX_PORTS} ports and unix sockets are translated"
                 ),
             );
         }
@@ -139,7 +143,7 @@ fn addresses(sections: &Sections<'_>, line: &Line) -> Vec<String> {
 /// `port` begins with its colon.
 fn ipv4_binds(sections: &Sections<'_>, port: &str) -> Vec<String> {
     let binds = sections.proxies.iter().flat_map(|proxy| proxy.all("bind"));
-    let addresses = binds.flat_map(|line| line.word(1).split(',')).filter_map(address);
+    let addresses = binds.flat_map(|line| line.word(1).split(',')).filter_map(bind_address);
     addresses.filter(|address| !address.starts_with('[') && address.ends_with(port)).collect()
 }
 

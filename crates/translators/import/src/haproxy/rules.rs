@@ -12,6 +12,7 @@ use super::conditions::{Condition, Layer, RuleContext};
 use super::responses::{error_file, monitor_page, redirect, response, template, with_error_file};
 use super::retries::exempts_post;
 use super::sections::{Proxy, Sections};
+use super::server::ListenPort;
 use crate::draft::DraftConfig;
 use crate::pattern::Pattern;
 use crate::request_set::{Field, RequestSet};
@@ -140,7 +141,12 @@ impl<'a> RuleInterpreter<'a> {
         }
         self.route.set(
             key!("pool"),
-            draft.pool(backend::pool(sections, back, self.view.port, server)?),
+            draft.pool(backend::pool(
+                sections,
+                back,
+                ListenPort::new(self.view.port, front),
+                server,
+            )?),
             &line,
         );
         // Without the setting, HAProxy waits without limit.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::probes::{CHECKS, has_protocol};
 use super::sections::Sections;
-use super::syntax::{address, first_option, options};
+use super::syntax::{bind_address, first_option, options};
 use crate::comparison::{Aspect, Invocation, Sandbox, SandboxedConfig};
 use crate::draft::DraftConfig;
 use crate::statement::{Error, Line, Source, Statement, flattened};
@@ -170,7 +170,7 @@ fn allowed_options(words: &[&str], allowed: &[&str]) -> Vec<String> {
 fn binds(line: &Line, to: &mut Sandbox<'_>) -> Result<Vec<Line>, Error> {
     let mut moved = Vec::new();
     for name in line.word(1).split(',') {
-        let address = address(name).unwrap_or_default();
+        let address = bind_address(name).unwrap_or_default();
         if address.starts_with("[::]") && !line.words().contains(&"v6only") {
             to.dual_stack.insert(address.clone(), line.clone());
         }

@@ -113,7 +113,7 @@ pub(super) struct Sections<'a> {
     resolvers: Vec<Line>,
     pub(super) peers: Vec<Line>,
     pub(super) caches: Vec<Line>,
-    /// Whether a rule or a server uses the port that a client has connected to.
+    /// Whether each port needs a listener of its own, because the translation depends on the port.
     pub(super) reads_port: bool,
     pub(super) source: &'a dyn Source,
 }
@@ -179,9 +179,8 @@ impl<'a> Sections<'a> {
         let caches = sections.iter().filter(|head| head.is("cache")).cloned().collect();
         let mut words =
             proxies.iter().flat_map(|proxy| &proxy.rules).flat_map(|(line, _)| line.words());
-        let mut servers = proxies.iter().flat_map(|proxy| proxy.all("server"));
         let reads_port = words.any(|word| word.contains("%[dst_port]"))
-            || servers.any(|line| !line.word(2).contains([':', '/', '@']));
+            || proxies.iter().any(Proxy::mixes_ports);
         Ok(Self { global, proxies, backends, resolvers, peers, caches, reads_port, source })
     }
 
@@ -248,6 +247,13 @@ impl Proxy {
         let undoes =
             |later: &Line| later.is("no option") && later.word(2) == self.lines[at].word(1);
         (!self.lines[at..].iter().any(undoes)).then(|| &self.lines[at])
+    }
+
+    /// Returns true if only some of its servers have a port. `keep_port` applies to a whole pool.
+    fn mixes_ports(&self) -> bool {
+        let servers = self.all("server");
+        let with_port = servers.iter().filter(|line| line.word(2).contains([':', '/', '@']));
+        (1..servers.len()).contains(&with_port.count())
     }
 
     pub(super) fn is_http(&self) -> bool {

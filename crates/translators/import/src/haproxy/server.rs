@@ -1,7 +1,7 @@
 //! Translates the options of one server.
 
-use super::sections::Sections;
-use super::syntax::{address, first_option, options};
+use super::sections::{Proxy, Sections};
+use super::syntax::{address, bind_address, first_option, options, ports};
 use crate::draft::NameLookup;
 use crate::statement::{Line, Status};
 use crate::table::Table;
@@ -10,6 +10,28 @@ use crate::values::{duration, has_host_name, milliseconds, number, text};
 /// How the options of a server begin that decide neither its traffic nor its health.
 const TUNING: &str = "cipher curves error-limit force-tls max-reuse maxqueue minconn no-ssl no-tls observe on-error \
     pool- resolve- ssl- tcp-ut tfo tls-tickets allow-0rtt";
+
+/// The port for servers that have none.
+#[derive(Clone, Copy)]
+pub(super) struct ListenPort {
+    number: u64,
+    /// The listener has further ports, and each client's own is used.
+    varies: bool,
+}
+
+impl ListenPort {
+    /// `only` is the port of the listener, if it has just one.
+    pub(super) fn new(only: Option<u64>, frontend: &Proxy) -> Option<Self> {
+        if let Some(number) = only {
+            return Some(Self { number, varies: false });
+        }
+
+        let mut addresses =
+            frontend.all("bind").into_iter().flat_map(|line| line.word(1).split(','));
+        let first = addresses.find_map(|word| ports(&bind_address(word)?))?;
+        Some(Self { number: u64::from(*first.start()), varies: true })
+    }
+}
 
 /// The options of a server, grouped by where they go in our configuration.
 #[derive(Default)]
@@ -42,7 +64,7 @@ impl Server {
         sections: &Sections<'_>,
         defaults: &[&Line],
         line: &Line,
-        port: Option<u64>,
+        port: Option<ListenPort>,
     ) -> Result<Self, Table> {
         let mut server = Self { interval_ms: 2_000, ..Self::default() };
         let written = line.word(first_option(line) - 1);
@@ -53,8 +75,12 @@ impl Server {
         } else {
             address(written)
         };
+        let port = port.filter(|_| complete.is_none() && !written.contains(':'));
+        if port.is_some_and(|port| port.varies) {
+            server.transport.set(key!("keep_port"), true, line);
+        }
         let address = complete
-            .or_else(|| address(&format!("{written}:{}", port.filter(|_| !written.contains(':'))?)))
+            .or_else(|| address(&format!("{written}:{}", port?.number)))
             .filter(|address| !address.starts_with("0.0.0.0:"))
             .ok_or_else(|| Table::closed(line, "a target needs a fixed address and port"))?;
         server.target.set(key!("address"), text(&address), line);

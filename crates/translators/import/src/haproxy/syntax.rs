@@ -1,5 +1,7 @@
 //! Lines, words and sections.
 
+use std::ops::RangeInclusive;
+
 use crate::statement::{Error, IncludeReader, Line, Source, Statement};
 
 const SECTIONS: &str = "global, defaults, frontend, backend, listen, userlist, peers, resolvers, mailers, cache, program, \
@@ -193,4 +195,19 @@ pub(super) fn first_option(line: &Line) -> usize {
         "server-template" => 4,
         _ => 3,
     }
+}
+
+/// Like [`address`], but the port may be a range.
+pub(super) fn bind_address(word: &str) -> Option<String> {
+    address(word).or_else(|| {
+        let (first, last) = word.rsplit_once('-')?;
+        Some(format!("{}-{}", address(first)?, last.parse::<u16>().ok()?))
+    })
+}
+
+/// The ports of a result of [`bind_address`].
+pub(super) fn ports(address: &str) -> Option<RangeInclusive<u16>> {
+    let (_, ports) = address.rsplit_once(':')?;
+    let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
+    Some(first.parse().ok()?..=last.parse().ok()?)
 }

@@ -214,7 +214,7 @@ fn what_is_needed_and_not_translated_fails_the_import() {
         "option tcp-check\ntcp-check send a\ntcp-check connect\nserver a a:1 check",
         "option httpchk\nhttp-check send uri /a\nhttp-check send meth GET uri /b\nserver a a:1 check",
         "http-response set-header Content-Type text/plain if { status 200 }",
-        "bind :1-9",
+        "bind :1000-9000",
         "bind 10.0.0.1:81\nbind :::81",
         "option httpchk GET\nserver a a:1 check",
     ];
