@@ -418,3 +418,14 @@ fn a_range_of_ports_leads_to_the_same_ports_of_a_server() {
         }
     });
 }
+
+#[test]
+#[ignore = "second tier: needs haproxy"]
+fn a_specific_address_wins_over_the_wildcard_on_its_port() {
+    need!("haproxy");
+    let [a, b] = ["a", "b"].map(Origin::start);
+    through_both(&format!("server a {a}\nlisten any\nbind *:PORT\nserver b {b}"), |web| {
+        assert_eq!(request(web, "/", "").origin(), "a");
+        assert_eq!(request(([127, 0, 0, 2], web.port()).into(), "/", "").origin(), "b");
+    });
+}

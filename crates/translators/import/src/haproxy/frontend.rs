@@ -125,15 +125,8 @@ fn addresses(sections: &Sections<'_>, line: &Line) -> Vec<String> {
         let Some(port) = address.strip_prefix("[::]").filter(|_| !is_v6only) else {
             return Some(address);
         };
-        let others = ipv4_binds(sections, port);
-        if others.is_empty() {
+        if !has_ipv4_wildcard(sections, port) {
             return Some(port.to_owned());
-        }
-        if !others.iter().any(|other| other.starts_with("0.0.0.0:")) {
-            line.note(
-                Status::Required,
-                "another `bind` has this port for IPv4, so this one accepts only IPv6",
-            );
         }
         Some(address)
     };
@@ -141,10 +134,10 @@ fn addresses(sections: &Sections<'_>, line: &Line) -> Vec<String> {
 }
 
 /// `port` begins with its colon.
-fn ipv4_binds(sections: &Sections<'_>, port: &str) -> Vec<String> {
+fn has_ipv4_wildcard(sections: &Sections<'_>, port: &str) -> bool {
     let binds = sections.proxies.iter().flat_map(|proxy| proxy.all("bind"));
-    let addresses = binds.flat_map(|line| line.word(1).split(',')).filter_map(bind_address);
-    addresses.filter(|address| !address.starts_with('[') && address.ends_with(port)).collect()
+    let mut addresses = binds.flat_map(|line| line.word(1).split(',')).filter_map(bind_address);
+    addresses.any(|address| address.strip_prefix("0.0.0.0") == Some(port))
 }
 
 fn limits(sections: &Sections<'_>, proxy: &Proxy, table: &mut Table) {

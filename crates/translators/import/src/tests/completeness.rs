@@ -46,6 +46,7 @@ fn the_probes_of_haproxy_are_translated() {
             "load-server-state-from-file global\nlog-format \"${HAPROXY_TCP_LOG_FMT} %b\"\nserver a a:1",
             &["\"a:1\""],
         ),
+        ("bind 10.0.0.1:81\nbind :::81\nserver a a:1", &["\"10.0.0.1:81\", \":81\""]),
         ("bind :::81\nbind :::5432\nserver a a:1", &["\":81\", \"[::]:5432\""]),
     ] {
         assert_complete(Haproxy, &backend(lines), wanted);
@@ -215,7 +216,6 @@ fn what_is_needed_and_not_translated_fails_the_import() {
         "option httpchk\nhttp-check send uri /a\nhttp-check send meth GET uri /b\nserver a a:1 check",
         "http-response set-header Content-Type text/plain if { status 200 }",
         "bind :1000-9000",
-        "bind 10.0.0.1:81\nbind :::81",
         "option httpchk GET\nserver a a:1 check",
     ];
     let nginx = [
