@@ -429,3 +429,18 @@ fn a_specific_address_wins_over_the_wildcard_on_its_port() {
         assert_eq!(request(([127, 0, 0, 2], web.port()).into(), "/", "").origin(), "b");
     });
 }
+
+#[test]
+#[ignore = "second tier: needs haproxy"]
+fn errors_take_a_server_out_of_use_only_with_observe() {
+    need!("haproxy");
+    let [a, b] = ["a", "b"].map(Origin::start);
+    a.set(|behaviour| behaviour.status = 500);
+    let servers = format!("server a {a}\nserver b {b}");
+    through_both(&servers, |web| {
+        assert_eq!((0..100).filter(|_| request(web, "/", "").status == 500).count(), 50);
+    });
+
+    let observe = "default-server check inter 1h observe layer7 error-limit 5 on-error mark-down";
+    through_both(&format!("{observe}\n{servers}"), |web| wait_for_servers(web, &["b"]));
+}

@@ -61,6 +61,10 @@ pub(super) fn pool(
     affinity::translate(sections, proxy, &mut pool);
     if proxy.is_http() {
         http_settings(sections, proxy, &mut pool.table);
+        // An ejection would move sessions, and HAProxy counts statuses only with `observe`.
+        if pool.targets.len() > 1 || pool.table.has("discover.") {
+            pool.table.set(key!("passive.http_5xx_percent"), 0, &proxy.head);
+        }
     }
     Ok(pool)
 }

@@ -8,7 +8,7 @@ use crate::table::Table;
 use crate::values::{duration, has_host_name, milliseconds, number, text};
 
 /// How the options of a server begin that decide neither its traffic nor its health.
-const TUNING: &str = "cipher curves error-limit force-tls max-reuse maxqueue minconn no-ssl no-tls observe on-error \
+const TUNING: &str = "cipher curves force-tls max-reuse maxqueue minconn no-ssl no-tls on-error \
     pool- resolve- ssl- tcp-ut tfo tls-tickets allow-0rtt";
 
 /// The port for servers that have none.
@@ -46,6 +46,9 @@ pub(super) struct Server {
     /// Empty without `agent-check`.
     pub(super) agent: Table,
     has_agent: bool,
+    /// The value of `observe`.
+    observed_layer: String,
+    error_limit: u64,
     /// What `probe_tls` is if a `connect` rule asks for TLS.
     pub(super) connect_tls: Table,
     pub(super) lookup: Option<NameLookup>,
@@ -66,7 +69,7 @@ impl Server {
         line: &Line,
         port: Option<ListenPort>,
     ) -> Result<Self, Table> {
-        let mut server = Self { interval_ms: 2_000, ..Self::default() };
+        let mut server = Self { interval_ms: 2_000, error_limit: 10, ..Self::default() };
         let written = line.word(first_option(line) - 1);
         // The SRV records of such a name have the ports.
         let is_service = line.is("server-template") && written.starts_with('_');
@@ -103,6 +106,7 @@ impl Server {
             server.agent = Table::default();
         }
         server.probe_transport(line);
+        server.observe_traffic(line);
         let uses_tls = server.is_tls || (server.is_checked && server.checks_with_tls == Some(true));
         if uses_tls
             && server.transport.value(key!("tls.verify")) == Some("true")
@@ -123,6 +127,19 @@ impl Server {
             server.target.set(key!("weight"), 0, line);
         }
         Ok(server)
+    }
+
+    fn observe_traffic(&mut self, line: &Line) {
+        if self.observed_layer.starts_with("layer") {
+            self.shared.set(key!("passive.connect_errors"), self.error_limit, line);
+            line.note(
+                Status::Changed,
+                "after `error-limit` errors, the target is ejected for `passive.eject_for`",
+            );
+        }
+        if self.observed_layer == "layer7" {
+            self.shared.set(key!("passive.consecutive_5xx"), self.error_limit, line);
+        }
     }
 
     /// HAProxy's checks connect like the traffic, unless they have their own port.
@@ -210,6 +227,8 @@ impl Server {
                 self.health.set(key!("health.close_on_failback"), true, line);
             }
             ("pool-max-conn", _) => self.shared.set(key!("max_idle"), number(value)?, line),
+            ("observe", _) => value.clone_into(&mut self.observed_layer),
+            ("error-limit", _) => self.error_limit = number(value)?,
             ("slowstart", _) => {
                 self.shared.set(key!("slow_start"), duration(milliseconds(value, 1)?), line);
             }

@@ -98,6 +98,7 @@ fn the_settings_of_haproxy_keep_their_values() {
         connect_timeout = '5s'
         limits.queue_timeout = '5s'
         retry.attempts = 1
+        passive.http_5xx_percent = 0
         affinity = { by = 'cookie', cookie = 'SERVER', wait = true }
         limits.pending = 50_000
         health = { check = 'http', path = '/healthz', expect.status = '204', interval = '3s', timeout = '3s', fall = 5 }
