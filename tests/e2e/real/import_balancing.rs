@@ -412,11 +412,14 @@ fn a_range_of_ports_leads_to_the_same_ports_of_a_server() {
     let ports = [19_001, 19_002];
     let _servers = ports.map(|port| Origin::start_on(&port.to_string(), (back, port).into(), 16));
 
-    through_both(&format!("listen range\nbind {front}:19001-19002\nserver a {back}"), |_| {
-        for port in ports {
-            assert_eq!(request((front, port).into(), "/", "").origin(), port.to_string());
-        }
-    });
+    through_both(
+        &format!("listen range\nmode tcp\nbind {front}:19001-19002\nserver a {back}"),
+        |_| {
+            for port in ports {
+                assert_eq!(request((front, port).into(), "/", "").origin(), port.to_string());
+            }
+        },
+    );
 }
 
 #[test]

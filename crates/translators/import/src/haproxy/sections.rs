@@ -180,7 +180,7 @@ impl<'a> Sections<'a> {
         let mut words =
             proxies.iter().flat_map(|proxy| &proxy.rules).flat_map(|(line, _)| line.words());
         let reads_port = words.any(|word| word.contains("%[dst_port]"))
-            || proxies.iter().any(Proxy::mixes_ports);
+            || proxies.iter().any(Proxy::needs_pool_per_port);
         Ok(Self { global, proxies, backends, resolvers, peers, caches, reads_port, source })
     }
 
@@ -249,11 +249,13 @@ impl Proxy {
         (!self.lines[at..].iter().any(undoes)).then(|| &self.lines[at])
     }
 
-    /// Returns true if only some of its servers have a port. `keep_port` applies to a whole pool.
-    fn mixes_ports(&self) -> bool {
+    /// Returns true if a server has no port, and `keep_port` cannot supply it. That key applies to a
+    /// whole pool, and only to TCP.
+    fn needs_pool_per_port(&self) -> bool {
         let servers = self.all("server");
-        let with_port = servers.iter().filter(|line| line.word(2).contains([':', '/', '@']));
-        (1..servers.len()).contains(&with_port.count())
+        let with_port =
+            servers.iter().filter(|line| line.word(2).contains([':', '/', '@'])).count();
+        with_port < servers.len() && (with_port > 0 || self.is_http())
     }
 
     pub(super) fn is_http(&self) -> bool {

@@ -177,9 +177,11 @@ fn a_server_without_a_port_gets_that_of_each_address() {
     let toml = complete(Haproxy, "listen a\nbind :80,:81\nserver a 10.0.0.1\n");
     assert_has(&toml, &["\"10.0.0.1:80\"", "keep_port = true"]);
 
-    let toml =
-        complete(Haproxy, "listen a\nbind :80,:81\nserver a 10.0.0.1\nserver b 10.0.0.2:9\n");
-    assert_has(&toml, &["\"10.0.0.1:80\"", "\"10.0.0.1:81\""]);
+    for line in ["mode http", "server b 10.0.0.2:9"] {
+        let toml =
+            complete(Haproxy, &format!("listen a\nbind :80,:81\nserver a 10.0.0.1\n{line}\n"));
+        assert_has(&toml, &["\"10.0.0.1:80\"", "\"10.0.0.1:81\""]);
+    }
 }
 
 #[test]

@@ -76,8 +76,9 @@ fn the_name_of_a_certificate_is_checked_without_reading_it() {
 
 #[test]
 fn an_original_without_a_possible_listener_fails_with_the_reason() {
-    let error = translate(Haproxy, "listen a\nbind :80-90\nserver a a:1").unwrap_err().to_string();
-    assert!(error.starts_with("f:2: bind") && error.contains("only single ports"), "{error}");
+    let error =
+        translate(Haproxy, "listen a\nbind :80-9000\nserver a a:1").unwrap_err().to_string();
+    assert!(error.starts_with("f:2: bind") && error.contains("only up to 1024 ports"), "{error}");
 }
 
 #[test]
