@@ -169,7 +169,7 @@ impl<'t> Parser<'t> {
 
 /// An address of `listen` or of a server as we write it.
 pub(super) fn address(word: &str, default_port: u16) -> String {
-    if word.parse::<u16>().is_ok() {
+    if word.splitn(2, '-').all(|port| port.parse::<u16>().is_ok()) {
         format!("0.0.0.0:{word}")
     } else if word.contains(':') && !word.ends_with(']') {
         word.replace('*', "0.0.0.0")

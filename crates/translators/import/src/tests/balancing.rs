@@ -160,3 +160,9 @@ fn connections_to_targets_keep_their_maximum_age() {
     let original = format!("upstream z {{ server a; keepalive_time 5m; }} {}", around(Nginx, ""));
     assert_complete(Nginx, &original, &["max_connection_age = \"5m\""]);
 }
+
+#[test]
+fn nginx_may_listen_on_a_range_of_ports() {
+    let original = "stream { server { listen 5000-5010; proxy_pass a:1; } }";
+    assert_complete(Nginx, original, &["bind = \"0.0.0.0:5000-5010\""]);
+}
