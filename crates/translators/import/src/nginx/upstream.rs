@@ -107,11 +107,7 @@ pub(super) fn pool(scope: &Scope<'_>, to: &Destination<'_>) -> Pool {
         .iter()
         .chain(secure.iter().filter(|_| is_tls))
         .filter_map(|name| scope.last(&in_module(name)));
-    let options =
-        upstream.into_iter().flat_map(|block| block.children()).flat_map(|line| line.rest(2));
-    let heaviest = options
-        .filter_map(|option| number(option.strip_prefix("weight=")?))
-        .fold(MAX_WEIGHT, u64::max);
+    let heaviest = upstream.map_or(MAX_WEIGHT, heaviest_weight);
     for line in upstream.into_iter().flat_map(|block| block.children()).chain(settings) {
         if line.is("server") {
             server(line, heaviest, &mut pool);
@@ -194,6 +190,12 @@ fn lookup(target: &str, resolver: Option<&Line>, line: &Line) -> Option<NameLook
         line.note(Status::Required, "name servers must be IP addresses; see `[resolver]`");
     }
     Some(NameLookup { nameservers, line })
+}
+
+/// At least [`MAX_WEIGHT`].
+fn heaviest_weight(upstream: &Line) -> u64 {
+    let options = upstream.children().iter().flat_map(|line| line.rest(2));
+    options.filter_map(|option| number(option.strip_prefix("weight=")?)).fold(MAX_WEIGHT, u64::max)
 }
 
 /// Weights are scaled down so that `heaviest` becomes our largest.
