@@ -138,3 +138,24 @@ fn a_websocket_passes_its_scripts() {
     client.send("ping");
     assert_eq!(client.reader().bytes(4).unwrap(), b"ping");
 }
+
+#[test]
+fn a_script_flushes_into_the_empty_last_chunk_however_the_body_is_framed() {
+    let scripts = Scripts::new();
+    let flush = "local held = '' for chunk in h:bodyChunks() do
+        held = held .. chunk:getBytes(0, chunk:length())
+        chunk:setBytes(chunk:length() == 0 and held .. '!' or '') end";
+    let table = scripts.table("own", "", flush) + "max_body_bytes = '1KiB'";
+    let long = "x".repeat(2_000);
+
+    for (response, body) in [
+        ("content-length: 2\r\n\r\nab", "ab"),
+        (&format!("content-length: 2000\r\n\r\n{long}"), &long),
+        ("transfer-encoding: chunked\r\n\r\n0\r\n\r\n", ""),
+        ("transfer-encoding: chunked\r\n\r\n1\r\na\r\n1\r\nb\r\n0\r\nx-a: 1\r\n\r\n", "ab"),
+    ] {
+        let origin = ScriptedServer::responding_with(format!("HTTP/1.1 200 OK\r\n{response}"));
+        let proxy = start(through(&origin, &table));
+        assert_eq!(get(&proxy, "/", "").text(), format!("{body}!"));
+    }
+}

@@ -1,12 +1,27 @@
 //! The buffer object: the whole body of a message, or its current chunk.
 
+use evenkeel_http1::is_grpc;
 use mlua::Result;
 
 use crate::context::{Context, Functions, Text, This, fail};
-use crate::message::Direction;
+use crate::message::{Direction, Message};
 
 pub(super) fn add(native: &Functions<'_>) -> Result<()> {
     native.add("has_trailers", |_, context, ()| Ok(context.message.borrow().trailers.is_some()))?;
+    native.add("needs_final_chunk", |_, context, ()| {
+        Ok(needs_final_chunk(&context.message.borrow()))
+    })?;
+    native.add("replace_from", |_, context, (start, bytes): (usize, Text)| {
+        let mut body = context.message.borrow().body.clone().unwrap_or_default();
+        body.truncate(start);
+        body.extend_from_slice(&bytes.0);
+
+        // This copy is outside of Lua's memory, and a loop could append to it again and again.
+        if body.len() > context.program.settings.memory_bytes {
+            return fail("not enough memory for this body");
+        }
+        replace(context, &body).map(|()| bytes.0.len())
+    })?;
 
     let buffer = native.add_table("buffer")?;
     buffer.add("length", |_, context, ()| {
@@ -23,6 +38,13 @@ pub(super) fn add(native: &Functions<'_>) -> Result<()> {
     buffer.add("setBytes", |_, context, (_, bytes): (This, Text)| {
         replace(context, &bytes.0).map(|()| bytes.0.len())
     })
+}
+
+/// Envoy ends every body of HTTP/1.1 with an empty chunk, but not that of a gRPC message.
+fn needs_final_chunk(message: &Message) -> bool {
+    let has_body =
+        message.is_head_sent || message.body.as_ref().is_some_and(|body| !body.is_empty());
+    has_body && !message.head.get("content-type").is_some_and(is_grpc)
 }
 
 fn replace(context: &Context, bytes: &[u8]) -> Result<()> {

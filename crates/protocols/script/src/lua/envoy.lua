@@ -191,16 +191,39 @@ function shared.body(_, always_wraps)
   return nil
 end
 
+-- The empty chunk with which Envoy ends a body. What a script writes into it follows the last chunk.
+local function final_chunk()
+  local start = buffer:length()
+  return object({
+    length = function()
+      return buffer:length() - start
+    end,
+    getBytes = function(_, index, length)
+      return buffer:getBytes(index < 0 and index or start + index, length)
+    end,
+    setBytes = function(_, text)
+      return native.replace_from(start, text)
+    end,
+  })
+end
+
 function shared.bodyChunks()
-  local has_ended = false
+  local has_ended, needs_final_chunk = false, false
   return function()
-    if has_ended then
-      return nil
+    if not has_ended then
+      local result = wait(CHUNK)
+      has_ended = result == END or result == WHOLE
+      needs_final_chunk = has_ended and native.needs_final_chunk()
+      if result ~= END then
+        return buffer
+      end
     end
 
-    local result = wait(CHUNK)
-    has_ended = result == END or result == WHOLE
-    return result ~= END and buffer or nil
+    if needs_final_chunk then
+      needs_final_chunk = false
+      return final_chunk()
+    end
+    return nil
   end
 end
 

@@ -153,6 +153,8 @@ impl BodyFilter for ScriptStream {
             }
             Frame::End => {
                 self.has_ended = true;
+                // A script may write into the final chunk of an empty body too.
+                self.message.body.get_or_insert_default();
                 self.advance(Input::End)
             }
         }
