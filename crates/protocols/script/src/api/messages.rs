@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evenkeel_http1::{Head, MAX_METHOD_BYTES, is_token};
+use evenkeel_http1::{GRPC_STATUS, GrpcStatus, Head, MAX_METHOD_BYTES, add_grpc_status, is_token};
 use mlua::{FromLua, Lua, LuaString, Result, Table, Value};
 
 use super::fields::{Access, access, checked_host, checked_status, checked_value, set_status_line};
@@ -11,6 +11,8 @@ use crate::context::{Context, Functions, Text, fail};
 use crate::message::{Direction, HttpCall, Step, WholeMessage};
 
 const MAX_HEAD_BYTES: usize = 64 << 10;
+/// gRPC clients accept 8 KiB of headers, and a byte may need three.
+const MAX_GRPC_MESSAGE_BYTES: usize = 2 << 10;
 const MAX_HTTP_CALLS: u32 = 32;
 /// Also for a call that names no timeout, which in Envoy waits for ever.
 const MAX_TIMEOUT: Duration = Duration::from_secs(60);
@@ -62,12 +64,43 @@ fn respond(context: &Context, written: &Written, body: Option<&Text>) -> Result<
     let mut head = written.fields.clone();
     set_status_line(&mut head, checked_status(written.pseudo_header(":status")?)?, None);
 
-    let body = bytes_of(body);
-    if !body.is_empty() && head.get("content-type").is_none() {
+    let mut body = bytes_of(body);
+    if is_native_grpc(&context.message.borrow().head) {
+        convert_to_grpc(&mut head, &std::mem::take(&mut body));
+    } else if !body.is_empty() && head.get("content-type").is_none() {
         head.add("content-type", "text/plain");
     }
     call.step = Some(Step::Respond(Box::new(WholeMessage { head, body })));
     Ok(())
+}
+
+/// A response in gRPC-Web has its trailers in the body, so a script can write it itself.
+fn is_native_grpc(request: &Head) -> bool {
+    let content_type = request.get("content-type").unwrap_or_default();
+    matches!(content_type.strip_prefix(b"application/grpc"), Some([] | [b'+', ..]))
+}
+
+/// Makes a response "Trailers-Only", with the body as its message. A script's own fields stay.
+fn convert_to_grpc(head: &mut Head, body: &[u8]) {
+    let status = match head.status() {
+        400 => GrpcStatus::Internal,
+        401 => GrpcStatus::Unauthenticated,
+        403 => GrpcStatus::PermissionDenied,
+        404 => GrpcStatus::Unimplemented,
+        429 | 502..=504 => GrpcStatus::Unavailable,
+        _ => GrpcStatus::Unknown,
+    };
+    let message = String::from_utf8_lossy(&body[..body.len().min(MAX_GRPC_MESSAGE_BYTES)]);
+    let mut derived = Head::default();
+    add_grpc_status(&mut derived, status, message.trim_matches(' '));
+
+    set_status_line(head, 200, None);
+    head.set("content-type", "application/grpc");
+    for name in [GRPC_STATUS, "grpc-message"] {
+        if let (None, Some(value @ [_, ..])) = (head.get(name), derived.get(name)) {
+            head.add(name, value);
+        }
+    }
 }
 
 fn http_call(context: &Context, pool: &str, request: WholeMessage, options: &Table) -> Result<()> {
