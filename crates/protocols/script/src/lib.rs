@@ -29,6 +29,6 @@ pub use budget::Clock;
 pub use call::{Call, Input};
 pub use error::{FailureKind, ScriptError};
 pub use instance::Instance;
-pub use message::{Direction, HttpCall, Message, Step, WholeMessage};
+pub use message::{Direction, HttpCall, Message, SERVICE_TIME_HEADER, Step, WholeMessage};
 pub use program::{Program, Settings, SourceFile};
 pub use request::{Address, Host, Level, PeerCertificate, RequestState, TlsSession};

@@ -5,6 +5,9 @@ use std::time::Duration;
 use evenkeel_http1::Head;
 use evenkeel_types::PoolName;
 
+/// The header in which Envoy gives the milliseconds that a target has taken.
+pub const SERVICE_TIME_HEADER: &str = "x-envoy-upstream-service-time";
+
 /// Which message of an exchange a call is about.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Direction {

@@ -239,3 +239,25 @@ fn the_memory_of_waiting_calls_is_not_taken_for_a_leak() {
     assert_eq!(waiting[0].response("PUT").status, 200);
     assert!(!proxy.stderr().contains("loaded again"), "{}", proxy.stderr());
 }
+
+#[test]
+fn only_the_responses_of_targets_have_a_service_time() {
+    let (origin, scripts) = (Origin::start("a"), Scripts::new());
+    origin.set(|own| own.headers = vec![("cache-control".into(), "public, max-age=60".into())]);
+    let respond = "if h:headers():get('x-own') then h:respond({ [':status'] = 200 }) end";
+    let note = "h:headers():add('x-type', type(h:headers():get('x-envoy-upstream-service-time')))";
+    let config = through(&origin, &scripts.table("own", respond, note))
+        .route("path = '/cached'", "pool = 'app'\ncache = true")
+        .route("path = '/buffered'", "pool = 'app'\nbuffer = true")
+        .route("path = '/fixed'", "respond.status = 200")
+        .route("path = '/down'", "pool = 'down'")
+        .append("[pool.down]\ntargets = []");
+    let proxy = start(config);
+
+    for path in ["/", "/cached", "/cached", "/buffered"] {
+        assert_eq!(get(&proxy, path, "").header("x-type"), Some("string"), "{path}");
+    }
+    for (path, fields) in [("/", "x-own: 1"), ("/fixed", ""), ("/down", "")] {
+        assert_eq!(get(&proxy, path, fields).header("x-type"), Some("nil"), "{path}");
+    }
+}

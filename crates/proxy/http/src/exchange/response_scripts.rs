@@ -3,6 +3,7 @@
 
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
 
 use evenkeel_http_filters::weaken_validators;
 use evenkeel_http1::{Framing, Head, Method, Version};
@@ -29,6 +30,9 @@ impl Exchange<'_> {
         let mut message = Message { head: mem::take(&mut *response.head), ..Message::default() };
         if scripts.need_request_head() {
             message.request_head.copy_from(&self.request.outgoing);
+        }
+        if let Some(time) = self.service_time(source) {
+            scripts.add_service_time(&mut message.head, time);
         }
 
         let Self { shared, admitted, view, .. } = *self;
@@ -58,6 +62,18 @@ impl Exchange<'_> {
             Ok(()) => Box::pin(self.deliver_from_memory(response, source, message, has_read)).await,
             Err(interrupt) => Box::pin(self.end_response(interrupt, source)).await,
         })
+    }
+
+    /// How long the target or the cache has taken; `None` for an error or a script's response.
+    fn service_time(&self, source: &ResponseBody<'_>) -> Option<Duration> {
+        let stats = &self.stats;
+        let is_served = stats.reason.is_none() && !stats.first_byte.is_zero();
+        if !is_served && !matches!(source, ResponseBody::Pool(_)) {
+            return None;
+        }
+
+        let of_filters = stats.filter_times.authentication + stats.filter_times.request_scripts;
+        Some(stats.first_byte.saturating_sub(of_filters))
     }
 
     async fn end_response(

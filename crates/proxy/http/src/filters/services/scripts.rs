@@ -13,6 +13,7 @@ mod trial;
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use evenkeel_config::Script;
 use evenkeel_http_filters::filter::RequestFacts;
@@ -55,6 +56,7 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
         may_stream: policies.filters.is_empty() && mention(&["bodyChunks", "trailers"]),
         needs_local_address: mention(&["LocalAddress"]),
         needs_request_head: mention(&["requestHeaders", "httpCall"]),
+        needs_service_time: mention(&["service-time", "Service-Time", "service%-time"]),
     }))
 }
 
@@ -68,6 +70,7 @@ struct Scripts {
     needs_local_address: bool,
     /// While they see the response.
     needs_request_head: bool,
+    needs_service_time: bool,
 }
 
 /// What the scripts need of the client's head.
@@ -199,6 +202,13 @@ impl<'c> ResponseScripts<'c> {
 
     pub(crate) fn need_request_head(&self) -> bool {
         self.filter.needs_request_head
+    }
+
+    /// Adds Envoy's header for the time of the target. Scripts tell the proxy's own responses by its absence.
+    pub(crate) fn add_service_time(&self, head: &mut Head, time: Duration) {
+        if self.filter.needs_service_time {
+            calls::set_service_time(head, time);
+        }
     }
 
     pub(crate) async fn run(

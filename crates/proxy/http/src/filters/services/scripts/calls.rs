@@ -1,9 +1,11 @@
 //! `httpCall`: sends a script's request as a subrequest.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use evenkeel_http1::{Head, Method};
-use evenkeel_script::{HttpCall, WholeMessage};
+use evenkeel_net::rt::Instant;
+use evenkeel_script::{HttpCall, SERVICE_TIME_HEADER, WholeMessage};
 use evenkeel_state::Limit;
 use evenkeel_types::Reason;
 
@@ -39,9 +41,12 @@ pub(super) async fn send(
     call: &HttpCall,
     max_bytes: usize,
 ) -> WholeMessage {
+    let begun = Instant::now();
     match sender.send(subrequest(call, max_bytes)).await {
         Ok(received) => {
-            WholeMessage { head: Head::clone(&received.response.head), body: received.body }
+            let mut head = Head::clone(&received.response.head);
+            set_service_time(&mut head, begun.elapsed());
+            WholeMessage { head, body: received.body }
         }
         Err(reason) => failure(reason),
     }
@@ -59,6 +64,11 @@ pub(super) fn send_and_discard(
     } else if let Some(worker) = instances.worker() {
         worker.report_limit(Limit::ScriptCalls);
     }
+}
+
+pub(super) fn set_service_time(head: &mut Head, time: Duration) {
+    head.remove(SERVICE_TIME_HEADER);
+    head.add_number(SERVICE_TIME_HEADER, time.as_millis() as u64);
 }
 
 pub(super) fn failure(reason: Reason) -> WholeMessage {

@@ -138,6 +138,9 @@ impl<'a> ScriptTrial<'a> {
             for (name, value) in &self.samples.response_headers {
                 response.head.add(name, value);
             }
+            if self.filter.needs_service_time {
+                super::calls::set_service_time(&mut response.head, std::time::Duration::ZERO);
+            }
             response
         });
         let mut message =
