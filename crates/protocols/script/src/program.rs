@@ -55,6 +55,8 @@ pub struct Settings {
     pub pools: Vec<(String, PoolName)>,
     /// What `handle:metadata()` has, as a JSON object.
     pub metadata: Option<String>,
+    /// The key under which the dynamic metadata has the claims of a token.
+    pub payload_key: String,
     /// The variables that `os.getenv` may read.
     pub variables: Vec<(String, Option<String>)>,
     /// The value of `evenkeel.secret`.

@@ -6,6 +6,9 @@ use std::net::SocketAddr;
 
 use evenkeel_http_filters::filter::{Choices, FilterChainState, RequestFacts};
 
+/// The namespace of the dynamic metadata in which Envoy keeps the claims of a token.
+pub(crate) const JWT_NAMESPACE: &str = "envoy.filters.http.jwt_authn";
+
 /// The part of the proxy that a script reaches without waiting.
 pub trait Host {
     /// Logs a message of the script with this name.
@@ -22,6 +25,11 @@ pub trait Host {
 
     /// `None` if the client's connection has no TLS.
     fn tls(&self) -> Option<TlsSession>;
+
+    /// The claims of the request's verified token, as a JSON object.
+    fn token_claims(&self) -> Option<Vec<u8>> {
+        None
+    }
 }
 
 /// How important a message is.

@@ -2,7 +2,7 @@
 
 use evenkeel_testkit::{Client, Config, Evenkeel, Origin, Response};
 
-pub(super) const KEYS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/real/tokens/one.pem");
+pub(crate) const KEYS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/real/tokens/one.pem");
 pub(super) const USERS: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/core/config/tests/golden/tls/users");
 /// `anna:secret` and `anna:wrong`.
@@ -16,7 +16,7 @@ pub(super) fn token(name: &str) -> &'static str {
     lines.find_map(|line| line.strip_prefix(name)).unwrap().trim()
 }
 
-pub(super) fn bearer(name: &str) -> String {
+pub(crate) fn bearer(name: &str) -> String {
     format!("authorization: Bearer {}", token(name))
 }
 

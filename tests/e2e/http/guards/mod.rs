@@ -6,7 +6,7 @@ mod combinations;
 mod countries;
 mod credentials;
 mod final_request;
-mod helpers;
+pub(super) mod helpers;
 mod identity_headers;
 mod inheritance;
 mod offenders;

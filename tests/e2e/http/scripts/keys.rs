@@ -1,6 +1,7 @@
 //! What a reload does to each key.
 
 use super::*;
+use crate::http::guards::helpers::{KEYS, bearer};
 use crate::support::launch;
 
 /// A key, the statements of the script, and its table's lines without and with the key. Only with the
@@ -48,4 +49,25 @@ fn a_reload_applies_every_key() {
     assert!(!passes(on_route.append(&failing)), "listener.NAME.route.scripts");
     assert!(!passes(through(&origin, &failing)), "listener.NAME.scripts");
     assert!(passes(through(&origin, &passing)), "script.NAME.file");
+}
+
+#[test]
+fn the_claims_of_a_token_are_under_the_configured_key() {
+    let (origin, scripts) = (Origin::start("a"), Scripts::new());
+    let show = "local all = h:streamInfo():dynamicMetadata():get('envoy.filters.http.jwt_authn')
+        local key, claims = next(all or {})
+        h:respond({ [':status'] = 200 }, key and key .. ' ' .. claims.sub)";
+    let jwt = format!("jwt = {{ public_key = '{KEYS}', optional = true }}");
+    let table = scripts.table("own", show, "");
+
+    let proxy = start(through(&origin, &table).listener(&jwt));
+    assert_eq!(get(&proxy, "/", &bearer("anna")).text(), "jwt_payload anna");
+    assert_eq!(get(&proxy, "/", "").text(), "");
+
+    proxy.reload(through(&origin, &(table + "payload_in_metadata = 'own'")).listener(&jwt));
+    assert_eq!(
+        get(&proxy, "/", &bearer("anna")).text(),
+        "own anna",
+        "script.NAME.payload_in_metadata"
+    );
 }

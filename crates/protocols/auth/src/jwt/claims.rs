@@ -31,6 +31,11 @@ impl Claims {
         find(&self.all, path)
     }
 
+    /// All claims, as a JSON object.
+    pub fn to_json(&self) -> Vec<u8> {
+        serde_json::to_vec(&self.all).unwrap_or_default()
+    }
+
     /// `nbf`: from when on it is valid, since the Unix epoch.
     pub fn not_before(&self) -> Option<Duration> {
         self.not_before

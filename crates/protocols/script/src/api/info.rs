@@ -4,7 +4,7 @@ use mlua::{Lua, Result, Table, Value};
 
 use crate::context::{Context, Functions, Text, fail};
 use crate::library::json;
-use crate::request::{Address, Level, MetadataEntry, TlsSession};
+use crate::request::{Address, JWT_NAMESPACE, Level, MetadataEntry, TlsSession};
 
 /// By Envoy's numbers, whose first one is for tracing.
 const LEVELS: [Level; 5] = [Level::Debug, Level::Debug, Level::Info, Level::Warn, Level::Error];
@@ -73,6 +73,15 @@ fn tls_table(lua: &Lua, session: TlsSession) -> Result<Table> {
 fn dynamic_metadata(lua: &Lua, context: &Context, wanted: Option<&str>) -> Result<Table> {
     let request = context.request()?;
     let all = lua.create_table()?;
+
+    if wanted.is_none_or(|wanted| wanted == JWT_NAMESPACE)
+        && let Some(claims) = request.host.token_claims()
+    {
+        let namespace = lua.create_table()?;
+        let claims = json::decode(lua, context, &claims, &Value::Nil)?;
+        namespace.raw_set(&*context.program.settings.payload_key, claims)?;
+        all.raw_set(JWT_NAMESPACE, namespace)?;
+    }
 
     for entry in request.metadata.borrow().iter() {
         if wanted.is_some_and(|wanted| wanted != entry.namespace) {

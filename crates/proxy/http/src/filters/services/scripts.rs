@@ -99,6 +99,7 @@ impl Scripts {
             view: request.view.clone(),
             route_match,
             tls: request.admitted.tls_info.clone(),
+            token: request.state.get().cloned(),
             client: request.client,
             peer: request.admitted.live.client,
             local: self.needs_local_address.then(|| client.local_addr()).flatten(),

@@ -40,6 +40,9 @@ section! {
     /// A JSON object with settings for the script, which it reads with `handle:metadata()`.
     pub metadata: Option<String> = prose(MAX_METADATA_BYTES),
         read reader.item(SCRIPT.metadata).and_then(|item| metadata(&item));
+    /// The key under which the dynamic metadata `envoy.filters.http.jwt_authn` has the claims of the
+    /// token that `jwt` has verified. Without this key, `jwt_payload`.
+    pub payload_in_metadata: Option<String> = text("a key such as \"jwt_payload\"", 256);
     /// The environment variables that it may read with `os.getenv`.
     pub env: Vec<String> = one_or_list(&VARIABLE, MAX_ENTRIES).privileged();
     let (value, from) = secret::read(reader, SCRIPT.secret, "SCRIPT_SECRET", secret::password).unzip();
@@ -73,6 +76,7 @@ section! {
         max_body_bytes: max_body_bytes as usize,
         pools: pools.iter().map(|pool| (pool.to_string(), pool.clone())).chain(clusters.clone()).collect(),
         metadata: metadata.clone(),
+        payload_key: payload_in_metadata.as_deref().unwrap_or("jwt_payload").to_owned(),
         variables: env.iter().map(|name| (name.clone(), reader.cx.source.env(name))).collect(),
         secret: value.map(|secret| secret.0),
     };

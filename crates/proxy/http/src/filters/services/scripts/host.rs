@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use evenkeel_http1::Version;
 use evenkeel_script::{Address, Host, Level, PeerCertificate, TlsSession};
-use evenkeel_state::{CachedView, TlsInfo};
+use evenkeel_state::{CachedView, TlsInfo, VerifiedToken};
 use evenkeel_types::ClientAddr;
 
 use super::instances::Instances;
@@ -19,6 +19,7 @@ pub(super) struct RequestHost {
     pub(super) view: CachedView,
     pub(super) route_match: RouteMatch,
     pub(super) tls: Option<Rc<TlsInfo>>,
+    pub(super) token: Option<Rc<VerifiedToken>>,
     pub(super) client: ClientAddr,
     pub(super) peer: ClientAddr,
     pub(super) local: Option<SocketAddr>,
@@ -46,6 +47,10 @@ impl Host for RequestHost {
     fn route(&self) -> &str {
         let name = self.route_match.route(&self.view).and_then(|route| route.name.as_ref());
         name.map_or("", |name| name.as_str())
+    }
+
+    fn token_claims(&self) -> Option<Vec<u8>> {
+        Some(self.token.as_ref()?.claims.to_json())
     }
 
     fn tls(&self) -> Option<TlsSession> {

@@ -72,6 +72,7 @@ impl<'a> ScriptTrial<'a> {
             route_match,
             tls: ctx.tls.cloned().map(Rc::new),
             client,
+            token: state.get().cloned(),
             peer: ctx.client,
             local: None,
             protocol: "HTTP/1.1",
