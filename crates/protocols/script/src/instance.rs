@@ -98,6 +98,7 @@ impl Instance {
         own_chunk(include_str!("lua/extensions.lua")).call::<()>(&native.table)?;
         let sandbox = own_chunk(include_str!("lua/sandbox.lua"));
         let metatables: Table = sandbox.call((&native.table, seed as i64))?;
+        own_chunk(include_str!("lua/numbers.lua")).exec()?;
         lua.set_named_registry_value(METATABLES, metatables)?;
         lua.set_named_registry_value(NO_OPERATION, lua.create_function(|_, ()| Ok(()))?)?;
 

@@ -22,6 +22,7 @@ mod library;
 mod message;
 mod program;
 mod request;
+mod source;
 #[cfg(test)]
 mod tests;
 

@@ -13,6 +13,7 @@ use mlua::{Function, Lua, Result, Value};
 use crate::context::{Context, Functions, Text, fail};
 use crate::error::describe;
 use crate::program::{SourceFile, module_path};
+use crate::source::concatenation::wrap_operands;
 
 pub(crate) fn add(native: &Functions<'_>) -> Result<()> {
     strings::add(native)?;
@@ -51,6 +52,14 @@ pub(crate) fn compile(lua: &Lua, file: &SourceFile) -> Result<Function> {
     let skipped = if file.text.starts_with('#') { file.text.find('\n') } else { Some(0) };
     let code = &file.text[skipped.unwrap_or(file.text.len())..];
 
+    // Syntax errors must quote the user's own code. That code also runs if the rewritten one exceeds a
+    // limit of Lua, such as that on local variables.
+    let original = load(lua, file, code)?;
+    let rewritten = wrap_operands(code).and_then(|code| load(lua, file, &code).ok());
+    Ok(rewritten.unwrap_or(original))
+}
+
+fn load(lua: &Lua, file: &SourceFile, code: &str) -> Result<Function> {
     // Lua does not verify bytecode.
     lua.load(code).set_mode(ChunkMode::Text).set_name(format!("@{}", file.path)).into_function()
 }

@@ -27,7 +27,12 @@ pub(super) fn add(native: &Functions<'_>) -> Result<()> {
     buffer.add("length", |_, context, ()| {
         Ok(context.message.borrow().body.as_ref().map_or(0, Vec::len))
     })?;
-    buffer.add("getBytes", |lua, context, (_, start, length): (This, usize, usize)| {
+    buffer.add("getBytes", |lua, context, (_, start, length): (This, f64, f64)| {
+        if start < 0.0 || length < 0.0 {
+            return fail(format!("getBytes({start}, {length}): an argument is negative"));
+        }
+
+        let (start, length) = (start as usize, length as usize);
         let message = context.message.borrow();
         let body = message.body.as_deref().unwrap_or_default();
         match body.get(start..).and_then(|rest| rest.get(..length)) {

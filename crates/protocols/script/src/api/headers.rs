@@ -42,10 +42,10 @@ fn add_methods(methods: &Functions<'_>, section: Section) -> Result<()> {
     methods.add("get", move |lua, context, (_, name): (This, Text)| {
         with(context, section, |headers| headers.joined(lua, name.to_str()?))
     })?;
-    methods.add("getAtIndex", move |lua, context, (_, name, at): (This, Text, i64)| {
+    methods.add("getAtIndex", move |lua, context, (_, name, at): (This, Text, f64)| {
         with(context, section, |headers| {
             let values = headers.values(name.to_str()?);
-            let value = usize::try_from(at).ok().and_then(|at| values.get(at));
+            let value = usize::try_from(at as i64).ok().and_then(|at| values.get(at));
             value.map(|value| lua.create_string(value)).transpose()
         })
     })?;

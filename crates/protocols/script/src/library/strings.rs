@@ -25,7 +25,7 @@ pub(super) fn add(native: &Functions<'_>) -> Result<()> {
 fn find(
     lua: &Lua,
     context: &Context,
-    (Text(text), Text(pattern), init, is_plain): (Text, Text, Option<i64>, bool),
+    (Text(text), Text(pattern), init, is_plain): (Text, Text, Option<f64>, bool),
 ) -> Result<MultiValue> {
     let start = start_of(init, text.len());
     let may_continue = || context.check_time(lua).is_ok();
@@ -48,7 +48,7 @@ fn find(
 fn first_match(
     lua: &Lua,
     context: &Context,
-    (Text(text), Text(pattern), init): (Text, Text, Option<i64>),
+    (Text(text), Text(pattern), init): (Text, Text, Option<f64>),
 ) -> Result<MultiValue> {
     let may_continue = || context.check_time(lua).is_ok();
     let mut matcher = Matcher::new(&text, &pattern, true, &may_continue);
@@ -62,7 +62,7 @@ fn first_match(
 fn next_match(
     lua: &Lua,
     context: &Context,
-    (Text(text), Text(pattern), init, last_end): (Text, Text, Option<i64>, Option<usize>),
+    (Text(text), Text(pattern), init, last_end): (Text, Text, Option<f64>, Option<usize>),
 ) -> Result<MultiValue> {
     let may_continue = || context.check_time(lua).is_ok();
     let mut matcher = Matcher::new(&text, &pattern, false, &may_continue);
@@ -77,7 +77,7 @@ fn next_match(
 fn substitute(
     lua: &Lua,
     context: &Context,
-    (Text(text), Text(pattern), replacement, max): (Text, Text, Value, Option<i64>),
+    (Text(text), Text(pattern), replacement, max): (Text, Text, Value, Option<f64>),
 ) -> Result<(mlua::LuaString, i64)> {
     let replacement = Replacement::of(lua, replacement)?;
     let may_continue = || context.check_time(lua).is_ok();
@@ -89,7 +89,7 @@ fn substitute(
     let mut last_end = None;
     let mut count = 0;
 
-    while count < max.unwrap_or(i64::MAX)
+    while count < max.map_or(i64::MAX, |max| max as i64)
         && let Some(found) = matcher.find(last_end.unwrap_or(0), last_end)?
     {
         out.push(&text[last_end.unwrap_or(0)..found.start])?;
@@ -211,9 +211,10 @@ fn no_match() -> MultiValue {
     MultiValue::from_iter([Value::Nil])
 }
 
-/// The offset for a position that counts from 1, or from the end if it is negative.
-fn start_of(init: Option<i64>, length: usize) -> usize {
-    let init = init.unwrap_or(1);
+/// The offset for a position that counts from 1, or from the end if it is negative. As in LuaJIT, a
+/// fraction is cut off.
+fn start_of(init: Option<f64>, length: usize) -> usize {
+    let init = init.map_or(1, |init| init as i64);
     let distance = usize::try_from(init.unsigned_abs()).unwrap_or(usize::MAX);
     if init < 0 { length.saturating_sub(distance) } else { distance.saturating_sub(1) }
 }

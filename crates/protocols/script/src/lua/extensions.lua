@@ -3,7 +3,7 @@
 ---@type table<string, any> The functions of `library.rs`.
 local native = ...
 local error, select, setmetatable, tonumber = error, select, setmetatable, tonumber
-local floor, format, math_type, raw_tostring = math.floor, string.format, math.type, tostring
+local floor, format, math_type = math.floor, string.format, math.type
 
 evenkeel = { json = native.json, secret = native.secret() }
 for name, codec in pairs(native.codecs) do
@@ -19,58 +19,28 @@ setmetatable(evenkeel, {
   end,
 })
 
-unpack = table.unpack
-
 function table.getn(list)
   return #list
 end
 
--- LuaJIT has one type of number, and writes 4 / 2 as `2`.
-function tostring(value)
-  if math_type(value) == "float" then
-    return format("%.14g", value)
-  end
-  return raw_tostring(value)
-end
-
--- LuaJIT cuts off the fraction where it needs an integer.
-local function truncated(value)
-  if math_type(value) == "float" then
-    return math.tointeger((math.modf(value))) or value
-  end
-  return value
-end
-
--- This is the original `gmatch`, which `sandbox.lua` replaces.
-local gmatch, randomseed = string.gmatch, math.randomseed
-local INTEGER_FORMATS = { c = true, d = true, i = true, o = true, x = true, X = true }
-
-function string.format(template, ...)
-  local values, index, has_float = table.pack(...), 0, false
-  for at = 1, values.n do
-    has_float = has_float or math_type(values[at]) == "float"
-  end
-  if not has_float then
-    return format(template, ...)
-  end
-
-  for letter in gmatch(template, "%%[^%a%%]*([%a%%])") do
-    index = index + (letter == "%" and 0 or 1)
-    if INTEGER_FORMATS[letter] then
-      values[index] = truncated(values[index])
+function table.maxn(list)
+  local highest = 0
+  for key in next, list do
+    if type(key) == "number" and key > highest then
+      highest = key
     end
   end
-  return format(template, table.unpack(values, 1, values.n))
-end
-
-function math.randomseed(seed)
-  randomseed(truncated(seed or math.random(0)))
+  return highest
 end
 
 -- LuaJIT's `bit` works on signed numbers of 32 bits.
 ---@return integer
 local function unsigned(number)
-  return floor(tonumber(number)) & 0xffffffff
+  if math_type(number) ~= "integer" then
+    -- A float of this size has no fraction, so the sum is rounded to the nearest even, as in LuaJIT.
+    number = floor(tonumber(number) + (2^52 + 2^51))
+  end
+  return number & 0xffffffff
 end
 
 ---@param bits integer

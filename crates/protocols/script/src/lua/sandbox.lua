@@ -5,7 +5,7 @@
 
 ---@type table<string, any>, integer The functions of `library.rs`, and the seed of `math.random`.
 local native, seed = ...
-local error, rawget, select, tostring, type = error, rawget, select, tostring, type
+local error, rawget, select, type = error, rawget, select, type
 local raw_pcall, raw_setmetatable, caught = pcall, setmetatable, native.caught
 
 local MAX_ITEMS = 1 << 20

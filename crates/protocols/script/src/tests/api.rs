@@ -219,3 +219,27 @@ fn a_handler_that_would_never_run_is_an_error() {
     let used = "function envoy_on_request2() end envoy_on_request2()";
     load(&format!("{used}{RESPONSE}"), Clock::STOPPED).unwrap();
 }
+
+#[test]
+fn concatenation_keeps_its_meaning_wherever_it_is_written() {
+    for (statements, expected) in [
+        ("x = a..a y = 1", "22"),
+        ("x = t.b..t['b']..t:f'..'..t.f{a..''}", "3344"),
+        ("x = 1 + a * 2 .. -a ^ 2 .. #'a' .. ~0 .. 0xe+1 .. 1e+1 .. .5", "5-41-115100.5"),
+        ("x = a .. '' == '2' and a .. 1 ~= 1 and 'b' .. a or 'c'", "b2"),
+        ("x = [==[]]..a]==] .. --[[ ' ]] a -- \" ..\n .. '\\'..é'", "]]..a2'..é"),
+        ("x = (function(...) return... .. ... end)(a, 1) .. a", "222"),
+        ("x = ({ [a .. ''] = a .. 1; a .. 2 })['2'] t.f(x)", "21"),
+        ("for i = 1.0, 2 do if i .. '' < '2' then x = i .. '' else x = x .. i end end", "12"),
+        ("x = setmetatable({}, { __concat = t.f }) .. function() end x = x .. ''", "4"),
+        ("local _ENV = { print = print } x = '' .. a ::last::", "2"),
+    ] {
+        let values = "local a, t = 2.0, { b = 3.0, f = function() return 4.0, 5 end }";
+        let outcome =
+            call(&script(&format!("{values} {statements} print(x)"), Clock::STOPPED), GET);
+        assert_eq!(outcome.log, [expected], "{statements}: {:?}", outcome.step);
+    }
+
+    let error = error_of("local t = {}\nprint('a' .. t.name)", GET);
+    assert_eq!(error.to_string(), "main.lua:3: attempt to concatenate a nil value (t.name)");
+}
