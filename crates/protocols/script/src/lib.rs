@@ -33,3 +33,4 @@ pub use instance::Instance;
 pub use message::{Direction, HttpCall, Message, SERVICE_TIME_HEADER, Step, WholeMessage};
 pub use program::{Program, Settings, SourceFile};
 pub use request::{Address, Host, Level, PeerCertificate, RequestState, TlsSession};
+pub use source::unsupported::{UnsupportedUse, unsupported_uses};

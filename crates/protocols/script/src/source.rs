@@ -2,3 +2,4 @@
 
 pub(crate) mod concatenation;
 mod tokens;
+pub(crate) mod unsupported;

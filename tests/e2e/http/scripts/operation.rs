@@ -261,3 +261,27 @@ fn only_the_responses_of_targets_have_a_service_time() {
         assert_eq!(get(&proxy, path, fields).header("x-type"), Some("nil"), "{path}");
     }
 }
+
+#[test]
+fn check_names_what_a_script_uses_and_evenkeel_lacks() {
+    let scripts = Scripts::new();
+    let harmless = "--[[ h:stats() ]] local own = { route = function() end } own:route('io.open()')
+        h:headers():get('x-envoy-upstream-service-time')";
+    let lacking = "h:streamInfo():filterState() os.execute('a') h:headers():get('X-Envoy-Internal')
+        local all = h:streamInfo():dynamicMetadata() all:get('envoy.filters.http.ext_authz')
+        print(all:get('envoy.filters.http.jwt_authn').keycloak)";
+    let config = through("127.0.0.1:1", &scripts.table("own", harmless, lacking));
+    scripts.0.write("evenkeel.toml", &config.to_string());
+
+    let (is_ok, text) = crate::support::run_in(scripts.0.path(), &["check", "evenkeel.toml"]);
+    assert!(is_ok && !text.contains("own.lua:1"), "{text}");
+    for subject in [
+        "filterState()",
+        "os.execute()",
+        "the header x-envoy-internal",
+        "the metadata envoy.filters.http.ext_authz",
+        "another key of jwt_authn",
+    ] {
+        assert!(text.contains(&format!("own.lua:2 uses {subject}")), "{subject}: {text}");
+    }
+}

@@ -106,14 +106,7 @@ local ssl = object({
   subjectPeerCertificate = of_session("subject"),
   uriSanPeerCertificate = of_session("uris"),
   dnsSansPeerCertificate = of_session("hosts"),
-}, [[
-  ciphersuiteId ciphersuiteString dnsSansLocalCertificate expirationPeerCertificate
-  issuerPeerCertificate oidsLocalCertificate oidsPeerCertificate parsedSubjectPeerCertificate
-  serialNumberPeerCertificateIssuer sha256PeerCertificateIssuerDigest
-  serialNumberPeerCertificate sessionId subjectLocalCertificate uriSanLocalCertificate
-  urlEncodedPemEncodedPeerCertificate urlEncodedPemEncodedPeerCertificateChain
-  validFromPeerCertificate
-]])
+}, native.unsupported.ssl)
 
 local function ssl_if_any()
   return native.tls() and ssl
@@ -132,7 +125,7 @@ local stream_info = object({
     local session = native.tls()
     return session and session.server_name or ""
   end,
-}, "drainConnectionUponCompletion dynamicTypedMetadata filterState virtualClusterName")
+}, native.unsupported.stream_info)
 
 local connection = object({ ssl = ssl_if_any }, "streamInfo")
 
@@ -258,9 +251,7 @@ local function handle(own_headers)
     methods[name] = method
   end
 
-  return object(methods, [[
-    clearRouteCache connectionStreamInfo route setUpstreamOverrideHost stats virtualHost
-  ]])
+  return object(methods, native.unsupported.handle)
 end
 
 local request_handle = handle(request_headers)

@@ -6,7 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_script::{Clock, Direction, Instance, Program, Settings, SourceFile};
+use evenkeel_script::{
+    Clock, Direction, Instance, Program, Settings, SourceFile, UnsupportedUse, unsupported_uses,
+};
 use evenkeel_types::{PoolName, ScriptName};
 
 use super::subrequests::OnFilterError;
@@ -215,6 +217,11 @@ fn load(
     let folder = Path::new(file).parent().unwrap_or(Path::new(""));
     let read_module = &mut |path: &str| read(folder.join(path).display().to_string()).ok()?;
     let program = Arc::new(Program::new(name.as_str(), main, settings, read_module));
+
+    for UnsupportedUse { place, subject, advice } in unsupported_uses(&program) {
+        let message = format!("{place} uses {subject}, which Evenkeel lacks");
+        reader.cx.hint(&item.position, message, advice);
+    }
 
     let clock = source.attachment().copied().unwrap_or(Clock::STOPPED);
     match Instance::new(&program, clock, 0, None) {
