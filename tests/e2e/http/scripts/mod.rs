@@ -2,6 +2,7 @@
 
 mod bodies;
 mod calls;
+mod envoy;
 mod guards;
 mod keys;
 mod operation;
