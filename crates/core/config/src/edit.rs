@@ -55,6 +55,8 @@ pub enum EditError {
     PartOfSite(String),
     /// This key would be removed, but the route has it from a snippet.
     FromSnippet(String),
+    /// The editor has found no way to make the change and keep the rest of the file.
+    Layout,
     /// No table in the files stands for this route.
     Generated(String),
 }
@@ -69,6 +71,9 @@ impl fmt::Display for EditError {
             Self::TargetExists(address) => write!(f, "the pool already has the target {address}"),
             Self::NoListener(listener) => write!(f, "there is no listener {listener:?}"),
             Self::NoRoute(route) => write!(f, "the listener has no route {route:?}"),
+            Self::Layout => {
+                f.write_str("this change would alter other parts of the file; make it by hand")
+            }
             Self::FromSnippet(key) => write!(
                 f,
                 "`{key}` comes from a snippet; edit that snippet, or the route's `snippets`"

@@ -1,9 +1,9 @@
 //! Changes one route of a listener in a configuration's text.
 
 use evenkeel_config::edit::{EditError, RouteKeys, SiteTable};
-use toml_edit::{ArrayOfTables, InlineTable, Item, Table, TableLike, Value};
+use toml_edit::{Array, InlineTable, Value};
 
-use super::{document, key_order, named_table, push, remove, site_table};
+use super::{editor, parse_value, site_path};
 
 /// Writes a route: over the one at this place, or after all others. Comments, and values that stay
 /// the same, are kept.
@@ -16,7 +16,7 @@ pub fn set_route(
     at: Option<usize>,
     keys: &RouteKeys,
 ) -> Result<String, EditError> {
-    edit(text, "listener", listener, |routes| routes.set(at, keys))
+    edit(text, "listener", listener, |routes| set(routes, at, keys))
 }
 
 /// Removes the route at this place, with the comments above it.
@@ -24,7 +24,7 @@ pub fn set_route(
 /// # Errors
 /// Like [`set_route`].
 pub fn remove_route(text: &str, listener: &str, at: usize) -> Result<String, EditError> {
-    edit(text, "listener", listener, |routes| routes.remove(at))
+    edit(text, "listener", listener, |routes| remove(routes, at))
 }
 
 /// Like [`set_route`], for a site or one of its routes.
@@ -37,14 +37,12 @@ pub fn set_site_route(
     keys: &RouteKeys,
 ) -> Result<String, EditError> {
     if table.route.is_some() {
-        return edit(text, "site", &table.header, |routes| routes.set(table.route, keys));
+        return edit(text, "site", &table.header, |routes| set(routes, table.route, keys));
     }
 
-    let mut document = document(text)?;
-    let site =
-        site_table(&mut document, table).ok_or_else(|| EditError::NoRoute(table.header.clone()))?;
-    write(site, keys);
-    Ok(key_order::restore(text, document.to_string()))
+    let path = site_path(table);
+    editor::read(text, &path)?.ok_or_else(|| EditError::NoRoute(table.header.clone()))?;
+    editor::write(text, &path, Some(table_of(keys)))
 }
 
 /// Like [`remove_route`], for a route of a site.
@@ -53,48 +51,20 @@ pub fn set_site_route(
 /// Like [`set_site_route`]. The main route cannot be removed.
 pub fn remove_site_route(text: &str, table: &SiteTable) -> Result<String, EditError> {
     let at = table.route.ok_or_else(|| EditError::PartOfSite("this route".to_owned()))?;
-    edit(text, "site", &table.header, |routes| routes.remove(at))
+    edit(text, "site", &table.header, |routes| remove(routes, at))
 }
 
-/// The two ways to write routes.
-enum RouteList<'d> {
-    Array(&'d mut toml_edit::Array),
-    /// `[[listener.NAME.route]]`.
-    Tables(&'d mut ArrayOfTables),
-}
-
-impl RouteList<'_> {
-    fn set(self, at: Option<usize>, keys: &RouteKeys) {
-        match self {
-            Self::Tables(tables) => match at.and_then(|at| tables.get_mut(at)) {
-                Some(table) => write(table, keys),
-                None => {
-                    let mut table = Table::new();
-                    write(&mut table, keys);
-                    tables.push(table);
-                }
-            },
-            Self::Array(array) => {
-                match at.and_then(|at| array.get_mut(at)).and_then(Value::as_inline_table_mut) {
-                    Some(table) => write(table, keys),
-                    None => {
-                        let mut table = InlineTable::new();
-                        write(&mut table, keys);
-                        push(array, Value::InlineTable(table));
-                    }
-                }
-            }
-        }
+fn set(routes: &mut Array, at: Option<usize>, keys: &RouteKeys) {
+    let route = Value::InlineTable(table_of(keys));
+    match at.and_then(|at| routes.get_mut(at)) {
+        Some(known) => *known = route,
+        None => routes.push_formatted(route),
     }
+}
 
-    fn remove(self, at: usize) {
-        match self {
-            Self::Tables(tables) if at < tables.len() => {
-                tables.remove(at);
-            }
-            Self::Array(array) if at < array.len() => remove(array, at),
-            _ => {}
-        }
+fn remove(routes: &mut Array, at: usize) {
+    if at < routes.len() {
+        routes.remove(at);
     }
 }
 
@@ -103,61 +73,26 @@ fn edit(
     text: &str,
     kind: &str,
     name: &str,
-    change: impl FnOnce(RouteList<'_>),
+    change: impl FnOnce(&mut Array),
 ) -> Result<String, EditError> {
-    let mut document = document(text)?;
-    let table = named_table(&mut document, kind, name)
-        .ok_or_else(|| EditError::NoListener(name.to_owned()))?;
-    let key = "route";
-    if !table.contains_key(key) {
-        // An inline table turns it into a list.
-        table.insert(key, Item::ArrayOfTables(ArrayOfTables::new()));
-    }
-    let is_empty = match table.get_mut(key) {
-        Some(Item::Value(Value::Array(array))) => {
-            change(RouteList::Array(array));
-            array.is_empty()
-        }
-        Some(Item::ArrayOfTables(tables)) => {
-            change(RouteList::Tables(tables));
-            tables.is_empty()
-        }
-        _ => {
-            return Err(EditError::Syntax(format!("`{key}` of {kind} {name:?} is not a list")));
-        }
+    let path = [kind.into(), name.into()];
+    let mut table =
+        editor::read(text, &path)?.ok_or_else(|| EditError::NoListener(name.to_owned()))?;
+
+    let Some(routes) = table.get_or_insert("route", Array::new()).as_array_mut() else {
+        return Err(EditError::Syntax(format!("`route` of {kind} {name:?} is not a list")));
     };
+    change(routes);
 
     // A table that has only added routes must not turn into an incomplete listener.
-    if is_empty && table.len() == 1 {
-        table.insert(key, toml_edit::value(toml_edit::Array::new()));
-    } else if is_empty {
-        table.remove(key);
+    if routes.is_empty() && table.len() > 1 {
+        table.remove("route");
     }
-    Ok(key_order::restore(text, document.to_string()))
+    editor::write(text, &path, Some(table))
 }
 
-fn write(table: &mut dyn TableLike, keys: &RouteKeys) {
-    let names: Vec<String> = table.iter().map(|(name, _)| name.to_owned()).collect();
-    for gone in names.iter().filter(|name| !keys.json().contains_key(*name)) {
-        table.remove(gone);
-    }
-    for (name, text) in keys.lines() {
-        // Only numbers that TOML cannot represent fail to parse. They are written as strings, which
-        // validation rejects.
-        let mut fresh = text.parse().unwrap_or_else(|_| Value::from(text));
-        match table.get_mut(&name) {
-            Some(known) if keys.has_value(&name, known) => {}
-            Some(known) => {
-                if let Some(old) = known.as_value() {
-                    *fresh.decor_mut() = old.decor().clone();
-                }
-                *known = Item::Value(fresh);
-            }
-            None => {
-                table.insert(&name, Item::Value(fresh));
-            }
-        }
-    }
+fn table_of(keys: &RouteKeys) -> InlineTable {
+    keys.lines().into_iter().map(|(name, toml)| (name, parse_value(toml))).collect()
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 use evenkeel_config::{Config, EmptySource, load};
-use evenkeel_types::SplitMix64;
+use evenkeel_types::{SplitMix64, Weight};
 
 use super::*;
 

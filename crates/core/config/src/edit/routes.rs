@@ -73,11 +73,6 @@ impl RouteKeys {
         tree::Table::from_iter(pairs(&self.0, Some(route_keys::RouteKeys::SECTION)))
     }
 
-    /// Whether the key `name` has the value that a file has for it.
-    pub fn has_value(&self, name: &str, written: &Item) -> bool {
-        self.0.get(name) == Some(&json_of(written))
-    }
-
     /// The keys with their values as TOML, in the order of the manual.
     pub fn lines(&self) -> Vec<(String, String)> {
         let value = |(name, value): (String, entries::Value)| (name, value_text(&value));

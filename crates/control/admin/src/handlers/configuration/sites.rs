@@ -135,10 +135,14 @@ pub(crate) async fn remove(
 ) -> ApiResult<FileResponse> {
     let change = |file: &StoredFile, header: &str| {
         let text = remove_site(&file.text, header)?;
+        if !text.trim().is_empty() {
+            return Ok(Some(text));
+        }
+
+        // An empty file would be rejected, since it may be half-written.
         let stem = Path::new(&file.name).file_stem().unwrap_or_default();
-        let is_unused =
-            text.is_empty() && file.is_optional && *stem == *edit::site_file_stem(header);
-        Ok((!is_unused).then_some(text))
+        let is_unused = file.is_optional && *stem == *edit::site_file_stem(header);
+        Ok((!is_unused).then(|| "# This file has no sites.\n".to_owned()))
     };
     let edit = app.site_edit(&name, change).await;
     let request = FileRequest { what: "remove-site", subject: &name, dry_run: query.dry_run };

@@ -77,7 +77,7 @@ fn a_changed_route_keeps_its_place_its_comments_and_its_other_keys() {
         RouteChange::Merge(keys(&["when.method=GET", "security_headers=true"])),
     )
     .unwrap();
-    let expected = "when = { path = \"/buy/**\", method = \"GET\" } # and below\npool = 'app'\nsecurity_headers = true\n";
+    let expected = "when = { path = '/buy/**', method = \"GET\" } # and below\npool = 'app'\nsecurity_headers = true\n";
     assert_eq!(
         text,
         FILE.replace("when = { path = '/buy/**' } # and below\npool = 'app'\n", expected)
@@ -88,7 +88,7 @@ fn a_changed_route_keeps_its_place_its_comments_and_its_other_keys() {
         RouteChange::Merge(keys(&["when.method=", "security_headers="])),
     )
     .unwrap();
-    assert_eq!(text, FILE.replace("{ path = '/buy/**' }", "{ path = \"/buy/**\" }"));
+    assert_eq!(text, FILE);
     let whole = changed(&text, "checkout", RouteChange::Put(keys(&["pool=app"]))).unwrap();
     assert_eq!(
         RouteKeys::of(&config(&whole).listeners[0].routes()[0]),
