@@ -1,7 +1,5 @@
 //! Finds where in a file a route or a pool is written.
 
-use serde_json::{Map, Value as Json};
-
 use super::EditError;
 use super::routes::RouteKeys;
 use crate::sections::listener::{LISTENER, has_only_routes};
@@ -36,51 +34,55 @@ impl SiteTable {
         Some(Self { header: site.header, route: Some(site.routes.len()) })
     }
 
-    /// The keys that make this table expand to a route with `keys`. `written` are its present keys,
-    /// which expand to `loaded`.
+    /// Adapts the keys of a route to its site. `merged` are the written keys, with the difference
+    /// between `loaded` and `changed` applied.
     pub(super) fn keys(
         &self,
-        keys: &RouteKeys,
+        merged: &RouteKeys,
+        changed: &RouteKeys,
         loaded: &RouteKeys,
-        written: &Map<String, Json>,
     ) -> Result<RouteKeys, EditError> {
-        let mut keys = keys.json().clone();
-        let loaded = loaded.json();
-
-        let is_pool_key = |key: &str| PoolKeys::SECTION.key(key).is_some();
-        let php = written.get(ROUTE.php.name());
-        // An address, also one in a variable, expands to `true` and a pool.
-        let has_own_pool = loaded.get(ROUTE.php.name()) == Some(&Json::Bool(true));
-        let php_address = php.filter(|php| php.is_string() && has_own_pool);
-        let keeps_pool = (php_address.is_some() || written.keys().any(|key| is_pool_key(key)))
-            && keys.get(ROUTE.pool.name()) == loaded.get(ROUTE.pool.name());
-        if keeps_pool {
-            keys.remove(ROUTE.pool.name());
-            if let (Some(address), Some(php)) = (php_address, keys.get_mut(ROUTE.php.name())) {
-                php.clone_from(address);
-            }
-        }
+        let mut keys = merged.json().clone();
+        let (changed, loaded) = (changed.json(), loaded.json());
+        let is_changed = |key: &str| changed.get(key) != loaded.get(key);
 
         // These keys follow from the table's header and place.
         let of_main = [ROUTE.site.name(), ROUTE.when.name(), ROUTE.order.name(), ROUTE.rank.name()];
         for key in if self.route.is_none() { &of_main[..] } else { &of_main[..1] } {
-            if keys.remove(*key).as_ref() != loaded.get(*key) && !loaded.is_empty() {
+            if is_changed(key) && !loaded.is_empty() {
                 return Err(EditError::PartOfSite(format!("`{key}`")));
             }
+            keys.remove(*key);
         }
 
-        // Without `name`, a route is named after its path.
-        let has_same_name =
-            self.route.is_none() || keys.get(ROUTE.when.name()) == loaded.get(ROUTE.when.name());
-        if has_same_name && !written.contains_key(ROUTE.name.name()) {
-            keys.remove(ROUTE.name.name());
+        // The table's own pool goes if the route leads elsewhere.
+        if is_changed(ROUTE.pool.name()) {
+            keys.retain(|key, _| {
+                route_keys::RouteKeys::SECTION.key(key).is_some()
+                    || PoolKeys::SECTION.key(key).is_none()
+            });
         }
 
-        for (key, value) in written {
-            let is_route_key = route_keys::RouteKeys::SECTION.key(key).is_some();
-            if !is_route_key && (keeps_pool || !is_pool_key(key)) {
-                keys.insert(key.clone(), value.clone());
+        // Some keys imply others: without `name`, a route is named after its path, and an address in
+        // `php` stands for a pool. A route of a site inherits the pool only while it has no `files`.
+        let has_own_pool = ["targets", "discover"].iter().any(|key| keys.contains_key(*key))
+            || keys.get(ROUTE.php.name()).is_some_and(serde_json::Value::is_string);
+        let has_other_action =
+            [ROUTE.pool.name(), ROUTE.files.name(), ROUTE.php.name()].into_iter().any(is_changed);
+        for (implied, must_be_written) in [
+            (ROUTE.name.name(), is_changed(ROUTE.when.name())),
+            (ROUTE.pool.name(), has_other_action && !has_own_pool),
+            (ROUTE.php.name(), has_other_action && self.route.is_some()),
+            (ROUTE.files.name(), has_other_action && self.route.is_some()),
+        ] {
+            if must_be_written && let Some(value) = changed.get(implied) {
+                keys.entry(implied).or_insert_with(|| value.clone());
             }
+        }
+        if is_changed(ROUTE.pool.name())
+            && let Some(php) = changed.get(ROUTE.php.name())
+        {
+            keys.insert(ROUTE.php.name().to_owned(), php.clone());
         }
 
         Ok(RouteKeys::of_json(keys))

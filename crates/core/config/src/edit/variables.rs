@@ -1,4 +1,4 @@
-//! Keeps the references to environment variables when a route is saved.
+//! Keeps the spelling of unchanged values when a route is saved, and with it their variables.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use super::EditError;
 use super::location::SiteTable;
 use super::routes::{RouteKeys, json_of};
 use super::snippets::keep_references;
-use evenkeel_schema::values::variables::{escape, group_names, references};
+use evenkeel_schema::values::variables::{escape, group_names};
 
 /// What the files say about a route that is about to be saved.
 #[derive(Debug, Default)]
@@ -62,8 +62,7 @@ impl SavedRoute {
         }
 
         let complete = self.with_variables(keys, &written);
-        let complete =
-            table.keys(&complete, &self.loaded, written.as_object().unwrap_or(&Map::new()))?;
+        let complete = table.keys(&complete, keys, &self.loaded)?;
         keep_references(complete, keys, &self.loaded, &written)
     }
 
@@ -78,24 +77,11 @@ impl SavedRoute {
 
     /// Null stands for a key that is absent or has its default.
     fn merge(&self, new: &Json, loaded: &Json, written: &Json, groups: &[String]) -> Json {
-        if new == loaded && references(&written.to_string()).next().is_some() {
+        if new == loaded && !written.is_null() {
             return written.clone();
         }
         match new {
-            Json::Object(keys) => {
-                let written_names = written.as_object().into_iter().flat_map(Map::keys);
-                let names: BTreeSet<_> = keys.keys().chain(written_names).collect();
-                // Header names are loaded in lower case.
-                let is_respelled =
-                    |name: &String| !keys.contains_key(name) && name.contains(char::is_uppercase);
-                let merged = names.into_iter().filter(|name| !is_respelled(name)).map(|name| {
-                    (
-                        name.clone(),
-                        self.merge(&new[name], &loaded[name], member(written, name), groups),
-                    )
-                });
-                Json::Object(merged.filter(|(_, value)| !value.is_null()).collect())
-            }
+            Json::Object(_) => self.merge_table(new, loaded, written, groups).into(),
             Json::Array(entries) => {
                 let [loaded, written] = [loaded, written].map(|value| {
                     value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
@@ -111,10 +97,37 @@ impl SavedRoute {
             _ => new.clone(),
         }
     }
-}
 
-/// The value of this name, or else of the name in another case.
-fn member<'j>(table: &'j Json, name: &str) -> &'j Json {
-    let similar = || table.as_object()?.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
-    table.get(name).or_else(|| Some(similar()?.1)).unwrap_or(&Json::Null)
+    /// Changes the keys of `written` in which `new` differs from `loaded`.
+    fn merge_table(
+        &self,
+        new: &Json,
+        loaded: &Json,
+        written: &Json,
+        groups: &[String],
+    ) -> Map<String, Json> {
+        let is_comparable = written.is_object() && (loaded.is_object() || loaded.is_null());
+        let mut keys = match written {
+            Json::Object(keys) if is_comparable => keys.clone(),
+            _ => Map::new(),
+        };
+
+        let tables = [new, loaded].into_iter().filter_map(Json::as_object);
+        let names: BTreeSet<_> = tables.flat_map(Map::keys).collect();
+        for &name in &names {
+            if is_comparable && new[name] == loaded[name] {
+                continue;
+            }
+
+            // Header names are loaded in lower case.
+            let other_case =
+                keys.keys().find(|key| key.eq_ignore_ascii_case(name) && !names.contains(key));
+            let spelling = other_case.unwrap_or(name).clone();
+            match self.merge(&new[name], &loaded[name], &written[&spelling], groups) {
+                Json::Null => keys.remove(&spelling),
+                value => keys.insert(spelling, value),
+            };
+        }
+        keys
+    }
 }
