@@ -67,6 +67,28 @@ pub fn decode_text_lossy(bytes: &[u8]) -> Cow<'_, str> {
     })
 }
 
+/// The bytes of a text in the encoding of `original`, with its byte order mark and, if its lines end in
+/// carriage returns alone, with those.
+pub fn encode_like(text: &str, original: &[u8]) -> Vec<u8> {
+    const MARKS: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
+
+    let has_bare_returns = original.contains(&b'\r') && !original.contains(&b'\n');
+    let mut text = if has_bare_returns {
+        text.lines().flat_map(|line| [line, "\r"]).collect()
+    } else {
+        text.to_owned()
+    };
+    if MARKS.iter().any(|mark| original.starts_with(mark)) {
+        text.insert(0, BYTE_ORDER_MARK);
+    }
+
+    match TextEncoding::detect(original) {
+        TextEncoding::Utf16Le => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        TextEncoding::Utf16Be => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        TextEncoding::Utf8 | TextEncoding::Utf32 => text.into_bytes(),
+    }
+}
+
 impl TextEncoding {
     /// The encoding of a text that starts with these bytes. UTF-16 without a byte order mark is
     /// recognised if its first two characters are ASCII.

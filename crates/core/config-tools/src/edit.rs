@@ -17,7 +17,7 @@ use evenkeel_types::TargetAddr;
 use toml_edit::{Array, InlineTable, Item, Value};
 
 use self::editor::Step;
-pub use routes::{remove_route, remove_site_route, set_route, set_site_route};
+pub use routes::{add_listener, remove_route, remove_site_route, set_route, set_site_route};
 pub use sites::{add_site, patch_site, remove_site};
 
 /// Adds a target at the end of a pool's list, in the style of the existing ones.

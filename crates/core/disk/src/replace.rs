@@ -1,9 +1,11 @@
 //! Replaces files atomically, even in a folder in which others may write.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
+
+use evenkeel_types::encode_like;
 
 /// How [`replace_file`] writes.
 #[derive(Debug, Clone, Default)]
@@ -27,6 +29,9 @@ pub enum FileAccess {
     Owner,
     /// These, whatever the umask.
     Exactly(Permissions),
+    /// The owner, the group and the mode of another file. The write fails with `PermissionDenied` if
+    /// this process cannot give a file to that owner.
+    Like(Box<Metadata>),
 }
 
 /// Replaces a file by renaming, so that readers see either the old text or the new one, never a
@@ -35,6 +40,36 @@ pub enum FileAccess {
 /// # Errors
 /// If no file can be written in its folder, or put in its place.
 pub fn replace_file(path: &Path, text: &str, options: &ReplaceOptions) -> io::Result<()> {
+    replace_bytes(path, text.as_bytes(), options)
+}
+
+/// Gives a file of the user a new text, and keeps its encoding, owner, group, mode and hard links.
+/// The file is replaced atomically where that is possible.
+///
+/// # Errors
+/// If the file can neither be replaced nor written.
+pub fn rewrite_file(path: &Path, text: &str) -> io::Result<()> {
+    let content = encode_like(text, &fs::read(path)?);
+    let metadata = path.metadata()?;
+    if metadata.nlink() > 1 {
+        return overwrite_file(path, &content);
+    }
+
+    let access = FileAccess::Like(Box::new(metadata));
+    match replace_bytes(path, &content, &ReplaceOptions { access, ..ReplaceOptions::default() }) {
+        // A service may write its file but not the folder, and a mount cannot be replaced.
+        Err(error) if is_protected(&error) => overwrite_file(path, &content),
+        replaced => replaced,
+    }
+}
+
+/// Whether a write has failed because this process may not make it.
+pub fn is_protected(error: &io::Error) -> bool {
+    use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
+    matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | ResourceBusy)
+}
+
+fn replace_bytes(path: &Path, content: &[u8], options: &ReplaceOptions) -> io::Result<()> {
     let temporary = if options.is_only_writer {
         path.with_added_extension("new")
     } else {
@@ -44,7 +79,8 @@ pub fn replace_file(path: &Path, text: &str, options: &ReplaceOptions) -> io::Re
     // Left over if a process was killed here. Never write into it, whatever it is.
     let _ = fs::remove_file(&temporary);
 
-    let replaced = write_new(&temporary, text, options).and_then(|()| fs::rename(&temporary, path));
+    let replaced =
+        write_new(&temporary, content, options).and_then(|()| fs::rename(&temporary, path));
     if let Err(error) = replaced {
         let _ = fs::remove_file(&temporary);
         return Err(error);
@@ -61,7 +97,7 @@ pub fn replace_file(path: &Path, text: &str, options: &ReplaceOptions) -> io::Re
 ///
 /// # Errors
 /// If it cannot be written. The old content is then restored, if possible.
-pub fn overwrite_file(path: &Path, text: &str) -> io::Result<()> {
+fn overwrite_file(path: &Path, content: &[u8]) -> io::Result<()> {
     let old = fs::read(path)?;
     let file = File::options().write(true).open(path)?;
 
@@ -71,20 +107,32 @@ pub fn overwrite_file(path: &Path, text: &str) -> io::Result<()> {
         file.set_len(content.len() as u64)?;
         file.sync_all()
     };
-    write(text.as_bytes()).inspect_err(|_| drop(write(&old)))
+    write(content).inspect_err(|_| drop(write(&old)))
 }
 
-fn write_new(path: &Path, text: &str, options: &ReplaceOptions) -> io::Result<()> {
+fn write_new(path: &Path, content: &[u8], options: &ReplaceOptions) -> io::Result<()> {
     let mode = match options.access {
         FileAccess::Umask => 0o666,
-        FileAccess::Owner | FileAccess::Exactly(_) => 0o600,
+        FileAccess::Owner | FileAccess::Exactly(_) | FileAccess::Like(_) => 0o600,
     };
     let mut file = File::options().write(true).create_new(true).mode(mode).open(path)?;
-    if let FileAccess::Exactly(permissions) = &options.access {
-        file.set_permissions(permissions.clone())?;
+    match &options.access {
+        FileAccess::Umask | FileAccess::Owner => {}
+        FileAccess::Exactly(permissions) => file.set_permissions(permissions.clone())?,
+        FileAccess::Like(other) => {
+            let own = file.metadata()?;
+            if (own.uid(), own.gid()) != (other.uid(), other.gid()) {
+                // A filter of system calls may kill an unprivileged service that calls `chown`.
+                if own.uid() != 0 {
+                    return Err(io::ErrorKind::PermissionDenied.into());
+                }
+                fchown(&file, Some(other.uid()), Some(other.gid()))?;
+            }
+            file.set_permissions(other.permissions())?;
+        }
     }
 
-    file.write_all(text.as_bytes())?;
+    file.write_all(content)?;
     if options.is_durable {
         file.sync_all()?;
     }

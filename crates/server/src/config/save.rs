@@ -15,7 +15,7 @@ use evenkeel_config::edit::{
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{Config, Hints, Php, SHARED_ORIGIN, expands_all, parse_tree};
 use evenkeel_config_tools::edit;
-use evenkeel_disk::{FileAccess, ReplaceOptions, overwrite_file, replace_file};
+use evenkeel_disk::{is_protected, rewrite_file};
 use evenkeel_types::PoolName;
 
 use crate::config::loader::edited::real_path;
@@ -155,16 +155,7 @@ impl File {
 
     /// Replaces its content, following symbolic links.
     fn replace(&self, text: &str) -> Result<(), SaveError> {
-        let written = std::fs::metadata(&self.path).and_then(|metadata| {
-            let access = FileAccess::Exactly(metadata.permissions());
-            let options = ReplaceOptions { access, ..ReplaceOptions::default() };
-            match replace_file(&paths::resolve_path(&self.path)?, text, &options) {
-                // The service may write its file but not the folder, and a mount cannot be replaced.
-                Err(error) if is_protected(&error) => overwrite_file(&self.path, text),
-                replaced => replaced,
-            }
-        });
-
+        let written = paths::resolve_path(&self.path).and_then(|path| rewrite_file(&path, text));
         written.map_err(|source| write_error(self.path.clone(), source))
     }
 }
@@ -175,11 +166,6 @@ fn write_error(file: PathBuf, source: io::Error) -> SaveError {
     } else {
         SaveError::Write { file, source }
     }
-}
-
-fn is_protected(error: &io::Error) -> bool {
-    use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
-    matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | ResourceBusy)
 }
 
 fn edit_pool<'f>(
@@ -276,7 +262,7 @@ fn add_route<'f>(
 
     // The listener was added for a site.
     let main = &files[0];
-    let text = format!("{}\n[listener.{listener:?}]\n", main.text);
+    let text = edit::add_listener(&main.text, listener).map_err(|error| main.error(error))?;
     main.edited(set_route(&text, saved, listener, keys))
 }
 

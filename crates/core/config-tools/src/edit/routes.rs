@@ -19,6 +19,15 @@ pub fn set_route(
     edit(text, "listener", listener, |routes| set(routes, at, keys))
 }
 
+/// Adds an empty table for a listener, to which [`set_route`] can add routes.
+///
+/// # Errors
+/// The text is not TOML.
+pub fn add_listener(text: &str, listener: &str) -> Result<String, EditError> {
+    let path = ["listener".into(), listener.into()];
+    editor::write(text, &path, Some(editor::read(text, &path)?.unwrap_or_default()))
+}
+
 /// Removes the route at this place, with the comments above it.
 ///
 /// # Errors

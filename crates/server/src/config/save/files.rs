@@ -61,7 +61,8 @@ pub(crate) fn is_unchanged(main: &Path, edit: &FileEdit) -> bool {
     }
 }
 
-/// Replaces, creates or removes the file. A new one gets the permissions of the main file.
+/// Replaces, creates or removes the file. A new one gets the permissions of the main file and, if
+/// possible, its owner.
 pub(crate) fn write(main: &Path, edit: &FileEdit) -> Result<(), SaveError> {
     let path = path_of(main, &edit.name);
     match (&edit.before, &edit.after) {
@@ -76,8 +77,11 @@ fn create(main: &Path, path: &Path, text: &str) -> io::Result<()> {
         fs::create_dir_all(folder)?;
     }
 
-    let access = FileAccess::Exactly(main.metadata()?.permissions());
-    replace_file(path, text, &ReplaceOptions { access, ..ReplaceOptions::default() })
+    let metadata = main.metadata()?;
+    let permissions = metadata.permissions();
+    let write =
+        |access| replace_file(path, text, &ReplaceOptions { access, ..ReplaceOptions::default() });
+    write(FileAccess::Like(Box::new(metadata))).or_else(|_| write(FileAccess::Exactly(permissions)))
 }
 
 fn name_of(main: &Path, file: &Path) -> String {

@@ -10,8 +10,9 @@ use std::sync::Arc;
 
 use evenkeel_config::{Config, OwnFiles, diff, load_shared};
 use evenkeel_config_tools::{FleetSplit, split_for_fleet};
-use evenkeel_disk::{FileAccess, ReplaceOptions, overwrite_file, replace_file};
+use evenkeel_disk::{FileAccess, ReplaceOptions, replace_file, rewrite_file};
 
+use crate::config::loader::edited::real_path;
 use crate::config::loader::{FileSource, LoadError, load_file};
 
 /// The checked division of a balancer's files.
@@ -102,9 +103,8 @@ impl FleetInit {
         let first = first_shared_path(&self.main);
         write_like(&first, &self.shared, &self.main).map_err(write_error(&first))?;
 
-        // In place, so that each file keeps its owner.
         for FileEdit { path, after, .. } in &self.edits {
-            overwrite_file(path, after).map_err(write_error(path))?;
+            rewrite_file(&real_path(path), after).map_err(write_error(path))?;
         }
         Ok(())
     }
@@ -116,7 +116,7 @@ impl FleetInit {
     pub fn undo(&self) -> Result<(), FleetInitError> {
         self.finish();
         for FileEdit { path, before, .. } in &self.edits {
-            overwrite_file(path, before).map_err(write_error(path))?;
+            rewrite_file(&real_path(path), before).map_err(write_error(path))?;
         }
         Ok(())
     }
