@@ -1,6 +1,7 @@
 //! Loads a configuration from text or from a value tree.
 
 mod environment;
+pub(crate) mod lookalike;
 mod secrets;
 mod shared;
 mod snippets;

@@ -52,8 +52,12 @@ impl TargetList {
             format!("line {}: ", before.matches('\n').count() + 1)
         };
         let table = tree::Table::parse(text).map_err(|error| {
-            let place = locate(error.span().map_or(0, |span| span.start));
-            format!("{place}this is not TOML: {}", error.message())
+            let at = error.span().map_or(0, |span| span.start);
+            let place = locate(at);
+            match crate::load::lookalike::find(text, at) {
+                Some(found) => format!("{place}{}; {}", found.message, found.advice),
+                None => format!("{place}this is not TOML: {}", error.message()),
+            }
         })?;
         read(table, locate, |_, item| {
             let address = item.value.as_table().and_then(|entry| entry.get(TARGET.address.name()));

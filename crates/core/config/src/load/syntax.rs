@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use toml::de::DeTable;
 
+use super::lookalike;
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::limits::{MAX_FILE_BYTES, MAX_VALUES};
 use evenkeel_schema::read::ReadContext;
@@ -75,6 +76,14 @@ fn syntax_problems(cx: &ReadContext<'_>, file: usize, text: &str, errors: &[toml
         let is_header = text[line_start..].trim_start().starts_with('[');
         repeated_table = (is_repeated && is_header).then_some(start);
         if lines.len() >= max_reported || !lines.insert(line_start) {
+            continue;
+        }
+        if !is_repeated && let Some(found) = lookalike::find(text, line_start) {
+            cx.problem(
+                &Position { file, span: found.span },
+                found.message,
+                Some(found.advice.into()),
+            );
             continue;
         }
         let (message, advice) = match (is_repeated, is_header) {
