@@ -19,6 +19,7 @@ pub use dns::system_files::HOSTS_TTL;
 pub use dns::target_names::target_names;
 pub use dns::transport::exchange_tcp;
 pub use dns::watcher::{DnsWatcher, MAX_LOOKUPS};
+pub use sources::file::read_target_file;
 pub use sources::{
     DiscoveryPaths, DiscoverySources, DockerRoutes, ListTrial, LoginTrial, NameResolver,
     RemoteService, UnfetchedList, prefetch_lists, try_lists, try_logins,

@@ -11,7 +11,7 @@ mod custom;
 mod dns;
 mod docker;
 mod document;
-mod file;
+pub(crate) mod file;
 mod http;
 mod key_sets;
 mod kubernetes;

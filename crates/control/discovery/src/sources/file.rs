@@ -49,6 +49,16 @@ impl FileSource {
     }
 }
 
+/// Reads a file with targets once, as discovery would. This blocks.
+///
+/// # Errors
+/// Why the file cannot be used, in one line.
+pub fn read_target_file(path: &Path) -> std::io::Result<TargetList> {
+    read(&mut WatchedFile::new(path.to_owned()))
+        .map(Option::unwrap_or_default)
+        .map_err(std::io::Error::other)
+}
+
 /// `None`: it has not changed since it was last read.
 fn read(watched: &mut WatchedFile) -> Result<Option<TargetList>, String> {
     let path = watched.path().to_owned();
