@@ -1,11 +1,11 @@
 //! What a new configuration would do to the traffic of a running balancer.
 
+mod routes;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use evenkeel_admin_api::{Effect, EffectKind};
-use evenkeel_config::{
-    AffinitySource, ClientKey, Config, Listener, Pool, Route, duration_text, route_texts,
-};
+use evenkeel_config::{AffinitySource, ClientKey, Config, Listener, Pool, duration_text};
 use evenkeel_state::{ListenerView, Snapshot};
 use evenkeel_telemetry::humanize::plural;
 use evenkeel_types::{ListenerName, TargetAddr};
@@ -74,49 +74,13 @@ impl ImpactReport {
         );
     }
 
-    /// Routes are compared by their conditions, since a new name moves nothing.
     fn routes(&mut self, old: &Listener, new: &Listener) {
         let name = &new.name;
-        let mut moves = |label: &str, text: String| {
+        for (label, text) in routes::moves(old, new) {
             self.add(
                 EffectKind::RouteMoves,
                 format!("{name}/{label}"),
                 format!("listener {name}: {text}"),
-            );
-        };
-        let rest = |of: &Listener| {
-            of.pool().map_or_else(|| "a rejection".to_owned(), |pool| format!("pool {pool}"))
-        };
-        let mut before = routes_by_condition(old);
-        let after = routes_by_condition(new);
-        for (conditions, (label, action)) in after {
-            match before.remove(&conditions) {
-                Some((_, was)) if was == action => {}
-                Some((_, was)) => {
-                    moves(
-                        label,
-                        format!("the traffic of route {label} moves from {was} to {action}"),
-                    );
-                }
-                None => moves(
-                    label,
-                    format!("{} goes to {action}, unless another route comes first", conditions.0),
-                ),
-            }
-        }
-        for ((what, _), (label, was)) in before {
-            moves(
-                label,
-                format!(
-                    "{what} leaves {was} for the next route that matches, or else {}",
-                    rest(new)
-                ),
-            );
-        }
-        if old.pool() != new.pool() {
-            moves(
-                Route::NONE,
-                format!("what matches no route moves from {} to {}", rest(old), rest(new)),
             );
         }
     }
@@ -155,6 +119,11 @@ impl ImpactReport {
             self.add(EffectKind::TargetDrains, name.to_string(), text);
         }
         self.joining(new, &before);
+        if has_backup(&old.config) && !has_backup(new) && after.len() > 1 {
+            let text =
+                format!("pool {name}: no target is a backup any more, so all share the traffic");
+            self.add(EffectKind::TargetJoins, name.to_string(), text);
+        }
         let Some(was) = &old.config.affinity else { return };
         if !new.affinity.as_ref().is_some_and(|affinity| keeps_affinity(&was.by, &affinity.by)) {
             let known = old.clients.as_ref().map(|clients| plural(clients.len(), "client"));
@@ -167,8 +136,13 @@ impl ImpactReport {
     fn joining(&mut self, pool: &Pool, before: &BTreeSet<&TargetAddr>) {
         let name = &pool.name;
         let when = if pool.health.is_some() { "once probes find it up" } else { "without a probe" };
-        for address in weighted(pool).difference(before) {
-            let text = format!("pool {name}: {address} may be chosen {when}");
+        let serving = pool.targets.iter().filter(|target| target.weight.as_u16() > 0);
+        let best_priority = serving.clone().map(|target| target.priority).min();
+
+        for target in serving.filter(|target| !before.contains(&target.address)) {
+            let address = &target.address;
+            let role = if Some(target.priority) == best_priority { "" } else { " as a backup" };
+            let text = format!("pool {name}: {address} may be chosen{role} {when}");
             self.add(EffectKind::TargetJoins, format!("{name}/{address}"), text);
         }
     }
@@ -183,17 +157,6 @@ fn sockets(config: &Config) -> BTreeSet<(ListenAddr, Option<&ListenerName>)> {
         (listen_addr.clone(), (listen_addr.port() == Some(0)).then_some(name))
     })
     .collect()
-}
-
-/// Label and action of each route, by its conditions and its order.
-fn routes_by_condition(listener: &Listener) -> BTreeMap<(String, Option<u16>), (&str, String)> {
-    let routes_by_condition = listener.routes().iter().map(|route| {
-        let (when, action) = route_texts(route);
-        let what =
-            if when.is_empty() { "everything".to_owned() } else { format!("what matches {when}") };
-        ((what, route.when.order), (&*route.label, action))
-    });
-    routes_by_condition.collect()
 }
 
 /// A listener's rate limits, each with its location and client key.
@@ -213,6 +176,10 @@ fn weighted(pool: &Pool) -> BTreeSet<&TargetAddr> {
         .filter(|target| target.weight.as_u16() > 0)
         .map(|target| &target.address)
         .collect()
+}
+
+fn has_backup(pool: &Pool) -> bool {
+    pool.targets.windows(2).any(|pair| pair[0].priority != pair[1].priority)
 }
 
 fn keeps_affinity(old: &AffinitySource, new: &AffinitySource) -> bool {
