@@ -183,9 +183,18 @@ impl Balancer {
     /// [`Balancer::reload`] for callers that already hold the change lock.
     pub(crate) async fn reload_locked(
         self: &Arc<Self>,
+        alone: &tokio::sync::MutexGuard<'_, ()>,
+    ) -> Result<(Vec<Change>, Hints), ReloadError> {
+        self.apply_loaded(self.load().await, alone).await
+    }
+
+    /// Completes a reload whose files have been read.
+    pub(crate) async fn apply_loaded(
+        self: &Arc<Self>,
+        loaded: Result<(Config, Hints), ReloadError>,
         _alone: &tokio::sync::MutexGuard<'_, ()>,
     ) -> Result<(Vec<Change>, Hints), ReloadError> {
-        let applied = match self.load().await {
+        let applied = match loaded {
             Ok((config, hints)) => {
                 hints.list.iter().for_each(|hint| warn!("{hint}"));
                 self.apply_from(config, ConfigSource::File).await.map(|changes| (changes, hints))

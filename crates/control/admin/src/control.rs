@@ -19,7 +19,7 @@ use evenkeel_config::edit::{RouteChange, RouteKeys, TargetEdit};
 use evenkeel_state::ConnectionId;
 use evenkeel_types::{PoolName, Reason, TargetAddr};
 
-use self::files::{FileEdit, StoredFiles};
+use self::files::{BoundPlan, EditMode, FileEdit, StoredFiles};
 use self::fleet::FleetControl;
 
 /// Why a request cannot be explained.
@@ -92,9 +92,9 @@ pub trait ProcessControl: Send + Sync + 'static {
         Box::pin(async { Err(no_file()) })
     }
 
-    /// Writes one configuration file and reloads, or with `dry_run` only returns what that would
+    /// Writes one configuration file and reloads, or only returns what that would
     /// change. The caller must not hold the change lock.
-    fn edit_file(&self, _edit: FileEdit, _dry_run: bool) -> ControlFuture<'_, Plan> {
+    fn edit_file(&self, _edit: FileEdit, _mode: EditMode) -> ControlFuture<'_, BoundPlan> {
         Box::pin(async { Err(no_file()) })
     }
 

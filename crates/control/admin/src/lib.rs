@@ -33,7 +33,7 @@ mod views;
 
 pub use access::AdminAccess;
 pub use audit::{AuditEntry, AuditLog};
-pub use control::files::{FileEdit, StoredFile, StoredFiles};
+pub use control::files::{BoundPlan, EditMode, FileEdit, StoredFile, StoredFiles};
 pub use control::fleet::{ChangeOptions, FleetControl, SharedEdit};
 pub use control::{
     ApiRejection, ConnectionSelector, ControlFuture, DeploymentCommand, ExplainError, FileStatus,

@@ -1,5 +1,7 @@
 //! The configuration files of the process, as the API sees them.
 
+use evenkeel_admin_api::Plan;
+
 /// The files that a reload would read.
 #[derive(Debug, Clone, Default)]
 pub struct StoredFiles {
@@ -31,4 +33,22 @@ pub struct FileEdit {
     pub before: Option<String>,
     /// `None` removes the file.
     pub after: Option<String>,
+}
+
+/// What to do with a [`FileEdit`].
+#[derive(Debug, Clone)]
+pub enum EditMode {
+    /// Only find out what the edit would change.
+    DryRun,
+    /// Write the file and reload. With a [`BoundPlan::digest`], that must still be the digest of the plan.
+    Save(Option<String>),
+}
+
+/// A plan, with what it is based on.
+#[derive(Debug, Clone)]
+pub struct BoundPlan {
+    /// What changes, or would change.
+    pub plan: Plan,
+    /// Covers the edit, the files that were read for the plan, and the running configuration.
+    pub digest: String,
 }

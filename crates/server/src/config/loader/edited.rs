@@ -1,12 +1,16 @@
 //! Loads the configuration as it would be after one file is written, without writing it.
 
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash};
 use std::path::{self, Path, PathBuf};
 use std::sync::Arc;
 
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{Config, Hints};
 
-use super::{FileSource, LoadError, load_beside, matches, read_regular, with_shared_of};
+use super::{
+    FileSource, LoadError, load_beside, matches, read_bytes, read_regular, with_shared_of,
+};
 
 /// A file whose content takes precedence over that on disk.
 #[derive(Debug)]
@@ -22,11 +26,13 @@ impl EditedFile {
         Self { path: real_path(path), text }
     }
 
-    /// [`reload_file`](super::reload_file) with this file.
+    /// [`reload_file`](super::reload_file) with this file. Adds the files that it reads to `digest`,
+    /// except certificates and lists, whose changes take effect without a reload.
     pub(crate) fn load(
         self,
         main: &Path,
         running: &Arc<Config>,
+        digest: &mut DefaultHasher,
     ) -> Result<(Config, Hints), LoadError> {
         let text = match self.text_of(main) {
             Some(text) => text.to_owned(),
@@ -39,7 +45,14 @@ impl EditedFile {
             edited: Some(self),
             ..FileSource::beside(main)
         };
-        with_shared_of(load_beside(&text, main, &files)?, main, running)
+        let own = load_beside(&text, main, &files)?;
+
+        text.hash(digest);
+        let read = files.into_included();
+        for path in read.files.iter().chain(&read.others).collect::<BTreeSet<_>>() {
+            (path, read_bytes(path, MAX_FILE_BYTES)).hash(digest);
+        }
+        with_shared_of(own, main, running)
     }
 
     /// The new text, if `path` is this file.

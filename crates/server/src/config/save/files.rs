@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use evenkeel_admin::{FileEdit, StoredFile, StoredFiles};
 use evenkeel_config::{Config, parse_tree};
-use evenkeel_disk::{FileAccess, ReplaceOptions, replace_file};
+use evenkeel_disk::{FileAccess, PrivatePath, ReplaceOptions, mark_private, replace_file};
 
 use super::{File, SaveError, write_error};
 use crate::config::loader::edited::real_path;
@@ -65,11 +65,15 @@ pub(crate) fn is_unchanged(main: &Path, edit: &FileEdit) -> bool {
 /// possible, its owner.
 pub(crate) fn write(main: &Path, edit: &FileEdit) -> Result<(), SaveError> {
     let path = path_of(main, &edit.name);
-    match (&edit.before, &edit.after) {
+    let written = match (&edit.before, &edit.after) {
         (Some(before), Some(after)) => File { path, text: before.clone() }.replace(after),
         (None, Some(after)) => create(main, &path, after).map_err(|error| write_error(path, error)),
         (_, None) => fs::remove_file(&path).map_err(|error| write_error(path, error)),
-    }
+    };
+
+    // The plan has marked only the earlier version of the file.
+    mark_private(&path_of(main, &edit.name), PrivatePath::All);
+    written
 }
 
 fn create(main: &Path, path: &Path, text: &str) -> io::Result<()> {

@@ -9,9 +9,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;
 
 use evenkeel_admin::{
-    ApiRejection, ConnectionSelector, ControlFuture, DeploymentCommand, ExplainError, FileEdit,
-    FileStatus, FleetControl, ProcessControl, ProcessInfo, ReloadMode, RouteLocator, SavedEdit,
-    SharedEdit, StoredFiles,
+    ApiRejection, BoundPlan, ConnectionSelector, ControlFuture, DeploymentCommand, EditMode,
+    ExplainError, FileEdit, FileStatus, FleetControl, ProcessControl, ProcessInfo, ReloadMode,
+    RouteLocator, SavedEdit, SharedEdit, StoredFiles,
 };
 use evenkeel_admin_api::{
     Connection, Deployment, Explain, Explanation, OldProcess, OtherNode, Plan, Purged, Resumed,
@@ -280,14 +280,14 @@ impl ProcessControl for BalancerControl {
         Box::pin(self.read_files())
     }
 
-    fn edit_file(&self, edit: FileEdit, dry_run: bool) -> ControlFuture<'_, Plan> {
+    fn edit_file(&self, edit: FileEdit, mode: EditMode) -> ControlFuture<'_, BoundPlan> {
         Box::pin(async move {
-            if dry_run {
-                return self.plan_file_edit(&edit).await;
-            }
+            let EditMode::Save(digest) = mode else {
+                return self.plan_file_edit(&edit).await.map(|(plan, _)| plan);
+            };
 
             // In a task, so that a caller that goes away cannot leave the file written but not applied.
-            let task = tokio::spawn(self.clone().apply_file_edit(edit));
+            let task = tokio::spawn(self.clone().apply_file_edit(edit, digest));
             task.await.map_err(|_| {
                 ApiRejection::new(Reason::Internal, "an internal error; see the log")
             })?

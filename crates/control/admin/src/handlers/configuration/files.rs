@@ -13,7 +13,7 @@ use super::{Headers, ReplaceQuery, etag_header, if_match};
 use crate::app::{ApiResult, AppState, PeerInfo, SharedState, outcome};
 use crate::audit::AuditEntry;
 use crate::control::ApiRejection;
-use crate::control::files::FileEdit;
+use crate::control::files::{BoundPlan, EditMode, FileEdit};
 use crate::extract::{EmptyQuery, PathParams, QueryParams, TomlBody};
 
 /// The response to a change of a file, with the file's ETag.
@@ -49,14 +49,14 @@ pub(crate) async fn list(
     params(
         ("file" = String, Path, description = "The file's name, percent-encoded"),
         ReplaceQuery,
-        ("If-Match" = Option<String>, Header, description = "The ETag that the file must have"),
+        ("If-Match" = Option<String>, Header, description = "The ETag of the file, or of a dry run"),
     ),
     request_body(content = String, content_type = "application/toml"),
     responses(
         (status = 200, description = "What changed or, with `dry_run`, would change.", body = FilePlan, headers(("ETag" = String))),
         (status = 404, description = "The configuration has no such file.", body = evenkeel_admin_api::ErrorBody),
         (status = 409, description = "An address could not be bound; nothing was changed.", body = evenkeel_admin_api::ErrorBody),
-        (status = 412, description = "The file changed since it was read.", body = evenkeel_admin_api::ErrorBody),
+        (status = 412, description = "The file, or anything else that the dry run has read, has changed.", body = evenkeel_admin_api::ErrorBody),
         (status = 422, description = "The configuration would have problems, or the file cannot be written; nothing was changed.", body = evenkeel_admin_api::ErrorBody),
     )))]
 pub(crate) async fn replace(
@@ -111,7 +111,10 @@ impl AppState {
         dry_run: bool,
     ) -> ApiResult<FileResponse> {
         let current = etag(edit.before.as_deref());
-        if if_match(headers, current.clone())?.is_some_and(|wanted| wanted != current) {
+        // The ETag of a dry run is that of the file, followed by the digest of the plan.
+        let wanted = if_match(headers, current.clone())?.unwrap_or_else(|| current.clone());
+        let (of_file, digest) = wanted.split_once('-').unzip();
+        if of_file.unwrap_or(&wanted) != current {
             let message = format!("{} has changed since it was read; read it again", edit.name);
             return Err(ApiRejection::new(Reason::Conflict, message));
         }
@@ -122,8 +125,12 @@ impl AppState {
         peer.caller.check_privileged(key, &*self.control).await?;
 
         let file = edit.name.clone();
-        let next = if dry_run { current } else { etag(edit.after.as_deref()) };
-        let plan = self.control.edit_file(edit, dry_run).await?;
+        let saved = etag(edit.after.as_deref());
+        let mode =
+            if dry_run { EditMode::DryRun } else { EditMode::Save(digest.map(str::to_owned)) };
+        let BoundPlan { plan, digest } = self.control.edit_file(edit, mode).await?;
+
+        let next = if dry_run { format!("{current}-{digest}") } else { saved };
         Ok(([etag_header(&next)], Json(FilePlan { file, plan })))
     }
 

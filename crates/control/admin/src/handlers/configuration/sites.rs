@@ -63,7 +63,7 @@ pub(crate) async fn show(
         (status = 200, description = "What changed or, with `dry_run`, would change.", body = evenkeel_admin_api::FilePlan, headers(("ETag" = String))),
         (status = 404, description = "The process has no configuration file.", body = evenkeel_admin_api::ErrorBody),
         (status = 409, description = "The site exists already, or its port could not be bound.", body = evenkeel_admin_api::ErrorBody),
-        (status = 412, description = "The file changed since it was read.", body = evenkeel_admin_api::ErrorBody),
+        (status = 412, description = "The file, or anything else that the dry run has read, has changed.", body = evenkeel_admin_api::ErrorBody),
         (status = 422, description = "The configuration would have problems, or the file cannot be written; nothing was changed.", body = evenkeel_admin_api::ErrorBody),
     )))]
 pub(crate) async fn add(
@@ -85,14 +85,14 @@ pub(crate) async fn add(
     params(
         ("site" = String, Path, description = "The site's name"),
         ReplaceQuery,
-        ("If-Match" = Option<String>, Header, description = "The ETag that its file must have"),
+        ("If-Match" = Option<String>, Header, description = "The ETag of its file, or of a dry run"),
     ),
     request_body = SiteKeys,
     responses(
         (status = 200, description = "What changed or, with `dry_run`, would change.", body = evenkeel_admin_api::FilePlan, headers(("ETag" = String))),
         (status = 404, description = "No file has this site.", body = evenkeel_admin_api::ErrorBody),
         (status = 409, description = "An address could not be bound; nothing was changed.", body = evenkeel_admin_api::ErrorBody),
-        (status = 412, description = "The file changed since it was read.", body = evenkeel_admin_api::ErrorBody),
+        (status = 412, description = "The file, or anything else that the dry run has read, has changed.", body = evenkeel_admin_api::ErrorBody),
         (status = 422, description = "The configuration would have problems, or the file cannot be written; nothing was changed.", body = evenkeel_admin_api::ErrorBody),
     )))]
 pub(crate) async fn patch(
@@ -117,12 +117,12 @@ pub(crate) async fn patch(
     params(
         ("site" = String, Path, description = "The site's name"),
         ReplaceQuery,
-        ("If-Match" = Option<String>, Header, description = "The ETag that its file must have"),
+        ("If-Match" = Option<String>, Header, description = "The ETag of its file, or of a dry run"),
     ),
     responses(
         (status = 200, description = "What changed or, with `dry_run`, would change.", body = evenkeel_admin_api::FilePlan, headers(("ETag" = String))),
         (status = 404, description = "No file has this site.", body = evenkeel_admin_api::ErrorBody),
-        (status = 412, description = "The file changed since it was read.", body = evenkeel_admin_api::ErrorBody),
+        (status = 412, description = "The file, or anything else that the dry run has read, has changed.", body = evenkeel_admin_api::ErrorBody),
         (status = 422, description = "The configuration would have problems, or the file cannot be written; nothing was changed.", body = evenkeel_admin_api::ErrorBody),
     )))]
 pub(crate) async fn remove(

@@ -1,11 +1,11 @@
 //! Changes one configuration file for the admin API: check, write, reload.
 
+use std::hash::{BuildHasher, Hash, Hasher, RandomState};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use evenkeel_admin::{ApiRejection, FileEdit, StoredFiles};
-use evenkeel_admin_api::Plan;
-use evenkeel_config::certificate_errors;
+use evenkeel_admin::{ApiRejection, BoundPlan, FileEdit, StoredFiles};
+use evenkeel_config::{Config, Hints, certificate_errors, to_toml};
 use evenkeel_types::Reason;
 
 use super::{BalancerControl, new_program, program_not_allowed};
@@ -18,6 +18,11 @@ use crate::config::save::files;
 const UNSAVED_WARNING: &str =
     "this reloads the files, which undoes the changes that were made at run time and not saved";
 
+const OUTDATED_PLAN: &str = "the configuration has changed since the plan was made; nothing was saved, so review the new plan";
+
+/// A digest covers files with secrets. With a random key, it does not help to guess them.
+static DIGEST_KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+
 impl BalancerControl {
     pub(super) async fn read_files(&self) -> Result<StoredFiles, ApiRejection> {
         let main = self.main_file()?;
@@ -27,11 +32,17 @@ impl BalancerControl {
         read.ok_or_else(no_thread)?.map_err(|error| ReloadError::File(error.to_string()).into())
     }
 
-    /// Checks the edit, and returns what it would change.
-    pub(super) async fn plan_file_edit(&self, edit: &FileEdit) -> Result<Plan, ApiRejection> {
+    /// Checks the edit, and returns what it would change, with the resulting configuration.
+    pub(super) async fn plan_file_edit(
+        &self,
+        edit: &FileEdit,
+    ) -> Result<(BoundPlan, (Config, Hints)), ApiRejection> {
         let main = self.main_file()?;
         let snapshot = self.balancer.registry.snapshot();
         let running = snapshot.running_config();
+
+        let mut digest = DIGEST_KEY.build_hasher();
+        (&edit.after, format!("{:?}", snapshot.deployed)).hash(&mut digest);
 
         let edit = edit.clone();
         let load = move || -> Result<_, ApiRejection> {
@@ -40,9 +51,12 @@ impl BalancerControl {
                 return Err(ApiRejection::new(Reason::Conflict, message));
             }
             let edited = EditedFile::new(&files::path_of(&main, &edit.name), edit.after);
-            Ok(edited.load(&main, &running).map_err(ReloadError::from)?)
+            let loaded = edited.load(&main, &running, &mut digest).map_err(ReloadError::from)?;
+            to_toml(&running).hash(&mut digest);
+            Ok((loaded, digest))
         };
-        let (config, hints) = run_in_background(load).await.ok_or_else(no_thread)??;
+        let ((config, hints), mut digest) =
+            run_in_background(load).await.ok_or_else(no_thread)??;
 
         if let Some(program) = new_program(&snapshot.base, &config) {
             let message = format!("{}, not through the API", program_not_allowed(program));
@@ -51,13 +65,24 @@ impl BalancerControl {
 
         let mut plan = plan::dry_run(&self.balancer, &config, &hints).await?;
         plan.warnings.extend(self.unsaved_warning());
-        Ok(plan)
+
+        // A file may have changed between its loading and its digest.
+        plan.changes.hash(&mut digest);
+        let digest = format!("{:016x}", digest.finish());
+        Ok((BoundPlan { plan, digest }, (config, hints)))
     }
 
-    /// Writes the file and reloads. If the reload is rejected, the file gets its old text back.
-    pub(super) async fn apply_file_edit(self, edit: FileEdit) -> Result<Plan, ApiRejection> {
+    /// Writes the file, and applies the planned configuration. If that is rejected, the file gets its old text back.
+    pub(super) async fn apply_file_edit(
+        self,
+        edit: FileEdit,
+        shown_digest: Option<String>,
+    ) -> Result<BoundPlan, ApiRejection> {
         let alone = self.balancer.registry.lock_changes().await;
-        self.plan_file_edit(&edit).await?;
+        let (BoundPlan { digest, .. }, planned) = self.plan_file_edit(&edit).await?;
+        if shown_digest.is_some_and(|shown| shown != digest) {
+            return Err(ApiRejection::new(Reason::Conflict, OUTDATED_PLAN));
+        }
         let unsaved_warning = self.unsaved_warning();
 
         let undo = FileEdit {
@@ -68,7 +93,7 @@ impl BalancerControl {
         self.write_file(edit).await?;
 
         let before = self.balancer.registry.snapshot();
-        let (changes, hints) = match self.balancer.reload_locked(&alone).await {
+        let (changes, hints) = match self.balancer.apply_loaded(Ok(planned), &alone).await {
             Ok(applied) => applied,
             Err(error) => {
                 let mut rejection = ApiRejection::from(error);
@@ -85,7 +110,7 @@ impl BalancerControl {
         let config = Arc::clone(&self.balancer.registry.snapshot().config);
         plan.certificate_errors = certificate_errors(&config, &hints);
         plan.warnings.extend(unsaved_warning);
-        Ok(plan)
+        Ok(BoundPlan { plan, digest })
     }
 
     async fn write_file(&self, edit: FileEdit) -> Result<(), ApiRejection> {
