@@ -55,7 +55,9 @@ pub use paths::{
     routes_path, segment, slow_path, target_path, targets_path,
 };
 pub use problem::{Problem, ProblemKind, ReasonClass, Severity};
-pub use route::site::{ConfigFile, FilePlan, NewSite, SavedSite, Site, SiteGuard, SiteKeys};
+pub use route::site::{
+    ConfigFile, EffectiveValue, FilePlan, NewSite, SavedSite, Site, SiteGuard, SiteKeys,
+};
 pub use route::{Route, RouteFigures, RouteKeys};
 pub use slow_requests::{
     FailedTry, Phases, RecordedRequest, RouteOutcomes, SampledClient, SampledPath, Slow,

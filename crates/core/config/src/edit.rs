@@ -20,7 +20,8 @@ pub use location::{ListenerTable, SiteTable};
 pub(crate) use routes::typed_word;
 pub use routes::{RouteChange, RouteKeys, find_route, new_route_index, route_key, tree_with_route};
 pub use sites::{
-    WrittenSite, file_for_site, is_site_header, listener_keys, redirect_route_name, site_file_stem,
+    SnippetKey, WrittenSite, file_for_site, is_site_header, listener_keys, redirect_route_name,
+    site_file_stem, target_json,
 };
 pub use variables::SavedRoute;
 

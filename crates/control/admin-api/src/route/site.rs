@@ -74,6 +74,19 @@ pub struct SavedSite {
     pub file: String,
     /// Its keys. Variables are not expanded.
     pub keys: SiteKeys,
+    /// The keys that have another value in effect than `keys` shows.
+    #[serde(default)]
+    pub effective: BTreeMap<String, EffectiveValue>,
+}
+
+/// A value that is not written in its site.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct EffectiveValue {
+    /// The value as it would be written there.
+    pub value: Value,
+    /// Where the value comes from, such as `the snippet office` or `a deployment`.
+    pub origin: String,
 }
 
 /// The body of `POST sites`.

@@ -172,6 +172,7 @@ export interface SavedSite {
   address: string;
   file: string;
   keys: SiteKeys;
+  effective: Record<string, { value: unknown; origin: string }>;
 }
 
 export interface ConfigFile {

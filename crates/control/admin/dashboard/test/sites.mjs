@@ -1,10 +1,12 @@
 // Runs sites from the dashboard: node test/sites.mjs PATH/TO/evenkeel [FOLDER FOR SCREENSHOTS]
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { appendFileSync, chownSync, existsSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { join } from "node:path";
-import { checkAccess, folder, hands, origin, picture, runInBrowser, start } from "./helpers.mjs";
+import { promisify } from "node:util";
+import { checkAccess, folder, hands, origin, picture, program, runInBrowser, start } from "./helpers.mjs";
 
 const WIDE = { width: 1280, height: 900 };
 const MEDIUM = { width: 1000, height: 900 };
@@ -183,6 +185,74 @@ async function editFile({ page, open, press, agree }) {
   assert.equal(text("sites/docs.toml"), edited);
 }
 
+/** A site with a backup, a snippet and Windows line ends, whose files change while the user edits it. */
+async function editWhatIsInEffect({ page, open, press, dialog, agree }, { admin, port, target }) {
+  const command = (...args) => promisify(execFile)(program, [...args, "--api", `127.0.0.1:${admin}`]);
+  const field = (label) => dialog.getByLabel(label, { exact: true });
+  const FILE = "sites/blog.toml";
+  const original = `[snippet.bots]
+deny = ["192.0.2.0/24"]
+
+[site.'blog.localhost:${port}']
+snippets = "bots"
+targets = ['${target}', { address = "127.0.0.1:2", priority = 1 }] # with a backup
+`.replaceAll("\n", "\r\n");
+  writeFileSync(path(FILE), original);
+  if (process.getuid() === 0) chownSync(path(FILE), 1234, 1234);
+  const owner = statSync(path(FILE)).uid;
+  await command("reload");
+
+  await open("Sites");
+  await press("Edit blog.localhost");
+  await dialog.getByText("From the snippet bots.").waitFor();
+  assert.equal(await field("Deny these networks").inputValue(), "192.0.2.0/24");
+  await field("Deny these networks").fill("");
+  await press("Show the plan");
+  await dialog.getByText("The site has deny from the snippet bots.").waitFor();
+
+  await field("Deny these networks").fill("192.0.2.0/24, 198.51.100.0/24");
+  await field("Further hosts").fill("news.localhost");
+  await field("Server addresses").fill(`${target}, 127.0.0.1:3`);
+  await dialog.getByText("127.0.0.1:3 has priority 1.").waitFor();
+  await picture(page, "site-origins");
+  await press("Show the plan");
+  await dialog.getByText("127.0.0.1:3 may be chosen as a backup").waitFor();
+  assert.deepEqual(await dialog.getByText(/ moves from | leaves /).allInnerTexts(),
+    ['listener https: what matches { host = "news.localhost" } moves from a rejection to pool blog.localhost']);
+
+  for (const [file, line, planned] of [
+    ["sites/docs.toml", "compress = true\n", /route docs.localhost: compress/],
+    [FILE, "max_requests = 7\r\n", /max_requests unset → 7/],
+  ]) {
+    appendFileSync(path(file), line);
+    await press("Save", dialog);
+    await dialog.getByText(planned).waitFor();
+    await dialog.getByText("nothing was saved. This is the new plan.").waitFor();
+    assert.doesNotMatch(text(FILE), /news/);
+  }
+  await agree([], "Save", "edit-site", true);
+  const added = 'max_requests = 7\r\naliases = ["news.localhost"]\r\ndeny = ["192.0.2.0/24", "198.51.100.0/24"]\r\n';
+  assert.equal(text(FILE), original.replace(':2"', ':3"') + added);
+  assert.equal(statSync(path(FILE)).uid, owner);
+
+  const { at } = await origin("green");
+  await command("deploy", "blog.localhost", at);
+  await press("Edit blog.localhost");
+  await dialog.getByText("From a deployment.").waitFor();
+  assert.equal(await field("Server addresses").inputValue(), at);
+  await press("Cancel", dialog);
+
+  await open("Configuration");
+  await page.getByRole("combobox").selectOption(FILE);
+  const edited = text(FILE).replace("= 7", "= 8");
+  await page.getByRole("textbox", { name: FILE }).fill(edited.replaceAll("\r", ""));
+  await press("What would change?");
+  await press("Save …");
+  await agree([], "Save", "replace-file", true);
+  assert.equal(text(FILE), edited);
+  rmSync(path(FILE));
+}
+
 async function lookAtManySites({ page, row }, { admin, port, target }) {
   const kinds = [
     `targets = ["${target}"]\nhealth.check = "http"`,
@@ -237,6 +307,7 @@ async function story(browser) {
   await lookAtAllWidths(page, "sites-3");
   await readRows(scene);
   await editFile(scene);
+  await editWhatIsInEffect(scene, setup);
 
   child.removeAllListeners("exit");
   child.kill("SIGTERM");

@@ -1,10 +1,12 @@
 //! Sites in the API: what their routes, pools and certificates say about them.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::LazyLock;
 
-use evenkeel_admin_api::{Certificate, Site, SiteGuard};
-use evenkeel_config::edit::{RouteKeys, listener_keys, redirect_route_name};
+use evenkeel_admin_api::{Certificate, EffectiveValue, Site, SiteGuard};
+use evenkeel_config::edit::{
+    RouteKeys, SnippetKey, WrittenSite, listener_keys, redirect_route_name, target_json,
+};
 use evenkeel_config::{Listener, Route, route_texts};
 use evenkeel_state::{Registry, Snapshot};
 use serde_json::Value;
@@ -42,6 +44,48 @@ pub(crate) fn list(registry: &Registry, bound: &[(String, Vec<String>)]) -> Vec<
         sites.extend(shown.map(|main| context.site(main, &snapshot)));
     }
     sites
+}
+
+/// The keys of the site `name` that come from snippets in these files, or from a deployment.
+pub(crate) fn effective_keys(
+    site: &WrittenSite,
+    name: &str,
+    texts: &[&str],
+    snapshot: &Snapshot,
+) -> BTreeMap<String, EffectiveValue> {
+    let mut keys = BTreeMap::new();
+    for (key, SnippetKey { value, snippets }) in site.snippet_keys(texts) {
+        let origin = format!("the snippet {}", snippets.join(" and the snippet "));
+        keys.insert(key, EffectiveValue { value, origin });
+    }
+
+    let Some(deployed) = snapshot.deployed.get(name) else { return keys };
+    let mut targets: Vec<_> = deployed.targets.iter().map(target_json).collect();
+    let origin = "a deployment".to_owned();
+
+    let of_snippet = keys.get("targets").map(|key| &key.value);
+    if let Some(written) = site.keys.get("targets").or(of_snippet) {
+        // The scheme turns TLS on, so a list that replaces the written one must have it too.
+        if written.to_string().to_ascii_lowercase().contains("https://") {
+            targets.iter_mut().for_each(add_https_scheme);
+        }
+        keys.insert("targets".to_owned(), EffectiveValue { value: targets.into(), origin });
+    } else if site.keys.get("php").is_some_and(Value::is_string) {
+        let addresses: Vec<_> =
+            deployed.targets.iter().map(|target| target.address.to_string()).collect();
+        keys.insert(
+            "php".to_owned(),
+            EffectiveValue { value: addresses.join(", ").into(), origin },
+        );
+    }
+    keys
+}
+
+fn add_https_scheme(target: &mut Value) {
+    match target {
+        Value::String(address) => address.insert_str(0, "https://"),
+        table => table.get_mut("address").into_iter().for_each(add_https_scheme),
+    }
 }
 
 /// What the sites of one listener share.

@@ -1,5 +1,7 @@
 //! Finds where in a file a route or a pool is written.
 
+use serde_json::Value as Json;
+
 use super::EditError;
 use super::routes::RouteKeys;
 use crate::sections::listener::{LISTENER, has_only_routes};
@@ -63,26 +65,18 @@ impl SiteTable {
             });
         }
 
-        // Some keys imply others: without `name`, a route is named after its path, and an address in
-        // `php` stands for a pool. A route of a site inherits the pool only while it has no `files`.
-        let has_own_pool = ["targets", "discover"].iter().any(|key| keys.contains_key(*key))
-            || keys.get(ROUTE.php.name()).is_some_and(serde_json::Value::is_string);
-        let has_other_action =
-            [ROUTE.pool.name(), ROUTE.files.name(), ROUTE.php.name()].into_iter().any(is_changed);
+        // Without `name`, a route is named after its path. An address in `php` also stands for a pool.
+        let has_php_address = merged.json().get(ROUTE.php.name()).is_some_and(Json::is_string);
         for (implied, must_be_written) in [
-            (ROUTE.name.name(), is_changed(ROUTE.when.name())),
-            (ROUTE.pool.name(), has_other_action && !has_own_pool),
-            (ROUTE.php.name(), has_other_action && self.route.is_some()),
-            (ROUTE.files.name(), has_other_action && self.route.is_some()),
+            (
+                ROUTE.name.name(),
+                is_changed(ROUTE.when.name()) && !keys.contains_key(ROUTE.name.name()),
+            ),
+            (ROUTE.php.name(), is_changed(ROUTE.pool.name()) && has_php_address),
         ] {
             if must_be_written && let Some(value) = changed.get(implied) {
-                keys.entry(implied).or_insert_with(|| value.clone());
+                keys.insert(implied.to_owned(), value.clone());
             }
-        }
-        if is_changed(ROUTE.pool.name())
-            && let Some(php) = changed.get(ROUTE.php.name())
-        {
-            keys.insert(ROUTE.php.name().to_owned(), php.clone());
         }
 
         Ok(RouteKeys::of_json(keys))

@@ -1,12 +1,15 @@
 //! Sites as they are written in files, and the file that a new one belongs in.
 
+use std::collections::BTreeMap;
+
+use evenkeel_policy::route_keys::ROUTE;
 use serde_json::{Map, Value as Json};
 use toml_edit::DocumentMut;
 
 use super::routes::json_of;
-use crate::Listener;
 use crate::sections::site::names;
 use crate::sections::top_level::TOP;
+use crate::{Listener, Target};
 use evenkeel_schema::tree::Table;
 
 /// A `[site."HEADER"]` of a file.
@@ -33,6 +36,64 @@ impl WrittenSite {
         };
         Some(Self { header: header.to_owned(), keys })
     }
+
+    /// The keys to which snippets in these files contribute.
+    pub fn snippet_keys(&self, texts: &[&str]) -> BTreeMap<String, SnippetKey> {
+        let mut found = BTreeMap::<String, SnippetKey>::new();
+        let Some(names) = self.keys.get(ROUTE.snippets.name()) else { return found };
+        let names = names.as_array().map_or(std::slice::from_ref(names), Vec::as_slice);
+        let files: Vec<DocumentMut> = texts.iter().flat_map(|text| text.parse()).collect();
+
+        // A key that is there already stays, so the last snippet goes first.
+        let mut keys = self.keys.clone();
+        for name in names.iter().rev().filter_map(Json::as_str) {
+            let snippet = files.iter().find_map(|file| file.get(TOP.snippet.name())?.get(name));
+            let Some(Json::Object(snippet)) = snippet.map(json_of) else { continue };
+
+            for (key, outer) in snippet {
+                let value = keys.entry(&key).or_insert(Json::Null);
+                if add_missing(value, outer) {
+                    let entry = found.entry(key).or_default();
+                    entry.value = value.clone();
+                    entry.snippets.push(name.to_owned());
+                }
+            }
+        }
+        found
+    }
+}
+
+/// A key that a site has from snippets, wholly or in part.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct SnippetKey {
+    /// The value in effect, with its variables unexpanded.
+    pub value: Json,
+    /// The names of those snippets.
+    pub snippets: Vec<String>,
+}
+
+/// Follows [`evenkeel_policy::model::merge`] for JSON. Returns whether `outer` has added anything.
+fn add_missing(own: &mut Json, outer: Json) -> bool {
+    match (own, outer) {
+        (Json::Object(own), Json::Object(outer)) => {
+            let mut has_added = false;
+            for (name, value) in outer {
+                has_added |= add_missing(own.entry(name).or_insert(Json::Null), value);
+            }
+            has_added
+        }
+        (own @ Json::Null, outer) | (own @ Json::Bool(true), outer @ Json::Object(_)) => {
+            *own = outer;
+            true
+        }
+        _ => false,
+    }
+}
+
+/// A target as an entry of `targets`.
+pub fn target_json(target: &Target) -> Json {
+    let parsed = super::target_text(target).parse();
+    parsed.map_or(Json::Null, |value| json_of(&toml_edit::Item::Value(value)))
 }
 
 /// Whether this can stand in `[site."HEADER"]`.

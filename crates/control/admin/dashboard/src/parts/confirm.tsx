@@ -10,10 +10,12 @@ interface Props {
   action: Action;
   /** Fields that change the action. */
   children?: ComponentChildren;
+  /** Builds the action again after its plan has become outdated. */
+  renew?: () => Promise<Action | undefined>;
   onClose: (isDone: boolean) => void;
 }
 
-export function Confirm({ action, children, onClose }: Props) {
+export function Confirm({ action, children, renew, onClose }: Props) {
   const dialog = useRef<HTMLDialogElement>(null);
   const [isBusy, setBusy] = useState(false);
   const [error, setError] = useState<ApiError>();
@@ -22,10 +24,18 @@ export function Confirm({ action, children, onClose }: Props) {
   const isDone = plan !== undefined || change !== undefined;
   useEffect(() => dialog.current?.showModal(), []);
   const [preview, setPreview] = useState<{ plan: Plan; etag: string | null }>();
-  useEffect(() => {
-    if (!action.dryRun) return;
-    send(action.dryRun).then(async (response) => setPreview({ plan: await readPlan(response), etag: response.headers.get("etag") }), setError);
-  }, []);
+  const showPlan = async (of: Action | undefined) => {
+    if (!of?.dryRun) return;
+    const response = await send(of.dryRun);
+    setPreview({ plan: await readPlan(response), etag: response.headers.get("etag") });
+  };
+  useEffect(() => void showPlan(action).catch(setError), []);
+
+  const showNewPlan = async () => {
+    setPreview(undefined);
+    await showPlan(renew ? await renew() : action);
+    setError(new ApiError("conflict", "The configuration has changed meanwhile, so nothing was saved. This is the new plan."));
+  };
 
   // Applies to one action: choosing another asks again.
   const [askedFor, setAskedFor] = useState<string>();
@@ -44,7 +54,8 @@ export function Confirm({ action, children, onClose }: Props) {
       else if (result?.plan) setChange(result);
       else onClose(true);
     } catch (error) {
-      setError(error as ApiError);
+      if (preview && (error as ApiError).reason === "conflict") await showNewPlan().catch(setError);
+      else setError(error as ApiError);
     }
     setBusy(false);
   };

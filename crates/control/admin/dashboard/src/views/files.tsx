@@ -31,6 +31,11 @@ export function FileEditor({ version }: { version: number | undefined }) {
   const isOutdated = draft !== undefined && draft.etag !== file.etag;
   const { plan, error } = (!isOutdated && checked?.draft === draft && checked) || {};
 
+  const edit = (typed: string) => {
+    // Browsers report every line end of a text area as a line feed.
+    const edited = file.text?.includes("\r\n") ? typed.replaceAll("\n", "\r\n") : typed;
+    setDraft(edited === file.text ? undefined : { text: edited, etag: (draft ?? file).etag });
+  };
   const compare = async () => {
     if (!draft) return;
     setChecked(undefined);
@@ -59,8 +64,8 @@ export function FileEditor({ version }: { version: number | undefined }) {
       {text === null ? (
         <p class="nothing">Not every user of the machine can read {file.name}, so showing it needs the admin token, root or the user of the process.</p>
       ) : (
-        <textarea aria-label={file.name} spellcheck={false} rows={Math.max(6, Math.min(32, text.split("\n").length + 1))} value={text}
-          onInput={({ currentTarget: { value } }) => setDraft(value === file.text ? undefined : { text: value, etag: (draft ?? file).etag })} />
+        <textarea aria-label={file.name} spellcheck={false} rows={Math.max(6, Math.min(32, text.split("\n").length + 1))} value={text.replaceAll("\r\n", "\n")}
+          onInput={({ currentTarget }) => edit(currentTarget.value)} />
       )}
       {isOutdated && !isSaving && (
         <div class="problem" role="alert">

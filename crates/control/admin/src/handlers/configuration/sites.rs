@@ -17,7 +17,7 @@ use super::files::{FileRequest, FileResponse, etag, off_thread};
 use super::{Headers, ReplaceQuery, etag_header};
 use crate::app::{ApiResult, AppState, PeerInfo, SharedState};
 use crate::control::ApiRejection;
-use crate::control::files::{FileEdit, StoredFile};
+use crate::control::files::{FileEdit, StoredFile, StoredFiles};
 use crate::extract::{EmptyBody, EmptyQuery, JsonObject, PathParams, QueryParams, bad_input};
 use crate::views::sites;
 
@@ -42,16 +42,24 @@ pub(crate) async fn show(
     PathParams(name): PathParams<String>,
     _: EmptyQuery,
 ) -> ApiResult<(Headers<1>, Json<SavedSite>)> {
-    let FoundSite { file, site, is_valid } = app.find_site(&name).await?;
+    let FoundSite { file, site, others } = app.find_site(&name).await?;
 
     // Valid keys have no secrets, but one may have been pasted into a file that was never loaded.
-    if !is_valid && !file.is_public {
+    if !others.is_valid && !file.is_public {
         peer.caller.check_private_file(&*app.control).await?;
     }
 
-    let keys = SiteKeys(site.keys.into_iter().collect());
-    let saved = SavedSite { address: site.header, file: file.name, keys };
-    Ok(([etag_header(&etag(Some(&file.text)))], Json(saved)))
+    let snapshot = app.registry.snapshot();
+    off_thread(move || {
+        let readable = others.files.iter().filter(|other| others.is_valid || other.is_public);
+        let texts: Vec<_> = readable.chain([&file]).map(|file| file.text.as_str()).collect();
+        let effective = sites::effective_keys(&site, &name, &texts, &snapshot);
+
+        let keys = SiteKeys(site.keys.into_iter().collect());
+        let saved = SavedSite { address: site.header, file: file.name, keys, effective };
+        Ok(([etag_header(&etag(Some(&file.text)))], Json(saved)))
+    })
+    .await
 }
 
 /// Writes a new site and reloads, or changes nothing. The site gets a file of its own if `include`
@@ -152,13 +160,12 @@ pub(crate) async fn remove(
 struct FoundSite {
     file: StoredFile,
     site: WrittenSite,
-    /// Whether all files together are a valid configuration.
-    is_valid: bool,
+    others: StoredFiles,
 }
 
 impl AppState {
     async fn find_site(&self, name: &str) -> ApiResult<FoundSite> {
-        let stored = self.control.config_files().await?;
+        let mut stored = self.control.config_files().await?;
         let hint = if self.control.fleet().is_some() {
             "a site that the fleet shares is changed in its shared configuration"
         } else {
@@ -167,12 +174,17 @@ impl AppState {
 
         let name = name.to_owned();
         off_thread(move || {
-            let found = stored.files.into_iter().find_map(|file| {
-                let site = WrittenSite::by_name(&file.text, &name)?;
-                Some(FoundSite { file, site, is_valid: stored.is_valid })
-            });
+            for (index, file) in stored.files.iter().enumerate() {
+                if let Some(site) = WrittenSite::by_name(&file.text, &name) {
+                    return Ok(FoundSite {
+                        file: stored.files.remove(index),
+                        site,
+                        others: stored,
+                    });
+                }
+            }
             let message = format!("no file of this process has a site {name:?}; {hint}");
-            found.ok_or_else(|| ApiRejection::not_found(message).at("site"))
+            Err(ApiRejection::not_found(message).at("site"))
         })
         .await
     }

@@ -1,5 +1,5 @@
 // Converts between the keys of a site and the fields of its form.
-import type { SiteKeys } from "../../types";
+import type { SavedSite, SiteKeys } from "../../types";
 import { withAsciiHosts } from "./punycode";
 
 /** What a site serves. `other` is anything that the form cannot show, and so leaves as it is. */
@@ -69,6 +69,51 @@ export function fieldsOf(keys?: SiteKeys): Fields {
   };
 }
 
+/** The keys of a site with what snippets and a deployment make of them. */
+export function keysInEffect({ keys, effective }: SavedSite): SiteKeys {
+  return { ...keys, ...Object.fromEntries(Object.entries(effective).map(([key, { value }]) => [key, value])) };
+}
+
+export const keyOf = (field: string) => (field === "root" ? "files" : field === "users" ? "basic_auth" : field);
+const addressOf = (target: unknown) => mainValue(target, "address");
+const hostOf = (address: string) => address.replace(/:\d+\/?$/, "");
+
+/**
+ * The entries of `targets` for these addresses. A target that stays keeps its settings, and so does one whose
+ * address is edited: a new address succeeds a removed one with the same host, or else the one at its place.
+ */
+function withSettings(addresses: string[], known: unknown[]): unknown[] {
+  const unmatched = new Set(known);
+  const predecessors = new Map<number, unknown>();
+  const match = (fits: (target: unknown, address: string, index: number) => boolean) => addresses.forEach((address, index) => {
+    const target = [...unmatched].find((one) => fits(one, address, index));
+    if (target === undefined || predecessors.has(index)) return;
+    predecessors.set(index, target);
+    unmatched.delete(target);
+  });
+  match((target, address) => addressOf(target) === address);
+  match((target, address) => hostOf(addressOf(target)) === hostOf(address));
+  match((target, _, index) => target === known[index]);
+
+  return addresses.map((address, index) => {
+    const target = predecessors.get(index);
+    return isTable(target) ? { ...target, address } : address;
+  });
+}
+
+/** The settings of targets that the field does not show, as they would be saved. */
+export function targetSettings(text: string, keys: SiteKeys): string[] {
+  const tables = withSettings(words(text), entries(keys.targets)).filter(isTable);
+  return tables.flatMap(({ address, ...settings }) => Object.entries(settings).map(([key, value]) => `${address} has ${key} ${value}.`));
+}
+
+/** The fields of `current`, except those that the user has edited since `before`. */
+export function withEdits(fields: Fields, before: SiteKeys, current: SiteKeys): Fields {
+  const original = fieldsOf(before);
+  const edited = Object.entries(fields).filter(([field, text]) => text !== original[field as keyof Fields]);
+  return { ...fieldsOf(current), ...Object.fromEntries(edited) };
+}
+
 /** The merge patch for what the user has changed. For a new site, that is all its keys. */
 export function patchOf(fields: Fields, keys?: SiteKeys): SiteKeys {
   const before = fieldsOf(keys);
@@ -79,11 +124,7 @@ export function patchOf(fields: Fields, keys?: SiteKeys): SiteKeys {
   if (keys && fields.kind !== before.kind) {
     for (const key of ACTION_KEYS.filter((key) => key in keys && !used.includes(key))) patch[key] = null;
   }
-  if (used.includes("targets") && isEdited("targets")) {
-    // A target that stays keeps its weight and its other settings.
-    const known = entries(keys?.targets);
-    patch.targets = words(fields.targets).map((address) => known.find((one) => mainValue(one, "address") === address) ?? address);
-  }
+  if (used.includes("targets") && isEdited("targets")) patch.targets = withSettings(words(fields.targets), entries(keys?.targets));
   if (used.includes("files") && isEdited("root")) patch.files = { root: fields.root.trim() };
   if (used.includes("php") && isEdited("php")) patch.php = fields.php.trim();
   if (used.includes("redirect") && isEdited("redirect")) patch.redirect = { to: fields.redirect.trim() };
@@ -106,7 +147,6 @@ export function inAscii(fields: Fields): Fields {
 /** The values of the fields that a patch sets. */
 export function editedFields(fields: Fields, patch: SiteKeys): Partial<Record<TextField, string>> {
   const { kind: _, ...texts } = fields;
-  const keyOf = (field: string) => (field === "root" ? "files" : field === "users" ? "basic_auth" : field);
   return Object.fromEntries(Object.entries(texts).filter(([field]) => patch[keyOf(field)]).map(([field, text]) => [field, text.trim()]));
 }
 

@@ -3,8 +3,9 @@ import { useEffect, useId, useRef, useState } from "preact/hooks";
 import { type ApiError, segment, send } from "../../api";
 import { type Action, addSite, editSite, removeSite } from "../../actions";
 import { Confirm, Problem } from "../../parts/confirm";
-import type { FilePlan, SavedSite } from "../../types";
-import { editedFields, fieldsOf, HOST_FIELDS, inAscii, type Kind, otherKeys, patchOf, type TextField } from "./fields";
+import type { FilePlan, SavedSite, Site } from "../../types";
+import { editedFields, fieldsOf, HOST_FIELDS, inAscii, keysInEffect, type Kind, otherKeys, patchOf, type TextField, withEdits } from "./fields";
+import { checkRemovals, notesOf } from "./origins";
 import { type ByField, explainRejection, type FieldName, isNamedAfter, type Rejection } from "./problems";
 import { withAsciiHost, withAsciiHosts } from "./punycode";
 
@@ -13,12 +14,20 @@ const KINDS: [Kind, string][] = [["targets", "Servers"], ["files", "Files"], ["p
 interface Props {
   /** The name of the site; absent for a new one. */
   name?: string;
+  running?: Site;
   onClose: () => void;
 }
 
-export function SiteForm({ name, onClose }: Props) {
+type ReadSite = SavedSite & { etag: string | null };
+
+async function readSite(name: string): Promise<ReadSite> {
+  const response = await send({ method: "GET", path: `sites/${segment(name)}` });
+  return { ...(await response.json()), etag: response.headers.get("etag") };
+}
+
+export function SiteForm({ name, running, onClose }: Props) {
   const dialog = useRef<HTMLDialogElement>(null);
-  const [saved, setSaved] = useState<SavedSite & { etag: string | null }>();
+  const [saved, setSaved] = useState<ReadSite>();
   const [address, setAddress] = useState("");
   const [fields, setFields] = useState(fieldsOf());
   const [rejection, setRejection] = useState<Rejection>();
@@ -27,10 +36,9 @@ export function SiteForm({ name, onClose }: Props) {
   useEffect(() => {
     dialog.current?.showModal();
     if (name === undefined) return;
-    send({ method: "GET", path: `sites/${segment(name)}` }).then(async (response) => {
-      const site: SavedSite = await response.json();
-      setFields(fieldsOf(site.keys));
-      setSaved({ ...site, etag: response.headers.get("etag") });
+    readSite(name).then((site) => {
+      setFields(fieldsOf(keysInEffect(site)));
+      setSaved(site);
     }, (error) => setRejection({ error, fields: {} }));
   }, []);
   useEffect(() => dialog.current?.querySelector<HTMLElement>("[aria-invalid=true]")?.focus(), [rejection?.error]);
@@ -41,29 +49,46 @@ export function SiteForm({ name, onClose }: Props) {
   const isOwnFile = (file: string) => (saved ? file === saved.file || file.endsWith(`/${saved.file}`) : isNamedAfter(file, header));
 
   // Problems are shown here, where the user can correct them. The dry run also names the file.
-  const review = async (actionFor: (file: string) => Action, edited: ByField<string> = {}) => {
+  const review = async (isRemoval: boolean): Promise<Action | undefined> => {
     setBusy(true);
     setRejection(undefined);
+    let edited: ByField<string> = {};
+    let next: Action | undefined;
     try {
+      // The site may have changed since the form was opened. What the user has typed stays.
+      const site = saved && (await readSite(name!));
+      const current = site ? withEdits(fields, keysInEffect(saved), keysInEffect(site)) : fields;
+      setSaved(site);
+      setFields(current);
+
+      const sent = inAscii(current);
+      const patch = isRemoval ? {} : patchOf(sent, site && keysInEffect(site));
+      edited = { address: header, ...editedFields(sent, patch) };
+      if (site) checkRemovals(patch, site);
+
+      const actionFor = (file: string): Action => {
+        if (!site) return addSite(header, patch, file);
+        return isRemoval ? removeSite(name!, file, site.etag) : editSite(name!, patch, file, site.etag);
+      };
       const { file }: FilePlan = await (await send(actionFor("").dryRun!)).json();
-      setAction(actionFor(file));
+      next = actionFor(file);
     } catch (error) {
       setRejection(await explainRejection(error as ApiError, { edited, isOwnFile, isNew: !saved }));
     }
+    setAction(next);
     setBusy(false);
+    return next;
   };
   const submit = (event: Event) => {
     event.preventDefault();
-    const sent = inAscii(fields);
-    const patch = patchOf(sent, saved?.keys);
-    const edited = { address: header, ...editedFields(sent, patch) };
-    review((file) => (saved ? editSite(name!, patch, file, saved.etag) : addSite(header, patch, file)), edited);
+    review(false);
   };
 
   const bind = (field: FieldName): Binding => ({
     value: field === "address" ? address : fields[field],
     hasHosts: field === "address" || HOST_FIELDS.includes(field),
     problems: rejection?.fields[field],
+    origins: saved && field !== "address" ? notesOf(field, fields[field], saved, running) : [],
     set(value) {
       if (field === "address") setAddress(value);
       else setFields((old) => ({ ...old, [field]: value }));
@@ -73,7 +98,8 @@ export function SiteForm({ name, onClose }: Props) {
   const setKind = (kind: Kind) => setFields((old) => ({ ...old, kind }));
 
   const isReady = name === undefined || saved !== undefined;
-  const kept = saved ? otherKeys(saved.keys, fields.kind) : [];
+  const kept = saved ? otherKeys(keysInEffect(saved), fields.kind) : [];
+  const withOrigin = (key: string) => (saved?.effective[key] ? `${key} (from ${saved.effective[key].origin})` : key);
   return (
     <>
       <dialog ref={dialog} class={action ? "site-form covered" : "site-form"} aria-labelledby="site" onClose={onClose}>
@@ -84,11 +110,11 @@ export function SiteForm({ name, onClose }: Props) {
               help="It gets HTTPS and a certificate. Write HOST:8443 for another port, or http://HOST for plain HTTP." />
           )}
           {isReady && <SiteFields kind={fields.kind} setKind={setKind} bind={bind} saved={saved} />}
-          {saved && <small>In {saved.file}.{kept.length > 0 && ` These keys stay as they are: ${kept.join(", ")}.`}</small>}
+          {saved && <small>In {saved.file}.{kept.length > 0 && ` These keys stay as they are: ${kept.map(withOrigin).join(", ")}.`}</small>}
           {rejection && <Problem error={rejection.error} />}
           <footer>
             {saved && (
-              <button type="button" class="destructive apart" disabled={isBusy} onClick={() => review((file) => removeSite(name!, file, saved.etag))}>
+              <button type="button" class="destructive apart" disabled={isBusy} onClick={() => review(true)}>
                 Remove …
               </button>
             )}
@@ -97,7 +123,10 @@ export function SiteForm({ name, onClose }: Props) {
           </footer>
         </form>
       </dialog>
-      {action && <Confirm action={action} onClose={(isDone) => (isDone ? dialog.current?.close() : setAction(undefined))} />}
+      {action && (
+        <Confirm action={action} renew={() => review(action.call.method === "DELETE")}
+          onClose={(isDone) => (isDone ? dialog.current?.close() : setAction(undefined))} />
+      )}
     </>
   );
 }
@@ -110,8 +139,9 @@ interface SiteFieldsProps {
 }
 
 function SiteFields({ kind, setKind, bind, saved }: SiteFieldsProps) {
-  const before = fieldsOf(saved?.keys);
-  const admitsNobody = saved !== undefined && "allow" in saved.keys && before.allow === "";
+  const keys = saved && keysInEffect(saved);
+  const before = fieldsOf(keys);
+  const admitsNobody = keys !== undefined && "allow" in keys && before.allow === "";
   return (
     <>
       <fieldset class="choices">
@@ -143,6 +173,7 @@ interface Binding {
   value: string;
   hasHosts: boolean;
   problems: string[] | undefined;
+  origins: string[];
   set: (value: string) => void;
 }
 
@@ -153,7 +184,7 @@ interface FieldProps extends Binding {
   isRequired?: boolean;
 }
 
-function Field({ label, example, help, isRequired, value, hasHosts, problems, set }: FieldProps) {
+function Field({ label, example, help, isRequired, value, hasHosts, problems, origins, set }: FieldProps) {
   const notes = useId();
   const ascii = hasHosts ? withAsciiHosts(value) : value;
   return (
@@ -166,6 +197,7 @@ function Field({ label, example, help, isRequired, value, hasHosts, problems, se
       <div id={notes}>
         {problems?.map((text) => <small key={text} class="bad">{text}</small>)}
         {ascii !== value && <small>Saved in punycode, as {ascii}</small>}
+        {origins.map((text) => <small key={text}>{text}</small>)}
         {help && <small>{help}</small>}
       </div>
     </div>

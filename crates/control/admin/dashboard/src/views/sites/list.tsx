@@ -197,7 +197,8 @@ export function SitesPage({ overview, events }: { overview: Overview; events: Ch
         <WrappingTable label="All sites" rows={filter.shown} columns={columns} id={({ site }) => `${site.listener} ${site.name}`}
           nothing={sites ? filter.noMatch ?? "There are no sites yet. A site is a host that is served over HTTPS, with an automatic certificate." : error?.message ?? "Loading …"} />
       </section>
-      {editing && <SiteForm name={editing.name} onClose={() => { setEditing(undefined); refresh(); }} />}
+      {editing && <SiteForm name={editing.name} running={sites?.find(({ name }) => name === editing.name)}
+        onClose={() => { setEditing(undefined); refresh(); }} />}
     </>
   );
 }
