@@ -187,4 +187,6 @@ fn set_keys(target: &mut Value, change: TargetEdit) {
 }
 
 #[cfg(test)]
+mod random_edits;
+#[cfg(test)]
 mod tests;

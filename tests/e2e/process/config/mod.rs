@@ -3,6 +3,7 @@
 pub(crate) mod encodings;
 pub(crate) mod invalid;
 pub(crate) mod listener_changes;
+mod planned_moves;
 pub(crate) mod reload;
 pub(crate) mod rollback;
 pub(crate) mod route_changes;

@@ -1,12 +1,13 @@
 //! Sites and whole files that are changed through the admin API.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 
 use evenkeel_admin_api::{ConfigFile, FilePlan, SavedSite, Site};
 use evenkeel_testkit::{AdminClient, Config, Evenkeel, Response, WAIT_TIMEOUT, reserve_port};
 
-use crate::support::start;
+use crate::process::helpers::run_cli_on;
+use crate::support::{run_in, start};
 
 const SITES: &str = "/api/v1/sites";
 const SHOP: &str = "/api/v1/sites/shop.test";
@@ -193,4 +194,100 @@ fn an_unknown_caller_cannot_use_the_rights_of_the_process() {
     assert_eq!(relayed.read::<Vec<ConfigFile>>(FILES)[1].text, None);
     assert!(proxy.admin.read::<Vec<ConfigFile>>(FILES)[1].text.is_some());
     assert_eq!(put_file(&relayed, SHOP_FILE, "*", SHOP_TEXT).status, 403);
+}
+
+#[test]
+fn a_plan_is_outdated_by_a_change_of_anything_that_it_has_read() {
+    let proxy = start_with_shop(config());
+    let write = |name: &str, text: &str| fs::write(proxy.dir().join(name), text).unwrap();
+    let other =
+        "[site.'other.test']\nlistener = 'web'\nrespond = { status = 200, file = 'page.txt' }\n";
+    write("page.txt", "one");
+    write("sites/other.toml", &format!("{other}allow = []"));
+    proxy.admin.reload();
+
+    let patch = r#"{"max_requests": 5}"#;
+    let plan = || proxy.admin.change("PATCH", &format!("{SHOP}?dry_run=1"), patch);
+    let save = |plan: &Response| {
+        let etag = plan.header("etag").unwrap();
+        let headers =
+            [("host", "localhost"), ("content-type", "application/json"), ("if-match", etag)];
+        proxy.admin.request_with("PATCH", SHOP, &headers, patch.as_bytes()).status
+    };
+    let status_of_other = || {
+        let mut client = evenkeel_testkit::Client::connect(proxy.web());
+        client.send("GET / HTTP/1.1\r\nhost: other.test\r\n\r\n");
+        client.response("GET").status
+    };
+
+    let changes: [&dyn Fn(); 5] = [
+        &|| write("sites/other.toml", other),
+        &|| write("sites/new.toml", "[pool.new]\ntargets = []"),
+        &|| write("page.txt", "two"),
+        &|| write("page.txt", "three"),
+        &|| proxy.admin.add_target("app", "127.0.0.1:8"),
+    ];
+    for change in changes {
+        let shown = plan();
+        change();
+        assert_eq!((save(&shown), status_of_other()), (412, 403));
+        assert_eq!(read(&proxy, "sites/shop.toml").unwrap(), SHOP_TEXT);
+    }
+    assert_eq!((save(&plan()), status_of_other()), (200, 200));
+}
+
+#[test]
+fn each_way_of_saving_keeps_the_encoding_the_owner_and_the_links_of_a_file() {
+    let proxy = start_with_shop(config());
+    let path = proxy.dir().join("sites/shop.toml");
+    // Only root can give a file away.
+    let _ = chown(&path, Some(1234), Some(5678));
+    fs::set_permissions(&path, PermissionsExt::from_mode(0o640)).unwrap();
+    let access =
+        || path.metadata().map(|file| (file.uid(), file.gid(), file.mode(), file.nlink())).unwrap();
+
+    let encodings: [fn(&str) -> Vec<u8>; 3] = [
+        |text| format!("\u{feff}{text}").replace('\n', "\r\n").into(),
+        |text| text.replace('\n', "\r").into(),
+        |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+    ];
+    for (round, encode) in encodings.into_iter().enumerate() {
+        fs::write(&path, encode(SHOP_TEXT)).unwrap();
+        let before = access();
+
+        change(&proxy, "PATCH", SHOP, r#"{"max_requests": 5}"#);
+        run_cli_on(&proxy, &["target", "add", "shop.test", "127.0.0.1:2", "--save"])
+            .expect_success();
+        run_cli_on(&proxy, &["route", "set", "web", "shop.test", "max_requests=6", "--save"])
+            .expect_success();
+
+        let expected = SHOP_TEXT.replace(":1\"]", ":1\", \"127.0.0.1:2\"]") + "max_requests = 6\n";
+        assert_eq!(fs::read(&path).unwrap(), encode(&expected), "{round}");
+        assert_eq!(access(), before);
+        fs::hard_link(&path, proxy.dir().join(format!("link-{round}"))).unwrap();
+    }
+}
+
+#[test]
+fn the_only_site_of_a_file_with_another_name_can_be_removed() {
+    let proxy = start_with_shop(config());
+    change(&proxy, "DELETE", SHOP, "");
+    assert_eq!(proxy.admin.reload().changes, [""; 0]);
+}
+
+#[test]
+fn check_reads_the_file_of_targets() {
+    let dir = evenkeel_testkit::TempDir::new();
+    dir.write("main.toml", "[site.'http://a.test']\ndiscover.file = 'targets.toml'");
+    assert!(run_in(dir.path(), &["check", "main.toml"]).0);
+
+    for (text, is_valid, message) in [
+        ("targets = ['a:1'", false, "targets.toml: line 1: this is not TOML"),
+        ("\ntargets\u{a0}= []", false, "targets.toml: line 2: this is a no-break space"),
+        ("targets = ['a:1', 'b']", true, "this entry is skipped"),
+    ] {
+        dir.write("targets.toml", text);
+        let (has_passed, output) = run_in(dir.path(), &["check", "main.toml"]);
+        assert!(has_passed == is_valid && output.contains(message), "{output}");
+    }
 }
