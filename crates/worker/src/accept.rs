@@ -2,6 +2,7 @@
 //! the listener's protocol.
 
 mod hand_off;
+mod queue;
 mod quic;
 mod route_handshake;
 mod takeover;
@@ -20,7 +21,7 @@ use evenkeel_net::{
 };
 use evenkeel_state::{
     AcceptedConnection, Admission, AdmittedConnection, ClientInfo, HandshakeCounters,
-    ProxyHeaderInfo, QueuedConnection, TlsInfo, Worker,
+    ProxyHeaderInfo, TlsInfo, Worker,
 };
 use evenkeel_tls::{ClientIdentity, client_cert, sha256};
 use evenkeel_tls::{Ja4, ja4};
@@ -187,19 +188,6 @@ impl WorkerContext {
                 ));
             }
             Err(reason) => self.reject(listener, client, stream, reason),
-        }
-    }
-
-    async fn admit_queued(
-        self: Rc<Self>,
-        listener: Rc<WorkerListener>,
-        queued: QueuedConnection,
-        stream: Stream,
-        client: ClientAddr,
-    ) {
-        match queued.wait().await {
-            Ok(entered) => self.admit_behind_proxy(&listener, entered, stream, client),
-            Err(reason) => self.reject(&listener, client, stream, reason),
         }
     }
 

@@ -9,15 +9,10 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use evenkeel_types::{ListenerName, Reason};
-use tokio::sync::{Mutex, Notify};
-use tokio::time::timeout;
+use tokio::sync::{Mutex, MutexGuard, Notify};
 
 use super::{AcceptedConnection, ListenerPermit};
 use crate::worker::{CachedView, Worker};
-
-/// How often the first connection looks for room that no notification announces: a reload may raise
-/// the limit, and connections may end in the old process of an upgrade.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Default)]
 pub(crate) struct ListenerQueue {
@@ -77,25 +72,23 @@ impl Worker {
 }
 
 impl QueuedConnection {
-    /// Waits for a permit, up to the listener's `queue_timeout`.
-    pub async fn wait(self) -> Result<AcceptedConnection, Reason> {
-        let max_wait = self.view.config.queue_timeout.unwrap_or_default();
-        timeout(max_wait, self.wait_for_permit()).await.map_err(|_| self.reject())
+    /// The listener's `queue_timeout`.
+    pub fn max_wait(&self) -> Duration {
+        self.view.config.queue_timeout.unwrap_or_default()
     }
 
-    async fn wait_for_permit(&self) -> AcceptedConnection {
-        let queue = &self.view.live.queue;
-        let _first = queue.first.lock().await;
-
-        loop {
-            if let Some(accepted) = self.try_accept() {
-                return accepted;
-            }
-            let _ = timeout(POLL_INTERVAL, queue.released.notified()).await;
-        }
+    /// Waits until this connection is the first in the queue. The guard keeps that place.
+    pub async fn become_first(&self) -> MutexGuard<'_, ()> {
+        self.view.live.queue.first.lock().await
     }
 
-    fn try_accept(&self) -> Option<AcceptedConnection> {
+    /// Waits until a connection of the listener has ended in this process.
+    pub async fn permit_released(&self) {
+        self.view.live.queue.released.notified().await;
+    }
+
+    /// Takes a permit, if one is free under the current limit.
+    pub fn try_accept(&self) -> Option<AcceptedConnection> {
         let mut view = self.view.clone();
         self.worker.refresh(&mut view);
         if !view.live.try_acquire(view.config.max_connections) {
@@ -106,7 +99,8 @@ impl QueuedConnection {
         Some(AcceptedConnection { worker: Rc::clone(&self.worker), view, permit })
     }
 
-    fn reject(&self) -> Reason {
+    /// Counts the connection as rejected, and returns the reason.
+    pub fn reject(&self) -> Reason {
         self.view.live.counters(self.worker.id).connection_ends.count(Reason::ListenerFull);
         Reason::ListenerFull
     }
