@@ -1,4 +1,14 @@
 //! Decides whether the spelling of a path bypasses another route's access control or destination.
+//!
+//! Servers differ in how they read a path. `/admin%2Fusers` takes the route `/**`, but a server that
+//! decodes the slash serves `/admin/users`. The route table therefore also finds the route of each such
+//! variant, and asks here whether the difference matters. The request is rejected if it does:
+//!
+//! * The route of the variant would reject the request, or has a guard or a limit that the request's own
+//!   route lacks. If `/admin/**` has `allow`, the request above gets 400.
+//! * The route of the variant is more specific, and leads elsewhere or edits the request differently.
+//!
+//! If both routes treat the request alike, it passes, so legitimate encoded paths keep working.
 
 use std::sync::Arc;
 
@@ -46,6 +56,7 @@ impl RouteSet<'_> {
             };
         }
 
+        // A policy that reads the path cannot know which of the variants the server will use.
         let found = table.route_unresolved(request, path, is_bypass)?;
         if self.policies.is_some_and(Policies::reads_path)
             || found.is_some_and(|index| self.routes[index].policies.reads_path())
@@ -69,44 +80,50 @@ impl RouteSet<'_> {
         else {
             return Ok(taken);
         };
-        let routes = self.routes;
-        let front_script = routes[taken].policies.front_script();
-        let page = front_script
-            .and_then(|front| script.strip_suffix(front))
-            .map(|folder| format!("{folder}{rest}"));
+        let front_script = self.routes[taken].policies.front_script();
+        let folder = front_script.and_then(|front| script.strip_suffix(front));
+        let page = folder.map(|folder| format!("{folder}{rest}"));
 
-        let bypasses = |taken, other| {
-            self.is_bypassed_by(PathBypass {
-                taken: Some(taken),
-                other: Some(other),
-                is_fallback: false,
-                is_more_specific: false,
-            })
-        };
-        for path in [Some(script), page.as_deref()].into_iter().flatten() {
-            let Some(other) =
-                table.route_at(request, path, |bypass| self.is_bypassed_by(bypass))?
-            else {
-                continue;
-            };
-            let Route { policies, action, .. } = &*routes[other];
+        if let Some(other) = self.competing_route(table, request, script)? {
+            let if_equal = if self.routes[other].policies.php.is_some() { other } else { taken };
+            taken = self.stricter_route(taken, other)?.unwrap_or(if_equal);
+        }
 
-            let is_overruled = routes[other].is_overruled_at(request.path());
-            let is_other_application =
-                path != script && policies.php.is_none() && action.serves_path();
-            if is_overruled || is_other_application {
-                continue;
-            }
-
-            match (bypasses(taken, other), bypasses(other, taken)) {
-                // No route has the guards of both.
-                (true, true) => return Err(Reason::BadTarget),
-                (true, false) => taken = other,
-                (false, false) if path == script && policies.php.is_some() => taken = other,
-                (false, _) => {}
+        if let Some(page) = page
+            && let Some(other) = self.competing_route(table, request, &page)?
+        {
+            let Route { policies, action, .. } = &*self.routes[other];
+            let is_other_application = policies.php.is_none() && action.serves_path();
+            if !is_other_application {
+                taken = self.stricter_route(taken, other)?.unwrap_or(taken);
             }
         }
         Ok(taken)
+    }
+
+    /// The route that the request would take with `path`, unless its own route is an exception to that one.
+    fn competing_route(
+        &self,
+        table: &RouteTable,
+        request: &impl Request,
+        path: &str,
+    ) -> Result<Option<usize>, Reason> {
+        let found = table.route_at(request, path, |bypass| self.is_bypassed_by(bypass))?;
+        Ok(found.filter(|index| !self.routes[*index].is_overruled_at(request.path())))
+    }
+
+    /// The route that has the checks of both; `None` if they have the same. If each has a check that the
+    /// other lacks, the request is rejected.
+    fn stricter_route(&self, one: usize, other: usize) -> Result<Option<usize>, Reason> {
+        let first = Some(&*self.routes[one]);
+        let second = Some(&*self.routes[other]);
+
+        match (self.misses_check(first, second, false), self.misses_check(second, first, false)) {
+            (true, true) => Err(Reason::BadTarget),
+            (true, false) => Ok(Some(other)),
+            (false, true) => Ok(Some(one)),
+            (false, false) => Ok(None),
+        }
     }
 
     /// Whether the target may read the request's path, as it was `received`, as that of a route that keeps
@@ -136,47 +153,63 @@ impl RouteSet<'_> {
     /// Whether the route `other` denies access that `taken` grants. Limits do not count, and neither
     /// does a 404, which only says that a file is not offered under that URL.
     pub fn is_stricter(&self, other: &Route, taken: &Route) -> bool {
-        let is_not_found = matches!(
-            other.action,
-            Action::Respond { status: 404, .. } | Action::Reject(Reason::NoRoute)
-        );
-        (other.action.rejects_all() && !is_not_found)
+        (other.action.rejects_all() && !is_not_found(&other.action))
             || self.compare(&taken.policies, &other.policies).is_weaker_in(Role::Guard)
     }
 
     /// Whether the request reaches a target without a check that the other route would have
     /// applied, or misses the destination of a more specific route.
     pub fn is_bypassed_by(&self, bypass: PathBypass) -> bool {
-        let [taken, other] =
-            [bypass.taken, bypass.other].map(|index| self.routes.get(index?).map(AsRef::as_ref));
-        if bypass.is_more_specific && other.is_some_and(|other| self.diverges(taken, other)) {
-            return true;
+        let taken = self.route(bypass.taken);
+        let other = self.route(bypass.other);
+
+        let is_misrouted = bypass.is_more_specific && self.misses_destination(taken, other);
+        is_misrouted || self.misses_check(taken, other, bypass.is_fallback)
+    }
+
+    /// Here and below, `None` stands for the requests that match no route.
+    fn route(&self, index: Option<usize>) -> Option<&Route> {
+        self.routes.get(index?).map(AsRef::as_ref)
+    }
+
+    fn misses_destination(&self, taken: Option<&Route>, other: Option<&Route>) -> bool {
+        match (taken, other) {
+            (_, Some(other)) => self.diverges(taken, other),
+            (Some(taken), None) => taken.action.serves_path() && !self.forwards_like(taken),
+            (None, None) => false,
         }
-        if !taken.map_or(self.pool.is_some(), |route| route.action.serves_path()) {
+    }
+
+    /// Whether `taken` serves the request without a check of `other`. Legitimate clients cause
+    /// [fallbacks](PathBypass::is_fallback), so neither a 404 nor a limit counts for those.
+    fn misses_check(
+        &self,
+        taken: Option<&Route>,
+        other: Option<&Route>,
+        is_fallback: bool,
+    ) -> bool {
+        // A fixed response or a redirect is the same however a server would read the path.
+        let serves_path = taken.map_or(self.pool.is_some(), |route| route.action.serves_path());
+        if !serves_path {
             return false;
         }
-        if bypass.is_more_specific
-            && other.is_none()
-            && taken.is_some_and(|taken| !self.forwards_like(taken))
-        {
-            return true;
-        }
+
         let is_rejected = match other.map(|route| &route.action) {
-            None => self.pool.is_none() && !bypass.is_fallback,
-            Some(Action::Respond { status: 404, .. } | Action::Reject(Reason::NoRoute)) => {
-                !bypass.is_fallback
-            }
+            None => self.pool.is_none() && !is_fallback,
+            Some(action) if is_not_found(action) => !is_fallback,
             Some(Action::Reject(_)) => true,
             Some(Action::Respond { status, .. }) => *status >= 400,
             Some(_) => false,
         };
+
         let nothing = Policies::default();
-        let [taken, other] =
-            [taken, other].map(|route| route.map_or(&nothing, |route| &route.policies));
+        let taken = taken.map_or(&nothing, |route| &route.policies);
+        let other = other.map_or(&nothing, |route| &route.policies);
         let comparison = self.compare(taken, other);
+
         is_rejected
             || comparison.is_weaker_in(Role::Guard)
-            || (!bypass.is_fallback && comparison.is_weaker_in(Role::Limit))
+            || (!is_fallback && comparison.is_weaker_in(Role::Limit))
     }
 
     /// Whether a route leads where requests without a route go.
@@ -187,11 +220,11 @@ impl RouteSet<'_> {
     /// Whether `other` would send the request to another pool or URL, or with edits that `taken`
     /// lacks.
     fn diverges(&self, taken: Option<&Route>, other: &Route) -> bool {
-        let has_same_action = match (taken, &other.action) {
-            (Some(taken), action) => taken.action == *action,
-            (None, Action::Pool(pool)) => self.pool == Some(pool),
-            (None, _) => false,
+        let has_same_action = match taken {
+            Some(taken) => taken.action == other.action,
+            None => self.forwards_like(other),
         };
+
         let nothing = Policies::default();
         let taken = taken.map_or(&nothing, |route| &route.policies);
         let comparison = self.compare(taken, &other.policies);
@@ -207,4 +240,8 @@ impl RouteSet<'_> {
     ) -> Comparison<'p> {
         Comparison { taken, other, listener_jwt: self.jwt }
     }
+}
+
+fn is_not_found(action: &Action) -> bool {
+    matches!(action, Action::Respond { status: 404, .. } | Action::Reject(Reason::NoRoute))
 }
