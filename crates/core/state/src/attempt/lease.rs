@@ -25,6 +25,7 @@ use crate::clock::{uptime, uptime_at};
 use crate::counters::{ByteMeter, TargetCounters};
 use crate::pools::idle_connections::IdlePermit;
 use crate::pools::pool::{Observation, Pool, TargetReport, TargetSlot};
+use crate::pools::request_errors::Distribution;
 use crate::pools::target::{Target, TargetLive};
 use crate::select::selection::{Selection, release_permit};
 use crate::status::error_detail::ErrorDetail;
@@ -453,16 +454,15 @@ impl Lease {
     /// Returns whether the error is excused.
     fn record_url_error(&self, request: &Head, client: Option<IpAddr>) -> bool {
         let config = &self.pool.config;
-        let alternate = config.affinity.is_none()
-            && matches!(config.algorithm, Algorithm::RoundRobin | Algorithm::LeastConnections);
+        let distribution = match config.algorithm {
+            _ if config.affinity.is_some() => Distribution::Sticky,
+            Algorithm::RoundRobin | Algorithm::LeastConnections => Distribution::Alternating,
+            _ => Distribution::Other,
+        };
+
+        let errors = &self.pool.live.request_errors;
         self.pool.target_slots.len() > 1
-            && self.pool.live.request_errors.record_error(
-                request,
-                self.slot,
-                client,
-                config.affinity.is_some(),
-                alternate,
-            )
+            && errors.record_error(request, self.slot, client, distribution)
     }
 
     /// Records a final response head that arrived before the end of the request, and so has no
