@@ -3,6 +3,7 @@
 //! Regular expressions are not analysed: one is compared only with exact values, with an equal
 //! expression, and by its literal prefixes.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -31,59 +32,91 @@ pub fn shadowed_routes(
     if candidates.is_empty() {
         return Vec::new();
     }
-    let (owners, expanded): (Vec<_>, Vec<_>) = routes
-        .iter()
-        .enumerate()
-        .flat_map(|(at, route)| route.expanded().map(move |when| (at, when)))
-        .unzip();
-    let found = shadowed_without_lists(
-        &expanded.iter().map(AsRef::as_ref).collect::<Vec<_>>(),
-        (0..owners.len()).filter(|at| candidates.contains(&owners[*at])),
-        |loser, winner| owners[loser] != owners[winner] && matters(owners[loser], owners[winner]),
-    );
-    let found = found.into_iter().map(|(loser, winner)| (owners[loser], owners[winner]));
-    found.filter(|(loser, _)| candidates.remove(loser)).collect()
-}
 
-fn shadowed_without_lists(
-    routes: &[&RouteConditions],
-    candidates: impl Iterator<Item = usize>,
-    matters: impl Fn(usize, usize) -> bool,
-) -> Vec<(usize, usize)> {
-    let may_lose = |index: &usize| routes[*index].order.is_none() && !routes[*index].matches_all();
-    let mut candidates: Vec<_> = candidates.filter(may_lose).collect();
-    if candidates.is_empty() {
-        return Vec::new();
-    }
-    let ranks: Vec<_> =
-        routes.iter().enumerate().map(|(at, route)| (route.precedence(), Reverse(at))).collect();
-    // Those with the lowest rank are the most likely to lose, so they get the budget.
-    candidates.sort_by_key(|index| ranks[*index]);
-    let ranks = &ranks;
-    let before = |other: usize| (0..routes.len()).filter(move |at| ranks[*at] > ranks[other]);
-    let prefixes: Vec<_> = routes.iter().map(|route| PathPrefixes::of(route)).collect();
+    let rules = ranked_rules(routes);
     let mut budget = MAX_COMPARISONS;
     let mut found = Vec::new();
-    for loser in candidates {
-        let Some(left) = budget.checked_sub(routes.len()) else { break };
-        budget = left;
-        let lost = routes[loser];
-        for winner in before(loser) {
-            let won = routes[winner];
-            let overlaps = lost.overlaps(won) && prefixes[loser].overlaps(&prefixes[winner]);
-            if !overlaps || lost.covers(won) || !matters(loser, winner) {
-                continue;
-            }
-            let Some(left) = budget.checked_sub(routes.len()) else { break };
-            budget = left;
-            // A third route may already decide about the requests that both match.
-            if !before(winner).any(|at| routes[at].covers_common(lost, won)) {
-                found.push((loser, winner));
-                break;
-            }
+
+    // The rules with the lowest rank are the most likely to lose, so they get the budget.
+    let mut losers: Vec<_> =
+        rules.iter().filter(|rule| candidates.contains(&rule.route) && rule.may_lose()).collect();
+    losers.sort_by_key(|rule| rule.rank);
+
+    for loser in losers {
+        let Some(winner) = find_winner(loser, &rules, &matters, &mut budget) else { continue };
+
+        let is_first_loss = candidates.remove(&loser.route);
+        if is_first_loss {
+            found.push((loser.route, winner.route));
         }
     }
     found
+}
+
+/// One combination of a host and a path of a route.
+struct Rule<'r> {
+    /// The index of the route.
+    route: usize,
+    when: Cow<'r, RouteConditions>,
+    prefixes: PathPrefixes,
+    /// The rule with the higher rank wins.
+    rank: usize,
+}
+
+impl Rule<'_> {
+    fn may_lose(&self) -> bool {
+        self.when.order.is_none() && !self.when.matches_all()
+    }
+
+    /// Whether this rule takes requests of `other`, and is no mere exception to it.
+    fn shadows(&self, other: &Rule<'_>) -> bool {
+        self.rank > other.rank
+            && self.route != other.route
+            && other.when.overlaps(&self.when)
+            && other.prefixes.overlaps(&self.prefixes)
+            && !other.when.covers(&self.when)
+    }
+}
+
+/// The rules of all routes, in the order of the configuration.
+fn ranked_rules<'r>(routes: &[&'r RouteConditions]) -> Vec<Rule<'r>> {
+    let mut rules = Vec::new();
+    for (route, conditions) in routes.iter().copied().enumerate() {
+        for when in conditions.expanded() {
+            rules.push(Rule { route, prefixes: PathPrefixes::of(&when), when, rank: 0 });
+        }
+    }
+
+    let mut by_rank: Vec<_> = (0..rules.len()).collect();
+    by_rank.sort_by_cached_key(|index| (rules[*index].when.precedence(), Reverse(*index)));
+    for (rank, index) in by_rank.into_iter().enumerate() {
+        rules[index].rank = rank;
+    }
+    rules
+}
+
+/// The first rule to which `loser` loses requests. Each pass over the rules is taken from `budget`.
+fn find_winner<'s, 'r>(
+    loser: &Rule<'r>,
+    rules: &'s [Rule<'r>],
+    matters: &dyn Fn(usize, usize) -> bool,
+    budget: &mut usize,
+) -> Option<&'s Rule<'r>> {
+    *budget = budget.checked_sub(rules.len())?;
+
+    for winner in rules {
+        if !winner.shadows(loser) || !matters(loser.route, winner.route) {
+            continue;
+        }
+        *budget = budget.checked_sub(rules.len())?;
+
+        // A third rule may already decide about the requests that both match.
+        let mut higher = rules.iter().filter(|third| third.rank > winner.rank);
+        if !higher.any(|third| third.when.covers_common(&loser.when, &winner.when)) {
+            return Some(winner);
+        }
+    }
+    None
 }
 
 /// Every path of a route, with a slash appended, begins with one of these.
@@ -136,10 +169,8 @@ impl RouteConditions {
 
     /// Whether this matches every request that both others match. All must be expanded.
     pub fn covers_common(&self, one: &Self, other: &Self) -> bool {
+        // A request that matches both meets each condition that either of them has.
         let either = |holds: &dyn Fn(&Self) -> bool| holds(one) || holds(other);
-        let has_pairs = |pairs: fn(&Self) -> &Vec<(String, ValueMatcher)>| {
-            pairs(self).iter().all(|pair| either(&|inner| implies(pairs(inner), pair)))
-        };
         either(&|inner| host_covers(self.host.as_ref(), inner.host.as_ref()))
             && either(&|inner| path_covers(self.path.as_ref(), inner.path.as_ref()))
             && either(&|inner| list_covers(&self.methods, &inner.methods, String::eq))
@@ -148,9 +179,9 @@ impl RouteConditions {
             && self.random_below.is_none_or(|limit| {
                 either(&|inner| inner.random_below.is_some_and(|own| own <= limit))
             })
-            && has_pairs(|when| &when.headers)
-            && has_pairs(|when| &when.query)
-            && has_pairs(|when| &when.cookies)
+            && implies_all(&one.headers, &other.headers, &self.headers)
+            && implies_all(&one.query, &other.query, &self.query)
+            && implies_all(&one.cookies, &other.cookies, &self.cookies)
             && self.constraints.iter().all(|own| either(&|inner| inner.constraints.contains(own)))
     }
 
@@ -164,6 +195,13 @@ impl RouteConditions {
             && pairs_overlap(&self.query, &other.query)
             && pairs_overlap(&self.cookies, &other.cookies)
     }
+}
+
+type Pair = (String, ValueMatcher);
+
+/// Whether each of the `wanted` pairs follows from one of two lists.
+fn implies_all(one: &[Pair], other: &[Pair], wanted: &[Pair]) -> bool {
+    wanted.iter().all(|pair| implies(one, pair) || implies(other, pair))
 }
 
 pub(crate) fn host_covers(outer: Option<&HostPattern>, inner: Option<&HostPattern>) -> bool {
