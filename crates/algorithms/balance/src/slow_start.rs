@@ -1,4 +1,8 @@
 //! Slow start for the algorithms that a reduced weight alone does not ramp up.
+//!
+//! Take a starting target with the weight 1 beside another with the weight 10. Under light load,
+//! least connections would never choose it, so it gets a minimum share: one draw in 11. With `first`, it
+//! would get everything at once, so it gets a maximum share: one choice in 10.
 
 use crate::algorithm::Algorithm;
 use crate::candidate::{Candidate, TargetIndex};
@@ -9,9 +13,9 @@ use crate::pick_context::Loads;
 pub(crate) enum SlowStart {
     /// A comparison by load never chooses the lighter of two idle targets. So while one is idle, it
     /// gets the draws below its bound, out of `total`.
-    Minimum { bounds: Vec<(TargetIndex, u64)>, total: u64 },
+    MinimumShares { bounds: Vec<(TargetIndex, u64)>, total: u64 },
     /// `first` ignores weights. So each target takes part in this many tenths of the choices.
-    Maximum(Vec<(TargetIndex, u8)>),
+    MaximumShares(Vec<(TargetIndex, u8)>),
 }
 
 impl SlowStart {
@@ -21,34 +25,43 @@ impl SlowStart {
         candidates: &[Candidate],
         tenths: &[u8],
     ) -> Option<Self> {
-        let all = (0..).map(TargetIndex).zip(candidates.iter().zip(tenths));
-        let eligible = all.filter(|(_, (candidate, _))| candidate.is_eligible());
-        let starting = eligible.clone().filter(|(_, (_, tenths))| **tenths < 10);
-        starting.clone().next()?;
-        match algorithm {
-            Algorithm::First => {
-                Some(Self::Maximum(starting.map(|(slot, (_, tenths))| (slot, *tenths)).collect()))
+        let mut starting = Vec::new();
+        for (index, (candidate, &tenths)) in candidates.iter().zip(tenths).enumerate() {
+            if candidate.is_eligible() && tenths < 10 {
+                starting.push((TargetIndex(index as u32), tenths));
             }
+        }
+
+        match algorithm {
+            _ if starting.is_empty() => None,
+            Algorithm::First => Some(Self::MaximumShares(starting)),
             Algorithm::LeastConnections | Algorithm::P2c | Algorithm::PeakEwma => {
-                let priority =
-                    eligible.clone().map(|(_, (candidate, _))| candidate.priority).min()?;
-                let weight = |one: &Candidate| {
-                    if one.priority == priority { u64::from(one.bounded_weight()) } else { 0 }
-                };
-                let total = eligible.map(|(_, (candidate, _))| weight(candidate)).sum();
-                let bounds = starting.scan(0, |bound, (slot, (candidate, _))| {
-                    *bound += weight(candidate);
-                    Some((slot, *bound))
-                });
-                Some(Self::Minimum { bounds: bounds.collect(), total })
+                Self::minimum_shares(candidates, &starting)
             }
             _ => None,
         }
     }
 
+    /// Gives each starting target a range of draws as wide as its weight. Backups get none.
+    fn minimum_shares(candidates: &[Candidate], starting: &[(TargetIndex, u8)]) -> Option<Self> {
+        let eligible = candidates.iter().filter(|candidate| candidate.is_eligible());
+        let best_priority = eligible.clone().map(|candidate| candidate.priority).min()?;
+        let weight = |one: &Candidate| {
+            if one.priority == best_priority { u64::from(one.bounded_weight()) } else { 0 }
+        };
+
+        let mut bounds = Vec::new();
+        let mut bound = 0;
+        for &(slot, _) in starting {
+            bound += weight(candidates.get(slot.0 as usize)?);
+            bounds.push((slot, bound));
+        }
+        Some(Self::MinimumShares { bounds, total: eligible.map(weight).sum() })
+    }
+
     /// The target whose turn it is, if any.
     pub(crate) fn due<L: Loads>(&self, loads: &L, random: u64) -> Option<TargetIndex> {
-        let Self::Minimum { bounds, total } = self else { return None };
+        let Self::MinimumShares { bounds, total } = self else { return None };
         let draw = mix(random).checked_rem(*total)?;
         let (slot, _) = *bounds.get(bounds.partition_point(|(_, bound)| *bound <= draw))?;
         (loads.in_flight(slot) == 0 && loads.admits(slot)).then_some(slot)
@@ -56,7 +69,7 @@ impl SlowStart {
 
     /// Whether the target takes part in this choice.
     pub(crate) fn includes(&self, slot: TargetIndex, random: u64) -> bool {
-        let Self::Maximum(starting) = self else { return true };
+        let Self::MaximumShares(starting) = self else { return true };
         let found = starting
             .binary_search_by_key(&slot, |(slot, _)| *slot)
             .ok()

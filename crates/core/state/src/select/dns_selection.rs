@@ -1,5 +1,9 @@
 //! Selects targets for clients that connect to them directly after a DNS response. Nothing is
 //! leased, since we never learn when such a client is done.
+//!
+//! A response has only targets of the best available priority. Most clients use its first address, so
+//! affinity or the pool's algorithm decides that one, and further picks fill the rest. With the targets
+//! `a` and `b`, a backup `c` and round robin, the responses are `a b`, then `b a`, and never have `c`.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -7,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use evenkeel_balance::{Algorithm, HashKey, Loads, PickContext, Table, TargetIndex, hash_ip, pick};
+use evenkeel_balance::{Algorithm, HashKey, Loads, PickContext, TargetIndex, hash_ip, pick};
 use evenkeel_config::{AffinitySource, ClientKey, DnsService, OnAllDown, RateLimit};
 use evenkeel_rate_limit::{Quota, Rate};
 use evenkeel_types::{PoolName, SplitMix64, Weight};
@@ -114,7 +118,7 @@ impl DnsPools {
             || clients(pool).is_some()
     }
 
-    /// At most `most` addresses of available targets, the best one first; empty if they all have
+    /// At most `max` addresses of available targets, the best one first; empty if they all have
     /// the other family, and `None` if no target is available. `is_unverified` means that the
     /// client address is only what the query claims. Such an address is not stored, since an
     /// attacker could displace all real clients; a hash replaces affinity instead.
@@ -128,53 +132,38 @@ impl DnsPools {
     ) -> Option<Vec<SocketAddr>> {
         let pool = &*self.pools[name];
         let tried = TriedTargets::default();
-        // The last tier holds the targets that are down, which `on_all_down` handles.
-        let (tier, table) =
-            pool.tiers[..TIERS - 1].iter().enumerate().find(|(_, table)| !table.is_empty())?;
         let loads = PoolLoads { pool, tried: &tried, now: context.now, is_upgrade: false };
-        let mut candidates = AnswerCandidates {
-            loads,
-            family: AddressFamily::Any,
-            priority: None,
-            taken: Vec::new(),
-        };
-        // Backups stay out of the response while a preferred target is available, whatever its
-        // family.
-        let preferred = pick(table, &candidates, PickContext { sequence: 0, hash: 0, random: 0 })?;
-        candidates.priority = Some(candidates.target(preferred).priority);
+        let of_any_family = AnswerCandidates::best(&loads)?;
+        let mut candidates = of_any_family.of_family(family);
+
+        // A bound client gets the same further addresses each time.
         let hash = context.affinity_addr.map_or(0, hash_ip);
-        let affinity = clients(pool).zip(context.affinity_addr);
-        // Unlike a proxied client, it leaves a draining target, which would otherwise never be
-        // idle.
-        let serves = |slot: &TargetIndex| {
-            candidates.admits(*slot) && candidates.target(*slot).tier(pool.fail_open) == Some(tier)
-        };
-        let known = affinity.and_then(|(clients, ip)| match pool.config.algorithm.key() {
-            HashKey::ClientIp | HashKey::ClientIpPort if is_unverified => None,
-            _ if is_unverified => by_hash(pool, hash, serves),
-            _ => pool.slots.get(&clients.lookup(ip, context.now)?.target).copied().filter(serves),
-        });
-        let mut random = SplitMix64::new(if known.is_some() { hash } else { context.random });
-        let mut ticket =
+        let bound = of_any_family.bound_target(context, is_unverified);
+        let mut random = SplitMix64::new(if bound.is_some() { hash } else { context.random });
+        let mut draw =
             || PickContext { sequence: random.next_u64(), hash, random: random.next_u64() };
-        let first = known.or_else(|| {
-            candidates.in_turn(table, family, &self.live.turns[name][family as usize], ticket())
-        });
-        if let Some(((clients, ip), slot)) = affinity.zip(first).filter(|_| !is_unverified) {
+
+        let turns = &self.live.turns[name][family as usize];
+        let chosen = bound.or_else(|| of_any_family.in_turn(family, turns, draw()));
+        if !is_unverified
+            && let (Some(clients), Some(ip), Some(slot)) =
+                (clients(pool), context.affinity_addr, chosen)
+        {
             clients.remember(ip, candidates.target(slot).id, context.now);
         }
-        candidates.family = family;
-        let mut first = first.filter(|slot| candidates.admits(*slot));
+
+        // A client stays bound to a target that has no address of the queried family.
+        let mut first = chosen.filter(|slot| candidates.admits(*slot));
         let mut addresses = Vec::new();
         while addresses.len() < max
-            && let Some(slot) = first.take().or_else(|| pick(table, &candidates, ticket()))
+            && let Some(slot) = first.take().or_else(|| candidates.pick(draw()))
         {
             let target = candidates.target(slot);
             addresses.extend(family.of(target).take(max - addresses.len()));
-            target.live.count_start(context.worker);
-            let counters = target.live.counters(context.worker);
-            counters.ended.add(1);
             candidates.taken.push(slot);
+
+            target.live.count_start(context.worker);
+            target.live.counters(context.worker).ended.add(1);
         }
         Some(addresses)
     }
@@ -228,7 +217,8 @@ fn by_hash(pool: &Pool, hash: u64, serves: impl Fn(&TargetIndex) -> bool) -> Opt
 
 /// The targets that may still be added to a response.
 struct AnswerCandidates<'p> {
-    loads: PoolLoads<'p>,
+    loads: &'p PoolLoads<'p>,
+    tier: usize,
     family: AddressFamily,
     priority: Option<u16>,
     taken: Vec<TargetIndex>,
@@ -239,25 +229,68 @@ impl<'p> AnswerCandidates<'p> {
         &self.loads.pool.targets[slot.0 as usize]
     }
 
+    /// The targets with the best available priority. Backups stay out of a response while a preferred
+    /// target is available, whatever its family.
+    fn best(loads: &'p PoolLoads<'p>) -> Option<Self> {
+        // The last tier holds the targets that are down, which `on_all_down` handles.
+        let tier = loads.pool.tiers[..TIERS - 1].iter().position(|table| !table.is_empty())?;
+        let all =
+            Self { loads, tier, family: AddressFamily::Any, priority: None, taken: Vec::new() };
+
+        let preferred = all.pick(PickContext { sequence: 0, hash: 0, random: 0 })?;
+        Some(Self { priority: Some(all.target(preferred).priority), ..all })
+    }
+
+    fn of_family(&self, family: AddressFamily) -> Self {
+        Self { family, taken: Vec::new(), ..*self }
+    }
+
+    fn pick(&self, context: PickContext) -> Option<TargetIndex> {
+        pick(&self.loads.pool.tiers[self.tier], self, context)
+    }
+
+    /// The target to which affinity binds the client. Unlike a proxied client, it leaves a draining
+    /// target, which would otherwise never be idle.
+    fn bound_target(&self, context: &SelectionContext, is_unverified: bool) -> Option<TargetIndex> {
+        let pool = self.loads.pool;
+        let clients = clients(pool)?;
+        let ip = context.affinity_addr?;
+        let serves = |slot: &TargetIndex| {
+            self.admits(*slot) && self.target(*slot).tier(pool.fail_open) == Some(self.tier)
+        };
+
+        if !is_unverified {
+            let remembered = clients.lookup(ip, context.now)?.target;
+            return pool.slots.get(&remembered).copied().filter(serves);
+        }
+        match pool.config.algorithm.key() {
+            // The algorithm itself keeps the client on one target.
+            HashKey::ClientIp | HashKey::ClientIpPort => None,
+            _ => by_hash(pool, hash_ip(ip), serves),
+        }
+    }
+
     /// The algorithm's choice within a family.
     fn in_turn(
-        &mut self,
-        table: &Table,
+        &self,
         family: AddressFamily,
         turns: &AtomicU64,
-        ticket: PickContext,
+        context: PickContext,
     ) -> Option<TargetIndex> {
-        let next = || PickContext { sequence: turns.fetch_add(1, Relaxed), ..ticket };
+        let next_turn = || PickContext { sequence: turns.fetch_add(1, Relaxed), ..context };
+
+        // Round robin skips the turns of the other family's targets. Giving them to their neighbours
+        // would distort the weights.
         if self.loads.pool.config.algorithm == Algorithm::RoundRobin {
-            // Skip the turns of the other family's targets. Giving them to their neighbours would
-            // distort the weights.
-            let mut chosen = (0..MAX_SKIPPED_TURNS).filter_map(|_| pick(table, &*self, next()));
-            if let Some(slot) = chosen.find(|slot| family.of(self.target(*slot)).next().is_some()) {
-                return Some(slot);
+            for _ in 0..MAX_SKIPPED_TURNS {
+                if let Some(slot) = self.pick(next_turn())
+                    && family.of(self.target(slot)).next().is_some()
+                {
+                    return Some(slot);
+                }
             }
         }
-        self.family = family;
-        pick(table, &*self, next())
+        self.of_family(family).pick(next_turn())
     }
 }
 
