@@ -2,6 +2,9 @@
 //!
 //! The last of them sends totals, which include those of the older ones up to its replacement. From
 //! then on, the older ones report what their counters have gained.
+//!
+//! A record has a field on each line. The last field has the sums, and the others are its key. After
+//! the total `total\nstalls\n5` and the gain `total\nstalls\n2`, this process applies `total\nstalls\n7`.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -18,11 +21,7 @@ pub(crate) struct InheritedCounters {
 impl InheritedCounters {
     /// Takes any record of the last old process, and returns the one to apply.
     pub(crate) fn with_gains(&mut self, record: &str) -> String {
-        let is_counter = |(key, _): &(&str, &str)| {
-            key.ends_with("\ncounts")
-                || matches!(key.split('\n').next(), Some("listener" | "route" | "total"))
-        };
-        let Some((key, sums)) = record.rsplit_once('\n').filter(is_counter) else {
+        let Some((key, sums)) = record.rsplit_once('\n').filter(|(key, _)| is_counter(key)) else {
             return record.to_owned();
         };
         self.totals.insert(key.to_owned(), sums.to_owned());
@@ -45,17 +44,35 @@ impl InheritedCounters {
 
 /// The difference between two lists of totals.
 pub(crate) fn gains(before: &[String], now: &[String]) -> Vec<String> {
-    let before: HashMap<_, _> =
+    let earlier: HashMap<_, _> =
         before.iter().filter_map(|record| record.rsplit_once('\n')).collect();
-    let gain = |now: &String| {
-        let (key, now) = now.rsplit_once('\n').filter(|(key, now)| before.get(key) != Some(now))?;
-        let before: HashMap<_, _> = parse(before.get(key).unwrap_or(&"")).collect();
-        let gained = parse(now).map(|(name, sum)| {
-            (name.to_owned(), sum.saturating_sub(*before.get(name).unwrap_or(&0)))
-        });
-        Some(record(key, &gained.collect()))
-    };
-    now.iter().filter_map(gain).collect()
+
+    let mut records = Vec::new();
+    for (key, sums) in now.iter().filter_map(|record| record.rsplit_once('\n')) {
+        let earlier_sums = earlier.get(key).copied();
+        if earlier_sums != Some(sums) {
+            records.push(record(key, &difference(sums, earlier_sums.unwrap_or_default())));
+        }
+    }
+    records
+}
+
+fn difference(sums: &str, earlier_sums: &str) -> Sums {
+    let earlier: HashMap<_, _> = parse(earlier_sums).collect();
+
+    let mut gained = Sums::new();
+    for (name, sum) in parse(sums) {
+        let earlier_sum = earlier.get(name).copied().unwrap_or(0);
+        gained.insert(name.to_owned(), sum.saturating_sub(earlier_sum));
+    }
+    gained
+}
+
+/// Whether a record has sums. Others have state, such as the health of a target.
+fn is_counter(key: &str) -> bool {
+    let kind = key.split('\n').next();
+    let is_of_target = key.ends_with("\ncounts");
+    is_of_target || matches!(kind, Some("listener" | "route" | "total"))
 }
 
 fn parse(sums: &str) -> impl Iterator<Item = (&str, u64)> {
