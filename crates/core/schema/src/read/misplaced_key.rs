@@ -1,4 +1,8 @@
 //! Advice for keys in the wrong table.
+//!
+//! The advice that assumes the least comes first: the exact key in a table nearby, then a similar key of
+//! this table, then the exact key anywhere. So `rise` in `[pool.app]` "belongs in" that pool's `health`,
+//! and `algoritm` gets "did you mean".
 
 use super::TableReader;
 use crate::definition::{KeyDefinition, Section, ValueKind};
@@ -15,34 +19,40 @@ impl<'a> TableReader<'a> {
         }
 
         let sections = (self.cx.catalog)();
-        if let Some(later) =
-            unsupported_key(word, &sections).filter(|_| nearest(word, self.known()).is_none())
-        {
+        let is_misspelt = nearest(word, self.known()).is_some();
+        if !is_misspelt && let Some(later) = unsupported_key(word, &sections) {
             return self.cx.problem(
                 &position,
                 later.unsupported_message(),
                 Some(later.doc.to_owned()),
             );
         }
+
+        let advice =
+            self.certain_advice(key, &sections).unwrap_or_else(|| self.guess(word, &sections));
+        self.cx.problem(&position, format!("unknown key {word:?}{}", self.within()), Some(advice));
+    }
+
+    fn certain_advice(&self, key: &Member, sections: &[&'static Section]) -> Option<String> {
         let number = match key.value.data {
             Data::Integer(number) => Some(number.to_string()),
             _ => None,
         };
-        let rewritten = rewritten(word, number.as_deref(), self.known());
-        let advice = rewritten
+
+        rewritten(&key.name, number.as_deref(), self.known())
             .or_else(|| self.unquoted_host(key))
-            .or_else(|| self.inside(word))
-            .or_else(|| self.outside(word, &sections))
-            .unwrap_or_else(|| {
-                match (nearest(word, self.known()), only_section_with(word, &sections)) {
-                    (Some(near), _) => format!("did you mean `{near}`?"),
-                    (None, Some(path)) => format!("`{word}` belongs in [{path}]"),
-                    (None, None) => {
-                        format!("the keys here are {}", self.known().collect::<Vec<_>>().join(", "))
-                    }
-                }
-            });
-        self.cx.problem(&position, format!("unknown key {word:?}{}", self.within()), Some(advice));
+            .or_else(|| self.inside(&key.name))
+            .or_else(|| self.outside(&key.name, sections))
+    }
+
+    fn guess(&self, word: &str, sections: &[&'static Section]) -> String {
+        if let Some(near) = nearest(word, self.known()) {
+            format!("did you mean `{near}`?")
+        } else if let Some(path) = only_section_with(word, sections) {
+            format!("`{word}` belongs in [{path}]")
+        } else {
+            format!("the keys here are {}", self.known().collect::<Vec<_>>().join(", "))
+        }
     }
 
     /// Advice for `[site.example.com]`, which TOML reads as the table `com` of the site `example`.
@@ -63,10 +73,8 @@ impl<'a> TableReader<'a> {
 
     /// Advice for a key that belongs in one or more inner tables of this one.
     fn inside(&self, word: &str) -> Option<String> {
-        let has = |key: &&KeyDefinition| {
-            let found = key.kind.section().and_then(|section| section.own_key(word));
-            found.is_some_and(|found| !matches!(found.kind, ValueKind::Unsupported))
-        };
+        let has =
+            |key: &&KeyDefinition| key.kind.section().is_some_and(|inner| supports(inner, word));
         let position = |key: &'static KeyDefinition| match key.kind {
             ValueKind::List { .. } => format!("{} = [{{ … }}]", key.name),
             ValueKind::Named(section) => format!("[{}]", section.path),
@@ -80,31 +88,32 @@ impl<'a> TableReader<'a> {
     /// belongs to it, so the key was probably meant to be above the header.
     fn outside(&self, word: &str, sections: &[&'static Section]) -> Option<String> {
         let (outer, _) = self.section.path.rsplit_once('.').unwrap_or_default();
-        // `headers = "1s"` among timeouts is a misspelt `header`, not a table in the wrong place.
-        let is_table =
-            self.table.and_then(|table| table.get(word)).is_some_and(|value| value.data.is_table());
-        let is_misspelt = !is_table && nearest(word, self.known()).is_some();
-        let is_plain = |section: &Section| {
-            let key = section
-                .key(word)
-                .filter(|key| !(is_misspelt && matches!(key.kind, ValueKind::Table(_))));
-            key.is_some_and(|key| {
-                !matches!(
-                    key.kind,
-                    ValueKind::Tables(_) | ValueKind::Named(_) | ValueKind::Unsupported
-                )
-            })
-        };
-        if sections
-            .iter()
-            .any(|section| section.path == outer && !outer.is_empty() && is_plain(section))
-        {
+        let mut parents = sections.iter().filter(|section| section.path == outer);
+        if !outer.is_empty() && parents.any(|parent| self.could_move_to(parent, word)) {
             let title = self.title.rsplit_once('.').map_or("", |(title, _)| title);
             return Some(format!("`{word}` belongs in [{title}]: write it above [{}]", self.title));
         }
-        is_plain(sections.first()?).then(|| {
+
+        let top_level = sections.first()?;
+        self.could_move_to(top_level, word).then(|| {
             format!("`{word}` belongs at the top of the file: write it above the first [table]")
         })
+    }
+
+    /// Whether moving the line with this key to an enclosing table is likely to correct it.
+    fn could_move_to(&self, section: &Section, word: &str) -> bool {
+        let Some(key) = section.key(word) else { return false };
+        match key.kind {
+            // These keys have headers of their own, or no effect.
+            ValueKind::Tables(_) | ValueKind::Named(_) | ValueKind::Unsupported => false,
+            // `headers = "1s"` among timeouts is a misspelt `header`, not a table in the wrong place.
+            ValueKind::Table(_) => {
+                let written = self.table.and_then(|table| table.get(word));
+                written.is_some_and(|value| value.data.is_table())
+                    || nearest(word, self.known()).is_none()
+            }
+            _ => true,
+        }
     }
 
     /// Whether the key of this name is misspelt, or in an inner table.
@@ -141,9 +150,13 @@ fn unsupported_key(word: &str, sections: &[&'static Section]) -> Option<&'static
 
 /// The table that has this key, if there is exactly one.
 fn only_section_with(word: &str, sections: &[&'static Section]) -> Option<&'static str> {
-    let has = |section: &Section| {
-        section.own_key(word).is_some_and(|key| !matches!(key.kind, ValueKind::Unsupported))
-    };
-    let mut having = sections.iter().filter(|section| has(section));
-    having.next().filter(|_| having.next().is_none()).map(|section| section.path)
+    let having: Vec<_> = sections.iter().filter(|section| supports(section, word)).collect();
+    match having[..] {
+        [only] => Some(only.path),
+        _ => None,
+    }
+}
+
+fn supports(section: &Section, word: &str) -> bool {
+    section.own_key(word).is_some_and(|key| !matches!(key.kind, ValueKind::Unsupported))
 }

@@ -1,4 +1,8 @@
 //! The files of TLS clients: our own certificate, and the last valid authorities.
+//!
+//! A file that cannot be used is an error at the start. In a reload or an upgrade, its last valid content
+//! stays in use instead. So a reload between the renewal of `client.pem` and that of `client.key` gets a
+//! hint, and the targets still see the old certificate.
 
 use std::sync::Arc;
 
@@ -19,7 +23,7 @@ pub fn last_authorities(source: &dyn Source, paths: &[&str]) -> Option<Arc<Trust
     of_running.or_else(|| source.attachment::<InheritedFiles>()?.authorities(paths))
 }
 
-/// Each TLS client of a configuration, with the files of its authorities.
+/// The TLS clients of pools, checks, collectors, discovery and issuers, with the files of their authorities.
 pub(crate) fn all_authorities(
     running: &Config,
 ) -> impl Iterator<Item = (&Vec<String>, &TlsClient)> {
@@ -42,7 +46,8 @@ pub(crate) fn all_authorities(
         .chain(discovery_sources.chain(issuers).map(|tls| (&tls.ca, &tls.client)))
 }
 
-/// Our own certificate, from the files that these two keys name.
+/// Our own certificate, from the files that these two keys name. Returns `None` if they name no
+/// files, and the files without a certificate if a problem with their content has been reported.
 pub(crate) fn certificate<T: Table, V>(
     reader: &Reader<'_, T>,
     chain: Key<T, V>,
@@ -54,54 +59,81 @@ pub(crate) fn certificate<T: Table, V>(
         reader.conflict(private, "there is a key, but no certificate", "add its `certificate`");
     }
     let cert = cert?;
-    let path = |item: &Item<'_>| item.text().map(str::to_owned);
-    let files = CertificateFiles {
-        cert: path(&cert)?,
-        key: key.as_ref().map_or(Some(None), |key| path(key).map(Some))?,
+    let chain = NamedFile::of(&cert)?;
+    let key = match &key {
+        Some(key) => Some(NamedFile::of(key)?),
+        None => None,
     };
-    let certificate = load(&cert, key.as_ref(), &files);
-    Some((files, certificate))
+    let files = CertificateFiles {
+        cert: chain.path.to_owned(),
+        key: key.as_ref().map(|key| key.path.to_owned()),
+    };
+
+    let last = last_valid_certificate(cert.cx.source, &files);
+    let loaded = load(&chain, key.as_ref(), last.is_some());
+    Some((files, loaded.or(last)))
 }
 
-fn load(cert: &Item<'_>, key: Option<&Item<'_>>, files: &CertificateFiles) -> Option<Certificate> {
-    let last = cert
-        .cx
-        .source
-        .attachment::<crate::Config>()
-        .and_then(|running| last_certificate(running, files));
-    let last = last.or_else(|| {
-        cert.cx.source.attachment::<crate::InheritedFiles>()?.client_certificate(files)
-    });
-    let read = |item: &Item<'_>, path: &str| {
-        let read = item.cx.source.key_file(path);
-        read.map_err(|cause| {
-            report(item, format!("{path} cannot be read: {cause}"), None, last.is_some());
-        })
-        .ok()
+/// A file, with the key at which its problems are reported.
+struct NamedFile<'i, 'a> {
+    item: &'i Item<'a>,
+    path: &'i str,
+}
+
+impl<'i, 'a> NamedFile<'i, 'a> {
+    fn of(item: &'i Item<'a>) -> Option<Self> {
+        Some(Self { item, path: item.text()? })
+    }
+
+    fn read(&self, has_last: bool) -> Option<Vec<u8>> {
+        let content = self.item.cx.source.key_file(self.path);
+        if let Err(cause) = &content {
+            report(self.item, format!("{} cannot be read: {cause}", self.path), None, has_last);
+        }
+        content.ok()
+    }
+}
+
+/// Without `key`, the private key is in the file of the chain. With `has_last`, problems are only hints.
+fn load<'a>(
+    chain: &NamedFile<'_, 'a>,
+    key: Option<&NamedFile<'_, 'a>>,
+    has_last: bool,
+) -> Option<Certificate> {
+    let chain_bytes = chain.read(has_last)?;
+    let key_bytes = match key {
+        Some(key) => key.read(has_last)?,
+        None => chain_bytes.clone(),
     };
-    let Some(chain) = read(cert, &files.cert) else { return last };
-    let own = match key.zip(files.key.as_ref()) {
-        Some((item, path)) => read(item, path),
-        None => Some(chain.clone()),
-    };
-    let Some(own) = own else { return last };
-    let error = match Certificate::read_any(&chain, &own) {
+
+    let error = match Certificate::read_any(&chain_bytes, &key_bytes) {
         Ok(certificate) => {
-            hint(cert, &files.cert, &certificate);
-            if let Some((item, path)) = key.zip(files.key.as_ref()) {
-                hint_notes(item, path, certificate.key_notes());
+            hint(chain.item, chain.path, &certificate);
+            if let Some(key) = key {
+                hint_notes(key.item, key.path, certificate.key_notes());
             }
             return Some(certificate);
         }
         Err(error) => error,
     };
-    let (item, path) =
-        key.zip(files.key.as_ref()).filter(|_| error.is_about_key()).unwrap_or((cert, &files.cert));
-    let advice = (error == CertificateLoadError::NoKey && key.is_none())
-        .then(|| "set `key` to the file that contains it".to_owned())
-        .or_else(|| swapped_advice(&chain, &own));
-    report(item, format!("{path}: {error}"), advice, last.is_some());
-    last
+
+    let faulty = if error.is_about_key() { key.unwrap_or(chain) } else { chain };
+    let advice = if error == CertificateLoadError::NoKey && key.is_none() {
+        Some("set `key` to the file that contains it".to_owned())
+    } else {
+        swapped_advice(&chain_bytes, &key_bytes)
+    };
+    report(faulty.item, format!("{}: {error}", faulty.path), advice, has_last);
+    None
+}
+
+fn last_valid_certificate(source: &dyn Source, files: &CertificateFiles) -> Option<Certificate> {
+    if let Some(running) = source.attachment::<Config>()
+        && let Some(certificate) = last_certificate(running, files)
+    {
+        return Some(certificate);
+    }
+    source.attachment::<InheritedFiles>()?.client_certificate(files)
 }
 
 /// The certificate that a pool of the running configuration, or its health check, read from the
