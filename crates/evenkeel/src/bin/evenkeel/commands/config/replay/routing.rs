@@ -1,5 +1,9 @@
 //! Compares where a logged request went with where a configuration sends it. Nothing is guessed: if
 //! that depends on something that the log does not have, the result says so.
+//!
+//! Both destinations are labels such as `pool app`. The real route table reads the logged request
+//! through [`ReplayedRequest`], which notes the first input that the log lacks. If a route asks for the
+//! header `x-beta`, the result is "pool beta, depending on that header".
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -102,24 +106,9 @@ impl<'c> RouteTables<'c> {
     pub(super) fn compare(&self, logged: &LogEntry) -> Comparison {
         let Some(from) = logged.destination() else { return Comparison::Skipped };
         let name = logged.text("listener");
-        let (to, route, depends_on) = match self.0.get(name) {
-            None => ("no HTTP listener of this name".to_owned(), None, None),
-            Some((listener, _))
-                if !is_forwarded(logged.text("client"))
-                    && !listener.access.admits(ip(logged.text("client"))) =>
-            {
-                (rejection_label(Reason::AddressDenied), None, None)
-            }
-            Some((listener, table)) => {
-                let request = ReplayedRequest { logged, listener, unknown: RefCell::default() };
-                // The log has the path that routes saw, even if it has no canonical form.
-                let found = RequestPath::parse(request.path(), true)
-                    .and_then(|path| listener.route_set().find_route(table, &request, &path));
-                let found = found.map(|index| index.map(|index| &*listener.routes()[index]));
-                let to =
-                    found.map_or_else(rejection_label, |route| request.destination(route, &from));
-                (to, found.ok().flatten(), request.unknown.into_inner())
-            }
+        let Replay { to, route, depends_on } = match self.0.get(name) {
+            Some((listener, table)) => Replay::run(logged, listener, table, &from),
+            None => Replay::without_route("no HTTP listener of this name".to_owned()),
         };
         if to == from && depends_on.is_none() {
             return Comparison::Same;
@@ -135,6 +124,38 @@ impl<'c> RouteTables<'c> {
     }
 }
 
+/// What a listener does with a logged request. The fields are those of [`RoutingChange`].
+struct Replay<'c> {
+    to: String,
+    route: Option<&'c Route>,
+    depends_on: Option<String>,
+}
+
+impl<'c> Replay<'c> {
+    fn without_route(to: String) -> Self {
+        Self { to, route: None, depends_on: None }
+    }
+
+    fn run(logged: &LogEntry, listener: &'c Listener, table: &RouteTable, from: &str) -> Self {
+        // A listener checks its peer, whose address the log lacks for a forwarded client.
+        let client = logged.text("client");
+        if !is_forwarded(client) && !listener.access.admits(ip(client)) {
+            return Self::without_route(rejection_label(Reason::AddressDenied));
+        }
+
+        let request = ReplayedRequest { logged, listener, unknown: RefCell::default() };
+        let mut replay = match request.find_route(table) {
+            Ok(index) => {
+                let route = index.map(|index| &*listener.routes()[index]);
+                Self { to: request.destination(route, from), route, depends_on: None }
+            }
+            Err(reason) => Self::without_route(rejection_label(reason)),
+        };
+        replay.depends_on = request.unknown.into_inner();
+        replay
+    }
+}
+
 /// A logged request as routes see it.
 struct ReplayedRequest<'r> {
     logged: &'r LogEntry,
@@ -144,6 +165,12 @@ struct ReplayedRequest<'r> {
 }
 
 impl ReplayedRequest<'_> {
+    fn find_route(&self, table: &RouteTable) -> Result<Option<usize>, Reason> {
+        // The log has the path that routes saw, even if it has no canonical form.
+        let path = RequestPath::parse(self.path(), true)?;
+        self.listener.route_set().find_route(table, self, &path)
+    }
+
     /// The new destination, in the format of [`LogEntry::destination`]; `from` is the logged one.
     fn destination(&self, route: Option<&Route>, from: &str) -> String {
         let of_listener =
@@ -245,8 +272,16 @@ impl Request for ReplayedRequest<'_> {
             return peer;
         };
         let list = self.header("x-forwarded-for").flatten().unwrap_or_default();
-        let addresses: Vec<_> = list.rsplit(',').map_while(|element| ip(element.trim())).collect();
-        addresses.iter().find(|ip| !trust.is_proxy(**ip)).or(addresses.last()).copied().or(peer)
+
+        // Each proxy appends its peer, so the client is the last address that is no trusted proxy.
+        let mut client = peer;
+        for address in list.rsplit(',').map_while(|element| ip(element.trim())) {
+            client = Some(address);
+            if !trust.is_proxy(address) {
+                break;
+            }
+        }
+        client
     }
 }
 
