@@ -147,7 +147,6 @@ fn a_site_can_choose_local_for_a_public_name() {
     let proxy = start(config(""));
     wait_state(&proxy, "app.localhost", "valid");
 
-    // "listener.NAME.route.issuer"
     assert_eq!(proxy.reload(config("issuer = 'local'")).changes.len(), 3);
     for host in ["a.example.com", "b.example.com", "192.0.2.1"] {
         wait_state(&proxy, host, "valid");

@@ -142,7 +142,6 @@ fn a_node_uses_only_what_its_own_file_allows() {
         node.dir.write("pages/page", "page");
     }
 
-    // "fleet.files", "fleet.env", "fleet.php"
     let config = responding(201)
         + "respond.file = 'pages/page'\n\
         [[listener.web.route]]\nwhen.path = '/a'\nfiles.root = 'pages'\nphp = '127.0.0.1:1'\n\
@@ -213,8 +212,6 @@ fn a_node_keeps_its_own_file_apart() {
     drop(upgraded);
 }
 
-/// "fleet.etcd", "fleet.ca", "fleet.certificate", "fleet.key", "fleet.user", "fleet.password.file",
-/// "fleet.password.env"
 #[test]
 #[ignore = "second tier: needs etcd"]
 fn etcd_is_used_with_tls_and_with_tokens_that_expire() {
@@ -269,7 +266,6 @@ fn etcd_is_used_with_tls_and_with_tokens_that_expire() {
     assert!(!(node.log() + &node.admin.config()).contains("hello"));
 }
 
-/// "fleet.name", "fleet.node"
 #[test]
 #[ignore = "second tier: needs etcd"]
 fn names_keep_fleets_and_nodes_apart() {

@@ -9,7 +9,6 @@ fn keys(etcd: &Etcd, bind: &dyn std::fmt::Display) -> String {
     format!("{}\nsecret.env = 'SECRET'\nbind = '{bind}'\n", etcd.keys())
 }
 
-/// "fleet.secret.env", "fleet.bind"
 #[test]
 #[ignore = "second tier: needs etcd"]
 fn limits_purges_affinity_and_bans_work_across_nodes() {
@@ -75,7 +74,6 @@ fn nodes_that_start_without_etcd_find_their_peers_in_their_copies() {
     nodes.iter().for_each(|node| node.wait_peers(1));
 }
 
-/// "fleet.secret.file", "fleet.advertise"
 #[test]
 #[ignore = "second tier: needs etcd"]
 fn a_peer_with_another_secret_or_a_wrong_address_is_a_problem() {

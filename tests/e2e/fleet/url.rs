@@ -48,7 +48,6 @@ impl Publisher {
     }
 }
 
-/// "fleet.url", "fleet.interval", "fleet.token.env", "fleet.token.file"
 #[test]
 fn a_node_follows_a_url_and_keeps_its_last_valid_copy() {
     let (publisher, [a, b]) = (Publisher::start(), ["a", "b"].map(Origin::start));
@@ -99,7 +98,6 @@ fn a_node_follows_a_url_and_keeps_its_last_valid_copy() {
     assert_eq!(node.status_of("/"), 503);
 }
 
-/// "fleet.trial"
 #[test]
 fn a_text_that_fails_requests_is_withdrawn_until_it_changes() {
     let (publisher, [a, b]) = (Publisher::start(), ["a", "b"].map(Origin::start));

@@ -1,5 +1,4 @@
-//! What a reload does to the keys that name extensions. `tests/e2e/process/keys.rs` checks that
-//! none is missing here.
+//! What a reload does to the keys that name extensions.
 
 use evenkeel::extend::*;
 use evenkeel_testkit::{Origin, WAIT_TIMEOUT, wait_until};

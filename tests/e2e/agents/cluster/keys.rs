@@ -1,5 +1,4 @@
-//! What a reload does to each key of `[cluster]`. `tests/e2e/process/keys.rs` checks that none is
-//! missing here.
+//! What a reload does to each key of `[cluster]`.
 
 use evenkeel_admin_api::Node;
 use evenkeel_testkit::{Evenkeel, TempDir, TestCa, wait_until};

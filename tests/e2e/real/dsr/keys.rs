@@ -1,5 +1,4 @@
-//! What a reload does to each key of `dsr`. `tests/e2e/process/keys.rs` checks that none is missing
-//! here.
+//! What a reload does to each key of `dsr`.
 
 use evenkeel_testkit::wait_until;
 
