@@ -2,6 +2,7 @@
 //!
 //! The suites share one executable, so that they are linked once and their tests overlap in time.
 
+#![allow(clippy::disallowed_methods, reason = "only the queues of the product must be bounded")]
 #![allow(
     clippy::expect_used,
     clippy::panic,

@@ -245,7 +245,7 @@ pub(crate) mod tests {
     #[test]
     fn wrk_sends_the_configured_workload() {
         need!("wrk");
-        let (sender, result) = std::sync::mpsc::channel();
+        let (sender, result) = std::sync::mpsc::sync_channel(16);
         // The server never responds, so that each client sends one request.
         let server = ScriptedServer::start(move |call| {
             let mut wire = call.into_reader();

@@ -1,7 +1,6 @@
 //! The structural rules, checked for the whole workspace: all violations are listed, not only the
 //! first.
 
-mod channels;
 mod cycles;
 mod errors;
 mod layers;
@@ -36,7 +35,6 @@ pub(crate) fn run(root: &Path) -> TaskResult {
     found.extend(cycles::check(&files));
     found.extend(order::check(&files));
     found.extend(errors::check(&files));
-    found.extend(channels::check(&files));
     found.extend(rules::check(&files));
     found.sort();
     found.dedup();

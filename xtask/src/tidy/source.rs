@@ -88,7 +88,7 @@ impl File {
 }
 
 /// Whether an item begins with an attribute that compiles it only for tests.
-pub(super) fn is_test(item: &TokenStream) -> bool {
+fn is_test(item: &TokenStream) -> bool {
     let is_of_attribute = |tree: &TokenTree| match tree {
         TokenTree::Punct(sign) => sign.as_char() == '#',
         TokenTree::Group(group) => group.delimiter() == Delimiter::Bracket,

@@ -236,7 +236,7 @@ mod tests {
         let peer = peer("evenkeel");
         let fine = [200, 201, 204, 404, 409];
         for status in fine.into_iter().chain([400, 401, 500, 503]) {
-            let (sender, result) = std::sync::mpsc::channel();
+            let (sender, result) = std::sync::mpsc::sync_channel(16);
             let api = ScriptedServer::start(move |call| {
                 let mut wire = call.into_reader();
                 sender.send((wire.head().unwrap(), wire.bytes(BODY.len()).unwrap())).unwrap();

@@ -441,7 +441,7 @@ mod tests {
         let all = Arc::new(Connections::new(2));
         let name = ListenerName::new("web").unwrap();
         let guard = all.register(WorkerId(1), ClientAddr::Unix, None, &name);
-        let (close, closed) = std::sync::mpsc::channel();
+        let (close, closed) = std::sync::mpsc::sync_channel(16);
         for task in ["handshake", "serving"] {
             let close = close.clone();
             guard.on_close(move || close.send(task).unwrap());
@@ -461,7 +461,7 @@ mod tests {
         let guard =
             all.register(WorkerId(0), ClientAddr::Unix, None, &ListenerName::new("web").unwrap());
         assert!(all.close(guard.id()));
-        let (close, closed) = std::sync::mpsc::channel();
+        let (close, closed) = std::sync::mpsc::sync_channel(16);
         guard.on_close(move || close.send(()).unwrap());
         assert!(closed.try_recv().is_ok());
     }

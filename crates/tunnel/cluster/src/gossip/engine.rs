@@ -294,6 +294,8 @@ impl Socket for ChannelSocket {
 
 #[cfg(test)]
 mod tests {
+    #![expect(clippy::disallowed_methods, reason = "tests keep all that is sent")]
+
     use evenkeel_types::AgentId;
     use tokio::time::sleep;
 

@@ -137,7 +137,7 @@ fn echoes_every_byte_at_every_size() {
 
 #[test]
 fn sends_close_notify_even_if_the_socket_is_full() {
-    let (sender, receiver) = std::sync::mpsc::channel();
+    let (sender, receiver) = std::sync::mpsc::sync_channel(16);
     Fixture::new().run_pair(
         async |stream| {
             let stream = stream.unwrap();
