@@ -1,4 +1,7 @@
 //! Rule `unused`: every dependency is used. Each one costs build time and maintenance.
+//!
+//! `cargo machete` would not replace this rule. It accepts a regular dependency that only tests use,
+//! and checks neither the table of the workspace nor the allowances of the layers.
 
 use std::collections::BTreeSet;
 
