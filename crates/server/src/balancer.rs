@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use evenkeel_admin::ConnectionSelector;
+use parking_lot::{Mutex, MutexGuard};
 
 use evenkeel_config::contribution::Rejection;
 use evenkeel_config::{Change, Config, Hints, effective_config};
@@ -300,16 +301,16 @@ impl Balancer {
     }
 
     pub(crate) fn revisions(&self) -> MutexGuard<'_, Revisions> {
-        self.revisions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.revisions.lock()
     }
 
     pub(crate) fn file_state(&self) -> MutexGuard<'_, FileState> {
-        self.file_state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.file_state.lock()
     }
 
     /// The addresses that each listener really listens on, sorted by name.
     pub(crate) fn bound(&self) -> Vec<(ListenerName, Vec<BindAddr>)> {
-        self.bound.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.bound.lock().clone()
     }
 
     /// The bound addresses as text, plus those of DSR listeners, which have no sockets.
@@ -325,7 +326,7 @@ impl Balancer {
     }
 
     pub(crate) fn unbound(&self) -> MutexGuard<'_, Vec<Rejection>> {
-        self.unbound.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unbound.lock()
     }
 
     /// Opens and closes sockets after a contribution. Before the start, its commit does that.
@@ -349,7 +350,7 @@ impl Balancer {
         unbound.iter().filter(|one| !known.contains(one)).for_each(|one| warn!("{one}"));
         let gone = listeners.commit(&config, sockets).await;
         listeners.forget_inherited();
-        *self.bound.lock().unwrap_or_else(PoisonError::into_inner) = listeners.bound();
+        *self.bound.lock() = listeners.bound();
         if !gone.is_empty() {
             close_after_grace(self, gone, config.grace);
         }

@@ -6,8 +6,8 @@ use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use evenkeel_agent::{
@@ -18,6 +18,7 @@ use evenkeel_net::{BufferPool, Drain, DrainSignal, Stream, rt};
 use evenkeel_state::{ListenerLive, TargetStatus, uptime};
 use evenkeel_tls::TokenKey;
 use evenkeel_types::{AgentId, ClientAddr, ListenerName, NodeName};
+use parking_lot::Mutex;
 use tracing::{error, info};
 
 use crate::accept::WorkerContext;
@@ -267,7 +268,7 @@ impl AgentListener {
     /// Logs what has happened to a tunnel, unless there were too many such lines.
     fn log_tunnel_event(&self, what: &str, node: Option<&NodeName>, ending: &str) {
         let Self { listener, agent, log_limiter, .. } = self;
-        let count = log_limiter.lock().unwrap_or_else(PoisonError::into_inner).add(uptime());
+        let count = log_limiter.lock().add(uptime());
         if count <= MAX_TUNNEL_LOG_LINES {
             let node = node.map(|node| format!("node {node} of ")).unwrap_or_default();
             info!(target: crate::LOG_TARGET, "listener {}: {what} a tunnel to {node}{}{ending}", listener.name, agent.to.url);

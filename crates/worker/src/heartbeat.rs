@@ -2,7 +2,7 @@
 
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{OnceLock, Weak};
 use std::time::Duration;
 
 use evenkeel_net::budget::TurnTimer;
@@ -10,6 +10,7 @@ use evenkeel_net::process::Thread;
 use evenkeel_net::{pause, rt};
 use evenkeel_state::Counter;
 use evenkeel_types::BindAddr;
+use parking_lot::Mutex;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// A long turn is reported for a minute, so that any usual scrape interval sees it.
@@ -51,7 +52,7 @@ impl Heartbeat {
 
     /// Registers a socket that the worker accepts from, until the worker closes it.
     pub(crate) fn register_socket(&self, at: BindAddr, socket: Weak<OwnedFd>) {
-        let mut sockets = self.sockets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sockets = self.sockets.lock();
         sockets.retain(|(_, socket)| socket.strong_count() > 0);
         sockets.push((at, socket));
     }
@@ -59,7 +60,7 @@ impl Heartbeat {
     /// A copy of each such socket.
     pub(crate) fn sockets(&self) -> Vec<(BindAddr, OwnedFd)> {
         // The worker may have stalled while holding the lock.
-        let Ok(sockets) = self.sockets.try_lock() else { return Vec::new() };
+        let Some(sockets) = self.sockets.try_lock() else { return Vec::new() };
         sockets
             .iter()
             .filter_map(|(at, socket)| Some((at.clone(), socket.upgrade()?.try_clone().ok()?)))

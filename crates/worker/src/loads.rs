@@ -4,10 +4,11 @@
 //! long ones, four may land on one worker while others have none.
 
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use evenkeel_types::{BindAddr, ClientAddr};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// A worker keeps a connection unless its load exceeds the lowest by more than this part of it.
@@ -93,7 +94,7 @@ impl WorkerLoads {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 #[cfg(test)]

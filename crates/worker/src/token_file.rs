@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::rc;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use evenkeel_agent::RemoteEndpoint;
@@ -15,6 +15,7 @@ use evenkeel_config::limits::MAX_SECRET_BYTES;
 use evenkeel_config::unwrap_secret;
 use evenkeel_net::rt;
 use evenkeel_telemetry::log::inherit;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::error;
 
@@ -56,7 +57,7 @@ impl TokenFiles {
 
     /// The reader of this file, and what it finds from now on. `None` if no thread can be started.
     fn join(&self, path: &Path) -> Option<(Arc<TokenReader>, TokenReceiver)> {
-        let mut readers = self.readers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut readers = self.readers.lock();
         if let Some(reader) = readers.get(path).and_then(Weak::upgrade) {
             let mut tokens = reader.tokens.clone();
             // What it has found before may be older than the token that a reload has just read.

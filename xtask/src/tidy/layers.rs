@@ -89,7 +89,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
 /// The logging macros, which every crate above [`MAX_PURE_LAYER`] may use.
 const LOGGING: &str = "tracing";
 /// The external crates that every crate may use.
-const ALLOWED_EVERYWHERE: &[&str] = &["thiserror"];
+const ALLOWED_EVERYWHERE: &[&str] = &["parking_lot", "thiserror"];
 /// The highest layer: the binary.
 const TOP_LAYER: u8 = 16;
 /// The crates outside the layers that may link any product crate; the other tools only read the

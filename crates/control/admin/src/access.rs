@@ -1,12 +1,13 @@
 //! Authentication by token, and protection against requests from web pages.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, Method, Uri, header};
 use evenkeel_config::Secret;
 use evenkeel_types::Reason;
+use parking_lot::RwLock;
 use subtle::ConstantTimeEq;
 
 use crate::control::ApiRejection;
@@ -34,13 +35,12 @@ impl AdminAccess {
 
     /// Replaces the rules.
     pub fn set(&self, token: Option<Secret>, open_metrics: bool) {
-        *self.rules.write().unwrap_or_else(PoisonError::into_inner) =
-            AccessRules { token, open_metrics };
+        *self.rules.write() = AccessRules { token, open_metrics };
     }
 
     /// Whether there is a token, and the request has it.
     pub(crate) fn has_token(&self, headers: &HeaderMap) -> bool {
-        let rules = self.rules.read().unwrap_or_else(PoisonError::into_inner);
+        let rules = self.rules.read();
         let given = headers.get(header::AUTHORIZATION).and_then(|value| bearer(value.as_bytes()));
         given
             .zip(rules.token.as_ref())
@@ -49,7 +49,7 @@ impl AdminAccess {
 
     /// Whether a request to this path is allowed.
     pub(crate) fn admits(&self, path: &str, headers: &HeaderMap) -> Result<(), ApiRejection> {
-        let rules = self.rules.read().unwrap_or_else(PoisonError::into_inner);
+        let rules = self.rules.read();
         let Some(token) = &rules.token else { return Ok(()) };
         let is_open = matches!(path, "/health" | "/ready")
             || path == "/metrics" && rules.open_metrics

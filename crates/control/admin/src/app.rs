@@ -1,8 +1,8 @@
 //! The state shared by all handlers.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use axum::body::Bytes;
 use axum::extract::State;
@@ -10,6 +10,7 @@ use evenkeel_config::Config;
 use evenkeel_config::privileged::{key_in_config, key_in_part};
 use evenkeel_state::{ListenerView, Pool, PoolEdit, Registry};
 use evenkeel_types::{ClientAddr, Reason};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, watch};
 
 use crate::access::AdminAccess;
@@ -98,7 +99,7 @@ impl AppState {
     }
 
     pub(crate) fn monitor(&self) -> MutexGuard<'_, ProblemMonitor> {
-        self.monitor.lock().unwrap_or_else(PoisonError::into_inner)
+        self.monitor.lock()
     }
 
     /// The pool with this name, in its current state.

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_admin_api::{Deployment, DeploymentState, EditDeployment, NewDeployment, Resumed};
@@ -14,6 +14,7 @@ use evenkeel_state::{
     TargetStatus, follow_renames,
 };
 use evenkeel_types::{PoolName, Reason};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::error;
@@ -339,7 +340,7 @@ impl Deployer {
     }
 
     fn latest(&self) -> MutexGuard<'_, HashMap<PoolName, watch::Sender<Progress>>> {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.latest.lock()
     }
 }
 

@@ -3,8 +3,8 @@
 //! Keys and values are in Base64, numbers of 64 bits are strings, and a field with its default value
 //! is left out.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use data_encoding::BASE64;
@@ -12,6 +12,7 @@ use evenkeel_config::{Fleet, ServiceUrl};
 use evenkeel_discovery::{NameResolver, RemoteService};
 use evenkeel_http_client::{Bytes, Connection, Error, Request, Response, header};
 use evenkeel_state::Registry;
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -390,5 +391,5 @@ fn number(value: &Value) -> u64 {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use evenkeel_config::{Check, HealthCheck, HttpCheck, PoolProtocol, ProbeSpec, Route};
 use evenkeel_http1::HeadLimits;
@@ -11,6 +11,7 @@ use evenkeel_route::HostPattern;
 use evenkeel_state::{ErrorDetail, Pool, Target, TargetLive, TargetStatus};
 use evenkeel_tls::TlsConnector;
 use evenkeel_types::{AgentId, Destination, DialAddr, PoolName, Reason, TargetAddr, TargetId};
+use parking_lot::Mutex;
 
 use crate::checks::http::{ResponseRules, Transcript};
 use crate::checks::starttls::StartTls;
@@ -95,7 +96,7 @@ impl CheckDestination {
     /// Sets what to report if the probe times out in its current step, and returns the previous
     /// value.
     pub(crate) fn fail_on_timeout(&self, error: Option<ProbeError>) -> Option<ProbeError> {
-        let mut current = self.timeout_error.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.timeout_error.lock();
         std::mem::replace(&mut current, error)
     }
 }

@@ -5,8 +5,9 @@
 //! the same dialer replaces the older one, which that side has given up.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -236,7 +237,7 @@ impl PeerChannel {
     }
 
     fn subscribers(&self) -> MutexGuard<'_, BTreeMap<Topic, mpsc::Sender<PeerStream>>> {
-        self.subscribers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.subscribers.lock()
     }
 }
 

@@ -10,15 +10,16 @@
 //! queue, so they never wait. Publishing is a step of its own, so that many changes share one set.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use evenkeel_config::{BanRule, Listener};
 use evenkeel_types::{ListenerName, Reason};
 use ipnet::IpNet;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
 
 use crate::ban::{Ban, BanKey, Cause};
@@ -104,7 +105,7 @@ impl Bans {
 
     /// The offenders that workers report; `Some` only once.
     pub fn take_offenders(&self) -> Option<mpsc::Receiver<Offender>> {
-        self.offenders.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.offenders.lock().take()
     }
 
     /// Bans an offender, and returns its network; `None` if it is banned already.
@@ -244,7 +245,7 @@ impl Bans {
     }
 
     fn table(&self) -> MutexGuard<'_, BanTable> {
-        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.table.lock();
         table.advance((self.clock.unix_time)().cast_unsigned().saturating_mul(1_000));
         table
     }

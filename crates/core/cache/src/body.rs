@@ -14,10 +14,11 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 
 use evenkeel_types::{ContentCoding, Reason};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::memory::{Memory, Reservation};
 use crate::status::CacheDetail;
@@ -108,9 +109,8 @@ impl Body {
         self.reservation.bytes() + forms.map(|form| form.weight()).sum::<u64>()
     }
 
-    /// No change can panic halfway, so a poisoned state is still usable.
     fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.lock()
     }
 }
 

@@ -1,10 +1,11 @@
 //! One stored response.
 
 use std::any::Any;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use evenkeel_http1::Head;
+use parking_lot::Mutex;
 
 use crate::body::Body;
 use crate::fields::{varying_names, write_selector};
@@ -74,12 +75,12 @@ impl Entry {
 
     /// Notes that a fetch for its successor has timed out, which counts until this time.
     pub fn set_timed_out(&self, until: Instant) {
-        *self.timed_out_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(until);
+        *self.timed_out_until.lock() = Some(until);
     }
 
     /// Whether a fetch for its successor has timed out recently.
     pub fn has_timed_out(&self, now: Instant) -> bool {
-        let until = *self.timed_out_until.lock().unwrap_or_else(PoisonError::into_inner);
+        let until = *self.timed_out_until.lock();
         until.is_some_and(|until| now < until)
     }
 

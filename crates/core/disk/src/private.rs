@@ -13,7 +13,8 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{PoisonError, RwLock};
+
+use parking_lot::RwLock;
 
 /// Only disk threads and the control plane lock it, and never across I/O.
 static MARKED: RwLock<Marked> =
@@ -37,7 +38,7 @@ pub fn mark_private(path: &Path, what: PrivatePath) {
     let file = path.metadata().ok().filter(Metadata::is_file);
     let spellings = [std::path::absolute(path), path.canonicalize()];
 
-    let mut marked = MARKED.write().unwrap_or_else(PoisonError::into_inner);
+    let mut marked = MARKED.write();
     marked.versions.extend(file.map(|file| (file_id(&file), FileVersion::of(&file))));
     for path in spellings.into_iter().flatten() {
         marked.by_name.entry(folded_name(&path)).or_default().insert((path, what));
@@ -61,7 +62,7 @@ pub fn is_private(root: &Path, path: &Path, file: &File, metadata: &Metadata) ->
 
     let mut candidates = Vec::new();
     {
-        let marked = MARKED.read().unwrap_or_else(PoisonError::into_inner);
+        let marked = MARKED.read();
         if marked.versions.get(&file_id(metadata)) == Some(&FileVersion::of(metadata)) {
             return Ok(true);
         }

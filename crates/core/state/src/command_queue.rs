@@ -1,7 +1,6 @@
 //! Commands to one task of the control plane, whose senders wait for a reply.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 const MAX_PENDING_COMMANDS: usize = 1024;
@@ -33,7 +32,7 @@ impl<C, R> CommandQueue<C, R> {
 
     /// The commands, for their task. A later call gets a receiver that is closed.
     pub fn take_receiver(&self) -> mpsc::Receiver<QueuedCommand<C, R>> {
-        let receiver = self.receiver.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let receiver = self.receiver.lock().take();
         receiver.unwrap_or_else(|| mpsc::channel(1).1)
     }
 }

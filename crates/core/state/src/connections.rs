@@ -8,13 +8,14 @@ mod streams;
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use crossbeam_utils::CachePadded;
 use crossbeam_utils::atomic::AtomicCell;
 use evenkeel_types::{ClientAddr, HandoverRecord, IdMap, ListenerName, TargetId, WorkerId};
+use parking_lot::Mutex;
 
 use crate::connections::proxy_header::ProxyHeaderInfo;
 use crate::counters::{ByteMeter, Counter};
@@ -427,9 +428,8 @@ fn view(state: &ConnectionState, begun: Instant) -> ConnectionView {
     }
 }
 
-/// An insertion or removal completes or has not begun, so a poisoned table is still usable.
-fn lock<T>(table: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    table.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(table: &Mutex<T>) -> parking_lot::MutexGuard<'_, T> {
+    table.lock()
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! What changed, when and why: one stream for the log, the API and the metrics.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use evenkeel_types::{AgentId, PoolName, Reason, RouterName, TargetAddr, TargetName};
+use parking_lot::Mutex;
 use tokio::sync::broadcast;
 
 use crate::cluster::vrrp::RouterRole;
@@ -145,7 +146,7 @@ impl Events {
     /// Records one event and passes it to every live reader. A reader that lags loses the oldest
     /// events and gets a `Lagged` error.
     pub fn emit(&self, kind: EventKind, reason: Reason) {
-        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.recent.lock();
         recent.last_sequence += 1;
         let event = Event { sequence: recent.last_sequence, at: SystemTime::now(), kind, reason };
         if recent.events.len() == MAX_RECENT_EVENTS {
@@ -161,7 +162,7 @@ impl Events {
 
     /// The latest events, oldest first.
     pub fn recent(&self) -> Vec<Event> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner).events.iter().cloned().collect()
+        self.recent.lock().events.iter().cloned().collect()
     }
 
     /// Events from now on.
@@ -171,6 +172,6 @@ impl Events {
 
     /// How many there have been in all.
     pub fn count(&self) -> u64 {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner).last_sequence
+        self.recent.lock().last_sequence
     }
 }

@@ -6,11 +6,12 @@
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use evenkeel_types::{PoolName, TargetAddr, TargetId};
+use parking_lot::Mutex;
 
 use crate::pools::pool::Pool;
 use crate::snapshot::view::Snapshot;
@@ -71,7 +72,7 @@ impl FlightRecorder {
 
     /// Collects the submitted records and expires old ones. Call it every second, with the uptime.
     pub fn collect(&self, snapshot: &Snapshot, now: Duration) {
-        let mut collected = self.collected.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut collected = self.collected.lock();
         let RecorderState { receiver, pools, last_full_reset } = &mut *collected;
 
         let mut received = 0;
@@ -111,7 +112,7 @@ impl FlightRecorder {
     /// A pool's slowest requests of the last 10 to 15 minutes, the slowest first, and its last
     /// failed ones, the newest first.
     pub fn of_pool(&self, pool: &PoolName) -> (Vec<RecorderEntry>, Vec<RecorderEntry>) {
-        let collected = self.collected.lock().unwrap_or_else(PoisonError::into_inner);
+        let collected = self.collected.lock();
         let lists =
             |records: &PoolRecords| (records.slowest(), records.failed.iter().cloned().collect());
         collected.pools.get(pool).map(lists).unwrap_or_default()

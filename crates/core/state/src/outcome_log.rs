@@ -10,13 +10,14 @@ mod listeners;
 pub(crate) mod report;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use evenkeel_config::Change;
 use evenkeel_outcomes::{ByPhase, History, Period, Scope, SiteKey};
 use evenkeel_types::ListenerName;
+use parking_lot::{Mutex, MutexGuard};
 
 use self::changed_parts::ChangedParts;
 use self::listeners::ListenerReading;
@@ -198,7 +199,7 @@ impl OutcomeLog {
     }
 
     fn lock(&self) -> MutexGuard<'_, Collected> {
-        self.collected.lock().unwrap_or_else(PoisonError::into_inner)
+        self.collected.lock()
     }
 }
 

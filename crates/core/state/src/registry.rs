@@ -17,7 +17,7 @@ pub(crate) mod targets;
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_bans::{Bans, Clock};
@@ -27,6 +27,7 @@ use evenkeel_telemetry::SpanQueue;
 use evenkeel_telemetry::otlp::MetricHistory;
 use evenkeel_tls::TokenKey;
 use evenkeel_types::{PoolName, Reason, TargetId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc, watch};
 
 use crate::access::sharing::Sharing;
@@ -69,7 +70,7 @@ pub struct Registry {
     connections: Arc<Connections>,
     routers: VirtualRouters,
     spans: Arc<SpanQueue>,
-    metric_history: std::sync::Mutex<MetricHistory>,
+    metric_history: parking_lot::Mutex<MetricHistory>,
     recorder: Arc<FlightRecorder>,
     outcomes: Arc<OutcomeLog>,
     tail: Arc<RequestTail>,
@@ -124,7 +125,7 @@ impl Registry {
             connections: Arc::new(Connections::new(workers)),
             routers: VirtualRouters::default(),
             spans: Arc::new(SpanQueue::new()),
-            metric_history: std::sync::Mutex::default(),
+            metric_history: parking_lot::Mutex::default(),
             recorder: Arc::new(FlightRecorder::new()),
             tail: Arc::default(),
             automatic_certificates: Arc::default(),
@@ -232,8 +233,8 @@ impl Registry {
     }
 
     /// What has been exported by OTLP. Workers never take this lock.
-    pub fn metric_history(&self) -> std::sync::MutexGuard<'_, MetricHistory> {
-        self.metric_history.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    pub fn metric_history(&self) -> parking_lot::MutexGuard<'_, MetricHistory> {
+        self.metric_history.lock()
     }
 
     /// The spans of traced requests.
@@ -375,13 +376,13 @@ impl Registry {
     }
 
     fn awaited_sources(&self) -> MutexGuard<'_, Vec<String>> {
-        self.awaited_sources.lock().unwrap_or_else(PoisonError::into_inner)
+        self.awaited_sources.lock()
     }
 
     fn lock(&self) -> MutexGuard<'_, RoutingState> {
         // A panic cannot leave the routing state half-changed, and continuing is better than losing
         // the control plane.
-        self.store.lock().unwrap_or_else(PoisonError::into_inner)
+        self.store.lock()
     }
 
     /// Pretends that publishing took this long.

@@ -1,10 +1,11 @@
 //! Spans of traced requests: batched per worker, and handed to the control plane without waiting.
 
 use std::cell::RefCell;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::otlp::Span;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 /// A batch is handed over at this size, or at the worker's next tick.
@@ -32,7 +33,7 @@ impl SpanQueue {
 
     /// The batches. Can be taken once, by the task that sends them to a collector.
     pub fn take_batches(&self) -> Option<mpsc::Receiver<Vec<Span>>> {
-        self.receiver.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.receiver.lock().take()
     }
 
     /// Counts spans that a collector has accepted.

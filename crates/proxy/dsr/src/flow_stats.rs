@@ -4,11 +4,12 @@
 //! them.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use evenkeel_net::netlink::route::monotonic_seconds;
 use evenkeel_state::{ListenerLive, TargetLive};
 use evenkeel_types::{ListenerName, WorkerId};
+use parking_lot::Mutex;
 
 use crate::map_layout::{FlowEntry, REASONS, is_flow_of};
 use crate::program::{FlowMap, PacketCounts, ServiceSpec, XdpProgram, max_flows};
@@ -122,7 +123,7 @@ pub(crate) struct FlowScan {
 impl FlowScan {
     /// Also removes the flows that have expired, so that the next one is quicker.
     pub(crate) fn run(self) -> HashMap<ListenerTarget, u32> {
-        let mut flows = self.flows.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut flows = self.flows.lock();
         let mut open = HashMap::new();
         let mut expired = Vec::new();
         let now = monotonic_seconds();

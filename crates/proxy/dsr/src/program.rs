@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use aya::maps::lpm_trie::Key;
 use aya::maps::{Array, HashMap, LpmTrie, Map, MapData, MapError, PerCpuArray};
@@ -13,6 +13,7 @@ use evenkeel_config::limits::MAX_DSR_TARGETS;
 use evenkeel_config::{AccessList, AffinitySource, Config, DsrService, Listener, Pool};
 use evenkeel_net::netlink::route::InterfaceState;
 use evenkeel_types::ListenerName;
+use parking_lot::Mutex;
 
 use crate::error::DsrError;
 use crate::map_layout::{self, FlowKey, FlowWords, NextHop, REASONS, TriePrefix};

@@ -6,10 +6,10 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
 
 use evenkeel_config::{Config, Hints};
 use evenkeel_net::FdChannel;
+use parking_lot::Mutex;
 use tracing::warn;
 
 use crate::config::loader::{LoadError, load_file_inheriting};
@@ -50,14 +50,14 @@ pub(crate) fn report_failure(error: &str) {
 /// Calls `read` with the state from the old process; `None` unless that could be received.
 pub(crate) fn peek<T>(read: impl FnOnce(&mut InheritedState) -> T) -> Option<T> {
     std::env::var_os(UPGRADE_ENV_VAR)?;
-    let mut received = RECEIVED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut received = RECEIVED.lock();
     let (state, _) = received.get_or_insert_with(Received::read).result.as_mut().ok()?;
     Some(read(state))
 }
 
 /// [`InheritedState::receive`], unless that has been done already.
 pub(crate) fn receive() -> io::Result<(InheritedState, Option<FdChannel>)> {
-    let received = RECEIVED.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let received = RECEIVED.lock().take();
     let Received { result, warnings } = received.unwrap_or_else(Received::read);
     warnings.iter().for_each(|warning| warn!("{warning}"));
     if let Ok((state, _)) = &result {

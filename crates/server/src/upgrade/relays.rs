@@ -4,12 +4,13 @@
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use evenkeel_net::{FdChannel, PausedRelay};
 use evenkeel_telemetry::log::inherit;
 use evenkeel_types::{HandoverRecord, WorkerId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::upgrade::protocol::{ACCEPTED, Message, RELAY, RELAY_PART, SERVING};
@@ -111,7 +112,7 @@ impl RelayOffers {
     }
 
     fn pending(&self) -> MutexGuard<'_, PendingOffers> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 }
 

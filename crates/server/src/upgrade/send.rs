@@ -2,8 +2,8 @@
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use evenkeel_net::{FdChannel, PausedRelay};
@@ -13,6 +13,7 @@ use evenkeel_telemetry::humanize::plural;
 use evenkeel_types::{ListenerName, WorkerId};
 use evenkeel_udp::HandoverSocket;
 use evenkeel_worker::ListenAddr;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::timeout;
 use tracing::info;
@@ -127,7 +128,7 @@ impl NewProcess {
         let snapshot = self.registry.snapshot();
         let mut tables = SyncTables::default();
         let now = uptime();
-        let since = self.last_update.lock().unwrap_or_else(PoisonError::into_inner).replace(now);
+        let since = self.last_update.lock().replace(now);
         tables.refresh(&snapshot);
         for batch in tables.batches(since, now) {
             self.send([CLIENTS, &batch].concat(), None);
@@ -248,7 +249,7 @@ impl NewProcess {
     }
 
     fn counters(&self) -> MutexGuard<'_, ReportedCounters> {
-        self.counters.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counters.lock()
     }
 
     fn send_roles(&self) {

@@ -3,13 +3,14 @@
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use evenkeel_net::{BufferPool, Stream, rt};
 use evenkeel_tunnel_io::resumable::{
     DetachReason, RETENTION_TIMEOUT, ResumableStream, StreamHeader,
 };
 use evenkeel_types::AgentId;
+use parking_lot::{Mutex, MutexGuard};
 
 /// Maximum number of streams in a process, including those that wait for a new transport stream;
 /// more are rejected.
@@ -74,7 +75,7 @@ impl ResumeTable {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<(AgentId, u128), ResumableStream>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -7,8 +7,8 @@
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use evenkeel_mux::Role;
@@ -17,6 +17,7 @@ use evenkeel_peer_channel::{PEER_PREFACE, PeerChannel, PeerConnection, Route};
 use evenkeel_state::{ApiCall, EventKind, Registry, uptime};
 use evenkeel_tls::ClusterKeys;
 use evenkeel_types::Reason;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -122,7 +123,7 @@ impl ClusterTransport {
 
     /// The outcomes of connections to other nodes.
     pub(crate) fn reachability(&self) -> MutexGuard<'_, Reachability> {
-        self.reachability.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reachability.lock()
     }
 
     /// Connects to a node in the background, only to learn whether that is possible.
@@ -407,7 +408,7 @@ impl ClusterTransport {
     }
 
     fn peers(&self) -> MutexGuard<'_, PeerTable> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.peers.lock()
     }
 }
 

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use bytes::{Buf, Bytes};
 use evenkeel_mux::{ReadOutcome, ResumeState};
 use evenkeel_net::{BufferPool, ByteSink, Pooled, Stream, VirtualStream, rt};
 use evenkeel_types::Reason;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::window_memory::WINDOW_BUDGET;
 
@@ -245,7 +246,7 @@ impl ResumableStream {
     }
 
     fn lock(&self) -> MutexGuard<'_, ResumableState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

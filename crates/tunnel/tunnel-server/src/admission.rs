@@ -2,11 +2,12 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_config::limits::MAX_AGENT_CONNECTIONS;
 use evenkeel_types::{AgentId, PoolName, Reason};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::rejection::Rejection;
 use crate::rejection_log::RejectionLimiter;
@@ -112,7 +113,7 @@ impl TunnelAdmission {
     }
 
     fn lock(&self) -> MutexGuard<'_, AdmissionState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,11 +3,12 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_state::ClientInfo;
 use evenkeel_types::{PoolName, Reason, TargetName, is_unsafe_char};
+use parking_lot::Mutex;
 use tracing::{info, warn};
 
 /// How many different lines each reason gets per period. With one limit for all reasons, a port
@@ -72,7 +73,7 @@ enum Verdict {
 
 impl RejectionLimiter {
     fn count(&self, reason: Reason, line: LineKey, now: Instant) -> Verdict {
-        let mut periods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut periods = self.0.lock();
         let fresh = || Period { start: now, lines: Vec::new() };
         let period = periods.entry(reason).or_insert_with(fresh);
         if now.duration_since(period.start) >= PERIOD {

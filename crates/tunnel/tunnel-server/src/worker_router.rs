@@ -2,13 +2,14 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use evenkeel_net::rt::{mpsc, oneshot};
 use evenkeel_net::{DialRequest, DuplexStream};
 use evenkeel_tunnel_io::Liveness;
 use evenkeel_types::{AgentId, Reason, WorkerId};
+use parking_lot::Mutex;
 
 use crate::admission::TunnelAdmission;
 
@@ -138,7 +139,7 @@ impl WorkerRouter {
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut HashMap<AgentId, Vec<TunnelRoute>>) -> T) -> T {
-        act(&mut self.agents.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.agents.lock())
     }
 }
 

@@ -1,12 +1,13 @@
 //! What all names of one issuer share: the account, and limits on the load that we cause.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use data_encoding::BASE64;
 use evenkeel_config::{ChallengeKind, IssuerChoice};
 use instant_acme::{Account, Key};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::warn;
@@ -160,8 +161,8 @@ impl IssuerClient {
     }
 
     /// The challenge that has worked last for any name.
-    pub(crate) fn last_challenge(&self) -> std::sync::MutexGuard<'_, Option<ChallengeKind>> {
-        self.last_challenge.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn last_challenge(&self) -> parking_lot::MutexGuard<'_, Option<ChallengeKind>> {
+        self.last_challenge.lock()
     }
 
     async fn open_account(

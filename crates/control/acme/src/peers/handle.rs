@@ -1,13 +1,14 @@
 //! What renewal tasks use to claim a name, and to replicate their steps.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use evenkeel_config::CertificateName;
 use evenkeel_peer_channel::PeerChannel;
 use evenkeel_state::ChallengeResponse;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
@@ -94,7 +95,7 @@ fn account_key(folder: &str) -> String {
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// Offers a task's records to peers. Each node has its own `local` CA.

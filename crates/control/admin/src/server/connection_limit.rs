@@ -13,9 +13,10 @@
 //! process.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// How many permits requests must leave free, so that `/health` and `/ready` can always be served,
@@ -77,7 +78,7 @@ impl ConnectionLimiter {
 
     /// A panic cannot leave the counts inconsistent.
     fn lock(&self) -> MutexGuard<'_, LimiterState> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

@@ -5,12 +5,13 @@ mod sample;
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use evenkeel_admin_api::Traffic;
 use evenkeel_state::{ActivityWatch, CounterReader, Limit, Pool, Registry, Snapshot, uptime};
 use evenkeel_types::{ListenerName, PoolName, TargetId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use self::sample::Sample;
@@ -142,7 +143,7 @@ impl TrafficHistory {
 
     /// A panic cannot leave it inconsistent.
     fn lock(&self) -> MutexGuard<'_, HistoryData> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,11 +1,12 @@
 //! Recent TLS handshake rates of listeners, computed from the differences of monotonic counters.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError, Weak};
+use std::sync::Weak;
 use std::time::Duration;
 
 use evenkeel_state::{Counter, ListenerView, Registry, Snapshot, uptime};
 use evenkeel_types::ListenerName;
+use parking_lot::Mutex;
 
 /// The time between samples. Rates are measured from the second-to-last sample, so they cover at
 /// least one interval.
@@ -66,7 +67,7 @@ impl TlsRates {
     }
 
     fn record(&self, snapshot: &Snapshot, now: Duration) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         let tls_listener = |name: &ListenerName| {
             snapshot.listeners.get(name).filter(|view| view.config.tls.is_some())
         };
@@ -83,7 +84,7 @@ impl TlsRates {
     /// The listener's rates between the second-to-last sample and now, or since it started if there
     /// is no sample yet.
     pub(crate) fn of(&self, view: &ListenerView, now: Duration) -> HandshakeRates {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock();
         let before =
             known.get(&view.config.name).map_or(HandshakeSample::default(), |[before, _]| *before);
         HandshakeSample::of(view, now).since(before, view.live.workers())

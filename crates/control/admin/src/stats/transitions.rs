@@ -2,10 +2,11 @@
 //! metrics, log and API agree.
 
 use std::collections::{BTreeMap, HashSet};
-use std::sync::{Mutex, PoisonError, Weak};
+use std::sync::Weak;
 
 use evenkeel_state::{Event, EventKind, Events, Registry, Snapshot};
 use evenkeel_types::{PoolName, Reason, TargetAddr};
+use parking_lot::Mutex;
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 
 /// The maximum number of series. Beyond this, new transitions only increase a total.
@@ -102,8 +103,8 @@ impl TransitionCounters {
     }
 
     /// A panic cannot leave the counts inconsistent.
-    fn lock(&self) -> std::sync::MutexGuard<'_, TransitionCounts> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, TransitionCounts> {
+        self.inner.lock()
     }
 }
 

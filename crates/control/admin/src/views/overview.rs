@@ -1,7 +1,6 @@
 //! The overview of the process, cached for all clients.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::PoisonError;
 
 use axum::body::Bytes;
 use evenkeel_admin_api::{
@@ -29,7 +28,7 @@ impl AppState {
         let snapshot = self.registry.snapshot();
         let cache_key =
             [self.history.newest(), snapshot.generation, self.registry.events().count()];
-        let mut newest = self.overview.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut newest = self.overview.lock();
         match &*newest {
             Some((of, text)) if *of == cache_key => text.clone(),
             _ => {

@@ -1,7 +1,7 @@
 //! The HTTP probe: one request over one connection, parsed by the same rules as real traffic.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use evenkeel_config::HttpCheck;
@@ -11,6 +11,7 @@ use evenkeel_http1::{
     repair_response_head, response_error_reason,
 };
 use evenkeel_types::{Reason, Regex};
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::checks::substring::SubstringSearch;
@@ -35,11 +36,11 @@ pub(crate) struct Transcript(Arc<Mutex<Vec<u8>>>);
 
 impl Transcript {
     pub(crate) fn take(&self) -> Vec<u8> {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.0.lock())
     }
 
     fn append(&self, bytes: &[u8]) {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.0.lock();
         let room = MAX_TRANSCRIPT_BYTES - kept.len();
         kept.extend(bytes.iter().take(room));
     }

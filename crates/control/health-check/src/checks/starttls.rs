@@ -1,12 +1,12 @@
 //! TLS that is negotiated within the protocol of a check, as by PostgreSQL and MySQL.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use evenkeel_config::HealthTls;
 use evenkeel_net::connect_tls;
 use evenkeel_tls::{TlsClient, TlsConnector};
 use evenkeel_types::{Backoff, Reason, TargetAddr};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::error::ProbeError;
@@ -106,7 +106,7 @@ impl StartTls {
     }
 
     fn fallback(&self) -> MutexGuard<'_, Fallback> {
-        self.fallback.lock().unwrap_or_else(PoisonError::into_inner)
+        self.fallback.lock()
     }
 }
 

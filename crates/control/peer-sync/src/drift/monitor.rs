@@ -1,12 +1,13 @@
 //! Keeps this node's summary current while it has peers, and records since when each one differs.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::{Config, TlsFiles};
 use evenkeel_peer_channel::PeerStream;
 use evenkeel_state::{Registry, Snapshot};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{self, JoinSet};
 use tokio::time::{Instant, sleep};
@@ -143,7 +144,7 @@ impl DriftMonitor {
     }
 
     fn peers(&self) -> MutexGuard<'_, HashMap<task::Id, PeerDrift>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.peers.lock()
     }
 }
 

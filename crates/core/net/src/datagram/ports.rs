@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::socket::dial::is_local;
 
@@ -67,7 +68,7 @@ pub fn is_own_socket(from: SocketAddr) -> bool {
 /// so a client can get the same port at another address of this machine.
 fn connected() -> MutexGuard<'static, BTreeMap<u16, Vec<IpAddr>>> {
     static CONNECTED: Mutex<BTreeMap<u16, Vec<IpAddr>>> = Mutex::new(BTreeMap::new());
-    CONNECTED.lock().unwrap_or_else(PoisonError::into_inner)
+    CONNECTED.lock()
 }
 
 #[cfg(test)]

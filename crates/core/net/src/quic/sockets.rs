@@ -11,9 +11,10 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixListener;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use evenkeel_types::SplitMix64;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::steering::Steering;
@@ -72,7 +73,7 @@ impl QuicSockets {
     /// Takes a free bank, unless this process has one, and steers new clients to it. `None` if old
     /// processes have all banks.
     pub(super) fn claim(&self) -> io::Result<Option<Steering>> {
-        let mut claim = self.claim.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut claim = self.claim.lock();
         let first = self.sockets.first().ok_or(io::ErrorKind::NotFound)?;
         #[allow(clippy::unnecessary_cast, reason = "its type depends on the system")]
         let group = group_id(rustix::fs::fstat(first)?.st_ino as u64, first.local_addr()?);

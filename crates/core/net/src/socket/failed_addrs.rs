@@ -3,12 +3,13 @@
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use evenkeel_health::FailedAddrs;
 use evenkeel_types::Reason;
+use parking_lot::{Mutex, MutexGuard};
 
 /// A dial abandoned after this long counts as failed. A connect takes milliseconds on a local
 /// network, and less than this across the world (RFC 8305 §5 moves on to the next address after the
@@ -24,7 +25,7 @@ static IS_EMPTY: AtomicBool = AtomicBool::new(true);
 /// Locked only for a few look-ups, and only when connecting to a name with several addresses.
 fn failed_addrs() -> MutexGuard<'static, FailedAddrs<SocketAddr>> {
     // A panic cannot leave it half-changed.
-    FAILED_ADDRS.1.lock().unwrap_or_else(PoisonError::into_inner)
+    FAILED_ADDRS.1.lock()
 }
 
 fn update(edit: impl FnOnce(&mut FailedAddrs<SocketAddr>)) {

@@ -2,9 +2,11 @@
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::rt;
 use crate::stream::transport::VirtualStream;
@@ -75,8 +77,7 @@ impl DuplexStream {
 
     /// Calls `act` with the state of this end and of the other end.
     fn with<T>(&self, act: impl FnOnce(&mut HalfState, &mut HalfState) -> T) -> T {
-        let mut shared: MutexGuard<'_, [HalfState; 2]> =
-            self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shared: MutexGuard<'_, [HalfState; 2]> = self.shared.lock();
         let [first, second] = &mut *shared;
         if self.side == 0 { act(first, second) } else { act(second, first) }
     }
@@ -93,7 +94,7 @@ impl RejectHandle {
     /// Closes the stream as if nothing had been read from it, so that the sender can retry
     /// elsewhere.
     pub fn reject(self) {
-        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shared = self.shared.lock();
         let sent = &mut shared[1 - self.side];
         (sent.read_bytes, sent.bytes, sent.is_rejected) = (0, VecDeque::new(), true);
         shared[self.side].has_ended = true;

@@ -1,9 +1,10 @@
 //! TLS session tickets.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use evenkeel_tls::{TicketKeys, TokenKey};
+use parking_lot::Mutex;
 use rustls::crypto::SecureRandom;
 use rustls::server::ProducesTickets;
 
@@ -32,7 +33,7 @@ impl From<TicketKeys> for SessionTickets {
 impl SessionTickets {
     /// The current keys; `None` if the system provides no random numbers.
     pub fn keys(&self) -> Option<TicketKeys> {
-        let mut keys = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = self.0.lock();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         *keys = TicketKeys::at(now, keys.take(), || Some(TokenKey::of(&random_bytes::<32>()?)));
         keys.clone()

@@ -5,11 +5,11 @@
 //! own, so that clients with outdated tokens do not delay the first token of a new key.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use evenkeel_balance::hash_bytes;
 use evenkeel_types::Backoff;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 use crate::clock::uptime;
@@ -162,7 +162,7 @@ impl KeyRefresher {
     }
 
     fn lock(&self) -> MutexGuard<'_, Schedule> {
-        self.schedule.lock().unwrap_or_else(PoisonError::into_inner)
+        self.schedule.lock()
     }
 }
 

@@ -4,13 +4,14 @@
 //! plane, so a provider that is down cannot affect a user who has a session.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use evenkeel_auth::login::{Attempt, Callback, CompletedLogin, LoginError, Metadata};
 use evenkeel_config::{Config, LoginProvider};
 use evenkeel_types::Reason;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use crate::clock::uptime;
@@ -126,7 +127,7 @@ impl LoginState {
 
     /// The calls of workers; `None` after the first time.
     pub fn take_calls(&self) -> Option<mpsc::Receiver<LoginCall>> {
-        self.receiver.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.receiver.lock().take()
     }
 
     /// Waits until a worker needs a newer status.

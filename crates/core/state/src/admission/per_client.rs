@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use evenkeel_balance::hash_ip;
 use evenkeel_bans::client_network;
+use parking_lot::{Mutex, MutexGuard};
 
 const SHARDS: usize = 32;
 
@@ -39,7 +39,7 @@ impl ClientCounts {
     }
 
     fn shard(&self, client: IpAddr) -> MutexGuard<'_, HashMap<IpAddr, u32>> {
-        self.0[hash_ip(client) as usize % SHARDS].lock().unwrap_or_else(PoisonError::into_inner)
+        self.0[hash_ip(client) as usize % SHARDS].lock()
     }
 }
 
@@ -55,6 +55,6 @@ mod tests {
 
         counts.release(ips[0]);
         counts.release(ips[2]);
-        assert!(counts.0.iter().all(|shard| shard.lock().unwrap().is_empty()));
+        assert!(counts.0.iter().all(|shard| shard.lock().is_empty()));
     }
 }

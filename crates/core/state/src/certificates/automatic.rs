@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 use std::task::Poll;
 
 use evenkeel_config::CertificateName;
 use evenkeel_tls::Certificate;
 use evenkeel_types::ListenerName;
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::challenges::Challenges;
@@ -294,7 +295,7 @@ impl AutomaticCertificates {
 
     /// The requests of handshakes. Can be taken once.
     pub fn take_requests(&self) -> Option<mpsc::Receiver<CertificateRequest>> {
-        self.received.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.received.lock().take()
     }
 
     /// Adds or replaces a name.
@@ -327,14 +328,14 @@ impl AutomaticCertificates {
 
     /// The counts by issuer. Workers never take this lock.
     pub fn orders(&self) -> MutexGuard<'_, BTreeMap<String, OrderCounts>> {
-        self.orders.lock().unwrap_or_else(PoisonError::into_inner)
+        self.orders.lock()
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Index> {
-        self.index.read().unwrap_or_else(PoisonError::into_inner)
+        self.index.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Index> {
-        self.index.write().unwrap_or_else(PoisonError::into_inner)
+        self.index.write()
     }
 }

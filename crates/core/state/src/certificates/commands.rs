@@ -1,10 +1,11 @@
 //! An operator's commands for the task of an automatic certificate.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use evenkeel_config::CertificateName;
 use evenkeel_tls::Certificate;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 /// The commands that tasks have not taken yet: at most one for each name.
@@ -83,6 +84,6 @@ impl CertificateCommands {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<CertificateName, CertificateCommand>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

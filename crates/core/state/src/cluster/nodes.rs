@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use evenkeel_types::{AgentId, NodeId, NodeName, PoolName, Reason, TargetName, Weight};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::cluster::tunnels::RetiredStreams;
@@ -216,17 +217,12 @@ impl ClusterState {
 
     /// Counts a move that began at this node.
     pub fn count_move(&self, end: Reason) {
-        *self
-            .moves
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .entry(end.as_str())
-            .or_default() += 1;
+        *self.moves.lock().entry(end.as_str()).or_default() += 1;
     }
 
     /// How many moves have ended for each reason.
     pub fn moves(&self) -> BTreeMap<&'static str, u64> {
-        let mut moves = self.moves.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut moves = self.moves.lock().clone();
         moves.entry(Reason::Moved.as_str()).or_default();
         moves
     }

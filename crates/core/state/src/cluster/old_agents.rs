@@ -2,9 +2,9 @@
 //! tokens and keys, so it fetches their credentials, and says which have been revoked.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use evenkeel_types::Reason;
+use parking_lot::{Mutex, MutexGuard};
 
 /// By the ID of their connections. Workers lock it only after an upgrade.
 #[derive(Debug, Default)]
@@ -49,6 +49,6 @@ impl OldAgents {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<String, OldAgent>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
@@ -11,6 +11,7 @@ use crossbeam_utils::CachePadded;
 use evenkeel_types::{
     AgentId, ClientAddr, NodeName, PoolName, Reason, TargetName, Weight, WorkerId,
 };
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::old_agents::OldAgents;
@@ -216,19 +217,14 @@ impl TunnelRegistry {
 
     /// Lists a link for as long as it exists.
     pub fn add_link(&self, link: Weak<LinkLive>) {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         links.retain(|link| link.strong_count() > 0);
         links.push(link);
     }
 
     /// The links that this process has opened.
     pub fn links(&self) -> Vec<Arc<LinkLive>> {
-        self.links
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .iter()
-            .filter_map(Weak::upgrade)
-            .collect()
+        self.links.lock().iter().filter_map(Weak::upgrade).collect()
     }
 }
 

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use evenkeel_types::{Reason, RouterName};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// A machine's role in a virtual router.
@@ -168,7 +169,7 @@ impl RouterLive {
     }
 
     fn lock(&self) -> MutexGuard<'_, RouterStatus> {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner)
+        self.status.lock()
     }
 }
 
@@ -220,6 +221,6 @@ impl VirtualRouters {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<RouterName, Arc<RouterLive>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -4,12 +4,12 @@
 //! workers rarely meet; the lock is held for one look-up, never across an await.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use evenkeel_config::limits::MIN_AFFINITY_CLIENTS;
 use evenkeel_flow::{AffinityEntry, AffinityTable, AffinityUpdate, ClientKey};
 use evenkeel_types::{SplitMix64, TargetId};
+use parking_lot::{Mutex, MutexGuard};
 
 const SHARDS: usize = 64;
 const _: () = assert!(SHARDS as u64 <= MIN_AFFINITY_CLIENTS, "every shard needs room for a client");
@@ -141,10 +141,8 @@ fn shard_capacities(capacity: u32) -> impl Iterator<Item = u32> {
     (0..shards).map(move |shard| capacity / shards + u32::from(shard < capacity % shards))
 }
 
-/// A panic cannot leave a table half-changed (each operation completes or has not begun), so a
-/// poisoned lock is still usable.
 fn lock(shard: &Mutex<AffinityTable>) -> MutexGuard<'_, AffinityTable> {
-    shard.lock().unwrap_or_else(PoisonError::into_inner)
+    shard.lock()
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! A pool as the proxies see it.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, SeqCst};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crossbeam_utils::CachePadded;
@@ -11,6 +11,7 @@ use evenkeel_config::edit::AdminState;
 use evenkeel_health::{AdaptiveLimit, Outcome, RetryBudget};
 use evenkeel_http1::ResponseDefect;
 use evenkeel_types::{IdMap, PoolName, Reason, TargetAddr, TargetId, WorkerId};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
 use crate::atomic::{AtomicU32, AtomicU64};
@@ -538,7 +539,7 @@ impl PoolLive {
 
     /// Whether the pool's retry budget allows one more retry. Called only after a failure.
     pub(crate) fn admits_retry(&self, now: Duration) -> bool {
-        let mut budget = self.budget.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut budget = self.budget.lock();
         // Count first attempts only: retries must not increase their own budget. Read them under
         // the lock, because totals that arrive out of order would count requests twice.
         let requests =
@@ -561,7 +562,7 @@ mod tests {
     fn a_reload_changes_the_retry_budget_without_the_lock_of_the_workers() {
         let live = PoolLive::new(1, mpsc::channel(1).0, 0);
         live.counters(WorkerId(0)).first_attempts.add(100);
-        let held = live.budget.lock().unwrap();
+        let held = live.budget.lock();
         live.set_budget(20);
         drop(held);
         assert_eq!((0..100).filter(|_| live.admits_retry(Duration::ZERO)).count(), 20);

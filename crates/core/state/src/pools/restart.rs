@@ -4,10 +4,10 @@
 //! does not listen yet. So a window opens at the first failed dial, and whenever the containers
 //! change. After it, requests fail at once, so that a lasting outage does not pile them up.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use evenkeel_config::{DiscoverySource, Pool};
+use parking_lot::Mutex;
 
 /// The name of the source that contributes the routes and pools of containers.
 pub const DOCKER_SOURCE: &str = "docker";
@@ -38,13 +38,13 @@ struct Window {
 impl RestartWindow {
     /// The pool's containers have changed.
     pub(crate) fn handle_change(&self, now: Duration, timeout: Duration) {
-        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = self.0.lock();
         *window = Window { end: now + timeout, failed_dial: None };
     }
 
     /// A request could connect to none of the containers.
     pub(crate) fn handle_failed_dial(&self, now: Duration, timeout: Duration) {
-        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = self.0.lock();
         if now < window.end {
             return;
         }
@@ -56,7 +56,7 @@ impl RestartWindow {
     }
 
     pub(crate) fn is_open(&self, now: Duration) -> bool {
-        now < self.0.lock().unwrap_or_else(PoisonError::into_inner).end
+        now < self.0.lock().end
     }
 }
 

@@ -1,7 +1,5 @@
 //! The outcomes of probes and of real traffic.
 
-use std::sync::PoisonError;
-
 use evenkeel_health::Outcome;
 use evenkeel_types::TargetId;
 use tokio::sync::mpsc;
@@ -26,7 +24,7 @@ impl HealthCommands<'_> {
     /// The proxies' reports. Can be taken once, by the task that passes them to
     /// [`Self::handle_report`].
     pub fn take_reports(self) -> Option<mpsc::Receiver<TargetReport>> {
-        self.0.signals.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.signals.lock().take()
     }
 
     /// Handles a report from a proxy.

@@ -5,7 +5,7 @@ use std::sync::atomic::{
     AtomicBool, AtomicU8, AtomicU32, AtomicU64,
     Ordering::{Acquire, Relaxed, Release},
 };
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -15,6 +15,7 @@ use evenkeel_config::{Config, ExpiryWarning, Percentage};
 use evenkeel_route::RouteTable;
 use evenkeel_telemetry::access_log::DropCounter;
 use evenkeel_types::{IdMap, ListenerName, PoolName, TargetId, WorkerId};
+use parking_lot::Mutex;
 
 use crate::access::jwt::KeySet;
 use crate::access::login::LoginState;
@@ -405,7 +406,7 @@ impl SnapshotHolder {
         published.wake_waiters();
 
         self.free_retired();
-        let mut retired = self.retired.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut retired = self.retired.lock();
         for (name, view) in &before.listeners {
             let is_current =
                 published.listeners.get(name).is_some_and(|new| Arc::ptr_eq(new, view));
@@ -417,7 +418,7 @@ impl SnapshotHolder {
 
     /// Frees the large listeners that no worker uses any more. Returns whether others are left.
     pub fn free_retired(&self) -> bool {
-        let mut retired = self.retired.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut retired = self.retired.lock();
         retired.retain(|view| Arc::strong_count(view) > 1);
         !retired.is_empty()
     }

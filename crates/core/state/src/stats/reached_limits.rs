@@ -4,9 +4,9 @@
 //! and in `status`. Each [`Limit`] also has a row in `docs/reference/limits.md`.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
 use crate::clock::uptime;
@@ -309,7 +309,7 @@ impl ReachedLimits {
     }
 
     fn lock(&self) -> MutexGuard<'_, Subjects> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,11 +1,12 @@
 //! Counts the calls of scripts, by the script's name, so that the counts survive changes to its code.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use crossbeam_utils::CachePadded;
 use evenkeel_config::Config;
 use evenkeel_types::{ScriptName, WorkerId};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::counters::Counter;
 
@@ -58,6 +59,6 @@ impl ScriptStats {
 
     /// A panic cannot leave it inconsistent.
     fn lock(&self) -> MutexGuard<'_, HashMap<ScriptName, Vec<SharedScriptCounters>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -1,7 +1,6 @@
 //! Records of the counters of routes, and of counters that exist once for all workers.
 
 use std::collections::HashMap;
-use std::sync::PoisonError;
 
 use evenkeel_balance::hash_bytes;
 use evenkeel_telemetry::access_log::DropCounter;
@@ -37,8 +36,7 @@ pub(super) fn inherit(registry: &Registry, records: &[&str]) {
         }
     }
     let totals = last_fields(records, TOTAL);
-    let mut inherited =
-        registry.process_stats().inherited.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut inherited = registry.process_stats().inherited.lock();
     each_shared_counter(registry, &mut |name, _, add| {
         if let Some(total) = totals.get(name).and_then(|total| total.parse::<u64>().ok()) {
             let before = inherited.insert(name.to_owned(), total).unwrap_or(0);

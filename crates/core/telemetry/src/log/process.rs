@@ -5,11 +5,12 @@ use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, Write as _};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::SyncSender;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use evenkeel_config::{Log, LogFilter, LogLevel};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tracing::dispatcher::{self, DefaultGuard};
@@ -205,7 +206,7 @@ impl ProcessLog {
     }
 
     fn control(&self) -> MutexGuard<'_, Control> {
-        self.0.control.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.control.lock()
     }
 
     fn publish(&self, control: MutexGuard<'_, Control>) {
@@ -214,7 +215,7 @@ impl ProcessLog {
         // Makes `tracing` ask all subscribers for their most verbose level again. If two servers
         // did that at once, an outdated result could be stored last.
         static REBUILDING: Mutex<()> = Mutex::new(());
-        let _alone = REBUILDING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = REBUILDING.lock();
         tracing::callsite::rebuild_interest_cache();
     }
 

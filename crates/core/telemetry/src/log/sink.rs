@@ -6,9 +6,10 @@ use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::SyncSender;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
 use crate::log::file::{self, LogError};
@@ -178,8 +179,7 @@ impl<S: LogSettings> Log<S> {
         self.lock().take().map(|now| now.writer.into_handle())
     }
 
-    /// Every change completes or has not begun, so a poisoned lock is still usable.
     fn lock(&self) -> MutexGuard<'_, Option<ActiveLog<S>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -6,9 +6,11 @@
 
 use std::fmt;
 use std::io::{self, Write};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 /// How long stopping waits for pending lines.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -84,11 +86,11 @@ struct NextSink(Mutex<Option<Sink>>);
 
 impl NextSink {
     fn put(&self, out: Sink) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(out);
+        *self.0.lock() = Some(out);
     }
 
     fn take(&self) -> Option<Sink> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 }
 

@@ -1,8 +1,9 @@
 //! The request fields that filters have set.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use evenkeel_http1::FieldName;
+use parking_lot::Mutex;
 
 /// A script could otherwise fill the memory, by setting and removing ever new fields.
 const MAX_NAMES: usize = 256;
@@ -26,14 +27,14 @@ impl WrittenFields {
     pub fn insert(&self, name: &str) {
         let Some(names) = &self.0 else { return };
         if !self.contains(FieldName::new(name.as_bytes())) {
-            names.lock().unwrap_or_else(PoisonError::into_inner).push(name.to_ascii_lowercase());
+            names.lock().push(name.to_ascii_lowercase());
         }
     }
 
     /// Whether a filter may have set this field.
     pub fn contains(&self, name: FieldName<'_>) -> bool {
         let Some(names) = &self.0 else { return false };
-        let names = names.lock().unwrap_or_else(PoisonError::into_inner);
+        let names = names.lock();
         names.len() == MAX_NAMES || names.iter().any(|own| name.is(own))
     }
 }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use evenkeel_admin::ConnectionSelector;
@@ -16,6 +16,7 @@ use evenkeel_state::{Registry, SharingStage, Usage};
 use evenkeel_telemetry::log::ProcessLog;
 use evenkeel_tunnel_server::OldAgentChecker;
 use evenkeel_worker::WorkerHandles;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -412,5 +413,5 @@ fn parse_connection(record: &str) -> Option<Connection> {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

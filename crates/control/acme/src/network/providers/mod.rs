@@ -14,10 +14,11 @@ mod httpreq;
 mod porkbun;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::{DnsChallenge, DnsProvider, ServiceUrl};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use tracing::debug;
 
@@ -119,7 +120,7 @@ impl Providers {
     }
 
     fn pace_of(&self, endpoint: &ServiceUrl) -> Arc<tokio::sync::Mutex<Pace>> {
-        let mut paces = self.paces.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut paces = self.paces.lock();
         Arc::clone(paces.entry(endpoint.url.clone()).or_default())
     }
 }

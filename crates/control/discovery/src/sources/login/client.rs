@@ -1,6 +1,6 @@
 //! The requests that go to a login provider directly, and not through a browser.
 
-use std::sync::{Arc, Mutex, Once, PoisonError};
+use std::sync::{Arc, Once};
 use std::time::{Duration, SystemTime};
 
 use evenkeel_auth::jwt::VerifyingKeys;
@@ -12,6 +12,7 @@ use evenkeel_config::{Admission, LoginProvider, RouteLogin, ServiceUrl, redirect
 use evenkeel_http_client::{Bytes, Error, Request, Response};
 use evenkeel_state::ReturnedLogin;
 use evenkeel_types::{Reason, decode_text};
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
@@ -138,7 +139,7 @@ impl ProviderClient {
         redirect_uri: &str,
     ) -> Result<Reply, LoginError> {
         let client = self.config.client();
-        let accepted = *self.auth_method.lock().unwrap_or_else(PoisonError::into_inner);
+        let accepted = *self.auth_method.lock();
         let method = accepted.unwrap_or(metadata.auth_method);
 
         let request = TokenRequest::new(method, client, attempt, code, redirect_uri);
@@ -157,7 +158,7 @@ impl ProviderClient {
             return Ok(first);
         }
 
-        *self.auth_method.lock().unwrap_or_else(PoisonError::into_inner) = Some(method.other());
+        *self.auth_method.lock() = Some(method.other());
         Ok(second)
     }
 
@@ -182,7 +183,7 @@ impl ProviderClient {
         let unusable = |error| LoginError::invalid(format!("its keys cannot be used: {error}"));
         let keys = Arc::new(keys.map_err(unusable)?);
 
-        let mut known = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.keys.lock();
         *known = Some((Arc::clone(&keys), Instant::now()));
         Ok(keys)
     }
@@ -232,7 +233,7 @@ impl ProviderClient {
             return verify(&self.secret_key()?);
         }
 
-        let known = self.keys.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let known = self.keys.lock().clone();
         if let Some((keys, fetched)) = known
             && fetched.elapsed() < MAX_KEY_AGE
             && let Ok(identity) = verify(&keys)

@@ -2,8 +2,9 @@
 //! requesting thread resolves them to names, since that allocates and takes locks.
 
 use std::sync::atomic::{AtomicI32, AtomicUsize, Ordering::SeqCst};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// Ignored by default, and of no other use to us.
 const SIGNAL: i32 = libc::SIGURG;
@@ -28,7 +29,7 @@ impl Thread {
     /// block for seconds, and installs a handler for `SIGURG`.
     pub fn stack(self) -> Vec<String> {
         static CAPTURE_LOCK: Mutex<()> = Mutex::new(());
-        let _alone = CAPTURE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = CAPTURE_LOCK.lock();
         // The unwinder sets itself up on its first use, which must not be in a handler.
         backtrace::trace(|_| false);
         FRAMES.iter().for_each(|frame| frame.store(0, SeqCst));

@@ -11,9 +11,9 @@ use std::mem::MaybeUninit;
 use std::net::Shutdown;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rustix::cmsg_space;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{FdFlags, fcntl_setfd, retry_on_intr};
@@ -67,7 +67,7 @@ impl Channel {
     ) -> io::Result<()> {
         let len = u32::try_from(message.len()).map_err(io::Error::other)?;
         let frame = [&[FRAME_VERSION][..], &len.to_be_bytes(), message].concat();
-        let mut receipts = self.sending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut receipts = self.sending.lock();
 
         // Without spare descriptors, the sockets still have a good chance to arrive.
         let receipt = if sockets.is_empty() { None } else { receipts.keep(sockets).ok() };
@@ -99,7 +99,7 @@ impl Channel {
         space: &mut [u8],
         control: &mut RecvAncillaryBuffer<'_>,
     ) -> io::Result<usize> {
-        let _alone = self.receiving.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.receiving.lock();
         let mut version = [0];
         let first = &mut [IoSliceMut::new(&mut version)];
         if retry_on_intr(|| recvmsg(&self.socket, first, control, RecvFlags::empty()))?.bytes == 0 {

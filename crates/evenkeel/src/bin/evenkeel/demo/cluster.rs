@@ -7,13 +7,14 @@ use std::net::{SocketAddr, TcpStream};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use evenkeel_admin_api::{Agent, Listener, Moved, Node, PREFIX};
 use evenkeel_server::load_text;
+use parking_lot::Mutex;
 
 use super::server::DOWNLOAD_PATH;
 use super::traffic::send_request;
@@ -109,7 +110,7 @@ pub(super) fn serve(config: &str) -> Result<Exit, CliError> {
 
 impl ClusterDemo {
     fn members(&self) -> Vec<DemoNode> {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.members.lock().clone()
     }
 
     /// Port 0 chooses a free one.
@@ -153,7 +154,7 @@ impl ClusterDemo {
             "{} is process {process}: clients on {}, admin API on {}",
             member.name, member.web, member.api
         ));
-        self.members.lock().unwrap_or_else(PoisonError::into_inner).push(member.clone());
+        self.members.lock().push(member.clone());
         Ok(member)
     }
 

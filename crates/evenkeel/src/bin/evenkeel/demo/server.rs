@@ -3,8 +3,9 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::exit::Exit;
 use crate::output::CliError;
@@ -103,7 +104,7 @@ fn write_response(out: &mut TcpStream, name: &str, path: &str) -> std::io::Resul
 
 /// Returns the body for a path, after a delay if the server is slow.
 fn respond(name: &str, path: &str) -> String {
-    let slow_since = || SLOW_SINCE.lock().unwrap_or_else(PoisonError::into_inner);
+    let slow_since = || SLOW_SINCE.lock();
     if path == SLOW_PATH {
         *slow_since() = Some(Instant::now());
         return format!("{name} takes {SLOW_DELAY:?} per request for the next {SLOW_PERIOD:?}\n");

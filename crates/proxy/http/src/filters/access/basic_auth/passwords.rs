@@ -2,7 +2,7 @@
 //! worker.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use evenkeel_net::rt::oneshot;
 use evenkeel_rate_limit::{Quota, Rate, RateLimitKey};
 use evenkeel_state::{RateLimiter, uptime};
 use evenkeel_types::Reason;
+use parking_lot::{Condvar, Mutex};
 
 use super::fair_queue::FairQueue;
 use super::shared_users::SharedUsers;
@@ -99,7 +100,7 @@ impl PasswordVerifier {
         };
 
         let jobs = jobs().ok_or(Reason::Overloaded)?;
-        if !jobs.queue.lock().unwrap_or_else(PoisonError::into_inner).push(client, job) {
+        if !jobs.queue.lock().push(client, job) {
             return Err(Reason::Overloaded);
         }
         jobs.added.notify_one();
@@ -152,11 +153,11 @@ impl VerifyJob {
 
 impl Jobs {
     fn next(&self) -> VerifyJob {
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.queue.lock();
         loop {
             match queue.pop() {
                 Some(job) => return job,
-                None => queue = self.added.wait(queue).unwrap_or_else(PoisonError::into_inner),
+                None => self.added.wait(&mut queue),
             }
         }
     }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::hash::RandomState;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use evenkeel_auth::{CredentialCache, Users};
 use evenkeel_config::BasicAuth;
+use parking_lot::Mutex;
 
 /// The latest content of each file that a route uses. Requests never lock it.
 static BY_FILE: Mutex<BTreeMap<String, Weak<SharedUsers>>> = Mutex::new(BTreeMap::new());
@@ -21,7 +22,7 @@ impl SharedUsers {
     /// The users of a route. A changed file gets an empty cache, so that old passwords end.
     pub(super) fn of(config: &BasicAuth) -> Arc<Self> {
         let name = config.file.clone().unwrap_or_else(|| format!("{:?}", config.hashes));
-        let mut by_file = BY_FILE.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_file = BY_FILE.lock();
         let known = by_file.get(&name).and_then(Weak::upgrade);
         if let Some(known) = known.filter(|known| known.users == config.users) {
             return known;

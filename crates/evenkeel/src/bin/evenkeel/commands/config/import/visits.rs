@@ -1,8 +1,10 @@
 //! What the stub targets of `--prove` have received.
 
 use std::io::{self, Read};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// A connection or a datagram to a stub target.
 #[derive(Clone)]
@@ -68,5 +70,5 @@ impl Read for RecordingReader<'_> {
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
