@@ -100,3 +100,18 @@ fn replay_does_not_guess_fields_missing_from_the_log() {
     }
     assert!(replay(&proxy, "evenkeel.toml", &[]).expect_failure(1).contains("format = \"json\""));
 }
+
+#[test]
+fn a_route_to_an_endpoint_moves_only_the_requests_of_other_endpoints() {
+    let config = Config::http()
+        .target("127.0.0.1:9")
+        .route("path = '/'", "pool = 'all'\nendpoint = 'shop'")
+        .append("[pool.all]\ndiscover.agents = '*'\n[listener.agents]\nbind = '127.0.0.1:0'\nprotocol = 'tunnel'");
+    let proxy = start(config);
+
+    let line = r#"{"listener": "web", "client": "127.0.0.1:1", "method": "GET", "path": "/", "status": 200, "pool": "all:shop"}"#;
+    fs::write(proxy.dir().join("log"), format!("{line}\n{}\n", line.replace("shop", "wiki")))
+        .unwrap();
+    let report = replay(&proxy, "log", &[]).expect_success();
+    assert!(report.contains("1 of 2 requests would go elsewhere"), "{report}");
+}

@@ -209,6 +209,11 @@ impl ReplayedRequest<'_> {
             Action::Files => "files".to_owned(),
             Action::Reject(reason) => format!("reject with {reason}"),
             Action::Pool(pool) => format!("pool {pool}"),
+            Action::Endpoint { pool, endpoint }
+                if self.logged.text("pool") == format!("{pool}:{endpoint}") =>
+            {
+                from.to_owned()
+            }
             Action::Endpoint { pool, endpoint } => format!("pool {pool}:{endpoint}"),
             Action::Respond { status, .. } | Action::Redirect { status, .. } => {
                 format!("respond {status}")
