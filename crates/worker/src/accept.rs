@@ -177,7 +177,7 @@ impl WorkerContext {
     ) {
         match self.worker.accept_or_enqueue(&listener.name) {
             Ok(Admission::Accepted(entered)) => {
-                self.admit_behind_proxy(listener, entered, stream, client)
+                self.admit_behind_proxy(listener, entered, stream, client);
             }
             Ok(Admission::Queued(queued)) => {
                 self.track(Rc::clone(self).admit_queued(

@@ -55,7 +55,7 @@ fn clients_wait_in_order_at_the_limit_of_a_listener() {
         assert_eq!(
             Client::connect(proxy.web()).get("/").status_and_reason(),
             (503, "listener-full")
-        )
+        );
     };
     let mut served = Client::idle(proxy.web());
 

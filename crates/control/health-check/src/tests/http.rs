@@ -1,5 +1,7 @@
 //! HTTP probes: status and body checks.
 
+#![expect(clippy::disallowed_methods, reason = "only the queues of the product must be bounded")]
+
 use std::io::Write;
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};

@@ -131,6 +131,7 @@ fn assert_pool_defaults(pool: &crate::Pool) {
     let passive = PassiveHealth {
         connect_errors: 3,
         http_5xx_percent: 50,
+        consecutive_5xx: None,
         slow_factor: 0,
         grpc_status: vec![GrpcStatus::Unknown, GrpcStatus::Internal, GrpcStatus::Unavailable],
         min_requests: 20,

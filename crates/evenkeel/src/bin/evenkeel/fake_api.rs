@@ -1,5 +1,7 @@
 //! A fake admin API for tests, over real sockets.
 
+#![expect(clippy::disallowed_methods, reason = "only the queues of the product must be bounded")]
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::sync::mpsc::{Receiver, Sender, channel};

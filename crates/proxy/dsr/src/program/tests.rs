@@ -277,7 +277,7 @@ fn a_configured_idle_timeout_applies_after_one_datagram_but_not_after_one_syn() 
         let mut program = program!("{BIND}\ndsr.transport = '{transport}'\n{keys}");
         let before = monotonic_seconds();
         program.target(&ip(client, service, protocol, &segment(client, service, SYN))).unwrap();
-        let (_, flow) = program.flows.lock().unwrap().iter().next().unwrap().unwrap();
+        let (_, flow) = program.flows.lock().iter().next().unwrap().unwrap();
         let seen = crate::map_layout::FlowEntry::from(flow).expires - seconds;
         assert!((before..=monotonic_seconds()).contains(&seen), "{keys} {transport}");
     }
@@ -288,7 +288,7 @@ fn a_flood_of_flows_is_forwarded_in_bounded_memory() {
     let mut program = program!("{BIND}\nmax_connections = 5000");
     program.set_weights([(1, 1), (2, 1)]);
     assert_eq!(program.spread(20_000, SYN), program.spread(20_000, ACK));
-    assert!(program.flows.lock().unwrap().keys().count() <= 5000);
+    assert!(program.flows.lock().keys().count() <= 5000);
 }
 
 #[test]

@@ -4,6 +4,8 @@
 //! hosts. For a rule that only one configuration has, the other configuration is asked where the same
 //! requests go. If `/a/**` becomes `/**` with the same pool, the requests for `/a/**` have not moved.
 
+#![expect(clippy::mutable_key_type, reason = "the cache of a regular expression is not hashed")]
+
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashSet};
 

@@ -1,3 +1,5 @@
+#![expect(clippy::disallowed_methods, reason = "only the queues of the product must be bounded")]
+
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
