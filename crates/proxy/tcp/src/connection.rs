@@ -232,6 +232,16 @@ async fn connect(
         lease.set_protocol_error(detail.map(|what| ErrorDetail { reason, what }));
         lease.counters().connect_errors.add(1);
         lease.record_if_timeout(reason, dialled.elapsed());
+
+        // The client has chosen a closed port. A retry would move its affinity away from its session.
+        if lease.pool().config.keep_port
+            && reason == Reason::ConnectRefused
+            && !is_own_port(&lease, client)
+        {
+            lease.excuse_failures();
+            lease.failed(reason);
+            return Err(reason);
+        }
         if selector.failed(&lease, UNSENT, AttemptFailure::Dial, reason)
             != RetryDecision::OtherTarget
         {
@@ -305,6 +315,14 @@ impl ClientConnection {
             }
             None => reason,
         }
+    }
+}
+
+/// Whether the client has connected to the port that is in the target's address.
+fn is_own_port(lease: &Lease, client: &Stream) -> bool {
+    match (lease.destination().addresses().first(), client.local_addr()) {
+        (Some(target), Some(local)) => target.port() == local.port(),
+        _ => true,
     }
 }
 

@@ -141,7 +141,8 @@ fn each_port_of_a_range_leads_to_the_same_port_of_a_target() {
     let proxy = start(config());
     assert_eq!(served_by(20_099), "20000");
 
-    proxy.reload(with(config(), "pool.NAME.keep_port", true));
+    let sticky = config().target_with(at(203, 20_000), "priority = 1").pool("affinity = true");
+    proxy.reload(with(sticky, "pool.NAME.keep_port", true));
     let _new = upgrade(&proxy);
     assert_eq!([20_000, 20_099].map(served_by), ["20000", "20099"]);
     assert!(proxy.admin.config().contains(":20000-20099"));
@@ -150,6 +151,7 @@ fn each_port_of_a_range_leads_to_the_same_port_of_a_target() {
         assert_eq!(crate::tcp::helpers::connect_and_read_to_end(at(201, port)).0, b"");
     }
     assert_eq!(proxy.admin.targets("app")[0].failures_in_a_row, 0);
+    assert_eq!(proxy.admin.targets("app")[1].requests, 0);
 }
 
 #[test]

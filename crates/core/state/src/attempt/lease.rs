@@ -207,12 +207,11 @@ impl Lease {
         self.flags.set(Flag::ExcusesFailures, true);
     }
 
-    /// Whether the name, port or protocol that the client chose may be the cause. Such a failure must not
+    /// Whether the name or protocol that the client chose may be the cause. Such a failure must not
     /// count, or any client could eject targets.
     fn is_due_to_request(&self, reason: Reason) -> bool {
         use Reason::{TlsBroken, TlsHandshakeFailed, TlsVerifyFailed};
         self.flags.has(Flag::ExcusesFailures)
-            || self.pool.config.keep_port && reason == Reason::ConnectRefused
             || self.server_name().is_some()
                 && matches!(reason, TlsVerifyFailed | TlsHandshakeFailed | TlsBroken)
     }

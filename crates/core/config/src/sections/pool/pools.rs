@@ -87,8 +87,8 @@ section! {
     /// one client connection.
     pub send_proxy_protocol: Option<ProxyVersion> = word();
     /// TCP: connect to the port that the client has connected to, as passive FTP needs it with a
-    /// range in `bind`. The ports of the targets then only serve probes. A refused connection does not
-    /// count against its target, since the client has chosen the port.
+    /// range in `bind`. Probes use the port in a target's address. If the target refuses another port,
+    /// that neither counts against it nor is retried, since the client has chosen the port.
     /// Why this default: Targets usually listen on another port than the balancer.
     pub keep_port: bool = flag(false);
     /// The longest time to connect to a target, including any TLS handshake.
