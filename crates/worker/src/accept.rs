@@ -175,7 +175,7 @@ impl WorkerContext {
         stream: Stream,
         client: ClientAddr,
     ) {
-        match self.worker.accept_or_enqueue(&listener.name) {
+        match self.worker.accept_or_enqueue(&listener.name, client) {
             Ok(Admission::Accepted(entered)) => {
                 self.admit_behind_proxy(listener, entered, stream, client);
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use evenkeel_net::{Stream, rt};
 use evenkeel_state::{AcceptedConnection, QueuedConnection};
-use evenkeel_types::ClientAddr;
+use evenkeel_types::{ClientAddr, Reason};
 
 use super::WorkerContext;
 use crate::listener::WorkerListener;
@@ -22,10 +22,13 @@ impl WorkerContext {
         stream: Stream,
         client: ClientAddr,
     ) {
-        match rt::timeout(queued.max_wait(), wait_for_permit(&queued)).await {
-            Some(entered) => self.admit_behind_proxy(&listener, entered, stream, client),
-            None => self.reject(&listener, client, stream, queued.reject()),
-        }
+        let Some(entered) = rt::timeout(queued.max_wait(), wait_for_permit(&queued)).await else {
+            return self.reject(&listener, client, stream, queued.reject(Reason::ListenerFull));
+        };
+
+        // Otherwise the connection would count twice for its client.
+        drop(queued);
+        self.admit_behind_proxy(&listener, entered, stream, client);
     }
 }
 

@@ -74,6 +74,8 @@ fn clients_wait_in_order_at_the_limit_of_a_listener() {
     }
     assert_rejected();
 
+    assert!(proxy.wait_stderr("wait at a listener's max_connections", WAIT_TIMEOUT).is_some());
+
     for (mut next, requests) in waiting.drain(..4).zip(1..) {
         assert_eq!(origin.journal().len(), requests);
         drop(served);
@@ -102,6 +104,9 @@ fn one_client_cannot_take_all_connections() {
         (429, "too-many-connections")
     );
     assert_eq!(Client::connect_from([127, 0, 0, 2].into(), proxy.web()).get("/").status, 200);
+
+    proxy.reload(limited().listener("max_connections = 2\nqueue_timeout = '60s'"));
+    assert_eq!(Client::connect(proxy.web()).get("/").status, 429);
 
     drop(held);
     wait_until("room", WAIT_TIMEOUT, || Client::connect(proxy.web()).get("/").status == 200);

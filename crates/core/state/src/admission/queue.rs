@@ -3,15 +3,17 @@
 //! The connections of all workers line up at one fair lock. Only its holder waits for a permit, so
 //! they are served in the order of their arrival.
 
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use evenkeel_types::{ListenerName, Reason};
+use evenkeel_types::{ClientAddr, ListenerName, Reason};
 use tokio::sync::{Mutex, MutexGuard, Notify};
 
 use super::{AcceptedConnection, ListenerPermit};
+use crate::stats::reached_limits::Limit;
 use crate::worker::{CachedView, Worker};
 
 #[derive(Debug, Default)]
@@ -44,11 +46,17 @@ pub enum Admission {
 pub struct QueuedConnection {
     worker: Rc<Worker>,
     view: CachedView,
+    /// The client towards whose `max_connections_per_client` the connection counts while it waits.
+    counted_client: Option<IpAddr>,
 }
 
 impl Worker {
     /// Like [`Worker::accept`], for a connection that can wait.
-    pub fn accept_or_enqueue(self: &Rc<Self>, name: &ListenerName) -> Result<Admission, Reason> {
+    pub fn accept_or_enqueue(
+        self: &Rc<Self>,
+        name: &ListenerName,
+        peer: ClientAddr,
+    ) -> Result<Admission, Reason> {
         let view = self.view(name).ok_or(Reason::Draining)?;
         let worker = Rc::clone(self);
         if view.config.queue_timeout.is_none() || self.is_short_of_memory() {
@@ -58,20 +66,39 @@ impl Worker {
 
         view.live.counters(self.id).accepted.add(1);
         let ahead = view.live.queue.length.fetch_add(1, SeqCst);
-        let queued = QueuedConnection { worker, view };
+        let mut queued = QueuedConnection { worker, view, counted_client: None };
         if ahead == 0
             && let Some(accepted) = queued.try_accept()
         {
             return Ok(Admission::Accepted(accepted));
         }
         if ahead >= queued.view.config.backlog {
-            return Err(queued.reject());
+            return Err(queued.reject(Reason::ListenerFull));
         }
+
+        queued.count_client(peer)?;
+        self.report_limit(Limit::ListenerConnections);
         Ok(Admission::Queued(queued))
     }
 }
 
 impl QueuedConnection {
+    /// Keeps one client from filling the queue. Behind a proxy, the client is not known yet.
+    fn count_client(&mut self, peer: ClientAddr) -> Result<(), Reason> {
+        let config = &self.view.config;
+        let (Some(max), Some(ip), None) =
+            (config.max_connections_per_client, peer.ip(), &config.proxies)
+        else {
+            return Ok(());
+        };
+
+        if !self.view.live.client_counts().try_acquire(ip, max) {
+            return Err(self.reject(Reason::TooManyConnections));
+        }
+        self.counted_client = Some(ip);
+        Ok(())
+    }
+
     /// The listener's `queue_timeout`.
     pub fn max_wait(&self) -> Duration {
         self.view.config.queue_timeout.unwrap_or_default()
@@ -100,14 +127,17 @@ impl QueuedConnection {
     }
 
     /// Counts the connection as rejected, and returns the reason.
-    pub fn reject(&self) -> Reason {
-        self.view.live.counters(self.worker.id).connection_ends.count(Reason::ListenerFull);
-        Reason::ListenerFull
+    pub fn reject(&self, reason: Reason) -> Reason {
+        self.view.live.counters(self.worker.id).connection_ends.count(reason);
+        reason
     }
 }
 
 impl Drop for QueuedConnection {
     fn drop(&mut self) {
         self.view.live.queue.length.fetch_sub(1, SeqCst);
+        if let Some(ip) = self.counted_client {
+            self.view.live.client_counts().release(ip);
+        }
     }
 }

@@ -85,6 +85,8 @@ pub enum Limit {
     LocalPorts,
     /// `buffers.max_bytes`, or the disk of `buffers.folder`.
     BufferSpace,
+    /// `max_connections` of a listener whose clients wait.
+    ListenerConnections,
 }
 
 impl Limit {
@@ -222,6 +224,7 @@ impl Limit {
             Self::LocalPorts => "Local ports have run out; widen net.ipv4.ip_local_port_range, or \
                 let targets keep connections alive"
                 .into(),
+            Self::ListenerConnections => "Some clients wait at a listener's max_connections".into(),
             Self::BufferSpace => "Some bodies cannot be buffered; make room in buffers.folder and \
                 keep it writable, or raise buffers.max_bytes"
                 .into(),
