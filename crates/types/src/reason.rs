@@ -265,7 +265,7 @@ reasons! {
     ProbeFailed "probe-failed" [500] "Probes failed in another way.";
     ConnectErrors "connect-errors" [500] "Too many consecutive connect errors in real traffic.";
     BrokenAnswers "broken-answers" [500] "Too many consecutive responses in real traffic were incomplete, invalid or missing.";
-    ErrorShare "error-share" [500] "The share of server errors among the responses was too high.";
+    ErrorShare "error-share" [500] "The share of server errors among the responses was too high, or too many followed each other.";
     SlowAnswers "slow-answers" [500] "Too many responses of the target were too slow.";
     Trial "trial" [500] "The target's circuit breaker is half-open: a few trial requests test whether it works again.";
     TrialsServed "trials-served" [500] "The target served its trial requests, and its circuit breaker closed.";

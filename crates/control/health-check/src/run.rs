@@ -154,6 +154,7 @@ fn is_probe_only_reason(reason: Reason) -> bool {
     matches!(
         reason,
         Reason::ProbeNotReady
+            | Reason::ProbeStatus
             | Reason::ProbeBody
             | Reason::ProbeWrongRole
             | Reason::ProbeLogin

@@ -40,7 +40,7 @@ advice! {
     SlowAnswers TargetBusy => "Check the load of the target, or add targets.";
     Maintenance => "When the work is done, run `evenkeel maintenance off POOL`.";
     Paused => "Run `evenkeel pool resume POOL`.";
-    Drained Disabled => "When the work is done, run `evenkeel target enable` or `evenkeel pool enable`.";
+    Drained Disabled => "When the work is done, run `evenkeel target enable` or `evenkeel pool enable`. A server that drains itself must report that it is ready.";
     QueueFull QueueTimeout => "Raise the targets' `max_connections` or the pool's `limits`, or add targets.";
     RouteFull => "Raise the route's `max_requests`.";
     ListenerFull => "Raise the listener's `max_connections` or `queue_timeout`, or close idle connections sooner.";

@@ -239,9 +239,12 @@ fn a_server_drains_itself_with_the_status_of_its_health_page() {
     let cookie = first.header("set-cookie").unwrap().split(';').next().unwrap();
     proxy.reload(with(config(&origins), "pool.NAME.health.drain_status", 404));
 
+    origins[0].set(|it| it.health = 500);
+    wait_state(&proxy, &origins[0], &TargetState::Down);
     origins[0].set(|it| it.health = 404);
     wait_state(&proxy, &origins[0], &TargetState::Draining);
     assert_eq!(share_of_a(&proxy), 0);
+    assert!(proxy.admin.target("app", &origins[0]).fault.unwrap().contains("drain_status"));
     let mut bound = Client::connect(proxy.web());
     bound.send(format!("GET / HTTP/1.1\r\nhost: a\r\ncookie: {cookie}\r\n\r\n"));
     assert_eq!(bound.response("GET").origin(), "a");
