@@ -134,6 +134,12 @@ console.log("Requests in slots and in the queue survive a reload and a deploymen
 let finished = 0;
 const responses = times(12, () => ask("chat").finally(() => finished++));
 await until(async () => working === 6 && (await waiting()) === 6);
+const impatient = new AbortController();
+const abandoned = assert.rejects(ask("chat", impatient.signal));
+await until(async () => (await waiting()) === 7);
+impatient.abort();
+await abandoned;
+await until(async () => (await waiting()) === 6);
 await reload(8);
 const deployment = run("deploy", "chat", await modelServer("new"));
 await until(() => finished === 6);
