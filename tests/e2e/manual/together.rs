@@ -17,7 +17,7 @@ use crate::real::php::PhpFpm;
 use crate::support::binary;
 
 const USERS: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/core/config/tests/golden/tls/users");
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/configuration/config/tests/golden/tls/users");
 const PASSWORD: (&str, &str) = ("authorization", "Basic YW5uYTpzZWNyZXQ=");
 
 /// What the last release understands.

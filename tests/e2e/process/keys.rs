@@ -57,11 +57,11 @@ const SHORT_TIMEOUT: &str = "'50ms'";
 
 /// A certificate and its key.
 const CERTIFICATE: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/core/config/tests/golden/tls/b.pem");
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/configuration/config/tests/golden/tls/b.pem");
 
 /// A folder with certificates and the authority that signed them.
 const CERTIFICATES: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/core/config/tests/golden/tls/certs");
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/configuration/config/tests/golden/tls/certs");
 
 /// A request that matches every condition of a route.
 const MATCHING_REQUEST: &str =

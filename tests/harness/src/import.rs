@@ -29,7 +29,7 @@ impl Source for NoFiles {
 struct AnyFiles;
 
 const CERTIFICATE_AND_KEY: &str =
-    include_str!("../../../crates/core/config/tests/golden/tls/b.pem");
+    include_str!("../../../crates/configuration/config/tests/golden/tls/b.pem");
 
 impl evenkeel_config::Source for AnyFiles {
     fn include(&self, pattern: &str) -> Result<Files<'_>, String> {
@@ -57,7 +57,7 @@ impl evenkeel_config::Source for AnyFiles {
     }
 
     fn authorities(&self, _: Option<&str>) -> Result<String, String> {
-        Ok(include_str!("../../../crates/core/config/tests/golden/tls/ca.pem").to_owned())
+        Ok(include_str!("../../../crates/configuration/config/tests/golden/tls/ca.pem").to_owned())
     }
 
     fn served_folder(&self, path: &str) -> Result<ServedFolder, String> {

@@ -83,7 +83,7 @@ mod tests {
         ] {
             let found = |path| check(&files(&[(path, code)])).len();
             assert_eq!(found("crates/core/net/src/a.rs"), usize::from(is_rejected), "{code}");
-            assert_eq!(found("crates/core/config/src/a.rs") + found("xtask/src/a.rs"), 0);
+            assert_eq!(found("crates/configuration/config/src/a.rs") + found("xtask/src/a.rs"), 0);
         }
     }
 }

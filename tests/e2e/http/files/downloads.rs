@@ -8,7 +8,7 @@ use super::helpers::{Site, get, request};
 use crate::support::start;
 
 const CERTIFICATE: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/core/config/tests/golden/tls/b.pem");
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/configuration/config/tests/golden/tls/b.pem");
 /// More than the buffers of two sockets hold.
 const HUGE_BYTES: u64 = 64 << 20;
 

@@ -4,7 +4,7 @@ use evenkeel_testkit::{Client, Config, Evenkeel, Origin, Response};
 
 pub(crate) const KEYS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/real/tokens/one.pem");
 pub(super) const USERS: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/core/config/tests/golden/tls/users");
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/configuration/config/tests/golden/tls/users");
 /// `anna:secret` and `anna:wrong`.
 pub(super) const PASSWORD: &str = "authorization: Basic YW5uYTpzZWNyZXQ=";
 pub(super) const WRONG_PASSWORD: &str = "authorization: Basic YW5uYTp3cm9uZw==";

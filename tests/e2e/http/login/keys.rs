@@ -24,7 +24,7 @@ const OF_PROVIDER: [(&str, &str, u16); 9] = [
     ("login.NAME.secret.env", "secret.env = 'SECRET'", 401),
     ("login.NAME.secret.file", "secret.file = 'other'", 401),
     ("login.NAME.scopes", "scopes = 'groups'", 200),
-    ("login.NAME.ca", concat!("ca = '", env!("CARGO_MANIFEST_DIR"), "/../crates/core/config/tests/golden/tls/b.pem'"), 200),
+    ("login.NAME.ca", concat!("ca = '", env!("CARGO_MANIFEST_DIR"), "/../crates/configuration/config/tests/golden/tls/b.pem'"), 200),
     ("login.NAME.lifetime", "lifetime = '1h'", 200),
 ];
 

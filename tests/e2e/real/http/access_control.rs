@@ -199,7 +199,7 @@ fn route_at_its_concurrency_limit_rejects_until_a_request_ends() {
 
 /// Users whose password is `secret`.
 pub(crate) const USERS: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/core/config/tests/golden/tls/users");
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/configuration/config/tests/golden/tls/users");
 
 #[test]
 fn a_password_that_is_verified_for_the_first_time_does_not_cancel_another_rejection() {

@@ -129,8 +129,10 @@ fn only_valid_tokens_are_accepted_and_claims_reach_targets() {
 fn a_route_takes_a_password_or_a_token_and_browsers_send_tokens_in_cookies() {
     need!("curl");
     let origin = Origin::start("a");
-    let users =
-        concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/core/config/tests/golden/tls/users");
+    let users = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../crates/configuration/config/tests/golden/tls/users"
+    );
     let password = format!("pool = 'app'\nbasic_auth = {{ users = '{users}' }}");
     let config = Config::http()
         .target(&origin)

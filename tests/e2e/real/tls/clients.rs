@@ -263,8 +263,10 @@ fn ocsp_response_beside_a_certificate_is_stapled() {
 }
 
 /// A certificate with its key, and an OCSP response beside it in `one.ocsp`.
-const STAPLED: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/core/config/tests/golden/tls/certs/one.pem");
+const STAPLED: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../crates/configuration/config/tests/golden/tls/certs/one.pem"
+);
 
 #[test]
 #[ignore = "second tier: needs gnutls-cli"]

@@ -9,7 +9,7 @@ use evenkeel_test_harness::config;
 use evenkeel_types::SplitMix64;
 
 fn samples() -> Vec<Vec<u8>> {
-    let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/core/config");
+    let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/configuration/config");
     let folders = [here.join("../../../examples"), here.join("tests/golden")];
     let files = folders
         .iter()

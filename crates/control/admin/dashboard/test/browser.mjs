@@ -12,7 +12,7 @@ import { checkAccess, folder, hands, origin, picture, program, runInBrowser, sta
 
 const TOKEN = "correct-horse-battery-staple";
 const file = join(folder, "evenkeel.toml");
-const certificate = fileURLToPath(new URL("../../../../core/config/tests/golden/tls/a", import.meta.url));
+const certificate = fileURLToPath(new URL("../../../../configuration/config/tests/golden/tls/a", import.meta.url));
 
 async function balancer(admin, web, targets) {
   writeFileSync(file, `

@@ -6,10 +6,10 @@ use super::*;
 use crate::Registry;
 
 pub(crate) const A: &str = concat!(
-    include_str!("../../../config/tests/golden/tls/a.pem"),
-    include_str!("../../../config/tests/golden/tls/a.key")
+    include_str!("../../../../configuration/config/tests/golden/tls/a.pem"),
+    include_str!("../../../../configuration/config/tests/golden/tls/a.key")
 );
-pub(crate) const B: &str = include_str!("../../../config/tests/golden/tls/b.pem");
+pub(crate) const B: &str = include_str!("../../../../configuration/config/tests/golden/tls/b.pem");
 
 /// The content of `one.pem`, `sites/a.pem` and `sites/b.pem`.
 pub(crate) struct Disk(pub(crate) [&'static str; 3]);

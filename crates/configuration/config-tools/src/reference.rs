@@ -19,7 +19,7 @@ pub fn reference_markdown() -> String {
 
 const PREFACE: &str = r#"# Configuration reference
 
-<!-- Generated from crates/core/config and crates/core/policy. To update: UPDATE_GOLDEN=1 cargo test -p evenkeel-config-tools -->
+<!-- Generated from crates/configuration/config and crates/configuration/policy. To update: UPDATE_GOLDEN=1 cargo test -p evenkeel-config-tools -->
 
 This page lists every configuration key with its allowed values, its default and the reason for that
 default. For complete files, see the [examples](../getting-started/examples.md). For values that
