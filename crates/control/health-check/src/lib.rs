@@ -21,6 +21,7 @@ mod spec;
 mod stall_timeout;
 #[cfg(test)]
 mod tests;
+mod transcript;
 mod transport;
 
 use std::sync::Arc;

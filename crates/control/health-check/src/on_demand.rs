@@ -6,9 +6,9 @@ use evenkeel_net::WorkerDialer;
 use evenkeel_state::{Pool, Target};
 use evenkeel_types::Reason;
 
-use crate::checks::http::Transcript;
 use crate::run::run_probe;
 use crate::spec::TargetProbeSpec;
+use crate::transcript::Transcript;
 
 /// The response fields that help to understand a failure. Others may hold credentials.
 const SHOWN_FIELDS: [&str; 5] =

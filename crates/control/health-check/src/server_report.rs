@@ -1,6 +1,5 @@
 //! Collects what a server reports about itself during a probe: `agent_check` and `drain_status`.
 
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use evenkeel_health::ServerReport;
@@ -14,15 +13,6 @@ use crate::error::ProbeError;
 use crate::spec::TargetProbeSpec;
 
 const MAX_LINE_BYTES: u64 = 1024;
-
-/// What the probes of one target have seen.
-#[derive(Debug, Default)]
-pub(crate) struct ReportFlags {
-    /// A check of the running probe has got the `drain_status`.
-    pub(crate) has_drain_status: AtomicBool,
-    /// The last agent check has failed, and that is logged.
-    has_agent_failed: AtomicBool,
-}
 
 /// The line from the server's agent; `None` if there is no agent check, or if it fails. As in
 /// HAProxy, such a failure changes nothing, because the server itself may well work.

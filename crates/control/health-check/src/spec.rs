@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use evenkeel_config::{Check, HealthCheck, HttpCheck, PoolProtocol, ProbeSpec, Route};
 use evenkeel_http1::HeadLimits;
@@ -13,10 +14,9 @@ use evenkeel_tls::TlsConnector;
 use evenkeel_types::{AgentId, Destination, DialAddr, PoolName, Reason, TargetAddr, TargetId};
 use parking_lot::Mutex;
 
-use crate::checks::http::{ResponseRules, Transcript};
 use crate::checks::starttls::StartTls;
 use crate::error::ProbeError;
-use crate::server_report::ReportFlags;
+use crate::transcript::Transcript;
 
 /// Everything that a probe needs to know.
 #[derive(Debug, Clone)]
@@ -39,6 +39,22 @@ pub(crate) struct TargetProbeSpec {
     pub(crate) report_flags: Arc<ReportFlags>,
     /// The destination of each check in `health`.
     pub(crate) destinations: Vec<CheckDestination>,
+}
+
+/// The size limits and leniency that the proxy applies to responses from this pool's targets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ResponseRules {
+    pub(crate) limits: HeadLimits,
+    pub(crate) lenient: bool,
+}
+
+/// What the probes of one target have seen.
+#[derive(Debug, Default)]
+pub(crate) struct ReportFlags {
+    /// A check of the running probe has got the `drain_status`.
+    pub(crate) has_drain_status: AtomicBool,
+    /// The last agent check has failed, and that is logged.
+    pub(crate) has_agent_failed: AtomicBool,
 }
 
 /// The server that a probe loads: the first address of its first check.

@@ -4,7 +4,6 @@
 //! something: accepting takes a permit, and identifying the client admits it.
 
 mod handover;
-pub(crate) mod per_client;
 pub(crate) mod queue;
 
 use std::rc::Rc;

@@ -1,22 +1,21 @@
 //! The HTTP probe: one request over one connection, parsed by the same rules as real traffic.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use evenkeel_config::HttpCheck;
 use evenkeel_http1::{
-    ChunkDecoder, ChunkLimits, Framing, HeadLimits, HeadRules, HeaderScratch, Method,
-    ParseProgress, ParseStatus, RepairOutcome, RequestInfo, ResponseDefect, parse_response,
-    repair_response_head, response_error_reason,
+    ChunkDecoder, ChunkLimits, Framing, HeadRules, HeaderScratch, Method, ParseProgress,
+    ParseStatus, RepairOutcome, RequestInfo, ResponseDefect, parse_response, repair_response_head,
+    response_error_reason,
 };
 use evenkeel_types::{Reason, Regex};
-use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::checks::substring::SubstringSearch;
 use crate::error::ProbeError;
-use crate::spec::TargetProbeSpec;
+use crate::spec::{ResponseRules, TargetProbeSpec};
+use crate::transcript::Transcript;
 use crate::transport::Transport;
 
 /// The text must be within this many bytes of the body. Health pages are small, and a probe should
@@ -26,32 +25,7 @@ const MAX_BODY_BYTES: usize = 64 << 10;
 const MAX_CHUNK_EXT_BYTES: usize = 256;
 pub(crate) const PROBE_USER_AGENT: &str = concat!("evenkeel-probe/", env!("CARGO_PKG_VERSION"));
 
-/// How much of a response a [`Transcript`] keeps: the head, and the message of an error page.
-const MAX_TRANSCRIPT_BYTES: usize = 4 << 10;
 const ERROR_BODY_TIMEOUT: Duration = Duration::from_millis(100);
-
-/// The beginning of the response to a probe, to show why it failed.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Transcript(Arc<Mutex<Vec<u8>>>);
-
-impl Transcript {
-    pub(crate) fn take(&self) -> Vec<u8> {
-        std::mem::take(&mut self.0.lock())
-    }
-
-    fn append(&self, bytes: &[u8]) {
-        let mut kept = self.0.lock();
-        let room = MAX_TRANSCRIPT_BYTES - kept.len();
-        kept.extend(bytes.iter().take(room));
-    }
-}
-
-/// The size limits and leniency that the proxy applies to responses from this pool's targets.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ResponseRules {
-    pub(crate) limits: HeadLimits,
-    pub(crate) lenient: bool,
-}
 
 /// A source of response bytes in HTTP/1 form.
 pub(crate) trait ResponseBody {

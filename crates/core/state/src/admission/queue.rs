@@ -5,32 +5,15 @@
 
 use std::net::IpAddr;
 use std::rc::Rc;
-use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use evenkeel_types::{ClientAddr, ListenerName, Reason};
-use tokio::sync::{Mutex, MutexGuard, Notify};
+use tokio::sync::MutexGuard;
 
 use super::{AcceptedConnection, ListenerPermit};
 use crate::stats::reached_limits::Limit;
 use crate::worker::{CachedView, Worker};
-
-#[derive(Debug, Default)]
-pub(crate) struct ListenerQueue {
-    length: AtomicU32,
-    first: Mutex<()>,
-    released: Notify,
-}
-
-impl ListenerQueue {
-    #[inline]
-    pub(crate) fn notify_release(&self) {
-        if self.length.load(SeqCst) > 0 {
-            self.released.notify_one();
-        }
-    }
-}
 
 /// The result of [`Worker::accept_or_enqueue`].
 #[derive(Debug)]

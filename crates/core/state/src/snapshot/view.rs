@@ -19,8 +19,6 @@ use parking_lot::Mutex;
 
 use crate::access::jwt::KeySet;
 use crate::access::login::LoginState;
-use crate::admission::per_client::ClientCounts;
-use crate::admission::queue::ListenerQueue;
 use crate::certificates::{CertificateStore, ListenerCertificates};
 use crate::counters::ListenerCounters;
 use crate::pools::affinity_table::AffinityTables;
@@ -28,6 +26,8 @@ use crate::pools::deployed::{DeployedPools, carry_over, substitute};
 use crate::pools::pool::Pool;
 use crate::pools::target::TargetStatus;
 use crate::select::dns_selection::DnsPools;
+use crate::snapshot::client_counts::ClientCounts;
+use crate::snapshot::listener_queue::ListenerQueue;
 use crate::snapshot::route_filters::{ExportedRateLimit, RouteFilters};
 use crate::snapshot::route_plan::{RouteAction, RoutePlan};
 use crate::stats::route_stats::RouteStats;

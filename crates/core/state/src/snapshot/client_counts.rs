@@ -16,7 +16,7 @@ pub(crate) struct ClientCounts([Mutex<HashMap<IpAddr, u32>>; SHARDS]);
 
 impl ClientCounts {
     /// Counts a connection, and returns false instead if the client has `max` of them.
-    pub(super) fn try_acquire(&self, ip: IpAddr, max: u32) -> bool {
+    pub(crate) fn try_acquire(&self, ip: IpAddr, max: u32) -> bool {
         let client = client_network(ip).addr();
         let mut shard = self.shard(client);
         let count = shard.entry(client).or_default();
@@ -28,7 +28,7 @@ impl ClientCounts {
         true
     }
 
-    pub(super) fn release(&self, ip: IpAddr) {
+    pub(crate) fn release(&self, ip: IpAddr) {
         let client = client_network(ip).addr();
         if let Entry::Occupied(mut count) = self.shard(client).entry(client) {
             *count.get_mut() -= 1;
