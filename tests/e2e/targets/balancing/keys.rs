@@ -151,6 +151,7 @@ fn each_port_of_a_range_leads_to_the_same_port_of_a_target() {
     let _new = upgrade(&proxy);
     assert_eq!([20_000, 20_099].map(served_by), ["20000", "20099"]);
     assert!(proxy.admin.config().contains(":20000-20099"));
+    assert!(run_cli_on(&proxy, &["status", "listeners"]).expect_success().contains(":20000 … "));
 
     for port in 20_001..20_006 {
         assert_eq!(crate::tcp::helpers::connect_and_read_to_end(at(201, port)).0, b"");

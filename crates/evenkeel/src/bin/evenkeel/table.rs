@@ -199,7 +199,7 @@ pub(crate) fn listeners(listeners: &[Listener], table_style: TableStyle) -> Stri
     let columns: Columns<Listener, _> = [
         (text("LISTENER"), |listener| listener.name.clone()),
         (text("PROTOCOL").drop_order(5), |listener| listener.protocol.clone()),
-        (text("ADDRESS"), |listener| listener.bound.join(" ")),
+        (text("ADDRESS"), |listener| addresses_text(&listener.bound)),
         (text("POOL"), |listener| or_dash(listener.pool.as_deref())),
         (text("HANDSHAKES").drop_order(7).kept_when_piped(), |listener| {
             or_dash(listener.tls.as_ref().map(handshakes))
@@ -383,6 +383,16 @@ pub(crate) fn connections(connections: &[Connection], table_style: TableStyle) -
 
 fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+/// The addresses of a listener. A range of ports would leave no room for the other columns.
+pub(crate) fn addresses_text(bound: &[String]) -> String {
+    const MAX_LISTED: usize = 8;
+
+    match bound {
+        [first, .., last] if bound.len() > MAX_LISTED => format!("{first} … {last}"),
+        _ => bound.join(" "),
+    }
 }
 
 #[cfg(test)]

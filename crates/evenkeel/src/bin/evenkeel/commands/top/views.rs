@@ -182,7 +182,7 @@ fn targets(client: &mut ApiClient, pool: &str, query: &ViewQuery) -> Result<List
 fn listeners(overview: &Overview) -> List {
     let rows = overview.listeners.iter().map(|listener| {
         let recent = &listener.recent;
-        let bound = listener.bound.join(" ");
+        let bound = crate::table::addresses_text(&listener.bound);
         let [requests, errors, ..] = traffic(recent);
         let received = numeric(recent.bytes_in, bytes);
         let sent = numeric(recent.bytes_out, bytes);
