@@ -31,7 +31,8 @@ fn variables_survive_saves_reloads_and_upgrades() {
     run("route add web s when.path=/s respond.status=200 respond.body=${ON} --save");
     run(&format!("target set app {address} --weight 2 --save"));
     let file = std::fs::read_to_string(proxy.config_path()).unwrap();
-    for kept in ["${TARGET}", "/${NAME}", "\"${NAME}\"", "${BODY}", "${WAIT:-60s}", "$${ON}"] {
+    for kept in ["${TARGET}", "/${NAME}", "X-Name = '${NAME}'", "${BODY}", "${WAIT:-60s}", "$${ON}"]
+    {
         assert!(file.contains(kept), "{kept}: {file}");
     }
     assert_eq!(run("reload"), "nothing changed\n");

@@ -235,9 +235,9 @@ async function changeConfiguration({ page, admin, see, open, press, dialog, agre
   await page.getByRole("textbox").fill(written.replace('"app"', '"nowhere"'));
   await press("What would change?");
   await see('there is no pool "nowhere"');
-  await page.getByRole("textbox").fill(`${written.replace("/shop/", "/store/")}algorithm = "maglev"`);
+  await page.getByRole("textbox").fill(`${written.replace("/new/", "/store/")}algorithm = "maglev"`);
   await press("What would change?");
-  await see('what matches { path = "/store/**" } goes to pool app');
+  await see('what matches { path = "/store/**" } moves from pool app to split app 90, next 10');
   await press("Apply …");
   await agree(["algorithm round-robin → maglev"], "Apply", "replace-config", true);
   assert.equal(await algorithm(), "maglev");
@@ -247,7 +247,7 @@ async function changeConfiguration({ page, admin, see, open, press, dialog, agre
   assert.equal(await algorithm(), "round-robin");
   await checkAccess(page, "configuration");
 
-  writeFileSync(file, `${written.replace("/shop/", "/buy/")}algorithm = "p2c"`);
+  writeFileSync(file, `${written.replace("/new/", "/buy/")}algorithm = "p2c"`);
   await press("Reload the file");
   await dialog.getByText("With this effect").waitFor();
   await dialog.getByLabel("Roll back unless I confirm it").check();
