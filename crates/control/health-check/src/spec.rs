@@ -11,7 +11,7 @@ use evenkeel_http1::HeadLimits;
 use evenkeel_route::HostPattern;
 use evenkeel_state::{ErrorDetail, Pool, Target, TargetLive, TargetStatus};
 use evenkeel_tls::TlsConnector;
-use evenkeel_types::{AgentId, Destination, DialAddr, PoolName, Reason, TargetAddr, TargetId};
+use evenkeel_types::{AgentId, Destination, DialAddr, PoolName, Reason, TargetId};
 use parking_lot::Mutex;
 
 use crate::checks::starttls::StartTls;
@@ -143,7 +143,7 @@ impl TargetProbeSpec {
                 .destination
                 .for_probe(target.health_port.or(probe.port.map(NonZeroU16::get)), health.timeout),
             tls: tls_connector(target, probe, pool.config.protocol),
-            host: host(pool, &target.address, &probe.check),
+            host: host(pool, target, probe),
             script_route: script_route(pool, &probe.check).cloned(),
             starttls: probe
                 .own_tls
@@ -299,7 +299,9 @@ fn tls_connector(
     }
 }
 
-fn host(pool: &Pool, address: &TargetAddr, check: &Check) -> Arc<str> {
+fn host(pool: &Pool, target: &Target, probe: &ProbeSpec) -> Arc<str> {
+    let check = &probe.check;
+    let has_tls = probe.own_tls.is_some() || probe.tls && target.peer.is_some();
     let of_scripts = || {
         let hosts = script_route(pool, check)?.when.host.as_ref()?;
         hosts.entries().iter().find_map(HostPattern::exact).map(Arc::from)
@@ -309,12 +311,11 @@ fn host(pool: &Pool, address: &TargetAddr, check: &Check) -> Arc<str> {
         Check::Http(HttpCheck { host: Some(host), .. }) | Check::Grpc { host: Some(host), .. } => {
             Arc::clone(host)
         }
-        // The path of a unix socket cannot be a Host (RFC 9112 §3.2).
-        Check::Http(_) | Check::Grpc { .. } => {
-            pool.site_host.clone().or_else(of_scripts).unwrap_or_else(|| {
-                address.authority().map_or_else(|| Arc::from("localhost"), Arc::from)
-            })
-        }
+        Check::Http(_) | Check::Grpc { .. } => pool
+            .site_host
+            .clone()
+            .or_else(of_scripts)
+            .unwrap_or_else(|| target.address.host_header(has_tls).into()),
         _ => Arc::default(),
     }
 }

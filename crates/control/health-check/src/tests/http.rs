@@ -266,3 +266,16 @@ async fn the_body_matches_the_expression_or_not() {
         assert_eq!(first_state(&Origin::http(reply.clone()), expect).await, expected, "{reply}");
     }
 }
+
+#[test]
+fn the_host_of_a_probe_has_no_default_port() {
+    let lines = "targets = ['127.0.0.1:80', '127.0.0.1:443']\nhealth = '/'".to_owned();
+    let snapshot =
+        evenkeel_state::Registry::new(1, super::harness::config(&[("app", lines)]), 7).snapshot();
+    let pool = &snapshot.pools["app"];
+
+    for (target, host) in pool.targets.iter().zip(["127.0.0.1", "127.0.0.1:443"]) {
+        let spec = crate::spec::TargetProbeSpec::of(pool, target).unwrap();
+        assert_eq!(&*spec.destinations[0].host, host);
+    }
+}
