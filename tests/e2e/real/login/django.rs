@@ -53,8 +53,8 @@ fn assert_logs_in(dir: &TempDir, keys: &str) {
     let config = Config::http()
         .bind(["127.0.0.1:8080"])
         .target(&origin)
-        .route("path = '/page'", &format!("pool = 'app'\n{login}"))
-        .route("path = '/api'", &format!("pool = 'app'\n{jwt}"))
+        .route("path = '/page'", format!("pool = 'app'\n{login}"))
+        .route("path = '/api'", format!("pool = 'app'\n{jwt}"))
         .append(format!("[login.staff]\n{keys}\n{files}"));
     let proxy = start(config);
 

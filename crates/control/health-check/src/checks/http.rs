@@ -303,6 +303,8 @@ impl<S: ResponseBody> ResponseReader<S> {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_http1::HeadLimits;
+
     use super::*;
 
     fn check(path: &str) -> HttpCheck {

@@ -96,10 +96,10 @@ impl SessionNames {
                     names.sent.insert(name.to_owned());
                 }
                 ["stick", _, fetch, ..] | ["balance", "hash", fetch] | ["balance", fetch, ..] => {
-                    names.sent.extend(argument(fetch))
+                    names.sent.extend(argument(fetch));
                 }
                 ["hash", key, ..] => {
-                    names.sent.extend(key.split('$').filter_map(variable_argument))
+                    names.sent.extend(key.split('$').filter_map(variable_argument));
                 }
                 _ => {}
             }

@@ -63,13 +63,13 @@ fn cookie(line: &Line, table: &mut Table) {
         let value = pair[1].to_ascii_lowercase();
         match pair[0] {
             "domain" if table.has(key!("affinity.domain")) => {
-                line.note(Status::Required, "a cookie has one domain")
+                line.note(Status::Required, "a cookie has one domain");
             }
             "domain" => {
-                table.set(key!("affinity.domain"), text(value.trim_start_matches('.')), line)
+                table.set(key!("affinity.domain"), text(value.trim_start_matches('.')), line);
             }
             "attr" if let Some(mode) = value.strip_prefix("samesite=") => {
-                table.set(key!("affinity.same_site"), text(mode), line)
+                table.set(key!("affinity.same_site"), text(mode), line);
             }
             _ => {}
         }
@@ -96,10 +96,10 @@ fn stick(sections: &Sections<'_>, proxy: &Proxy, rules: &[&Line], table: &mut Ta
     for pair in line.words().windows(2) {
         match pair {
             ["size", count] => {
-                table.set(key!("affinity.table_size"), size(count)?.max(MIN_TABLE_SIZE), line)
+                table.set(key!("affinity.table_size"), size(count)?.max(MIN_TABLE_SIZE), line);
             }
             ["expire", time] => {
-                table.set(key!("affinity.ttl"), duration(milliseconds(time, 1)?), line)
+                table.set(key!("affinity.ttl"), duration(milliseconds(time, 1)?), line);
             }
             ["peers", name] => {
                 // A single peer only keeps the table across reloads.

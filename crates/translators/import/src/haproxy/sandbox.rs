@@ -255,10 +255,10 @@ fn aspect_options(words: &[&str], aspect: Option<Aspect>) -> Vec<String> {
         match (aspect, name) {
             (Some(Aspect::Affinity), "cookie") => kept.extend([name, value]),
             (Some(Aspect::Affinity), "weight") | (Some(Aspect::ServerLimits), "maxconn") => {
-                kept.extend([name, at_most_one(value)])
+                kept.extend([name, at_most_one(value)]);
             }
             (Some(Aspect::Probes), "check" | "no-check") => {
-                kept.extend([name, "inter", "100ms", "rise", "1", "fall", "1"])
+                kept.extend([name, "inter", "100ms", "rise", "1", "fall", "1"]);
             }
             _ => {}
         }

@@ -203,7 +203,7 @@ impl Server {
             }
             ("agent-check" | "no-agent-check", _) => self.has_agent = name == "agent-check",
             ("agent-port", _) => {
-                self.agent.set(key!("health.agent_check.port"), number(value)?, line)
+                self.agent.set(key!("health.agent_check.port"), number(value)?, line);
             }
             ("agent-send", _) => self.agent.set(key!("health.agent_check.send"), text(value), line),
             ("agent-inter", _) => line.note(Status::Changed, "the agent is asked with each probe"),
@@ -265,10 +265,10 @@ impl Server {
             }
             ("verifyhost", _) => self.transport.set(key!("tls.server_name"), text(value), line),
             ("ssl-min-ver", "TLSv1.3") | ("force-tlsv13", _) => {
-                self.transport.set(key!("tls.min_version"), text("1.3"), line)
+                self.transport.set(key!("tls.min_version"), text("1.3"), line);
             }
             ("sni", _) if is_host(value) => {
-                self.transport.set(key!("tls.server_name_from_host"), true, line)
+                self.transport.set(key!("tls.server_name_from_host"), true, line);
             }
             ("sni", _) => self.transport.set(
                 key!("tls.server_name"),

@@ -154,7 +154,7 @@ impl Copier<'_, '_> {
             match (option.split_once('=').unwrap_or((option, "")), self.to.aspect) {
                 (("backup" | "down", _), _) | (("weight", _), None) => words.push(option),
                 (("max_conns", count), Some(Aspect::ServerLimits)) if count != "0" => {
-                    words.push("max_conns=1")
+                    words.push("max_conns=1");
                 }
                 _ => {}
             }

@@ -322,7 +322,7 @@ fn hashed_parts(key: &str) -> Option<Vec<String>> {
             (_, Some(("arg", name))) => parts.push(format!("query:{name}")),
             (_, Some(("cookie", name))) => parts.push(format!("cookie:{name}")),
             (_, Some(("http", name))) => {
-                parts.push(format!("header:{}", name.replace('_', "-").to_ascii_lowercase()))
+                parts.push(format!("header:{}", name.replace('_', "-").to_ascii_lowercase()));
             }
             _ => return None,
         }

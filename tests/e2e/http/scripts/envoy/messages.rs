@@ -1,5 +1,7 @@
 //! The clients and targets, and what they see of a message.
 
+#![expect(clippy::disallowed_types, reason = "tests are independent of the data plane")]
+
 use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::net::SocketAddr;

@@ -1,12 +1,12 @@
 //! What the stub targets of `--prove` do for experiments: wait, issue sessions and fail probes.
 
-use std::sync::Mutex;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::message::{
     DELAY_HEADER, IO_TIMEOUT, ISSUE_HEADER, Message, OVERLAP_HEADER, SERVER_HEADER, STATUS_HEADER,
 };
-use super::visits::lock;
 
 /// The state that all stub targets share.
 #[derive(Default)]
@@ -18,12 +18,12 @@ pub(super) struct Activity {
 
 impl Activity {
     pub(super) fn set_probe_status(&self, status: Option<&'static str>) {
-        *lock(&self.probe_status) = status;
+        *self.probe_status.lock() = status;
     }
 
     /// During an experiment, each request without a delay is a probe.
     pub(super) fn status<'r>(&self, request: &'r Message) -> &'r str {
-        match *lock(&self.probe_status) {
+        match *self.probe_status.lock() {
             Some(status) if request.values(DELAY_HEADER).next().is_none() => status,
             _ => request.values(STATUS_HEADER).next().unwrap_or("200"),
         }
@@ -49,7 +49,7 @@ impl Activity {
     }
 
     fn enter(&self, port: u16) -> &'static str {
-        let mut busy = lock(&self.busy_ports);
+        let mut busy = self.busy_ports.lock();
         let overlap = if busy.contains(&port) {
             "same"
         } else if busy.is_empty() {
@@ -62,7 +62,7 @@ impl Activity {
     }
 
     fn leave(&self, port: u16) {
-        let mut busy = lock(&self.busy_ports);
+        let mut busy = self.busy_ports.lock();
         if let Some(at) = busy.iter().position(|own| *own == port) {
             busy.swap_remove(at);
         }

@@ -4,7 +4,7 @@ use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::Instant;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// A connection or a datagram to a stub target.
 #[derive(Clone)]
@@ -40,22 +40,22 @@ impl VisitLog {
             is_finished: false,
             changed: Instant::now(),
         })));
-        lock(&self.0).push(visit.clone());
+        self.0.lock().push(visit.clone());
         visit
     }
 
     pub(super) fn snapshot(&self) -> Vec<Visit> {
-        lock(&self.0).iter().map(|visit| lock(&visit.0).clone()).collect()
+        self.0.lock().iter().map(|visit| visit.0.lock().clone()).collect()
     }
 
     pub(super) fn clear(&self) {
-        lock(&self.0).clear();
+        self.0.lock().clear();
     }
 }
 
 impl SharedVisit {
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut Visit) -> T) -> T {
-        let mut visit = lock(&self.0);
+        let mut visit = self.0.lock();
         visit.changed = Instant::now();
         change(&mut visit)
     }
@@ -67,8 +67,4 @@ impl Read for RecordingReader<'_> {
         self.visit.update(|visit| visit.received.extend_from_slice(&buffer[..length]));
         Ok(length)
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
