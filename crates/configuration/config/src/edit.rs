@@ -58,6 +58,8 @@ pub enum EditError {
     FromSnippet(String),
     /// The editor has found no way to make the change and keep the rest of the file.
     Layout,
+    /// A running route has the keys of its snippets, but not their names.
+    Snippets,
     /// No table in the files stands for this route.
     Generated(String),
 }
@@ -72,6 +74,7 @@ impl fmt::Display for EditError {
             Self::TargetExists(address) => write!(f, "the pool already has the target {address}"),
             Self::NoListener(listener) => write!(f, "there is no listener {listener:?}"),
             Self::NoRoute(route) => write!(f, "the listener has no route {route:?}"),
+            Self::Snippets => f.write_str("`snippets` can only be changed in the file"),
             Self::Layout => {
                 f.write_str("this change would alter other parts of the file; make it by hand")
             }

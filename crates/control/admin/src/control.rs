@@ -280,6 +280,9 @@ pub enum SavedEdit {
         place: RouteLocator,
         /// The route's new keys; `None` if it was removed.
         keys: Option<RouteKeys>,
+        /// The keys that were named, if the others were to stay. Only these change in a file that has
+        /// the route, since that file may differ from the running configuration.
+        patch: Option<RouteKeys>,
     },
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use evenkeel_admin::{RouteLocator, SavedEdit};
 use evenkeel_config::edit::{
-    EditError, ListenerTable, RouteKeys, SavedRoute, SiteTable, find_route,
+    EditError, ListenerTable, RouteChange, RouteKeys, SavedRoute, SiteTable, find_route,
 };
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{Config, Hints, Php, SHARED_ORIGIN, expands_all, parse_tree};
@@ -62,7 +62,11 @@ pub(crate) fn save(
     }
 
     let (file, text) = match change {
-        SavedEdit::Route { place, keys } => edit_route(&files, &before?, place, keys.as_ref()),
+        SavedEdit::Route { place, keys, patch } => {
+            let before = before?;
+            let patched = patch.as_ref().and_then(|patch| patched_route(&before, place, patch));
+            edit_route(&files, &before, place, patched.as_ref().or(keys.as_ref()))
+        }
         _ => edit_targets(&files, running, change),
     }?;
     let load = |text: &str| {
@@ -88,6 +92,11 @@ pub(crate) fn save(
     }
 }
 
+/// The keys of a route in the files after a patch; `None` if the route has never been saved.
+fn patched_route(of_files: &Config, place: &RouteLocator, patch: &RouteKeys) -> Option<RouteKeys> {
+    RouteChange::Merge(patch.clone()).result(of_files, &place.listener, &place.route).ok()?
+}
+
 /// The shared configuration of a fleet after a change; `None` if the node's own files have the pool or
 /// route. A new route is shared, unless its site is the node's own.
 pub(crate) fn edit_shared(
@@ -102,7 +111,7 @@ pub(crate) fn edit_shared(
     let shared = &files[files.len() - 1..];
 
     let (file, text) = match change {
-        SavedEdit::Route { place, keys } => {
+        SavedEdit::Route { place, keys, .. } => {
             let is_new = matches!(find_route(running, &place.listener, &place.route), Ok(None));
             let has_site = keys.as_ref().is_some_and(|keys| keys.site().is_some());
             let candidates = if is_new && !has_site { shared } else { &files };

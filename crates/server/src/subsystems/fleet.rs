@@ -158,7 +158,7 @@ impl Host for FleetHost {
     ) -> ControlFuture<'_, Option<String>> {
         self.with_config(move |path, running| {
             let keys = edit_route::edit(running, path, &place, change)?.keys;
-            edit_shared(&SavedEdit::Route { place, keys }, running)
+            edit_shared(&SavedEdit::Route { place, keys, patch: None }, running)
                 .map_err(|error| not_editable(&error))
         })
     }

@@ -291,3 +291,26 @@ fn check_reads_the_file_of_targets() {
         assert!(has_passed == is_valid && output.contains(message), "{output}");
     }
 }
+
+#[test]
+fn saving_a_key_of_a_route_neither_undoes_an_edit_nor_saves_a_temporary_change() {
+    let proxy = start_with_shop(config());
+    let set = |words: &[&str]| {
+        run_cli_on(&proxy, &[&["route", "set", "web", "shop.test"], words].concat())
+    };
+    set(&["allow="]).expect_success();
+    let edited = format!(
+        "{SHOP_TEXT}deny = '192.0.2.1'\nheaders.response.set = {{ X-A = '1', X-B = '2' }}\n"
+    );
+    fs::write(proxy.dir().join("sites/shop.toml"), &edited).unwrap();
+
+    set(&["max_requests=6", "--save"]).expect_success();
+    let expected = edited + "max_requests = 6\n";
+    assert_eq!(read(&proxy, "sites/shop.toml").unwrap(), expected);
+
+    proxy.admin.reload();
+    set(&["headers.response.set.X-A=", "--save"]).expect_success();
+    assert!(set(&["snippets=[]", "--save"]).stderr.contains("only be changed in the file"));
+    assert_eq!(read(&proxy, "sites/shop.toml").unwrap(), expected.replace("X-A = '1', ", ""));
+    assert_eq!(proxy.admin.reload().changes, [""; 0]);
+}

@@ -115,8 +115,17 @@ impl RouteChange {
                 Some(key) => return Err(EditError::NoValue(key)),
                 None => keys,
             },
-            (Self::Merge(change), Some((_, old))) => {
+            (Self::Merge(change), _) if change.0.contains_key(ROUTE.snippets.name()) => {
+                return Err(EditError::Snippets);
+            }
+            (Self::Merge(mut change), Some((_, old))) => {
                 let mut keys = RouteKeys::of(old);
+                let headers = ROUTE.headers.name();
+                if let (Some(named), Some(loaded)) =
+                    (change.0.get_mut(headers), keys.0.get(headers))
+                {
+                    match_case(named, loaded);
+                }
                 drop_other_actions(&mut keys.0, &change.0);
                 merge(&mut keys.0, change.0);
                 strip(&mut keys.0);
@@ -305,6 +314,16 @@ pub(super) fn json_of(item: &Item) -> Json {
         Item::Value(Value::Float(number)) => (*number.value()).into(),
         Item::Value(Value::Boolean(flag)) => (*flag.value()).into(),
         Item::Value(Value::Datetime(time)) => time.value().to_string().into(),
+    }
+}
+
+/// Header names are loaded in lower case, so a change of `X-Name` is one of a loaded `x-name`.
+fn match_case(named: &mut Json, loaded: &Json) {
+    let Json::Object(named) = named else { return };
+    for (name, mut value) in std::mem::take(named) {
+        let lower = name.to_ascii_lowercase();
+        match_case(&mut value, &loaded[&lower]);
+        named.insert(if loaded.get(&lower).is_some() { lower } else { name }, value);
     }
 }
 

@@ -239,8 +239,12 @@ impl AppState {
         self.can_save(save)?;
         let was_there = self.check_route_change(peer, &locator, &change, headers).await?;
 
+        let patch = match &change {
+            RouteChange::Merge(patch) => Some(patch.clone()),
+            _ => None,
+        };
         let (plan, keys) = self.control.change_route(locator.clone(), change).await?;
-        self.save(save, SavedEdit::Route { place: locator, keys }).await?;
+        self.save(save, SavedEdit::Route { place: locator, keys, patch }).await?;
         Ok((was_there, plan))
     }
 

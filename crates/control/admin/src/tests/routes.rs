@@ -67,7 +67,7 @@ fn saved_route_is_passed_to_the_file_unchanged() {
     assert_eq!(test_api.json("POST", &format!("{ROUTES}?save=1"), body).status, 201);
     let place = || RouteLocator { listener: "web".into(), route: "a".into() };
     let saved = std::mem::take(&mut test_api.process.state().saved);
-    let [SavedEdit::Route { place: at, keys: Some(keys) }] = &saved[..] else {
+    let [SavedEdit::Route { place: at, keys: Some(keys), .. }] = &saved[..] else {
         panic!("{saved:?}")
     };
     assert_eq!(
@@ -75,7 +75,10 @@ fn saved_route_is_passed_to_the_file_unchanged() {
         (&place(), serde_json::from_str(body).unwrap())
     );
     assert_eq!(test_api.call("DELETE", &format!("{ROUTES}/a?save=1"), &[], b"").status, 200);
-    assert_eq!(test_api.process.state().saved, [SavedEdit::Route { place: place(), keys: None }]);
+    assert_eq!(
+        test_api.process.state().saved,
+        [SavedEdit::Route { place: place(), keys: None, patch: None }]
+    );
 
     test_api.process.state().save_fails = true;
     let failed = test_api.json("POST", &format!("{ROUTES}?save=1"), body);
