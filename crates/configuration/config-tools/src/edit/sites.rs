@@ -35,6 +35,19 @@ pub fn patch_site(
     let mut site =
         editor::read(text, &path)?.ok_or_else(|| EditError::NoSite(header.to_owned()))?;
 
+    // A patch of other keys of `health` must not lose the check that `health = "/path"` stands for.
+    let has_other_keys = patch
+        .get("health")
+        .and_then(Json::as_object)
+        .is_some_and(|keys| !keys.contains_key("check"));
+    if has_other_keys
+        && let Some(health @ Value::String(_)) = site.get_mut("health")
+        && health.as_str().is_some_and(|text| text.starts_with('/'))
+    {
+        *health =
+            InlineTable::from_iter([("check", "http".into()), ("path", health.clone())]).into();
+    }
+
     merge(&mut site, patch)?;
     write_with_targets(text, &path, site)
 }
@@ -163,6 +176,17 @@ targets = ["127.0.0.1:1"]
 
         let error = patched(text, &json!({"deny": [null]})).unwrap_err();
         assert_eq!(error, EditError::NoValue("deny".to_owned()));
+    }
+
+    #[test]
+    fn a_changed_entry_keeps_its_own_comment_and_a_short_form_its_meaning() {
+        let text = "[site.'shop.test']\nhealth = '/up'\nroute = [\n{ a = 1 }, # one\n{ a = 2, b = 1 }, # two\n]";
+        let patch = json!({"health": {"rise": 1}, "route": [{"a": 2, "b": 3}]});
+        let expected = text
+            .replace("'/up'", "{ check = \"http\", path = '/up', rise = 1 }")
+            .replace("{ a = 1 }, # one\n", "")
+            .replace("b = 1", "b = 3");
+        assert_eq!(patched(text, &patch).unwrap(), expected);
     }
 
     #[test]

@@ -76,9 +76,9 @@ impl Comparison {
         let addition = Change::AddElement { list: path.to_vec(), index, value: new };
         let Some(old) = current.get(index) else { return Some(addition) };
 
-        if wanted.iter().skip(index).any(|later| is_same(later, old)) {
+        if has_better_match(old, wanted, index, wanted.len() > current.len()) {
             Some(addition)
-        } else if current.iter().skip(index).any(|later| is_same(later, new)) {
+        } else if has_better_match(new, current, index, current.len() > wanted.len()) {
             Some(Change::Remove(element))
         } else {
             self.first_change(&element, old, new)
@@ -86,13 +86,28 @@ impl Comparison {
     }
 }
 
+/// Whether `value` belongs to a later element of `list` than that at `index`. If the list has elements
+/// to spare, a table with more keys in common is enough.
+fn has_better_match(value: &Value, list: &Array, index: usize, has_spare: bool) -> bool {
+    let at_index = list.get(index).map_or(0, |element| common_keys(value, element));
+    list.iter()
+        .skip(index)
+        .any(|later| is_same(value, later) || has_spare && common_keys(value, later) > at_index)
+}
+
+/// How many keys have the same value in two tables.
+fn common_keys(one: &Value, other: &Value) -> usize {
+    let (Value::InlineTable(one), Value::InlineTable(other)) = (one, other) else { return 0 };
+    one.iter()
+        .filter(|(name, value)| other.get(name).is_some_and(|other| is_same(value, other)))
+        .count()
+}
+
 /// Compares the meaning of two values, whatever their spelling and the order of their keys.
 pub(super) fn is_same(one: &Value, other: &Value) -> bool {
     match (one, other) {
-        (Value::InlineTable(one), Value::InlineTable(other)) => {
-            let has_same =
-                |(name, value)| other.get(name).is_some_and(|other| is_same(value, other));
-            one.len() == other.len() && one.iter().all(has_same)
+        (Value::InlineTable(first), Value::InlineTable(second)) => {
+            first.len() == second.len() && common_keys(one, other) == first.len()
         }
         (Value::Array(one), Value::Array(other)) => {
             one.len() == other.len()
