@@ -3,7 +3,7 @@
 use ipnet::IpNet;
 use serde_json::{Deserializer, Value};
 
-use super::list_text::network;
+use super::list_text::{network, range};
 
 /// The networks with all these labels, in one document or in one document per line.
 ///
@@ -26,7 +26,10 @@ fn collect(value: &Value, missing: &[&str], is_in_list: bool, found: &mut Vec<Ip
     match value {
         // An error message may name the address of its client.
         Value::String(text) if missing.is_empty() && (is_in_list || text.contains('/')) => {
-            found.extend(network(text).ok());
+            match text.split_once('-') {
+                Some((first, last)) => found.extend(range(first, last).unwrap_or_default()),
+                None => found.extend(network(text).ok()),
+            }
         }
         Value::Array(items) => items.iter().for_each(|item| collect(item, missing, true, found)),
         Value::Object(members) => {

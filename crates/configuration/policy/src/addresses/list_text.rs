@@ -58,6 +58,13 @@ fn table_row(line: &str) -> Option<Vec<IpNet>> {
         return Some(vec![net]);
     }
 
+    // The feeds of F5 have the prefix length in a column of its own.
+    if let [address, length, "bl" | "wl", ..] = columns[..]
+        && !length.is_empty()
+    {
+        return Some(vec![network(&format!("{address}/{length}")).ok()?]);
+    }
+
     // A line with several entries, of which one is mistyped, must not pass for a row.
     let (first, others) = columns.split_first()?;
     if others.iter().any(|column| resembles_entry(column)) {
@@ -71,7 +78,7 @@ fn resembles_entry(column: &str) -> bool {
     has_octets || column.contains("::") || network(column).is_ok()
 }
 
-fn range(first: &str, last: &str) -> Option<Vec<IpNet>> {
+pub(super) fn range(first: &str, last: &str) -> Option<Vec<IpNet>> {
     let networks: IpSubnets = match (first.trim().parse().ok()?, last.trim().parse().ok()?) {
         (IpAddr::V4(first), IpAddr::V4(last)) if first <= last => {
             Ipv4Subnets::new(first, last, 0).into()

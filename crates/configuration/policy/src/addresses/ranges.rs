@@ -184,6 +184,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_feed_of_f5_and_a_range_in_json_cover_their_whole_networks() {
+        for text in ["192.0.2.0,24,bl,ssh", r#"["192.0.2.0-192.0.2.255"]"#] {
+            assert_eq!(
+                AddressRanges::parse_published(text.as_bytes(), &[]),
+                AddressRanges::parse(b"192.0.2.0/24")
+            );
+        }
+    }
+
+    #[test]
     fn a_lookup_agrees_with_the_networks_and_with_the_printed_list() {
         for seed in 0..100 {
             let mut random = SplitMix64::new(seed);
