@@ -262,7 +262,12 @@ impl Balancer {
 
             // A node of a fleet gets its first configuration this way, which must apply as at a start.
             let is_shared = matches!(source, ConfigSource::Fleet(_));
-            if let Some(list) = unfetched.iter().find(|list| !is_shared || list.replaces_content) {
+            // A rollback must work during an outage.
+            let is_rollback = matches!(source, ConfigSource::Revision);
+            if !is_rollback
+                && let Some(list) =
+                    unfetched.iter().find(|list| !is_shared || list.replaces_content)
+            {
                 return Err(ReloadError::File(list.to_string()));
             }
         }

@@ -341,10 +341,15 @@ fn a_failing_url_passes_neither_a_live_check_nor_a_reload() {
         }
         assert_eq!([statuses(&proxy, LISTED), statuses(&proxy, OTHER)], [[403, 200], [200, 403]]);
     }
-    proxy.reload(unused);
+    proxy.reload(&unused);
+    proxy.write_config(unused.listener("deny = 'list:b'"));
+    assert!(!run_in(proxy.dir(), &["reload", "--api", &api]).0);
 
     publish(&second, 200, OTHER);
     proxy.reload(both);
     assert!(is_listed(&proxy, OTHER));
     assert!(run_in(proxy.dir(), &["check", "--live", &file, "--api", &api]).0);
+
+    publish(&first, 500, "");
+    assert!(run_in(proxy.dir(), &["rollback", "--api", &api]).0);
 }

@@ -44,9 +44,7 @@ pub async fn prefetch_lists(
     running: &Config,
     names: &NameResolver,
 ) -> Vec<UnfetchedList> {
-    let added = new.lists.iter().filter(|list| {
-        !list.content.is_known() && !running.lists.iter().any(|own| own.is_same_source(list))
-    });
+    let added = new.lists.iter().filter(|list| needs_fetch(list, new, running));
 
     let mut unfetched = Vec::new();
     for (list, result) in fetch_all(added.cloned().collect(), names).await {
@@ -110,6 +108,15 @@ async fn fetch_all(
     let mut results = tasks.join_all().await;
     results.sort_by(|(one, _), (other, _)| one.name.as_str().cmp(other.name.as_str()));
     results
+}
+
+/// Whether a list without content is new, or gets its first rule.
+fn needs_fetch(list: &AddressList, new: &Config, running: &Config) -> bool {
+    match running.lists.iter().find(|own| own.is_same_source(list)) {
+        _ if list.content.is_known() => false,
+        Some(own) => !own.content.is_known() && is_in_rule(new, list) && !is_in_rule(running, own),
+        None => true,
+    }
 }
 
 fn is_in_rule(config: &Config, list: &AddressList) -> bool {
