@@ -159,3 +159,12 @@ fn a_script_flushes_into_the_empty_last_chunk_however_the_body_is_framed() {
         assert_eq!(get(&proxy, "/", "").text(), format!("{body}!"));
     }
 }
+
+#[test]
+fn a_script_replaces_a_short_body_once() {
+    let scripts = Scripts::new();
+    let table =
+        scripts.table("own", "", "for chunk in h:bodyChunks() do chunk:setBytes('new') end");
+    let origin = ScriptedServer::responding_with("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nab");
+    assert_eq!(get(&start(through(&origin, &table)), "/", "").text(), "new");
+}

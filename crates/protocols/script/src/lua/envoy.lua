@@ -201,18 +201,20 @@ local function final_chunk()
 end
 
 function shared.bodyChunks()
-  local has_ended, needs_final_chunk = false, false
+  local has_ended, is_whole, needs_final_chunk = false, false, false
   return function()
     if not has_ended then
       local result = wait(CHUNK)
-      has_ended = result == END or result == WHOLE
+      is_whole = result == WHOLE
+      has_ended = result == END or is_whole
       needs_final_chunk = has_ended and native.needs_final_chunk()
       if result ~= END then
         return buffer
       end
     end
 
-    if needs_final_chunk then
+    -- A short body is exactly one chunk, unless the script has held it back.
+    if needs_final_chunk and (not is_whole or buffer:length() == 0) then
       needs_final_chunk = false
       return final_chunk()
     end
