@@ -1,6 +1,7 @@
 //! A stream through a balancer, for any thread.
 
 use std::io::{self, IoSlice};
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -12,6 +13,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// kernel, so read to the end before you exit.
 #[derive(Debug)]
 pub struct Connection(DuplexStream);
+
+// `Connection` was released with these traits, which the lock of the stream lacks.
+impl UnwindSafe for Connection {}
+impl RefUnwindSafe for Connection {}
 
 impl Connection {
     /// Returns a connection for the application, and the task that relays between it and a stream.

@@ -1,5 +1,6 @@
 //! The request fields that filters have set.
 
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use evenkeel_http1::FieldName;
@@ -15,6 +16,10 @@ const MAX_NAMES: usize = 256;
 /// [`Headers`](super::Headers) was released as `Send` and `Sync`.
 #[derive(Debug, Clone, Default)]
 pub struct WrittenFields(Option<Arc<Mutex<Vec<String>>>>);
+
+// `Headers` was released with these traits, which the lock lacks.
+impl UnwindSafe for WrittenFields {}
+impl RefUnwindSafe for WrittenFields {}
 
 impl WrittenFields {
     /// An empty list that records names.
