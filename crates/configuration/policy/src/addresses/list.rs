@@ -66,7 +66,7 @@ impl AddressList {
         TableEntries::all(&["list", self.name.as_str()], |out| self.print(out))
     }
 
-    /// Its file or its URLs, as written, and the labels that it selects.
+    /// The file or the URLs of the list, as written, and the labels that it selects.
     pub fn source(&self) -> String {
         let urls = self.urls.iter().map(|url| url.url.as_str());
         let labels = self.select.iter().map(String::as_str);

@@ -39,7 +39,7 @@ pub(super) struct Server {
     pub(super) target: Table,
     /// Keys of the pool on which all its servers must agree.
     pub(super) transport: Table,
-    /// Its other keys.
+    /// The other keys of the pool.
     pub(super) shared: Table,
     pub(super) health: Table,
     pub(super) probe_tls: Table,
