@@ -44,22 +44,30 @@ pub fn replace_file(path: &Path, text: &str, options: &ReplaceOptions) -> io::Re
 }
 
 /// Gives a file of the user a new text, and keeps its encoding, owner, group, mode and hard links.
-/// The file is replaced atomically where that is possible.
+/// The file is replaced atomically where that is possible. If this process may write only the
+/// folder, the new file belongs to the process, and has the encoding and the mode of the old one.
 ///
 /// # Errors
 /// If the file can neither be replaced nor written.
 pub fn rewrite_file(path: &Path, text: &str) -> io::Result<()> {
     let content = encode_like(text, &fs::read(path)?);
     let metadata = path.metadata()?;
-    if metadata.nlink() > 1 {
-        return overwrite_file(path, &content);
+    let permissions = metadata.permissions();
+    let replace = |access| {
+        replace_bytes(path, &content, &ReplaceOptions { access, ..ReplaceOptions::default() })
+    };
+
+    if metadata.nlink() == 1 {
+        // A service may write its file but not the folder, and a mount cannot be replaced.
+        let replaced = replace(FileAccess::Like(Box::new(metadata)));
+        if !replaced.as_ref().is_err_and(is_protected) {
+            return replaced;
+        }
     }
 
-    let access = FileAccess::Like(Box::new(metadata));
-    match replace_bytes(path, &content, &ReplaceOptions { access, ..ReplaceOptions::default() }) {
-        // A service may write its file but not the folder, and a mount cannot be replaced.
-        Err(error) if is_protected(&error) => overwrite_file(path, &content),
-        replaced => replaced,
+    match overwrite_file(path, &content) {
+        Err(error) if is_protected(&error) => replace(FileAccess::Exactly(permissions)),
+        written => written,
     }
 }
 
