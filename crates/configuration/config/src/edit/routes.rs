@@ -184,17 +184,43 @@ pub fn tree_with_route(
         Some(Data::Array(routes)) => routes,
         _ => Vec::new(),
     };
-    let route = keys.map(RouteKeys::to_tree);
+    let mut route = keys.map(RouteKeys::to_tree);
     let is_inserted = keys.is_some_and(|keys| {
         let name = keys.0.get(ROUTE.name.name()).and_then(Json::as_str).unwrap_or_default();
         keys.site().is_some() && matches!(find_route(config, listener, name), Ok(None))
     });
     let replaced = at.min(routes.len())..routes.len().min(at + usize::from(!is_inserted));
+    if let (Some(new), [old]) = (&mut route, &routes[replaced.clone()])
+        && let Data::Table(old) = &old.data
+    {
+        for member in new.members_mut() {
+            if let Some(known) = old.get(&member.name) {
+                keep_order(&mut member.value, known);
+            }
+        }
+    }
+
     routes.splice(replaced, route.map(Into::into));
     if !routes.is_empty() {
         table.set(LISTENER.route.name(), routes);
     }
     tree
+}
+
+/// Puts the keys of `new` in their order in `old`, with added keys last, as in a saved file.
+/// [`RouteKeys`] are sorted by name, which would reorder the header fields of a route.
+fn keep_order(new: &mut tree::Value, old: &tree::Value) {
+    let (Data::Table(new), Data::Table(old)) = (&mut new.data, &old.data) else { return };
+
+    for member in new.members_mut() {
+        if let Some(known) = old.member(&member.name) {
+            member.span = known.span.clone();
+            keep_order(&mut member.value, &known.value);
+        } else {
+            let position = old.members().len() + member.span.start;
+            member.span = position..position;
+        }
+    }
 }
 
 /// The key that a problem of [`tree_with_route`] is about, such as `when.path`, if it is in the
