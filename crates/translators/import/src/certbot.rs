@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::output::printed;
 use crate::statement::{Line, Status};
 use crate::values::list;
 
@@ -28,8 +29,7 @@ pub(crate) fn offer_replacement(line: &Line, hosts: &BTreeSet<String>) {
 
     let has_wildcard = names.iter().any(|name| name.starts_with('*'));
     let dns = if has_wildcard { ", with `dns` for the wildcard" } else { "" };
-    let names =
-        if names.is_empty() { "[HOST, …]".to_owned() } else { list(Vec::from_iter(names)) };
+    let names = if names.is_empty() { "[HOST, …]".to_owned() } else { printed(&list(names)) };
     line.note(
         Status::Changed,
         &format!(

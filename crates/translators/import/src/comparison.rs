@@ -14,7 +14,6 @@ use crate::networks::network;
 use crate::pattern::Pattern;
 use crate::samples::{SampleRequest, SampleValues};
 use crate::statement::{Error, Line, flattened};
-use crate::values::text;
 
 /// The network of a comparison's clients.
 const CLIENT_NETWORK: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(127, 128, 0, 0), 9);
@@ -237,11 +236,12 @@ impl<'a> Sandbox<'a> {
         let mut needs_credentials = BTreeMap::new();
         for listener in &draft.listeners {
             let needs_certificate =
-                listener.table.value(key!("tls.client_certificate")) == Some(&text("required"));
+                listener.table.string(key!("tls.client_certificate")) == Some("required");
             for route in listener.sites.iter().flat_map(|site| &site.routes).chain(&listener.routes)
             {
-                for pool in
-                    ["pool", "forward_auth.pool"].iter().filter_map(|key| route.table.value(key))
+                for pool in [key!("pool"), key!("forward_auth.pool")]
+                    .iter()
+                    .filter_map(|key| route.table.string(key))
                 {
                     *needs_credentials.entry(pool).or_insert(true) &= needs_certificate
                         || route.table.has(key!("basic_auth"))
@@ -251,14 +251,14 @@ impl<'a> Sandbox<'a> {
         }
         let compared = |pool: &Pool| {
             let serving =
-                pool.targets.iter().filter(|target| target.value(key!("weight")) != Some("0"));
+                pool.targets.iter().filter(|target| target.number(key!("weight")) != Some(0));
             let names = serving.filter_map(|target| {
                 self.targets.get(&target.string(key!("address"))?.parse::<SocketAddr>().ok()?)
             });
             Some(ComparedPool {
                 targets: Some(names.cloned().collect::<Vec<_>>())
                     .filter(|names| !names.is_empty())?,
-                needs_credentials: *needs_credentials.get(&*text(&pool.name))?,
+                needs_credentials: *needs_credentials.get(&*pool.name)?,
             })
         };
         draft.pools.iter().filter_map(compared).collect()

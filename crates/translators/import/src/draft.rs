@@ -2,15 +2,15 @@
 
 mod cookies;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::output::{self, route_blocks};
 use crate::request_set::{Field, RequestSet};
 use crate::routes::{Route, rate_limits};
 use crate::site::Site;
 use crate::statement::{Line, Note, Status, collect_notes};
-use crate::table::{Block, Item, Origin, Style, Table, commented_list};
-use crate::values::{is_bare, list, number, replacement, text};
+use crate::table::{Block, Content, Header, Item, Key, Origin, Style, Table};
+use crate::values::{is_bare, list, replacement, text};
 
 /// The name of an empty pool. Listeners that cannot send a local response reject clients by routing
 /// to it.
@@ -40,8 +40,8 @@ pub(crate) struct DraftConfig {
     pub(crate) original_pool_names: BTreeSet<String>,
     listener_names: Names,
     pool_names: Names,
-    /// The names of the pools, by their wanted name and content.
-    known_pools: BTreeMap<String, String>,
+    /// The names of the pools, by their wanted name, keys and targets.
+    known_pools: HashMap<(String, Content, Vec<Content>), String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -93,12 +93,12 @@ impl DraftConfig {
     }
 
     /// Adds a pool under a unique name derived from its own, unless an identical one exists.
-    /// Returns that name as a TOML value.
+    /// Returns that name.
     pub(crate) fn pool(&mut self, mut pool: Pool) -> String {
         pool.join_repeated_targets();
         let targets: Vec<_> = pool.targets.iter().map(Table::content).collect();
         let own_name = if cookies::allows_merging(&pool) { "" } else { &pool.name };
-        let identity = format!("{:?}", (own_name, pool.table.content(), targets));
+        let identity = (own_name.to_owned(), pool.table.content(), targets);
         if own_name.is_empty() && self.known_pools.contains_key(&identity) {
             pool.targets.iter().chain([&pool.table]).for_each(Table::mark_cited);
         }
@@ -111,18 +111,18 @@ impl DraftConfig {
             self.pools.push(pool);
             name
         });
-        text(name)
+        name.clone()
     }
 
     /// A route to the metrics of the admin API. Its path is fixed, so clients reach nothing else there.
     pub(crate) fn metrics_route(&mut self, line: &Line) -> Table {
         let mut target = Table::default();
-        target.set(key!("address"), text(ADMIN_ADDRESS), line);
+        target.set(key!("address"), ADMIN_ADDRESS, line);
         let pool = Pool { name: "metrics".to_owned(), targets: vec![target], ..Pool::default() };
         let mut route = Table::default();
         route.set(key!("pool"), self.pool(pool), line);
         route.set(key!("rewrite.regex"), replacement("^.*$", "/metrics"), line);
-        route.set(key!("rewrite.host"), text(ADMIN_ADDRESS), line);
+        route.set(key!("rewrite.host"), ADMIN_ADDRESS, line);
         line.note(Status::Changed, "this path serves Evenkeel's metrics, in the Prometheus format");
         route
     }
@@ -163,25 +163,26 @@ impl DraftConfig {
     /// Listeners and pools as users get them, without the settings of the process.
     pub(crate) fn tables(&self) -> String {
         let mut blocks = self.blocks(Style::Brief);
-        blocks.retain(|block| !block.head.is_empty());
+        blocks.retain(|block| block.header != Header::None);
         output::join(blocks, Style::Brief)
     }
 
     pub(crate) fn blocks(&self, style: Style) -> Vec<Block> {
         let mut blocks = Vec::new();
-        if self.top.has("") {
-            blocks.push(Block { origin: Origin::Process, ..self.top.block(String::new(), style) });
+        if self.top.has_keys() {
+            blocks.push(Block { origin: Origin::Process, ..self.top.block(Header::None, style) });
         }
-        for (name, table) in self.sections.iter().filter(|(_, table)| table.has("")) {
-            blocks.push(table.block(format!("[{name}]\n"), style));
+        for (name, table) in self.sections.iter().filter(|(_, table)| table.has_keys()) {
+            blocks.push(table.block(Header::Table(Key::from(*name)), style));
         }
         for (position, listener) in self.listeners.iter().enumerate() {
             blocks.extend(listener.blocks(position, style));
         }
 
         for pool in &self.pools {
-            let mut block = pool.table.block(format!("[pool.{}]\n", pool.name), style);
-            block.items.push(list_item("targets", &pool.targets, style));
+            let header = Header::Table(Key::named(key!("pool.NAME"), &pool.name));
+            let mut block = pool.table.block(header, style);
+            block.items.push(Item::of_tables(key!("targets"), &pool.targets, style));
             block.origin = Origin::Pool(pool.name.clone());
             blocks.push(block);
         }
@@ -189,7 +190,8 @@ impl DraftConfig {
         if self.listeners.iter().any(|own| own.routes.iter().any(|route| own.drops(route))) {
             blocks.push(Block {
                 comments: vec!["Without targets, so that its clients are rejected.".to_owned()],
-                head: format!("[pool.{REJECT_POOL_NAME}]\ntargets = []\n"),
+                header: Header::Table(Key::named(key!("pool.NAME"), REJECT_POOL_NAME)),
+                leading: vec![Item::new(key!("targets"), Vec::<String>::new())],
                 ..Block::default()
             });
         }
@@ -205,14 +207,14 @@ impl Pool {
     /// A pool has each address once. Targets that differ at most in their weights become one, with
     /// the sum of those.
     fn join_repeated_targets(&mut self) {
-        let weight = |target: &Table| target.value(key!("weight")).and_then(number).unwrap_or(1);
-        let mut positions = BTreeMap::new();
+        let weight = |target: &Table| target.number(key!("weight")).unwrap_or(1);
+        let mut positions = HashMap::new();
 
         for target in std::mem::take(&mut self.targets) {
             let mut keys = target.content();
-            keys.retain(|(key, _)| *key != key!("weight"));
+            keys.retain(|(key, _)| key.path != key!("weight"));
 
-            let at = *positions.entry(format!("{keys:?}")).or_insert(self.targets.len());
+            let at = *positions.entry(keys).or_insert(self.targets.len());
             match self.targets.get_mut(at).zip(target.source()) {
                 // Their limits would add up too.
                 Some((first, line)) if !target.has(key!("max_connections")) => {
@@ -244,7 +246,7 @@ impl Listener {
             let variable = format!("{{header:{name}}}");
             let reads_it = |route: &&&Route| {
                 route.when.texts.contains_key(&Field::Header(name.to_owned()))
-                    || route.table.content().iter().any(|(_, value)| value.contains(&variable))
+                    || route.table.mentions(&variable)
             };
 
             let why = format!("a client's own {name} is removed first, since it identifies users");
@@ -271,11 +273,12 @@ impl Listener {
     fn blocks(&self, position: usize, style: Style) -> Vec<Block> {
         let mut routes = self.routes.clone();
         for route in routes.iter_mut().filter(|route| self.drops(route)) {
-            route.table = route.table.replaced_by("pool", &text(REJECT_POOL_NAME));
+            route.table.replace_all(key!("pool"), REJECT_POOL_NAME);
         }
         let mut table = self.table.clone();
         let is_default = |last: &mut Route| {
-            last.when == RequestSet::default() && matches!(last.table.content()[..], [("pool", _)])
+            let paths = last.table.pairs().map(|(key, _)| key.path);
+            last.when == RequestSet::default() && paths.eq([key!("pool")])
         };
         if let Some(last) = routes.pop_if(is_default) {
             table.extend(&last.table);
@@ -287,30 +290,20 @@ impl Listener {
         };
         let name = &self.name;
         let binds = if let [only] = &self.binds[..] { text(only) } else { list(&self.binds) };
-        let head = format!("[listener.{name}]\nbind = {binds}\nprotocol = \"{protocol}\"\n");
-        let mut own = Block { origin: Origin::Listener, ..table.block(head, style) };
+        let header = Header::Table(Key::named(key!("listener.NAME"), name));
+        let leading = vec![Item::new(key!("bind"), binds), Item::new(key!("protocol"), protocol)];
+        let mut own = Block { origin: Origin::Listener, leading, ..table.block(header, style) };
         if !self.certificates.is_empty() {
-            own.items.push(list_item("tls.certificates", &self.certificates, style));
+            own.items.push(Item::of_tables(key!("tls.certificates"), &self.certificates, style));
         }
 
         let mut blocks = vec![own];
-        blocks.extend(route_blocks(
-            &format!("[[listener.{name}.route]]"),
-            &routes,
-            (position, None),
-            style,
-        ));
+        blocks.extend(route_blocks(&Header::Route(name.clone()), &routes, (position, None), style));
         for (at, site) in self.sites.iter().enumerate() {
             blocks.extend(site.blocks(name, (position, at), style));
         }
         blocks
     }
-}
-
-fn list_item(key: &str, elements: &[Table], style: Style) -> Item {
-    let lines = elements.iter().filter_map(Table::source).cloned().collect();
-    let elements: Vec<_> = elements.iter().map(|element| element.element(style)).collect();
-    Item { key: key.to_owned(), value: commented_list(&elements), comment: None, lines }
 }
 
 #[derive(Debug, Default)]

@@ -37,8 +37,8 @@ pub(crate) fn translate(lines: &[Line], source: &dyn Source) -> Result<DraftConf
             ["hard-stop-after", time] if let Some(ms) = milliseconds(time, 1) => {
                 draft.top.set(key!("grace"), duration(ms), line);
             }
-            ["user" | "uid", name] => process::identity(&mut draft, "user", name, line),
-            ["group" | "gid", name] => process::identity(&mut draft, "group", name, line),
+            ["user" | "uid", name] => process::identity(&mut draft, key!("privileges.user"), name, line),
+            ["group" | "gid", name] => process::identity(&mut draft, key!("privileges.group"), name, line),
             _ if line
                 .is("chroot, tune.bufsize, maxconn, ca-base, crt-base, ssl-default-bind-options, ssl-server-verify") => {}
             _ if line.remark(GLOBAL_NOTES).is_some() => {}

@@ -93,7 +93,7 @@ impl AccessRules {
         self.lines.iter().for_each(|line| table.cite(line));
         if !self.fits() {
             last.note(Status::Closed, "a listener's lists can have 1,000 networks");
-            return table.set(key!("allow"), "[]", last);
+            return table.set(key!("allow"), Vec::<String>::new(), last);
         }
         if self.others == Some(false) {
             table.set(key!("allow"), list(IpNet::aggregate(&self.allowed)), last);

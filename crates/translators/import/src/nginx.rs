@@ -45,12 +45,14 @@ pub(crate) fn translate(lines: &[Line], source: &dyn Source) -> Result<DraftConf
             }
             ["mail"] => line.note(Status::Required, "there is no mail proxy"),
             ["user", user, ref group @ ..] => {
-                process::identity(&mut draft, "user", user, line);
-                group.iter().for_each(|group| process::identity(&mut draft, "group", group, line));
+                process::identity(&mut draft, key!("privileges.user"), user, line);
+                for group in group {
+                    process::identity(&mut draft, key!("privileges.group"), group, line);
+                }
             }
             ["worker_processes", count] => draft.top.set(
                 key!("workers.count"),
-                number(count).map_or(text(count), |count| count.to_string()),
+                number(count).map_or(text(count), Into::into),
                 line,
             ),
             ["worker_shutdown_timeout", time] if let Some(ms) = milliseconds(time, 1_000) => {
@@ -63,7 +65,7 @@ pub(crate) fn translate(lines: &[Line], source: &dyn Source) -> Result<DraftConf
     for line in
         flattened(lines).into_iter().filter(|line| line.is("access_log") && line.word(1) != "off")
     {
-        draft.top.set(key!("access_log.format"), text("combined"), line);
+        draft.top.set(key!("access_log.format"), "combined", line);
     }
     process::resolver(&mut draft);
     Ok(draft)

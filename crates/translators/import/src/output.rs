@@ -9,9 +9,11 @@ mod media_types;
 mod pools;
 mod routes;
 mod snippets;
+mod toml;
 
 pub(crate) use self::defaults::{Owner, definition};
 pub(crate) use self::routes::route_blocks;
+pub(crate) use self::toml::printed;
 use crate::table::{Block, Style};
 
 /// The text of all blocks.
@@ -23,5 +25,5 @@ pub(crate) fn join(mut blocks: Vec<Block>, style: Style) -> String {
         let shared = snippets::extract(&mut blocks);
         blocks.extend(shared);
     }
-    blocks.iter().chain(&types).map(Block::text).collect()
+    blocks.iter().chain(&types).map(Block::to_string).collect()
 }

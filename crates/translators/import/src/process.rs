@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use crate::draft::{DraftConfig, NameLookup};
 use crate::statement::{Line, Source, Status};
-use crate::values::{list, text};
+use crate::values::list;
 
 /// In a container, the system asks Docker's name server too.
 const DOCKER_NAMESERVER: &str = "127.0.0.11:53";
@@ -41,9 +41,9 @@ fn knows_no_further_names(server: &str) -> bool {
     server == DOCKER_NAMESERVER || server.parse().is_ok_and(is_public)
 }
 
-/// Sets `user` or `group`.
-pub(crate) fn identity(draft: &mut DraftConfig, key: &str, name: &str, line: &Line) {
-    draft.top.set(&format!("privileges.{key}"), text(name), line);
+/// Sets `privileges.user` or `privileges.group`.
+pub(crate) fn identity(draft: &mut DraftConfig, key: &'static str, name: &str, line: &Line) {
+    draft.top.set(key, name, line);
     line.note(
         Status::Changed,
         "no process stays root, so reloads read all files as this user; remove `privileges` if the service manager sets the user",
@@ -69,16 +69,16 @@ pub(crate) fn check_certificate_access(draft: &DraftConfig, source: &dyn Source)
 /// The files and folders with the certificates, keys and revocation lists of listeners and pools.
 fn certificate_paths(draft: &DraftConfig) -> Vec<&str> {
     const KEYS: [&str; 10] = [
-        "cert",
-        "key",
-        "directory",
-        "tls.client_ca",
-        "tls.client_crl",
-        "tls.ca",
-        "tls.certificate",
-        "tls.key",
-        "health.ca",
-        "health.certificate",
+        key!("cert"),
+        key!("key"),
+        key!("directory"),
+        key!("tls.client_ca"),
+        key!("tls.client_crl"),
+        key!("tls.ca"),
+        key!("tls.certificate"),
+        key!("tls.key"),
+        key!("health.ca"),
+        key!("health.certificate"),
     ];
 
     let mut tables: Vec<_> = draft.pools.iter().map(|pool| &pool.table).collect();
@@ -93,16 +93,16 @@ fn certificate_paths(draft: &DraftConfig) -> Vec<&str> {
 pub(crate) fn chroot(draft: &mut DraftConfig, folder: &str, line: &Line) {
     let resolves = draft.pools.iter().any(|pool| !pool.lookups.is_empty());
     let mut binds = draft.listeners.iter().flat_map(|listener| &listener.binds);
-    let is_unix = |address: &str| address.trim_start_matches('"').starts_with("unix:");
+    let is_unix = |address: &str| address.starts_with("unix:");
     if !resolves && certificate_paths(draft).is_empty() && !binds.any(|address| is_unix(address)) {
-        draft.top.set(key!("privileges.chroot"), text(folder), line);
+        draft.top.set(key!("privileges.chroot"), folder, line);
         return line.note(
             Status::Changed,
             "a reload needs the configuration inside of this folder; see docs/operations/systemd.md",
         );
     }
     let mut targets = draft.pools.iter().flat_map(|pool| &pool.targets);
-    if targets.any(|target| target.value(key!("address")).is_some_and(is_unix)) {
+    if targets.any(|target| target.string(key!("address")).is_some_and(is_unix)) {
         line.note(Status::Required, "put this folder before the socket paths of targets");
     }
     line.note(

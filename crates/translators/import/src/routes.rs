@@ -351,13 +351,11 @@ fn without_redundant(routes: Vec<Route>) -> Vec<Route> {
         let key = RouteKey::of(&route.when);
         let mut later: Vec<_> = index.overlapping(&key).collect();
         later.sort_unstable();
-        let own = route.table.content();
         let later = later.into_iter().rev().map(|at| &reversed[at]);
-        // The groups of a regular expression belong to their route.
-        let is_redundant = !own.iter().any(|(_, value)| value.contains("${"))
+        let is_redundant = !route.table.uses_groups()
             && later
                 .filter(|other| other.when.overlaps(&route.when))
-                .take_while(|other| other.table.content() == own)
+                .take_while(|other| other.table == route.table)
                 .any(|other| other.when.covers(&route.when));
         if !is_redundant {
             index.insert(key, reversed.len());

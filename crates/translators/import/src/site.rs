@@ -8,29 +8,37 @@ use crate::pattern::Pattern;
 use crate::request_set::Field;
 use crate::routes::{Route, rate_limits};
 use crate::statement::Line;
-use crate::table::{Block, Origin, Style, Table};
-use crate::values::{list, text};
+use crate::table::{Block, Header, Origin, Style, Table};
+use crate::values::list;
 
 /// The most entries of `aliases` with the host.
 const MAX_ENTRIES: usize = 64;
 
-/// The beginnings of the keys that are written once, if all routes of a site have the same.
+/// The keys that are written once, if all routes of a site have the same.
 const SHARED: [&str; 11] = [
-    "allow",
-    "deny",
-    "basic_auth",
-    "forward_auth",
-    "headers.request",
-    "headers.",
-    "compress",
-    "max_body_bytes",
-    "errors",
-    "timeouts",
-    "buffer",
+    key!("allow"),
+    key!("deny"),
+    key!("basic_auth"),
+    key!("forward_auth"),
+    key!("headers.request"),
+    key!("headers"),
+    key!("compress"),
+    key!("max_body_bytes"),
+    key!("errors"),
+    key!("timeouts"),
+    key!("buffer"),
 ];
-/// The beginnings of the keys that a route with an action of its own does not inherit.
-const NOT_INHERITED: [&str; 8] =
-    ["pool", "respond", "redirect", "files", "php", "fastcgi", "rewrite", "accel_redirect"];
+/// The keys that a route with an action of its own does not inherit.
+const NOT_INHERITED: [&str; 8] = [
+    key!("pool"),
+    key!("respond"),
+    key!("redirect"),
+    key!("files"),
+    key!("php"),
+    key!("fastcgi"),
+    key!("rewrite"),
+    key!("accel_redirect"),
+];
 
 #[derive(Debug)]
 pub(crate) struct Site {
@@ -84,13 +92,12 @@ pub(crate) fn separate(sites: &mut [Site], others: &mut [Route]) {
 
 impl Site {
     pub(crate) fn can_have_alias(&self, other: &Self) -> bool {
-        let is_alike = |(own, theirs): (&Route, &Route)| {
-            own.when == theirs.when && own.table.content() == theirs.table.content()
-        };
+        let is_alike =
+            |(own, theirs): (&Route, &Route)| own.when == theirs.when && own.table == theirs.table;
 
         self.hosts.len() < MAX_ENTRIES
             && self.breadth() == other.breadth()
-            && self.keys.content() == other.keys.content()
+            && self.keys == other.keys
             && self.routes.len() == other.routes.len()
             && self.routes.iter().zip(&other.routes).all(is_alike)
     }
@@ -124,9 +131,9 @@ impl Site {
 
         let mut main = Table::default();
         main.cite(&self.line);
-        self.name.iter().for_each(|name| main.set(key!("name"), text(name), &self.line));
+        self.name.iter().for_each(|name| main.set(key!("name"), name, &self.line));
         if self.names_listener {
-            main.set(key!("listener"), text(listener), &self.line);
+            main.set(key!("listener"), listener, &self.line);
         }
         if self.hosts.len() > 1 {
             main.set(key!("aliases"), list(&self.hosts[1..]), &self.line);
@@ -135,8 +142,8 @@ impl Site {
 
         let is_plain = |last: &mut Route| {
             let mut inherited = last.table.clone();
-            NOT_INHERITED.iter().for_each(|start| inherited.unset(start));
-            last.order.is_none() && inherited.content().is_empty()
+            NOT_INHERITED.iter().for_each(|path| inherited.unset(path));
+            last.order.is_none() && inherited == Table::default()
         };
         let has_one_route = routes.len() == 1;
         if let Some(last) =
@@ -150,13 +157,12 @@ impl Site {
             self.add_host_keys(route);
         }
 
-        let header = text(&self.header);
         let main = Block {
             origin: Origin::Site { listener: position.0, site: position.1 },
-            ..main.block(format!("[site.{header}]\n"), style)
+            ..main.block(Header::Site(self.header.clone()), style)
         };
         let others = route_blocks(
-            &format!("[[site.{header}.route]]"),
+            &Header::SiteRoute(self.header.clone()),
             &routes,
             (position.0, Some(position.1)),
             style,
@@ -183,26 +189,20 @@ impl Site {
 fn take_shared_keys(routes: &mut [Route]) -> Table {
     let mut shared = rate_limits::take_for_site(routes);
 
-    for start in SHARED {
+    for path in SHARED {
         // A local response is not compressed, and waits for no target.
         let is_affected = |route: &&Route| {
-            !matches!(start, "compress" | "timeouts" | "buffer")
+            ![key!("compress"), key!("timeouts"), key!("buffer")].contains(&path)
                 || route.table.has(key!("pool"))
                 || route.table.has(key!("files"))
         };
-        let parts: Vec<_> = routes
-            .iter()
-            .filter(is_affected)
-            .map(|route| route.table.clone().take(start))
-            .collect();
+        let parts: Vec<_> =
+            routes.iter().filter(is_affected).map(|route| route.table.clone().take(path)).collect();
         let Some(first) = parts.first() else { continue };
 
-        let has_groups = first.content().iter().any(|(_, value)| value.contains("${"));
-        if routes.len() == 1
-            || (!has_groups && parts.iter().all(|part| part.content() == first.content()))
-        {
+        if routes.len() == 1 || (!first.uses_groups() && parts.iter().all(|part| part == first)) {
             shared.extend(first);
-            routes.iter_mut().for_each(|route| route.table.take(start).mark_cited());
+            routes.iter_mut().for_each(|route| route.table.take(path).mark_cited());
         }
     }
     shared

@@ -1,61 +1,101 @@
-//! Keys with their values, and the lines that they come from.
+//! A table of the result: keys with their values, and the lines of the original that they come from.
+//!
+//! The rule: the last value of a key wins, and keeps the line that has set it. Lines only feed
+//! comments and notes, so two tables are equal if they have the same keys and values in the same
+//! order. For example, HAProxy's
+//!
+//! ```text
+//! 1  retries 2
+//! 2  balance random      become      algorithm = "random"   # line 2
+//! 3  retries 5                       retry.attempts = 5     # line 3
+//! ```
+//!
+//! A path stands for a key and all keys below it: this table [has](Table::has) `retry`.
 
 mod block;
 mod headers;
 mod settings;
 
 use std::collections::BTreeSet;
-use std::fmt::Display;
 use std::rc::Rc;
 
+use evenkeel_config::{Data, Value};
 use evenkeel_translation::fail_closed::STATUS_IN_FILES;
 
-pub(crate) use self::block::{Block, Item, Origin, Style, commented_list};
+pub(crate) use self::block::{Block, Header, Item, Origin, Style};
+use self::headers::Responses;
+pub(crate) use self::headers::{HeaderChange, Side};
+pub(crate) use self::settings::{MAX_TIMEOUT_MS, PATH_REWRITES};
 use crate::statement::{Line, Status};
+use crate::values::strings;
 
-/// What all our timeouts allow.
-pub(crate) const MAX_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1_000;
-/// A key of both listeners and routes.
-const RESPONSE_TIMEOUT: &str = "timeouts.response";
-
-/// The keys that change the path.
-pub(crate) const PATH_REWRITES: [&str; 3] =
-    ["rewrite.strip_prefix", "rewrite.regex", "rewrite.add_prefix"];
-/// The statuses for which nginx adds headers unless it is told `always`.
-const SUCCESS: &str = "200,201,204,206,301-304,307,308";
-/// The sides of [`Table::header`] that become entries of `by_status`, with their statuses and `from_target`.
-const STATUS_SIDES: [(&str, &str, Option<bool>); 5] = [
-    ("local", "100-599", Some(false)),
-    ("target", "100-599", Some(true)),
-    ("local-success", SUCCESS, Some(false)),
-    ("target-success", SUCCESS, Some(true)),
-    ("success", SUCCESS, None),
-];
-/// Begins the keys that become entries of `headers.response.replace`.
-const REPLACEMENT: &str = "headers.replace.";
+/// The part of a path that [`Key::name`] replaces.
+pub(crate) const NAME: &str = "NAME";
 
 /// `Err` is a local response that ends processing.
 pub(crate) type RuleResult<T = ()> = Result<T, Table>;
 
-/// A table of the result. Keys may be dotted; values are TOML.
+/// The keys and values of a table without their lines, as the key of a map.
+pub(crate) type Content = Vec<(Key, Value)>;
+
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
     /// What the table as a whole comes from.
     lines: Vec<Line>,
     /// The addresses of `lines`.
     cited: BTreeSet<usize>,
-    entries: Vec<KeyValue>,
-    /// The names in `headers.SIDE.remove`.
-    removed: Vec<(&'static str, String, Line)>,
+    entries: Vec<Entry>,
+    /// The names in `headers.SIDE.remove`, one entry each. Lookups by path do not see them.
+    removals: Vec<Entry>,
 }
 
 #[derive(Debug, Clone)]
-struct KeyValue {
-    key: String,
-    value: String,
-    line: Line,
+pub(crate) struct Entry {
+    pub(crate) key: Key,
+    pub(crate) value: Value,
+    pub(crate) line: Line,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Key {
+    /// From `key!`, such as `fastcgi.params.NAME`.
+    pub(crate) path: &'static str,
+    /// A name from the original, which may have any characters.
+    pub(crate) name: String,
+    responses: Responses,
+}
+
+impl Key {
+    pub(crate) fn named(path: &'static str, name: &str) -> Self {
+        Self { path, name: name.to_owned(), responses: Responses::default() }
+    }
+
+    /// Whether this is the key at `path`, or one below it. The empty path has all keys.
+    pub(crate) fn is_within(&self, path: &str) -> bool {
+        let Some(rest) = self.path.strip_prefix(path) else { return false };
+        path.is_empty() || rest.is_empty() || rest.starts_with('.')
+    }
+}
+
+impl From<&'static str> for Key {
+    fn from(path: &'static str) -> Self {
+        Self::named(path, "")
+    }
+}
+
+impl Entry {
+    fn mentions(&self, text: &str) -> bool {
+        strings(&self.value).iter().any(|string| string.contains(text))
+    }
+}
+
+impl PartialEq for Table {
+    fn eq(&self, other: &Self) -> bool {
+        self.pairs().eq(other.pairs())
+    }
+}
+
+/// Writing keys.
 impl Table {
     /// A local response.
     pub(crate) fn response(status: u64, line: &Line) -> Self {
@@ -70,6 +110,123 @@ impl Table {
         Self::response(STATUS_IN_FILES, line)
     }
 
+    pub(crate) fn set(&mut self, key: impl Into<Key>, value: impl Into<Value>, line: &Line) {
+        put(&mut self.entries, Entry { key: key.into(), value: value.into(), line: line.clone() });
+    }
+
+    pub(crate) fn unset(&mut self, path: &str) {
+        self.entries.retain(|entry| !entry.key.is_within(path));
+    }
+
+    /// Adds the keys of `other`, which win over those of this table.
+    pub(crate) fn extend(&mut self, other: &Self) {
+        self.cite_lines(other);
+        for entry in &other.entries {
+            put(&mut self.entries, entry.clone());
+        }
+        for removal in &other.removals {
+            put(&mut self.removals, removal.clone());
+        }
+    }
+
+    /// Moves the keys and header removals within `path` to a new table.
+    pub(crate) fn take(&mut self, path: &str) -> Self {
+        let entries = self.entries.extract_if(.., |entry| entry.key.is_within(path)).collect();
+        let removals = self.removals.extract_if(.., |entry| entry.key.is_within(path)).collect();
+        Self { entries, removals, ..Self::default() }
+    }
+
+    /// Replaces all keys by one, which gets the line of the last.
+    pub(crate) fn replace_all(&mut self, path: &'static str, value: &str) {
+        if let Some(last) = self.take("").entries.pop() {
+            self.set(path, value, &last.line);
+        }
+    }
+
+    pub(crate) fn entries_mut(&mut self) -> &mut [Entry] {
+        &mut self.entries
+    }
+}
+
+/// Reading keys.
+impl Table {
+    pub(crate) fn has_keys(&self) -> bool {
+        !self.entries.is_empty()
+    }
+
+    pub(crate) fn has(&self, path: &str) -> bool {
+        self.within(path).next().is_some()
+    }
+
+    pub(crate) fn value(&self, path: &str) -> Option<&Value> {
+        Some(&self.entry(path)?.value)
+    }
+
+    pub(crate) fn string(&self, path: &str) -> Option<&str> {
+        self.value(path)?.data.as_str()
+    }
+
+    pub(crate) fn flag(&self, path: &str) -> Option<bool> {
+        self.value(path)?.data.as_bool()
+    }
+
+    pub(crate) fn number(&self, path: &str) -> Option<u64> {
+        let Data::Integer(number) = self.value(path)?.data else { return None };
+        number.try_into().ok()
+    }
+
+    /// The status of a route's local response.
+    pub(crate) fn status(&self) -> Option<u64> {
+        self.number(key!("respond.status"))
+    }
+
+    pub(crate) fn is_rejection(&self) -> bool {
+        self.status() >= Some(400)
+    }
+
+    /// Whether a string in any value contains `text`.
+    pub(crate) fn mentions(&self, text: &str) -> bool {
+        self.entries.iter().any(|entry| entry.mentions(text))
+    }
+
+    /// Whether a template has a group of its route's regular expression, so that no other route
+    /// can share it.
+    pub(crate) fn uses_groups(&self) -> bool {
+        self.mentions("${")
+    }
+
+    /// A copy of the keys within `paths`, in the order of those.
+    pub(crate) fn part(&self, paths: &[&str]) -> Self {
+        let entries = paths.iter().flat_map(|path| self.within(path));
+        Self { entries: entries.cloned().collect(), ..Self::default() }
+    }
+
+    /// A copy of the keys with this [name](Key::name).
+    pub(crate) fn named(&self, name: &str) -> Self {
+        let entries = self.entries.iter().filter(|entry| entry.key.name == name);
+        Self { entries: entries.cloned().collect(), ..Self::default() }
+    }
+
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&Key, &Value)> {
+        self.entries.iter().chain(&self.removals).map(|entry| (&entry.key, &entry.value))
+    }
+
+    pub(crate) fn content(&self) -> Content {
+        self.pairs().map(|(key, value)| (key.clone(), value.clone())).collect()
+    }
+
+    fn entry(&self, path: &str) -> Option<&Entry> {
+        self.entries.iter().find(|entry| entry.key.path == path)
+    }
+
+    fn within(&self, path: &str) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(move |entry| entry.key.is_within(path))
+    }
+}
+
+/// Accounting for the lines of the original. A line that is never cited gets a note.
+impl Table {
+    /// Quotes a line above the table, once.
     pub(crate) fn cite(&mut self, line: &Line) {
         if self.cited.insert(Rc::as_ptr(line).addr()) {
             self.lines.push(line.clone());
@@ -78,118 +235,39 @@ impl Table {
 
     /// Cites what another table as a whole comes from.
     pub(crate) fn cite_lines(&mut self, other: &Self) {
-        other.lines.iter().for_each(|line| self.cite(line));
+        for line in &other.lines {
+            self.cite(line);
+        }
     }
 
-    /// Cites all that another table comes from.
+    /// Also cites the lines of the other table's keys.
     pub(crate) fn cite_all(&mut self, other: &Self) {
-        other
-            .lines
-            .iter()
-            .chain(other.entries.iter().map(|entry| &entry.line))
-            .for_each(|line| self.cite(line));
-    }
-
-    pub(crate) fn set(&mut self, key: &str, value: impl Display, line: &Line) {
-        self.entries.retain(|entry| entry.key != key);
-        self.entries.push(KeyValue {
-            key: key.to_owned(),
-            value: value.to_string(),
-            line: line.clone(),
-        });
-    }
-
-    pub(crate) fn value(&self, key: &str) -> Option<&str> {
-        self.entries.iter().find(|entry| entry.key == key).map(|entry| &*entry.value)
-    }
-
-    /// The value of a key without its quotes. Escapes stay as they are written.
-    pub(crate) fn string(&self, key: &str) -> Option<&str> {
-        Some(self.value(key)?.trim_matches(['"', '\'']))
-    }
-
-    /// The line that a key comes from.
-    pub(crate) fn line(&self, key: &str) -> Option<&Line> {
-        self.entries.iter().find(|entry| entry.key == key).map(|entry| &entry.line)
-    }
-
-    /// `replace` gets each key with its value and its line, and may return another value.
-    pub(crate) fn replace_values(&mut self, replace: impl Fn(&str, &str, &Line) -> Option<String>) {
-        for KeyValue { key, value, line } in &mut self.entries {
-            if let Some(new) = replace(key, value, line) {
-                *value = new;
-            }
-        }
-    }
-
-    /// Whether a key begins like this.
-    pub(crate) fn has(&self, beginning: &str) -> bool {
-        self.entries.iter().any(|entry| entry.key.starts_with(beginning))
-    }
-
-    /// Removes the keys that begin like this.
-    pub(crate) fn unset(&mut self, beginning: &str) {
-        self.entries.retain(|entry| !entry.key.starts_with(beginning));
-    }
-
-    pub(crate) fn extend(&mut self, other: &Self) {
         self.cite_lines(other);
-        other.entries.iter().for_each(|entry| self.set(&entry.key, &entry.value, &entry.line));
-
-        self.removed
-            .retain(|own| !other.removed.iter().any(|new| (new.0, &new.1) == (own.0, &own.1)));
-        self.removed.extend_from_slice(&other.removed);
-    }
-
-    /// The keys that begin with one of these.
-    pub(crate) fn part(&self, beginnings: &[&str]) -> Self {
-        let with =
-            |beginning| self.entries.iter().filter(move |entry| entry.key.starts_with(beginning));
-        Self {
-            entries: beginnings.iter().copied().flat_map(with).cloned().collect(),
-            ..Self::default()
+        for entry in &other.entries {
+            self.cite(&entry.line);
         }
-    }
-
-    /// Removes the keys that begin like this, with the header removals below them, and returns both.
-    pub(crate) fn take(&mut self, beginning: &str) -> Self {
-        let entries = self.entries.extract_if(.., |entry| entry.key.starts_with(beginning));
-        let removed = self
-            .removed
-            .extract_if(.., |(side, ..)| format!("headers.{side}").starts_with(beginning));
-        Self { entries: entries.collect(), removed: removed.collect(), ..Self::default() }
     }
 
     /// Accounts for the lines of keys that an equal table has in the result.
     pub(crate) fn mark_cited(&self) {
-        let lines = self.entries.iter().map(|entry| &entry.line);
-        lines.chain(self.removed.iter().map(|(.., line)| line)).for_each(|line| drop(line.cite()));
+        for entry in self.entries.iter().chain(&self.removals) {
+            drop(entry.line.cite());
+        }
     }
 
-    /// A table from the same lines that has only this key.
-    pub(crate) fn replaced_by(&self, key: &str, value: &str) -> Self {
-        let mut table =
-            Self { lines: self.lines.clone(), cited: self.cited.clone(), ..Self::default() };
-        self.entries.iter().for_each(|entry| table.set(key, value, &entry.line));
-        table
+    /// The line that a key comes from.
+    pub(crate) fn line(&self, path: &str) -> Option<&Line> {
+        Some(&self.entry(path)?.line)
     }
 
-    /// Its keys and values, without their source lines.
-    pub(crate) fn content(&self) -> Vec<(&str, &str)> {
-        let removed = self.removed.iter().map(|(side, name, _)| (*side, &**name));
-        self.entries.iter().map(|entry| (&*entry.key, &*entry.value)).chain(removed).collect()
-    }
-
-    /// A line that it comes from.
+    /// The line for a note about the whole table.
     pub(crate) fn source(&self) -> Option<&Line> {
         self.entries.first().map(|entry| &entry.line).or(self.lines.last())
     }
 }
 
-/// A change of a header; values are templates.
-#[derive(Clone)]
-pub(crate) enum HeaderChange {
-    Set(String),
-    Add(String),
-    Remove,
+/// Appends an entry, and drops an earlier one with its key.
+fn put(entries: &mut Vec<Entry>, new: Entry) {
+    entries.retain(|entry| entry.key != new.key);
+    entries.push(new);
 }

@@ -1,8 +1,9 @@
-//! Parses values in other balancers' syntax, and formats them in ours.
+//! Parses values in other balancers' syntax, and builds ours.
 
 use std::fmt::Display;
+use std::time::Duration;
 
-use evenkeel_types::is_unsafe_char;
+use evenkeel_config::{Data, Table, Value, duration_text};
 
 /// Our smallest `affinity.table_size`. A larger table than the original's only forgets clients
 /// later.
@@ -17,30 +18,29 @@ pub(crate) const DEFAULT_RESPONSE_HEAD_BYTES: u64 = 32 << 10;
 /// The paths in which our `php` sees a script.
 pub(crate) const SCRIPT_PATHS: &str = r"\.php(?:$|/)";
 
-/// A TOML string; a literal one if that saves doubled backslashes.
-pub(crate) fn text(value: impl Display) -> String {
-    let value = value.to_string();
-    if value.contains(['\\', '"']) && !value.contains(|c| c == '\'' || is_unsafe_char(c)) {
-        return format!("'{value}'");
+pub(crate) fn text(value: impl Display) -> Value {
+    value.to_string().into()
+}
+
+/// A list of strings.
+pub(crate) fn list(values: impl IntoIterator<Item = impl Display>) -> Value {
+    values.into_iter().map(text).collect()
+}
+
+/// A table that is the value of one key, or an element of a list.
+pub(crate) fn inline_table<K: Into<String>, V: Into<Value>>(
+    pairs: impl IntoIterator<Item = (K, V)>,
+) -> Table {
+    Table::from_iter(pairs)
+}
+
+/// All strings in a value, at any depth.
+pub(crate) fn strings(value: &Value) -> Vec<&str> {
+    match &value.data {
+        Data::Array(elements) => elements.iter().flat_map(strings).collect(),
+        Data::Table(table) => table.members().iter().flat_map(|one| strings(&one.value)).collect(),
+        other => Vec::from_iter(other.as_str()),
     }
-    let escaped = |c| match c {
-        '"' | '\\' => format!("\\{c}"),
-        '\n' => "\\n".to_owned(),
-        '\r' => "\\r".to_owned(),
-        c if is_unsafe_char(c) => format!("\\U{:08X}", u32::from(c)),
-        c => c.to_string(),
-    };
-    format!("\"{}\"", value.chars().map(escaped).collect::<String>())
-}
-
-/// A TOML list of strings.
-pub(crate) fn list(values: impl IntoIterator<Item = impl Display>) -> String {
-    format!("[{}]", values.into_iter().map(text).collect::<Vec<_>>().join(", "))
-}
-
-/// A part of a TOML key.
-pub(crate) fn key(name: &str) -> String {
-    if !name.is_empty() && name.chars().all(is_bare) { name.to_owned() } else { text(name) }
 }
 
 /// Whether a key needs no quotes for this character.
@@ -51,10 +51,9 @@ pub(crate) fn is_bare(c: char) -> bool {
 const UNITS_MS: [(&str, u64); 5] =
     [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
-/// One of our durations.
-pub(crate) fn duration(ms: u64) -> String {
-    let unit = UNITS_MS.into_iter().find(|(_, size)| ms > 0 && ms.is_multiple_of(*size));
-    text(unit.map_or("0".to_owned(), |(unit, size)| format!("{}{unit}", ms / size)))
+/// One of our durations, in its shortest form.
+pub(crate) fn duration(ms: u64) -> Value {
+    duration_text(Duration::from_millis(ms)).into()
 }
 
 /// Reads `5s` or `1h30m`; a number without a unit counts `bare_ms`.
@@ -98,7 +97,7 @@ pub(crate) fn verbatim(text: &str) -> String {
 
 /// The value of `rewrite.regex`. Routes treat repeated slashes as one, so the regex must too;
 /// otherwise `//a` would not be rewritten.
-pub(crate) fn replacement(regex: &str, to: &str) -> String {
+pub(crate) fn replacement(regex: &str, to: &str) -> Table {
     let mut tolerant = String::new();
     let mut classes = 0_usize;
     let mut is_escaped = false;
@@ -114,7 +113,7 @@ pub(crate) fn replacement(regex: &str, to: &str) -> String {
         }
         is_escaped = c == '\\' && !is_escaped;
     }
-    format!("{{ match = {}, to = {} }}", text(tolerant), text(to))
+    inline_table([("match", &*tolerant), ("to", to)])
 }
 
 /// Whether one of our addresses has a host that name servers must resolve.

@@ -1,8 +1,7 @@
 //! The DNS providers of `dns` and `acme_dns`.
 
 use crate::statement::{Line, Status};
-use crate::table::Table;
-use crate::values::text;
+use crate::table::{Key, Table};
 
 /// Caddy's modules have the same names.
 const PROVIDERS: [&str; 5] = ["cloudflare", "desec", "digitalocean", "duckdns", "porkbun"];
@@ -12,8 +11,8 @@ const TOKENS: &str = "api_token, token, auth_token, api_key";
 pub(super) const WITH_SECRET: [&str; 7] =
     ["dns", "acme_dns", "api_token", "token", "auth_token", "api_key", "api_secret_key"];
 
-/// The keys of an issuer's `dns`, each after `prefix`. `None` if the provider or an option is unknown.
-pub(super) fn provider(line: &Line, prefix: &str) -> Option<Table> {
+/// The keys of an issuer's `dns`. `None` if the provider or an option is unknown.
+pub(super) fn provider(line: &Line, issuer: &str) -> Option<Table> {
     let name = PROVIDERS.into_iter().find(|name| *name == line.word(1))?;
 
     let mut secrets = Vec::from_iter(line.rest(2).first().map(|value| ("token", *value, line)));
@@ -28,7 +27,7 @@ pub(super) fn provider(line: &Line, prefix: &str) -> Option<Table> {
     secrets.first()?;
 
     let mut keys = Table::default();
-    keys.set(&format!("{prefix}.provider"), text(name), line);
+    keys.set(Key::named(key!("issuer.NAME.dns.provider"), issuer), name, line);
     for (key, value, line) in secrets {
         let (source, place) = secret_source(value).unwrap_or_else(|| {
             let variable = format!("{name}_{key}").to_ascii_uppercase();
@@ -38,7 +37,7 @@ pub(super) fn provider(line: &Line, prefix: &str) -> Option<Table> {
             );
             ("env", variable)
         });
-        keys.set(&format!("{prefix}.{key}.{source}"), text(place), line);
+        keys.set(Key::dns_secret(issuer, key, source), place, line);
     }
     Some(keys)
 }

@@ -1,6 +1,6 @@
 //! The sites on the same addresses become a listener.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::rc::Rc;
 
 use super::addresses::Address;
@@ -17,7 +17,7 @@ use crate::routes::{RequestCase, Route, explore};
 use crate::site::{self, Site};
 use crate::statement::{Error, Line, Source, Statement, Status, flattened};
 use crate::table::{MAX_TIMEOUT_MS, Table};
-use crate::values::{duration, text};
+use crate::values::duration;
 
 /// The location of the redirects that Caddy adds.
 const AUTOMATIC_REDIRECT: &str = "automatic HTTPS";
@@ -118,7 +118,7 @@ fn access_log(line: &Line, top: &mut Table) {
     if line.all("output discard").is_empty() {
         top.set(
             key!("access_log.format"),
-            text("json"),
+            "json",
             &Statement::new(&line.location, &line.words(), None),
         );
     }
@@ -225,10 +225,8 @@ impl Server<'_> {
             }
         }
 
-        let mut files = BTreeSet::new();
-        listener
-            .certificates
-            .retain(|certificate| files.insert(format!("{:?}", certificate.content())));
+        let mut files = HashSet::new();
+        listener.certificates.retain(|certificate| files.insert(certificate.content()));
         if members[0].address.is_tls
             && files.is_empty()
             && !listener.table.has(key!("tls.automatic"))
@@ -237,7 +235,7 @@ impl Server<'_> {
             let rejection = Table::closed(&members[0].block, NO_CERTIFICATE_NOTE);
             listener.routes = explore(&members[0].block, &mut |_| rejection.clone())?;
             listener.sites.clear();
-            ["tls", "http3"].into_iter().for_each(|key| listener.table.unset(key));
+            [key!("tls"), key!("http3")].into_iter().for_each(|key| listener.table.unset(key));
         }
 
         site::separate(&mut listener.sites, &mut listener.routes);
@@ -293,7 +291,7 @@ impl Server<'_> {
 
         for line in lines.into_iter().filter(|line| line.is("trusted_proxies")) {
             match (networks(&line.rest(1)), listener.value(key!("http.trust_forwarded"))) {
-                (Some(own), Some(known)) if own == known => {}
+                (Some(own), Some(known)) if own == *known => {}
                 (Some(own), None) if !tests_addresses => {
                     listener.set(key!("http.trust_forwarded"), own, line);
                 }

@@ -1,12 +1,14 @@
 //! The global options, and the syntax of values.
 
+use evenkeel_config::Value;
+
 use super::dns;
 use super::order::DirectiveOrder;
 use crate::networks::network;
 use crate::statement::Status::{Changed, Missing, Required, Unneeded};
 use crate::statement::{Line, NoteRule, UNKNOWN_DIRECTIVE_NOTE};
 use crate::table::{MAX_TIMEOUT_MS, RuleResult, Table};
-use crate::values::{duration, list, milliseconds, text};
+use crate::values::{duration, list, milliseconds};
 
 const TRANSLATED: &str = "http_port, https_port, default_bind, order, servers, auto_https, email, acme_ca, acme_ca_root, local_certs";
 
@@ -75,13 +77,13 @@ impl<'l> GlobalOptions<'l> {
                 ["grace_period", value] if let Some(value) = time(value) => {
                     top.set(key!("grace"), value, line);
                 }
-                ["admin", "off"] => top.set(key!("admin.bind"), text("off"), line),
+                ["admin", "off"] => top.set(key!("admin.bind"), "off", line),
                 ["acme_dns", ..] if dns::provider(line, "").is_some() => drop(line.cite()),
                 ["servers", ..]
                     if let Some(line) = line.all("trusted_proxies cloudflare").pop() =>
                 {
                     top.set(key!("list.cloudflare.url"), list(CLOUDFLARE_RANGES), line);
-                    top.set(key!("list.cloudflare.refresh"), text("12h"), line);
+                    top.set(key!("list.cloudflare.refresh"), "12h", line);
                 }
                 _ if line.is(TRANSLATED) => drop(line.cite()),
                 _ if line.remark(REMARKS).is_some() => {}
@@ -146,7 +148,7 @@ fn server_option(line: &Line, listener: &mut Table) -> Option<()> {
                 networks(&allowed).filter(|_| !allowed.is_empty())?,
                 line,
             );
-            listener.set(key!("proxy_protocol"), text("accept"), line);
+            listener.set(key!("proxy_protocol"), "accept", line);
             line.children().iter().for_each(|option| listener.cite(option));
         }
         ["protocols", ref names @ ..] => {
@@ -166,11 +168,8 @@ fn server_option(line: &Line, listener: &mut Table) -> Option<()> {
         ["read_header", value] => listener.set(key!("timeouts.header"), time(value)?, line),
         ["idle", value] => listener.set(key!("timeouts.keep_alive"), time(value)?, line),
         [name @ ("read_body" | "write"), value] => {
-            listener.set(
-                &format!("timeouts.{}", name.trim_start_matches("read_")),
-                time(value)?,
-                line,
-            );
+            let key = if name == "write" { key!("timeouts.write") } else { key!("timeouts.body") };
+            listener.set(key, time(value)?, line);
             line.note(Changed, "this limits each pause, and not the whole transfer");
         }
         _ => return None,
@@ -178,13 +177,12 @@ fn server_option(line: &Line, listener: &mut Table) -> Option<()> {
     Some(())
 }
 
-/// A TOML list.
-pub(super) fn networks(words: &[&str]) -> Option<String> {
+pub(super) fn networks(words: &[&str]) -> Option<Value> {
     words.iter().map(|word| network(word)).collect::<Option<Vec<_>>>().map(list)
 }
 
 /// One of our timeouts. Zero means no limit.
-pub(super) fn time(word: &str) -> Option<String> {
+pub(super) fn time(word: &str) -> Option<Value> {
     let ms = milliseconds(word, 1)?;
     Some(duration(if ms == 0 { MAX_TIMEOUT_MS } else { ms.min(MAX_TIMEOUT_MS) }))
 }

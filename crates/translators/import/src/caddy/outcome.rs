@@ -3,8 +3,8 @@
 use super::request::{Action, FileTest, Request, ResponseRule};
 use super::uri::Uri;
 use crate::statement::{Line, Status};
-use crate::table::{HeaderChange, RuleResult, Table};
-use crate::values::{list, number, text};
+use crate::table::{HeaderChange, RuleResult, Side, Table};
+use crate::values::list;
 
 pub(super) struct Outcome {
     action: Action,
@@ -54,12 +54,8 @@ impl Outcome {
         }
         self.share_guards(&mut missing, line)?;
 
-        let serves_tested_file =
-            self.uri.path == test.path && self.value(key!("files.root")) == Some(&text(&test.root));
-        let fallback = missing
-            .uri
-            .fixed_path()
-            .filter(|_| missing.value(key!("files.root")) == self.value(key!("files.root")));
+        let serves_tested_file = self.uri.path == test.path && self.root() == Some(&test.root);
+        let fallback = if missing.root() == self.root() { missing.uri.fixed_path() } else { None };
         let mut route = match (&self.action, &missing.action) {
             (Action::Nothing, Action::Script(_)) => {
                 line.note(
@@ -69,17 +65,16 @@ impl Outcome {
                 return missing.into_route(site);
             }
             _ if !serves_tested_file
-                || (missing.uri.path == test.path
-                    && missing.value(key!("files.root")).is_some()) =>
+                || (missing.uri.path == test.path && missing.root().is_some()) =>
             {
                 let (one, other) = (self.into_route(site)?, missing.into_route(site)?);
-                if one.content() != other.content() && !serves_tested_file {
+                if one != other && !serves_tested_file {
                     return Err(closed());
                 }
                 same_files(one, &other, line).ok_or_else(closed)?
             }
             (Action::Files(_), Action::Files(_)) if let Some(page) = fallback => {
-                if self.response_headers().content() != missing.response_headers().content() {
+                if self.response_headers() != missing.response_headers() {
                     line.note(
                         Status::Changed,
                         "the fallback gets the headers of the requested path",
@@ -87,7 +82,7 @@ impl Outcome {
                 }
                 let index = if page.ends_with('/') { "index.html" } else { "" };
                 let mut route = self.into_route(site)?;
-                route.set(key!("files.fallback"), text(format!("{page}{index}")), line);
+                route.set(key!("files.fallback"), format!("{page}{index}"), line);
                 route
             }
             (Action::Files(_), Action::Proxy(_)) if missing.uri.path == test.path => {
@@ -109,7 +104,9 @@ impl Outcome {
                 );
                 self.into_route(site)?
             }
-            _ if missing.value(key!("respond.status")) == Some("404") => self.into_route(site)?,
+            _ if missing.action_table().and_then(Table::status) == Some(404) => {
+                self.into_route(site)?
+            }
             _ => return Err(closed()),
         };
 
@@ -132,10 +129,10 @@ impl Outcome {
     }
 
     fn share_guards(&mut self, other: &mut Self, line: &Line) -> RuleResult {
-        if self.guards.content() == other.guards.content() {
+        if self.guards == other.guards {
             return Ok(());
         }
-        if self.guards.has("") && other.guards.has("") {
+        if self.guards.has_keys() && other.guards.has_keys() {
             return Err(Table::closed(line, "guards cannot depend on whether a file exists"));
         }
 
@@ -183,7 +180,7 @@ impl Outcome {
         let (of_target, others): (Vec<_>, Vec<_>) =
             self.response_rules.iter().partition(|rule| rule.line.is("header_down"));
         for rule in of_target {
-            table.header("response", &rule.name, rule.change.clone(), &rule.line);
+            table.header(Side::Response, &rule.name, rule.change.clone(), &rule.line);
         }
 
         let (deferred, immediate): (Vec<_>, Vec<_>) =
@@ -205,25 +202,29 @@ impl Outcome {
                 }
                 other => other,
             };
-            table.header("response", &rule.name, change, &rule.line);
+            table.header(Side::Response, &rule.name, change, &rule.line);
         }
 
         for rule in deferred {
-            table.header("response", &rule.name, rule.change.clone(), &rule.line);
+            table.header(Side::Response, &rule.name, rule.change.clone(), &rule.line);
         }
         table
     }
 
     fn is_rejection(&self) -> bool {
-        self.value(key!("respond.status")).and_then(number).is_some_and(|status| status >= 400)
+        self.action_table().is_some_and(Table::is_rejection)
     }
 
-    fn value(&self, key: &str) -> Option<&str> {
+    fn root(&self) -> Option<&str> {
+        self.action_table()?.string(key!("files.root"))
+    }
+
+    fn action_table(&self) -> Option<&Table> {
         match &self.action {
             Action::Respond(route)
             | Action::Proxy(route)
             | Action::Files(route)
-            | Action::Script(route) => route.value(key),
+            | Action::Script(route) => Some(route),
             Action::Nothing => None,
         }
     }
@@ -231,10 +232,10 @@ impl Outcome {
 
 /// The route for existing files, if the other looks for the same file, and so responds with 404.
 fn same_files(found: Table, missing: &Table, line: &Line) -> Option<Table> {
-    if found.content() != missing.content() {
+    if found != *missing {
         line.note(Status::Changed, "a 404 gets the headers of an existing file");
     }
-    (found.value(key!("files.root")) == missing.value(key!("files.root"))).then_some(found)
+    (found.string(key!("files.root")) == missing.string(key!("files.root"))).then_some(found)
 }
 
 /// Translates the candidates of `try_files` that extend the requested path.

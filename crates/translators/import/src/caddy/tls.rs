@@ -6,8 +6,7 @@ use super::options::GlobalOptions;
 use crate::draft::Listener;
 use crate::statement::Status::{Changed, Missing, Required};
 use crate::statement::{Line, NoteRule, Source, UNKNOWN_DIRECTIVE_NOTE};
-use crate::table::{RuleResult, Table};
-use crate::values::text;
+use crate::table::{Key, RuleResult, Table};
 
 const ISSUER: &str = "acme";
 /// For the sites with a DNS provider of their own.
@@ -57,7 +56,7 @@ impl TlsContext<'_> {
                 ["on_demand"] if self.needs_no_request(block, address) => {
                     line.note(Changed, "the certificate is obtained at the start");
                 }
-                ["protocols", "tls1.3", ..] if self.is_alone => listener.table.set(key!("tls.min_version"), text("1.3"), line),
+                ["protocols", "tls1.3", ..] if self.is_alone => listener.table.set(key!("tls.min_version"), "1.3", line),
                 ["client_auth"] => self.client_auth(line, &mut listener.table).ok_or_else(|| {
                     Table::closed(line, "client certificates need one CA file, and apply to all sites of a listener; see `tls.client_ca`")
                 })?,
@@ -82,11 +81,11 @@ impl TlsContext<'_> {
             && !self.source.is_local_host(&address.host)
             && let Some(line) = self.internal_issuer(block)
         {
-            keys.set(key!("issuer"), text("local"), line);
+            keys.set(key!("issuer"), "local", line);
         } else if needs_certificate && let Some(line) = own_provider(block) {
-            keys.set(key!("issuer"), text(DNS_ISSUER), line);
+            keys.set(key!("issuer"), DNS_ISSUER, line);
         } else if needs_certificate && self.lacks_dns_provider(address) {
-            keys.set(key!("issuer"), text("local"), block);
+            keys.set(key!("issuer"), "local", block);
             block.note(
                 Required,
                 "a public certificate for a wildcard needs a DNS provider, so this site has one from \
@@ -118,14 +117,14 @@ impl TlsContext<'_> {
 
     fn certificate(&self, line: &Line) -> Option<Table> {
         let keys: &[&str] = match line.words()[..] {
-            ["tls", _, _] => &["cert", "key"],
-            ["load", _] => &["directory"],
+            ["tls", _, _] => &[key!("cert"), key!("key")],
+            ["load", _] => &[key!("directory")],
             _ => return None,
         };
 
         let mut table = Table::default();
         for (key, file) in keys.iter().zip(line.rest(1)) {
-            table.set(key, text(self.source.absolute(file)), line);
+            table.set(*key, self.source.absolute(file), line);
         }
         drop(line.cite());
         Some(table)
@@ -151,14 +150,13 @@ impl TlsContext<'_> {
 
         listener.set(key!("tls.automatic"), true, block);
         let provider = own_provider(block);
-        let issuer = format!("issuer.{}", if provider.is_some() { DNS_ISSUER } else { ISSUER });
+        let issuer = if provider.is_some() { DNS_ISSUER } else { ISSUER };
 
         let line = provider.or(self.options.all("acme_dns").pop());
-        if let Some((line, keys)) =
-            line.and_then(|line| Some((line, dns::provider(line, &format!("{issuer}.dns"))?)))
+        if let Some((line, keys)) = line.and_then(|line| Some((line, dns::provider(line, issuer)?)))
         {
-            let earlier = top.part(&[&format!("{issuer}.dns")]);
-            if earlier.has("") && earlier.content() != keys.content() {
+            let earlier = top.named(issuer).part(&[key!("issuer.NAME.dns")]);
+            if earlier.has_keys() && earlier != keys {
                 line.note(
                     Required,
                     "an earlier site has another provider or token; add an issuer for this site",
@@ -168,18 +166,18 @@ impl TlsContext<'_> {
             }
         }
 
-        if !top.has(&format!("{issuer}.accept_terms")) {
-            top.set(&format!("{issuer}.accept_terms"), true, block);
+        if !top.named(issuer).has(key!("issuer.NAME.accept_terms")) {
+            top.set(Key::named(key!("issuer.NAME.accept_terms"), issuer), true, block);
             block.note(Changed, "`accept_terms` agrees to the terms of the CA, which is Let's Encrypt by default, as running Caddy did");
         }
         for line in self.options.all("email, acme_ca, acme_ca_root").into_iter().chain(own) {
             let (key, value) = match line.words()[..] {
-                ["acme_ca", url] => ("directory", url.to_owned()),
-                ["acme_ca_root", file] => ("ca", self.source.absolute(file)),
-                [_, email] if email.contains('@') => ("email", email.to_owned()),
+                ["acme_ca", url] => (key!("issuer.NAME.directory"), url.to_owned()),
+                ["acme_ca_root", file] => (key!("issuer.NAME.ca"), self.source.absolute(file)),
+                [_, email] if email.contains('@') => (key!("issuer.NAME.email"), email.to_owned()),
                 _ => continue,
             };
-            top.set(&format!("{issuer}.{key}"), text(value), line);
+            top.set(Key::named(key, issuer), value, line);
         }
     }
 
@@ -191,7 +189,7 @@ impl TlsContext<'_> {
                 ["mode", mode @ ("require_and_verify" | "verify_if_given")] => {
                     keys.set(
                         key!("tls.client_certificate"),
-                        text(if mode == "verify_if_given" { "optional" } else { "required" }),
+                        if mode == "verify_if_given" { "optional" } else { "required" },
                         line,
                     );
                     continue;
@@ -211,7 +209,7 @@ impl TlsContext<'_> {
                 _ => return None,
             };
             (!keys.has(key!("tls.client_ca")))
-                .then(|| keys.set(key!("tls.client_ca"), text(self.source.absolute(file)), line))?;
+                .then(|| keys.set(key!("tls.client_ca"), self.source.absolute(file), line))?;
         }
 
         (self.is_alone && keys.has(key!("tls.client_ca"))).then(|| listener.extend(&keys))

@@ -10,11 +10,11 @@ use super::settings::{Setting, Settings, implied};
 use crate::draft::DraftConfig;
 use crate::statement::Error;
 use crate::statement::Status::{Changed, Missing, Required, Unneeded};
-use crate::table::Table;
+use crate::table::{Key, Table};
 use crate::validation::make_valid;
-use crate::values::{list, text};
+use crate::values::list;
 
-const ISSUER: &str = "issuer.letsencrypt";
+const ISSUER: &str = "letsencrypt";
 
 /// Each provider with a key of `dns`, and the variables from which Traefik takes its value.
 const DNS_SECRETS: [(&str, &str, &[&str]); 6] = [
@@ -30,12 +30,12 @@ const UNTRANSLATED_NOTE: &str = "this setting is not translated";
 
 /// The text of a draft that has no certificates yet, with an issuer that makes it valid.
 pub(super) fn stand_in(draft: &mut DraftConfig, main_file: &str) -> Result<String, Error> {
-    let key = format!("{ISSUER}.accept_terms");
-    draft.top.set(&key, true, &implied());
+    let key = key!("issuer.letsencrypt.accept_terms");
+    draft.top.set(key, true, &implied());
     make_valid(draft, main_file)?;
 
     let text = draft.text();
-    draft.top.unset(&key);
+    draft.top.unset(key);
     Ok(text)
 }
 
@@ -52,11 +52,11 @@ pub(super) fn add(settings: &Settings<'_>, routers: &[Router<'_>], draft: &mut D
         }
     }
     if has_issuer {
-        draft.top.set(&format!("{ISSUER}.accept_terms"), true, &implied());
+        draft.top.set(key!("issuer.letsencrypt.accept_terms"), true, &implied());
     }
 
     // Without a DNS provider, each host gets a certificate of its own.
-    let has_provider = draft.top.has(&format!("{ISSUER}.dns"));
+    let has_provider = draft.top.has(key!("issuer.letsencrypt.dns"));
     let names = if has_provider { names(settings, routers) } else { None };
     if names.is_none() && files.is_empty() {
         note_host_patterns(settings, routers);
@@ -136,9 +136,9 @@ fn add_to_issuer(setting: &Setting, settings: &Settings<'_>, top: &mut Table) {
     let Setting { value, line, .. } = setting;
     match setting.path()[2..] {
         ["acme", "email"] if !value.contains('@') => line.note(Missing, "a variable is not set"),
-        ["acme", "email"] => top.set(&format!("{ISSUER}.email"), text(value), line),
+        ["acme", "email"] => top.set(key!("issuer.letsencrypt.email"), value, line),
         ["acme", "caserver"] if !value.contains('$') => {
-            top.set(&format!("{ISSUER}.directory"), text(value), line);
+            top.set(key!("issuer.letsencrypt.directory"), value, line);
         }
         ["acme", "dnschallenge", "provider"] => add_dns(setting, settings, top),
         [
@@ -160,7 +160,7 @@ fn add_to_issuer(setting: &Setting, settings: &Settings<'_>, top: &mut Table) {
 fn add_dns(provider: &Setting, settings: &Settings<'_>, top: &mut Table) {
     let line = &provider.line;
     let mut keys = Table::default();
-    keys.set(&format!("{ISSUER}.dns.provider"), text(&provider.value), line);
+    keys.set(key!("issuer.letsencrypt.dns.provider"), &provider.value, line);
 
     let mut secrets = DNS_SECRETS.iter().filter(|(name, ..)| *name == provider.value).peekable();
     if secrets.peek().is_none() {
@@ -174,10 +174,10 @@ fn add_dns(provider: &Setting, settings: &Settings<'_>, top: &mut Table) {
 
         if let Some(file) = variables.iter().find_map(file) {
             let path = settings.files.absolute_name(file);
-            keys.set(&format!("{ISSUER}.dns.{key}.file"), text(path), line);
+            keys.set(Key::dns_secret(ISSUER, key, "file"), path, line);
         } else {
             let name = variable.unwrap_or(&variables[0]);
-            keys.set(&format!("{ISSUER}.dns.{key}.env"), text(name), line);
+            keys.set(Key::dns_secret(ISSUER, key, "env"), *name, line);
             let status = if variable.is_some() { Changed } else { Required };
             line.note(status, &format!("give Evenkeel the variable {name}, with an API token"));
         }
@@ -205,16 +205,16 @@ fn files(settings: &Settings<'_>) -> Vec<Table> {
                 let key_file = settings.all.iter().find(is_its_key).map_or(value, |one| &one.value);
 
                 let mut table = Table::default();
-                for (key, path) in [("cert", value), ("key", key_file)] {
+                for (key, path) in [(key!("cert"), value), (key!("key"), key_file)] {
                     let path = settings.files.absolute_name(path);
                     if read_file(&path, settings.files.source).is_none() {
                         line.note(Required, &format!("{path} cannot be read"));
                     }
-                    table.set(key, text(path), line);
+                    table.set(key, path, line);
                 }
 
                 drop(line.cite());
-                if all.iter().all(|known| known.content() != table.content()) {
+                if all.iter().all(|known| *known != table) {
                     all.push(table);
                 }
             }

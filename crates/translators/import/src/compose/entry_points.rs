@@ -14,8 +14,8 @@ use crate::request_set::{Field, RequestSet};
 use crate::routes::Route;
 use crate::statement::Status::{Changed, Closed, Required, Unneeded};
 use crate::statement::{Line, UNKNOWN_DIRECTIVE_NOTE};
-use crate::table::Table;
-use crate::values::{list, text};
+use crate::table::{Key, NAME, Table};
+use crate::values::list;
 
 const TLS_13: &str = "VersionTLS13";
 
@@ -88,11 +88,12 @@ pub(super) fn add(
 fn copy_for_routers(own: &[&Setting], name: &str, for_routers: &mut Table) {
     let is_for_tls = |one: &&&Setting| one.path()[2..].starts_with(&["http", "tls"]);
     let has_tls = own.iter().filter(is_for_tls).any(|one| one.path().len() > 4 || one.is_true());
-    for_routers.set(&text(format!("entryPoints.{name}.http.tls")), text(has_tls), &implied());
+    let tls = Key::named(NAME, &format!("entryPoints.{name}.http.tls"));
+    for_routers.set(tls, has_tls.to_string(), &implied());
 
     for Setting { key, value, line } in own.iter().filter(|one| !is_for_tls(one)) {
         if Docker::is_traefik_setting(key) {
-            for_routers.set(&text(key), text(value), line);
+            for_routers.set(Key::named(NAME, key), value, line);
         }
     }
 }
@@ -108,7 +109,7 @@ fn add_tls_options(own: &[&Setting], settings: &Settings<'_>, listener: &mut Lis
     for option in settings.below(&format!("tls.options.{name}.")) {
         match option.path()[3..] {
             ["minversion"] if option.value == TLS_13 => {
-                listener.table.set(key!("tls.min_version"), text("1.3"), &option.line);
+                listener.table.set(key!("tls.min_version"), "1.3", &option.line);
             }
             ["snistrict"] if option.is_true() => {
                 listener.table.set(key!("tls.reject_unknown_names"), true, &option.line);
@@ -291,7 +292,7 @@ fn translate(setting: &Setting, settings: &Settings<'_>, listener: &mut Listener
             table.set(key!("http.trust_forwarded"), networks(), line);
         }
         ["proxyprotocol", "trustedips"] => {
-            table.set(key!("proxy_protocol"), text("accept"), line);
+            table.set(key!("proxy_protocol"), "accept", line);
             table.set(key!("trusted"), networks(), line);
         }
 
@@ -341,11 +342,7 @@ fn redirect(to: &Setting, settings: &Settings<'_>) -> Table {
     to.line.note(Changed, "all methods are redirected with the status that Traefik uses for POST");
 
     let mut table = Table::default();
-    table.set(
-        key!("redirect.to"),
-        text(format!("{scheme}://{{host}}{port}{{path}}{{query}}")),
-        &to.line,
-    );
+    table.set(key!("redirect.to"), format!("{scheme}://{{host}}{port}{{path}}{{query}}"), &to.line);
     table.set(key!("redirect.status"), status, &to.line);
     table
 }

@@ -16,7 +16,6 @@ use crate::site::host_pattern;
 use crate::statement::Line;
 use crate::statement::Status::{Changed, Required};
 use crate::table::Table;
-use crate::values::text;
 
 const UNTRANSLATED_NOTE: &str = "TCP and UDP routers are translated only if each takes all traffic \
     of an entry point, without TLS and middlewares; write a listener for this one";
@@ -152,7 +151,7 @@ impl<'s> Streams<'s> {
         let mut pool = Pool { name: router.name.clone(), ..Pool::default() };
         let mut add = |target: &str, line: &Line| {
             let mut table = Table::default();
-            table.set(key!("address"), text(target), line);
+            table.set(key!("address"), target, line);
             pool.targets.push(table);
         };
 

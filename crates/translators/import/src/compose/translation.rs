@@ -9,8 +9,8 @@ use super::streams::Streams;
 use crate::draft::DraftConfig;
 use crate::statement::Status::{Changed, Closed, Missing, Required, Unneeded};
 use crate::statement::{NoteRule, UNKNOWN_DIRECTIVE_NOTE};
-use crate::table::Table;
-use crate::values::{list, text};
+use crate::table::{Key, NAME, Table};
+use crate::values::list;
 
 const REMARKS: &[NoteRule] = &[
     (
@@ -108,11 +108,8 @@ impl Tables {
         match setting.path()[..] {
             // Its options may be secrets, and no plug-in is translated.
             ["http", "middlewares", _, "plugin", ..] => {
-                self.middlewares.set(
-                    &text(format!("{}.plugin", setting.name(2))),
-                    text(true),
-                    line,
-                );
+                let name = format!("{}.plugin", setting.name(2));
+                self.middlewares.set(Key::named(NAME, &name), "true", line);
                 drop(line.cite());
             }
             ["entrypoints" | "certificatesresolvers", ..]
@@ -131,15 +128,16 @@ impl Tables {
             ["http", "middlewares", _, .., last] => {
                 let value =
                     if last == "usersfile" { &settings.files.absolute_name(value) } else { value };
-                self.middlewares.set(&text(&key["http.middlewares.".len()..]), text(value), line);
+                let name = &key["http.middlewares.".len()..];
+                self.middlewares.set(Key::named(NAME, name), value, line);
             }
             _ if Docker::is_traefik_setting(key) => {
-                self.settings.set(&text(key), text(value), line);
+                self.settings.set(Key::named(NAME, key), value, line);
             }
 
             ["providers", "docker", "exposedbydefault"] => drop(line.cite()),
             ["providers", "docker", "network"] if !value.contains('$') => {
-                self.docker.set(key!("docker.network"), text(value), line);
+                self.docker.set(key!("docker.network"), value, line);
             }
             ["providers", "docker", "endpoint"] if value == "unix:///var/run/docker.sock" => {
                 drop(line.cite());
@@ -149,7 +147,7 @@ impl Tables {
             {
                 let address =
                     value.replace("unix://", "unix:").replace("tcp://", "").replace("http://", "");
-                self.docker.set(key!("docker.address"), text(address), line);
+                self.docker.set(key!("docker.address"), address, line);
             }
 
             ["serverstransport", "insecureskipverify"]

@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 
 use super::Pool;
 use crate::statement::Status;
-use crate::values::text;
 
-const KEY: &str = "affinity.cookie";
+const KEY: &str = key!("affinity.cookie");
 
 /// Returns true if equal pools with other names should become one, so that they share their cookie.
 /// Pools with limits stay apart, since they would share those too.
@@ -31,7 +30,7 @@ pub(super) fn separate(pool: &mut Pool, earlier: &[Pool]) {
         }
     }
     if number > 1 {
-        pool.table.set(KEY, text(format!("{prefix}{number}")), &line);
+        pool.table.set(KEY, format!("{prefix}{number}"), &line);
     }
 }
 

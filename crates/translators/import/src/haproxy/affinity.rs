@@ -5,7 +5,7 @@ use super::syntax::request_part;
 use crate::draft::Pool;
 use crate::statement::{Line, Status};
 use crate::table::Table;
-use crate::values::{MIN_TABLE_SIZE, duration, milliseconds, size, text};
+use crate::values::{MIN_TABLE_SIZE, duration, milliseconds, size};
 
 /// Our longest `affinity.ttl`, for bindings that never expire in HAProxy.
 const MAX_TTL: &str = "30d";
@@ -23,12 +23,13 @@ pub(super) fn translate(sections: &Sections<'_>, proxy: &Proxy, pool: &mut Pool)
     }
 
     let rules = proxy.all("stick");
-    if pool.table.has("affinity.") || stick(sections, proxy, &rules, &mut pool.table).is_none() {
+    if pool.table.has(key!("affinity")) || stick(sections, proxy, &rules, &mut pool.table).is_none()
+    {
         for line in rules {
             line.note(Status::Required, "a pool binds all its clients by one address, header or cookie, in a table of its own");
         }
     }
-    if pool.table.has("affinity.")
+    if pool.table.has(key!("affinity"))
         && let Some(line) = pool.table.line(key!("hash_by"))
     {
         line.note(
@@ -39,7 +40,7 @@ pub(super) fn translate(sections: &Sections<'_>, proxy: &Proxy, pool: &mut Pool)
     if pool.has_target_limits() {
         wait_for_full_target(proxy, &mut pool.table);
     }
-    if pool.table.has("affinity.") && pool.table.has(key!("hash_by")) {
+    if pool.table.has(key!("affinity")) && pool.table.has(key!("hash_by")) {
         pool.table.unset(key!("hash_by"));
         pool.table.unset(key!("algorithm"));
     }
@@ -49,15 +50,15 @@ fn cookie(line: &Line, table: &mut Table) {
     let name = line.word(1);
     let options = line.rest(2);
     if options.contains(&"prefix") {
-        table.set(key!("affinity.by"), text(format!("cookie:{name}")), line);
-        table.set(key!("affinity.ttl"), text(MAX_TTL), line);
+        table.set(key!("affinity.by"), format!("cookie:{name}"), line);
+        table.set(key!("affinity.ttl"), MAX_TTL, line);
         return line.note(Status::Changed, "the cookie gets no prefix; its target is kept in a table, which survives upgrades but not restarts");
     }
 
-    table.set(key!("affinity.by"), text("cookie"), line);
+    table.set(key!("affinity.by"), "cookie", line);
     // Otherwise, the name is that of the application's own cookie.
     if options.contains(&"insert") {
-        table.set(key!("affinity.cookie"), text(name), line);
+        table.set(key!("affinity.cookie"), name, line);
     }
     for pair in options.windows(2) {
         let value = pair[1].to_ascii_lowercase();
@@ -66,10 +67,10 @@ fn cookie(line: &Line, table: &mut Table) {
                 line.note(Status::Required, "a cookie has one domain");
             }
             "domain" => {
-                table.set(key!("affinity.domain"), text(value.trim_start_matches('.')), line);
+                table.set(key!("affinity.domain"), value.trim_start_matches('.'), line);
             }
             "attr" if let Some(mode) = value.strip_prefix("samesite=") => {
-                table.set(key!("affinity.same_site"), text(mode), line);
+                table.set(key!("affinity.same_site"), mode, line);
             }
             _ => {}
         }
@@ -91,8 +92,8 @@ fn stick(sections: &Sections<'_>, proxy: &Proxy, rules: &[&Line], table: &mut Ta
 
     let line = proxy.last("stick-table")?;
     rules.iter().for_each(|rule| table.cite(rule));
-    table.set(key!("affinity.by"), text(by), lookup);
-    table.set(key!("affinity.ttl"), text(MAX_TTL), line);
+    table.set(key!("affinity.by"), by, lookup);
+    table.set(key!("affinity.ttl"), MAX_TTL, line);
     for pair in line.words().windows(2) {
         match pair {
             ["size", count] => {
@@ -134,7 +135,7 @@ fn stick_key(proxy: &Proxy, line: &Line) -> Option<String> {
 /// HAProxy queues a request at the server that a binding or a hash names.
 fn wait_for_full_target(proxy: &Proxy, table: &mut Table) {
     // Our hashes skip a full target, so only a binding can make the client wait.
-    if !table.has("affinity.")
+    if !table.has(key!("affinity"))
         && let Some(line) = proxy.last("balance")
         && (line.is("balance source") || table.has(key!("hash_by")))
     {
@@ -148,7 +149,7 @@ fn wait_for_full_target(proxy: &Proxy, table: &mut Table) {
         match by {
             Some(by) if by.starts_with("query:") => line.note(Status::Required, why),
             Some(by) if by != "header:host" => {
-                table.set(key!("affinity.by"), text(by), line);
+                table.set(key!("affinity.by"), by, line);
                 table.set(key!("affinity.fail_back"), true, line);
             }
             // A path or a host names no session.

@@ -1,5 +1,7 @@
 //! Translates a backend into a pool.
 
+use std::collections::HashSet;
+
 use super::probes::{has_protocol, health};
 use super::sections::{Proxy, Sections};
 use super::server::{ListenPort, Server};
@@ -8,7 +10,7 @@ use super::{affinity, retries};
 use crate::draft::Pool;
 use crate::statement::{Line, Status};
 use crate::table::{MAX_TIMEOUT_MS, Table};
-use crate::values::{DEFAULT_RESPONSE_HEAD_BYTES, number, text};
+use crate::values::{DEFAULT_RESPONSE_HEAD_BYTES, number};
 
 /// HAProxy's queue has room for all clients. This is our default limit for those of a listener.
 const QUEUE_LENGTH: u64 = 50_000;
@@ -32,7 +34,9 @@ pub(super) fn pool(
             );
         }
     }
-    for (name, key) in [("connect", "connect_timeout"), ("queue", "limits.queue_timeout")] {
+    for (name, key) in
+        [("connect", key!("connect_timeout")), ("queue", key!("limits.queue_timeout"))]
+    {
         pool.table.set_longest(key, proxy.timeout_ms(name).as_slice());
     }
     let mut defaults = Vec::new();
@@ -62,7 +66,7 @@ pub(super) fn pool(
     if proxy.is_http() {
         http_settings(sections, proxy, &mut pool.table);
         // An ejection would move sessions, and HAProxy counts statuses only with `observe`.
-        if pool.targets.len() > 1 || pool.table.has("discover.") {
+        if pool.targets.len() > 1 || pool.table.has(key!("discover")) {
             pool.table.set(key!("passive.http_5xx_percent"), 0, &proxy.head);
         }
     }
@@ -93,15 +97,15 @@ fn http_settings(sections: &Sections<'_>, proxy: &Proxy, table: &mut Table) {
 fn add_servers(proxy: &Proxy, servers: &[(&Line, Server)], pool: &mut Pool) -> Result<(), Table> {
     let checked = servers.iter().find(|(_, server)| server.is_checked);
     for (line, server) in servers {
-        if sorted(&server.transport) != sorted(&servers[0].1.transport) {
+        if differ(&server.transport, &servers[0].1.transport) {
             return Err(Table::closed(
                 line,
                 "all targets of a pool share their connection settings, but this server differs from the first; see `split`",
             ));
         }
-        if checked.is_some_and(|(_, first)| {
-            !server.is_checked || sorted(&first.health) != sorted(&server.health)
-        }) {
+        if checked
+            .is_some_and(|(_, first)| !server.is_checked || differ(&first.health, &server.health))
+        {
             line.note(
                 Status::Changed,
                 "all targets of a pool are probed like the first with `check`",
@@ -114,15 +118,14 @@ fn add_servers(proxy: &Proxy, servers: &[(&Line, Server)], pool: &mut Pool) -> R
             );
         }
         if server.is_checked
-            && checked
-                .is_some_and(|(_, first)| sorted(&first.probe_tls) != sorted(&server.probe_tls))
+            && checked.is_some_and(|(_, first)| differ(&first.probe_tls, &server.probe_tls))
         {
             line.note(Status::Required, "all probes of a pool share their TLS settings");
         }
-        if sorted(&server.agent) != sorted(&servers[0].1.agent) {
+        if differ(&server.agent, &servers[0].1.agent) {
             line.note(Status::Required, "all targets of a pool have the same `agent_check`");
         }
-        if checked.is_none() && server.agent.has("") {
+        if checked.is_none() && server.agent.has_keys() {
             line.note(Status::Changed, "probes also connect to the server itself");
         }
         pool.table.extend(&server.agent);
@@ -141,7 +144,7 @@ fn add_servers(proxy: &Proxy, servers: &[(&Line, Server)], pool: &mut Pool) -> R
         pool.table.set(key!("limits.pending"), QUEUE_LENGTH, &proxy.head);
     }
     if let Some((line, server)) = checked {
-        pool.table.set(key!("health.check"), text("tcp"), line);
+        pool.table.set(key!("health.check"), "tcp", line);
         pool.table.extend(&server.health);
         pool.table.extend(&server.probe_tls);
         health(proxy, server.interval_ms, &server.connect_tls, line, &mut pool.table);
@@ -159,12 +162,13 @@ fn discover(line: &Line, template: &Table, is_alone: bool, table: &mut Table) {
     }
 
     line.note(Status::Changed, "all addresses of this name are targets, whatever their number");
-    for (key, value) in template.content() {
-        match key {
-            "address" => table.set(key!("discover.dns"), value, line),
-            "health_port" if is_alone => table.set(key!("health.port"), value, line),
-            "weight" if is_alone && value != "0" => {}
-            _ => line.note(Status::Required, &format!("discovered targets have no `{key}`")),
+    for (key, value) in template.pairs() {
+        if key.path == key!("address") {
+            table.set(key!("discover.dns"), value.clone(), line);
+        } else if is_alone && key.path == key!("health_port") {
+            table.set(key!("health.port"), value.clone(), line);
+        } else if !is_alone || key.path != key!("weight") || *value == 0.into() {
+            line.note(Status::Required, &format!("discovered targets have no `{key}`"));
         }
     }
 }
@@ -182,7 +186,7 @@ fn prefer(rule: &Line, servers: &mut Vec<(&Line, Server)>) -> Result<(), Table> 
     // Without a check, HAProxy never takes it for down.
     servers.retain(|_| chosen.is_checked);
     for (_, other) in servers.iter_mut() {
-        let priority = other.target.value(key!("priority")).and_then(number).unwrap_or(0);
+        let priority = other.target.number(key!("priority")).unwrap_or(0);
         other.target.set(key!("priority"), priority + 1, rule);
     }
     servers.insert(0, (line, chosen));
@@ -205,21 +209,20 @@ fn hashed_parts(rule: &[&str]) -> Option<Vec<String>> {
     Some(vec![part])
 }
 
-fn sorted(table: &Table) -> Vec<(&str, &str)> {
-    let mut content = table.content();
-    content.sort_unstable();
-    content
+/// Whether the tables differ in more than the order of their keys.
+fn differ(one: &Table, other: &Table) -> bool {
+    one.pairs().collect::<HashSet<_>>() != other.pairs().collect()
 }
 
 fn setting(proxy: &Proxy, line: &Line, table: &mut Table) -> Option<()> {
     match line.words()[..] {
         ["balance", "source"] if let Some(kind) = proxy.last("hash-type consistent") => {
             table.cite(kind);
-            table.set(key!("algorithm"), text("consistent-hash"), line);
+            table.set(key!("algorithm"), "consistent-hash", line);
         }
         // HAProxy falls back to round robin without an RDP cookie, which HTTP clients never send.
         ["balance", name, ..] if name.starts_with("rdp-cookie") && proxy.is_http() => {
-            table.set(key!("algorithm"), text("round-robin"), line);
+            table.set(key!("algorithm"), "round-robin", line);
         }
         ["balance", ref rule @ ..]
             if proxy.is_http()
@@ -240,15 +243,15 @@ fn setting(proxy: &Proxy, line: &Line, table: &mut Table) -> Option<()> {
                 "random(1)" => "random",
                 _ => return None,
             };
-            table.set(key!("algorithm"), text(ours), line);
+            table.set(key!("algorithm"), ours, line);
         }
         ["retries", count] => table.set(key!("retry.attempts"), number(count)?, line),
         ["retry-on", ..] => retries::translate(proxy, line, table)?,
         ["source", _, "usesrc", "client" | "clientip"] => {
-            table.set(key!("source"), text("client"), line);
+            table.set(key!("source"), "client", line);
         }
         ["source", address] => {
-            table.set(key!("source"), text(address.parse::<std::net::IpAddr>().ok()?), line);
+            table.set(key!("source"), address.parse::<std::net::IpAddr>().ok()?.to_string(), line);
         }
         _ => return None,
     }

@@ -3,7 +3,7 @@
 use crate::draft::DraftConfig;
 use crate::statement::{Line, Status};
 use crate::table::Table;
-use crate::values::{number, text};
+use crate::values::number;
 
 /// The actions that apply to a request. Its route gets a cache only if both do.
 #[derive(Default)]
@@ -58,7 +58,7 @@ pub(super) fn translate_sections(sections: &[Line], draft: &mut DraftConfig) {
             match line.words()[..] {
                 ["total-max-size", size] if let Some(mib @ 1..=4095) = number(size) => {
                     total_mib += mib;
-                    draft.top.set(key!("cache.memory"), text(format!("{total_mib}MiB")), line);
+                    draft.top.set(key!("cache.memory"), format!("{total_mib}MiB"), line);
                 }
                 ["max-object-size", _] => {}
                 ["process-vary", "on"] => {

@@ -24,7 +24,7 @@ pub(super) fn translate(
     draft: &mut DraftConfig,
 ) -> Result<(), Error> {
     if let Some(line) = proxy.last("option httplog, option tcplog") {
-        draft.top.set(key!("access_log.format"), text("text"), line);
+        draft.top.set(key!("access_log.format"), "text", line);
         line.note(
             Status::Changed,
             "the access log has its own format, and goes to standard output",
@@ -142,8 +142,8 @@ fn has_ipv4_wildcard(sections: &Sections<'_>, port: &str) -> bool {
 
 fn limits(sections: &Sections<'_>, proxy: &Proxy, table: &mut Table) {
     for (line, key) in [
-        (proxy.last("maxconn").or(sections.global("maxconn")), "max_connections"),
-        (proxy.last("backlog"), "backlog"),
+        (proxy.last("maxconn").or(sections.global("maxconn")), key!("max_connections")),
+        (proxy.last("backlog"), key!("backlog")),
     ] {
         if let Some((line, count)) =
             line.and_then(|line| Some((line, number(line.word(1)).filter(|count| *count > 0)?)))
@@ -177,19 +177,19 @@ fn limits(sections: &Sections<'_>, proxy: &Proxy, table: &mut Table) {
         table.set(key!("abort_on_close"), true, line);
     }
     if proxy.is_http() {
-        table.set(key!("http.path"), text("as-received"), &proxy.head);
+        table.set(key!("http.path"), "as-received", &proxy.head);
         if let Some(line) = sections.global("tune.bufsize")
             && let Some(bytes) = number(line.word(1))
         {
             table.set_head_limit(bytes, line);
         }
         for (name, key) in [
-            ("http-request", "header"),
-            ("client", "body"),
-            ("client", "write"),
-            ("http-keep-alive", "keep_alive"),
+            ("http-request", key!("timeouts.header")),
+            ("client", key!("timeouts.body")),
+            ("client", key!("timeouts.write")),
+            ("http-keep-alive", key!("timeouts.keep_alive")),
         ] {
-            table.set_longest(&format!("timeouts.{key}"), proxy.timeout_ms(name).as_slice());
+            table.set_longest(key, proxy.timeout_ms(name).as_slice());
         }
     }
 }
@@ -237,16 +237,16 @@ fn bind(
                     );
                 }
                 ("ssl-min-ver", "TLSv1.3") | ("force-tlsv13" | "no-tlsv12", _) => {
-                    table.set(key!("tls.min_version"), text("1.3"), line);
+                    table.set(key!("tls.min_version"), "1.3", line);
                 }
-                ("verify", _) => table.set(key!("tls.client_certificate"), text(value), line),
+                ("verify", _) => table.set(key!("tls.client_certificate"), value, line),
                 ("ca-file", _) => {
-                    table.set(key!("tls.client_ca"), text(sections.path("ca-base", value)), line);
+                    table.set(key!("tls.client_ca"), sections.path("ca-base", value), line);
                 }
                 ("crl-file", _) => {
-                    table.set(key!("tls.client_crl"), text(sections.path("ca-base", value)), line);
+                    table.set(key!("tls.client_crl"), sections.path("ca-base", value), line);
                 }
-                ("accept-proxy", _) => table.set(key!("proxy_protocol"), text("require"), line),
+                ("accept-proxy", _) => table.set(key!("proxy_protocol"), "require", line),
                 ("defer-accept", _) => table.set(key!("defer_accept"), true, line),
                 ("proto", "h2") => table.set(key!("http.h2c"), true, line),
                 ("backlog", _) if let Some(count) = number(value) => {
@@ -273,10 +273,11 @@ fn bind(
         }
     }
     if !table.has(key!("tls.client_certificate")) {
-        table.unset("tls.client_");
+        table.unset(key!("tls.client_ca"));
+        table.unset(key!("tls.client_crl"));
     }
     if certificates.is_empty() {
-        table.unset("tls.");
+        table.unset(key!("tls"));
     }
     closed.or_else(|| {
         (is_tls && certificates.is_empty()).then(|| Table::closed(bind, "it has no `crt`"))
@@ -287,14 +288,14 @@ fn certificate(sections: &Sections<'_>, file: &str, line: &Line) -> Table {
     let path = sections.path("crt-base", file);
     let mut table = Table::default();
     table.set(
-        if sections.source.is_folder(&path) { "directory" } else { "cert" },
+        if sections.source.is_folder(&path) { key!("directory") } else { key!("cert") },
         text(&path),
         line,
     );
 
     let key = format!("{path}.key");
     if sections.source.files(&key).is_ok_and(|found| !found.is_empty()) {
-        table.set(key!("key"), text(key), line);
+        table.set(key!("key"), key, line);
     }
     table
 }

@@ -1,10 +1,12 @@
 //! Translates the health checks of a backend.
 
+use evenkeel_config::Value;
+
 use super::sections::Proxy;
 use crate::pattern::Pattern;
 use crate::statement::{Line, Status};
-use crate::table::Table;
-use crate::values::{duration, key, list, number, text};
+use crate::table::{Key, Table};
+use crate::values::{duration, inline_table, list, number};
 
 pub(super) const CHECKS: &str = "option httpchk, option tcp-check, option redis-check, option pgsql-check, option mysql-check, \
     option smtpchk, option ssl-hello-chk";
@@ -66,11 +68,11 @@ pub(super) fn health(
         seen.push(line);
     }
     // A rule about the body replaces HAProxy's default rule about the status.
-    if table.has("health.expect.") && !table.has(key!("health.expect.status")) {
-        table.set(key!("health.expect.status"), text("200-599"), option);
+    if table.has(key!("health.expect")) && !table.has(key!("health.expect.status")) {
+        table.set(key!("health.expect.status"), "200-599", option);
     }
     if !steps.is_empty() {
-        table.set(key!("health.script"), format!("[\n{}]", steps.concat()), option);
+        table.set(key!("health.script"), steps, option);
     }
 }
 
@@ -91,15 +93,13 @@ fn connect(mut options: &[&str], tls: &Table, line: &Line, table: &mut Table) ->
         }
     }
     table.unset(key!("health.tls"));
-    tls.content().into_iter().for_each(|(key, _)| table.unset(key));
+    tls.pairs().for_each(|(key, _)| table.unset(key.path));
     if is_tls {
         table.extend(tls);
-    } else if table.has("tls.") {
+    } else if table.has(key!("tls")) {
         table.set(key!("health.tls"), false, line);
     }
-    if is_tls
-        && table.value(key!("health.verify")) == Some("true")
-        && !table.has(key!("health.host"))
+    if is_tls && table.flag(key!("health.verify")) == Some(true) && !table.has(key!("health.host"))
     {
         line.note(Status::Required, "the certificate must also name the target, or `health.host`");
     }
@@ -137,8 +137,8 @@ pub(super) fn statuses(rule: &[&str]) -> Option<Vec<u64>> {
     Some((200..600).filter(|status| listed.contains(status) != is_negated).collect())
 }
 
-/// A `tcp-check` rule as a line of `script`.
-fn step(rule: &[&str]) -> Option<String> {
+/// A `tcp-check` rule as a step of `script`.
+fn step(rule: &[&str]) -> Option<Value> {
     let (key, value) = match *rule {
         [ref rule @ .., "comment", _] => return step(rule),
         ["send", value] => ("send", value),
@@ -149,37 +149,38 @@ fn step(rule: &[&str]) -> Option<String> {
         _ => return None,
     };
     // `\xff` is one byte for HAProxy, and two in TOML.
-    value.is_ascii().then(|| format!("  {{ {key} = {} }},\n", text(value)))
+    value.is_ascii().then(|| inline_table([(key, value)]).into())
 }
 
 fn probe(line: &Line, table: &mut Table) -> Option<()> {
-    let mut set = |key: &str, value: &str| table.set(&format!("health.{key}"), text(value), line);
     match line.rest(1)[..] {
         ["httpchk", ref request @ ..] => {
-            set("check", "http");
-            set("method", if request.len() > 1 { request[0] } else { "OPTIONS" });
-            set(
-                "path",
-                Some(request.get(1).or(request.first()).unwrap_or(&"/"))
-                    .filter(|path| path.starts_with('/'))?,
-            );
-            headers_after_version(request.get(2).unwrap_or(&""), &mut set)?;
+            table.set(key!("health.check"), "http", line);
+            let method = if request.len() > 1 { request[0] } else { "OPTIONS" };
+            table.set(key!("health.method"), method, line);
+            let path = request.get(1).or(request.first()).unwrap_or(&"/");
+            if !path.starts_with('/') {
+                return None;
+            }
+            table.set(key!("health.path"), *path, line);
+            headers_after_version(request.get(2).unwrap_or(&""), line, table)?;
         }
-        ["tcp-check"] => set("check", "tcp"),
+        ["tcp-check"] => table.set(key!("health.check"), "tcp", line),
         ["ssl-hello-chk"] => {
-            set("check", "tls");
+            table.set(key!("health.check"), "tls", line);
             table.unset(key!("health.tls"));
-            if !table.has("tls.") && !table.has(key!("health.verify")) {
+            if !table.has(key!("tls")) && !table.has(key!("health.verify")) {
                 table.set(key!("health.verify"), false, line);
             }
             line.note(Status::Changed, "the probe completes the handshake");
         }
-        ["redis-check"] => set("check", "redis"),
-        ["smtpchk", ..] => set("check", "smtp"),
+        ["redis-check"] => table.set(key!("health.check"), "redis", line),
+        ["smtpchk", ..] => table.set(key!("health.check"), "smtp", line),
         [name @ ("pgsql-check" | "mysql-check"), ref options @ ..] => {
-            set("check", if name == "pgsql-check" { "postgres" } else { "mysql" });
+            let check = if name == "pgsql-check" { "postgres" } else { "mysql" };
+            table.set(key!("health.check"), check, line);
             if let ["user", user, ..] = options {
-                set("user", user);
+                table.set(key!("health.user"), *user, line);
             }
         }
         ["expect", ref rule @ ..] if let Some(all) = statuses(rule) => {
@@ -189,19 +190,16 @@ fn probe(line: &Line, table: &mut Table) -> Option<()> {
             });
             table.set(key!("health.expect.status"), list(ranges), line);
         }
-        ["expect", "string", body] => set("expect.body", body),
-        ["expect", "rstring", regex] => set("expect.regex", regex),
+        ["expect", "string", body] => table.set(key!("health.expect.body"), body, line),
+        ["expect", "rstring", regex] => table.set(key!("health.expect.regex"), regex, line),
         ["send", ref options @ ..] => {
             let mut words = options.iter();
             while let Some(name) = words.next() {
                 match (*name, words.next()?) {
-                    ("meth", method) => set("method", method),
-                    ("uri", path) => set("path", path),
-                    ("ver", version) => headers_after_version(version, &mut set)?,
-                    ("hdr", name) if name.eq_ignore_ascii_case("host") => {
-                        set("host", words.next()?);
-                    }
-                    ("hdr", name) => set(&format!("headers.{}", key(name)), words.next()?),
+                    ("meth", method) => table.set(key!("health.method"), *method, line),
+                    ("uri", path) => table.set(key!("health.path"), *path, line),
+                    ("ver", version) => headers_after_version(version, line, table)?,
+                    ("hdr", name) => table.set(Key::probe_header(name), *words.next()?, line),
                     _ => return None,
                 }
             }
@@ -212,12 +210,10 @@ fn probe(line: &Line, table: &mut Table) -> Option<()> {
 }
 
 /// Older manuals put headers behind the version, as in `HTTP/1.1\r\nHost:\ example.com`.
-fn headers_after_version(version: &str, set: &mut dyn FnMut(&str, &str)) -> Option<()> {
+fn headers_after_version(version: &str, line: &Line, table: &mut Table) -> Option<()> {
     for header in version.lines().skip(1) {
-        match header.split_once(':')? {
-            (name, value) if name.eq_ignore_ascii_case("host") => set("host", value.trim()),
-            (name, value) => set(&format!("headers.{}", key(name)), value.trim()),
-        }
+        let (name, value) = header.split_once(':')?;
+        table.set(Key::probe_header(name), value.trim(), line);
     }
     Some(())
 }

@@ -4,8 +4,8 @@ use super::conditions::RuleContext;
 use super::sections::{Proxy, Sections};
 use crate::request_set::Field;
 use crate::statement::{Line, Status};
-use crate::table::{HeaderChange, Table};
-use crate::values::{number, text, verbatim};
+use crate::table::{HeaderChange, Side, Table};
+use crate::values::{number, verbatim};
 
 const ERROR_FILE_NOTE: &str = "this must be an HTTP response with at most 16 KiB of text";
 
@@ -18,13 +18,14 @@ pub(super) fn response(status: u64, mut options: &[&str], line: &Line) -> Option
             ["status" | "deny_status", status, ..] => {
                 table.set(key!("respond.status"), number(status)?, line);
             }
-            ["string", body, ..] => table.set(key!("respond.body"), text(body), line),
+            ["string", body, ..] => table.set(key!("respond.body"), *body, line),
             ["content-type", "text/plain", ..] => {}
             ["content-type", name, ..] => {
-                table.header("response", "content-type", HeaderChange::Set(verbatim(name)), line);
+                let change = HeaderChange::Set(verbatim(name));
+                table.header(Side::Response, "content-type", change, line);
             }
             ["hdr", name, value, ..] if !value.contains('%') => {
-                table.header("response", name, HeaderChange::Add(verbatim(value)), line);
+                table.header(Side::Response, name, HeaderChange::Add(verbatim(value)), line);
                 options = &options[1..];
             }
             _ => return None,
@@ -38,10 +39,10 @@ pub(super) fn monitor_page(line: &Line) -> Table {
     let mut table = Table::response(200, line);
     table.set(
         key!("respond.body"),
-        text("<html><body><h1>200 OK</h1>\nService ready.\n</body></html>\n"),
+        "<html><body><h1>200 OK</h1>\nService ready.\n</body></html>\n",
         line,
     );
-    table.header("response", "content-type", HeaderChange::Set("text/html".to_owned()), line);
+    table.header(Side::Response, "content-type", HeaderChange::Set("text/html".to_owned()), line);
     table
 }
 
@@ -57,7 +58,7 @@ pub(super) fn error_file(sections: &Sections<'_>, back: &Proxy) -> Option<Table>
 
 /// Replaces the response of a `deny` by the `errorfile` for its status, if there is one.
 pub(super) fn with_error_file(sections: &Sections<'_>, proxy: &Proxy, mut denial: Table) -> Table {
-    let status = denial.value(key!("respond.status")).unwrap_or_default();
+    let Some(status) = denial.status() else { return denial };
     let Some(line) = proxy.last(&format!("errorfile {status}")) else { return denial };
     match read_error_file(sections, line) {
         Some(page) => {
@@ -77,10 +78,10 @@ fn read_error_file(sections: &Sections<'_>, line: &Line) -> Option<Table> {
     let (head, body) = ends.min_by_key(|(head, _)| head.len())?;
     let mut head = head.lines();
     let mut table = Table::response(number(head.next()?.split(' ').nth(1)?)?, line);
-    table.set(key!("respond.body"), text(body), line);
+    table.set(key!("respond.body"), body, line);
     for (name, value) in head.filter_map(|field| field.split_once(':')) {
         if !matches!(&*name.to_ascii_lowercase(), "connection" | "content-length") {
-            table.header("response", name, HeaderChange::Set(verbatim(value.trim())), line);
+            table.header(Side::Response, name, HeaderChange::Set(verbatim(value.trim())), line);
         }
     }
     (body.len() <= MAX_BODY_BYTES && !body.contains(char::REPLACEMENT_CHARACTER)).then_some(table)
@@ -112,9 +113,7 @@ pub(super) fn redirect(view: &RuleContext, mut options: &[&str], line: &Line) ->
         "scheme" => format!("{to}://{}{query}", template(view, "%[hdr(host)]%[path]")?),
         _ => return None,
     };
-    let mut table = Table::default();
-    table.set(key!("redirect"), format!("{{ to = {}, status = {status} }}", text(to)), line);
-    Some(table)
+    Some(Table::redirect(&to, status, line))
 }
 
 /// Converts a HAProxy log-format string to one of our templates.

@@ -18,8 +18,8 @@ use crate::pattern::Pattern;
 use crate::request_set::{Field, RequestSet};
 use crate::routes::RequestCase;
 use crate::statement::{Line, NoteRule, Status, UNKNOWN_DIRECTIVE_NOTE};
-use crate::table::{HeaderChange, MAX_TIMEOUT_MS, RuleResult, Table};
-use crate::values::{list, milliseconds, replacement, text, verbatim};
+use crate::table::{HeaderChange, MAX_TIMEOUT_MS, RuleResult, Side, Table};
+use crate::values::{list, milliseconds, replacement, verbatim};
 
 const PASSWORD_NOTE: &str =
     "a route can ask for the passwords of one `userlist`, as in `auth unless { http_auth(NAME) }`";
@@ -369,12 +369,12 @@ impl<'a> RuleInterpreter<'a> {
             proxy.users.hashes(admitted).ok_or_else(|| Table::closed(line, PASSWORD_NOTE))?;
         let earlier = self.password.part(&[key!("basic_auth.hashes")]);
         let is_replaced = self.view.changed.contains(&Field::Header("authorization".to_owned()));
-        if is_replaced || (earlier.has("") && earlier.content() != hashes.content()) {
+        if is_replaced || (earlier.has_keys() && earlier != hashes) {
             return Err(Table::closed(line, PASSWORD_NOTE));
         }
 
         let realm = if line.word(2) == "realm" { line.word(3) } else { proxy.head.word(1) };
-        self.password.set(key!("basic_auth.realm"), text(realm), line);
+        self.password.set(key!("basic_auth.realm"), realm, line);
         self.password.extend(&hashes);
         Ok(true)
     }
@@ -429,9 +429,9 @@ impl<'a> RuleInterpreter<'a> {
     }
 
     fn header(&mut self, line: &Line, subcommand: &str, name: &str, value: Option<&str>) {
-        let side = if line.is("http-request") { "request" } else { "response" };
+        let side = if line.is("http-request") { Side::Request } else { Side::Response };
         // In a response rule, `hdr` means a header of the response.
-        let value = value.filter(|value| side == "request" || !value.contains("hdr("));
+        let value = value.filter(|value| side == Side::Request || !value.contains("hdr("));
         match (subcommand, value.and_then(|value| template(&self.view, value))) {
             ("del-header", _) => self.route.header(side, name, HeaderChange::Remove, line),
             ("set-header", Some(value)) => {
@@ -446,7 +446,7 @@ impl<'a> RuleInterpreter<'a> {
             ("add-header", Some(value)) => {
                 self.route.header(side, name, HeaderChange::Add(value), line);
             }
-            _ if side == "request" => self.route.withhold(name, line),
+            _ if side == Side::Request => self.route.withhold(name, line),
             _ => line.note(Status::Required, "this cannot be expressed"),
         }
         self.view.changed.push(Field::Header(name.to_ascii_lowercase()));
@@ -476,7 +476,7 @@ impl<'a> RuleInterpreter<'a> {
     /// addresses.
     fn rate_limit(&mut self, proxy: &Proxy, line: &Line, condition: &Condition) -> Option<()> {
         let (max, acl) =
-            condition.rate().filter(|_| line.is("http-request deny") && !self.limit.has(""))?;
+            condition.rate().filter(|_| line.is("http-request deny") && !self.limit.has_keys())?;
         let (tracking, _) =
             proxy.rules.iter().find(|(line, _)| line.words().contains(&"track-sc0"))?;
         let table = proxy
@@ -493,11 +493,7 @@ impl<'a> RuleInterpreter<'a> {
             .find(|(_, ms)| (max * ms).is_multiple_of(period_ms))
             .unwrap_or(("d", 86_400_000));
         [table, tracking, acl].into_iter().for_each(|line| self.limit.cite(line));
-        self.limit.set(
-            key!("rate_limit.rate"),
-            text(format!("{}/{unit}", max * ms / period_ms)),
-            line,
-        );
+        self.limit.set(key!("rate_limit.rate"), format!("{}/{unit}", max * ms / period_ms), line);
         self.limit.set(key!("rate_limit.burst"), max, line);
         line.note(
             Status::Changed,
@@ -512,7 +508,7 @@ impl<'a> RuleInterpreter<'a> {
             let field = Field::Header(name.to_owned());
             if self.case.when.texts.contains_key(&field) && !self.view.changed.contains(&field) {
                 self.route.header(
-                    "request",
+                    Side::Request,
                     name,
                     HeaderChange::Set(format!("{{header:{name}}}")),
                     line,
@@ -530,7 +526,7 @@ impl<'a> RuleInterpreter<'a> {
                 || self.view.changed.contains(&Field::Header("x-forwarded-for".to_owned()))
             {
                 self.route.header(
-                    "request",
+                    Side::Request,
                     name.unwrap_or(&"x-forwarded-for"),
                     HeaderChange::Set("{client_ip}".to_owned()),
                     line,

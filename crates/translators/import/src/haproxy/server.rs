@@ -5,7 +5,7 @@ use super::syntax::{address, bind_address, first_option, options, ports};
 use crate::draft::NameLookup;
 use crate::statement::{Line, Status};
 use crate::table::Table;
-use crate::values::{duration, has_host_name, milliseconds, number, text};
+use crate::values::{duration, has_host_name, milliseconds, number};
 
 /// How the options of a server begin that decide neither its traffic nor its health.
 const TUNING: &str = "cipher curves force-tls max-reuse maxqueue minconn no-ssl no-tls on-error \
@@ -86,7 +86,7 @@ impl Server {
             .or_else(|| address(&format!("{written}:{}", port?.number)))
             .filter(|address| !address.starts_with("0.0.0.0:"))
             .ok_or_else(|| Table::closed(line, "a target needs a fixed address and port"))?;
-        server.target.set(key!("address"), text(&address), line);
+        server.target.set(key!("address"), &address, line);
         server.lookup = has_host_name(&address)
             .then(|| NameLookup { nameservers: Vec::new(), line: line.clone() });
         let lax = sections.global("ssl-server-verify none");
@@ -109,8 +109,9 @@ impl Server {
         server.observe_traffic(line);
         let uses_tls = server.is_tls || (server.is_checked && server.checks_with_tls == Some(true));
         if uses_tls
-            && server.transport.value(key!("tls.verify")) == Some("true")
-            && !server.transport.has("tls.server_name")
+            && server.transport.flag(key!("tls.verify")) == Some(true)
+            && !server.transport.has(key!("tls.server_name"))
+            && !server.transport.has(key!("tls.server_name_from_host"))
         {
             // HAProxy checks no name then, and few certificates have an IP address.
             line.note(
@@ -119,8 +120,8 @@ impl Server {
             );
         }
         if !server.is_tls {
-            server.transport.unset("tls.");
-        } else if server.transport.value(key!("tls.verify")) == Some("false") {
+            server.transport.unset(key!("tls"));
+        } else if server.transport.flag(key!("tls.verify")) == Some(false) {
             server.transport.unset(key!("tls.ca"));
         }
         if server.is_disabled {
@@ -144,19 +145,19 @@ impl Server {
 
     /// HAProxy's checks connect like the traffic, unless they have their own port.
     fn probe_transport(&mut self, line: &Line) {
-        let inherits = !self.target.has("health_port");
-        let verifies = self.transport.value(key!("tls.verify")) == Some("true");
+        let inherits = !self.target.has(key!("health_port"));
+        let verifies = self.transport.flag(key!("tls.verify")) == Some(true);
         for (from, to) in [
-            ("verify", "verify"),
-            ("certificate", "certificate"),
-            ("ca", "ca"),
-            ("server_name", "host"),
+            (key!("tls.verify"), key!("health.verify")),
+            (key!("tls.certificate"), key!("health.certificate")),
+            (key!("tls.ca"), key!("health.ca")),
+            (key!("tls.server_name"), key!("health.host")),
         ] {
-            if let Some(value) = self.transport.value(&format!("tls.{from}"))
-                && (verifies || from != "ca")
+            if let Some(value) = self.transport.value(from)
+                && (verifies || from != key!("tls.ca"))
                 && !self.is_tls
             {
-                self.connect_tls.set(&format!("health.{to}"), value, line);
+                self.connect_tls.set(to, value.clone(), line);
             }
         }
         match (self.checks_with_tls.unwrap_or(self.is_tls && inherits), self.is_tls) {
@@ -164,7 +165,7 @@ impl Server {
             (true, false) => self.probe_tls.extend(&self.connect_tls),
             _ => {}
         }
-        let sends_header = self.transport.has("send_proxy_protocol");
+        let sends_header = self.transport.has(key!("send_proxy_protocol"));
         if self.is_checked && self.checks_with_proxy_header && !(sends_header && inherits) {
             line.note(Status::Required, "probes send a PROXY header only where the traffic does");
         }
@@ -177,6 +178,7 @@ impl Server {
         value: &str,
         line: &Line,
     ) -> Option<()> {
+        let time = || milliseconds(value, 1).map(duration);
         match (name, value) {
             ("maxconn", "0") | ("cookie" | "id" | "init-addr", _) | ("alpn", "http/1.1") => {}
             ("weight", _) => self.target.set(key!("weight"), number(value)?, line),
@@ -205,17 +207,14 @@ impl Server {
             ("agent-port", _) => {
                 self.agent.set(key!("health.agent_check.port"), number(value)?, line);
             }
-            ("agent-send", _) => self.agent.set(key!("health.agent_check.send"), text(value), line),
+            ("agent-send", _) => self.agent.set(key!("health.agent_check.send"), value, line),
             ("agent-inter", _) => line.note(Status::Changed, "the agent is asked with each probe"),
             ("check-send-proxy", _) => self.checks_with_proxy_header = true,
             ("port", _) => self.target.set(key!("health_port"), number(value)?, line),
-            ("fastinter" | "downinter", _) => {
-                let key = format!("health.{}_interval", name.strip_suffix("inter")?);
-                self.health.set(&key, duration(milliseconds(value, 1)?), line);
-            }
-            ("rise" | "fall", _) => {
-                self.health.set(&format!("health.{name}"), number(value)?, line);
-            }
+            ("fastinter", _) => self.health.set(key!("health.fast_interval"), time()?, line),
+            ("downinter", _) => self.health.set(key!("health.down_interval"), time()?, line),
+            ("rise", _) => self.health.set(key!("health.rise"), number(value)?, line),
+            ("fall", _) => self.health.set(key!("health.fall"), number(value)?, line),
             ("inter", _) => {
                 self.interval_ms = milliseconds(value, 1)?;
                 self.health.set(key!("health.interval"), duration(self.interval_ms), line);
@@ -230,7 +229,7 @@ impl Server {
             ("observe", _) => value.clone_into(&mut self.observed_layer),
             ("error-limit", _) => self.error_limit = number(value)?,
             ("slowstart", _) => {
-                self.shared.set(key!("slow_start"), duration(milliseconds(value, 1)?), line);
+                self.shared.set(key!("slow_start"), time()?, line);
             }
             _ => return self.transport_option(sections, name, value, line),
         }
@@ -245,34 +244,30 @@ impl Server {
         line: &Line,
     ) -> Option<()> {
         match (name, value) {
-            ("send-proxy", _) => self.transport.set(key!("send_proxy_protocol"), text("v1"), line),
+            ("send-proxy", _) => self.transport.set(key!("send_proxy_protocol"), "v1", line),
             ("send-proxy-v2", _) => {
-                self.transport.set(key!("send_proxy_protocol"), text("v2"), line);
+                self.transport.set(key!("send_proxy_protocol"), "v2", line);
             }
-            ("proto" | "alpn", "h2") => self.transport.set(key!("protocol"), text("http2"), line),
-            ("alpn", "h2,http/1.1") => self.transport.set(key!("protocol"), text("auto"), line),
+            ("proto" | "alpn", "h2") => self.transport.set(key!("protocol"), "http2", line),
+            ("alpn", "h2,http/1.1") => self.transport.set(key!("protocol"), "auto", line),
             ("verify", _) => self.transport.set(key!("tls.verify"), value != "none", line),
             ("ca-file", "@system-ca") => self.transport.unset(key!("tls.ca")),
             ("ca-file", _) => {
-                self.transport.set(key!("tls.ca"), text(sections.path("ca-base", value)), line);
+                self.transport.set(key!("tls.ca"), sections.path("ca-base", value), line);
             }
             ("crt", _) => {
-                self.transport.set(
-                    key!("tls.certificate"),
-                    text(sections.path("crt-base", value)),
-                    line,
-                );
+                self.transport.set(key!("tls.certificate"), sections.path("crt-base", value), line);
             }
-            ("verifyhost", _) => self.transport.set(key!("tls.server_name"), text(value), line),
+            ("verifyhost", _) => self.transport.set(key!("tls.server_name"), value, line),
             ("ssl-min-ver", "TLSv1.3") | ("force-tlsv13", _) => {
-                self.transport.set(key!("tls.min_version"), text("1.3"), line);
+                self.transport.set(key!("tls.min_version"), "1.3", line);
             }
             ("sni", _) if is_host(value) => {
                 self.transport.set(key!("tls.server_name_from_host"), true, line);
             }
             ("sni", _) => self.transport.set(
                 key!("tls.server_name"),
-                text(value.strip_prefix("str(")?.strip_suffix(')')?),
+                value.strip_prefix("str(")?.strip_suffix(')')?,
                 line,
             ),
             _ => return None,

@@ -4,8 +4,7 @@ use std::cell::OnceCell;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use crate::statement::{Line, Status};
-use crate::table::Table;
-use crate::values::{key, text};
+use crate::table::{Key, Table};
 
 /// The default of `htpasswd -B`.
 const BCRYPT_COST: u32 = 5;
@@ -46,13 +45,13 @@ impl Users {
             {
                 let hash = user.hash.get_or_init(|| user.make_hash()).as_ref()?;
                 table.set(
-                    &format!("basic_auth.hashes.{}", key(user.line.word(1))),
-                    text(hash),
+                    Key::named(key!("basic_auth.hashes.NAME"), user.line.word(1)),
+                    hash,
                     &user.line,
                 );
             }
         }
-        table.has("").then_some(table)
+        table.has_keys().then_some(table)
     }
 }
 

@@ -9,8 +9,8 @@ use super::upstream::{self, Destination};
 use super::variables::Variables;
 use crate::draft::DraftConfig;
 use crate::statement::{Line, Status};
-use crate::table::{HeaderChange, MAX_TIMEOUT_MS, RuleResult, Table};
-use crate::values::{duration, key, list, text};
+use crate::table::{HeaderChange, MAX_TIMEOUT_MS, RuleResult, Side, Table};
+use crate::values::{duration, list};
 
 /// The default of `forward_auth.credentials`.
 const CREDENTIALS: [&str; 2] = ["authorization", "cookie"];
@@ -47,7 +47,7 @@ pub(super) fn forward_auth<'l>(
     };
     route.cite(location);
     route.set(key!("forward_auth.pool"), draft.pool(upstream::pool(&service, &to)), pass);
-    route.set(key!("forward_auth.path"), text(path), line);
+    route.set(key!("forward_auth.path"), path, line);
     if let Some((ms, line)) = service.time_ms("proxy_read_timeout") {
         route.set(key!("forward_auth.timeout"), duration(ms.min(MAX_TIMEOUT_MS)), &line);
     }
@@ -57,7 +57,7 @@ pub(super) fn forward_auth<'l>(
     );
 
     let host = to.proxy_host();
-    route.set(key!("forward_auth.host"), text(host), pass);
+    route.set(key!("forward_auth.host"), host, pass);
     let headers = service.all("proxy_set_header");
     keep_client_headers(&headers, line, route);
     let mut only_for_service = Vec::new();
@@ -111,11 +111,12 @@ fn service_header(
     let value = variables.template(&written, false).ok_or_else(closed)?;
     let scheme = if variables.connection.is_tls { "https" } else { "http" };
     let is_host = |c: char| c.is_ascii_alphanumeric() || "-._:[]".contains(c);
-    let for_target = route.value(&format!("headers.request.set.{}", key(&name)));
+    let own = route.named(&name);
+    let for_target = own.string(key!("headers.request.set.NAME"));
     match (&*name, &*value) {
         ("host", "{host}" | "{header:host}") => route.unset(key!("forward_auth.host")),
         ("host", host) if !host.is_empty() && host.chars().all(is_host) => {
-            route.set(key!("forward_auth.host"), text(host), line);
+            route.set(key!("forward_auth.host"), host, line);
         }
         // We write these ourselves, and only with these values.
         ("x-forwarded-for", "{client_ip}")
@@ -129,7 +130,7 @@ fn service_header(
             | "x-forwarded-uri",
             _,
         ) => return Err(closed()),
-        _ if for_target == Some(&text(&value)) => {}
+        _ if for_target == Some(&value) => {}
         _ if for_target.is_some()
             || HeaderRules::name(&name).is_err()
             || (route.removes_request_header(&name) && !value.is_empty()) =>
@@ -140,7 +141,7 @@ fn service_header(
         _ => {
             let change =
                 if value.is_empty() { HeaderChange::Remove } else { HeaderChange::Set(value) };
-            route.header("request", &name, change, line);
+            route.header(Side::Request, &name, change, line);
             return Ok(Some(name));
         }
     }

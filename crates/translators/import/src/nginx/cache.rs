@@ -143,7 +143,7 @@ impl<'l> Directives<'_, 'l> {
             }
 
             cache.set(key!("cache.ttl"), duration(ttl), line);
-            cache.set(key!("cache.ttl_statuses"), format!("{statuses:?}"), line);
+            cache.set(key!("cache.ttl_statuses"), statuses.clone(), line);
         }
     }
 
@@ -165,11 +165,11 @@ impl<'l> Directives<'_, 'l> {
             cache.cite(line);
             for word in line.rest(1).into_iter().filter(|word| *word != "off") {
                 let key = if word == "updating" {
-                    "cache.stale_while_revalidate"
+                    key!("cache.stale_while_revalidate")
                 } else {
-                    "cache.stale_if_error"
+                    key!("cache.stale_if_error")
                 };
-                cache.set(key, &time, line);
+                cache.set(key, time.clone(), line);
                 line.note(
                     Status::Changed,
                     "stale responses are used for the time of `inactive`, and errors are all failures and 500, 502, 503 and 504",

@@ -15,7 +15,7 @@ use crate::draft::{DraftConfig, Listener, Protocol};
 use crate::routes::{RequestCase, explore, explore_within};
 use crate::statement::{Error, Line, Status, flattened};
 use crate::table::{RuleResult, Table};
-use crate::values::{DEFAULT_IDLE_MS, milliseconds, number, size, text};
+use crate::values::{DEFAULT_IDLE_MS, milliseconds, number, size};
 
 /// Addresses with the same servers and options.
 struct Socket<'l> {
@@ -117,12 +117,12 @@ impl<'l> Socket<'l> {
         listener: &mut Listener,
         draft: &mut DraftConfig,
     ) -> Result<(), Error> {
-        let trusted = listener.table.value(key!("http.trust_forwarded")).map(str::to_owned);
+        let trusted = listener.table.value(key!("http.trust_forwarded")).cloned();
         let table = &mut listener.table;
         let mut decide = |case: &mut RequestCase, server: RuleResult<&'l Line>| {
             let evaluate = || {
                 let mut scope = Scope::new(site, server?);
-                scope.trusted_by_listener = trusted.as_deref();
+                scope.trusted_by_listener = trusted.as_ref();
                 self.check_compatible(&scope)?;
                 if site.top.is("stream") {
                     return self.relay(case, &scope, table, draft);
@@ -198,7 +198,7 @@ impl<'l> Socket<'l> {
         if let Some((line, trusted)) =
             self.has("proxy_protocol").zip(scope.proxies("proxy_protocol"))
         {
-            table.set(key!("proxy_protocol"), text("require"), line);
+            table.set(key!("proxy_protocol"), "require", line);
             table.set(key!("trusted"), trusted, line);
             scope
                 .all("set_real_ip_from")
@@ -222,17 +222,17 @@ impl<'l> Socket<'l> {
         let scopes: Vec<_> = self.servers.iter().map(|server| Scope::new(site, server)).collect();
         let default = Scope::new(site, self.default);
         table.set(key!("http.max_body_bytes"), DEFAULT_BODY_BYTES, top);
-        table.set(key!("http.path"), text("as-received"), top);
+        table.set(key!("http.path"), "as-received", top);
         table.set_longest(key!("idle_timeout"), self.longest_read_timeout(top).as_slice());
         let keys = [
-            ("keepalive_timeout", "keep_alive"),
-            ("client_header_timeout", "header"),
-            ("client_body_timeout", "body"),
-            ("send_timeout", "write"),
+            ("keepalive_timeout", key!("timeouts.keep_alive")),
+            ("client_header_timeout", key!("timeouts.header")),
+            ("client_body_timeout", key!("timeouts.body")),
+            ("send_timeout", key!("timeouts.write")),
         ];
         for (name, key) in keys {
             let times: Vec<_> = scopes.iter().filter_map(|scope| scope.time_ms(name)).collect();
-            table.set_longest(&format!("timeouts.{key}"), &times);
+            table.set_longest(key, &times);
         }
         match (scopes.iter().find_map(|scope| scope.on("http2")), self.has("ssl")) {
             (Some(line), None) => table.set(key!("http.h2c"), true, line),
@@ -252,7 +252,8 @@ impl<'l> Socket<'l> {
         if let Some((proxies, line)) =
             default.proxies("x-forwarded-for").zip(default.last("real_ip_header"))
             // We skip all trusted addresses, so if all are trusted, the client chooses its own.
-            && (default.on("real_ip_recursive").is_some() || !proxies.contains("/0\""))
+            && (default.on("real_ip_recursive").is_some()
+                || !proxies.data.strings().any(|network| network.ends_with("/0")))
             && scopes
                 .iter()
                 .all(|scope| scope.proxies("x-forwarded-for").as_ref() == Some(&proxies))
@@ -288,8 +289,8 @@ impl<'l> Socket<'l> {
                 scope.all("ssl_certificate").into_iter().zip(scope.all("ssl_certificate_key"))
             {
                 let mut pair = Table::default();
-                pair.set(key!("cert"), text(cert.word(1)), cert);
-                pair.set(key!("key"), text(key.word(1)), key);
+                pair.set(key!("cert"), cert.word(1), cert);
+                pair.set(key!("key"), key.word(1), key);
                 if known.insert((cert.word(1), key.word(1))) {
                     listener.certificates.push(pair);
                 }
@@ -314,7 +315,7 @@ impl<'l> Socket<'l> {
             let versions = line.rest(1);
             listener.table.set(
                 key!("tls.min_version"),
-                text(if versions == ["TLSv1.3"] { "1.3" } else { "1.2" }),
+                if versions == ["TLSv1.3"] { "1.3" } else { "1.2" },
                 line,
             );
             if versions.iter().any(|version| !matches!(*version, "TLSv1.2" | "TLSv1.3")) {
@@ -379,7 +380,7 @@ impl<'l> Socket<'l> {
         {
             return Err(Table::closed(listen, "it has no certificate"));
         }
-        if client_certificates(scope).content() != client_certificates(&default).content() {
+        if client_certificates(scope) != client_certificates(&default) {
             let line =
                 scope.on("ssl_verify_client").or(default.on("ssl_verify_client")).unwrap_or(listen);
             return Err(Table::closed(
@@ -435,13 +436,13 @@ fn client_certificates(scope: &Scope<'_>) -> Table {
         );
         table.set(
             key!("tls.client_certificate"),
-            text(if line.word(1).starts_with("optional") { "optional" } else { "required" }),
+            if line.word(1).starts_with("optional") { "optional" } else { "required" },
             line,
         );
         for (name, key) in
-            [("ssl_client_certificate", "tls.client_ca"), ("ssl_crl", "tls.client_crl")]
+            [("ssl_client_certificate", key!("tls.client_ca")), ("ssl_crl", key!("tls.client_crl"))]
         {
-            scope.last(name).into_iter().for_each(|line| table.set(key, text(line.word(1)), line));
+            scope.last(name).into_iter().for_each(|line| table.set(key, line.word(1), line));
         }
     }
     table

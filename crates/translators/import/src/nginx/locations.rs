@@ -11,7 +11,6 @@ use crate::request_set::{Field, RequestSet};
 use crate::routes::{Alternative, RequestCase};
 use crate::statement::{Line, flattened};
 use crate::table::{RuleResult, Table};
-use crate::values::text;
 
 /// The names of some servers, in the order in which nginx matches them.
 pub(super) struct ServerNames<'l> {
@@ -84,11 +83,7 @@ impl<'l> ServerNames<'l> {
 
 /// The response for a path that lacks the final slash of this location.
 pub(super) fn slash_redirect(location: &Line) -> Table {
-    let to = text(format!("{}{{query}}", canonical(parts(location).1)));
-
-    let mut table = Table::default();
-    table.set(key!("redirect"), format!("{{ to = {to}, status = 301 }}"), location);
-    table
+    Table::redirect(&format!("{}{{query}}", canonical(parts(location).1)), 301, location)
 }
 
 /// The modifier of a location, and its path.

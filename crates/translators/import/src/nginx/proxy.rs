@@ -10,8 +10,8 @@ use super::variables::{NEW_PATH, Variables, template};
 use crate::draft::DraftConfig;
 use crate::pattern::Pattern;
 use crate::statement::{Line, Status};
-use crate::table::{HeaderChange, RuleResult, Table};
-use crate::values::{replacement, size, text, verbatim};
+use crate::table::{HeaderChange, RuleResult, Side, Table};
+use crate::values::{replacement, size, verbatim};
 
 const DEFAULT_READ_TIMEOUT_MS: u64 = 60_000;
 /// The default of `buffer.max_bytes`.
@@ -31,7 +31,7 @@ pub(super) fn path(
         uri.write_path(route);
         uri.write_query(route)?;
         if uri.drops_query {
-            route.set(key!("rewrite.query.remove"), text("*"), &uri.line);
+            route.set(key!("rewrite.query.remove"), "*", &uri.line);
         }
     }
 
@@ -50,11 +50,11 @@ pub(super) fn path(
             return Err(Table::closed(pass, "a destination with a query is not translated"));
         }
         // nginx normalizes the path even if it replaces a prefix by itself.
-        "/" if from == "/" => route.set(key!("rewrite.add_prefix"), text("/"), pass),
+        "/" if from == "/" => route.set(key!("rewrite.add_prefix"), "/", pass),
         path if from.ends_with('/') && path.ends_with('/') => {
-            let keys = [("rewrite.strip_prefix", from), ("rewrite.add_prefix", path)];
+            let keys = [(key!("rewrite.strip_prefix"), from), (key!("rewrite.add_prefix"), path)];
             for (key, prefix) in keys.into_iter().filter(|(_, prefix)| *prefix != "/") {
-                route.set(key, text(canonical(prefix).trim_end_matches('/')), pass);
+                route.set(key, canonical(prefix).trim_end_matches('/'), pass);
             }
         }
         path => route.set(
@@ -89,7 +89,7 @@ fn whole_path(
     }
     if plain == to {
         route.unset(key!("rewrite.query"));
-        route.set(key!("rewrite.query.remove"), text("*"), pass);
+        route.set(key!("rewrite.query.remove"), "*", pass);
     }
     if plain == NEW_PATH {
         return Ok(());
@@ -113,7 +113,7 @@ pub(super) fn headers(
         line.note(Status::Changed, "the body is forwarded, except by `forward_auth`");
     }
     if pass.is("proxy_pass") {
-        route.set(key!("rewrite.host"), text(host), pass);
+        route.set(key!("rewrite.host"), host, pass);
     }
     for line in scope.all(&format!("{module}set_header")) {
         let name = line.word(1).to_ascii_lowercase();
@@ -124,11 +124,11 @@ pub(super) fn headers(
                 route.copy_auth_header(&of_service, &name, set);
             }
             (_, "$remote_user") if route.has(key!("basic_auth")) && !route.has(key!("basic_auth.user_header")) => {
-                route.set(key!("basic_auth.user_header"), text(&name), line);
+                route.set(key!("basic_auth.user_header"), &name, line);
             }
             (_, "$remote_user") if !route.has(key!("basic_auth")) => {
                 line.note(Status::Changed, "where no password is checked, the header is removed");
-                route.header("request", &name, HeaderChange::Remove, line);
+                route.header(Side::Request, &name, HeaderChange::Remove, line);
             }
             ("upgrade", "") => line.note(Status::Required, "upgrades reach the target; reject them with a route that has `when.header.upgrade`"),
             ("connection" | "upgrade", _) | ("content-length", "") => {
@@ -149,9 +149,9 @@ pub(super) fn headers(
                 }
                 Some(value) if name == "range" && value == "{header:range}" => route.cite(line),
                 Some(value) if value.is_empty() => {
-                    route.header("request", &name, HeaderChange::Remove, line);
+                    route.header(Side::Request, &name, HeaderChange::Remove, line);
                 }
-                Some(value) => route.header("request", &name, HeaderChange::Set(value), line),
+                Some(value) => route.header(Side::Request, &name, HeaderChange::Set(value), line),
                 None => route.withhold(&name, line),
             },
         }
@@ -177,7 +177,7 @@ pub(super) fn connect(
     route.set_response_timeout(scope.time_ms(&directive("read_timeout")).or(Some(default)));
     route.set_longest(key!("timeouts.send"), scope.time_ms(&directive("send_timeout")).as_slice());
     for line in scope.all(&directive("hide_header")) {
-        route.header("response", line.word(1), HeaderChange::Remove, line);
+        route.header(Side::Response, line.word(1), HeaderChange::Remove, line);
     }
     if pass.is("grpc_pass") {
         return;

@@ -14,8 +14,8 @@ use crate::draft::DraftConfig;
 use crate::request_set::RequestSet;
 use crate::routes::RequestCase;
 use crate::statement::{Line, Status};
-use crate::table::{HeaderChange, RuleResult, Table};
-use crate::values::{list, number, size, text, verbatim};
+use crate::table::{HeaderChange, RuleResult, Side, Table};
+use crate::values::{list, number, size, verbatim};
 
 /// nginx's limit without `client_max_body_size`.
 pub(super) const DEFAULT_BODY_BYTES: u64 = 1 << 20;
@@ -87,9 +87,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         let mut route = Table::default();
         if let Err(mut response) = self.forward(draft, &mut route) {
             // An earlier location may have had guards.
-            if self.passed.iter().any(Scope::has_guards)
-                && response.value(key!("respond.status")).is_none_or(|status| status < "400")
-            {
+            if self.passed.iter().any(Scope::has_guards) && !response.is_rejection() {
                 response = Table::closed(
                     self.scope.innermost(),
                     "a fixed response cannot follow a location with guards",
@@ -104,7 +102,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
             && !matches!(line.word(1), "text/plain" | "application/octet-stream")
         {
             route.header(
-                "response",
+                Side::Response,
                 "content-type",
                 HeaderChange::Set(verbatim(line.word(1))),
                 line,
@@ -302,7 +300,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
 
     fn finish(&mut self, draft: &mut DraftConfig, route: &mut Table) -> RuleResult {
         self.compress(route);
-        if route.value(key!("max_body_bytes")) == Some(&DEFAULT_BODY_BYTES.to_string()) {
+        if route.number(key!("max_body_bytes")) == Some(DEFAULT_BODY_BYTES) {
             route.unset(key!("max_body_bytes"));
         }
 
@@ -324,11 +322,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         };
 
         let bytes = if bytes == 0 { UNLIMITED_BYTES } else { bytes };
-        if route
-            .value(key!("max_body_bytes"))
-            .and_then(|known| known.parse().ok())
-            .is_none_or(|known: u64| bytes < known)
-        {
+        if route.number(key!("max_body_bytes")).is_none_or(|known| bytes < known) {
             route.set(key!("max_body_bytes"), bytes, line.unwrap_or(self.scope.site.top));
         }
         Ok(())
@@ -360,8 +354,8 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         access.apply(self.script.variables.case, route)?;
         if let Some((realm, users)) = scope.on("auth_basic").zip(scope.last("auth_basic_user_file"))
         {
-            route.set(key!("basic_auth.realm"), text(realm.word(1)), realm);
-            route.set(key!("basic_auth.users"), text(users.word(1)), users);
+            route.set(key!("basic_auth.realm"), realm.word(1), realm);
+            route.set(key!("basic_auth.users"), users.word(1), users);
         }
         if scope.on("auth_request").is_some() {
             auth::assign_variables(scope, &mut self.script.variables);
@@ -413,8 +407,8 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         }
         let rate = option(zone, "rate=")?.replace("r/", "/");
         let burst = option(line, "burst=").map_or(Some(0), number)?;
-        route.set(key!("rate_limit.key"), text(key), zone);
-        route.set(key!("rate_limit.rate"), text(rate), zone);
+        route.set(key!("rate_limit.key"), key, zone);
+        route.set(key!("rate_limit.rate"), rate, zone);
         // nginx counts the requests beyond the first.
         route.set(key!("rate_limit.burst"), burst + 1, line);
         Some(())

@@ -9,7 +9,7 @@ use super::syntax::url;
 use super::upstream::Destination;
 use super::variables::Variables;
 use crate::statement::{Line, Status};
-use crate::table::{HeaderChange, Table};
+use crate::table::{HeaderChange, Side, Table};
 use crate::values::{milliseconds, number, verbatim};
 
 const MAX_AGE_SECONDS: u64 = 315_360_000;
@@ -17,19 +17,20 @@ const MAX_AGE_SECONDS: u64 = 315_360_000;
 /// Adds the headers of a complete route.
 pub(super) fn add(scope: &Scope<'_>, variables: &mut Variables<'_, '_>, route: &mut Table) {
     // The side for the headers that errors do not get.
-    let success = match route.value(key!("respond.status")) {
-        Some("200" | "201" | "204" | "206" | "304") => Some("response"),
+    let success = match route.status() {
+        Some(200 | 201 | 204 | 206 | 304) => Some(Side::Response),
         Some(_) => None,
-        None if route.has(key!("redirect")) => Some("response"),
-        None => Some("success"),
+        None if route.has(key!("redirect")) => Some(Side::Response),
+        None => Some(Side::Success),
     };
     if let Some((line, side)) = scope.last("expires").zip(success) {
         expires(line, side, variables, route);
     }
 
-    let mut added: Vec<(&str, String, String, &Line)> = Vec::new();
+    let mut added: Vec<(Side, String, String, &Line)> = Vec::new();
     for line in scope.all("add_header") {
-        let Some(side) = (if line.word(3) == "always" { Some("response") } else { success }) else {
+        let Some(side) = (if line.word(3) == "always" { Some(Side::Response) } else { success })
+        else {
             continue;
         };
         let name = line.word(1).to_ascii_lowercase();
@@ -58,7 +59,7 @@ pub(super) fn add(scope: &Scope<'_>, variables: &mut Variables<'_, '_>, route: &
     }
 }
 
-fn expires(line: &Line, side: &'static str, variables: &mut Variables<'_, '_>, route: &mut Table) {
+fn expires(line: &Line, side: Side, variables: &mut Variables<'_, '_>, route: &mut Table) {
     let seconds = |time: &str| {
         let days = [('w', 7), ('M', 30), ('y', 365)]
             .into_iter()

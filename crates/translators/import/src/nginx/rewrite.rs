@@ -10,7 +10,7 @@ use super::variables::Variables;
 use crate::pattern::path_regex;
 use crate::statement::{Line, Status};
 use crate::table::{RuleResult, Table};
-use crate::values::{number, replacement, text};
+use crate::values::{number, replacement};
 
 const ALLOWED_WITHIN_IF: &str = "return, rewrite, break, set, add_header, proxy_pass, fastcgi_pass, expires, gzip, access_log, limit_rate*, error_page";
 
@@ -302,7 +302,7 @@ impl<'a, 'l> RewriteInterpreter<'a, 'l> {
                 let body = self.variables.expand(body).filter(|body| !body.contains('$'))?;
                 let mut table = Table::response(status, line);
                 if !body.is_empty() {
-                    table.set(key!("respond.body"), text(body), line);
+                    table.set(key!("respond.body"), body, line);
                 }
                 Some(table)
             }
@@ -354,9 +354,7 @@ impl<'a, 'l> RewriteInterpreter<'a, 'l> {
         if !["/", "{path}", "http://", "https://"].iter().any(|start| to.starts_with(start)) {
             return None;
         }
-        let mut table = Table::default();
-        table.set(key!("redirect"), format!("{{ to = {}, status = {status} }}", text(to)), line);
-        Some(table)
+        Some(Table::redirect(&to, status, line))
     }
 }
 

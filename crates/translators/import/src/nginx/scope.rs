@@ -4,6 +4,8 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use evenkeel_config::Value;
+
 use super::directives::note_untranslated;
 use super::locations::{IndexFolder, Locations, index_folders, parts};
 use super::map::MapTest;
@@ -98,7 +100,7 @@ pub(super) struct Scope<'l> {
     pub(super) site: &'l Site<'l>,
     blocks: Vec<&'l Line>,
     /// The listener's `http.trust_forwarded`.
-    pub(super) trusted_by_listener: Option<&'l str>,
+    pub(super) trusted_by_listener: Option<&'l Value>,
 }
 
 impl<'l> Scope<'l> {
@@ -235,7 +237,7 @@ impl<'l> Scope<'l> {
     }
 
     /// The networks of `set_real_ip_from` as a list, if `real_ip_header` names this source.
-    pub(super) fn proxies(&self, source: &str) -> Option<String> {
+    pub(super) fn proxies(&self, source: &str) -> Option<Value> {
         let default = if self.site.top.is("http") { "x-real-ip" } else { "proxy_protocol" };
         let own = self.last("real_ip_header").map_or(default, |line| line.word(1));
         // Cloudflare also appends this address to `X-Forwarded-For`.
@@ -250,9 +252,9 @@ impl<'l> Scope<'l> {
     /// Whether `X-Real-IP` is trusted from all private networks. Nginx Proxy Manager sets this in
     /// every installation, so it does not show that there is a proxy in front.
     pub(super) fn has_stock_real_ip(&self) -> bool {
-        let private = ["\"10.0.0.0/8\"", "\"172.16.0.0/12\"", "\"192.168.0.0/16\""];
-
-        self.proxies("x-real-ip").is_some_and(|list| private.iter().all(|net| list.contains(net)))
+        let Some(proxies) = self.proxies("x-real-ip") else { return false };
+        let proxies = Vec::from_iter(proxies.data.strings());
+        ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16"].iter().all(|net| proxies.contains(net))
     }
 
     /// The directive by which nginx takes the addresses of clients from a header, unless the
@@ -263,7 +265,7 @@ impl<'l> Scope<'l> {
         let is_header =
             self.site.top.is("http") && header.is_none_or(|line| line.word(1) != "proxy_protocol");
         let is_translated = self.trusted_by_listener.is_some()
-            && self.proxies("x-forwarded-for").as_deref() == self.trusted_by_listener;
+            && self.proxies("x-forwarded-for").as_ref() == self.trusted_by_listener;
         (is_header && !is_translated).then(|| header.unwrap_or(from))
     }
 

@@ -141,16 +141,15 @@ fn rewrites_past_rules(routes: &[Route]) -> bool {
     let tables = || routes.iter().map(|route| &route.table);
     let guards = evenkeel_config::guard_keys();
     let has_other_rules = |own: &Table, other: &Table| {
-        let rejects = other.value(key!("respond.status")).is_some_and(|status| status >= "400");
+        let rejects = other.is_rejection();
         let has_same_content = own.value(key!("pool")) == other.value(key!("pool"))
             || (own.has(key!("files")) && other.has(key!("files")));
         rejects
             || (has_same_content
-                && (other.has(key!("files"))
-                    || own.part(&guards).content() != other.part(&guards).content())
+                && (other.has(key!("files")) || own.part(&guards) != other.part(&guards))
                 && !std::ptr::eq(own, other))
     };
 
-    let mut rewriting = tables().filter(|table| table.part(&PATH_REWRITES).has(""));
+    let mut rewriting = tables().filter(|table| table.part(&PATH_REWRITES).has_keys());
     rewriting.any(|own| tables().any(|other| has_other_rules(own, other)))
 }

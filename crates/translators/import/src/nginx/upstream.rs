@@ -1,9 +1,12 @@
 //! Translates the destination of a `proxy_pass` into a pool.
 
+use evenkeel_config::Value;
+
 use super::scope::Scope;
 use super::syntax::{address, url, without_path};
 use super::variables::Variables;
 use crate::draft::{NameLookup, Pool};
+use crate::output::printed;
 use crate::statement::{Line, Status};
 use crate::table::{RuleResult, Table};
 use crate::values::{
@@ -69,14 +72,14 @@ pub(super) fn pool(scope: &Scope<'_>, to: &Destination<'_>) -> Pool {
             scope.last("resolver").filter(|_| to.has_variables()),
             pass,
         ));
-        target.set(key!("address"), text(address), pass);
+        target.set(key!("address"), address, pass);
         pool.targets.push(target);
     }
     if pass.is("grpc_pass") {
-        pool.table.set(key!("protocol"), text("http2"), pass);
+        pool.table.set(key!("protocol"), "http2", pass);
     }
     if pass.is("fastcgi_pass") {
-        pool.table.set(key!("protocol"), text("fastcgi"), pass);
+        pool.table.set(key!("protocol"), "fastcgi", pass);
     }
     let in_module = |name: &str| {
         if pass.is("fastcgi_pass") { name.replace("proxy_", "fastcgi_") } else { name.to_owned() }
@@ -149,7 +152,7 @@ fn verification(scope: &Scope<'_>, pass: &Line, upstream: Option<&str>, pool: &m
     );
 
     if let Some(name) = upstream.filter(|_| verify.is_some()) {
-        pool.set(key!("tls.server_name"), text(name), pass);
+        pool.set(key!("tls.server_name"), name, pass);
     }
 }
 
@@ -161,17 +164,12 @@ fn limit_retries(pool: &mut Pool, causes: Option<&Line>) {
         return;
     };
 
-    let serving = pool.targets.iter().filter(|target| target.value(key!("weight")) != Some("0"));
+    let serving = pool.targets.iter().filter(|target| target.number(key!("weight")) != Some(0));
     let others = (serving.count() as u64).saturating_sub(1).min(MAX_RETRIES);
     if others == 0 {
         pool.table.unset(key!("retry.non_idempotent"));
         pool.table.set(key!("retry.on"), list(["connect", "stale"]), line);
-    } else if pool
-        .table
-        .value(key!("retry.attempts"))
-        .and_then(number)
-        .is_none_or(|own| own > others)
-    {
+    } else if pool.table.number(key!("retry.attempts")).is_none_or(|own| own > others) {
         pool.table.set(key!("retry.attempts"), others, line);
     }
 }
@@ -201,9 +199,10 @@ fn heaviest_weight(upstream: &Line) -> u64 {
 /// Weights are scaled down so that `heaviest` becomes our largest.
 fn server(line: &Line, heaviest: u64, pool: &mut Pool) {
     let mut target = Table::default();
-    target.set(key!("address"), text(address(line.word(1), 80)), line);
-    let mut share = |key, value: String| match pool.table.value(key) {
-        Some(first) if first != value => {
+    target.set(key!("address"), address(line.word(1), 80), line);
+    let mut share = |key, value: Value| match pool.table.value(key) {
+        Some(first) if *first != value => {
+            let first = printed(first);
             line.note(Status::Changed, &format!("a pool has only one `{key}`; {first} is used"));
         }
         _ => pool.table.set(key, value, line),
@@ -218,11 +217,13 @@ fn server(line: &Line, heaviest: u64, pool: &mut Pool) {
             ("max_conns", Some(max)) => target.set(key!("max_connections"), max, line),
             ("backup", _) => target.set(key!("priority"), 1, line),
             ("max_fails", _) if line.rest(2).contains(&"fail_timeout=0") => {}
-            ("max_fails", Some(max)) => share("passive.connect_errors", max.min(1_000).to_string()),
-            ("fail_timeout", Some(0)) => share("passive.connect_errors", "0".to_owned()),
+            ("max_fails", Some(max)) => {
+                share(key!("passive.connect_errors"), max.min(1_000).into());
+            }
+            ("fail_timeout", Some(0)) => share(key!("passive.connect_errors"), 0.into()),
             ("fail_timeout", _) if let Some(ms @ 1..) = milliseconds(value, 1_000) => {
-                share("passive.eject_for", duration(ms));
-                share("passive.max_eject_for", duration(ms));
+                share(key!("passive.eject_for"), duration(ms));
+                share(key!("passive.max_eject_for"), duration(ms));
             }
             _ => line.note(
                 if name == "service" { Status::Required } else { Status::Missing },
@@ -239,38 +240,42 @@ fn server(line: &Line, heaviest: u64, pool: &mut Pool) {
 fn setting(line: &Line, table: &mut Table) -> Option<()> {
     let name = line.word(0).replace("fastcgi_", "proxy_");
     let (key, value) = match [vec![&*name], line.rest(1)].concat()[..] {
-        ["least_conn"] => ("algorithm", text("least-connections")),
+        ["least_conn"] => (key!("algorithm"), text("least-connections")),
         ["ip_hash"] | ["hash", "$remote_addr" | "$binary_remote_addr"] => {
-            ("algorithm", text("ip-hash"))
+            (key!("algorithm"), text("ip-hash"))
         }
         ["hash", "$remote_addr" | "$binary_remote_addr", "consistent"] => {
-            ("algorithm", text("consistent-hash"))
+            (key!("algorithm"), text("consistent-hash"))
         }
         ["hash", key] | ["hash", key, "consistent"] => {
             table.set_hash(&hashed_parts(key)?, line);
             return Some(());
         }
-        ["random"] => ("algorithm", text("random")),
-        ["random", "two", ..] => ("algorithm", text("p2c")),
-        ["keepalive", count] => ("max_idle", number(count)?.to_string()),
-        ["keepalive_time", time] => ("max_connection_age", duration(milliseconds(time, 1_000)?)),
-        ["keepalive_timeout", time] => ("keep_alive_timeout", duration(milliseconds(time, 1_000)?)),
+        ["random"] => (key!("algorithm"), text("random")),
+        ["random", "two", ..] => (key!("algorithm"), text("p2c")),
+        ["keepalive", count] => (key!("max_idle"), number(count)?.into()),
+        ["keepalive_time", time] => {
+            (key!("max_connection_age"), duration(milliseconds(time, 1_000)?))
+        }
+        ["keepalive_timeout", time] => {
+            (key!("keep_alive_timeout"), duration(milliseconds(time, 1_000)?))
+        }
         ["zone" | "keepalive_requests" | "resolver", ..]
         | ["proxy_protocol" | "proxy_bind", "off"]
         | ["proxy_next_upstream", "on"] => return Some(()),
         ["proxy_connect_timeout", time] => {
-            ("connect_timeout", duration(milliseconds(time, 1_000)?))
+            (key!("connect_timeout"), duration(milliseconds(time, 1_000)?))
         }
-        ["proxy_bind", "$remote_addr", "transparent"] => ("source", text("client")),
+        ["proxy_bind", "$remote_addr", "transparent"] => (key!("source"), text("client")),
         ["proxy_ssl_name", "$proxy_host"] => return Some(()),
         [_, value, ..] if value.contains('$') => return None,
-        ["proxy_bind", address] => ("source", text(address)),
-        ["proxy_protocol", "on"] => ("send_proxy_protocol", text("v1")),
+        ["proxy_bind", address] => (key!("source"), text(address)),
+        ["proxy_protocol", "on"] => (key!("send_proxy_protocol"), text("v1")),
         ["proxy_next_upstream_tries", count] => (
-            "retry.attempts",
-            number(count)?.checked_sub(1).filter(|more| *more <= MAX_RETRIES)?.to_string(),
+            key!("retry.attempts"),
+            number(count)?.checked_sub(1).filter(|more| *more <= MAX_RETRIES)?.into(),
         ),
-        ["proxy_next_upstream", "off"] => ("retry.attempts", "0".to_owned()),
+        ["proxy_next_upstream", "off"] => (key!("retry.attempts"), 0.into()),
         ["proxy_next_upstream", ref causes @ ..] => {
             if causes.contains(&"non_idempotent") {
                 table.set(key!("retry.non_idempotent"), true, line);
@@ -285,19 +290,17 @@ fn setting(line: &Line, table: &mut Table) -> Option<()> {
             ];
             let errors = errors.into_iter().filter(|(_, is_on)| *is_on).map(|(word, _)| word);
             (
-                "retry.on",
+                key!("retry.on"),
                 list(errors.chain(causes.iter().filter_map(|cause| cause.strip_prefix("http_")))),
             )
         }
-        ["proxy_ssl_name", name] => ("tls.server_name", text(name)),
-        ["proxy_ssl_trusted_certificate", _]
-            if table.value(key!("tls.verify")) == Some("false") =>
-        {
+        ["proxy_ssl_name", name] => (key!("tls.server_name"), text(name)),
+        ["proxy_ssl_trusted_certificate", _] if table.flag(key!("tls.verify")) == Some(false) => {
             return Some(());
         }
-        ["proxy_ssl_trusted_certificate", file] => ("tls.ca", text(file)),
-        ["proxy_ssl_certificate", file] => ("tls.certificate", text(file)),
-        ["proxy_ssl_certificate_key", file] => ("tls.key", text(file)),
+        ["proxy_ssl_trusted_certificate", file] => (key!("tls.ca"), text(file)),
+        ["proxy_ssl_certificate", file] => (key!("tls.certificate"), text(file)),
+        ["proxy_ssl_certificate_key", file] => (key!("tls.key"), text(file)),
         _ => return None,
     };
     table.set(key, value, line);

@@ -2,22 +2,22 @@
 
 use std::sync::LazyLock;
 
-use evenkeel_config::{DefaultValue, KeyDefinition, Section, all_sections};
+use evenkeel_config::{DefaultValue, KeyDefinition, Section, Value, all_sections};
 
 use crate::table::{Block, Origin};
 use crate::values::{duration, list, text};
 
 /// Writing any other key may turn its table on, or override an inherited value.
 const OMITTED: [&str; 9] = [
-    "workers.",
-    "timeouts.",
-    "http.",
-    "idle_timeout",
-    "tls.min_version",
-    "connect_timeout",
-    "retry.",
-    "passive.",
-    "algorithm",
+    key!("workers"),
+    key!("timeouts"),
+    key!("http"),
+    key!("idle_timeout"),
+    key!("tls.min_version"),
+    key!("connect_timeout"),
+    key!("retry"),
+    key!("passive"),
+    key!("algorithm"),
 ];
 
 /// What a block describes.
@@ -39,8 +39,8 @@ pub(super) fn omit(block: &mut Block) {
     };
 
     block.items.retain(|item| {
-        !OMITTED.iter().any(|start| item.key.starts_with(start))
-            || default_of(owner, &item.key).as_ref() != Some(&item.value)
+        !OMITTED.iter().any(|path| item.key.is_within(path))
+            || default_of(owner, item.key.path).as_ref() != Some(&item.value)
     });
 }
 
@@ -49,10 +49,10 @@ pub(crate) fn definition(owner: Owner, key: &str) -> Option<&'static KeyDefiniti
     static SECTIONS: LazyLock<Vec<&Section>> = LazyLock::new(all_sections);
     let path = match owner {
         Owner::Process => "",
-        Owner::Listener => "listener.NAME",
-        Owner::Route => "listener.NAME.route",
-        Owner::Pool => "pool.NAME",
-        Owner::Target => "pool.NAME.targets",
+        Owner::Listener => key!("listener.NAME"),
+        Owner::Route => key!("listener.NAME.route"),
+        Owner::Pool => key!("pool.NAME"),
+        Owner::Target => key!("pool.NAME.targets"),
     };
 
     let mut names = key.split('.');
@@ -60,11 +60,11 @@ pub(crate) fn definition(owner: Owner, key: &str) -> Option<&'static KeyDefiniti
     names.try_fold(first, |table, name| table.kind.section()?.key(name))
 }
 
-fn default_of(owner: Owner, key: &str) -> Option<String> {
+fn default_of(owner: Owner, key: &str) -> Option<Value> {
     match definition(owner, key)?.default_value {
         DefaultValue::Required | DefaultValue::Absent => None,
-        DefaultValue::Flag(is_on) => Some(is_on.to_string()),
-        DefaultValue::Number(number) => Some(number.to_string()),
+        DefaultValue::Flag(is_on) => Some(is_on.into()),
+        DefaultValue::Number(number) => Some(number.into()),
         DefaultValue::Time(time) => Some(duration(time.as_millis().try_into().ok()?)),
         DefaultValue::Text(word) => Some(text(word)),
         DefaultValue::Texts(words) => Some(list(words)),

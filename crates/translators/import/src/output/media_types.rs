@@ -1,6 +1,11 @@
 //! Moves each long table of media types into a snippet, with one type per line.
 
-use crate::table::Block;
+use evenkeel_config::Table;
+
+use crate::table::{Block, Header, Item, Key, NAME};
+
+/// With the key and the braces, which leaves 80 bytes for the types.
+const MAX_INLINE_BYTES: usize = 93;
 
 /// Returns the snippets, and adds their names to the blocks that had the tables.
 pub(super) fn extract(blocks: &mut [Block]) -> Vec<Block> {
@@ -8,11 +13,7 @@ pub(super) fn extract(blocks: &mut [Block]) -> Vec<Block> {
     let mut snippets = Vec::new();
 
     for block in blocks {
-        let position = block
-            .items
-            .iter()
-            .position(|item| item.key == key!("files.types") && item.value.contains('\n'));
-        let Some(position) = position else { continue };
+        let Some(position) = block.items.iter().position(is_long_table) else { continue };
         let item = block.items.remove(position);
         block.comments.extend(item.comment);
 
@@ -22,14 +23,17 @@ pub(super) fn extract(blocks: &mut [Block]) -> Vec<Block> {
             _ => format!("media-types-{}", number + 1),
         };
         if number == tables.len() {
-            let pairs = item.value.trim_matches(['{', '}']).replace(",\n", "\n");
-            snippets.push(Block {
-                head: format!("[snippet.{name}.files.types]{pairs}"),
-                ..Block::default()
-            });
+            let header = Header::Table(Key::named(key!("snippet.NAME.files.types"), &name));
+            let types = item.value.data.as_table().into_iter().flat_map(Table::members);
+            let items = types.map(|one| Item::new(Key::named(NAME, &one.name), one.value.clone()));
+            snippets.push(Block { header, items: items.collect(), ..Block::default() });
             tables.push(item.value);
         }
         block.snippets.push(name);
     }
     snippets
+}
+
+fn is_long_table(item: &Item) -> bool {
+    item.key.path == key!("files.types") && item.bytes() > MAX_INLINE_BYTES
 }

@@ -1,22 +1,22 @@
 //! Moves the keys that several routes have into a `[snippet.NAME]`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
-use crate::table::{Block, Item, Origin};
+use crate::table::{Block, Header, Item, Key, Origin};
 
 /// These say what a route is for, so a reader looks for them in the route.
 const KEPT_IN_PLACE: [&str; 11] = [
-    "aliases",
-    "files.root",
-    "internal",
-    "issuer",
-    "listener",
-    "name",
-    "php",
-    "pool",
-    "redirect",
-    "respond",
-    "targets",
+    key!("aliases"),
+    key!("files.root"),
+    key!("internal"),
+    key!("issuer"),
+    key!("listener"),
+    key!("name"),
+    key!("php"),
+    key!("pool"),
+    key!("redirect"),
+    key!("respond"),
+    key!("targets"),
 ];
 /// A shorter text is easier to read in place than to look up.
 const MIN_BYTES: usize = 70;
@@ -28,18 +28,19 @@ pub(super) fn extract(blocks: &mut [Block]) -> Vec<Block> {
     let mut numbers = BTreeMap::new();
 
     for (users, items) in shared_items(blocks) {
-        let bytes: usize = items.iter().map(|item| item.key.len() + item.value.len()).sum();
+        let bytes: usize = items.iter().map(Item::bytes).sum();
         if bytes < MIN_BYTES || bytes * (users.len() - 1) < MIN_SAVED_BYTES {
             continue;
         }
 
         let name = name_for(&items, &mut numbers);
-        let keys: BTreeSet<_> = items.iter().map(|item| &item.key).collect();
+        let keys: HashSet<_> = items.iter().map(|item| &item.key).collect();
         for user in users {
             blocks[user].items.retain(|item| !keys.contains(&item.key));
             blocks[user].snippets.push(name.clone());
         }
-        snippets.push(Block { head: format!("[snippet.{name}]\n"), items, ..Block::default() });
+        let header = Header::Table(Key::named(key!("snippet.NAME"), &name));
+        snippets.push(Block { header, items, ..Block::default() });
     }
 
     snippets
@@ -48,7 +49,7 @@ pub(super) fn extract(blocks: &mut [Block]) -> Vec<Block> {
 /// The items that may be moved, by the positions of the blocks that have them.
 fn shared_items(blocks: &[Block]) -> BTreeMap<Vec<usize>, Vec<Item>> {
     let is_movable = |item: &&Item| {
-        item.comment.is_none() && !KEPT_IN_PLACE.iter().any(|start| item.key.starts_with(start))
+        item.comment.is_none() && !KEPT_IN_PLACE.iter().any(|path| item.key.is_within(path))
     };
     let is_route =
         |block: &Block| matches!(block.origin, Origin::Site { .. } | Origin::Routes { .. });
@@ -56,15 +57,15 @@ fn shared_items(blocks: &[Block]) -> BTreeMap<Vec<usize>, Vec<Item>> {
     let items = routes
         .flat_map(|(at, block)| block.items.iter().filter(is_movable).map(move |item| (at, item)));
 
-    let mut users: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+    let mut users: HashMap<_, Vec<usize>> = HashMap::new();
     for (at, item) in items.clone() {
-        users.entry((&item.key, &item.value)).or_default().push(at);
+        users.entry((&item.key, &item.value, &item.row_comments)).or_default().push(at);
     }
 
     // In the order of the first block that has them.
     let mut groups: BTreeMap<_, Vec<Item>> = BTreeMap::new();
     for (_, item) in items {
-        if let Some(users) = users.remove(&(&item.key, &item.value)) {
+        if let Some(users) = users.remove(&(&item.key, &item.value, &item.row_comments)) {
             groups.entry(users).or_default().push(item.clone());
         }
     }
@@ -75,8 +76,8 @@ fn shared_items(blocks: &[Block]) -> BTreeMap<Vec<usize>, Vec<Item>> {
 fn name_for(items: &[Item], numbers: &mut BTreeMap<String, usize>) -> String {
     let mut bytes: BTreeMap<&str, usize> = BTreeMap::new();
     for item in items {
-        let table = item.key.split('.').next().unwrap_or_default();
-        *bytes.entry(table).or_default() += item.key.len() + item.value.len();
+        let table = item.key.path.split('.').next().unwrap_or_default();
+        *bytes.entry(table).or_default() += item.bytes();
     }
     let stem =
         bytes.into_iter().max_by_key(|(_, bytes)| *bytes).unwrap_or_default().0.replace('_', "-");

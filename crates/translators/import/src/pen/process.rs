@@ -7,7 +7,7 @@ use crate::request_set::RequestSet;
 use crate::routes::{RequestCase, explore};
 use crate::statement::{Error, Line, Source, Status, UNKNOWN_DIRECTIVE_NOTE};
 use crate::table::Table;
-use crate::values::{MIN_TABLE_SIZE, duration, number, text};
+use crate::values::{MIN_TABLE_SIZE, duration, number};
 
 /// The longest time for which we remember a client; pen may do so for ever.
 const MAX_TRACKING_S: u64 = 30 * 24 * 60 * 60;
@@ -45,7 +45,7 @@ pub(super) fn translate(
     listener.table.cite(listen);
     process.routes(&mut listener, draft)?;
     if let Some(line) = process.settings.line("log") {
-        draft.top.set(key!("access_log.format"), text("text"), line);
+        draft.top.set(key!("access_log.format"), "text", line);
         line.note(
             Status::Changed,
             "the access log has its own format, and goes to standard output",
@@ -97,23 +97,24 @@ impl Process<'_> {
     }
 
     fn tls(&self, listener: &mut Listener) {
-        let files = |keys: &[(&str, &str)]| {
+        let files = |keys: &[(&str, &'static str)]| {
             let mut table = Table::default();
             for (line, key) in
                 keys.iter().filter_map(|(name, key)| Some((self.settings.line(name)?, key)))
             {
-                table.set(key, text(self.source.absolute(line.word(1))), line);
+                table.set(*key, self.source.absolute(line.word(1)), line);
             }
             table
         };
-        listener.certificates.push(files(&[("-E", "cert"), ("-K", "key")]));
-        listener
-            .certificates
-            .extend(Some(files(&[("ssl_sni_path", "directory")])).filter(|table| table.has("")));
+        listener.certificates.push(files(&[("-E", key!("cert")), ("-K", key!("key"))]));
+        let folder = files(&[("ssl_sni_path", key!("directory"))]);
+        if folder.has_keys() {
+            listener.certificates.push(folder);
+        }
         if let Some(line) = self.settings.line("-R").filter(|_| self.settings.line("-G").is_some())
         {
-            listener.table.extend(&files(&[("-G", "tls.client_ca")]));
-            listener.table.set(key!("tls.client_certificate"), text("required"), line);
+            listener.table.extend(&files(&[("-G", key!("tls.client_ca"))]));
+            listener.table.set(key!("tls.client_certificate"), "required", line);
         } else if let Some(line) = self.settings.line("-G") {
             line.note(
                 Status::Missing,
@@ -121,7 +122,7 @@ impl Process<'_> {
             );
         }
         if let Some(line) = self.settings.line("no_tlsv1.2") {
-            listener.table.set(key!("tls.min_version"), text("1.3"), line);
+            listener.table.set(key!("tls.min_version"), "1.3", line);
         }
     }
 
@@ -205,10 +206,8 @@ impl Process<'_> {
     fn special_server(&self, option: &str) -> Result<Option<(String, &Line)>, Error> {
         let Some(line) = self.settings.line(option) else { return Ok(None) };
         let parts = fields(line.word(1));
-        Ok(Some((
-            text(address(parts[0], parts.get(1).unwrap_or(&self.port), line, self.source)?),
-            line,
-        )))
+        let port = parts.get(1).unwrap_or(&self.port);
+        Ok(Some((address(parts[0], port, line, self.source)?, line)))
     }
 
     /// A server's access list and its target; `None` if its slot is empty.
@@ -222,7 +221,7 @@ impl Process<'_> {
         let value = |name| server.get(name).and_then(|(value, _)| number(value)).unwrap_or(0);
         let mut target = Table::default();
         server.values().for_each(|(_, line)| target.cite(line));
-        target.set(key!("address"), text(address(host, port, line, self.source)?), line);
+        target.set(key!("address"), address(host, port, line, self.source)?, line);
         if value("max") > 0 {
             target.set(key!("max_connections"), value("max").max(value("hard")), line);
             if value("hard") > value("max") {
@@ -257,7 +256,7 @@ impl Process<'_> {
         if let Some((line, ours)) =
             algorithms.into_iter().find_map(|(name, ours)| Some((settings.line(name)?, ours)))
         {
-            table.set(key!("algorithm"), text(ours), line);
+            table.set(key!("algorithm"), ours, line);
         }
         if let Some(line) = settings.line("roundrobin") {
             table.cite(line);
@@ -279,15 +278,11 @@ impl Process<'_> {
             (0, line) => table.set(key!("passive"), false, line),
             (time_s, line) => {
                 let time = duration(time_s * 1_000);
-                let keys = [
-                    ("connect_errors", "1"),
-                    ("http_5xx_percent", "0"),
-                    ("eject_for", &time),
-                    ("max_eject_for", &time),
-                    ("max_ejected_percent", "100"),
-                ];
-                keys.iter()
-                    .for_each(|(key, value)| table.set(&format!("passive.{key}"), value, line));
+                table.set(key!("passive.connect_errors"), 1, line);
+                table.set(key!("passive.http_5xx_percent"), 0, line);
+                table.set(key!("passive.eject_for"), time.clone(), line);
+                table.set(key!("passive.max_eject_for"), time, line);
+                table.set(key!("passive.max_ejected_percent"), 100, line);
             }
         }
         if let Some(line) = settings.line("stubborn") {
@@ -296,7 +291,7 @@ impl Process<'_> {
         if let Some(line) = settings.line("source").or(settings.line("transparent")) {
             table.set(
                 key!("source"),
-                text(if line.is("source") { line.word(1) } else { "client" }),
+                if line.is("source") { line.word(1) } else { "client" },
                 line,
             );
         }

@@ -9,9 +9,9 @@ use crate::statement::Status;
 use crate::table::{Block, Origin, Table};
 use crate::values::list;
 
-const LIMIT: &str = "rate_limit";
+const LIMIT: &str = key!("rate_limit");
 /// The line of this key identifies the counter of the original.
-const RATE: &str = "rate_limit.rate";
+const RATE: &str = key!("rate_limit.rate");
 
 /// Removes and returns a limit that all routes of a listener have, except rejections and redirects.
 pub(crate) fn take_for_listener(mut routes: Vec<&mut Route>) -> Table {
@@ -51,7 +51,8 @@ pub(crate) fn note_divided(blocks: &[Block]) {
         let (Origin::Site { listener, .. } | Origin::Routes { listener, .. }) = block.origin else {
             continue;
         };
-        for line in block.items.iter().filter(|item| item.key == RATE).flat_map(|item| &item.lines)
+        for line in
+            block.items.iter().filter(|item| item.key.path == RATE).flat_map(|item| &item.lines)
         {
             if !seen.insert((listener, line.quote())) {
                 line.note(Status::Required, "several routes or sites have this limit, and each counts separately; move it to their site or listener, or lower it");
@@ -61,12 +62,11 @@ pub(crate) fn note_divided(blocks: &[Block]) {
 }
 
 fn has_content(route: &Table) -> bool {
-    !route.has(key!("redirect"))
-        && route.value(key!("respond.status")).is_none_or(|status| status < "400")
+    !route.has(key!("redirect")) && !route.is_rejection()
 }
 
 fn share_limit(one: &Route, other: &Route) -> bool {
     let lines = one.table.line(RATE).zip(other.table.line(RATE));
     lines.is_some_and(|(one, other)| Rc::ptr_eq(one, other))
-        && one.table.part(&[LIMIT]).content() == other.table.part(&[LIMIT]).content()
+        && one.table.part(&[LIMIT]) == other.table.part(&[LIMIT])
 }

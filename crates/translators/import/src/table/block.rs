@@ -1,12 +1,16 @@
 //! A table as it is written, with the comments that quote the original.
 
-use std::fmt::Write;
 use std::ops::Range;
 use std::rc::Rc;
 
-use super::{KeyValue, REPLACEMENT, STATUS_SIDES, Table};
+use evenkeel_config::Value;
+
+use super::{Entry, Key, Table};
 use crate::statement::{Line, Status};
-use crate::values::{list, text};
+use crate::values::inline_table;
+
+/// The directives that say where in the original a table comes from.
+const PLACES: &str = "location, if, handle*, server_name";
 
 /// How much of the original a text quotes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,8 +25,9 @@ pub(crate) enum Style {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Block {
     pub(crate) comments: Vec<String>,
-    /// Its header, and any keys that no line of the original accounts for.
-    pub(crate) head: String,
+    pub(crate) header: Header,
+    /// The first keys, which no line of the original accounts for, and which stay in this block.
+    pub(crate) leading: Vec<Item>,
     pub(crate) items: Vec<Item>,
     /// The names of the snippets that have its other keys.
     pub(crate) snippets: Vec<String>,
@@ -31,13 +36,26 @@ pub(crate) struct Block {
     pub(crate) line: Option<Line>,
 }
 
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum Header {
+    #[default]
+    None,
+    Table(Key),
+    /// A route of the listener with this name.
+    Route(String),
+    Site(String),
+    SiteRoute(String),
+}
+
 /// A key with its value.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(crate) struct Item {
-    pub(crate) key: String,
-    pub(crate) value: String,
+    pub(crate) key: Key,
+    pub(crate) value: Value,
     pub(crate) comment: Option<String>,
-    /// The line that it comes from. A [list](commented_list) has one for each element.
+    /// For a list that has a row for each element: the comment of each row.
+    pub(crate) row_comments: Option<Vec<Option<String>>>,
+    /// The line that the item comes from. A [list of tables](Self::of_tables) has one for each.
     pub(crate) lines: Vec<Line>,
 }
 
@@ -75,128 +93,73 @@ impl Style {
     }
 }
 
-impl Block {
-    pub(crate) fn text(&self) -> String {
-        let mut out = "\n".to_owned();
-        for comment in &self.comments {
-            let _ = writeln!(out, "# {comment}");
-        }
-        out.push_str(&self.head);
+impl Item {
+    pub(crate) fn new(key: impl Into<Key>, value: impl Into<Value>) -> Self {
+        let key = key.into();
+        Self { key, value: value.into(), comment: None, row_comments: None, lines: Vec::new() }
+    }
 
-        for Item { key, value, comment, .. } in &self.items {
-            out.push_str(&commented(&format!("{key} = {value}"), comment.as_deref()));
+    /// A list of targets or certificates. An element with only its main key is written as that value.
+    pub(crate) fn of_tables(path: &'static str, tables: &[Table], style: Style) -> Self {
+        let mut item = Self::rows(path);
+        for table in tables {
+            let element = match &table.entries[..] {
+                [only] if [key!("address"), key!("cert")].contains(&only.key.path) => {
+                    only.value.clone()
+                }
+                all => inline_table(all.iter().map(|one| (one.key.path, one.value.clone()))).into(),
+            };
+            item.push_row(element, table.row_comment(style));
+            item.lines.extend(table.source().cloned());
         }
-        if !self.snippets.is_empty() {
-            let _ = writeln!(out, "snippets = {}", list(&self.snippets));
-        }
-        out
+        item
+    }
+
+    /// An empty list whose elements each get a row.
+    pub(super) fn rows(path: &'static str) -> Self {
+        Self { row_comments: Some(Vec::new()), ..Self::new(path, Vec::<Value>::new()) }
+    }
+
+    pub(super) fn push_row(&mut self, element: Value, comment: Option<String>) {
+        self.value.push(element);
+        self.row_comments.get_or_insert_default().push(comment);
     }
 }
 
 impl Table {
-    /// As an element of a list, with its comment.
-    pub(crate) fn element(&self, style: Style) -> (String, Option<String>) {
+    pub(crate) fn block(&self, header: Header, style: Style) -> Block {
+        let mut block = Block { header, ..Block::default() };
+        block.line = self.lines.last().or(self.source()).cloned();
+
+        let mut last_quoted = None;
+        if style == Style::Annotated {
+            block.comments.extend(self.lines.iter().map(|line| line.cite()));
+            last_quoted = self.lines.last();
+        } else if let Some(place) = self.lines.iter().rfind(|line| line.is(PLACES)) {
+            block.comments.push(place.quote());
+        }
+
+        for Entry { key, value, line } in &self.entries {
+            if key.is_in_header_list() {
+                continue;
+            }
+            let mut item = Item::new(key.clone(), value.clone());
+            if last_quoted.is_none_or(|last| !Rc::ptr_eq(last, line)) {
+                item.comment = style.comment([line]);
+            }
+            last_quoted = Some(line);
+            item.lines.push(line.clone());
+            block.items.push(item);
+        }
+
+        block.items.extend(self.header_lists(style));
+        block
+    }
+
+    /// The comment beside the table as an element of a list.
+    pub(super) fn row_comment(&self, style: Style) -> Option<String> {
         let mut all = Self::default();
         all.cite_all(self);
-
-        let pairs: Vec<_> =
-            self.entries.iter().map(|entry| format!("{} = {}", entry.key, entry.value)).collect();
-        let value = match &self.entries[..] {
-            [only] if matches!(&*only.key, "address" | "cert") => only.value.clone(),
-            _ => format!("{{ {} }}", pairs.join(", ")),
-        };
-        (value, style.comment(&all.lines))
-    }
-
-    /// As it is written below its `head`.
-    pub(crate) fn block(&self, head: String, style: Style) -> Block {
-        let comments = match style {
-            Style::Annotated => self.lines.iter().map(|line| line.cite()).collect(),
-            Style::Brief => {
-                let place =
-                    self.lines.iter().rfind(|line| line.is("location, if, handle*, server_name"));
-                Vec::from_iter(place.map(|line| line.quote()))
-            }
-        };
-
-        let mut items = Vec::new();
-        let mut last = self.lines.last().filter(|_| style == Style::Annotated);
-        let is_listed = |key: &str| {
-            key.starts_with("headers.")
-                && !matches!(key.split('.').nth(1), Some("request" | "response"))
-        };
-        for KeyValue { key, value, line } in self.entries.iter().filter(|own| !is_listed(&own.key))
-        {
-            let is_repeated = last.replace(line).is_some_and(|last| Rc::ptr_eq(last, line));
-            let comment = style.comment((!is_repeated).then_some(line));
-            items.push(Item {
-                key: key.clone(),
-                value: value.clone(),
-                comment,
-                lines: vec![line.clone()],
-            });
-        }
-
-        for side in ["request", "response"] {
-            let of_side = self.removed.iter().filter(|(of, ..)| *of == side);
-            let (names, lines): (Vec<_>, Vec<_>) =
-                of_side.map(|(_, name, line)| (name, line)).unzip();
-            if !names.is_empty() {
-                let key = format!("headers.{side}.remove");
-                let comment = style.comment(lines);
-                items.push(Item { key, value: list(names), comment, ..Item::default() });
-            }
-        }
-
-        items.extend(self.header_lists(style));
-        let line = self.lines.last().or(self.source()).cloned();
-        Block { comments, head, items, line, ..Block::default() }
-    }
-
-    fn header_lists(&self, style: Style) -> impl Iterator<Item = Item> {
-        let replacements = self.part(&[REPLACEMENT]).entries.into_iter();
-        let replace: Vec<_> =
-            replacements.map(|entry| (entry.value, style.comment([&entry.line]))).collect();
-
-        let mut by_status = Vec::new();
-        for (side, statuses, from_target) in STATUS_SIDES {
-            let beginning = format!("headers.{side}.");
-            let mut element = Self::default();
-            for KeyValue { key, value, line } in self.part(&[&beginning]).entries {
-                if element.entries.is_empty() {
-                    element.set("status", text(statuses), &line);
-                    from_target.iter().for_each(|is| element.set("from_target", is, &line));
-                }
-                element.set(&key[beginning.len()..], value, &line);
-            }
-            by_status.extend(element.has("").then(|| element.element(style)));
-        }
-
-        let lists = [("replace", replace), ("by_status", by_status)];
-        lists.into_iter().filter(|(_, elements)| !elements.is_empty()).map(|(key, elements)| Item {
-            key: format!("headers.response.{key}"),
-            value: commented_list(&elements),
-            ..Item::default()
-        })
-    }
-}
-
-/// A list whose elements may have comments.
-pub(crate) fn commented_list(elements: &[(String, Option<String>)]) -> String {
-    match elements {
-        [(only, None)] => format!("[{only}]"),
-        _ => {
-            let line = |(value, comment): &(String, Option<String>)| {
-                commented(&format!("  {value},"), comment.as_deref())
-            };
-            format!("[\n{}]", elements.iter().map(line).collect::<String>())
-        }
-    }
-}
-
-fn commented(toml: &str, comment: Option<&str>) -> String {
-    match comment {
-        Some(comment) => format!("{toml:<46}  # {comment}\n"),
-        None => format!("{toml}\n"),
+        style.comment(&all.lines)
     }
 }

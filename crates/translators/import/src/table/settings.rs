@@ -1,34 +1,68 @@
 //! Settings that several dialects translate in the same way.
 
-use super::{KeyValue, MAX_TIMEOUT_MS, PATH_REWRITES, RESPONSE_TIMEOUT, RuleResult, Table};
+use super::{Entry, Key, RuleResult, Table};
+use crate::output::printed;
 use crate::statement::{Line, Status};
-use crate::values::{duration, is_bare, key, list, text};
+use crate::values::{duration, inline_table, is_bare, list};
+
+/// What all our timeouts allow.
+pub(crate) const MAX_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1_000;
+/// The keys that change the path.
+pub(crate) const PATH_REWRITES: [&str; 3] =
+    [key!("rewrite.strip_prefix"), key!("rewrite.regex"), key!("rewrite.add_prefix")];
+/// A key of both listeners and routes.
+const RESPONSE_TIMEOUT: &str = key!("timeouts.response");
+
+impl Key {
+    /// The key that takes the `token` or the `secret` of a DNS provider from a `file` or from `env`.
+    pub(crate) fn dns_secret(issuer: &str, secret: &str, source: &str) -> Self {
+        let path = match (secret, source) {
+            ("token", "file") => key!("issuer.NAME.dns.token.file"),
+            ("token", _) => key!("issuer.NAME.dns.token.env"),
+            (_, "file") => key!("issuer.NAME.dns.secret.file"),
+            _ => key!("issuer.NAME.dns.secret.env"),
+        };
+        Self::named(path, issuer)
+    }
+
+    /// The key for a header of a pool's probes.
+    pub(crate) fn probe_header(name: &str) -> Self {
+        if name.eq_ignore_ascii_case("host") {
+            return key!("health.host").into();
+        }
+        Self::named(key!("health.headers.NAME"), name)
+    }
+}
 
 impl Table {
+    pub(crate) fn redirect(to: &str, status: u64, line: &Line) -> Self {
+        let mut table = Self::default();
+        table.set(key!("redirect"), inline_table([("to", to)]).with("status", status), line);
+        table
+    }
+
     /// Adds `name=value` to the query.
     pub(crate) fn set_parameter(&mut self, pair: &str, line: &Line) -> RuleResult {
         // `rewrite.query` would escape a part of the path a second time.
-        let fixed = pair.split_once('=').filter(|_| !pair.contains(['$', '{', '%', '+']));
-        let (name, value) = fixed
-            .ok_or_else(|| Self::closed(line, "only fixed parameters can be added to a query"))?;
-
-        self.set(&format!("rewrite.query.set.{}", key(name)), text(value), line);
-        Ok(())
+        if !pair.contains(['$', '{', '%', '+'])
+            && let Some((name, value)) = pair.split_once('=')
+        {
+            self.set(Key::named(key!("rewrite.query.set.NAME"), name), value, line);
+            return Ok(());
+        }
+        Err(Self::closed(line, "only fixed parameters can be added to a query"))
     }
 
     /// Sets a timeout that the original has for parts of a listener to the longest of them.
-    pub(crate) fn set_longest(&mut self, key: &str, times_ms: &[(u64, Line)]) {
+    pub(crate) fn set_longest(&mut self, key: &'static str, times_ms: &[(u64, Line)]) {
         let Some((longest, line)) = times_ms.iter().max_by_key(|(ms, _)| *ms) else { return };
         let longest = longest.min(&MAX_TIMEOUT_MS);
         self.set(key, duration(*longest), line);
+
+        let used = printed(&duration(*longest));
+        let why = format!("there is only one `{key}`, of at most a day; {used} is used");
         for (_, line) in times_ms.iter().filter(|(ms, _)| ms != longest) {
-            line.note(
-                Status::Changed,
-                &format!(
-                    "there is only one `{key}`, of at most a day; {} is used",
-                    duration(*longest)
-                ),
-            );
+            line.note(Status::Changed, &why);
         }
     }
 
@@ -38,7 +72,7 @@ impl Table {
             "header:host" => "host",
             other => other,
         });
-        self.set(key!("algorithm"), text("consistent-hash"), line);
+        self.set(key!("algorithm"), "consistent-hash", line);
         self.set(key!("hash_by"), list(parts), line);
         line.note(Status::Changed, "a value may get another target than before, and a request without it is hashed by its client's address");
     }
@@ -68,45 +102,47 @@ impl Table {
         &mut self,
         routes: impl Iterator<Item = &'t mut Self>,
     ) {
-        let mut routes: Vec<_> = routes.filter(|route| route.has(key!("pool"))).collect();
-        let first = routes.first().map(|route| &route.entries);
-        let found = first.and_then(|all| all.iter().find(|entry| entry.key == RESPONSE_TIMEOUT));
-        let Some(KeyValue { value, line, .. }) = found.cloned() else { return };
-        if routes.iter().all(|route| route.value(RESPONSE_TIMEOUT) == Some(value.as_str())) {
-            self.set(RESPONSE_TIMEOUT, value, &line);
-            routes.iter_mut().for_each(|route| route.unset(RESPONSE_TIMEOUT));
+        let routes: Vec<_> = routes.filter(|route| route.has(key!("pool"))).collect();
+        let Some(first) = routes.first() else { return };
+        let Some(timeout) = first.entry(RESPONSE_TIMEOUT).cloned() else { return };
+
+        if routes.iter().all(|route| route.value(RESPONSE_TIMEOUT) == Some(&timeout.value)) {
+            self.set(RESPONSE_TIMEOUT, timeout.value, &timeout.line);
+            for route in routes {
+                route.unset(RESPONSE_TIMEOUT);
+            }
         }
     }
 
     /// Gives a route a cache with these keys. The client's address is in no original's key, and would keep
     /// clients from sharing anything.
     pub(crate) fn set_cache(&mut self, keys: &Self, line: &Line) {
-        let with_address = self.entries.iter().filter(|entry| entry.value.contains("{client_"));
-        let names: Vec<String> = with_address
-            .filter_map(|entry| entry.key.strip_prefix("headers.request.")?.split_once('.'))
-            .map(|(_, name)| name.to_owned())
-            .filter(|name| name.chars().all(is_bare))
-            .collect();
+        let mut names = Vec::new();
+        for header in self.within(key!("headers.request")) {
+            if header.mentions("{client_") && header.key.name.chars().all(is_bare) {
+                names.push(header.key.name.clone());
+            }
+        }
 
         self.cite(line);
         self.extend(keys);
         if !names.is_empty() {
             self.set(key!("cache.ignore_headers"), list(names), line);
         }
-        if !self.has("cache") {
+        if !self.has(key!("cache")) {
             self.set(key!("cache"), true, line);
         }
     }
 
     /// Notes the lines for which a route uses the canonical path instead of the client's.
     pub(crate) fn note_canonical_paths(&self) {
-        for KeyValue { key, value, line } in &self.entries {
-            if PATH_REWRITES.contains(&key.as_str()) {
+        for entry @ Entry { key, line, .. } in &self.entries {
+            if PATH_REWRITES.contains(&key.path) {
                 line.note(
                     Status::Changed,
                     "the new path is normalized, and one with `..` may be rejected",
                 );
-            } else if key != "respond.body" && value.contains("{path}") {
+            } else if key.path != key!("respond.body") && entry.mentions("{path}") {
                 line.note(Status::Changed, "this has the canonical path: `/a%2Eb` becomes `/a.b`, and `/a/../b` becomes `/b`");
             }
         }

@@ -14,7 +14,7 @@ use crate::draft::{DraftConfig, Listener};
 use crate::routes::Route;
 use crate::statement::{Error, Line, Status};
 use crate::table::{Block, Item, Origin, Style, Table};
-use crate::values::text;
+use crate::values::inline_table;
 
 /// A check reports a limited number of problems, and one may hide another.
 const MAX_ROUNDS: usize = 16;
@@ -23,15 +23,16 @@ const USERS: &str = "a:$2y$04$aaaaaaaaaaaaaaaaaaaaaOaaaaaaaaaaaaaaaaaaaaaaaaaaaa
 /// Its private key was never stored.
 const AUTHORITY: &str = include_str!("stand-in-ca.pem");
 /// The keys whose files have no stand-in, since that would take a private key.
-const WITH_PRIVATE_KEY: [&str; 3] = ["tls.certificate", "tls.key", "tls.client_crl"];
-const CERTIFICATES: &str = "tls.certificates";
+const WITH_PRIVATE_KEY: [&str; 3] =
+    [key!("tls.certificate"), key!("tls.key"), key!("tls.client_crl")];
+const CERTIFICATES: &str = key!("tls.certificates");
 /// Why a certificate or a key cannot be read.
 const UNREAD: &str = "the import does not read it";
 
 #[derive(Default)]
 struct Problem {
     origin: Origin,
-    key: String,
+    key: &'static str,
     /// The line of the original that the key comes from.
     line: Option<Line>,
     message: String,
@@ -110,13 +111,13 @@ fn problems(draft: &DraftConfig) -> Vec<Problem> {
     let without_keys: Vec<_> = blocks.iter().cloned().map(without_private_keys).collect();
     let problems = check(&without_keys, &StandIns { has_certificates: true });
     let mut items = blocks.iter().flat_map(|block| &block.items);
-    if !problems.is_empty() || !items.any(|item| names_files(&item.key)) {
+    if !problems.is_empty() || !items.any(|item| names_files(item.key.path)) {
         return problems;
     }
 
     // The names of those files are still to be checked.
     let mut problems = check(&blocks, &StandIns { has_certificates: false });
-    problems.retain(|problem| names_files(&problem.key) && !problem.message.contains(UNREAD));
+    problems.retain(|problem| names_files(problem.key) && !problem.message.contains(UNREAD));
     problems
 }
 
@@ -126,14 +127,14 @@ fn check(blocks: &[Block], source: &StandIns) -> Vec<Problem> {
     let mut parts = Vec::new();
 
     for block in blocks {
-        text += &block.head;
+        text += &block.head();
         parts.push((text.len(), block, "", None));
 
-        for Item { key, value, lines, .. } in &block.items {
+        for item @ Item { key, lines, .. } in &block.items {
             // The elements of a list begin in its second row.
-            for (number, row) in format!("{key} = {value}\n").split_inclusive('\n').enumerate() {
+            for (number, row) in format!("{item}\n").split_inclusive('\n').enumerate() {
                 text += row;
-                parts.push((text.len(), block, key, lines.get(number.saturating_sub(1))));
+                parts.push((text.len(), block, key.path, lines.get(number.saturating_sub(1))));
             }
         }
     }
@@ -144,7 +145,7 @@ fn check(blocks: &[Block], source: &StandIns) -> Vec<Problem> {
         match parts.get(at).filter(|_| !span.is_empty()) {
             Some((_, block, key, line)) => Problem {
                 origin: block.origin.clone(),
-                key: (*key).to_owned(),
+                key,
                 line: line.or(block.line.as_ref()).cloned(),
                 message,
             },
@@ -156,15 +157,15 @@ fn check(blocks: &[Block], source: &StandIns) -> Vec<Problem> {
 
 /// A listener's certificates become an empty folder, which is valid beside `tls.automatic`.
 fn without_private_keys(mut block: Block) -> Block {
-    block.items.retain(|item| !WITH_PRIVATE_KEY.contains(&&*item.key));
+    block.items.retain(|item| !WITH_PRIVATE_KEY.contains(&item.key.path));
 
-    let is_automatic = block.items.iter().any(|item| item.key.starts_with(key!("tls.automatic")));
-    if let Some(item) = block.items.iter_mut().find(|item| item.key == CERTIFICATES) {
-        "[{ directory = 'stand-in' }]".clone_into(&mut item.value);
+    let is_automatic = block.items.iter().any(|item| item.key.is_within(key!("tls.automatic")));
+    if let Some(item) = block.items.iter_mut().find(|item| item.key.path == CERTIFICATES) {
+        item.value = [inline_table([(key!("directory"), "stand-in")])].into();
+        item.row_comments = None;
 
         if !is_automatic {
-            let key = key!("tls.automatic").to_owned();
-            block.items.push(Item { key, value: true.to_string(), ..Item::default() });
+            block.items.push(Item::new(key!("tls.automatic"), true));
         }
     }
     block
@@ -222,10 +223,9 @@ fn remove_pool(draft: &mut DraftConfig, name: &str, line: Option<&Line>, message
     let why = format!("its pool would be invalid: {message}");
     line.inspect(|line| line.note(Status::Closed, &why));
 
-    let name = text(name);
     for route in draft.listeners.iter_mut().flat_map(Listener::routes_mut) {
-        let keys = route.table.content();
-        if keys.iter().any(|(key, value)| key.ends_with("pool") && *value == name) {
+        let paths = [key!("pool"), key!("forward_auth.pool")];
+        if paths.iter().any(|path| route.table.string(path) == Some(name)) {
             close(route, line, &why);
         }
     }
@@ -237,7 +237,7 @@ fn close(route: &mut Route, line: Option<&Line>, why: &str) -> bool {
     let Some(line) = line.or(route.table.source()) else { return false };
     let closed = Table::closed(line, why);
 
-    let has_changed = closed.content() != route.table.content();
+    let has_changed = closed != route.table;
     route.table = closed;
     has_changed
 }

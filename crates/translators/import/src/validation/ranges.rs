@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use evenkeel_config::ValueKind;
+use evenkeel_config::{Data, KeyDefinition, Value, ValueKind, duration_text};
 
 use crate::draft::{DraftConfig, Pool};
-use crate::output::{Owner, definition};
+use crate::output::{Owner, definition, printed};
 use crate::statement::Status;
-use crate::table::Table;
-use crate::values::{duration, milliseconds};
+use crate::table::{Entry, Table};
+use crate::values::milliseconds;
 
 /// Replaces each by the nearest valid value, with a note.
 pub(super) fn fit_all(draft: &mut DraftConfig) {
@@ -26,41 +26,46 @@ pub(super) fn fit_all(draft: &mut DraftConfig) {
 }
 
 fn fit(table: &mut Table, owner: Owner) {
-    table.replace_values(|key, value, line| {
+    for Entry { key, value, line } in table.entries_mut() {
+        let key = key.path;
+        let Some(KeyDefinition { kind, .. }) = definition(owner, key) else { continue };
+
         // A port or a status names something, and the counts of a route may be guards.
-        let kind = &definition(owner, key)?.kind;
         let is_amount =
             !matches!(owner, Owner::Route) && !key.ends_with("port") && !key.ends_with("status");
         if !is_amount && !matches!(kind, ValueKind::Duration { .. }) {
-            return None;
+            continue;
         }
 
-        let nearest = nearest(kind, key, value)?;
-
-        line.note(Status::Changed, &format!("`{key}` cannot be {value}; {nearest} is used"));
-        Some(nearest)
-    });
+        if let Some(nearest) = nearest(kind, key, value) {
+            let why =
+                format!("`{key}` cannot be {}; {} is used", printed(value), printed(&nearest));
+            line.note(Status::Changed, &why);
+            *value = nearest;
+        }
+    }
 }
 
 /// `None` if the value is in its range.
-fn nearest(kind: &ValueKind, key: &str, value: &str) -> Option<String> {
+fn nearest(kind: &ValueKind, key: &str, value: &Value) -> Option<Value> {
     match *kind {
         ValueKind::Duration { min, max, zero } => {
-            let written = Duration::from_millis(milliseconds(value.trim_matches('"'), 1)?);
+            let written = Duration::from_millis(milliseconds(value.data.as_str()?, 1)?);
             let is_timeout = key.contains("timeout")
                 && !key.contains("keep_alive")
-                && !key.starts_with("health.");
+                && !key.starts_with(key!("health"));
             let nearest = match written {
                 Duration::ZERO if zero.is_some() => written,
                 // In the originals, such a timeout has no limit.
                 Duration::ZERO if is_timeout => max,
                 _ => written.clamp(min, max),
             };
-            Some(duration(nearest.as_millis().try_into().ok()?)).filter(|_| nearest != written)
+            (nearest != written).then(|| duration_text(nearest).into())
         }
         ValueKind::Count { min, max } | ValueKind::CountOr { min, max, .. } => {
-            let written: u64 = value.parse().ok()?;
-            (!(min..=max).contains(&written)).then(|| written.clamp(min, max).to_string())
+            let Data::Integer(written) = value.data else { return None };
+            let written = u64::try_from(written).ok()?;
+            (!(min..=max).contains(&written)).then(|| written.clamp(min, max).into())
         }
         _ => None,
     }

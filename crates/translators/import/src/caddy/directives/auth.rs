@@ -8,8 +8,8 @@ use crate::caddy::request::{Flow, Request, unsupported};
 use crate::caddy::syntax::arguments;
 use crate::request_set::Field;
 use crate::statement::{Line, Status};
-use crate::table::{HeaderChange, Table};
-use crate::values::{key, list, text};
+use crate::table::{HeaderChange, Key, Side, Table};
+use crate::values::list;
 
 const SECOND_GUARD_NOTE: &str = "a route has one guard of each kind";
 
@@ -29,17 +29,17 @@ pub(in crate::caddy) fn basic(arguments: &[&str], line: &Line, request: &mut Req
             .into());
         };
         drop(user.cite());
-        guard.set(&format!("basic_auth.hashes.{}", key(&name)), text(hash), line);
+        guard.set(Key::named(key!("basic_auth.hashes.NAME"), &name), hash, line);
     }
 
-    let earlier = request.guards.part(&["basic_auth.hashes"]);
-    if earlier.has("") && earlier.content() != guard.content() {
+    let earlier = request.guards.part(&[key!("basic_auth.hashes")]);
+    if earlier.has_keys() && earlier != guard {
         return Err(Table::closed(line, SECOND_GUARD_NOTE).into());
     }
 
     request.guards.extend(&guard);
     if let [_, realm] = arguments {
-        request.guards.set(key!("basic_auth.realm"), text(realm), line);
+        request.guards.set(key!("basic_auth.realm"), *realm, line);
     }
     Ok(())
 }
@@ -72,10 +72,7 @@ pub(in crate::caddy) fn forward(
     let upstreams = upstreams::read(addresses, line, request)?;
     let mut guard = Table::default();
     guard.set(key!("forward_auth.pool"), &upstreams.pool, line);
-    upstreams
-        .tls_host
-        .iter()
-        .for_each(|host| guard.set(key!("forward_auth.host"), text(host), line));
+    upstreams.tls_host.iter().for_each(|host| guard.set(key!("forward_auth.host"), host, line));
 
     let mut copied = Vec::new();
     let mut only_for_service = Vec::new();
@@ -83,7 +80,7 @@ pub(in crate::caddy) fn forward(
         guard.cite(option);
         match option.words()[..] {
             ["uri", path] if let Some(path) = request.constant(path, option) => {
-                guard.set(key!("forward_auth.path"), text(path), option);
+                guard.set(key!("forward_auth.path"), path, option);
             }
             ["copy_headers", ref names @ ..] => {
                 let names = names
@@ -101,7 +98,7 @@ pub(in crate::caddy) fn forward(
                 only_for_service.extend(service_header(option, request, &mut guard)?);
             }
             ["handle_response", name] if let Some(to) = login(name, option, line, request) => {
-                guard.set(key!("forward_auth.login"), text(to), option);
+                guard.set(key!("forward_auth.login"), to, option);
                 option.note(
                     Status::Changed,
                     "browsers are redirected with 302, and API clients get the 401",
@@ -147,7 +144,7 @@ fn service_header(
     match (&*name, &*value) {
         ("host", "{host}" | "{header:host}") => guard.unset(key!("forward_auth.host")),
         ("host", host) if !host.contains('{') => {
-            guard.set(key!("forward_auth.host"), text(host), line);
+            guard.set(key!("forward_auth.host"), host, line);
         }
         ("x-forwarded-for", "{client_ip}")
         | ("x-forwarded-host", "{host}" | "{header:host}")
@@ -170,7 +167,7 @@ fn service_header(
         }
         ("x-real-ip", _) => return Err(closed().into()),
         _ => {
-            request.forwarding.header("request", &name, HeaderChange::Set(value), line);
+            request.forwarding.header(Side::Request, &name, HeaderChange::Set(value), line);
             return Ok(Some(name));
         }
     }

@@ -5,8 +5,8 @@ use crate::caddy::request::{Action, EMPTY_ROOT, Flow, Request, unsupported};
 use crate::caddy::syntax::{arguments, file_of};
 use crate::pattern::path_regex;
 use crate::statement::{Line, Status, flattened};
-use crate::table::Table;
-use crate::values::{list, text};
+use crate::table::{Key, Table};
+use crate::values::list;
 
 /// The errors for which a page such as `/{err.status_code}.html` is looked for.
 const ERROR_STATUSES: [&str; 8] = ["401", "403", "404", "413", "500", "502", "503", "504"];
@@ -50,7 +50,7 @@ pub(in crate::caddy) fn file_server(
     }
 
     let mut route = Table::default();
-    route.set(key!("files.root"), text(root), line);
+    route.set(key!("files.root"), root, line);
     route.set(key!("files.index"), list(index_pages(line)), line);
     route.set(key!("files.precompressed"), false, line);
     if arguments == ["browse"] {
@@ -147,7 +147,7 @@ pub(in crate::caddy) fn error_pages(request: &mut Request<'_>) -> Table {
             .filter_map(|status| Some((status, error_page(status, block, request)?)))
             .collect();
         for (status, file) in &pages {
-            table.set(&format!("errors.pages.{status}"), text(file), block);
+            table.set(Key::named(key!("errors.pages.NAME"), status), file, block);
         }
 
         if !pages.is_empty() {

@@ -6,8 +6,8 @@ use evenkeel_types::Regex;
 use crate::caddy::matchers::conditions;
 use crate::caddy::request::{Flow, Request, ResponseRule, unsupported};
 use crate::statement::{Line, Status};
-use crate::table::{HeaderChange, Table};
-use crate::values::{list, text};
+use crate::table::{HeaderChange, Side, Table};
+use crate::values::list;
 
 pub(in crate::caddy) fn response(
     arguments: &[&str],
@@ -141,7 +141,7 @@ pub(in crate::caddy) fn request(words: &[&str], line: &Line, request: &mut Reque
         && request
             .guards
             .value(key!("forward_auth.copy_headers"))
-            .is_some_and(|all| all.contains(&text(&name)))
+            .is_some_and(|all| all.data.strings().any(|copied| copied == name))
     {
         request.forwarding.cite(line);
         return Ok(());
@@ -156,7 +156,7 @@ pub(in crate::caddy) fn request(words: &[&str], line: &Line, request: &mut Reque
             if request.guards.has(key!("basic_auth"))
                 && !request.guards.has(key!("basic_auth.user_header")) =>
         {
-            request.guards.set(key!("basic_auth.user_header"), text(&name), line);
+            request.guards.set(key!("basic_auth.user_header"), &name, line);
             request.changed_headers.insert(name);
             return Ok(());
         }
@@ -182,7 +182,9 @@ pub(in crate::caddy) fn request(words: &[&str], line: &Line, request: &mut Reque
             request.forwarding.cite(line);
             return Ok(());
         }
-        (_, Some(change)) => request.forwarding.header("request", &name, on_one_line(change), line),
+        (_, Some(change)) => {
+            request.forwarding.header(Side::Request, &name, on_one_line(change), line);
+        }
         (_, None) => request.forwarding.withhold(&name, line),
     }
 

@@ -4,8 +4,8 @@ use super::{proxy, rewrites, upstreams};
 use crate::caddy::request::{Action, Flow, Request, unsupported};
 use crate::pattern::Pattern;
 use crate::statement::{Line, Status};
-use crate::table::Table;
-use crate::values::{SCRIPT_PATHS, key, text};
+use crate::table::{Key, Table};
+use crate::values::SCRIPT_PATHS;
 
 /// Looks for the file, runs it if it is a script, and leaves any other to later directives.
 pub(in crate::caddy) fn php_fastcgi(
@@ -46,7 +46,7 @@ pub(in crate::caddy) fn transport(
     let mut route = proxy::route(&upstreams, line, request)?;
 
     let root = request.root(None, line).ok_or_else(|| unsupported(line))?;
-    route.set(key!("fastcgi.root"), text(&root), line);
+    route.set(key!("fastcgi.root"), &root, line);
     for option in own {
         setting(option, request, &mut route).ok_or_else(|| unsupported(option))?;
     }
@@ -59,11 +59,11 @@ pub(in crate::caddy) fn transport(
             .for_route(script.trim_end_matches('?'), request.case)
             .ok_or_else(|| unsupported(line))?
     } else {
-        route.set(key!("files.root"), text(root), line);
+        route.set(key!("files.root"), root, line);
         route.set(key!("php"), true, line);
         "none".to_owned()
     };
-    route.set(key!("fastcgi.script"), text(script), line);
+    route.set(key!("fastcgi.script"), script, line);
 
     line.note(Status::Changed, "for the parameters that scripts get, see docs/guides/php.md");
     Err(Action::Script(route))
@@ -79,11 +79,11 @@ pub(super) fn is_script(line: &Line, request: &mut Request<'_>) -> bool {
 fn setting(line: &Line, request: &mut Request<'_>, route: &mut Table) -> Option<()> {
     match line.words()[..] {
         ["root", folder] => {
-            route.set(key!("fastcgi.root"), text(request.root(Some(folder), line)?), line);
+            route.set(key!("fastcgi.root"), request.root(Some(folder), line)?, line);
         }
         ["env", name, value] => route.set(
-            &format!("fastcgi.params.{}", key(name)),
-            text(request.template(value, line)?),
+            Key::named(key!("fastcgi.params.NAME"), name),
+            request.template(value, line)?,
             line,
         ),
         ["split", ".php"] | ["index" | "try_files", ..] => route.cite(line),

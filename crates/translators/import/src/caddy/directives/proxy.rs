@@ -6,7 +6,6 @@ use crate::caddy::options::time;
 use crate::caddy::request::{Action, Flow, Request, unsupported};
 use crate::statement::{Line, Status};
 use crate::table::Table;
-use crate::values::text;
 
 pub(in crate::caddy) fn reverse_proxy(
     addresses: &[&str],
@@ -28,7 +27,7 @@ pub(super) fn route(
     upstreams
         .tls_host
         .iter()
-        .for_each(|host| request.forwarding.set(key!("rewrite.host"), text(host), line));
+        .for_each(|host| request.forwarding.set(key!("rewrite.host"), host, line));
 
     let mut for_request = line.all("header_up");
     for_request.sort_by_key(|header| headers::phase(&header.rest(1)));

@@ -2,8 +2,8 @@
 
 use crate::caddy::request::{Flow, Request, ResponseRule, unsupported};
 use crate::statement::{Line, Status};
-use crate::table::{HeaderChange, Table};
-use crate::values::{number, text};
+use crate::table::{HeaderChange, Side, Table};
+use crate::values::number;
 
 pub(in crate::caddy) fn redirect(
     arguments: &[&str],
@@ -11,21 +11,24 @@ pub(in crate::caddy) fn redirect(
     request: &mut Request<'_>,
 ) -> Flow {
     let status = match *arguments {
-        [_] | [_, "temporary"] => "302",
-        [_, "permanent"] => "301",
-        [_, status @ ("301" | "302" | "303" | "307" | "308")] => status,
+        [_] | [_, "temporary"] => 302,
+        [_, "permanent"] => 301,
+        [_, status @ ("301" | "302" | "303" | "307" | "308")]
+            if let Some(status) = number(status) =>
+        {
+            status
+        }
         _ => return Err(unsupported(line).into()),
     };
     let to = request.template(arguments[0], line).ok_or_else(|| unsupported(line))?;
 
-    let mut route = Table::default();
     if to.starts_with(['/', '{', '$']) || to.contains("://") {
-        route.set(key!("redirect"), format!("{{ to = {}, status = {status} }}", text(to)), line);
-    } else {
-        // `redirect` takes no relative reference.
-        route.set(key!("respond.status"), status, line);
-        route.header("response", "location", HeaderChange::Set(to), line);
+        return Err(Table::redirect(&to, status, line).into());
     }
+
+    // `redirect` takes no relative reference.
+    let mut route = Table::response(status, line);
+    route.header(Side::Response, "location", HeaderChange::Set(to), line);
     Err(route.into())
 }
 
@@ -78,7 +81,7 @@ pub(in crate::caddy) fn respond(
                 },
             );
         }
-        route.set(key!("respond.body"), text(body), line);
+        route.set(key!("respond.body"), body, line);
     }
     Err(route.into())
 }

@@ -84,7 +84,7 @@ pub(in crate::caddy) fn request_body(line: &Line, request: &mut Request<'_>) -> 
         match option.words()[..] {
             ["max_size", "0"] => {}
             ["max_size", size] if let Some(size) = bytes(size) => {
-                let earlier = request.forwarding.value(key!("max_body_bytes")).and_then(bytes);
+                let earlier = request.forwarding.number(key!("max_body_bytes"));
                 request.forwarding.set(
                     key!("max_body_bytes"),
                     size.min(earlier.unwrap_or(size)),

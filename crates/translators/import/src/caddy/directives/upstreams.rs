@@ -5,8 +5,8 @@ use crate::caddy::request::{Request, unsupported};
 use crate::draft::Pool;
 use crate::statement::Status::{Changed, Missing, Required, Unneeded};
 use crate::statement::{Line, NoteRule};
-use crate::table::{RuleResult, Table};
-use crate::values::{key, list, milliseconds, number, text};
+use crate::table::{Key, RuleResult, Table};
+use crate::values::{list, milliseconds, number, text};
 
 const MAX_PORT_RANGE: usize = 1_000;
 const MAX_RETRIES: u64 = 10;
@@ -57,7 +57,7 @@ const REMARKS: &[NoteRule] = &[
 ];
 
 pub(super) struct Upstreams<'l> {
-    /// The name of the pool, as a TOML value.
+    /// The name of the pool.
     pub(super) pool: String,
     /// The `Host` that targets with TLS get by default.
     pub(super) tls_host: Option<String>,
@@ -83,7 +83,7 @@ pub(super) fn read<'l>(
             .and_then(|word| target_addresses(&word, line, &mut pool.table));
         for address in found.ok_or_else(|| Table::closed(line, "a target needs a fixed address"))? {
             let mut target = Table::default();
-            target.set(key!("address"), text(&address), line);
+            target.set(key!("address"), &address, line);
             pool.targets.push(target);
             targets.push(address);
         }
@@ -140,7 +140,7 @@ fn target_addresses(word: &str, line: &Line, pool: &mut Table) -> Option<Vec<Str
         word.split_once("://").or_else(|| word.split_once('/')).unwrap_or(("", word));
     match scheme {
         "https" => pool.set(key!("tls.verify"), true, line),
-        "h2c" | "unix+h2c" => pool.set(key!("protocol"), text("http2"), line),
+        "h2c" | "unix+h2c" => pool.set(key!("protocol"), "http2", line),
         "" | "http" | "tcp" | "tcp4" | "tcp6" | "unix" => {}
         _ => return None,
     }
@@ -161,36 +161,32 @@ fn target_addresses(word: &str, line: &Line, pool: &mut Table) -> Option<Vec<Str
 
 fn set_defaults(line: &Line, pool: &mut Pool) {
     if pool.targets.len() > 1 {
-        pool.table.set(key!("algorithm"), text("random"), line);
+        pool.table.set(key!("algorithm"), "random", line);
     }
     if line.is("php_fastcgi") || !line.all("transport fastcgi").is_empty() {
-        pool.table.set(key!("protocol"), text("fastcgi"), line);
+        pool.table.set(key!("protocol"), "fastcgi", line);
     }
     if let Some(line) = line.all("health_uri, health_path, health_port").pop() {
-        let defaults = [
-            ("check", "http"),
-            ("interval", "30s"),
-            ("timeout", "5s"),
-            ("expect.status", "200-299"),
-        ];
-        defaults
-            .into_iter()
-            .for_each(|(name, value)| pool.table.set(&format!("health.{name}"), text(value), line));
-        ["health.rise", "health.fall"].into_iter().for_each(|name| pool.table.set(name, 1, line));
+        pool.table.set(key!("health.check"), "http", line);
+        pool.table.set(key!("health.interval"), "30s", line);
+        pool.table.set(key!("health.timeout"), "5s", line);
+        pool.table.set(key!("health.expect.status"), "200-299", line);
+        pool.table.set(key!("health.rise"), 1, line);
+        pool.table.set(key!("health.fall"), 1, line);
     }
 }
 
 fn finish(line: &Line, pool: &mut Table) -> RuleResult {
-    if !pool.has("health.check") {
-        pool.unset("health.");
+    if !pool.has(key!("health.check")) {
+        pool.unset(key!("health"));
     }
 
-    if pool.value(key!("tls.verify")) == Some("false") {
+    if pool.flag(key!("tls.verify")) == Some(false) {
         pool.unset(key!("tls.ca"));
     }
-    match (pool.has("tls"), pool.value(key!("protocol"))) {
-        (true, None) => pool.set(key!("protocol"), text("auto"), line),
-        (true, Some("\"fastcgi\"")) => return Err(unsupported(line)),
+    match (pool.has(key!("tls")), pool.string(key!("protocol"))) {
+        (true, None) => pool.set(key!("protocol"), "auto", line),
+        (true, Some("fastcgi")) => return Err(unsupported(line)),
         _ => {}
     }
     Ok(())
@@ -200,20 +196,20 @@ fn balancing(line: &Line, pool: &mut Pool) -> Option<()> {
     let (name, value) = match line.words()[..] {
         ["lb_policy", "cookie", ref rest @ ..] => {
             line.note(Changed, "clients get a new, signed cookie; set `affinity.secret` to keep it valid over restarts");
-            pool.table.set(key!("affinity.cookie"), text(rest.first().unwrap_or(&"lb")), line);
-            ("affinity.by", text("cookie"))
+            pool.table.set(key!("affinity.cookie"), *rest.first().unwrap_or(&"lb"), line);
+            (key!("affinity.by"), text("cookie"))
         }
         ["lb_policy", "header", name] => {
-            ("affinity.by", text(format!("header:{}", name.to_ascii_lowercase())))
+            (key!("affinity.by"), text(format!("header:{}", name.to_ascii_lowercase())))
         }
         ["lb_policy", "weighted_round_robin", ref weights @ ..] => {
             for (target, weight) in pool.targets.iter_mut().zip(weights) {
                 target.set(key!("weight"), number(weight)?, line);
             }
-            ("algorithm", text("round-robin"))
+            (key!("algorithm"), text("round-robin"))
         }
         ["lb_policy", name @ ("random" | "first" | "round_robin")] => {
-            ("algorithm", text(name.replace('_', "-")))
+            (key!("algorithm"), text(name.replace('_', "-")))
         }
         ["lb_policy", "uri_hash"] => {
             pool.table.set_hash(&["path", "query"], line);
@@ -223,15 +219,15 @@ fn balancing(line: &Line, pool: &mut Pool) -> Option<()> {
             pool.table.set_hash(&[format!("query:{name}")], line);
             return Some(());
         }
-        ["lb_policy", "least_conn"] => ("algorithm", text("least-connections")),
-        ["lb_policy", "random_choose", "2"] => ("algorithm", text("p2c")),
-        ["lb_policy", "ip_hash" | "client_ip_hash"] => ("algorithm", text("rendezvous")),
-        ["max_fails", count] => ("passive.connect_errors", number(count)?.max(1).to_string()),
+        ["lb_policy", "least_conn"] => (key!("algorithm"), text("least-connections")),
+        ["lb_policy", "random_choose", "2"] => (key!("algorithm"), text("p2c")),
+        ["lb_policy", "ip_hash" | "client_ip_hash"] => (key!("algorithm"), text("rendezvous")),
+        ["max_fails", count] => (key!("passive.connect_errors"), number(count)?.max(1).into()),
         ["fail_duration", value] if milliseconds(value, 1) != Some(0) => {
             pool.table.set(key!("passive.max_eject_for"), time(value)?, line);
-            ("passive.eject_for", time(value)?)
+            (key!("passive.eject_for"), time(value)?)
         }
-        ["lb_retries", count] => ("retry.attempts", number(count)?.min(MAX_RETRIES).to_string()),
+        ["lb_retries", count] => (key!("retry.attempts"), number(count)?.min(MAX_RETRIES).into()),
         ["unhealthy_request_count" | "max_conns_per_host", count] => {
             let count = number(count)?;
             pool.targets
@@ -250,20 +246,21 @@ fn balancing(line: &Line, pool: &mut Pool) -> Option<()> {
 fn health(line: &Line, pool: &mut Table) -> Option<()> {
     let value = line.word(1);
     let (name, value) = match line.word(0).strip_prefix("health_")? {
-        "uri" | "path" => ("path", text(value)),
-        "method" => ("method", text(value)),
-        "port" => ("port", number(value)?.to_string()),
-        "passes" => ("rise", number(value)?.to_string()),
-        "fails" => ("fall", number(value)?.to_string()),
+        "uri" | "path" => (key!("health.path"), text(value)),
+        "method" => (key!("health.method"), text(value)),
+        "port" => (key!("health.port"), number(value)?.into()),
+        "passes" => (key!("health.rise"), number(value)?.into()),
+        "fails" => (key!("health.fall"), number(value)?.into()),
         // Caddy then uses its default.
         "interval" | "timeout" if milliseconds(value, 1) == Some(0) => {
             pool.cite(line);
             return Some(());
         }
-        name @ ("interval" | "timeout") => (name, time(value)?),
-        "body" => ("expect.regex", text(value)),
+        "interval" => (key!("health.interval"), time(value)?),
+        "timeout" => (key!("health.timeout"), time(value)?),
+        "body" => (key!("health.expect.regex"), text(value)),
         "status" => (
-            "expect.status",
+            key!("health.expect.status"),
             text(
                 value
                     .strip_suffix("xx")
@@ -272,46 +269,48 @@ fn health(line: &Line, pool: &mut Table) -> Option<()> {
         ),
         "headers" => {
             for header in line.children() {
-                let name = header.word(0).to_ascii_lowercase();
-                let name = if name == "host" { name } else { format!("headers.{}", key(&name)) };
-                pool.set(&format!("health.{name}"), text(header.rest(1).join(", ")), header);
+                pool.set(
+                    Key::probe_header(&header.word(0).to_ascii_lowercase()),
+                    header.rest(1).join(", "),
+                    header,
+                );
             }
             return Some(());
         }
         _ => return None,
     };
 
-    pool.set(&format!("health.{name}"), value, line);
+    pool.set(name, value, line);
     Some(())
 }
 
 fn transport(line: &Line, request: &mut Request<'_>, pool: &mut Table) -> Option<()> {
     let source = request.site.source;
     let (name, value) = match line.words()[..] {
-        ["tls"] if pool.has("tls") => return Some(()),
-        ["tls"] => ("tls.verify", true.to_string()),
-        ["tls_insecure_skip_verify"] => ("tls.verify", false.to_string()),
-        ["tls_server_name", name] => ("tls.server_name", text(request.constant(name, line)?)),
+        ["tls"] if pool.has(key!("tls")) => return Some(()),
+        ["tls"] => (key!("tls.verify"), true.into()),
+        ["tls_insecure_skip_verify"] => (key!("tls.verify"), false.into()),
+        ["tls_server_name", name] => (key!("tls.server_name"), text(request.constant(name, line)?)),
         ["tls_trusted_ca_certs", ref files @ ..] | ["tls_trust_pool", "file", ref files @ ..]
             if line.block.is_none() =>
         {
-            ("tls.ca", list(files.iter().map(|file| source.absolute(file))))
+            (key!("tls.ca"), list(files.iter().map(|file| source.absolute(file))))
         }
         ["tls_client_auth", certificate, key] => {
-            pool.set(key!("tls.certificate"), text(source.absolute(certificate)), line);
-            ("tls.key", text(source.absolute(key)))
+            pool.set(key!("tls.certificate"), source.absolute(certificate), line);
+            (key!("tls.key"), text(source.absolute(key)))
         }
         ["versions", ref versions @ ..] if versions.contains(&"h2c") || versions == ["2"] => {
-            ("protocol", text("http2"))
+            (key!("protocol"), text("http2"))
         }
-        ["versions", "1.1"] => ("protocol", text("http1")),
+        ["versions", "1.1"] => (key!("protocol"), text("http1")),
         ["versions", "1.1", "2"] | ["versions", "2", "1.1"] => return Some(()),
-        ["proxy_protocol", version @ ("v1" | "v2")] => ("send_proxy_protocol", text(version)),
-        ["dial_timeout", value] => ("connect_timeout", time(value)?),
-        ["keepalive", "off"] => ("max_idle", 0.to_string()),
-        ["keepalive", value] => ("keep_alive_timeout", time(value)?),
+        ["proxy_protocol", version @ ("v1" | "v2")] => (key!("send_proxy_protocol"), text(version)),
+        ["dial_timeout", value] => (key!("connect_timeout"), time(value)?),
+        ["keepalive", "off"] => (key!("max_idle"), 0.into()),
+        ["keepalive", value] => (key!("keep_alive_timeout"), time(value)?),
         ["max_response_header", size] => {
-            ("max_head_bytes", bytes(size)?.clamp(1 << 10, 1 << 20).to_string())
+            (key!("max_head_bytes"), bytes(size)?.clamp(1 << 10, 1 << 20).into())
         }
         _ => return None,
     };

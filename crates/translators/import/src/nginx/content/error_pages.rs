@@ -4,8 +4,8 @@ use super::files;
 use crate::nginx::scope::Scope;
 use crate::nginx::variables::Variables;
 use crate::statement::{Line, Status};
-use crate::table::Table;
-use crate::values::{number, text};
+use crate::table::{Key, Table};
+use crate::values::number;
 
 /// nginx's own status for plain HTTP on a TLS port.
 const PLAIN_REQUEST: u64 = 497;
@@ -37,7 +37,7 @@ pub(in crate::nginx) fn translate(
                     && !route.has(key!("rewrite"))
                     && files::is_fallback(scope, target) =>
                 {
-                    route.set(key!("files.fallback"), text(target), line);
+                    route.set(key!("files.fallback"), target, line);
                 }
                 // Where the front script gets all missing files, this only concerns missing scripts.
                 404 if is_page && target.contains(".php") => {
@@ -95,15 +95,14 @@ fn line_for<'l>(scope: &Scope<'l>, status: u64) -> Option<&'l Line> {
 /// Whether the balancer itself can respond with this status.
 fn can_occur(status: u64, route: &Table) -> bool {
     let keys: &[&str] = match status {
-        401 => &["basic_auth", "forward_auth"],
-        403 => &["allow", "deny", "files", "forward_auth"],
-        404 | 405 => &["files"],
-        429 => &["rate_limit"],
-        400 | 408 | 413 | 500 | 502..=504 => &["pool"],
+        401 => &[key!("basic_auth"), key!("forward_auth")],
+        403 => &[key!("allow"), key!("deny"), key!("files"), key!("forward_auth")],
+        404 | 405 => &[key!("files")],
+        429 => &[key!("rate_limit")],
+        400 | 408 | 413 | 500 | 502..=504 => &[key!("pool")],
         _ => &[],
     };
-    keys.iter().any(|key| route.has(key))
-        || route.value(key!("respond.status")) == Some(&status.to_string())
+    keys.iter().any(|key| route.has(key)) || route.status() == Some(status)
 }
 
 fn page(scope: &Scope<'_>, status: u64, target: &str, line: &Line, route: &mut Table) {
@@ -118,7 +117,7 @@ fn page(scope: &Scope<'_>, status: u64, target: &str, line: &Line, route: &mut T
             "the page must be an HTML file that exists, without access rules; see docs/guides/error-pages.md",
         );
     };
-    route.set(&format!("errors.pages.{status}"), text(file), line);
+    route.set(Key::named(key!("errors.pages.NAME"), &status.to_string()), file, line);
     line.note(Status::Changed, "only browsers get the page, and a change to it needs a reload");
 }
 
@@ -148,7 +147,7 @@ fn login(
     match to {
         Some((to, redirect)) => {
             route.cite(line);
-            route.set(key!("forward_auth.login"), text(to), redirect);
+            route.set(key!("forward_auth.login"), to, redirect);
             line.note(Status::Changed, LOGIN_NOTE);
         }
         None => {

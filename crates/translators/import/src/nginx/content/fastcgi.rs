@@ -13,8 +13,8 @@ use crate::nginx::variables::{Variables, has_group};
 use crate::pattern::{Pattern, path_regex};
 use crate::request_set::Field;
 use crate::statement::{Line, Status};
-use crate::table::{RuleResult, Table};
-use crate::values::{SCRIPT_PATHS, key, list, text};
+use crate::table::{Key, RuleResult, Table};
+use crate::values::{SCRIPT_PATHS, list};
 
 /// The parameters that we send, each with the value of nginx's variable of that name.
 const USUAL_PARAMS: &str = "QUERY_STRING REQUEST_METHOD CONTENT_TYPE CONTENT_LENGTH REQUEST_URI DOCUMENT_URI DOCUMENT_ROOT \
@@ -58,13 +58,13 @@ pub(in crate::nginx) fn pass(
         }
         (ScriptFile::Requested { root, prefix }, Some((script, rest))) => {
             if !prefix.is_empty() {
-                route.set(key!("rewrite.strip_prefix"), text(&prefix), pass);
+                route.set(key!("rewrite.strip_prefix"), &prefix, pass);
             }
             (root, format!("{}{rest}", script.strip_prefix(&prefix).unwrap_or(script)))
         }
         (ScriptFile::Fixed { root, script }, Some((name, rest))) => {
             if name != script {
-                route.set("fastcgi.params.SCRIPT_NAME", text(name), pass);
+                route.set(parameter("SCRIPT_NAME"), name, pass);
             }
             (root, script + rest)
         }
@@ -80,7 +80,7 @@ pub(in crate::nginx) fn pass(
         }
     }
     connect(pass, &root, scope, variables, draft, route)?;
-    route.set(key!("fastcgi.script"), text(script), pass);
+    route.set(key!("fastcgi.script"), script, pass);
     Ok(())
 }
 
@@ -132,7 +132,7 @@ pub(in crate::nginx) fn index_scripts<'l>(
     route.set(key!("files.index"), list(listed), line);
     route.set(key!("php"), true, pass);
     connect(pass, &root, &inner, variables, draft, route)?;
-    route.set(key!("fastcgi.script"), text("none"), pass);
+    route.set(key!("fastcgi.script"), "none", pass);
     Ok(())
 }
 
@@ -235,7 +235,7 @@ fn requested_script(
 
     files::set_root(scope, "", variables.uri.clone(), variables, route)?;
     if !route.has(key!("files.root")) {
-        route.set(key!("files.root"), text(root), pass);
+        route.set(key!("files.root"), root, pass);
     }
     if let Some(uri) = &variables.uri {
         uri.write_query(route)?;
@@ -253,7 +253,7 @@ fn split_path(
 ) -> RuleResult<&'static str> {
     let closed = || Table::closed(pass, "the name of this script cannot be expressed");
     let whole = variables.template("$uri", false).ok_or_else(closed)?;
-    route.set("fastcgi.params.SCRIPT_NAME", text(whole), pass);
+    route.set(parameter("SCRIPT_NAME"), whole, pass);
 
     let Some(line) = scope.last("fastcgi_split_path_info") else { return Ok("") };
     let paths = path_regex(line.word(1), false).ok_or_else(closed)?;
@@ -263,7 +263,7 @@ fn split_path(
     if variables.uri.is_some() || !variables.case.use_groups(&paths) {
         return Err(closed());
     }
-    route.set("fastcgi.params.SCRIPT_NAME", text("${1}"), line);
+    route.set(parameter("SCRIPT_NAME"), "${1}", line);
     Ok("${2}")
 }
 
@@ -281,12 +281,11 @@ fn connect(
     );
     proxy::connect(&Destination::new(pass, variables)?, scope, draft, route);
     crate::nginx::cache::translate(pass, scope, variables, route);
-    route.set(key!("fastcgi.root"), text(root), pass);
+    route.set(key!("fastcgi.root"), root, pass);
     scope.last("fastcgi_split_path_info").inspect(|line| route.cite(line));
 
     for line in scope.all("fastcgi_param") {
         let name = line.word(1);
-        let setting = format!("fastcgi.params.{}", key(name));
         let is_named = USUAL_PARAMS.split(' ').any(|usual| usual == name)
             && line.word(2) == format!("${}", name.to_ascii_lowercase());
         if is_named || line.is(OTHER_USUAL_PARAMS) {
@@ -303,16 +302,15 @@ fn connect(
             _ => {
                 // It may restrict the script, as `PHP_ADMIN_VALUE` does.
                 let value = variables.route_template(&line.word(2).replace("$document_root", root));
-                route.set(
-                    &setting,
-                    text(
-                        value
-                            .ok_or_else(|| Table::closed(line, "this value cannot be expressed"))?,
-                    ),
-                    line,
-                );
+                let value =
+                    value.ok_or_else(|| Table::closed(line, "this value cannot be expressed"))?;
+                route.set(parameter(name), value, line);
             }
         }
     }
     Ok(())
+}
+
+fn parameter(name: &str) -> Key {
+    Key::named(key!("fastcgi.params.NAME"), name)
 }

@@ -13,7 +13,7 @@ use crate::request_set::{Field, RequestSet};
 use crate::routes::RequestCase;
 use crate::statement::{Line, Source, Status};
 use crate::table::{RuleResult, Table};
-use crate::values::{list, text};
+use crate::values::list;
 
 /// What `try_files` looks for before its last resort.
 #[derive(Default)]
@@ -206,7 +206,7 @@ pub(in crate::nginx) fn serve(
         route.set(key!("files.extensions"), list(&tried.extensions), line);
     }
     if let Some(path) = tried.other.as_ref().filter(|_| tried.has_uri) {
-        route.set(key!("files.fallback"), text(path), line);
+        route.set(key!("files.fallback"), path, line);
     }
     if let Some(line) = scope.on("autoindex").filter(|_| tried.has_folder) {
         route.set(key!("files.listing"), true, line);
@@ -301,10 +301,8 @@ pub(super) fn set_root(
     }
     line.note(Status::Changed, "hidden files and links that leave the folder are not served; index and fallback pages get the headers of the requested URL");
 
-    route.set(key!("files.root"), text(folder), line);
-    stripped
-        .into_iter()
-        .for_each(|prefix| route.set(key!("rewrite.strip_prefix"), text(prefix), line));
+    route.set(key!("files.root"), folder, line);
+    stripped.into_iter().for_each(|prefix| route.set(key!("rewrite.strip_prefix"), prefix, line));
     uri.iter().for_each(|uri| uri.write_path(route));
     Ok(uri.and_then(|uri| uri.fixed_path().map(str::to_owned)))
 }

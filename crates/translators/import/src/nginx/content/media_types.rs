@@ -7,9 +7,7 @@ use crate::nginx::scope::Scope;
 use crate::nginx::syntax::is_implied;
 use crate::statement::{Line, Status};
 use crate::table::Table;
-use crate::values::{key, text};
-
-const MAX_INLINE_BYTES: usize = 80;
+use crate::values::inline_table;
 
 /// What nginx knows without `types`.
 const BUILT_IN: [(&str, &str); 3] =
@@ -35,9 +33,7 @@ pub(in crate::nginx) fn translate(scope: &Scope<'_>, folder: &Line, route: &mut 
     }
 
     if let Some(types) = types {
-        let pairs: Vec<_> =
-            types.iter().map(|(name, kind)| format!("{} = {}", key(name), text(kind))).collect();
-        route.set(key!("files.types"), inline_table(&pairs), scope.last("types").unwrap_or(folder));
+        route.set(key!("files.types"), inline_table(types), scope.last("types").unwrap_or(folder));
     } else {
         folder.note(Status::Changed, "this file has no `types`, so Evenkeel's own apply; import the whole nginx.conf to keep those of nginx");
     }
@@ -45,19 +41,9 @@ pub(in crate::nginx) fn translate(scope: &Scope<'_>, folder: &Line, route: &mut 
         // That is our default too.
         Some("application/octet-stream") => route.cite(default_line.unwrap_or(folder)),
         Some(default) => {
-            route.set(key!("files.default_type"), text(default), default_line.unwrap_or(folder));
+            route.set(key!("files.default_type"), default, default_line.unwrap_or(folder));
         }
         None => {}
-    }
-}
-
-/// A long table has a line for each pair, and the output moves it to the end of the result.
-fn inline_table(pairs: &[String]) -> String {
-    let line = pairs.join(", ");
-    if line.len() <= MAX_INLINE_BYTES {
-        format!("{{{line}}}")
-    } else {
-        format!("{{\n{},\n}}", pairs.join(",\n"))
     }
 }
 

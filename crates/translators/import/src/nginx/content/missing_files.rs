@@ -3,7 +3,6 @@
 
 use crate::statement::{Line, Status};
 use crate::table::{PATH_REWRITES, Table};
-use crate::values::text;
 
 /// `fallback` is the one file that `missing` serves, if it does that.
 pub(in crate::nginx) fn join(
@@ -12,18 +11,14 @@ pub(in crate::nginx) fn join(
     fallback: Option<String>,
     test: &Line,
 ) -> Table {
-    let agree = |keys: &[&str]| found.part(keys).content() == missing.part(keys).content();
-    let rejects =
-        |route: &Table| route.value(key!("respond.status")).is_some_and(|status| status >= "400");
+    let agree = |keys: &[&str]| found.part(keys) == missing.part(keys);
     let runs_script = missing.has(key!("fastcgi.script")) && !missing.has(key!("php"));
 
-    if agree(&[""])
-        || (found.has(key!("files")) && missing.value(key!("respond.status")) == Some("404"))
-    {
+    if agree(&[""]) || (found.has(key!("files")) && missing.status() == Some(404)) {
         found.cite_all(&missing);
         return found;
     }
-    if rejects(&found) || (found.has(key!("files")) && rejects(&missing)) {
+    if found.is_rejection() || (found.has(key!("files")) && missing.is_rejection()) {
         test.note(
             Status::Changed,
             "where a rule rejects the request, a missing file may get another status",
@@ -40,8 +35,10 @@ pub(in crate::nginx) fn join(
         return Table::closed(test, "files and their last resort need the same access rules");
     }
 
-    if let Some(file) = fallback.filter(|_| agree(&["files.root", "files.types"])) {
-        found.set(key!("files.fallback"), text(file), test);
+    if let Some(file) = fallback
+        && agree(&[key!("files.root"), key!("files.types")])
+    {
+        found.set(key!("files.fallback"), file, test);
         found.cite_all(&missing);
         return found;
     }
@@ -49,7 +46,7 @@ pub(in crate::nginx) fn join(
     // A fixed script does not read the rewritten path.
     let has_same_path = runs_script || agree(&PATH_REWRITES);
     let has_same_pool = !found.has(key!("pool"))
-        || (runs_script && agree(&["pool", "fastcgi.root", "fastcgi.params"]));
+        || (runs_script && agree(&[key!("pool"), key!("fastcgi.root"), key!("fastcgi.params")]));
     if !found.has(key!("files"))
         || !missing.has(key!("pool"))
         || missing.has(key!("files"))
@@ -63,7 +60,7 @@ pub(in crate::nginx) fn join(
     }
 
     missing.add_local_headers(&found);
-    missing.extend(&found.part(&["files", "php"]));
+    missing.extend(&found.part(&[key!("files"), key!("php")]));
     missing.extend(&found.part(&PATH_REWRITES));
     missing.cite_lines(&found);
     missing
