@@ -78,7 +78,8 @@ impl Server {
         } else {
             address(written)
         };
-        let port = port.filter(|_| complete.is_none() && !written.contains(':'));
+        let lacks_port = complete.is_none() && !written.contains(':');
+        let port = if lacks_port { port } else { None };
         if port.is_some_and(|port| port.varies) {
             server.transport.set(key!("keep_port"), true, line);
         }
