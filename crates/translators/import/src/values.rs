@@ -3,7 +3,9 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+pub(crate) use evenkeel_config::contribution::escape_template as verbatim;
 use evenkeel_config::{Data, Table, Value, duration_text};
+use evenkeel_translation::syntax;
 
 /// Our smallest `affinity.table_size`. A larger table than the original's only forgets clients
 /// later.
@@ -48,33 +50,14 @@ pub(crate) fn is_bare(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '-' | '_')
 }
 
-const UNITS_MS: [(&str, u64); 5] =
-    [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
-
 /// One of our durations, in its shortest form.
 pub(crate) fn duration(ms: u64) -> Value {
     duration_text(Duration::from_millis(ms)).into()
 }
 
 /// Reads `5s` or `1h30m`; a number without a unit counts `bare_ms`.
-pub(crate) fn milliseconds(mut word: &str, bare_ms: u64) -> Option<u64> {
-    let mut sum = 0_u64;
-    loop {
-        let (number, rest) =
-            word.split_at(word.find(|c: char| !c.is_ascii_digit()).unwrap_or(word.len()));
-        let (unit, rest) =
-            rest.split_at(rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len()));
-        let size = if unit.is_empty() {
-            bare_ms
-        } else {
-            UNITS_MS.iter().find(|(name, _)| *name == unit)?.1
-        };
-        sum = sum.checked_add(number.parse::<u64>().ok()?.checked_mul(size)?)?;
-        if rest.is_empty() {
-            return Some(sum);
-        }
-        word = rest;
-    }
+pub(crate) fn milliseconds(word: &str, bare_ms: u64) -> Option<u64> {
+    syntax::milliseconds(word, &[("d", 86_400_000), ("", bare_ms)])
 }
 
 /// Reads a whole number.
@@ -84,15 +67,8 @@ pub(crate) fn number(word: &str) -> Option<u64> {
 
 /// Reads `16k`, `1m` or `1g`, as powers of two.
 pub(crate) fn size(word: &str) -> Option<u64> {
-    let word = word.to_ascii_lowercase();
-    [("k", 10), ("m", 20), ("g", 30), ("", 0)]
-        .iter()
-        .find_map(|(unit, bits)| Some(number(word.strip_suffix(unit)?)? << bits))
-}
-
-/// Text that stands for itself in one of our templates.
-pub(crate) fn verbatim(text: &str) -> String {
-    text.replace('{', "{{").replace('}', "}}").replace('$', "$$")
+    let (digits, unit) = syntax::split_size(word);
+    Some(number(digits)? * unit)
 }
 
 /// The value of `rewrite.regex`. Routes treat repeated slashes as one, so the regex must too;

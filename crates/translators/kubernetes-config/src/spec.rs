@@ -2,7 +2,6 @@
 //! without the official definitions fills in none.
 
 pub(crate) mod core;
-pub(crate) mod duration;
 pub(crate) mod gateway;
 pub(crate) mod hostname;
 pub(crate) mod ingress;

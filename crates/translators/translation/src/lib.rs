@@ -1,9 +1,10 @@
 //! What all translators of other systems' configurations share.
 //!
 //! Owns: the conditions of a translated route ([`When`]), the notes on what was not translated
-//! exactly ([`Note`]), and the rule for failing closed ([`fail_closed`]).
+//! exactly ([`Note`]), the rule for failing closed ([`fail_closed`]), and the forms of values that
+//! several systems have ([`syntax`]).
 //!
-//! Does not know: any foreign syntax, or what becomes of the routes.
+//! Does not know: any system's files or objects, or what becomes of the routes.
 //!
 //! ```text
 //! nginx, HAProxy, Caddy, pen ─┐                            ┌─▶ a file
@@ -16,6 +17,7 @@
 
 pub mod fail_closed;
 mod note;
+pub mod syntax;
 mod when;
 
 pub use note::{Note, Status};

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use evenkeel_config::contribution::escape_template;
+use evenkeel_translation::syntax::split_variable;
 use evenkeel_types::Regex;
 use regex_syntax::ast::parse::Parser;
 use regex_syntax::ast::{Ast, RepetitionKind};
@@ -61,9 +62,7 @@ pub(super) fn template(replacement: &str, regex: &Regex) -> String {
     while let Some((text, tail)) = rest.split_once('$') {
         template.push_str(&escape_template(text));
 
-        let braced = tail.strip_prefix('{').and_then(|inner| inner.split_once('}'));
-        let (name, after) = braced
-            .unwrap_or_else(|| tail.split_at(tail.find(|c| !is_name(c)).unwrap_or(tail.len())));
+        let (name, after) = split_variable(tail).unwrap_or_default();
         if name.is_empty() || !name.chars().all(is_name) {
             template.push_str("$$");
             rest = tail.strip_prefix('$').unwrap_or(tail);

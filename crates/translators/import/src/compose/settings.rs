@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use evenkeel_config::{Data, parse_tree};
 use evenkeel_docker_labels::escape_name;
 use evenkeel_docker_labels::template::{self, Scope};
+use evenkeel_translation::syntax::boolean;
 use serde_json::Value as Json;
 
 use super::container_files::ContainerFiles;
@@ -46,7 +47,7 @@ pub(super) struct Settings<'s> {
 
 impl Setting {
     pub(super) fn is_true(&self) -> bool {
-        is_true(&self.value)
+        boolean(&self.value) == Some(true)
     }
 
     /// The parts of its key, in lower case.
@@ -275,11 +276,6 @@ impl<'s> Settings<'s> {
             _ => self.add(file, key, scalar(value)),
         }
     }
-}
-
-/// As for Go's `strconv.ParseBool`.
-pub(super) fn is_true(value: &str) -> bool {
-    ["1", "t", "true"].iter().any(|word| value.eq_ignore_ascii_case(word))
 }
 
 /// The line for a key that no single setting leads to.

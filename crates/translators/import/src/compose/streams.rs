@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_translation::syntax::boolean;
 use serde_json::Value as Json;
 
 use super::routers::{Router, labels};
-use super::settings::{Setting, Settings, is_true};
+use super::settings::{Setting, Settings};
 use crate::draft::{DraftConfig, Listener, Pool, Protocol};
 use crate::request_set::{Field, RequestSet};
 use crate::routes::Route;
@@ -193,7 +194,10 @@ fn is_enabled(container: &Json, settings: &Settings<'_>) -> bool {
     let own = labels(container).find(|(key, _)| key == "enable");
 
     settings.docker_provider().is_some()
-        && own.map_or_else(|| settings.exposes_by_default(), |(_, value)| is_true(value))
+        && own.map_or_else(
+            || settings.exposes_by_default(),
+            |(_, value)| boolean(value) == Some(true),
+        )
 }
 
 /// Whether a key, in lower case, is one that is translated here, or is not about TCP or UDP.

@@ -3,6 +3,8 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
+use evenkeel_translation::syntax::split_variable;
+
 use crate::statement::{Error, IncludeReader, Line, MAX_DEPTH, Statement, Status};
 
 /// The directives that name a file, relative to the configuration.
@@ -209,11 +211,7 @@ pub(super) fn condition_words(line: &Line) -> Option<Vec<&str>> {
 
 /// Splits what follows a `$` into the name of the variable, and the rest.
 pub(super) fn variable(part: &str) -> Option<(&str, &str)> {
-    Some(match part.strip_prefix('{') {
-        Some(inner) => inner.split_once('}')?,
-        None if part.starts_with(|c: char| c.is_ascii_digit()) => part.split_at(1),
-        None => part.split_at(
-            part.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(part.len()),
-        ),
-    })
+    // The name of a group is one digit.
+    let is_group = part.starts_with(|c: char| c.is_ascii_digit());
+    if is_group { Some(part.split_at(1)) } else { split_variable(part) }
 }

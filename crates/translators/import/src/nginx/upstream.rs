@@ -1,6 +1,7 @@
 //! Translates the destination of a `proxy_pass` into a pool.
 
 use evenkeel_config::Value;
+use evenkeel_translation::syntax::hash_input;
 
 use super::scope::Scope;
 use super::syntax::{address, url, without_path};
@@ -315,19 +316,12 @@ fn hashed_parts(key: &str) -> Option<Vec<String>> {
             .trim_start_matches('{')
             .split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
             .next()?;
-        match (name, name.split_once('_')) {
-            ("scheme" | "is_args", _) => {}
-            ("remote_addr" | "binary_remote_addr", _) => parts.push("client-ip".to_owned()),
-            ("host", _) => parts.push("host".to_owned()),
-            ("uri" | "document_uri", _) => parts.push("path".to_owned()),
-            ("args" | "query_string", _) => parts.push("query".to_owned()),
-            ("request_uri", _) => parts.extend(["path", "query"].map(str::to_owned)),
-            (_, Some(("arg", name))) => parts.push(format!("query:{name}")),
-            (_, Some(("cookie", name))) => parts.push(format!("cookie:{name}")),
-            (_, Some(("http", name))) => {
-                parts.push(format!("header:{}", name.replace('_', "-").to_ascii_lowercase()));
-            }
-            _ => return None,
+        match name {
+            "scheme" | "is_args" => {}
+            "document_uri" => parts.push("path".to_owned()),
+            "request_uri" => parts.extend(["path", "query"].map(str::to_owned)),
+            _ if name.starts_with("http_") => parts.push(hash_input(&name.to_ascii_lowercase())?),
+            _ => parts.push(hash_input(name)?),
         }
     }
     (!parts.is_empty()).then_some(parts)

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use evenkeel_config::contribution::{ContributedRoute, escape_regex};
 use evenkeel_config::key;
 use evenkeel_translation::fail_closed::{is_supported, rejecting, widen};
+use evenkeel_translation::syntax::milliseconds;
 use evenkeel_translation::{Path, Text, When};
 
 use super::attach::{Attachment, host};
@@ -16,7 +17,6 @@ use super::policy::RulePolicies;
 use super::sessions::Session;
 use crate::objects::Object;
 use crate::output::{RouteGroup, blank_route};
-use crate::spec::duration::milliseconds;
 use crate::spec::gateway::Reference;
 use crate::spec::routes::{Filter, Match, Method, Pattern, Route, Rule, Timeouts};
 
@@ -262,7 +262,7 @@ fn timeouts(mut route: ContributedRoute, timeouts: &Timeouts) -> ContributedRout
     for (key, written) in
         [("timeouts.total", timeouts.request.as_ref()), ("timeouts.response", of_attempt)]
     {
-        route = match written.map(|text| milliseconds(text)) {
+        route = match written.map(|text| milliseconds(text, &[])) {
             None => route,
             Some(None) => route.invalid("timeouts", "a duration must be such as \"1m30s\""),
             Some(Some(0)) => route.set(key, "1d"),

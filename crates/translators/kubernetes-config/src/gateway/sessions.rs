@@ -2,11 +2,11 @@
 
 use evenkeel_config::contribution::ContributedPool;
 use evenkeel_config::key;
+use evenkeel_translation::syntax::milliseconds;
 
 use crate::endpoints::Backend;
 use crate::kind::ObjectId;
 use crate::pools::with_cookie_secret;
-use crate::spec::duration::milliseconds;
 use crate::spec::routes::{Rule, SessionPersistence};
 
 const MAX_COOKIE_NAME_BYTES: usize = 64;
@@ -49,7 +49,8 @@ impl<'r> Session<'r> {
             pool = pool.set(key!("affinity.path"), path);
         }
         if self.is_permanent()
-            && let Some(time) = self.spec.absolute_timeout.as_deref().and_then(milliseconds)
+            && let Some(time) =
+                self.spec.absolute_timeout.as_deref().and_then(|time| milliseconds(time, &[]))
         {
             pool = pool.set(
                 key!("affinity.max_age"),

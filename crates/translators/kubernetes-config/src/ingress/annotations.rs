@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use evenkeel_config::IngressAnnotations;
 use evenkeel_import::Snippet;
+use evenkeel_translation::syntax::boolean;
 
 use super::default_annotations::ALLOW_LISTS;
-use super::values::{NGINX_PREFIX, boolean, bytes, is_ignored, is_usable, seconds, split_list};
+use super::values::{NGINX_PREFIX, bytes, is_ignored, is_usable, seconds, split_list};
 use super::{default_annotations, snippets};
 use crate::objects::Object;
 use crate::output::Output;

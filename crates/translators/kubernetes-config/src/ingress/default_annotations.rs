@@ -1,7 +1,9 @@
 //! `kubernetes.ingress.default_annotations`, which replace the settings in the ConfigMap of
 //! ingress-nginx.
 
-use super::values::{NGINX_PREFIX, boolean, is_ignored};
+use evenkeel_translation::syntax::boolean;
+
+use super::values::{NGINX_PREFIX, is_ignored};
 use crate::objects::Object;
 use crate::spec::ingress::Ingress;
 

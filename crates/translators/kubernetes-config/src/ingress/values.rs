@@ -1,5 +1,6 @@
 //! Reads the values of annotations, as leniently as ingress-nginx does.
 
+use evenkeel_translation::syntax::{boolean, split_size};
 use ipnet::IpNet;
 
 use super::variables::hash_inputs;
@@ -69,26 +70,13 @@ pub(super) fn split_list(text: &str) -> Vec<&str> {
     text.split(',').map(str::trim).filter(|entry| !entry.is_empty()).collect()
 }
 
-/// With the words of Go's `ParseBool`.
-pub(super) fn boolean(value: &str) -> Option<bool> {
-    match value.to_ascii_lowercase().as_str() {
-        "1" | "t" | "true" => Some(true),
-        "0" | "f" | "false" => Some(false),
-        _ => None,
-    }
-}
-
 pub(super) fn seconds(value: &str) -> Option<u64> {
     value.trim_end_matches('s').parse().ok().filter(|seconds| *seconds > 0)
 }
 
 pub(super) fn bytes(size: &str) -> Option<i64> {
-    let size = size.to_ascii_lowercase();
-    let units = [("k", 10), ("m", 20), ("g", 30), ("", 0)];
-    let (number, shift) =
-        units.into_iter().find_map(|(unit, shift)| Some((size.strip_suffix(unit)?, shift)))?;
-
-    let bytes = number.parse::<u64>().ok()?.saturating_mul(1 << shift);
+    let (number, unit) = split_size(size);
+    let bytes = number.parse::<u64>().ok()?.saturating_mul(unit);
     bytes.min(MAX_SIZE_BYTES).try_into().ok()
 }
 

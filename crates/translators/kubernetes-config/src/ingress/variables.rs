@@ -1,6 +1,7 @@
 //! Translates the variables of nginx in annotations.
 
 use evenkeel_config::contribution::escape_template;
+use evenkeel_translation::syntax::{hash_input, split_variable};
 
 use crate::objects::Object;
 use crate::spec::ingress::Ingress;
@@ -14,7 +15,7 @@ pub(super) fn template(text: &str, ingress: &Object<Ingress>) -> Option<String> 
     let mut parts = text.split('$');
     let mut template = escape_template(parts.next()?);
     for part in parts {
-        let (name, rest) = split_name(part)?;
+        let (name, rest) = split_variable(part)?;
         template.push_str(&variable(name, ingress)?);
         template.push_str(&escape_template(rest));
     }
@@ -29,17 +30,11 @@ pub(super) fn hash_inputs(text: &str) -> Option<Vec<String>> {
     let mut inputs = Vec::new();
     let text = text.replace("${request_uri}", "${uri}${args}").replace("$request_uri", "$uri$args");
     for part in text.split('$').skip(1) {
-        inputs.push(match split_name(part)?.0 {
-            "remote_addr" | "binary_remote_addr" | "proxy_protocol_addr" => "client-ip".to_owned(),
-            "host" | "http_host" | "best_http_host" => "host".to_owned(),
-            "uri" => "path".to_owned(),
-            "args" | "query_string" => "query".to_owned(),
-            other => match other.split_once('_').filter(|(_, name)| !name.is_empty())? {
-                ("arg", name) => format!("query:{name}"),
-                ("cookie", name) => format!("cookie:{name}"),
-                ("http", name) => format!("header:{}", name.replace('_', "-")),
-                _ => return None,
-            },
+        inputs.push(match split_variable(part)?.0 {
+            "proxy_protocol_addr" => "client-ip".to_owned(),
+            "best_http_host" => "host".to_owned(),
+            "arg_" | "cookie_" | "http_" => return None,
+            other => hash_input(other)?,
         });
     }
     (!inputs.is_empty()).then_some(inputs)
@@ -77,13 +72,4 @@ fn of_service(name: &str, ingress: &Ingress) -> Option<String> {
         "service_name" => Some(escape_template(&service.name)),
         _ => service.port.number.map(|number| number.to_string()),
     }
-}
-
-/// Splits what follows a `$` into the name of the variable, and the rest.
-fn split_name(part: &str) -> Option<(&str, &str)> {
-    if let Some(inner) = part.strip_prefix('{') {
-        return inner.split_once('}');
-    }
-    let end = part.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-    Some(part.split_at(end.unwrap_or(part.len())))
 }
