@@ -17,4 +17,4 @@ mod traefik;
 pub use definition::Findings;
 pub use labels::translate;
 pub use report::LabelReport;
-pub use traefik::{escape_name, template};
+pub use traefik::{arguments_of, escape_name, label, objects_below, template};

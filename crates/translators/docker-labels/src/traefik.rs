@@ -38,8 +38,9 @@ use file_service::FileService;
 use middlewares::Environment;
 use objects::{ContainerLabels, Keys, Objects};
 use routes::{Router, Service};
+pub use rule::arguments_of;
 pub(crate) use settings::Settings;
-pub use settings::escape_name;
+pub use settings::{escape_name, objects_below};
 use tls_guards::TlsGuards;
 use unsupported::Unsupported;
 
@@ -387,7 +388,8 @@ impl<'c> Translator<'c> {
 }
 
 /// Traefik's labels are case-insensitive.
-pub(crate) fn label<'c>(container: &'c Json, name: &str) -> Option<&'c str> {
+/// The value of a container's label, whose name may be in any case.
+pub fn label<'c>(container: &'c Json, name: &str) -> Option<&'c str> {
     let mut labels = container["Labels"].as_object()?.iter();
     labels.find(|(key, _)| key.eq_ignore_ascii_case(name))?.1.as_str()
 }

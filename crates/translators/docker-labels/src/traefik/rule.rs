@@ -40,6 +40,13 @@ pub(super) fn mentioned(rule: &str) -> Alternatives<'_> {
     hosts
 }
 
+/// The arguments of each matcher with this name, also in a rule that cannot be parsed as a whole.
+pub fn arguments_of<'r>(rule: &'r str, name: &'static str) -> Vec<&'r str> {
+    let call = format!("{name}(");
+    let calls = rule.split(&call).skip(1).filter_map(|rest| Parser { rest }.arguments(name));
+    calls.flatten().map(|terms| terms[0].argument).collect()
+}
+
 /// Traefik accepts `PathPrefix`, `pathprefix`, `PATHPREFIX` and `Pathprefix`.
 fn known_matcher(written: &str) -> Option<&'static str> {
     let name = MATCHERS.split(' ').find(|name| name.eq_ignore_ascii_case(written))?;
@@ -106,6 +113,10 @@ impl<'r> Parser<'r> {
         let (name, rest) = self.rest.split_once('(')?;
         let name = known_matcher(name.trim())?;
         self.rest = rest;
+        self.arguments(name)
+    }
+
+    fn arguments(&mut self, name: &'static str) -> Option<Alternatives<'r>> {
         // In version 2, a matcher takes several alternatives.
         let mut alternatives: Alternatives<'r> = Vec::new();
         let takes_value = name.starts_with("Header") || name.starts_with("Query");

@@ -170,10 +170,17 @@ pub fn escape_name(name: &str) -> String {
     name.replace('.', "%2E")
 }
 
-/// The objects below a prefix, which is in lower case.
 fn objects<'c>(docker: &'c Docker, prefix: &str) -> Objects<'c> {
+    objects_below(docker.settings.iter().map(|(key, value)| (&**key, &**value)), prefix)
+}
+
+/// Groups keys such as `http.routers.NAME.rule` by the name after `prefix`.
+pub fn objects_below<'c>(
+    pairs: impl Iterator<Item = (&'c str, &'c str)>,
+    prefix: &str,
+) -> Objects<'c> {
     let mut objects = Objects::new();
-    for (key, value) in &docker.settings {
+    for (key, value) in pairs {
         if let Some((start, rest)) = key.split_at_checked(prefix.len())
             && start.eq_ignore_ascii_case(prefix)
         {

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_docker_labels::{arguments_of, objects_below};
 use serde_json::Value as Json;
 
 use super::settings::Settings;
 
-#[derive(Default)]
 pub(super) struct Router<'r> {
     /// In lower case, as are its keys.
     pub(super) name: String,
@@ -22,23 +22,23 @@ impl<'r> Router<'r> {
         settings: &'r Settings<'_>,
         containers: &'r [Json],
     ) -> Vec<Self> {
-        let prefix = format!("{protocol}.routers.");
-        let mut routers = BTreeMap::<_, Self>::new();
-        let mut add = |container: Option<usize>, key: &str, value: &'r str| {
-            let key = key.to_lowercase();
-            if let Some((name, key)) = key.strip_prefix(&prefix).and_then(|own| own.split_once('.'))
-            {
-                let new = || Self { name: name.to_owned(), container, ..Self::default() };
-                let router = routers.entry((container, name.to_owned())).or_insert_with(new);
-                router.keys.insert(key.to_owned(), value);
-            }
-        };
-
-        settings.all.iter().for_each(|setting| add(None, &setting.key, &setting.value));
+        let of_files = settings.all.iter().map(|setting| (&*setting.key, &*setting.value));
+        let mut sources = vec![(None, objects_below(of_files, &format!("{protocol}.routers.")))];
         for (at, container) in containers.iter().enumerate() {
-            labels(container).for_each(|(key, value)| add(Some(at), &key, value));
+            let prefix = format!("traefik.{protocol}.routers.");
+            sources.push((Some(at), objects_below(all_labels(container), &prefix)));
         }
-        routers.into_values().collect()
+
+        let mut routers = BTreeMap::new();
+        for (container, objects) in sources {
+            for (name, mut keys) in objects {
+                keys.remove("");
+                // Names that differ only in case are one router.
+                let new = Self { name: name.to_lowercase(), container, keys: BTreeMap::new() };
+                routers.entry((container, new.name.clone())).or_insert(new).keys.extend(keys);
+            }
+        }
+        routers.into_values().filter(|router| !router.keys.is_empty()).collect()
     }
 
     pub(super) fn get(&self, key: &str) -> Option<&'r str> {
@@ -47,11 +47,8 @@ impl<'r> Router<'r> {
 
     /// Empty for all.
     pub(super) fn entry_points(&self) -> Vec<&'r str> {
-        self.get("entrypoints")
-            .into_iter()
-            .flat_map(|list| list.split(','))
-            .map(str::trim)
-            .collect()
+        let Some(list) = self.get("entrypoints") else { return Vec::new() };
+        list.split(',').map(str::trim).collect()
     }
 
     pub(super) fn has_tls(&self) -> bool {
@@ -66,16 +63,18 @@ impl<'r> Router<'r> {
     /// The arguments of its `Host` or `HostSNI` matchers.
     pub(super) fn hosts(&self) -> impl Iterator<Item = &'r str> {
         let rule = self.get("rule").unwrap_or_default();
-        let calls = rule.split("Host(").skip(1).chain(rule.split("HostSNI(").skip(1));
-        let arguments =
-            calls.flat_map(|call| call.split(')').next().unwrap_or_default().split(','));
-        arguments.map(|host| host.trim().trim_matches(['`', '"']))
+        arguments_of(rule, "Host").into_iter().chain(arguments_of(rule, "HostSNI"))
     }
 }
 
 /// Traefik's labels, by their keys in lower case and without `traefik.`.
 pub(super) fn labels(container: &Json) -> impl Iterator<Item = (String, &str)> {
-    container["Labels"].as_object().into_iter().flatten().filter_map(|(label, value)| {
-        Some((label.to_lowercase().strip_prefix("traefik.")?.to_owned(), value.as_str()?))
+    all_labels(container).filter_map(|(label, value)| {
+        Some((label.to_lowercase().strip_prefix("traefik.")?.to_owned(), value))
     })
+}
+
+pub(super) fn all_labels(container: &Json) -> impl Iterator<Item = (&str, &str)> {
+    let labels = container["Labels"].as_object().into_iter().flatten();
+    labels.filter_map(|(label, value)| Some((&**label, value.as_str()?)))
 }

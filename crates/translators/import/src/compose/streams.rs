@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_docker_labels::{arguments_of, label, objects_below};
 use evenkeel_translation::syntax::boolean;
 use serde_json::Value as Json;
 
-use super::routers::{Router, labels};
+use super::routers::{Router, all_labels, labels};
 use super::settings::{Setting, Settings};
 use crate::draft::{DraftConfig, Listener, Pool, Protocol};
 use crate::request_set::{Field, RequestSet};
@@ -191,13 +192,10 @@ pub(super) fn remove_labels(container: &mut Json) {
 }
 
 fn is_enabled(container: &Json, settings: &Settings<'_>) -> bool {
-    let own = labels(container).find(|(key, _)| key == "enable");
+    let own = label(container, "traefik.enable");
 
     settings.docker_provider().is_some()
-        && own.map_or_else(
-            || settings.exposes_by_default(),
-            |(_, value)| boolean(value) == Some(true),
-        )
+        && own.map_or(settings.exposes_by_default(), |own| boolean(own) == Some(true))
 }
 
 /// Whether a key, in lower case, is one that is translated here, or is not about TCP or UDP.
@@ -214,23 +212,21 @@ fn is_plain_key(key: &str) -> bool {
 
 /// Without the name of a service, the container must have only one.
 fn container_address(container: &Json, protocol: &str, service: Option<&str>) -> Option<String> {
-    let is_its_port = |(label, _): &(&String, &Json)| {
-        let label = label.as_str();
-        label.to_lowercase().starts_with(&format!("traefik.{protocol}.services."))
-            && service.is_none_or(|name| label.split('.').nth(3) == Some(name))
-    };
-    let ports: Vec<_> = container["Labels"].as_object()?.iter().filter(is_its_port).collect();
+    let mut all = objects_below(all_labels(container), &format!("traefik.{protocol}.services."));
+    all.retain(|name, _| service.is_none_or(|wanted| *name == wanted));
 
-    let [(_, port)] = ports[..] else { return None };
-    Some(format!("{}:{}", container["Names"][0].as_str()?, port.as_str()?))
+    let ports: Vec<_> = all.values().flat_map(BTreeMap::values).collect();
+    let [port] = ports[..] else { return None };
+    Some(format!("{}:{port}", container["Names"][0].as_str()?))
 }
 
 /// At least the requests whose server name a rule matches.
 fn server_names(router: &Router<'_>) -> Vec<RequestSet> {
     let rule = router.get("rule").unwrap_or_default();
-    let is_list =
-        rule.split("||").all(|part| part.trim().starts_with("HostSNI(")) && !rule.contains('*');
-    if !is_list {
+    let names_hosts = |part: &str| {
+        part.trim().starts_with("HostSNI(") && !arguments_of(part, "HostSNI").is_empty()
+    };
+    if rule.contains('*') || !rule.split("||").all(names_hosts) {
         return vec![RequestSet::default()];
     }
 
