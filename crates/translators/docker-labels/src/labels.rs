@@ -175,7 +175,7 @@ impl Service<'_> {
     fn shares_pool_with(&self, other: &Self) -> bool {
         // `retry` belongs to one router, but matters less than the cookie.
         let [own, others] = [self, other].map(|one| {
-            one.definition.pool_values.iter().filter(|(key, _)| *key != "retry.attempts")
+            one.definition.pool_values.iter().filter(|(key, _)| *key != key!("retry.attempts"))
         });
 
         self.definition.sticky_service == other.definition.sticky_service

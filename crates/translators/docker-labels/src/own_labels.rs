@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use evenkeel_config::Listener;
 use evenkeel_config::contribution::{ContributedRoute, GuardPrecedence};
+use evenkeel_config::{Listener, key};
 use evenkeel_translation::fail_closed::rejecting;
 use serde_json::Value as Json;
 
@@ -11,7 +11,7 @@ use crate::containers::label;
 use crate::definition::Definition;
 
 /// The route keys that take the place of the container's own pool.
-const ACTIONS: [&str; 4] = ["pool", "split", "respond", "redirect"];
+const ACTIONS: [&str; 4] = [key!("pool"), key!("split"), key!("respond"), key!("redirect")];
 
 /// The routes of the labels `evenkeel.route.NAME.KEY`. All of them reject their requests if the
 /// container may have a guard that cannot be assigned to any.
@@ -81,7 +81,7 @@ fn definition<'c>(
     if !outer_keys.any(|key| key == "when") {
         // A misspelt condition must not make it the route of all requests.
         route = route.invalid(
-            "when.host",
+            key!("when.host"),
             "a route from labels needs a condition; for all requests, write when.path=/**",
         );
     }

@@ -11,21 +11,21 @@ pub(crate) const ANNOTATION_PREFIX: &str = "evenkeel/";
 /// The pool keys that the annotations of a Service may set. The others could reach beyond its
 /// endpoints.
 const ANNOTATED_KEYS: [&str; 15] = [
-    "affinity",
-    "algorithm",
-    "breaker",
-    "connect_timeout",
-    "fail_open",
-    "fail_open_below_percent",
-    "health",
-    "keep_alive_timeout",
-    "limits",
-    "max_idle",
-    "passive",
-    "protocol",
-    "retry",
-    "send_proxy_protocol",
-    "slow_start",
+    key!("affinity"),
+    key!("algorithm"),
+    key!("breaker"),
+    key!("connect_timeout"),
+    key!("fail_open"),
+    key!("fail_open_below_percent"),
+    key!("health"),
+    key!("keep_alive_timeout"),
+    key!("limits"),
+    key!("max_idle"),
+    key!("passive"),
+    key!("protocol"),
+    key!("retry"),
+    key!("send_proxy_protocol"),
+    key!("slow_start"),
 ];
 
 impl Output<'_> {
@@ -82,7 +82,7 @@ impl Output<'_> {
                 continue;
             }
             let pool = annotated.unwrap_or_else(|| plain.clone()).set_word(key, value);
-            annotated = Some(if key == "affinity.by" && value == "cookie" {
+            annotated = Some(if key == key!("affinity.by") && value == "cookie" {
                 with_cookie_secret(pool, backend)
             } else {
                 pool

@@ -136,7 +136,9 @@ fn health_check(options: &Options<'_>, effects: &mut Effects) {
             "status" if *value != "0" => effects.set(key!("health.expect.status"), *value),
             // Go ignores this header.
             "headers.host" => {}
-            _ if key.starts_with("headers.") => effects.set(&format!("health.{key}"), *value),
+            _ if let Some(name) = key.strip_prefix("headers.") => {
+                effects.set(&format!("{}.{name}", key!("health.headers")), *value);
+            }
             _ => {}
         }
     }

@@ -70,10 +70,10 @@ impl Filters<'_, '_, '_> {
                 }
             }
         }
-        route = response.apply(route, "headers.response");
+        route = response.apply(route, key!("headers.response"));
         match redirect {
             Some(redirect) => self.redirect(route, redirect),
-            None => action(self.mirror(request.apply(route, "headers.request"), &mirrors)),
+            None => action(self.mirror(request.apply(route, key!("headers.request")), &mirrors)),
         }
     }
 
@@ -133,8 +133,8 @@ impl Filters<'_, '_, '_> {
                 }
                 (None, Some(new), Some(old)) => {
                     for (key, prefix) in [
-                        ("redirect.strip_prefix", old),
-                        ("redirect.add_prefix", new.trim_end_matches('/')),
+                        (key!("redirect.strip_prefix"), old),
+                        (key!("redirect.add_prefix"), new.trim_end_matches('/')),
                     ] {
                         if !prefix.is_empty() {
                             route = route.set(key, prefix);
@@ -198,9 +198,9 @@ fn cors(mut route: ContributedRoute, cors: &Cors) -> ContributedRoute {
         .set(key!("cors.credentials"), cors.allow_credentials);
     // An empty list allows only what browsers send without asking.
     for (key, list, safelisted) in [
-        ("cors.methods", &cors.allow_methods, &["GET", "HEAD", "POST"][..]),
-        ("cors.headers", &cors.allow_headers, &["accept"]),
-        ("cors.expose", &cors.expose_headers, &[]),
+        (key!("cors.methods"), &cors.allow_methods, &["GET", "HEAD", "POST"][..]),
+        (key!("cors.headers"), &cors.allow_headers, &["accept"]),
+        (key!("cors.expose"), &cors.expose_headers, &[]),
     ] {
         route = match (list.is_empty(), safelisted.is_empty()) {
             (true, false) => route.set(key, safelisted.to_vec()),

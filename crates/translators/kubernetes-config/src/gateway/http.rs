@@ -259,9 +259,10 @@ fn values(patterns: &[Pattern], name: fn(&str) -> String) -> BTreeMap<String, Te
 
 fn timeouts(mut route: ContributedRoute, timeouts: &Timeouts) -> ContributedRoute {
     let of_attempt = timeouts.backend_request.as_ref().or(timeouts.request.as_ref());
-    for (key, written) in
-        [("timeouts.total", timeouts.request.as_ref()), ("timeouts.response", of_attempt)]
-    {
+    for (key, written) in [
+        (key!("timeouts.total"), timeouts.request.as_ref()),
+        (key!("timeouts.response"), of_attempt),
+    ] {
         route = match written.map(|text| milliseconds(text, &[])) {
             None => route,
             Some(None) => route.invalid("timeouts", "a duration must be such as \"1m30s\""),

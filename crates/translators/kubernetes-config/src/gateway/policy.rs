@@ -18,7 +18,7 @@ mod targets;
 use std::collections::HashMap;
 
 use evenkeel_config::contribution::ContributedRoute;
-use evenkeel_config::{Config, Role};
+use evenkeel_config::{Config, Role, key};
 use serde_json::{Map, Value as Json};
 
 use super::Problem;
@@ -257,13 +257,13 @@ impl EffectivePolicy {
     }
 
     fn add(&mut self, keys: Keys, users: Option<&[u8]>) -> Result<(), combine::Conflict> {
-        if self.keys.contains_key("forward_auth") {
+        if self.keys.contains_key(key!("forward_auth")) {
             check_headers(request_headers(&keys))?;
         }
         if let Some(users) = users
             && *self.users.get_or_insert_with(|| users.to_vec()) != users
         {
-            return Err(combine::Conflict::Different("basic_auth".to_owned()));
+            return Err(combine::Conflict::Different(key!("basic_auth").to_owned()));
         }
         combine::add(&mut self.keys, &mut self.overridden, keys)
     }
@@ -291,12 +291,12 @@ fn check_use(keys: &Keys, rule: Option<&Rule>, needs_token: bool) -> Result<(), 
             .map_or(Ok(()), |key| Err(Conflict::NotHttp(key.clone())));
     };
 
-    let replaces_token = keys.contains_key("basic_auth")
+    let replaces_token = keys.contains_key(key!("basic_auth"))
         || keys.get("jwt").is_some_and(|jwt| !combine::only_narrows(jwt));
     if needs_token && replaces_token {
         return Err(Conflict::ListenerToken);
     }
-    if !keys.contains_key("forward_auth") {
+    if !keys.contains_key(key!("forward_auth")) {
         return Ok(());
     }
 
@@ -318,7 +318,7 @@ fn request_headers(keys: &Keys) -> impl Iterator<Item = &str> {
         [at("headers", "/request/set"), at("headers", "/request/add"), at("jwt", "/headers")];
 
     let names = tables.into_iter().flatten().filter_map(Json::as_object).flat_map(Map::keys);
-    names.map(String::as_str).chain(at("basic_auth", "/user_header").and_then(Json::as_str))
+    names.map(String::as_str).chain(at(key!("basic_auth"), "/user_header").and_then(Json::as_str))
 }
 
 /// Fails if one of these headers would mislead the service of another object's `forward_auth`.

@@ -61,13 +61,13 @@ impl AuthUrl {
         mut route: ContributedRoute,
     ) -> ContributedRoute {
         for (key, value) in [
-            ("forward_auth.pool", pool),
-            ("forward_auth.host", &self.authority),
-            ("forward_auth.path", &self.target),
-            ("forward_auth.timeout", TIMEOUT),
-            ("headers.request.set.x-original-url", "{scheme}://{authority}{path}{query}"),
-            ("headers.request.set.x-original-method", "{method}"),
-            ("headers.request.set.x-auth-request-redirect", "{path}{query}"),
+            (key!("forward_auth.pool"), pool),
+            (key!("forward_auth.host"), &self.authority),
+            (key!("forward_auth.path"), &self.target),
+            (key!("forward_auth.timeout"), TIMEOUT),
+            (key!("headers.request.set.x-original-url"), "{scheme}://{authority}{path}{query}"),
+            (key!("headers.request.set.x-original-method"), "{method}"),
+            (key!("headers.request.set.x-auth-request-redirect"), "{path}{query}"),
         ] {
             route = route.set(key, value);
         }

@@ -34,7 +34,7 @@ pub(super) fn route(
     let port = (!listener.trusts_forwarded()).then_some(("x-forwarded-port", port));
     for (name, value) in HEADERS.into_iter().chain(port) {
         if !http.policies.request.drops(|own| own == name) {
-            route = route.set(&format!("headers.request.set.{name}"), value);
+            route = route.set(&format!("{}.{name}", key!("headers.request.set")), value);
         }
     }
 
@@ -66,9 +66,9 @@ fn timeouts(
     mut route: ContributedRoute,
 ) -> ContributedRoute {
     for (key, timeout) in [
-        ("timeouts.body", listener.body_timeout),
-        ("timeouts.response", listener.response_timeout),
-        ("timeouts.send", listener.send_timeout.unwrap_or(listener.write_timeout)),
+        (key!("timeouts.body"), listener.body_timeout),
+        (key!("timeouts.response"), listener.response_timeout),
+        (key!("timeouts.send"), listener.send_timeout.unwrap_or(listener.write_timeout)),
     ] {
         if timeout == OWN_TIMEOUT {
             route = route.set(key, NGINX_TIMEOUT);

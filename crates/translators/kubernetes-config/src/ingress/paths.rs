@@ -141,7 +141,7 @@ fn as_written(
     let Ok(parsed) = regex_syntax::parse(pattern) else {
         let message =
             format!("{text:?} is not a supported regular expression; there is no look-around");
-        let route = route.invalid("when.path", &message);
+        let route = route.invalid(key!("when.path"), &message);
         return (Path::Regex(regex(pattern)), length * RANKS_PER_PATH, route);
     };
     let route = match rewrite_target(annotations, path) {

@@ -41,17 +41,17 @@ pub(super) fn route(
         };
     }
     for (name, key) in [
-        ("proxy-read-timeout", "timeouts.response"),
-        ("proxy-read-timeout", "timeouts.stream_idle"),
-        ("proxy-send-timeout", "timeouts.send"),
+        ("proxy-read-timeout", key!("timeouts.response")),
+        ("proxy-read-timeout", key!("timeouts.stream_idle")),
+        ("proxy-send-timeout", key!("timeouts.send")),
     ] {
         if let Some(timeout) = annotations.timeout(name) {
             route = route.set(key, timeout);
         }
     }
     for (name, key) in [
-        ("upstream-vhost", "rewrite.host"),
-        ("x-forwarded-prefix", "headers.request.set.x-forwarded-prefix"),
+        ("upstream-vhost", key!("rewrite.host")),
+        ("x-forwarded-prefix", key!("headers.request.set.x-forwarded-prefix")),
     ] {
         let Some(text) =
             annotations.get(name).filter(|text| !["$host", "$http_host"].contains(text))
@@ -129,12 +129,12 @@ fn cors(
         annotations.number("cors-max-age").unwrap_or(CORS_MAX_AGE).clamp(1, 30 * DAY_SECONDS);
     route = route.set(key!("cors.max_age"), format!("{max_age}s"));
     for (name, default, key) in [
-        ("cors-allow-methods", CORS_METHODS, "cors.methods"),
-        ("cors-allow-headers", CORS_HEADERS, "cors.headers"),
-        ("cors-expose-headers", "*", "cors.expose"),
+        ("cors-allow-methods", CORS_METHODS, key!("cors.methods")),
+        ("cors-allow-headers", CORS_HEADERS, key!("cors.headers")),
+        ("cors-expose-headers", "*", key!("cors.expose")),
     ] {
         let mut text = annotations.get(name).unwrap_or(default).to_owned();
-        if key == "cors.methods" {
+        if key == key!("cors.methods") {
             text.make_ascii_uppercase();
         }
 

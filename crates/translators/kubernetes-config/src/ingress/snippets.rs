@@ -139,7 +139,7 @@ impl<'s> Blocks<'s> {
                     headers.into_iter().fold(route, |route, (name, value)| match value {
                         USER if has_password => route.set(key!("basic_auth.user_header"), name),
                         USER => route.set_request_header(name, ""),
-                        _ => route.set(&format!("headers.request.set.{name}"), value),
+                        _ => route.set(&format!("{}.{name}", key!("headers.request.set")), value),
                     })
                 }
                 HeaderChange::Set => {

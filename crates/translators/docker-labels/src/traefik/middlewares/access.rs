@@ -61,14 +61,14 @@ pub(super) fn basic_auth(
     {
         return Err(Unsupported::Order("a change of `authorization`"));
     }
-    branch.add_guard("basic_auth", cx)?;
+    branch.add_guard(key!("basic_auth"), cx)?;
 
     branch.route = branch.route.clone().file(&middleware.name, users(middleware, cx)?);
     branch.set(key!("basic_auth.users"), &middleware.name);
     branch.set(key!("basic_auth.realm"), options.text("realm").unwrap_or("traefik"));
 
     if let Some(header) = options.text("headerfield") {
-        if branch.has_guard("forward_auth") {
+        if branch.has_guard(key!("forward_auth")) {
             return Err(Unsupported::Order("`forwardauth`, which must not get `headerfield`"));
         }
         branch.add_guard_header(header)?;

@@ -10,8 +10,14 @@ use super::super::unsupported::Unsupported;
 use super::context::Context;
 
 /// The guards in the order of our filters.
-const GUARDS: [&str; 6] =
-    ["max_body_bytes", "allow", "rate_limit", "max_requests", "basic_auth", "forward_auth"];
+const GUARDS: [&str; 6] = [
+    key!("max_body_bytes"),
+    key!("allow"),
+    key!("rate_limit"),
+    key!("max_requests"),
+    key!("basic_auth"),
+    key!("forward_auth"),
+];
 
 /// Templates by header name. An empty one removes the header.
 type HeaderEdits = BTreeMap<String, String>;
@@ -124,7 +130,7 @@ impl Branch {
     }
 
     pub(in super::super) fn finish(mut self) -> Result<ContributedRoute, Unsupported> {
-        if self.has_guard("forward_auth") {
+        if self.has_guard(key!("forward_auth")) {
             self.set(key!("forward_auth.credentials"), Value::from_iter(&self.credentials));
         }
         if let Some(host) = self.request.remove("host").filter(|host| !host.is_empty()) {
@@ -141,15 +147,17 @@ impl Branch {
             route = route.constraint(case.constraint()?);
         }
 
-        for (side, edits) in [("request", self.request), ("response", self.response)] {
+        for (edits, set_key, remove_key) in [
+            (self.request, key!("headers.request.set"), key!("headers.request.remove")),
+            (self.response, key!("headers.response.set"), key!("headers.response.remove")),
+        ] {
             let (removed, set): (HeaderEdits, HeaderEdits) =
                 edits.into_iter().partition(|(_, value)| value.is_empty());
             if !removed.is_empty() {
-                route =
-                    route.set(&format!("headers.{side}.remove"), Value::from_iter(removed.keys()));
+                route = route.set(remove_key, Value::from_iter(removed.keys()));
             }
             if !set.is_empty() {
-                route = route.set(&format!("headers.{side}.set"), Table::from_iter(set));
+                route = route.set(set_key, Table::from_iter(set));
             }
         }
         Ok(route)

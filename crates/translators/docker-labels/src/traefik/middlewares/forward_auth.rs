@@ -35,7 +35,7 @@ pub(super) fn apply(
     if branch.request.iter().any(|(name, value)| describes_request(name, value, cx)) {
         return Err(Unsupported::Order("a change of a header that describes the request"));
     }
-    branch.add_guard("forward_auth", cx)?;
+    branch.add_guard(key!("forward_auth"), cx)?;
 
     let address = Url::parse(options.required("address")?).filter(|url| url.scheme != "h2c");
     let address = address.ok_or(Unsupported::invalid("address"))?;

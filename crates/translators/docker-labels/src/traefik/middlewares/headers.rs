@@ -79,7 +79,7 @@ fn set_request_header(
     }
 
     // The service must get the header as it was before this rule. It gets these two in any case.
-    if branch.has_guard("forward_auth") && name != "host" && name != "x-forwarded-proto" {
+    if branch.has_guard(key!("forward_auth")) && name != "host" && name != "x-forwarded-proto" {
         if describes_request(&name, value, cx) || branch.request.contains_key(&name) {
             return Err(Unsupported::Order("`forwardauth`, which would get the changed header"));
         }

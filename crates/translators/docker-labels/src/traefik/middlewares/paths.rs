@@ -132,7 +132,7 @@ pub(super) fn replace_regex(
 
 /// `prefix` is the template for what `regex` has matched.
 fn strip(branch: &mut Branch, regex: String, prefix: String, cx: &mut Context<'_>) {
-    if branch.has_guard("forward_auth") {
+    if branch.has_guard(key!("forward_auth")) {
         cx.effects.differs("the authentication service also gets `x-forwarded-prefix`");
     }
     rewrite(branch, &format!("^{regex}/?"), "/");

@@ -23,7 +23,7 @@ pub(super) fn rate_limit(
     let by_header = "sourcecriterion.requestheadername";
     options.only(&["average", "period", "burst", by_header])?;
     let Some(average) = options.positive("average") else { return Ok(()) };
-    branch.add_guard("rate_limit", cx)?;
+    branch.add_guard(key!("rate_limit"), cx)?;
 
     // The smallest unit with a whole number of requests; a number per day is rounded down.
     let period = options.duration("period").unwrap_or(Duration::from_secs(1)).as_nanos();
@@ -50,7 +50,7 @@ pub(super) fn concurrency_limit(
     cx: &mut Context<'_>,
 ) -> Result<(), Unsupported> {
     options.only(&["amount", "sourcecriterion.requesthost"])?;
-    branch.add_guard("max_requests", cx)?;
+    branch.add_guard(key!("max_requests"), cx)?;
 
     branch.set(
         key!("max_requests"),
@@ -67,7 +67,7 @@ pub(super) fn buffering(
 ) -> Result<(), Unsupported> {
     branch.set(key!("buffer.request"), true);
     if let Some(bytes) = options.positive("maxrequestbodybytes") {
-        branch.add_guard("max_body_bytes", cx)?;
+        branch.add_guard(key!("max_body_bytes"), cx)?;
         branch.set(key!("max_body_bytes"), bytes);
         branch.set(key!("buffer.max_bytes"), bytes);
     } else {

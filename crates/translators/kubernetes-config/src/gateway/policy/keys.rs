@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use evenkeel_config::{KeyDefinition, Role, Section, ValueKind, all_sections, policy_roles};
+use evenkeel_config::{KeyDefinition, Role, Section, ValueKind, all_sections, key, policy_roles};
 
 /// These run programs, or need a route that no object can describe.
 const EXCLUDED: [&str; 4] = ["external", "filters", "internal", "scripts"];
@@ -16,9 +16,9 @@ pub(super) struct Replacement {
 }
 
 pub(super) const BACKEND: Replacement =
-    Replacement { table: "forward_auth", key: "pool", reference: "backendRef" };
+    Replacement { table: key!("forward_auth"), key: "pool", reference: "backendRef" };
 pub(super) const SECRET: Replacement =
-    Replacement { table: "basic_auth", key: "users", reference: "secretRef" };
+    Replacement { table: key!("basic_auth"), key: "users", reference: "secretRef" };
 
 /// The keys of `jwt` that take a URL. `jwks` could also name a file.
 pub(super) const URLS: [&str; 2] = ["jwks", "openid"];
