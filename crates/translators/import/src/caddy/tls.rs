@@ -187,11 +187,8 @@ impl TlsContext<'_> {
         for line in block.children() {
             let file = match line.words()[..] {
                 ["mode", mode @ ("require_and_verify" | "verify_if_given")] => {
-                    keys.set(
-                        key!("tls.client_certificate"),
-                        if mode == "verify_if_given" { "optional" } else { "required" },
-                        line,
-                    );
+                    let mode = if mode == "verify_if_given" { "optional" } else { "required" };
+                    keys.set(key!("tls.client_certificate"), mode, line);
                     continue;
                 }
                 ["trusted_ca_cert_file", file] | ["trust_pool", "file", file]

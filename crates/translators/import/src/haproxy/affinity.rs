@@ -66,9 +66,7 @@ fn cookie(line: &Line, table: &mut Table) {
             "domain" if table.has(key!("affinity.domain")) => {
                 line.note(Status::Required, "a cookie has one domain");
             }
-            "domain" => {
-                table.set(key!("affinity.domain"), value.trim_start_matches('.'), line);
-            }
+            "domain" => table.set(key!("affinity.domain"), value.trim_start_matches('.'), line),
             "attr" if let Some(mode) = value.strip_prefix("samesite=") => {
                 table.set(key!("affinity.same_site"), mode, line);
             }

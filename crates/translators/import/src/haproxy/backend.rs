@@ -247,9 +247,7 @@ fn setting(proxy: &Proxy, line: &Line, table: &mut Table) -> Option<()> {
         }
         ["retries", count] => table.set(key!("retry.attempts"), number(count)?, line),
         ["retry-on", ..] => retries::translate(proxy, line, table)?,
-        ["source", _, "usesrc", "client" | "clientip"] => {
-            table.set(key!("source"), "client", line);
-        }
+        ["source", _, "usesrc", "client" | "clientip"] => table.set(key!("source"), "client", line),
         ["source", address] => {
             table.set(key!("source"), address.parse::<std::net::IpAddr>().ok()?.to_string(), line);
         }

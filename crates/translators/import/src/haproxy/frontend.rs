@@ -13,7 +13,7 @@ use crate::request_set::MAX_NETWORKS;
 use crate::routes::explore;
 use crate::statement::{Error, Line, Status};
 use crate::table::{MAX_TIMEOUT_MS, Table};
-use crate::values::{DEFAULT_IDLE_MS, duration, list, number, text};
+use crate::values::{DEFAULT_IDLE_MS, duration, list, number};
 
 /// The most ports of a listener.
 const MAX_PORTS: usize = 1_024;
@@ -230,11 +230,8 @@ fn bind(
                 }
                 ("strict-sni", _) => table.set(key!("tls.reject_unknown_names"), true, line),
                 ("alpn", _) => {
-                    table.set(
-                        key!("tls.alpn"),
-                        list(value.split(',').filter(|name| *name != "http/1.0")),
-                        line,
-                    );
+                    let names = list(value.split(',').filter(|name| *name != "http/1.0"));
+                    table.set(key!("tls.alpn"), names, line);
                 }
                 ("ssl-min-ver", "TLSv1.3") | ("force-tlsv13" | "no-tlsv12", _) => {
                     table.set(key!("tls.min_version"), "1.3", line);
@@ -287,11 +284,8 @@ fn bind(
 fn certificate(sections: &Sections<'_>, file: &str, line: &Line) -> Table {
     let path = sections.path("crt-base", file);
     let mut table = Table::default();
-    table.set(
-        if sections.source.is_folder(&path) { key!("directory") } else { key!("cert") },
-        text(&path),
-        line,
-    );
+    let key = if sections.source.is_folder(&path) { key!("directory") } else { key!("cert") };
+    table.set(key, &path, line);
 
     let key = format!("{path}.key");
     if sections.source.files(&key).is_ok_and(|found| !found.is_empty()) {

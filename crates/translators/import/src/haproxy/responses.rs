@@ -37,11 +37,8 @@ pub(super) fn response(status: u64, mut options: &[&str], line: &Line) -> Option
 /// The response of `monitor-uri`.
 pub(super) fn monitor_page(line: &Line) -> Table {
     let mut table = Table::response(200, line);
-    table.set(
-        key!("respond.body"),
-        "<html><body><h1>200 OK</h1>\nService ready.\n</body></html>\n",
-        line,
-    );
+    let body = "<html><body><h1>200 OK</h1>\nService ready.\n</body></html>\n";
+    table.set(key!("respond.body"), body, line);
     table.header(Side::Response, "content-type", HeaderChange::Set("text/html".to_owned()), line);
     table
 }

@@ -139,16 +139,9 @@ impl<'a> RuleInterpreter<'a> {
             self.keep_tested_headers(&line);
             self.cache.translate(&sections.caches, &mut self.route);
         }
-        self.route.set(
-            key!("pool"),
-            draft.pool(backend::pool(
-                sections,
-                back,
-                ListenPort::new(self.view.port, front),
-                server,
-            )?),
-            &line,
-        );
+        let port = ListenPort::new(self.view.port, front);
+        let pool = backend::pool(sections, back, port, server)?;
+        self.route.set(key!("pool"), draft.pool(pool), &line);
         // Without the setting, HAProxy waits without limit.
         let timeout = back.timeout_ms("server").unwrap_or((MAX_TIMEOUT_MS, back.head.clone()));
         if self.view.layer == Layer::Http {
@@ -507,12 +500,8 @@ impl<'a> RuleInterpreter<'a> {
         for name in ["x-forwarded-host", "x-forwarded-proto"] {
             let field = Field::Header(name.to_owned());
             if self.case.when.texts.contains_key(&field) && !self.view.changed.contains(&field) {
-                self.route.header(
-                    Side::Request,
-                    name,
-                    HeaderChange::Set(format!("{{header:{name}}}")),
-                    line,
-                );
+                let change = HeaderChange::Set(format!("{{header:{name}}}"));
+                self.route.header(Side::Request, name, change, line);
             }
         }
     }
@@ -525,12 +514,8 @@ impl<'a> RuleInterpreter<'a> {
             if name.is_some()
                 || self.view.changed.contains(&Field::Header("x-forwarded-for".to_owned()))
             {
-                self.route.header(
-                    Side::Request,
-                    name.unwrap_or(&"x-forwarded-for"),
-                    HeaderChange::Set("{client_ip}".to_owned()),
-                    line,
-                );
+                let change = HeaderChange::Set("{client_ip}".to_owned());
+                self.route.header(Side::Request, name.unwrap_or(&"x-forwarded-for"), change, line);
             }
             line.note(
                 Status::Changed,

@@ -229,9 +229,7 @@ impl Server {
             ("pool-max-conn", _) => self.shared.set(key!("max_idle"), number(value)?, line),
             ("observe", _) => value.clone_into(&mut self.observed_layer),
             ("error-limit", _) => self.error_limit = number(value)?,
-            ("slowstart", _) => {
-                self.shared.set(key!("slow_start"), time()?, line);
-            }
+            ("slowstart", _) => self.shared.set(key!("slow_start"), time()?, line),
             _ => return self.transport_option(sections, name, value, line),
         }
         Some(())
@@ -246,9 +244,7 @@ impl Server {
     ) -> Option<()> {
         match (name, value) {
             ("send-proxy", _) => self.transport.set(key!("send_proxy_protocol"), "v1", line),
-            ("send-proxy-v2", _) => {
-                self.transport.set(key!("send_proxy_protocol"), "v2", line);
-            }
+            ("send-proxy-v2", _) => self.transport.set(key!("send_proxy_protocol"), "v2", line),
             ("proto" | "alpn", "h2") => self.transport.set(key!("protocol"), "http2", line),
             ("alpn", "h2,http/1.1") => self.transport.set(key!("protocol"), "auto", line),
             ("verify", _) => self.transport.set(key!("tls.verify"), value != "none", line),

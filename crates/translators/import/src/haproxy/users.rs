@@ -44,11 +44,8 @@ impl Users {
             if admitted.groups.as_ref().is_none_or(|all| all.iter().any(|group| user.is_in(group)))
             {
                 let hash = user.hash.get_or_init(|| user.make_hash()).as_ref()?;
-                table.set(
-                    Key::named(key!("basic_auth.hashes.NAME"), user.line.word(1)),
-                    hash,
-                    &user.line,
-                );
+                let key = Key::named(key!("basic_auth.hashes.NAME"), user.line.word(1));
+                table.set(key, hash, &user.line);
             }
         }
         table.has_keys().then_some(table)

@@ -313,11 +313,8 @@ impl<'l> Socket<'l> {
 
         if let Some(line) = default.last("ssl_protocols") {
             let versions = line.rest(1);
-            listener.table.set(
-                key!("tls.min_version"),
-                if versions == ["TLSv1.3"] { "1.3" } else { "1.2" },
-                line,
-            );
+            let version = if versions == ["TLSv1.3"] { "1.3" } else { "1.2" };
+            listener.table.set(key!("tls.min_version"), version, line);
             if versions.iter().any(|version| !matches!(*version, "TLSv1.2" | "TLSv1.3")) {
                 line.note(Status::Changed, "versions before TLS 1.2 are rejected");
             }
@@ -434,11 +431,8 @@ fn client_certificates(scope: &Scope<'_>) -> Table {
             Status::Changed,
             "longer chains of intermediate authorities are accepted than by nginx's default",
         );
-        table.set(
-            key!("tls.client_certificate"),
-            if line.word(1).starts_with("optional") { "optional" } else { "required" },
-            line,
-        );
+        let mode = if line.word(1).starts_with("optional") { "optional" } else { "required" };
+        table.set(key!("tls.client_certificate"), mode, line);
         for (name, key) in
             [("ssl_client_certificate", key!("tls.client_ca")), ("ssl_crl", key!("tls.client_crl"))]
         {

@@ -101,12 +101,8 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
             && let Some(line) = self.scope.last("default_type")
             && !matches!(line.word(1), "text/plain" | "application/octet-stream")
         {
-            route.header(
-                Side::Response,
-                "content-type",
-                HeaderChange::Set(verbatim(line.word(1))),
-                line,
-            );
+            let change = HeaderChange::Set(verbatim(line.word(1)));
+            route.header(Side::Response, "content-type", change, line);
         }
         error_pages::translate(&self.scope, &mut self.script.variables, &mut route);
         response_headers::add(&self.scope, &mut self.script.variables, &mut route);

@@ -154,11 +154,8 @@ impl<'a, 'l> RewriteInterpreter<'a, 'l> {
             .variables
             .template(line.word(2), true)
             .filter(|to| !to.contains('?') && !to.contains("{query}"))?;
-        self.untested_rewrite.set(
-            key!("rewrite.regex"),
-            replacement(&format!("^{}$", pattern.regex()), &to),
-            line,
-        );
+        let rewrite = replacement(&format!("^{}$", pattern.regex()), &to);
+        self.untested_rewrite.set(key!("rewrite.regex"), rewrite, line);
         Some(())
     }
 

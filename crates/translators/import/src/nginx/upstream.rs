@@ -11,7 +11,7 @@ use crate::output::printed;
 use crate::statement::{Line, Status};
 use crate::table::{RuleResult, Table};
 use crate::values::{
-    DEFAULT_RESPONSE_HEAD_BYTES, duration, has_host_name, list, milliseconds, number, size, text,
+    DEFAULT_RESPONSE_HEAD_BYTES, duration, has_host_name, list, milliseconds, number, size,
 };
 
 const MAX_RETRIES: u64 = 10;
@@ -133,11 +133,8 @@ pub(super) fn pool(scope: &Scope<'_>, to: &Destination<'_>) -> Pool {
     let causes = scope.last(&in_module("proxy_next_upstream"));
     if causes.is_none() && pool.targets.len() > 1 && scope.site.top.is("http") {
         // nginx's default is `error timeout`.
-        pool.table.set(
-            key!("retry.on"),
-            list(["connect", "stale", "failure", "timeout"]),
-            upstream.unwrap_or(pass),
-        );
+        let causes = list(["connect", "stale", "failure", "timeout"]);
+        pool.table.set(key!("retry.on"), causes, upstream.unwrap_or(pass));
     }
     limit_retries(&mut pool, causes);
     pool
@@ -146,11 +143,8 @@ pub(super) fn pool(scope: &Scope<'_>, to: &Destination<'_>) -> Pool {
 /// `upstream` is the name of the `upstream` that `pass` leads to, if any.
 fn verification(scope: &Scope<'_>, pass: &Line, upstream: Option<&str>, pool: &mut Table) {
     let verify = scope.on("proxy_ssl_verify");
-    pool.set(
-        key!("tls.verify"),
-        verify.is_some(),
-        verify.or(scope.on("proxy_ssl")).unwrap_or(pass),
-    );
+    let line = verify.or(scope.on("proxy_ssl")).unwrap_or(pass);
+    pool.set(key!("tls.verify"), verify.is_some(), line);
 
     if let Some(name) = upstream.filter(|_| verify.is_some()) {
         pool.set(key!("tls.server_name"), name, pass);
@@ -240,43 +234,40 @@ fn server(line: &Line, heaviest: u64, pool: &mut Pool) {
 
 fn setting(line: &Line, table: &mut Table) -> Option<()> {
     let name = line.word(0).replace("fastcgi_", "proxy_");
-    let (key, value) = match [vec![&*name], line.rest(1)].concat()[..] {
-        ["least_conn"] => (key!("algorithm"), text("least-connections")),
+    match [vec![&*name], line.rest(1)].concat()[..] {
+        ["least_conn"] => table.set(key!("algorithm"), "least-connections", line),
         ["ip_hash"] | ["hash", "$remote_addr" | "$binary_remote_addr"] => {
-            (key!("algorithm"), text("ip-hash"))
+            table.set(key!("algorithm"), "ip-hash", line);
         }
         ["hash", "$remote_addr" | "$binary_remote_addr", "consistent"] => {
-            (key!("algorithm"), text("consistent-hash"))
+            table.set(key!("algorithm"), "consistent-hash", line);
         }
-        ["hash", key] | ["hash", key, "consistent"] => {
-            table.set_hash(&hashed_parts(key)?, line);
-            return Some(());
-        }
-        ["random"] => (key!("algorithm"), text("random")),
-        ["random", "two", ..] => (key!("algorithm"), text("p2c")),
-        ["keepalive", count] => (key!("max_idle"), number(count)?.into()),
+        ["hash", key] | ["hash", key, "consistent"] => table.set_hash(&hashed_parts(key)?, line),
+        ["random"] => table.set(key!("algorithm"), "random", line),
+        ["random", "two", ..] => table.set(key!("algorithm"), "p2c", line),
+        ["keepalive", count] => table.set(key!("max_idle"), number(count)?, line),
         ["keepalive_time", time] => {
-            (key!("max_connection_age"), duration(milliseconds(time, 1_000)?))
+            table.set(key!("max_connection_age"), duration(milliseconds(time, 1_000)?), line);
         }
         ["keepalive_timeout", time] => {
-            (key!("keep_alive_timeout"), duration(milliseconds(time, 1_000)?))
+            table.set(key!("keep_alive_timeout"), duration(milliseconds(time, 1_000)?), line);
         }
         ["zone" | "keepalive_requests" | "resolver", ..]
         | ["proxy_protocol" | "proxy_bind", "off"]
-        | ["proxy_next_upstream", "on"] => return Some(()),
+        | ["proxy_next_upstream", "on"] => {}
         ["proxy_connect_timeout", time] => {
-            (key!("connect_timeout"), duration(milliseconds(time, 1_000)?))
+            table.set(key!("connect_timeout"), duration(milliseconds(time, 1_000)?), line);
         }
-        ["proxy_bind", "$remote_addr", "transparent"] => (key!("source"), text("client")),
-        ["proxy_ssl_name", "$proxy_host"] => return Some(()),
+        ["proxy_bind", "$remote_addr", "transparent"] => table.set(key!("source"), "client", line),
+        ["proxy_ssl_name", "$proxy_host"] => {}
         [_, value, ..] if value.contains('$') => return None,
-        ["proxy_bind", address] => (key!("source"), text(address)),
-        ["proxy_protocol", "on"] => (key!("send_proxy_protocol"), text("v1")),
-        ["proxy_next_upstream_tries", count] => (
-            key!("retry.attempts"),
-            number(count)?.checked_sub(1).filter(|more| *more <= MAX_RETRIES)?.into(),
-        ),
-        ["proxy_next_upstream", "off"] => (key!("retry.attempts"), 0.into()),
+        ["proxy_bind", address] => table.set(key!("source"), address, line),
+        ["proxy_protocol", "on"] => table.set(key!("send_proxy_protocol"), "v1", line),
+        ["proxy_next_upstream_tries", count] => {
+            let more = number(count)?.checked_sub(1).filter(|more| *more <= MAX_RETRIES)?;
+            table.set(key!("retry.attempts"), more, line);
+        }
+        ["proxy_next_upstream", "off"] => table.set(key!("retry.attempts"), 0, line),
         ["proxy_next_upstream", ref causes @ ..] => {
             if causes.contains(&"non_idempotent") {
                 table.set(key!("retry.non_idempotent"), true, line);
@@ -290,21 +281,16 @@ fn setting(line: &Line, table: &mut Table) -> Option<()> {
                 ("timeout", on_timeout),
             ];
             let errors = errors.into_iter().filter(|(_, is_on)| *is_on).map(|(word, _)| word);
-            (
-                key!("retry.on"),
-                list(errors.chain(causes.iter().filter_map(|cause| cause.strip_prefix("http_")))),
-            )
+            let statuses = causes.iter().filter_map(|cause| cause.strip_prefix("http_"));
+            table.set(key!("retry.on"), list(errors.chain(statuses)), line);
         }
-        ["proxy_ssl_name", name] => (key!("tls.server_name"), text(name)),
-        ["proxy_ssl_trusted_certificate", _] if table.flag(key!("tls.verify")) == Some(false) => {
-            return Some(());
-        }
-        ["proxy_ssl_trusted_certificate", file] => (key!("tls.ca"), text(file)),
-        ["proxy_ssl_certificate", file] => (key!("tls.certificate"), text(file)),
-        ["proxy_ssl_certificate_key", file] => (key!("tls.key"), text(file)),
+        ["proxy_ssl_name", name] => table.set(key!("tls.server_name"), name, line),
+        ["proxy_ssl_trusted_certificate", _] if table.flag(key!("tls.verify")) == Some(false) => {}
+        ["proxy_ssl_trusted_certificate", file] => table.set(key!("tls.ca"), file, line),
+        ["proxy_ssl_certificate", file] => table.set(key!("tls.certificate"), file, line),
+        ["proxy_ssl_certificate_key", file] => table.set(key!("tls.key"), file, line),
         _ => return None,
-    };
-    table.set(key, value, line);
+    }
     Some(())
 }
 

@@ -26,11 +26,8 @@ impl NewUri {
     pub(super) fn write_path(&self, route: &mut Table) {
         route.cite(&self.line);
         if self.path != "{path}" {
-            route.set(
-                key!("rewrite.regex"),
-                replacement(&format!("^{}$", self.groups.with_groups()), &self.path),
-                &self.line,
-            );
+            let rewrite = replacement(&format!("^{}$", self.groups.with_groups()), &self.path);
+            route.set(key!("rewrite.regex"), rewrite, &self.line);
         }
     }
 

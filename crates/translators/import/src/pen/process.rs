@@ -264,13 +264,8 @@ impl Process<'_> {
             let (size, sized) = self.number_or("clients_max", 2_048);
             let (ttl_s, timed) = self.number_or("tracking", 0);
             table.set(key!("affinity.table_size"), size.max(MIN_TABLE_SIZE), sized);
-            table.set(
-                key!("affinity.ttl"),
-                duration(
-                    1_000 * if ttl_s == 0 { MAX_TRACKING_S } else { ttl_s.min(MAX_TRACKING_S) },
-                ),
-                timed,
-            );
+            let ttl_s = if ttl_s == 0 { MAX_TRACKING_S } else { ttl_s.min(MAX_TRACKING_S) };
+            table.set(key!("affinity.ttl"), duration(ttl_s * 1_000), timed);
         }
         let (timeout_s, line) = self.number_or("timeout", 3);
         table.set(key!("connect_timeout"), duration(timeout_s.max(1) * 1_000), line);
@@ -289,11 +284,8 @@ impl Process<'_> {
             table.set(key!("retry.attempts"), 0, line);
         }
         if let Some(line) = settings.line("source").or(settings.line("transparent")) {
-            table.set(
-                key!("source"),
-                if line.is("source") { line.word(1) } else { "client" },
-                line,
-            );
+            let source = if line.is("source") { line.word(1) } else { "client" };
+            table.set(key!("source"), source, line);
         }
         table
     }

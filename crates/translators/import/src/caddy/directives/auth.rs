@@ -143,9 +143,7 @@ fn service_header(
 
     match (&*name, &*value) {
         ("host", "{host}" | "{header:host}") => guard.unset(key!("forward_auth.host")),
-        ("host", host) if !host.contains('{') => {
-            guard.set(key!("forward_auth.host"), host, line);
-        }
+        ("host", host) if !host.contains('{') => guard.set(key!("forward_auth.host"), host, line),
         ("x-forwarded-for", "{client_ip}")
         | ("x-forwarded-host", "{host}" | "{header:host}")
         | ("x-forwarded-method", "{method}")

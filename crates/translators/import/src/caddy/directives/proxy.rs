@@ -53,11 +53,8 @@ pub(super) fn route(
                     Status::Changed,
                     "whole bodies are buffered; see docs/guides/buffering.md",
                 );
-                route.set(
-                    key!("buffer.request"),
-                    !line.all("request_buffers, buffer_requests").is_empty(),
-                    option,
-                );
+                let buffers = !line.all("request_buffers, buffer_requests").is_empty();
+                route.set(key!("buffer.request"), buffers, option);
             }
             _ if option.is("header_up, header_down, @*") => {}
             // This includes `handle_response`, which can hide a response or ask a further service.

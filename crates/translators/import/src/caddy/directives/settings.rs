@@ -85,11 +85,8 @@ pub(in crate::caddy) fn request_body(line: &Line, request: &mut Request<'_>) -> 
             ["max_size", "0"] => {}
             ["max_size", size] if let Some(size) = bytes(size) => {
                 let earlier = request.forwarding.number(key!("max_body_bytes"));
-                request.forwarding.set(
-                    key!("max_body_bytes"),
-                    size.min(earlier.unwrap_or(size)),
-                    option,
-                );
+                let smallest = size.min(earlier.unwrap_or(size));
+                request.forwarding.set(key!("max_body_bytes"), smallest, option);
             }
             ["read_timeout" | "write_timeout", _] => {
                 option.note(Status::Missing, "see docs/guides/timeouts.md");

@@ -6,7 +6,7 @@ use crate::draft::Pool;
 use crate::statement::Status::{Changed, Missing, Required, Unneeded};
 use crate::statement::{Line, NoteRule};
 use crate::table::{Key, RuleResult, Table};
-use crate::values::{list, milliseconds, number, text};
+use crate::values::{list, milliseconds, number};
 
 const MAX_PORT_RANGE: usize = 1_000;
 const MAX_RETRIES: u64 = 10;
@@ -193,128 +193,116 @@ fn finish(line: &Line, pool: &mut Table) -> RuleResult {
 }
 
 fn balancing(line: &Line, pool: &mut Pool) -> Option<()> {
-    let (name, value) = match line.words()[..] {
+    let table = &mut pool.table;
+    match line.words()[..] {
         ["lb_policy", "cookie", ref rest @ ..] => {
             line.note(Changed, "clients get a new, signed cookie; set `affinity.secret` to keep it valid over restarts");
-            pool.table.set(key!("affinity.cookie"), *rest.first().unwrap_or(&"lb"), line);
-            (key!("affinity.by"), text("cookie"))
+            table.set(key!("affinity.cookie"), *rest.first().unwrap_or(&"lb"), line);
+            table.set(key!("affinity.by"), "cookie", line);
         }
         ["lb_policy", "header", name] => {
-            (key!("affinity.by"), text(format!("header:{}", name.to_ascii_lowercase())))
+            table.set(key!("affinity.by"), format!("header:{}", name.to_ascii_lowercase()), line);
         }
         ["lb_policy", "weighted_round_robin", ref weights @ ..] => {
             for (target, weight) in pool.targets.iter_mut().zip(weights) {
                 target.set(key!("weight"), number(weight)?, line);
             }
-            (key!("algorithm"), text("round-robin"))
+            table.set(key!("algorithm"), "round-robin", line);
         }
         ["lb_policy", name @ ("random" | "first" | "round_robin")] => {
-            (key!("algorithm"), text(name.replace('_', "-")))
+            table.set(key!("algorithm"), name.replace('_', "-"), line);
         }
-        ["lb_policy", "uri_hash"] => {
-            pool.table.set_hash(&["path", "query"], line);
-            return Some(());
+        ["lb_policy", "uri_hash"] => table.set_hash(&["path", "query"], line),
+        ["lb_policy", "query", name] => table.set_hash(&[format!("query:{name}")], line),
+        ["lb_policy", "least_conn"] => table.set(key!("algorithm"), "least-connections", line),
+        ["lb_policy", "random_choose", "2"] => table.set(key!("algorithm"), "p2c", line),
+        ["lb_policy", "ip_hash" | "client_ip_hash"] => {
+            table.set(key!("algorithm"), "rendezvous", line);
         }
-        ["lb_policy", "query", name] => {
-            pool.table.set_hash(&[format!("query:{name}")], line);
-            return Some(());
+        ["max_fails", count] => {
+            table.set(key!("passive.connect_errors"), number(count)?.max(1), line);
         }
-        ["lb_policy", "least_conn"] => (key!("algorithm"), text("least-connections")),
-        ["lb_policy", "random_choose", "2"] => (key!("algorithm"), text("p2c")),
-        ["lb_policy", "ip_hash" | "client_ip_hash"] => (key!("algorithm"), text("rendezvous")),
-        ["max_fails", count] => (key!("passive.connect_errors"), number(count)?.max(1).into()),
         ["fail_duration", value] if milliseconds(value, 1) != Some(0) => {
-            pool.table.set(key!("passive.max_eject_for"), time(value)?, line);
-            (key!("passive.eject_for"), time(value)?)
+            table.set(key!("passive.max_eject_for"), time(value)?, line);
+            table.set(key!("passive.eject_for"), time(value)?, line);
         }
-        ["lb_retries", count] => (key!("retry.attempts"), number(count)?.min(MAX_RETRIES).into()),
+        ["lb_retries", count] => {
+            table.set(key!("retry.attempts"), number(count)?.min(MAX_RETRIES), line);
+        }
         ["unhealthy_request_count" | "max_conns_per_host", count] => {
             let count = number(count)?;
-            pool.targets
-                .iter_mut()
-                .filter(|_| count > 0)
-                .for_each(|target| target.set(key!("max_connections"), count, line));
-            return Some(());
+            if count > 0 {
+                for target in &mut pool.targets {
+                    target.set(key!("max_connections"), count, line);
+                }
+            }
         }
         _ => return None,
-    };
-
-    pool.table.set(name, value, line);
+    }
     Some(())
 }
 
 fn health(line: &Line, pool: &mut Table) -> Option<()> {
     let value = line.word(1);
-    let (name, value) = match line.word(0).strip_prefix("health_")? {
-        "uri" | "path" => (key!("health.path"), text(value)),
-        "method" => (key!("health.method"), text(value)),
-        "port" => (key!("health.port"), number(value)?.into()),
-        "passes" => (key!("health.rise"), number(value)?.into()),
-        "fails" => (key!("health.fall"), number(value)?.into()),
+    match line.word(0).strip_prefix("health_")? {
+        "uri" | "path" => pool.set(key!("health.path"), value, line),
+        "method" => pool.set(key!("health.method"), value, line),
+        "port" => pool.set(key!("health.port"), number(value)?, line),
+        "passes" => pool.set(key!("health.rise"), number(value)?, line),
+        "fails" => pool.set(key!("health.fall"), number(value)?, line),
         // Caddy then uses its default.
-        "interval" | "timeout" if milliseconds(value, 1) == Some(0) => {
-            pool.cite(line);
-            return Some(());
+        "interval" | "timeout" if milliseconds(value, 1) == Some(0) => pool.cite(line),
+        "interval" => pool.set(key!("health.interval"), time(value)?, line),
+        "timeout" => pool.set(key!("health.timeout"), time(value)?, line),
+        "body" => pool.set(key!("health.expect.regex"), value, line),
+        "status" if let Some(class) = value.strip_suffix("xx") => {
+            pool.set(key!("health.expect.status"), format!("{class}00-{class}99"), line);
         }
-        "interval" => (key!("health.interval"), time(value)?),
-        "timeout" => (key!("health.timeout"), time(value)?),
-        "body" => (key!("health.expect.regex"), text(value)),
-        "status" => (
-            key!("health.expect.status"),
-            text(
-                value
-                    .strip_suffix("xx")
-                    .map_or(value.to_owned(), |class| format!("{class}00-{class}99")),
-            ),
-        ),
+        "status" => pool.set(key!("health.expect.status"), value, line),
         "headers" => {
             for header in line.children() {
-                pool.set(
-                    Key::probe_header(&header.word(0).to_ascii_lowercase()),
-                    header.rest(1).join(", "),
-                    header,
-                );
+                let key = Key::probe_header(&header.word(0).to_ascii_lowercase());
+                pool.set(key, header.rest(1).join(", "), header);
             }
-            return Some(());
         }
         _ => return None,
-    };
-
-    pool.set(name, value, line);
+    }
     Some(())
 }
 
 fn transport(line: &Line, request: &mut Request<'_>, pool: &mut Table) -> Option<()> {
     let source = request.site.source;
-    let (name, value) = match line.words()[..] {
-        ["tls"] if pool.has(key!("tls")) => return Some(()),
-        ["tls"] => (key!("tls.verify"), true.into()),
-        ["tls_insecure_skip_verify"] => (key!("tls.verify"), false.into()),
-        ["tls_server_name", name] => (key!("tls.server_name"), text(request.constant(name, line)?)),
+    match line.words()[..] {
+        ["tls"] if pool.has(key!("tls")) => {}
+        ["tls"] => pool.set(key!("tls.verify"), true, line),
+        ["tls_insecure_skip_verify"] => pool.set(key!("tls.verify"), false, line),
+        ["tls_server_name", name] => {
+            pool.set(key!("tls.server_name"), request.constant(name, line)?, line);
+        }
         ["tls_trusted_ca_certs", ref files @ ..] | ["tls_trust_pool", "file", ref files @ ..]
             if line.block.is_none() =>
         {
-            (key!("tls.ca"), list(files.iter().map(|file| source.absolute(file))))
+            pool.set(key!("tls.ca"), list(files.iter().map(|file| source.absolute(file))), line);
         }
         ["tls_client_auth", certificate, key] => {
             pool.set(key!("tls.certificate"), source.absolute(certificate), line);
-            (key!("tls.key"), text(source.absolute(key)))
+            pool.set(key!("tls.key"), source.absolute(key), line);
         }
         ["versions", ref versions @ ..] if versions.contains(&"h2c") || versions == ["2"] => {
-            (key!("protocol"), text("http2"))
+            pool.set(key!("protocol"), "http2", line);
         }
-        ["versions", "1.1"] => (key!("protocol"), text("http1")),
-        ["versions", "1.1", "2"] | ["versions", "2", "1.1"] => return Some(()),
-        ["proxy_protocol", version @ ("v1" | "v2")] => (key!("send_proxy_protocol"), text(version)),
-        ["dial_timeout", value] => (key!("connect_timeout"), time(value)?),
-        ["keepalive", "off"] => (key!("max_idle"), 0.into()),
-        ["keepalive", value] => (key!("keep_alive_timeout"), time(value)?),
+        ["versions", "1.1"] => pool.set(key!("protocol"), "http1", line),
+        ["versions", "1.1", "2"] | ["versions", "2", "1.1"] => {}
+        ["proxy_protocol", version @ ("v1" | "v2")] => {
+            pool.set(key!("send_proxy_protocol"), version, line);
+        }
+        ["dial_timeout", value] => pool.set(key!("connect_timeout"), time(value)?, line),
+        ["keepalive", "off"] => pool.set(key!("max_idle"), 0, line),
+        ["keepalive", value] => pool.set(key!("keep_alive_timeout"), time(value)?, line),
         ["max_response_header", size] => {
-            (key!("max_head_bytes"), bytes(size)?.clamp(1 << 10, 1 << 20).into())
+            pool.set(key!("max_head_bytes"), bytes(size)?.clamp(1 << 10, 1 << 20), line);
         }
         _ => return None,
-    };
-
-    pool.set(name, value, line);
+    }
     Some(())
 }

@@ -215,11 +215,8 @@ pub(in crate::nginx) fn serve(
     media_types::translate(scope, folder, route);
     // `NAME.gz` may have other access rules than `NAME`.
     let precompressed = scope.on("gzip_static").or(scope.on("brotli_static"));
-    route.set(
-        key!("files.precompressed"),
-        precompressed.is_some(),
-        precompressed.unwrap_or(folder),
-    );
+    let cited = precompressed.unwrap_or(folder);
+    route.set(key!("files.precompressed"), precompressed.is_some(), cited);
     Ok(fixed)
 }
 
