@@ -10,9 +10,10 @@ use std::time::{Duration, Instant, SystemTime};
 use evenkeel_admin::ConnectionSelector;
 use parking_lot::{Mutex, MutexGuard};
 
+use evenkeel_access_sources::prefetch_lists;
 use evenkeel_config::contribution::Rejection;
 use evenkeel_config::{Change, Config, Hints, effective_config};
-use evenkeel_discovery::{NameResolver, prefetch_lists};
+use evenkeel_discovery::NameResolver;
 use evenkeel_fleet::Deployments;
 use evenkeel_net::SessionTickets;
 use evenkeel_peer_channel::{Peer, PeerChannel};

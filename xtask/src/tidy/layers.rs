@@ -77,7 +77,8 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ("deploy", "serde serde_json tokio"),
     ("fleet", "data-encoding serde serde_json tokio"),
     ("peer-sync", "aws-lc-rs serde serde_json tokio toml_edit"),
-    ("discovery", "hickory-proto httpdate ipnet serde_json tokio"),
+    ("discovery", "hickory-proto ipnet serde_json tokio"),
+    ("access-sources", "httpdate serde_json tokio"),
     ("http-client", "http-body-util httpdate hyper hyper-util tokio"),
     ("agent", "data-encoding"),
     // `openssl-probe` only knows where systems keep their authorities.

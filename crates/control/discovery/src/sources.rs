@@ -1,22 +1,18 @@
-//! Watches the discovery sources that list pools' targets, and the key sets for token verification.
+//! Watches the discovery sources that list pools' targets.
 //!
 //! ```text
 //! DNS, file, HTTP, Docker, Consul ──▶ Provider ──▶ listing ──▶ removal limit ──▶ registry
 //!                                                   TargetStore (for the next start) ◀─┘
 //! ```
 
-mod address_lists;
 mod consul;
 mod custom;
 mod dns;
 mod docker;
-mod document;
 pub(crate) mod file;
 mod http;
-mod key_sets;
 mod kubernetes;
 mod listing;
-mod login;
 mod provider;
 mod remote_service;
 mod removal_limit;
@@ -29,17 +25,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_config::{AddressList, Config, Discovery, GeoFile};
-use evenkeel_state::{KeySet, LoginState, Registry};
+use evenkeel_config::{Config, Discovery};
+use evenkeel_state::Registry;
 use evenkeel_types::{PoolName, SplitMix64};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use crate::dns::client_cache::DnsClientCache;
-pub use address_lists::{ListTrial, UnfetchedList, prefetch_lists, try_lists};
 pub use docker::DockerRoutes;
-pub use login::{LoginTrial, try_logins};
 pub use remote_service::{NameResolver, RemoteService};
 use removal_limit::UnlistedTargets;
 use watcher::SourceWatcher;
@@ -72,26 +66,22 @@ pub struct DiscoverySources {
     lookups: Arc<Mutex<DnsClientCache>>,
     /// The configuration whose sources are being watched.
     config: Option<Arc<Config>>,
-    source_tasks: HashMap<PoolName, WatchTask<Discovery>>,
+    source_tasks: HashMap<PoolName, WatchTask>,
     /// See [`DiscoverySources::set_changed_sources`].
     changed_sources: Vec<PoolName>,
-    keys: Vec<WatchTask<KeySet>>,
-    logins: Vec<WatchTask<LoginState>>,
-    lists: Vec<WatchTask<AddressList>>,
-    databases: Vec<WatchTask<GeoFile>>,
     /// Notifies the watchers that `state_dir` has changed.
     state_dir_changed: watch::Sender<()>,
     random: SplitMix64,
 }
 
-/// The task that watches a source or a key set. Dropping it aborts the task.
+/// The task that watches a source. Dropping it aborts the task.
 #[derive(Debug)]
-struct WatchTask<T> {
-    watched: Arc<T>,
+struct WatchTask {
+    watched: Arc<Discovery>,
     task: AbortHandle,
 }
 
-impl<T> Drop for WatchTask<T> {
+impl Drop for WatchTask {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -110,13 +100,14 @@ impl DiscoverySources {
             config: None,
             source_tasks: HashMap::new(),
             changed_sources: Vec::new(),
-            keys: Vec::new(),
-            logins: Vec::new(),
-            lists: Vec::new(),
-            databases: Vec::new(),
             state_dir_changed: watch::Sender::new(()),
             random,
         }
+    }
+
+    /// A resolver that shares its state with those of the discovery sources.
+    pub fn name_resolver(&self) -> NameResolver {
+        NameResolver::new(Arc::clone(&self.registry), Arc::clone(&self.lookups))
     }
 
     /// Names the pools whose inherited targets came from another source, so that the removal limit
@@ -178,80 +169,6 @@ impl DiscoverySources {
             };
             self.source_tasks.insert(pool.name.clone(), source_tasks);
         }
-        self.apply_key_sets(&snapshot.key_sets, first);
-        self.apply_logins(&snapshot.logins);
-        self.apply_lists(&snapshot.base, first);
-    }
-
-    fn apply_lists(&mut self, config: &Config, first: Option<&mpsc::Sender<()>>) {
-        let configured = config.state_dir.as_ref().map(|dir| self.paths.folder.join(dir));
-        let state_dir = configured.or_else(|| self.paths.state_dir.clone());
-
-        let mut before = std::mem::take(&mut self.lists);
-        for list in &config.lists {
-            let is_same =
-                |own: &Arc<AddressList>| own == list && own.content.is_same(&list.content);
-            let known = before.iter().position(|known| is_same(&known.watched));
-
-            let followed = known.map(|index| before.swap_remove(index)).unwrap_or_else(|| {
-                let task = address_lists::follow_list(
-                    Arc::clone(list),
-                    NameResolver::new(Arc::clone(&self.registry), Arc::clone(&self.lookups)),
-                    state_dir.clone(),
-                    SplitMix64::new(self.random.next_u64()),
-                    first.cloned(),
-                );
-                WatchTask { watched: Arc::clone(list), task: tokio::spawn(task).abort_handle() }
-            });
-            self.lists.push(followed);
-        }
-
-        let mut before = std::mem::take(&mut self.databases);
-        for file in config.geo.iter().flat_map(|geo| &geo.files) {
-            let is_same = |own: &GeoFile| own == file && own.content.is_same(&file.content);
-            let known = before.iter().position(|known| is_same(&known.watched));
-
-            self.databases.push(known.map(|index| before.swap_remove(index)).unwrap_or_else(
-                || {
-                    let task =
-                        tokio::spawn(address_lists::follow_database(file.clone())).abort_handle();
-                    WatchTask { watched: Arc::new(file.clone()), task }
-                },
-            ));
-        }
-    }
-
-    /// A start does not wait for these: sessions work without the provider.
-    fn apply_logins(&mut self, all: &[Arc<LoginState>]) {
-        self.logins.retain(|known| all.iter().any(|state| Arc::ptr_eq(&known.watched, state)));
-
-        for state in all {
-            if self.logins.iter().all(|known| !Arc::ptr_eq(&known.watched, state)) {
-                let names =
-                    NameResolver::new(Arc::clone(&self.registry), Arc::clone(&self.lookups));
-                let task = tokio::spawn(login::serve(Arc::clone(state), names)).abort_handle();
-                self.logins.push(WatchTask { watched: Arc::clone(state), task });
-            }
-        }
-    }
-
-    fn apply_key_sets(&mut self, sets: &[Arc<KeySet>], first: Option<&mpsc::Sender<()>>) {
-        let mut before = std::mem::take(&mut self.keys);
-        for set in sets {
-            let known = before.iter().position(|known| Arc::ptr_eq(&known.watched, set));
-            let followed = known.map(|index| before.swap_remove(index)).unwrap_or_else(|| {
-                let task = key_sets::follow(
-                    Arc::clone(&self.registry),
-                    Arc::clone(set),
-                    self.paths.folder.clone(),
-                    NameResolver::new(Arc::clone(&self.registry), Arc::clone(&self.lookups)),
-                    SplitMix64::new(self.random.next_u64()),
-                    first.cloned(),
-                );
-                WatchTask { watched: Arc::clone(set), task: tokio::spawn(task).abort_handle() }
-            });
-            self.keys.push(followed);
-        }
     }
 
     fn spawn_watcher(
@@ -260,7 +177,7 @@ impl DiscoverySources {
         discover: Arc<Discovery>,
         first: Option<&mpsc::Sender<()>>,
         source_changed: bool,
-    ) -> WatchTask<Discovery> {
+    ) -> WatchTask {
         let follower = SourceWatcher {
             registry: Arc::clone(&self.registry),
             pool: pool.clone(),

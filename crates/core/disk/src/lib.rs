@@ -1,7 +1,8 @@
 //! Access to files, above all for workers, which must never wait for a disk.
 //!
 //! Owns: the disk threads, opening files below a folder, reading and sending them, the list of
-//! files that are never served, queues that spill to a file, and replacing a file atomically.
+//! files that are never served, queues that spill to a file, noticing that a file has changed, and
+//! replacing a file atomically.
 //!
 //! Does not know: HTTP, what a file contains, or which system calls a platform has (`evenkeel-net`).
 
@@ -14,6 +15,7 @@ mod replace;
 mod spelling;
 mod spool;
 mod threads;
+mod watched;
 
 pub use acl::has_acl;
 pub use folder::{Folder, FolderEntry, leaves_folder, read_folder};
@@ -24,3 +26,4 @@ pub use replace::{FileAccess, ReplaceOptions, is_protected, replace_file, rewrit
 pub use spelling::is_spelled_exactly;
 pub use spool::{Spool, SpoolLimits};
 pub use threads::{DiskTask, spawn};
+pub use watched::{WatchedFile, describe_io_error};

@@ -1,9 +1,10 @@
-//! Follows the discovery sources of pools, and resolves names.
+//! Follows the discovery sources of pools and the sources of access control, and resolves names.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_access_sources::AccessSources;
 use evenkeel_discovery::{DiscoveryPaths, DiscoverySources, DnsWatcher};
 
 use crate::balancer::Balancer;
@@ -17,7 +18,13 @@ use crate::upgrade::preserved::PreservedState;
 const INITIAL_RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Holds the watchers until they run.
-pub(super) struct Discovery(Option<(DiscoverySources, DnsWatcher)>);
+pub(super) struct Discovery(Option<Watchers>);
+
+struct Watchers {
+    sources: DiscoverySources,
+    access: AccessSources,
+    names: DnsWatcher,
+}
 
 impl Discovery {
     /// Gets the first targets from discovery sources and DNS, waiting a limited time for each. What
@@ -26,21 +33,25 @@ impl Discovery {
     pub(super) async fn start(balancer: &Balancer, preserved: PreservedState) -> Self {
         let dirs = discovery_dirs(balancer.file.as_deref());
         // Start the discovery sources first, since they may list names to resolve.
-        let mut sources = DiscoverySources::new(Arc::clone(&balancer.registry), dirs);
+        let mut sources = DiscoverySources::new(Arc::clone(&balancer.registry), dirs.clone());
         sources.set_changed_sources(carry_over::apply(balancer, preserved).await);
-        sources.start(INITIAL_RESOLVE_TIMEOUT).await;
+
+        let mut access = AccessSources::new(sources.name_resolver(), dirs);
+        tokio::join!(sources.start(INITIAL_RESOLVE_TIMEOUT), access.start(INITIAL_RESOLVE_TIMEOUT));
+
         let mut names = DnsWatcher::new(Arc::clone(&balancer.registry));
         names.resolve_once(INITIAL_RESOLVE_TIMEOUT).await;
-        Self(Some((sources, names)))
+        Self(Some(Watchers { sources, access, names }))
     }
 }
 
 impl Subsystem for Discovery {
     fn run<'f>(&'f mut self, tasks: &'f Tasks) -> BoxFuture<'f, ()> {
         Box::pin(async move {
-            if let Some((sources, names)) = self.0.take() {
+            if let Some(Watchers { sources, access, names }) = self.0.take() {
                 tasks.spawn("name resolution", names.run());
                 tasks.spawn("discovery sources", sources.run());
+                tasks.spawn("access sources", access.run());
             }
         })
     }

@@ -140,14 +140,16 @@ const OTHER_KEYS: [&str; 17] = [
 
 /// Source files that read only what the kernel or a child process wrote, or systemd's unit files,
 /// or that pass the bytes on to the PEM reader or to a client.
-const OTHER_READERS: [&str; 12] = [
+const OTHER_READERS: [&str; 13] = [
     // Reads only what it has written itself.
-    "control/discovery/src/sources/address_lists/stored.rs",
+    "control/access-sources/src/address_lists/stored.rs",
     // Reads the recorded files of releases, in tests.
     "control/fleet/src/released.rs",
     "control/vrrp/src/virtual_mac.rs",
     // Opens a folder only to sync it.
     "core/disk/src/replace.rs",
+    // Returns bytes, which its callers decode.
+    "core/disk/src/watched.rs",
     "core/net/src/process/socket_owner.rs",
     "core/net/src/sys/linux/usage.rs",
     "evenkeel/src/bin/evenkeel/commands/config/import/original.rs",

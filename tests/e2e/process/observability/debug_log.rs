@@ -232,8 +232,9 @@ fn every_crate_that_logs_is_a_known_module() {
         let for_product = manifest.split("[dev-dependencies]").next().unwrap();
         if for_product.contains("\ntracing.workspace") {
             let name = folder.file_name().unwrap().to_str().unwrap();
-            // Two crates log under the names that released filters use.
+            // These crates log under the names that released filters use.
             let modules = match name {
+                "access-sources" => vec!["discovery"],
                 "worker" => vec!["server"],
                 "peer-sync" => vec!["affinity-sync", "drift", "shared-limits"],
                 _ => vec![name],

@@ -125,7 +125,7 @@ impl LookupScheduler {
 
 /// The pause after this many earlier failures: doubled each time, plus up to a quarter, so that
 /// many names that failed together are not retried together.
-pub(crate) fn retry_delay(failures_before: u32, random: u64) -> Duration {
+pub fn retry_delay(failures_before: u32, random: u64) -> Duration {
     let longest = MAX_RETRY_DELAY * 4 / 5;
     let pause = Backoff::doubling(INITIAL_RETRY_DELAY, longest).delay(failures_before);
     let share = u32::try_from(random >> 48).unwrap_or(0);

@@ -1,12 +1,10 @@
 //! Reads this machine's `/etc/hosts` and `/etc/resolv.conf`.
 
-use std::fs::File;
-use std::io::{self, Read};
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_disk::WatchedFile;
 use evenkeel_types::decode_text_lossy;
 use tokio::time::Instant;
 
@@ -64,9 +62,9 @@ impl SystemFiles {
             return false;
         }
         let is_first = self.last_checked.replace(now).is_none();
-        let hosts = self.hosts_file.changed();
+        let hosts = changed(&mut self.hosts_file);
         // The environment also applies if there is no file.
-        let resolv = self.resolv_file.changed().or_else(|| is_first.then(Vec::new));
+        let resolv = changed(&mut self.resolv_file).or_else(|| is_first.then(Vec::new));
         let is_changed = hosts.is_some() || resolv.is_some();
         if let Some(mut text) = hosts {
             self.is_hosts_file_cut = text.len() as u64 > MAX_FILE_BYTES;
@@ -84,66 +82,10 @@ impl SystemFiles {
     }
 }
 
-/// An OS error message without the error number.
-pub(crate) fn describe_io_error(error: &io::Error) -> String {
-    error.to_string().split(" (os error").next().unwrap_or_default().to_lowercase()
-}
-
-/// A file, and what identifies its version.
-#[derive(Debug, Clone)]
-pub(crate) struct WatchedFile {
-    path: PathBuf,
-    stamp: Option<FileStamp>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct FileStamp {
-    inode: u64,
-    bytes: u64,
-    modified: (i64, i64),
-}
-
-impl WatchedFile {
-    pub(crate) fn new(path: PathBuf) -> Self {
-        Self { path, stamp: None }
-    }
-
-    pub(crate) fn path(&self) -> &Path {
-        &self.path
-    }
-
-    /// Reads it again next time, even if it has not changed.
-    pub(crate) fn invalidate(&mut self) {
-        self.stamp = None;
-    }
-
-    /// Its content, if it may have changed. If a file is missing or unreadable, its last content is
-    /// kept, since it may just be being replaced.
-    fn changed(&mut self) -> Option<Vec<u8>> {
-        self.read_changed(MAX_FILE_BYTES + 1).ok().flatten()
-    }
-
-    /// At most `most` bytes of its content; `None` if it has not changed. Only a regular file is
-    /// opened, because opening a pipe would block.
-    pub(crate) fn read_changed(&mut self, max: u64) -> io::Result<Option<Vec<u8>>> {
-        let about = std::fs::metadata(&self.path)?;
-        if !about.is_file() {
-            return Err(io::Error::other("it is not a regular file"));
-        }
-        let stamp = FileStamp {
-            inode: about.ino(),
-            bytes: about.len(),
-            modified: (about.mtime(), about.mtime_nsec()),
-        };
-        if self.stamp == Some(stamp) {
-            return Ok(None);
-        }
-        let mut text = Vec::new();
-        // If it is replaced from here on, its stamp will differ next time.
-        File::open(&self.path)?.take(max).read_to_end(&mut text)?;
-        self.stamp = Some(stamp);
-        Ok(Some(text))
-    }
+/// The content of a file, if it may have changed. If a file is missing or unreadable, its last
+/// content is kept, since it may just be being replaced.
+fn changed(file: &mut WatchedFile) -> Option<Vec<u8>> {
+    file.read_changed(MAX_FILE_BYTES + 1).ok().flatten()
 }
 
 #[cfg(test)]

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use evenkeel_config::TargetList;
 use evenkeel_config::limits::MAX_FILE_BYTES;
+use evenkeel_disk::{WatchedFile, describe_io_error};
 use evenkeel_types::decode_text;
 use tokio::time::sleep;
 
 use super::remote_service::ListingResult;
-use crate::dns::system_files::{WatchedFile, describe_io_error};
 
 /// A file, which is read again when it changes.
 pub(super) struct FileSource {

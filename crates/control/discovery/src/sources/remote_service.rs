@@ -48,7 +48,8 @@ impl NameResolver {
         Self::new(registry, Arc::new(Mutex::new(DnsClientCache::new())))
     }
 
-    pub(super) fn registry(&self) -> &Registry {
+    /// The registry whose `[resolver]` applies.
+    pub fn registry(&self) -> &Registry {
         &self.registry
     }
 

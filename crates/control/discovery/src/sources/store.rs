@@ -7,13 +7,12 @@ use std::time::Duration;
 use evenkeel_config::limits::{MAX_FILE_BYTES, MAX_VALUES};
 use evenkeel_config::parse_json;
 use evenkeel_config::{DiscoverySource, Target, TargetList, targets_of_json, targets_to_json};
-use evenkeel_disk::{ReplaceOptions, replace_file};
+use evenkeel_disk::{ReplaceOptions, WatchedFile, describe_io_error, replace_file};
 use evenkeel_types::PoolName;
 use serde_json::Value as Json;
 use tokio::time::Instant;
 
 use super::listing;
-use crate::dns::system_files::{WatchedFile, describe_io_error};
 
 /// The version of the file format. Readers ignore unknown members, so adding one needs no new
 /// version.

@@ -23,7 +23,7 @@ use crate::dns::scheduler::retry_delay;
 
 /// How many consecutive failures of a source are needed before it is reported, if its targets are
 /// known.
-pub(super) const FAILURE_THRESHOLD: u32 = 2;
+const FAILURE_THRESHOLD: u32 = 2;
 
 /// Watches one pool's discovery source, and applies its results.
 #[derive(Debug)]

@@ -3,11 +3,11 @@
 use std::fmt::Display;
 
 use evenkeel_config::{AddressList, AddressRanges, ServiceUrl};
+use evenkeel_discovery::NameResolver;
 use tokio::task::spawn_blocking;
 
 use super::content::Update;
-use crate::sources::document::{self, DocumentError};
-use crate::sources::remote_service::NameResolver;
+use crate::document::{self, DocumentError};
 
 const ACCEPT: &str = "text/plain, */*;q=0.1";
 /// What CrowdSec's mirror says with status 404 while it bans nobody. A wrong path has another text.

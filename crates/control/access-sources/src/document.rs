@@ -4,10 +4,9 @@ use std::time::{Duration, SystemTime};
 
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{ServiceUrl, ServiceUrlTls, redirected_url};
+use evenkeel_discovery::{NameResolver, RemoteService};
 use evenkeel_http_client::{Bytes, Error, Response, StatusCode, retry_after};
 use tokio::time::timeout;
-
-use super::remote_service::{NameResolver, RemoteService};
 
 const MAX_REDIRECTS: usize = 5;
 const MAX_ERROR_BYTES: usize = 256;

@@ -6,13 +6,13 @@ use evenkeel_config::limits::MAX_SECRET_BYTES;
 use evenkeel_config::{
     KeySource, OpenId, Secret, SecretSource, ServiceUrl, redirected_url, unwrap_secret,
 };
+use evenkeel_discovery::NameResolver;
+use evenkeel_disk::{WatchedFile, describe_io_error};
 use evenkeel_http_client::Error;
 use evenkeel_types::decode_text;
 use serde_json::Value;
 
-use crate::dns::system_files::{WatchedFile, describe_io_error};
-use crate::sources::document::{self, Document};
-use crate::sources::remote_service::NameResolver;
+use crate::document::{self, Document};
 
 /// The client for one configured URL.
 pub(super) struct KeySetClient {

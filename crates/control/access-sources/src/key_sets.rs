@@ -8,19 +8,19 @@ use std::time::Duration;
 
 use evenkeel_config::JwksLocation;
 use evenkeel_config::limits::MAX_CERTIFICATE_BYTES;
+use evenkeel_discovery::{NameResolver, retry_delay};
+use evenkeel_disk::{WatchedFile, describe_io_error};
 use evenkeel_state::{KeySet, Registry};
 use evenkeel_types::SplitMix64;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use self::fetch::KeySetClient;
-use super::remote_service::NameResolver;
-use super::watcher::FAILURE_THRESHOLD;
-use crate::dns::scheduler::retry_delay;
-use crate::dns::system_files::{WatchedFile, describe_io_error};
 
 /// How often to look whether a file has changed.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// How many fetches in a row must fail before that is reported, if the set has keys.
+const FAILURE_THRESHOLD: u32 = 2;
 
 /// Where the keys of one set are.
 enum KeyLocation {
@@ -30,7 +30,6 @@ enum KeyLocation {
 
 /// Keeps a key set up to date until aborted. Drops `first` after the first result or failure.
 pub(super) async fn follow(
-    registry: Arc<Registry>,
     set: Arc<KeySet>,
     folder: impl AsRef<Path>,
     names: NameResolver,
@@ -43,14 +42,15 @@ pub(super) async fn follow(
             KeyLocation::File(WatchedFile::new(folder.as_ref().join(name)))
         }
         JwksLocation::Url(endpoint) => {
-            KeyLocation::Url(Box::new(KeySetClient::new(endpoint, folder.as_ref(), names)))
+            KeyLocation::Url(Box::new(KeySetClient::new(endpoint, folder.as_ref(), names.clone())))
         }
     };
+    let registry = names.registry();
     let mut failures = 0;
     loop {
         set.refresher.begin_fetch();
         let are_keys_new =
-            match source.next(&set).await.and_then(|text| apply(&registry, &set, text)) {
+            match source.next(&set).await.and_then(|text| apply(registry, &set, text)) {
                 Ok(is_new) => {
                     failures = 0;
                     Some(is_new)

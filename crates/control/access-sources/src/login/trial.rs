@@ -5,12 +5,12 @@ use std::time::{Duration, SystemTime};
 
 use evenkeel_auth::login::{LoginError, Metadata, Tokens};
 use evenkeel_config::{Config, ForwardedTrust, Listener, LoginProvider};
+use evenkeel_discovery::NameResolver;
 use evenkeel_route::HostPattern;
 use evenkeel_state::Registry;
 use evenkeel_types::{BindAddr, Reason};
 
 use super::client::{AddressTrial, ProviderClient, TRIAL, trial_attempt};
-use crate::sources::remote_service::NameResolver;
 
 /// ID tokens are accepted with twice as much.
 const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(60);

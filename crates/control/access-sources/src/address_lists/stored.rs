@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::{AddressList, AddressRanges};
-use evenkeel_disk::{ReplaceOptions, replace_file};
+use evenkeel_disk::{ReplaceOptions, describe_io_error, replace_file};
 use evenkeel_state::ReachedLimits;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use crate::dns::system_files::describe_io_error;
+use super::LOG_TARGET;
 
 const VERSION: u32 = 1;
 /// The delay between writes grows, because a list may have megabytes.
@@ -44,7 +44,7 @@ pub(super) async fn store(
     let Err(error) = write(list, folder).await else { return true };
     let title = format!("list {}", list.name);
     let path = folder.join(file_name(list));
-    warn!("{title}: it cannot be stored in {}: {}", path.display(), describe_io_error(&error));
+    warn!(target: LOG_TARGET, "{title}: it cannot be stored in {}: {}", path.display(), describe_io_error(&error));
 
     let mut delay = MIN_RETRY_DELAY;
     loop {

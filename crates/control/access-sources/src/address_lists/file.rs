@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use evenkeel_config::limits::MAX_DATA_BYTES;
 use evenkeel_config::{AddressList, AddressRanges, GeoFile};
+use evenkeel_disk::{WatchedFile, describe_io_error};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::warn;
 
+use super::LOG_TARGET;
 use super::content::{Update, record};
-use crate::dns::system_files::{WatchedFile, describe_io_error};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A list that has changed for this many polls in a row is taken as it is, so that entries can leave it.
@@ -48,14 +49,14 @@ pub(super) async fn follow_list_file(list: &Arc<AddressList>, path: &Path) {
 
         // A download that fails often leaves an empty file.
         if had_entries && list.content.with(AddressRanges::entries) == Some(0) {
-            warn!("{title}: its file has become empty, so the list has no address");
+            warn!(target: LOG_TARGET, "{title}: its file has become empty, so the list has no address");
         }
     };
     follow(path, parse, apply).await;
 }
 
 /// Runs until it is aborted.
-pub(in crate::sources) async fn follow_database(file: GeoFile) {
+pub(crate) async fn follow_database(file: GeoFile) {
     let title = format!("database {}", file.name);
     let shared = file.clone();
     let parse = move |version: Version| {

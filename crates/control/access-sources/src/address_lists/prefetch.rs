@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::{AccessList, AddressGroup, AddressList, AddressRanges, Config};
+use evenkeel_discovery::NameResolver;
 use evenkeel_state::Registry;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::content::Update;
 use super::fetch::fetch;
-use crate::sources::remote_service::NameResolver;
 
 /// How long a reload waits for new lists.
 const PREFETCH_TIMEOUT: Duration = Duration::from_secs(5);

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::{AddressList, AddressRanges};
+use evenkeel_discovery::{NameResolver, retry_delay};
 use evenkeel_types::SplitMix64;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -23,9 +24,9 @@ pub(super) use self::file::follow_database;
 use self::file::follow_list_file;
 pub use self::prefetch::{ListTrial, UnfetchedList, prefetch_lists, try_lists};
 use self::size_guard::SizeGuard;
-use super::remote_service::NameResolver;
-use crate::dns::scheduler::retry_delay;
 
+/// The name of this module in released log filters.
+const LOG_TARGET: &str = "evenkeel_discovery::sources::address_lists";
 /// A longer `Retry-After` is cut to this, or to `refresh` if that is longer.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3_600);
 
@@ -81,7 +82,7 @@ async fn follow_urls(
                 list.content.set(update.content);
                 let problem = located(&list.urls[index], "it is empty");
                 if list.content.set_error(Some(problem.clone())) {
-                    warn!("{title}: {problem}; it is fetched again soon");
+                    warn!(target: LOG_TARGET, "{title}: {problem}; it is fetched again soon");
                 }
                 retry = Some(delay);
             }

@@ -3,6 +3,8 @@
 use evenkeel_config::Live;
 use tracing::{debug, info, warn};
 
+use super::LOG_TARGET;
+
 /// Content that can be used.
 pub(super) struct Update<T> {
     pub(super) content: T,
@@ -15,7 +17,7 @@ pub(super) fn record<T>(title: &str, live: &Live<T>, result: Result<Update<T>, S
     let (problem, effect) = match result {
         Ok(Update { content, skipped }) => {
             live.set(content);
-            debug!("{title}: refreshed");
+            debug!(target: LOG_TARGET, "{title}: refreshed");
             (skipped, "the other lines are used")
         }
         Err(error) if live.is_known() => (Some(error), "its last valid content stays in use"),
@@ -24,8 +26,8 @@ pub(super) fn record<T>(title: &str, live: &Live<T>, result: Result<Update<T>, S
 
     if live.set_error(problem.clone()) {
         match problem {
-            Some(problem) => warn!("{title}: {problem}; {effect}"),
-            None => info!("{title}: it can be read again"),
+            Some(problem) => warn!(target: LOG_TARGET, "{title}: {problem}; {effect}"),
+            None => info!(target: LOG_TARGET, "{title}: it can be read again"),
         }
     }
 }

@@ -9,6 +9,7 @@ use evenkeel_auth::login::{
     TokenRequest, Tokens,
 };
 use evenkeel_config::{Admission, LoginProvider, RouteLogin, ServiceUrl, redirected_url};
+use evenkeel_discovery::{NameResolver, RemoteService};
 use evenkeel_http_client::{Bytes, Error, Request, Response};
 use evenkeel_state::ReturnedLogin;
 use evenkeel_types::{Reason, decode_text};
@@ -16,8 +17,8 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use crate::sources::document;
-use crate::sources::remote_service::{NameResolver, RemoteService};
+use super::LOG_TARGET;
+use crate::document;
 
 /// For each request. A browser waits meanwhile.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -111,7 +112,7 @@ impl ProviderClient {
                 return Err(error);
             }
             self.refusal_warning.call_once(|| {
-                warn!("login {}: {error}; only the claims of ID tokens are used", self.config.name);
+                warn!(target: LOG_TARGET, "login {}: {error}; only the claims of ID tokens are used", self.config.name);
             });
         }
         Ok(CompletedLogin { session, logout_hint: tokens.into_logout_hint(metadata) })

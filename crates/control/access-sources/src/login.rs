@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_auth::login::{CompletedLogin, LoginError};
+use evenkeel_discovery::NameResolver;
 use evenkeel_state::{LoginCall, LoginState, ReturnedLogin};
 use evenkeel_types::Reason;
 use tokio::sync::Semaphore;
@@ -15,8 +16,9 @@ use tracing::{info, warn};
 
 use self::client::{AddressTrial, ProviderClient};
 pub use self::trial::{LoginTrial, try_logins};
-use super::remote_service::NameResolver;
 
+/// The name of this module in released log filters.
+const LOG_TARGET: &str = "evenkeel_discovery::sources::login";
 /// Between checks that no browser has asked for. They keep `evenkeel status` true.
 const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -33,8 +35,12 @@ async fn keep_checking(state: &LoginState, client: &ProviderClient) {
     loop {
         let result = client.metadata().await;
         match (&state.status().error, &result) {
-            (None, Err(error)) => warn!("login {name}: nobody can log in: {error}"),
-            (Some(_), Ok(_)) => info!("login {name}: the provider responds again"),
+            (None, Err(error)) => {
+                warn!(target: LOG_TARGET, "login {name}: nobody can log in: {error}")
+            }
+            (Some(_), Ok(_)) => {
+                info!(target: LOG_TARGET, "login {name}: the provider responds again")
+            }
             _ => {}
         }
 
@@ -101,7 +107,7 @@ async fn try_address(state: &LoginState, client: &ProviderClient, address: &str)
 
     if let AddressTrial::Rejected(detail) = client.try_address(&metadata, address).await {
         let error = LoginError::new(Reason::LoginAddressRejected, detail);
-        warn!("login {}: {}: {error}", state.config.name, error.reason);
+        warn!(target: LOG_TARGET, "login {}: {}: {error}", state.config.name, error.reason);
         state.record_login(Some(error));
     }
 }
