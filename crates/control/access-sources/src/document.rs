@@ -6,6 +6,7 @@ use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{ServiceUrl, ServiceUrlTls, redirected_url};
 use evenkeel_discovery::{NameResolver, RemoteService};
 use evenkeel_http_client::{Bytes, Error, Response, StatusCode, retry_after};
+use tokio::task::JoinError;
 use tokio::time::timeout;
 
 const MAX_REDIRECTS: usize = 5;
@@ -20,7 +21,7 @@ pub(super) struct Document {
     pub(super) body: Vec<u8>,
 }
 
-/// Why there is no document.
+/// Why a server or a file has provided no valid content.
 #[derive(Debug, Default, thiserror::Error)]
 #[error("{message}")]
 pub(super) struct DocumentError {
@@ -34,6 +35,12 @@ pub(super) struct DocumentError {
 impl From<String> for DocumentError {
     fn from(message: String) -> Self {
         Self { message, ..Self::default() }
+    }
+}
+
+impl From<JoinError> for DocumentError {
+    fn from(_: JoinError) -> Self {
+        "an internal error".to_owned().into()
     }
 }
 
@@ -60,7 +67,8 @@ pub(super) async fn get(
         let reply = reply.map_err(located)?;
 
         let is_redirect = matches!(reply.status.as_u16(), 301..=303 | 307 | 308);
-        let Some(location) = reply.header("location").filter(|_| is_redirect) else {
+        let location = if is_redirect { reply.header("location") } else { None };
+        let Some(location) = location else {
             if reply.status != StatusCode::OK {
                 return Err(DocumentError {
                     message: located(Error::Status(reply.status)),

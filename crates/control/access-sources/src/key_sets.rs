@@ -2,20 +2,22 @@
 
 mod fetch;
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_auth::jwt::VerifyingKeys;
 use evenkeel_config::JwksLocation;
 use evenkeel_config::limits::MAX_CERTIFICATE_BYTES;
-use evenkeel_discovery::{NameResolver, retry_delay};
-use evenkeel_disk::{WatchedFile, describe_io_error};
-use evenkeel_state::{KeySet, Registry};
-use evenkeel_types::SplitMix64;
-use tokio::sync::mpsc;
+use evenkeel_discovery::{MAX_RETRY_DELAY, NameResolver};
+use evenkeel_disk::WatchedFile;
+use evenkeel_state::KeySet;
 use tokio::time::timeout;
 
 use self::fetch::KeySetClient;
+use crate::document::DocumentError;
+use crate::file::read_changed;
+use crate::refresh::{Retry, Schedule, Source, StartupGuard, keep_fresh};
 
 /// How often to look whether a file has changed.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -28,90 +30,97 @@ enum KeyLocation {
     Url(Box<KeySetClient>),
 }
 
-/// Keeps a key set up to date until aborted. Drops `first` after the first result or failure.
+struct KeySetSource {
+    set: Arc<KeySet>,
+    location: KeyLocation,
+    names: NameResolver,
+    /// Whether the latest fetch has brought new keys; `None` if it has failed.
+    are_keys_new: Option<bool>,
+}
+
+struct FetchedKeys {
+    keys: VerifyingKeys,
+    text: Vec<u8>,
+}
+
+/// Keeps a key set up to date until aborted. Relative paths start at `folder`.
 pub(super) async fn follow(
     set: Arc<KeySet>,
-    folder: impl AsRef<Path>,
+    folder: PathBuf,
     names: NameResolver,
-    mut random: SplitMix64,
-    mut first: Option<mpsc::Sender<()>>,
+    startup: StartupGuard,
 ) {
-    let mut source = match &set.source.location {
+    let location = match &set.source.location {
         JwksLocation::Secret(_) => return,
         JwksLocation::PublicKey(name) | JwksLocation::JwksFile(name) => {
-            KeyLocation::File(WatchedFile::new(folder.as_ref().join(name)))
+            KeyLocation::File(WatchedFile::new(folder.join(name)))
         }
         JwksLocation::Url(endpoint) => {
-            KeyLocation::Url(Box::new(KeySetClient::new(endpoint, folder.as_ref(), names.clone())))
+            KeyLocation::Url(Box::new(KeySetClient::new(endpoint, &folder, names.clone())))
         }
     };
-    let registry = names.registry();
-    let mut failures = 0;
-    loop {
-        set.refresher.begin_fetch();
-        let are_keys_new =
-            match source.next(&set).await.and_then(|text| apply(registry, &set, text)) {
-                Ok(is_new) => {
-                    failures = 0;
-                    Some(is_new)
-                }
-                Err(what) => {
-                    failures += 1;
-                    source.forget();
-                    if failures >= FAILURE_THRESHOLD || !set.is_known() {
-                        registry.credentials().record_keys(&set, Err(what));
-                    }
-                    None
-                }
-            };
-        drop(first.take());
-        let interval = match (&source, failures) {
-            (KeyLocation::File(_), _) => POLL_INTERVAL,
-            (KeyLocation::Url(_), 0) => set.source.refresh,
-            (KeyLocation::Url(_), _) => retry_delay(failures - 1, random.next_u64()),
+
+    keep_fresh(KeySetSource { set, location, names, are_keys_new: None }, startup).await;
+}
+
+impl Source for KeySetSource {
+    type Content = FetchedKeys;
+    type Error = DocumentError;
+
+    async fn fetch(&mut self) -> Result<Option<FetchedKeys>, DocumentError> {
+        self.set.refresher.begin_fetch();
+        self.are_keys_new = Some(false);
+
+        let text = match &mut self.location {
+            KeyLocation::Url(client) => Some(client.fetch(&self.set.source).await?),
+            KeyLocation::File(file) => read_changed(file, MAX_CERTIFICATE_BYTES).await?,
         };
-        set.refresher.end_fetch(are_keys_new, interval);
-        while let Some(pause) = set.refresher.time_to_fetch() {
-            let _ = timeout(pause, set.refresher.requested()).await;
-        }
-    }
-}
+        let Some(text) = text else { return Ok(None) };
 
-/// Applies the keys in this text, if there is one. Returns whether they are new.
-fn apply(registry: &Registry, set: &KeySet, text: Option<Vec<u8>>) -> Result<bool, String> {
-    let Some(text) = text else { return Ok(false) };
-    let location = &set.source.location;
-    let is_new = registry.credentials().record_keys(set, Ok(location.read(&text)?));
-    if is_new && let Some(skipped) = location.skipped_keys(&text) {
-        registry.credentials().report_skipped_keys(set, skipped);
+        let keys = self.set.source.location.read(&text)?;
+        Ok(Some(FetchedKeys { keys, text }))
     }
-    Ok(is_new)
-}
 
-impl KeyLocation {
-    /// The text that is there now; `None`: it has not changed.
-    async fn next(&mut self, set: &KeySet) -> Result<Option<Vec<u8>>, String> {
-        match self {
-            Self::Url(client) => client.fetch(&set.source).await.map(Some),
-            Self::File(watched) => {
-                let mut looked = watched.clone();
-                // A disk may be slow, and a network file system may hang.
-                let read = tokio::task::spawn_blocking(move || {
-                    let text = looked.read_changed(MAX_CERTIFICATE_BYTES as u64);
-                    (looked, text)
-                });
-                let (looked, text) = read.await.map_err(|_| "an internal error".to_owned())?;
-                *watched = looked;
-                text.map_err(|error| describe_io_error(&error))
-            }
+    fn apply(&mut self, FetchedKeys { keys, text }: FetchedKeys) {
+        let credentials = self.names.registry().credentials();
+        let is_new = credentials.record_keys(&self.set, Ok(keys));
+        self.are_keys_new = Some(is_new);
+
+        if is_new && let Some(skipped) = self.set.source.location.skipped_keys(&text) {
+            credentials.report_skipped_keys(&self.set, skipped);
         }
     }
 
-    /// Forces a file to be read again even if it looks unchanged, since the writer may not have
-    /// finished.
-    fn forget(&mut self) {
-        if let Self::File(watched) = self {
-            watched.invalidate();
+    fn report(&mut self, error: DocumentError, failures: u32) {
+        self.are_keys_new = None;
+
+        // The writer may not have finished, so read the file again even if it looks unchanged.
+        if let KeyLocation::File(file) = &mut self.location {
+            file.invalidate();
+        }
+
+        if failures >= FAILURE_THRESHOLD || !self.set.is_known() {
+            self.names.registry().credentials().record_keys(&self.set, Err(error.message));
+        }
+    }
+
+    fn schedule(&self) -> Schedule {
+        match self.location {
+            KeyLocation::File(_) => Schedule::every(POLL_INTERVAL),
+            KeyLocation::Url(_) => Schedule {
+                interval: self.set.source.refresh,
+                retry: Retry::BackoffUpTo(MAX_RETRY_DELAY),
+            },
+        }
+    }
+
+    /// A token with an unknown key moves the next fetch forward.
+    async fn wait(&mut self, delay: Duration) {
+        let refresher = &self.set.refresher;
+        refresher.end_fetch(self.are_keys_new, delay);
+
+        while let Some(pause) = refresher.time_to_fetch() {
+            let _ = timeout(pause, refresher.requested()).await;
         }
     }
 }

@@ -9,8 +9,10 @@
 
 mod address_lists;
 mod document;
+mod file;
 mod key_sets;
 mod login;
+mod refresh;
 mod tasks;
 
 pub use address_lists::{ListTrial, UnfetchedList, prefetch_lists, try_lists};

@@ -6,7 +6,7 @@ mod trial;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_auth::login::{CompletedLogin, LoginError};
+use evenkeel_auth::login::{CompletedLogin, LoginError, Metadata};
 use evenkeel_discovery::NameResolver;
 use evenkeel_state::{LoginCall, LoginState, ReturnedLogin};
 use evenkeel_types::Reason;
@@ -16,6 +16,7 @@ use tracing::{info, warn};
 
 use self::client::{AddressTrial, ProviderClient};
 pub use self::trial::{LoginTrial, try_logins};
+use crate::refresh::{Retry, Schedule, Source, keep_fresh};
 
 /// The name of this module in released log filters.
 const LOG_TARGET: &str = "evenkeel_discovery::sources::login";
@@ -27,26 +28,47 @@ const MAX_CONCURRENT_CALLS: usize = 64;
 /// Runs until it is aborted. Calls in progress still finish then.
 pub(super) async fn serve(state: Arc<LoginState>, names: NameResolver) {
     let client = Arc::new(ProviderClient::new(Arc::clone(&state.config), names));
-    tokio::join!(keep_checking(&state, &client), serve_calls(&state, &client));
+    let metadata = MetadataSource { state: Arc::clone(&state), client: Arc::clone(&client) };
+    tokio::join!(keep_fresh(metadata, None), serve_calls(&state, &client));
 }
 
-async fn keep_checking(state: &LoginState, client: &ProviderClient) {
-    let name = &state.config.name;
-    loop {
-        let result = client.metadata().await;
-        match (&state.status().error, &result) {
-            (None, Err(error)) => {
-                warn!(target: LOG_TARGET, "login {name}: nobody can log in: {error}")
-            }
-            (Some(_), Ok(_)) => {
-                info!(target: LOG_TARGET, "login {name}: the provider responds again")
-            }
-            _ => {}
-        }
+/// The metadata of a provider. Fetching it also shows whether the provider responds.
+struct MetadataSource {
+    state: Arc<LoginState>,
+    client: Arc<ProviderClient>,
+}
 
-        let interval = if result.is_ok() { CHECK_INTERVAL } else { RETRY_INTERVAL };
-        state.record_check(result);
-        let _ = timeout(interval, state.check_wanted()).await;
+impl Source for MetadataSource {
+    type Content = Metadata;
+    type Error = LoginError;
+
+    async fn fetch(&mut self) -> Result<Option<Metadata>, LoginError> {
+        self.client.metadata().await.map(Some)
+    }
+
+    fn apply(&mut self, metadata: Metadata) {
+        if self.state.status().error.is_some() {
+            let name = &self.state.config.name;
+            info!(target: LOG_TARGET, "login {name}: the provider responds again");
+        }
+        self.state.record_check(Ok(metadata));
+    }
+
+    fn report(&mut self, error: LoginError, _failures: u32) {
+        if self.state.status().error.is_none() {
+            let name = &self.state.config.name;
+            warn!(target: LOG_TARGET, "login {name}: nobody can log in: {error}");
+        }
+        self.state.record_check(Err(error));
+    }
+
+    fn schedule(&self) -> Schedule {
+        Schedule { interval: CHECK_INTERVAL, retry: Retry::After(RETRY_INTERVAL) }
+    }
+
+    /// A worker may request an earlier check for a browser.
+    async fn wait(&mut self, delay: Duration) {
+        let _ = timeout(delay, self.state.check_wanted()).await;
     }
 }
 

@@ -1,13 +1,11 @@
 //! Runs one task for each source of the current configuration.
 
-use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::{AddressList, Config, GeoFile};
 use evenkeel_discovery::{DiscoveryPaths, NameResolver};
 use evenkeel_state::{KeySet, LoginState};
-use evenkeel_types::SplitMix64;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
@@ -21,24 +19,10 @@ pub struct AccessSources {
     paths: DiscoveryPaths,
     /// The configuration whose sources are being watched.
     config: Option<Arc<Config>>,
-    keys: Vec<WatchTask<KeySet>>,
-    logins: Vec<WatchTask<LoginState>>,
-    lists: Vec<WatchTask<AddressList>>,
-    databases: Vec<WatchTask<GeoFile>>,
-    random: SplitMix64,
-}
-
-/// The task that watches a source. Dropping it aborts the task.
-#[derive(Debug)]
-struct WatchTask<T> {
-    watched: Arc<T>,
-    task: AbortHandle,
-}
-
-impl<T> Drop for WatchTask<T> {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
+    key_sets: Tasks<Arc<KeySet>>,
+    logins: Tasks<Arc<LoginState>>,
+    lists: Tasks<Arc<AddressList>>,
+    databases: Tasks<GeoFile>,
 }
 
 impl AccessSources {
@@ -48,11 +32,14 @@ impl AccessSources {
             names,
             paths,
             config: None,
-            keys: Vec::new(),
-            logins: Vec::new(),
-            lists: Vec::new(),
-            databases: Vec::new(),
-            random: SplitMix64::new(std::hash::RandomState::new().hash_one(0)),
+            key_sets: Tasks::new(Arc::ptr_eq),
+            logins: Tasks::new(Arc::ptr_eq),
+            lists: Tasks::new(|old: &Arc<AddressList>, new| {
+                old == new && old.content.is_same(&new.content)
+            }),
+            databases: Tasks::new(|old: &GeoFile, new| {
+                old == new && old.content.is_same(&new.content)
+            }),
         }
     }
 
@@ -85,77 +72,62 @@ impl AccessSources {
             return;
         }
 
-        self.apply_key_sets(&snapshot.key_sets, first);
-        self.apply_logins(&snapshot.logins);
-        self.apply_lists(&snapshot.base, first);
+        let Self { names, paths, .. } = self;
+        self.key_sets.update(&snapshot.key_sets, |set| {
+            key_sets::follow(set, paths.folder.clone(), names.clone(), first.cloned())
+        });
+
+        // A start does not wait for logins: sessions work without the provider.
+        self.logins.update(&snapshot.logins, |state| login::serve(state, names.clone()));
+
+        let configured = snapshot.base.state_dir.as_ref().map(|dir| paths.folder.join(dir));
+        let state_dir = configured.or_else(|| paths.state_dir.clone());
+        self.lists.update(&snapshot.base.lists, |list| {
+            address_lists::follow_list(list, names.clone(), state_dir.clone(), first.cloned())
+        });
+
+        let databases = snapshot.base.geo.as_ref().map(|geo| &geo.files[..]);
+        self.databases.update(databases.unwrap_or_default(), address_lists::follow_database);
+    }
+}
+
+/// The tasks for the sources of one kind.
+struct Tasks<T> {
+    running: Vec<Task<T>>,
+    /// Whether the task of an old source also serves a new one.
+    is_same: fn(&T, &T) -> bool,
+}
+
+/// Dropping this aborts the task.
+struct Task<T> {
+    source: T,
+    handle: AbortHandle,
+}
+
+impl<T: Clone> Tasks<T> {
+    fn new(is_same: fn(&T, &T) -> bool) -> Self {
+        Self { running: Vec::new(), is_same }
     }
 
-    fn apply_lists(&mut self, config: &Config, first: Option<&mpsc::Sender<()>>) {
-        let configured = config.state_dir.as_ref().map(|dir| self.paths.folder.join(dir));
-        let state_dir = configured.or_else(|| self.paths.state_dir.clone());
+    /// Stops the tasks of sources that are not `wanted`, and spawns `follow` for each new source.
+    fn update<F>(&mut self, wanted: &[T], follow: impl Fn(T) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let Self { running, is_same } = self;
+        running.retain(|task| wanted.iter().any(|source| is_same(&task.source, source)));
 
-        let mut before = std::mem::take(&mut self.lists);
-        for list in &config.lists {
-            let is_same =
-                |own: &Arc<AddressList>| own == list && own.content.is_same(&list.content);
-            let known = before.iter().position(|known| is_same(&known.watched));
-
-            let followed = known.map(|index| before.swap_remove(index)).unwrap_or_else(|| {
-                let task = address_lists::follow_list(
-                    Arc::clone(list),
-                    self.names.clone(),
-                    state_dir.clone(),
-                    SplitMix64::new(self.random.next_u64()),
-                    first.cloned(),
-                );
-                WatchTask { watched: Arc::clone(list), task: tokio::spawn(task).abort_handle() }
-            });
-            self.lists.push(followed);
-        }
-
-        let mut before = std::mem::take(&mut self.databases);
-        for file in config.geo.iter().flat_map(|geo| &geo.files) {
-            let is_same = |own: &GeoFile| own == file && own.content.is_same(&file.content);
-            let known = before.iter().position(|known| is_same(&known.watched));
-
-            self.databases.push(known.map(|index| before.swap_remove(index)).unwrap_or_else(
-                || {
-                    let task =
-                        tokio::spawn(address_lists::follow_database(file.clone())).abort_handle();
-                    WatchTask { watched: Arc::new(file.clone()), task }
-                },
-            ));
-        }
-    }
-
-    /// A start does not wait for these: sessions work without the provider.
-    fn apply_logins(&mut self, all: &[Arc<LoginState>]) {
-        self.logins.retain(|known| all.iter().any(|state| Arc::ptr_eq(&known.watched, state)));
-
-        for state in all {
-            if self.logins.iter().all(|known| !Arc::ptr_eq(&known.watched, state)) {
-                let names = self.names.clone();
-                let task = tokio::spawn(login::serve(Arc::clone(state), names)).abort_handle();
-                self.logins.push(WatchTask { watched: Arc::clone(state), task });
+        for source in wanted {
+            if !running.iter().any(|task| is_same(&task.source, source)) {
+                let handle = tokio::spawn(follow(source.clone())).abort_handle();
+                running.push(Task { source: source.clone(), handle });
             }
         }
     }
+}
 
-    fn apply_key_sets(&mut self, sets: &[Arc<KeySet>], first: Option<&mpsc::Sender<()>>) {
-        let mut before = std::mem::take(&mut self.keys);
-        for set in sets {
-            let known = before.iter().position(|known| Arc::ptr_eq(&known.watched, set));
-            let followed = known.map(|index| before.swap_remove(index)).unwrap_or_else(|| {
-                let task = key_sets::follow(
-                    Arc::clone(set),
-                    self.paths.folder.clone(),
-                    self.names.clone(),
-                    SplitMix64::new(self.random.next_u64()),
-                    first.cloned(),
-                );
-                WatchTask { watched: Arc::clone(set), task: tokio::spawn(task).abort_handle() }
-            });
-            self.keys.push(followed);
-        }
+impl<T> Drop for Task<T> {
+    fn drop(&mut self) {
+        self.handle.abort();
     }
 }

@@ -3,19 +3,21 @@
 //! Half of a file must not replace the whole, so a file counts once two polls have found it unchanged.
 //! A list that keeps changing gains its new lines meanwhile.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::limits::MAX_DATA_BYTES;
 use evenkeel_config::{AddressList, AddressRanges, GeoFile};
-use evenkeel_disk::{WatchedFile, describe_io_error};
+use evenkeel_disk::WatchedFile;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
 use tracing::warn;
 
 use super::LOG_TARGET;
 use super::content::{Update, record};
+use crate::document::DocumentError;
+use crate::file::read_changed;
+use crate::refresh::{Schedule, Source, keep_fresh};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A list that has changed for this many polls in a row is taken as it is, so that entries can leave it.
@@ -23,27 +25,36 @@ const MAX_CHANGING_POLLS: u32 = 30;
 
 /// What a poll has found.
 struct Version {
-    bytes: Vec<u8>,
+    /// Shared, so that the control plane's thread never copies a large file.
+    bytes: Arc<Vec<u8>>,
     /// How many polls in a row have found a change; zero for a file that has come to rest.
     changes: u32,
 }
 
+/// A file with the two steps in which a list and a database differ.
+struct DataFile<Parse, Record> {
+    poller: Poller,
+    /// Runs on a thread that may block.
+    parse: Parse,
+    record: Record,
+}
+
 struct Poller {
     file: WatchedFile,
-    unconfirmed: Option<Vec<u8>>,
+    unconfirmed: Option<Arc<Vec<u8>>>,
     changes: u32,
 }
 
 /// Runs until it is aborted.
-pub(super) async fn follow_list_file(list: &Arc<AddressList>, path: &Path) {
+pub(super) async fn follow_list(list: Arc<AddressList>, path: PathBuf) {
     let title = format!("list {}", list.name);
-    let shared = Arc::clone(list);
+    let shared = Arc::clone(&list);
     let parse = move |version: Version| match version.changes {
         0 => parse_list(&shared, &version.bytes).map(Some),
         _ => Ok(parse_changing_list(&shared, &version)),
     };
 
-    let apply = |result| {
+    let record = move |result| {
         let had_entries = list.content.with(AddressRanges::entries) > Some(0);
         record(&title, &list.content, result);
 
@@ -52,7 +63,7 @@ pub(super) async fn follow_list_file(list: &Arc<AddressList>, path: &Path) {
             warn!(target: LOG_TARGET, "{title}: its file has become empty, so the list has no address");
         }
     };
-    follow(path, parse, apply).await;
+    keep_fresh(DataFile { poller: Poller::new(path), parse, record }, None).await;
 }
 
 /// Runs until it is aborted.
@@ -63,63 +74,70 @@ pub(crate) async fn follow_database(file: GeoFile) {
         if version.changes > 0 {
             return Ok(None);
         }
-        let content = shared.parse(version.bytes).map_err(|error| error.to_string())?;
+        let bytes = Arc::unwrap_or_clone(version.bytes);
+        let content = shared.parse(bytes).map_err(|error| error.to_string())?;
         Ok(Some(Update { content, skipped: None }))
     };
 
-    follow(&file.path, parse, |result| record(&title, &file.content, result)).await;
+    let record = move |result| record(&title, &file.content, result);
+    keep_fresh(DataFile { poller: Poller::new(file.path), parse, record }, None).await;
 }
 
-/// The file is read at first too, since it may have changed since the configuration was loaded.
-async fn follow<T: Send + 'static>(
-    path: &Path,
-    parse: impl Fn(Version) -> Result<Option<T>, String> + Clone + Send + 'static,
-    apply: impl Fn(Result<T, String>),
-) {
-    let file = WatchedFile::new(path.to_owned());
-    let mut poller = Poller { file, unconfirmed: None, changes: 0 };
+impl<T, Parse, Record> Source for DataFile<Parse, Record>
+where
+    T: Send + 'static,
+    Parse: Fn(Version) -> Result<Option<T>, DocumentError> + Clone + Send + 'static,
+    Record: Fn(Result<T, DocumentError>),
+{
+    type Content = T;
+    type Error = DocumentError;
 
-    loop {
-        // A disk may be slow, and a network file system may hang.
-        let parse = parse.clone();
-        let polling = spawn_blocking(move || {
-            let result = poller.poll().and_then(|version| version.map_or(Ok(None), parse));
-            (poller, result)
-        });
-        let Ok((returned, result)) = polling.await else { return };
-        poller = returned;
+    async fn fetch(&mut self) -> Result<Option<T>, DocumentError> {
+        let Some(version) = self.poller.poll().await? else { return Ok(None) };
 
-        if let Some(result) = result.transpose() {
-            apply(result);
-        }
-        sleep(POLL_INTERVAL).await;
+        let parse = self.parse.clone();
+        spawn_blocking(move || parse(version)).await?
+    }
+
+    fn apply(&mut self, content: T) {
+        (self.record)(Ok(content));
+    }
+
+    fn report(&mut self, error: DocumentError, _failures: u32) {
+        (self.record)(Err(error));
+    }
+
+    fn schedule(&self) -> Schedule {
+        Schedule::every(POLL_INTERVAL)
     }
 }
 
 impl Poller {
+    /// The first poll reads the file, since it may have changed since the configuration was loaded.
+    fn new(path: PathBuf) -> Self {
+        Self { file: WatchedFile::new(path), unconfirmed: None, changes: 0 }
+    }
+
     /// `None` if nothing has changed, or if this is the first change in a row.
-    fn poll(&mut self) -> Result<Option<Version>, String> {
+    async fn poll(&mut self) -> Result<Option<Version>, DocumentError> {
         let earlier = self.unconfirmed.take();
         let changes = std::mem::take(&mut self.changes).saturating_add(1);
 
-        match self.file.read_changed(MAX_DATA_BYTES as u64 + 1) {
-            Ok(Some(bytes)) if bytes.len() > MAX_DATA_BYTES => Err("it is too large".to_owned()),
-            Ok(Some(bytes)) => {
-                let version = earlier.map(|_| Version { bytes: bytes.clone(), changes });
-                self.unconfirmed = Some(bytes);
-                self.changes = changes;
-                Ok(version)
-            }
-            Ok(None) => Ok(earlier.map(|bytes| Version { bytes, changes: 0 })),
-            Err(error) => {
-                self.file.invalidate();
-                Err(describe_io_error(&error))
-            }
+        let Some(bytes) = read_changed(&mut self.file, MAX_DATA_BYTES + 1).await? else {
+            return Ok(earlier.map(|bytes| Version { bytes, changes: 0 }));
+        };
+        if bytes.len() > MAX_DATA_BYTES {
+            return Err("it is too large".to_owned().into());
         }
+
+        let bytes = Arc::new(bytes);
+        self.unconfirmed = Some(Arc::clone(&bytes));
+        self.changes = changes;
+        Ok(earlier.is_some().then_some(Version { bytes, changes }))
     }
 }
 
-fn parse_list(list: &AddressList, bytes: &[u8]) -> Result<Update<AddressRanges>, String> {
+fn parse_list(list: &AddressList, bytes: &[u8]) -> Result<Update<AddressRanges>, DocumentError> {
     let parsed = AddressRanges::parse_published(bytes, &list.select);
     let content = parsed.map_err(|error| error.to_string())?;
     Ok(Update { skipped: content.skipped(), content })

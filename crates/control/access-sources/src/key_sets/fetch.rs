@@ -7,12 +7,13 @@ use evenkeel_config::{
     KeySource, OpenId, Secret, SecretSource, ServiceUrl, redirected_url, unwrap_secret,
 };
 use evenkeel_discovery::NameResolver;
-use evenkeel_disk::{WatchedFile, describe_io_error};
+use evenkeel_disk::WatchedFile;
 use evenkeel_http_client::Error;
 use evenkeel_types::decode_text;
 use serde_json::Value;
 
 use crate::document::{self, Document};
+use crate::file::read_changed;
 
 /// The client for one configured URL.
 pub(super) struct KeySetClient {
@@ -70,9 +71,8 @@ impl KeySetClient {
 
 async fn read_token(path: &Path) -> Result<Secret, String> {
     let mut file = WatchedFile::new(path.to_owned());
-    let read = tokio::task::spawn_blocking(move || file.read_changed(MAX_SECRET_BYTES as u64 + 1));
-    let read = read.await.map_err(|_| "an internal error")?;
-    let bytes = read.map_err(|error| describe_io_error(&error))?.unwrap_or_default();
+    let read = read_changed(&mut file, MAX_SECRET_BYTES + 1).await;
+    let bytes = read.map_err(|error| error.message)?.unwrap_or_default();
     if bytes.len() > MAX_SECRET_BYTES {
         return Err(format!("it is larger than {} KiB", MAX_SECRET_BYTES >> 10));
     }
