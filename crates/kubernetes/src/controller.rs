@@ -17,7 +17,7 @@ use std::time::Duration;
 use evenkeel_config::contribution::Rejection;
 use evenkeel_config::{Config, Kubernetes, ObjectName};
 use evenkeel_kubernetes_config::{Kind, Notice, Objects, Owners, StatusContext, Translation};
-use evenkeel_server::ContributionSource;
+use evenkeel_server::{ContributionSource, ServiceError};
 use kube::Client;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -245,7 +245,10 @@ impl<'s> Controller<'s> {
         let based_on = self.objects.owners.clone();
         self.proposals.send_replace(Some(Proposal { owners: Arc::clone(&new.owners), based_on }));
 
-        self.source.set_service_targets(new.service_targets.clone());
+        let services = new.service_targets.clone().into_iter();
+        let services = services.map(|(port, found)| (port, found.map_err(ServiceError::Unusable)));
+        self.source.set_service_targets(services.collect());
+
         if is_first || old.contribution != new.contribution {
             self.source.replace(Some(new.contribution.clone())).await;
         }

@@ -37,7 +37,7 @@ pub(crate) fn run(file: PathBuf) -> Result<u8, Failure> {
         log_filter: log_filter.map_err(|error| format!("{LOG_VARIABLE}: {error}"))?,
         release_memory: Some(evenkeel_net::release_heap),
         kubernetes: Some(KubernetesClient(Arc::new(move |source| {
-            start(source, done.clone()).map_err(|error| error.to_string())
+            start(source, done.clone()).map_err(Into::into)
         }))),
         ..Options::whole_process(Some(file))
     };

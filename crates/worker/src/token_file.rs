@@ -4,6 +4,7 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::rc;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -31,7 +32,7 @@ pub(crate) struct TokenFiles {
 }
 
 /// Reads a text file of at most this many bytes, or says why it cannot.
-pub type ReadTextFile = fn(&Path, usize) -> Result<String, String>;
+pub type ReadTextFile = fn(&Path, usize) -> io::Result<String>;
 
 impl TokenFiles {
     pub(crate) fn new(read_file: ReadTextFile) -> Self {
@@ -108,13 +109,12 @@ impl TokenReader {
     }
 }
 
-fn read(path: &Path, read_file: ReadTextFile) -> Result<String, String> {
+fn read(path: &Path, read_file: ReadTextFile) -> io::Result<String> {
     let text = read_file(path, MAX_SECRET_BYTES)?;
     let token = unwrap_secret(&text);
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(
-            "it is empty, or has characters that are not allowed in an HTTP header".to_owned()
-        );
+        let message = "it is empty, or has characters that are not allowed in an HTTP header";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, message));
     }
     Ok(token)
 }
@@ -133,9 +133,7 @@ mod tests {
 
     #[test]
     fn watchers_of_a_file_share_one_thread_that_exits_with_the_last_of_them() {
-        let files = TokenFiles::new(|path, _| {
-            std::fs::read_to_string(path).map_err(|error| error.to_string())
-        });
+        let files = TokenFiles::new(|path, _| std::fs::read_to_string(path));
         let dir = TempDir::new();
         let join = |path: &Path| files.join(path).unwrap();
         let path = dir.write("token", "one\n");

@@ -100,7 +100,7 @@ impl Source for KeySetSource {
         }
 
         if failures >= FAILURE_THRESHOLD || !self.set.is_known() {
-            self.names.registry().credentials().record_keys(&self.set, Err(error.message));
+            self.names.registry().credentials().record_keys(&self.set, Err(&error));
         }
     }
 

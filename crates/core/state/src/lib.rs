@@ -82,7 +82,8 @@ pub use cluster::nodes::{
 };
 pub use cluster::old_agents::OldAgents;
 pub use cluster::tunnels::{
-    LinkLive, ResumeCounters, RetiredStreams, TunnelCommand, TunnelLive, TunnelRegistry,
+    LinkLive, ResumeCounters, RetiredStreams, TunnelCommand, TunnelCommandError, TunnelLive,
+    TunnelRegistry,
 };
 pub use cluster::vrrp::{
     DropCause, InheritedRole, RouterLive, RouterRole, RouterStatus, VirtualRouters,
@@ -127,7 +128,7 @@ pub use registry::discovery::DiscoveryCommands;
 pub use registry::health::HealthCommands;
 pub use registry::sources::SourceCommands;
 pub use registry::targets::TargetCommands;
-pub use registry::{Registry, ServiceTargets};
+pub use registry::{Registry, ServiceError, ServiceTargets};
 pub use select::dns_selection::{AddressFamily, DnsPools};
 pub use select::dsr_weights::DsrWeights;
 pub use select::selection::{

@@ -60,7 +60,18 @@ use crate::tail::RequestTail;
 const MAX_PENDING_REPORTS: usize = 1024;
 
 /// The targets of Kubernetes Services, or why each has none.
-pub type ServiceTargets = HashMap<ServicePort, Result<Vec<evenkeel_config::Target>, String>>;
+pub type ServiceTargets = HashMap<ServicePort, Result<Vec<evenkeel_config::Target>, ServiceError>>;
+
+/// Why a port of a Kubernetes Service has no targets.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ServiceError {
+    /// This program has no Kubernetes client.
+    #[error("it needs the program evenkeel-kubernetes")]
+    NoClient,
+    /// The Service or its port is missing, or cannot be used.
+    #[error("{0}")]
+    Unusable(String),
+}
 
 /// The only writer of routing state.
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use evenkeel_config::contribution::{Contribution, Contributions, Rejection};
-use evenkeel_config::{Config, DiscoverySource, Source};
+use evenkeel_config::{BoxError, Config, DiscoverySource, Source};
 use evenkeel_state::{Registry, ServiceTargets};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
@@ -99,7 +99,7 @@ impl ContributionSource {
 /// Starts the Kubernetes client, which contributes through its argument. It must not block.
 #[derive(Clone)]
 pub struct KubernetesClient(
-    pub Arc<dyn Fn(ContributionSource) -> Result<(), String> + Send + Sync>,
+    pub Arc<dyn Fn(ContributionSource) -> Result<(), BoxError> + Send + Sync>,
 );
 
 impl fmt::Debug for KubernetesClient {
@@ -135,7 +135,7 @@ pub(crate) fn start_kubernetes(
     };
     balancer.registry.sources().await_source(KUBERNETES);
     source.set_service_targets(ServiceTargets::new());
-    start(source).map_err(StartError::Source)?;
+    start(source).map_err(|error| StartError::Source(error.to_string()))?;
     Ok(Some(KUBERNETES))
 }
 

@@ -164,7 +164,9 @@ async fn assemble(
     let tickets = inherited.ticket_keys.take().map(SessionTickets::from).unwrap_or_default();
     let heartbeats: Vec<Arc<Heartbeat>> = (0..count).map(|_| Arc::default()).collect();
     let identity =
-        AgentIdentity::new(options.file.as_deref(), registry.own_key().clone(), read_regular);
+        AgentIdentity::new(options.file.as_deref(), registry.own_key().clone(), |path, max| {
+            read_regular(path, max).map_err(std::io::Error::other)
+        });
     let deps = WorkerDeps {
         registry: Arc::clone(&registry),
         seed,

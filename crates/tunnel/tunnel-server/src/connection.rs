@@ -12,7 +12,9 @@ use std::time::{Duration, Instant};
 use evenkeel_mux::{GoAwayCode, MuxLimits, Role};
 use evenkeel_net::rt::{self, mpsc};
 use evenkeel_net::stream::preamble::{receive_line, send};
-use evenkeel_state::{EventKind, NodeState, RetiredStreams, TunnelCommand, TunnelLive};
+use evenkeel_state::{
+    EventKind, NodeState, RetiredStreams, TunnelCommand, TunnelCommandError, TunnelLive,
+};
 use evenkeel_tunnel_io::{Liveness, Tunnel};
 use evenkeel_tunnel_transport::Command;
 use evenkeel_types::{AgentId, ClientAddr, Reason};
@@ -182,7 +184,7 @@ impl AgentConnection {
                 Some(TunnelCommand::Connect(node, address, report)) => {
                     let _ = report.try_send(match address.parse() {
                         Ok(address) => self.send_command(&Command::Move(node, address)).await,
-                        Err(_) => Err(format!("{address:?} is not an address")),
+                        Err(_) => Err(TunnelCommandError::BadAddress(address)),
                     });
                 }
                 None => drop(self.send_fallbacks(sent_fallbacks).await),
@@ -206,8 +208,8 @@ impl AgentConnection {
     }
 
     /// Sends a command, and returns once the agent has carried it out or reported an error.
-    async fn send_command(&self, command: &Command) -> Result<(), String> {
-        let stream = self.tunnel.open().map_err(|reason| reason.meaning().to_owned())?;
+    async fn send_command(&self, command: &Command) -> Result<(), TunnelCommandError> {
+        let stream = self.tunnel.open().map_err(TunnelCommandError::NoStream)?;
         send(&stream, format!("{}{command}\n", char::from(Command::STREAM_TAG)).as_bytes()).await;
         let response = rt::timeout(
             COMMAND_TIMEOUT,
@@ -217,9 +219,10 @@ impl AgentConnection {
         match response.flatten().as_deref() {
             Some("ok") => Ok(()),
             Some(line) => {
-                Err(line.trim_start_matches("failed ").chars().take(MAX_ERROR_CHARS).collect())
+                let message = line.trim_start_matches("failed ").chars().take(MAX_ERROR_CHARS);
+                Err(TunnelCommandError::Failed(message.collect()))
             }
-            None => Err("the agent did not respond".to_owned()),
+            None => Err(TunnelCommandError::NoResponse),
         }
     }
 

@@ -1,7 +1,7 @@
 //! The endpoints of a Kubernetes Service, as `evenkeel-kubernetes` publishes them.
 
 use evenkeel_config::{ServicePort, Target, TargetList};
-use evenkeel_state::{Registry, ServiceTargets};
+use evenkeel_state::{Registry, ServiceError, ServiceTargets};
 use tokio::sync::watch;
 
 use super::remote_service::ListingResult;
@@ -9,7 +9,7 @@ use super::remote_service::ListingResult;
 pub(super) struct KubernetesSource {
     port: ServicePort,
     published: watch::Receiver<Option<ServiceTargets>>,
-    last: Option<Result<Vec<Target>, String>>,
+    last: Option<Result<Vec<Target>, ServiceError>>,
 }
 
 impl KubernetesSource {
@@ -21,14 +21,15 @@ impl KubernetesSource {
         loop {
             let current = match &*self.published.borrow_and_update() {
                 Some(all) => all.get(&self.port).cloned(),
-                None => Some(Err("it needs the program evenkeel-kubernetes".to_owned())),
+                None => Some(Err(ServiceError::NoClient)),
             };
             if let Some(current) = current.filter(|current| self.last.as_ref() != Some(current)) {
                 // The addresses of a deleted Service may soon belong to other pods.
                 let had_targets = matches!(&self.last, Some(Ok(targets)) if !targets.is_empty());
                 let next = if had_targets && current.is_err() { Ok(Vec::new()) } else { current };
                 self.last = Some(next.clone());
-                return next.map(|targets| TargetList { targets, skipped: Vec::new() });
+                let targets = next.map_err(|error| error.to_string())?;
+                return Ok(TargetList { targets, skipped: Vec::new() });
             }
             if self.published.changed().await.is_err() {
                 return std::future::pending().await;

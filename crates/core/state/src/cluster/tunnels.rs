@@ -48,12 +48,29 @@ pub struct TunnelLive {
 pub enum TunnelCommand {
     /// The agent should open another tunnel, to this node at this address. The response carries the
     /// error if it could not.
-    Connect(NodeName, String, mpsc::Sender<Result<(), String>>),
+    Connect(NodeName, String, mpsc::Sender<Result<(), TunnelCommandError>>),
     /// Close the tunnel without losing anything. If its streams can neither finish nor continue
     /// elsewhere, it stays open, and there is no response.
     Retire(mpsc::Sender<RetiredStreams>),
     /// End it at once: its agent has broken the protocol.
     Expel(Reason),
+}
+
+/// Why an agent has not carried out a command.
+#[derive(Debug, thiserror::Error)]
+pub enum TunnelCommandError {
+    /// The address in the command is invalid.
+    #[error("{0:?} is not an address")]
+    BadAddress(String),
+    /// No stream to the agent could be opened.
+    #[error("{}", .0.meaning())]
+    NoStream(Reason),
+    /// The agent has responded with this error.
+    #[error("{0}")]
+    Failed(String),
+    /// The stream has ended or timed out without a response.
+    #[error("the agent did not respond")]
+    NoResponse,
 }
 
 /// What became of the streams of a tunnel that was closed.

@@ -1,5 +1,6 @@
 //! Certificate files and key sets that were read again.
 
+use std::error::Error;
 use std::sync::Arc;
 
 use evenkeel_auth::jwt::VerifyingKeys;
@@ -39,12 +40,14 @@ impl CredentialCommands<'_> {
 
     /// Applies the keys that were read from a set's source, or records why they cannot be read.
     /// Each change of status is reported once. Returns whether the keys are new.
-    pub fn record_keys(self, set: &KeySet, read: Result<VerifyingKeys, String>) -> bool {
+    pub fn record_keys(self, set: &KeySet, read: Result<VerifyingKeys, &dyn Error>) -> bool {
         let Some(source) = set.source.location.watched_name() else { return false };
         let was_known = set.is_known();
         let (error, is_new) = match read {
             Ok(keys) => (None, set.put(Arc::new(keys))),
-            Err(what) => (Some(ErrorDetail { reason: Reason::KeysFailed, what }), false),
+            Err(error) => {
+                (Some(ErrorDetail { reason: Reason::KeysFailed, what: error.to_string() }), false)
+            }
         };
         let what = error.as_ref().map(|error| error.what.clone());
         if set.live.record(error) || is_new && was_known {
