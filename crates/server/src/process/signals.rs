@@ -109,7 +109,6 @@ impl ControlSignals {
                     if balancer.new_process_id().is_none()
                         && let Err(why) = replace_process(&balancer).await
                     {
-                        let why = why.replace('\n', "; ");
                         // The package's `postinst` looks for this text in the journal.
                         error!("this process keeps serving: {why}");
                     }

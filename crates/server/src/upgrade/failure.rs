@@ -1,5 +1,6 @@
 //! Finds out why the new process of an upgrade does not serve.
 
+use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::process::{Command, ExitStatus, Stdio};
@@ -15,16 +16,31 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// In every release, part of the error of a program that has started, but has no old process.
 const NO_OLD_PROCESS: &str = "cannot use the sockets that were passed";
 
-/// Ends the process, and describes its failure. Further lines are its own error. `rerun` starts it
-/// again, in case it has reported none.
+/// Why this process keeps serving. It is displayed as one line.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", [std::slice::from_ref(summary), problems].concat().join("; "))]
+pub(crate) struct UpgradeError {
+    pub(crate) summary: String,
+    /// The lines of the error that the new process has reported.
+    pub(crate) problems: Vec<String>,
+}
+
+impl UpgradeError {
+    pub(super) fn new(summary: impl Display) -> Self {
+        Self { summary: summary.to_string(), problems: Vec::new() }
+    }
+}
+
+/// Ends the process, and describes its failure. `rerun` starts it again, in case it has reported no
+/// error.
 pub(super) fn describe(
     child: &mut DetachableChild,
     error: &io::Error,
     rerun: Option<Command>,
-) -> String {
+) -> UpgradeError {
     if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) {
         child.kill();
-        return "the new process did not start serving in time, and was stopped".to_owned();
+        return UpgradeError::new("the new process did not start serving in time, and was stopped");
     }
     let status = wait(child);
     let has_failed = status.is_some_and(|status| status.code().is_some_and(|code| code != 0));
@@ -32,8 +48,11 @@ pub(super) fn describe(
     let own = reported.or_else(|| capture_error(rerun.filter(|_| has_failed)?, status));
     let status = status.map(|status| format!(" ({status})")).unwrap_or_default();
     match own {
-        Some(own) => format!("the new process has ended{status}\n{}", own.trim()),
-        None => format!("the new process has ended{status}; see the log"),
+        Some(own) => UpgradeError {
+            summary: format!("the new process has ended{status}"),
+            problems: own.trim().lines().map(str::to_owned).collect(),
+        },
+        None => UpgradeError::new(format!("the new process has ended{status}; see the log")),
     }
 }
 

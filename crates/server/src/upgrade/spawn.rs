@@ -23,6 +23,7 @@ use tracing::error;
 
 use crate::balancer::Balancer;
 use crate::lifecycle::Lifecycle;
+use crate::upgrade::failure::UpgradeError;
 use crate::upgrade::program::{PROGRAM, PROGRAM_ENV_VAR};
 use crate::upgrade::protocol::{Features, InheritedSockets, InheritedState, UPGRADE_ENV_VAR};
 use crate::upgrade::send::NewProcess;
@@ -37,14 +38,14 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// Why the new process does not serve. This process keeps running.
-pub(crate) async fn replace_process(balancer: &Arc<Balancer>) -> Result<u32, String> {
+pub(crate) async fn replace_process(balancer: &Arc<Balancer>) -> Result<u32, UpgradeError> {
     // In a task of its own: it must not stop halfway if a client of the API goes away.
-    tokio::spawn(replace(Arc::clone(balancer))).await.map_err(|error| error.to_string())?
+    tokio::spawn(replace(Arc::clone(balancer))).await.map_err(UpgradeError::new)?
 }
 
-async fn replace(balancer: Arc<Balancer>) -> Result<u32, String> {
-    let _alone = balancer.lock_changes().await?;
-    let lifecycle = balancer.lifecycle().map_err(|error| error.to_string())?;
+async fn replace(balancer: Arc<Balancer>) -> Result<u32, UpgradeError> {
+    let _alone = balancer.lock_changes().await.map_err(UpgradeError::new)?;
+    let lifecycle = balancer.lifecycle().map_err(UpgradeError::new)?;
     let _running = balancer.upgrade.running.lock().await;
     let state = collect_state(&balancer, &lifecycle).await.map_err(failed)?;
     let result = match start_on_thread(&balancer, state).await {
@@ -79,7 +80,7 @@ struct Started {
 }
 
 /// Stops accepting, and moves flows and connections. On failure, this process accepts again.
-async fn hand_over(balancer: &Balancer, started: Started) -> Result<Arc<NewProcess>, String> {
+async fn hand_over(balancer: &Balancer, started: Started) -> Result<Arc<NewProcess>, UpgradeError> {
     let Started { new_process, mut child, sockets } = started;
     balancer.old_processes.set_stage(None).await;
     new_process.send_update();
@@ -116,7 +117,7 @@ async fn collect_state(balancer: &Balancer, lifecycle: &Lifecycle) -> io::Result
 async fn start_on_thread(
     balancer: &Arc<Balancer>,
     state: InheritedState,
-) -> Result<Started, String> {
+) -> Result<Started, UpgradeError> {
     let balancer = Arc::clone(balancer);
     let runtime = Handle::current();
     let (sender, started) = oneshot::channel();
@@ -138,7 +139,7 @@ fn start(
     balancer: &Arc<Balancer>,
     state: InheritedState,
     runtime: &Handle,
-) -> Result<(Started, impl FnOnce() + use<>), String> {
+) -> Result<(Started, impl FnOnce() + use<>), UpgradeError> {
     let registry = &balancer.registry;
     let (ours, theirs) = FdChannel::pair().map_err(failed)?;
     ours.set_timeout(STARTUP_TIMEOUT).map_err(failed)?;
@@ -198,8 +199,8 @@ fn command(program: &Path, registry: &Registry) -> io::Result<Command> {
     Ok(command)
 }
 
-fn failed(error: impl std::fmt::Display) -> String {
-    format!("the new process cannot be started: {error}")
+fn failed(error: impl std::fmt::Display) -> UpgradeError {
+    UpgradeError::new(format!("the new process cannot be started: {error}"))
 }
 
 impl Balancer {

@@ -162,10 +162,9 @@ impl ProcessControl for BalancerControl {
     fn upgrade(&self) -> ControlFuture<'_, u32> {
         Box::pin(async move {
             let replaced = replace_process(&self.balancer).await;
-            replaced.map_err(|why| {
-                let (why, own) = why.split_once('\n').unwrap_or((&why, ""));
-                let message = format!("this process keeps serving: {why}");
-                let problems = own.lines().map(str::to_owned).collect();
+            replaced.map_err(|error| {
+                let message = format!("this process keeps serving: {}", error.summary);
+                let problems = error.problems;
                 ApiRejection { problems, ..ApiRejection::new(Reason::UpgradeFailed, message) }
             })
         })
