@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use evenkeel_admin::ConnectionSelector;
+use evenkeel_admin_api::FileFaults;
 use parking_lot::{Mutex, MutexGuard};
 
 use evenkeel_access_sources::prefetch_lists;
@@ -26,7 +27,7 @@ use tokio::sync::Notify;
 use tracing::{debug, warn};
 
 use crate::config::file_state::FileState;
-use crate::config::loader::reload_file;
+use crate::config::loader::{LoadedFile, reload_file};
 use crate::config::mounts;
 use crate::config::reload_error::ReloadError;
 use crate::config::revisions::Revisions;
@@ -70,6 +71,13 @@ pub(crate) struct Balancer {
     pub(crate) peers: Arc<PeerChannel>,
     pub(crate) drift: Arc<DriftMonitor>,
     pub(crate) purger: Arc<CachePurger>,
+}
+
+/// The result of a reload that was applied.
+pub(crate) struct Reloaded {
+    pub(crate) changes: Vec<Change>,
+    pub(crate) hints: Hints,
+    pub(crate) faults: FileFaults,
 }
 
 /// Where a configuration comes from.
@@ -168,7 +176,7 @@ impl Balancer {
 
     /// Rereads and applies the configuration file. Returns the changes, and hints about
     /// questionable settings.
-    pub(crate) async fn reload(self: &Arc<Self>) -> Result<(Vec<Change>, Hints), ReloadError> {
+    pub(crate) async fn reload(self: &Arc<Self>) -> Result<Reloaded, ReloadError> {
         // Lock before reading, so that the version read last is the one that takes effect.
         let applied = self.reload_locked(&self.registry.lock_changes().await).await?;
         self.reloaded.notify_one();
@@ -176,7 +184,7 @@ impl Balancer {
     }
 
     /// Reads and checks the file.
-    pub(crate) async fn load(&self) -> Result<(Config, Hints), ReloadError> {
+    pub(crate) async fn load(&self) -> Result<LoadedFile, ReloadError> {
         let path = self.file.clone().ok_or(ReloadError::NoFile)?;
         debug!(file = %path.display(), "reload: reading the configuration");
         load_in_background(path, self.registry.snapshot().running_config()).await
@@ -186,8 +194,13 @@ impl Balancer {
     pub(crate) async fn reload_locked(
         self: &Arc<Self>,
         alone: &tokio::sync::MutexGuard<'_, ()>,
-    ) -> Result<(Vec<Change>, Hints), ReloadError> {
-        self.apply_loaded(self.load().await, alone).await
+    ) -> Result<Reloaded, ReloadError> {
+        let loaded = self.load().await;
+        let faults = loaded.as_ref().map(|file| file.faults).unwrap_or_default();
+
+        let loaded = loaded.map(|file| (file.config, file.hints));
+        let (changes, hints) = self.apply_loaded(loaded, alone).await?;
+        Ok(Reloaded { changes, hints, faults })
     }
 
     /// Completes a reload whose files have been read.
@@ -368,7 +381,7 @@ impl Balancer {
 async fn load_in_background(
     path: PathBuf,
     running: Arc<Config>,
-) -> Result<(Config, Hints), ReloadError> {
+) -> Result<LoadedFile, ReloadError> {
     let (sender, loaded) = tokio::sync::oneshot::channel();
     let thread = std::thread::Builder::new().name("load-config".into()).spawn(inherit(move || {
         evenkeel_net::lower_thread_priority();

@@ -121,6 +121,10 @@ pub struct Plan {
     /// force, and so is the last valid content of these files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub certificate_errors: Vec<String>,
+    /// The kinds of faults among `certificate_errors`; only in the response to a reload that has any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub file_faults: Option<FileFaults>,
     /// What clients would notice of the changes; only in a dry run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub effects: Vec<Effect>,
@@ -133,6 +137,16 @@ pub struct Plan {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub fleet_revision: Option<u64>,
+}
+
+/// What is wrong with the files that a reload could not use.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct FileFaults {
+    /// Whether one of the files is a list of addresses or a database of countries.
+    pub list_or_database: bool,
+    /// Whether the balancer's user may not read one of the files.
+    pub permission_denied: bool,
 }
 
 /// One consequence of a new configuration for the traffic.

@@ -33,7 +33,9 @@ pub use change::deployment::{
     Deployment, DeploymentState, EditDeployment, FailedProbe, NewCanary, NewDeployment, OtherNode,
     PausePool, ResumePool, Resumed,
 };
-pub use change::{Duty, EditPool, EditTarget, Effect, EffectKind, NewTarget, Plan, Revision};
+pub use change::{
+    Duty, EditPool, EditTarget, Effect, EffectKind, FileFaults, NewTarget, Plan, Revision,
+};
 pub use cluster::{Agent, Endpoint, Link, Moved, NODE_HEADER, Node, NodeState, Uplinks};
 pub use connections::{Client, Closed, Connection};
 pub use error::{ErrorBody, ErrorDetail};

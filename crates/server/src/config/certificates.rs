@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use evenkeel_config::TlsFiles;
 use evenkeel_state::{CertificateRenewal, Snapshot, unix_time};
-use evenkeel_telemetry::humanize::cause;
 use tokio::sync::watch::Receiver;
 
 use crate::balancer::Balancer;
@@ -71,14 +70,18 @@ pub(crate) async fn watch_files(balancer: Arc<Balancer>) {
         let path = beside.clone();
         let read_at = unix_time();
         let loaded = run_when_possible(move || {
-            let renewals = watcher.scan(|| read_certificates(&listeners, &config, &path));
-            (watcher, renewals)
+            let scan = watcher.scan(|| read_certificates(&listeners, &config, &path));
+            (watcher, scan)
         });
-        let Some((mut watcher, renewals)) = loaded.await else { return };
-        balancer.registry.credentials().renew(&renewals);
+        let Some((mut watcher, scan)) = loaded.await else { return };
+        balancer.registry.credentials().renew(&scan.renewals);
         // Unless a reload has replaced them meanwhile, which ends the wait at once.
-        let in_use: Vec<_> = renewals.into_iter().map(|renewal| renewal.new).collect();
-        let recheck_delay = recheck_delay(&balancer.registry.snapshot(), read_at);
+        let in_use: Vec<_> = scan.renewals.into_iter().map(|renewal| renewal.new).collect();
+        let recheck_delay = if scan.lacked_descriptors {
+            RETRY_INTERVAL
+        } else {
+            recheck_delay(&balancer.registry.snapshot(), read_at)
+        };
         tokio::select! {
             changed = watcher.changed() => if changed.is_err() { return },
             is_alive = wait_for(&balancer, &mut changes, has_other_files(&in_use)) => {
@@ -93,11 +96,6 @@ pub(crate) async fn watch_files(balancer: Arc<Balancer>) {
 
 /// How long the files that were read at `read_at` need no recheck.
 fn recheck_delay(snapshot: &Snapshot, read_at: i64) -> Duration {
-    let shortage = cause(&std::io::Error::from_raw_os_error(libc::EMFILE));
-    let mut errors = snapshot.certificates.entries().filter_map(|entry| entry.error.as_ref());
-    if errors.any(|error| error.contains(&shortage)) {
-        return RETRY_INTERVAL;
-    }
     let listeners = snapshot.certificates.listeners().iter();
     let next = listeners.filter_map(|listener| listener.resolver.next_change(read_at)).min();
     next.map_or(RECHECK_INTERVAL, |next| {
@@ -125,12 +123,18 @@ fn has_other_files(known: &[Arc<TlsFiles>]) -> impl Fn(&Snapshot) -> bool {
     }
 }
 
+/// The result of reading the files of all listeners.
+struct Scan {
+    renewals: Vec<CertificateRenewal>,
+    lacked_descriptors: bool,
+}
+
 /// Reads each listener's files. Returns their content, and the paths to watch.
 fn read_certificates(
     listeners: &[Arc<TlsFiles>],
     config: &evenkeel_config::Config,
     beside: &Path,
-) -> (Vec<CertificateRenewal>, WatchedPaths) {
+) -> (Scan, WatchedPaths) {
     let files = FileSource::beside(beside);
     let renewal = |old: &Arc<TlsFiles>| {
         // The files of a contributed listener exist only in memory, whatever the disk has.
@@ -141,8 +145,9 @@ fn read_certificates(
         let new = new.map_or_else(|| Arc::clone(old), Arc::new);
         CertificateRenewal { old: Arc::clone(old), new }
     };
-    let renewed = listeners.iter().map(renewal).collect();
-    (renewed, watched_paths(paths_to_watch(&files.into_included())))
+    let renewals = listeners.iter().map(renewal).collect();
+    let scan = Scan { renewals, lacked_descriptors: files.lacked_descriptors() };
+    (scan, watched_paths(paths_to_watch(&files.into_included())))
 }
 
 /// The paths to watch: files in a watched folder need no watch of their own, unless they are

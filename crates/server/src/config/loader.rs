@@ -1,18 +1,18 @@
 //! What a configuration refers to: its own file, included files, the environment, and secrets.
 
 pub(crate) mod edited;
+mod read;
 
 use std::borrow::Cow;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
-use std::fs::{File, FileType, OpenOptions};
-use std::io::{self, Read};
+use std::io;
 use std::net::IpAddr;
-use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use evenkeel_admin_api::FileFaults;
 use evenkeel_config::limits::{
     MAX_AUTHORITIES_BYTES, MAX_CERTIFICATE_BYTES, MAX_CERTIFICATE_FILES, MAX_FILE_BYTES,
     MAX_PAGE_BYTES, MAX_SECRET_BYTES, MAX_USERS_BYTES,
@@ -27,6 +27,8 @@ use evenkeel_tls::pem_text;
 use evenkeel_types::decode_text;
 
 use self::edited::EditedFile;
+use self::read::{ReadError, read_at_most, read_bytes, read_main};
+pub(crate) use self::read::{read_regular, require_regular};
 use super::revisions::{Revision, ScriptFiles, script_files};
 use super::served_files::{find_htaccess_files, find_php_script, hide_if_secret};
 use crate::process::state_dir::fleet_copy;
@@ -48,6 +50,13 @@ pub enum LoadError {
     Problems(Problems),
 }
 
+/// A configuration file that was read for a reload.
+pub(crate) struct LoadedFile {
+    pub(crate) config: Config,
+    pub(crate) hints: Hints,
+    pub(crate) faults: FileFaults,
+}
+
 /// Reads and checks a configuration file, and returns it with hints about questionable settings.
 /// Relative paths in it start at its folder.
 ///
@@ -62,8 +71,7 @@ pub fn load_file(path: &Path) -> Result<(Config, Hints), LoadError> {
 /// # Errors
 /// Like [`load_file`].
 pub fn load_file_with(path: &Path, extensions: Extensions) -> Result<(Config, Hints), LoadError> {
-    let text =
-        read_main(path).map_err(|cause| LoadError::Unreadable { path: path.to_owned(), cause })?;
+    let text = read_main(path).map_err(|error| unreadable(path, &error))?;
     let files = FileSource::as_service(path).with(extensions);
     Ok(with_stored_copy(load_beside(&text, path, &files)?, path, &files))
 }
@@ -73,21 +81,35 @@ pub(crate) fn load_file_inheriting(
     path: &Path,
     inherited: Option<InheritedFiles>,
 ) -> Result<(Config, Hints), LoadError> {
-    let text =
-        read_main(path).map_err(|cause| LoadError::Unreadable { path: path.to_owned(), cause })?;
+    let text = read_main(path).map_err(|error| unreadable(path, &error))?;
     let files = FileSource { inherited, ..FileSource::beside(path) };
     Ok(with_stored_copy(load_beside(&text, path, &files)?, path, &files))
 }
 
 /// [`load_file`] for a process that runs with this configuration: accepts only a regular file, so
 /// that it never blocks, and keeps the last valid content of broken certificate files.
-pub(crate) fn reload_file(
-    path: &Path,
-    running: &Arc<Config>,
-) -> Result<(Config, Hints), LoadError> {
-    let unreadable = |cause| LoadError::Unreadable { path: path.to_owned(), cause };
-    let text = read_regular(path, MAX_FILE_BYTES).map_err(unreadable)?;
-    with_shared_of(reload_text(&text, path, running)?, path, running)
+pub(crate) fn reload_file(path: &Path, running: &Arc<Config>) -> Result<LoadedFile, LoadError> {
+    let text = read_regular(path, MAX_FILE_BYTES).map_err(|error| unreadable(path, &error))?;
+    let files = FileSource { running: Some(Arc::clone(running)), ..FileSource::beside(path) };
+    let own = load_beside(&text, path, &files)?;
+    let (config, hints) = add_shared(own, running, &files)?;
+
+    let faults = FileFaults {
+        list_or_database: has_unusable_data_file(&config, running),
+        permission_denied: files.was_denied.get(),
+    };
+    Ok(LoadedFile { config, hints, faults })
+}
+
+/// Whether the file of a list or a database has given `loaded` no content of its own.
+fn has_unusable_data_file(loaded: &Config, running: &Config) -> bool {
+    if loaded.lists.iter().any(|list| list.path.is_some() && !list.content.is_known()) {
+        return true;
+    }
+
+    // The running database stands in for one that cannot be used.
+    let (Some(new), Some(old)) = (&loaded.geo, &running.geo) else { return false };
+    new.files.iter().any(|file| old.files.iter().any(|kept| kept.content.is_same(&file.content)))
 }
 
 /// On a node of a fleet, adds the shared configuration of `running` to what was loaded.
@@ -96,10 +118,18 @@ pub(crate) fn with_shared_of(
     path: &Path,
     running: &Arc<Config>,
 ) -> Result<(Config, Hints), LoadError> {
+    let files = FileSource { running: Some(Arc::clone(running)), ..FileSource::beside(path) };
+    add_shared(own, running, &files)
+}
+
+fn add_shared(
+    own: (Config, Hints),
+    running: &Config,
+    files: &FileSource,
+) -> Result<(Config, Hints), LoadError> {
     let Some(shared) = &running.texts.shared else { return Ok(own) };
 
-    let files = FileSource { running: Some(Arc::clone(running)), ..FileSource::beside(path) };
-    load_shared(&own.0, Some(shared), &files).unwrap_or(Ok(own)).map_err(LoadError::Problems)
+    load_shared(&own.0, Some(shared), files).unwrap_or(Ok(own)).map_err(LoadError::Problems)
 }
 
 /// The files of a node, as it has last loaded them, with another shared configuration.
@@ -172,7 +202,7 @@ pub fn read_config_text(path: &Path) -> Result<(String, PathBuf), LoadError> {
     let shown = if is_stdin { Path::new("<stdin>") } else { path };
     let read =
         if is_stdin { read_at_most(io::stdin().lock(), MAX_FILE_BYTES) } else { read_main(path) };
-    let text = read.map_err(|cause| LoadError::Unreadable { path: shown.to_owned(), cause })?;
+    let text = read.map_err(|error| unreadable(shown, &error))?;
     Ok((text, shown.to_owned()))
 }
 
@@ -218,6 +248,10 @@ pub(crate) fn reload_tree(
 ) -> Result<(Config, Hints), Problems> {
     let files = FileSource::for_edit(path, running);
     load_tree(tree, &path.to_string_lossy(), &files)
+}
+
+fn unreadable(path: &Path, error: &ReadError) -> LoadError {
+    LoadError::Unreadable { path: path.to_owned(), cause: error.to_string() }
 }
 
 fn load_beside(text: &str, path: &Path, files: &FileSource) -> Result<(Config, Hints), LoadError> {
@@ -281,6 +315,10 @@ pub struct FileSource {
     /// These take precedence over the files.
     scripts: ScriptFiles,
     edited: Option<EditedFile>,
+    /// A read has failed for lack of permission.
+    was_denied: Cell<bool>,
+    /// A read has failed for lack of file descriptors.
+    lacked_descriptors: Cell<bool>,
 }
 
 impl FileSource {
@@ -310,6 +348,8 @@ impl FileSource {
             variables: BTreeMap::new(),
             scripts: ScriptFiles::new(),
             edited: None,
+            was_denied: Cell::new(false),
+            lacked_descriptors: Cell::new(false),
         }
     }
 
@@ -344,6 +384,24 @@ impl FileSource {
     #[must_use]
     pub fn lossy(self) -> Self {
         Self { is_lossy: true, ..self }
+    }
+
+    /// Whether a read has failed for lack of file descriptors, so that it may soon succeed.
+    pub(crate) fn lacked_descriptors(&self) -> bool {
+        self.lacked_descriptors.get()
+    }
+
+    /// Keeps the causes that callers act on, and returns the message for a diagnostic.
+    fn record(&self, error: impl Into<ReadError>) -> String {
+        let error = error.into();
+        if let ReadError::Io(error) = &error {
+            match error.raw_os_error() {
+                Some(libc::EACCES | libc::EPERM) => self.was_denied.set(true),
+                Some(libc::EMFILE | libc::ENFILE) => self.lacked_descriptors.set(true),
+                _ => {}
+            }
+        }
+        error.to_string()
     }
 
     /// The path of a file with a secret, which is watched and never served.
@@ -394,7 +452,7 @@ impl Source for FileSource {
         if !last.contains('*') {
             let path = folder.join(last);
             // A missing file is reported by the caller, which knows the place of the pattern.
-            let is_there = path.try_exists().map_err(|error| cause(&error))?;
+            let is_there = path.try_exists().map_err(|error| self.record(error))?;
             if !is_there && pattern.contains(['?', '[']) {
                 return Err("there is no such file; the only wildcard is '*'".into());
             }
@@ -423,7 +481,7 @@ impl Source for FileSource {
     fn page_file(&self, path: &str) -> Result<Vec<u8>, String> {
         let path = self.folder.join(path);
         self.included.borrow_mut().others.push(path.clone());
-        read_bytes(&path, MAX_PAGE_BYTES)
+        read_bytes(&path, MAX_PAGE_BYTES).map_err(|error| self.record(error))
     }
 
     fn served_folder(&self, path: &str) -> Result<ServedFolder, String> {
@@ -446,7 +504,7 @@ impl Source for FileSource {
     fn data_file(&self, path: &str) -> (PathBuf, Result<Vec<u8>, String>) {
         let path = self.folder.join(path);
         let content = read_bytes(&path, evenkeel_config::limits::MAX_DATA_BYTES);
-        (path, content)
+        (path, content.map_err(|error| self.record(error)))
     }
 
     fn real_folders(&self, path: &str) -> Vec<PathBuf> {
@@ -474,7 +532,8 @@ impl Source for FileSource {
             None => return read_ca_folder(Path::new(CA_FOLDER)),
         };
         self.included.borrow_mut().others.push(path.clone());
-        let text = read_bytes(&path, MAX_AUTHORITIES_BYTES).and_then(|bytes| {
+        let bytes = read_bytes(&path, MAX_AUTHORITIES_BYTES).map_err(|error| self.record(error));
+        let text = bytes.and_then(|bytes| {
             hide_if_secret(&path, &bytes);
             pem_text(&bytes).map(Cow::into_owned).map_err(|error| error.to_string())
         });
@@ -506,7 +565,7 @@ impl Source for FileSource {
 
     fn secret_file(&self, path: &str) -> Result<String, String> {
         let path = self.secret_path(path);
-        let mut text = read_regular(&path, MAX_SECRET_BYTES)?;
+        let mut text = read_regular(&path, MAX_SECRET_BYTES).map_err(|error| self.record(error))?;
         if text.ends_with('\n') {
             text.pop();
             if text.ends_with('\r') {
@@ -518,12 +577,12 @@ impl Source for FileSource {
 
     fn key_file(&self, path: &str) -> Result<Vec<u8>, String> {
         let path = self.secret_path(path);
-        read_bytes(&path, MAX_SECRET_BYTES)
+        read_bytes(&path, MAX_SECRET_BYTES).map_err(|error| self.record(error))
     }
 
     fn users_file(&self, path: &str) -> Result<String, String> {
         let path = self.secret_path(path);
-        read_regular(&path, MAX_USERS_BYTES)
+        read_regular(&path, MAX_USERS_BYTES).map_err(|error| self.record(error))
     }
 
     /// A script may have secrets, so it is never served either.
@@ -533,7 +592,7 @@ impl Source for FileSource {
             return Ok(Some(code.clone()));
         }
 
-        let is_there = self.folder.join(path).try_exists().map_err(|error| cause(&error))?;
+        let is_there = self.folder.join(path).try_exists().map_err(|error| self.record(error))?;
         is_there.then(|| self.users_file(path)).transpose()
     }
 
@@ -541,12 +600,13 @@ impl Source for FileSource {
         let path = self.folder.join(path);
         // Record the path first, so that an inaccessible file is watched too.
         self.included.borrow_mut().certificates.push(path.clone());
-        let is_there = path.try_exists().map_err(|error| cause(&error))?;
+        let is_there = path.try_exists().map_err(|error| self.record(error))?;
         if !is_there {
             return Ok(None);
         }
 
-        let content = read_bytes(&path, MAX_CERTIFICATE_BYTES)?;
+        let content =
+            read_bytes(&path, MAX_CERTIFICATE_BYTES).map_err(|error| self.record(error))?;
         hide_if_secret(&path, &content);
         Ok(Some(content))
     }
@@ -566,7 +626,7 @@ impl FileSource {
     /// and programs that write before renaming use them.
     fn list(&self, folder: &Path, within: &str, names: &mut Vec<String>) -> Result<(), String> {
         self.included.borrow_mut().certificates.push(folder.to_owned());
-        for entry in std::fs::read_dir(folder).map_err(|error| cause(&error))? {
+        for entry in std::fs::read_dir(folder).map_err(|error| self.record(error))? {
             let name = entry.map_err(|error| cause(&error))?.file_name();
             let Some(name) = name.to_str().filter(|name| !name.starts_with('.')) else { continue };
             if !folder.join(name).is_dir() {
@@ -681,64 +741,6 @@ fn matches(pattern: &str, name: &str) -> bool {
         }
     }
     pattern[p..].iter().all(|b| *b == b'*')
-}
-
-/// The main file is named on the command line and may be a pipe, as in `check <(generate)`.
-fn read_main(path: &Path) -> Result<String, String> {
-    let file = File::open(path).map_err(|error| cause(&error))?;
-    read_at_most(file, MAX_FILE_BYTES)
-}
-
-/// Reads a file named by a configuration. Opening a pipe would block, and opening a device may have
-/// side effects, so the type is checked first, and again after opening in case the file was
-/// replaced.
-pub(crate) fn read_regular(path: &Path, max: usize) -> Result<String, String> {
-    read_at_most(open_regular(path)?, max)
-}
-
-/// The same for binary files.
-fn read_bytes(path: &Path, max: usize) -> Result<Vec<u8>, String> {
-    read_bytes_at_most(open_regular(path)?, max)
-}
-
-fn open_regular(path: &Path) -> Result<File, String> {
-    let describe = |error: io::Error| cause(&error);
-    require_regular(path.metadata().map_err(describe)?.file_type())?;
-    let file = OpenOptions::new()
-        .read(true)
-        .custom_flags(libc::O_NONBLOCK)
-        .open(path)
-        .map_err(describe)?;
-    require_regular(file.metadata().map_err(describe)?.file_type())?;
-    Ok(file)
-}
-
-pub(crate) fn require_regular(kind: FileType) -> Result<(), String> {
-    let other = match kind {
-        kind if kind.is_file() => return Ok(()),
-        kind if kind.is_dir() => "a directory",
-        kind if kind.is_fifo() => "a pipe",
-        kind if kind.is_socket() => "a socket",
-        _ => "a device",
-    };
-    Err(format!("it is {other}, not a file"))
-}
-
-fn read_at_most(from: impl Read, max: usize) -> Result<String, String> {
-    let bytes = read_bytes_at_most(from, max)?;
-    decode_text(&bytes).map(Cow::into_owned).map_err(|error| error.to_string())
-}
-
-/// Reads at most `max` bytes: the file may grow while it is read, or be a disk image.
-fn read_bytes_at_most(from: impl Read, max: usize) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::new();
-    let limit = u64::try_from(max).unwrap_or(u64::MAX).saturating_add(1);
-    from.take(limit).read_to_end(&mut bytes).map_err(|error| cause(&error))?;
-    if bytes.len() > max { Err(too_large(max)) } else { Ok(bytes) }
-}
-
-fn too_large(max: usize) -> String {
-    format!("it is larger than {} KiB", max >> 10)
 }
 
 #[cfg(test)]

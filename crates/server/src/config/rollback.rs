@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_admin::ApiRejection;
-use evenkeel_config::{Change, Config, Hints};
+use evenkeel_config::Config;
 use evenkeel_telemetry::humanize::plural;
 use evenkeel_types::Reason;
 use tokio::time::{Instant, sleep_until};
 
-use crate::balancer::Balancer;
+use crate::balancer::{Balancer, Reloaded};
 use crate::config::file_watcher::run_in_background;
 use crate::config::loader::load_revision;
 use crate::config::reload_error::ReloadError;
@@ -58,7 +58,7 @@ fn revision(balancer: &Balancer, steps: usize) -> Option<Revision> {
 pub(crate) async fn reload_until_confirmed(
     balancer: Arc<Balancer>,
     time: Duration,
-) -> Result<(Vec<Change>, Hints), ApiRejection> {
+) -> Result<Reloaded, ApiRejection> {
     let guard = balancer.registry.lock_changes().await;
     let before = balancer.registry.snapshot().running_config();
     if before.watch {

@@ -150,7 +150,7 @@ impl File {
     fn read(path: PathBuf) -> Result<Self, SaveError> {
         match read_regular(&path, MAX_FILE_BYTES) {
             Ok(text) => Ok(Self { path, text }),
-            Err(cause) => Err(SaveError::Read { file: path, cause }),
+            Err(error) => Err(SaveError::Read { file: path, cause: error.to_string() }),
         }
     }
 

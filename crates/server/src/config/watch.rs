@@ -62,7 +62,7 @@ async fn start(balancer: &Arc<Balancer>) -> Option<Task> {
 /// Whether the file has changed since the current configuration was read from it.
 fn has_changed(path: &Path, in_force: &Arc<Config>) -> bool {
     let changes =
-        reload_file(path, in_force).map(|(config, _)| evenkeel_config::diff(in_force, &config));
+        reload_file(path, in_force).map(|file| evenkeel_config::diff(in_force, &file.config));
     changes.map_or(true, |changes| changes.iter().any(|change| !change.needs_restart()))
 }
 

@@ -353,3 +353,20 @@ fn a_failing_url_passes_neither_a_live_check_nor_a_reload() {
     publish(&first, 500, "");
     assert!(run_in(proxy.dir(), &["rollback", "--api", &api]).0);
 }
+
+#[test]
+fn a_reload_tells_a_list_from_a_certificate_whatever_their_names() {
+    let dir = TempDir::new();
+    let issued = TestCa::new("Test Authority").issue(&["a.test"]);
+    let certificate = dir.write("the list of hosts.pem", &(issued.cert + &issued.key));
+    let list = dir.write("list.txt", LISTED);
+    let tls = format!("tls.certificates = {certificate:?}");
+    let proxy = start(config(&format!("file = {list:?}")).listener(tls));
+    let api = proxy.admin.addr().to_string();
+
+    for (file, expected) in [(certificate, "use 1 certificate file;"), (list, "use 2 files;")] {
+        std::fs::write(file, "<html>").unwrap();
+        let (is_ok, text) = run_in(proxy.dir(), &["reload", "--api", &api]);
+        assert!(!is_ok && text.contains(expected), "{text}");
+    }
+}

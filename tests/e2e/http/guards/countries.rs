@@ -76,7 +76,8 @@ fn a_database_is_followed_and_keeps_its_last_valid_content() {
     }
 
     fs::write(&file, "").unwrap();
-    proxy.reload(config().listener("max_connections = 99"));
+    let plan = proxy.reload(config().listener("max_connections = 99"));
+    assert!(plan.file_faults.unwrap().list_or_database);
     assert!(!admits(&proxy, "192.0.2.1"));
 
     fs::write(&file, countries("FR")).unwrap();

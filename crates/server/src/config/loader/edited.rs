@@ -9,7 +9,8 @@ use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_config::{Config, Hints};
 
 use super::{
-    FileSource, LoadError, load_beside, matches, read_bytes, read_regular, with_shared_of,
+    FileSource, LoadError, load_beside, matches, read_bytes, read_regular, unreadable,
+    with_shared_of,
 };
 
 /// A file whose content takes precedence over that on disk.
@@ -36,8 +37,7 @@ impl EditedFile {
     ) -> Result<(Config, Hints), LoadError> {
         let text = match self.text_of(main) {
             Some(text) => text.to_owned(),
-            None => read_regular(main, MAX_FILE_BYTES)
-                .map_err(|cause| LoadError::Unreadable { path: main.to_owned(), cause })?,
+            None => read_regular(main, MAX_FILE_BYTES).map_err(|error| unreadable(main, &error))?,
         };
 
         let files = FileSource {
@@ -50,7 +50,8 @@ impl EditedFile {
         text.hash(digest);
         let read = files.into_included();
         for path in read.files.iter().chain(&read.others).collect::<BTreeSet<_>>() {
-            (path, read_bytes(path, MAX_FILE_BYTES)).hash(digest);
+            let content = read_bytes(path, MAX_FILE_BYTES).map_err(|error| error.to_string());
+            (path, content).hash(digest);
         }
         with_shared_of(own, main, running)
     }

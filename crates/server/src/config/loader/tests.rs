@@ -1,3 +1,4 @@
+use std::fs::File;
 use std::os::unix::fs::symlink;
 
 use evenkeel_testkit::TempDir;
@@ -211,4 +212,17 @@ fn only_hashed_files_of_a_folder_are_authorities() {
     dir.write("4042bcee.0", "first");
     dir.write("4042bcee.1", "second");
     assert_eq!(read_ca_folder(dir.path()).unwrap(), "first\nsecond\n");
+}
+
+#[test]
+fn a_failed_read_is_classified_by_its_error_code() {
+    for (code, expected) in [
+        (libc::EACCES, [true, false]),
+        (libc::EMFILE, [false, true]),
+        (libc::ENOENT, [false, false]),
+    ] {
+        let files = FileSource::here();
+        files.record(io::Error::from_raw_os_error(code));
+        assert_eq!([files.was_denied.get(), files.lacked_descriptors()], expected, "{code}");
+    }
 }

@@ -25,7 +25,7 @@ use evenkeel_peer_sync::purge::PurgeOutcome;
 use evenkeel_state::{PoolEdit, Snapshot};
 use evenkeel_types::Reason;
 
-use crate::balancer::Balancer;
+use crate::balancer::{Balancer, Reloaded};
 use crate::config::edit_route::{self, EditedConfig};
 use crate::config::file_watcher::run_in_background;
 use crate::config::loader::{reload_text, with_shared_of};
@@ -96,11 +96,11 @@ impl ProcessControl for BalancerControl {
     fn reload(&self, how: ReloadMode) -> ControlFuture<'_, Plan> {
         Box::pin(async move {
             let before = self.balancer.registry.snapshot();
-            let (changes, hints) = match how {
+            let Reloaded { changes, hints, faults } = match how {
                 ReloadMode::Now => self.balancer.reload().await?,
                 ReloadMode::DryRun => {
-                    let (config, hints) = self.balancer.load().await?;
-                    return plan::dry_run(&self.balancer, &config, &hints).await;
+                    let file = self.balancer.load().await?;
+                    return plan::dry_run(&self.balancer, &file.config, &file.hints).await;
                 }
                 ReloadMode::UntilConfirmed(time) => {
                     self.reject_with_shared_part("reload it without --confirm")?;
@@ -118,7 +118,9 @@ impl ProcessControl for BalancerControl {
             };
             let plan = self.applied_plan(&before, &changes, &hints).await;
             let config = Arc::clone(&self.balancer.registry.snapshot().config);
-            Ok(Plan { certificate_errors: certificate_errors(&config, &hints), ..plan })
+            let certificate_errors = certificate_errors(&config, &hints);
+            let file_faults = (!certificate_errors.is_empty()).then_some(faults);
+            Ok(Plan { certificate_errors, file_faults, ..plan })
         })
     }
 

@@ -1,7 +1,7 @@
 //! `evenkeel reload`: make the running process read its configuration again; and
 //! `evenkeel confirm`.
 
-use evenkeel_admin_api::{PREFIX, Plan};
+use evenkeel_admin_api::{FileFaults, PREFIX, Plan};
 use evenkeel_config::duration_text;
 use evenkeel_telemetry::humanize::{age, plural};
 
@@ -21,24 +21,23 @@ pub(crate) fn run(global: &GlobalArgs, args: &ReloadArgs) -> Result<Exit, CliErr
     let errors = std::mem::take(&mut plan.certificate_errors);
     plan.hints.retain(|hint| !errors.iter().any(|error| hint.contains(error)));
     output::print(&render(&plan))?;
-    if errors.is_empty() { Ok(Exit::Ok) } else { Err(unused_certificates(&errors)) }
+    if errors.is_empty() { Ok(Exit::Ok) } else { Err(unused_files(&errors, plan.file_faults)) }
 }
 
-/// A renewal hook must notice that its certificate is not served.
-fn unused_certificates(errors: &[String]) -> CliError {
+/// A renewal hook must notice that its certificate is not served. Releases up to 0.5.0 send no
+/// `faults`.
+fn unused_files(errors: &[String], faults: Option<FileFaults>) -> CliError {
     errors.iter().for_each(|error| output::eprint(&format!("error: {}\n", sanitize(error))));
 
-    let is_denied = |error: &String| error.to_lowercase().contains("permission denied");
-    if errors.iter().any(is_denied) {
+    if faults.is_some_and(|faults| faults.permission_denied) {
         output::eprint(
             "hint: a reload reads files as the balancer's user, also with [privileges]; give that \
              user access, or use `tls.automatic`\n",
         );
     }
 
-    let is_data =
-        |error: &String| ["the list ", "the database "].iter().any(|own| error.contains(own));
-    let what = if errors.iter().any(is_data) { "file" } else { "certificate file" };
+    let has_only_certificates = faults.is_some_and(|faults| !faults.list_or_database);
+    let what = if has_only_certificates { "certificate file" } else { "file" };
     CliError::failed(format!(
         "the reload could not use {}; the last valid content stays in use, and all else was applied",
         plural(errors.len(), what)
