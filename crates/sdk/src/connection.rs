@@ -56,3 +56,12 @@ impl AsyncWrite for Connection {
         self.0.poll_finish(cx)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_connection_is_unwind_safe_as_released() {
+        const fn assert_unwind_safe<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+        assert_unwind_safe::<super::Connection>();
+    }
+}

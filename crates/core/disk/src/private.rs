@@ -119,3 +119,31 @@ fn is_same(one: &Path, other: &Path) -> bool {
     // Equal paths need no system calls, between which the file could be replaced.
     one == other || identity(one).is_some_and(|one| Some(one) == identity(other))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry_count() -> usize {
+        let marked = MARKED.read();
+        marked.versions.len() + marked.by_name.values().map(BTreeSet::len).sum::<usize>()
+    }
+
+    #[test]
+    fn rewriting_a_secret_does_not_grow_the_table() {
+        let path = std::env::temp_dir().join(format!("evenkeel-secret-{}", std::process::id()));
+
+        // Each length is another version, however coarse the clock of the file system is.
+        let mut counts = BTreeSet::new();
+        for length in 1..=100 {
+            fs::write(&path, "s".repeat(length)).unwrap();
+            mark_private(&path, PrivatePath::All);
+            counts.insert(entry_count());
+        }
+        let last = path.metadata().unwrap();
+        fs::remove_file(&path).unwrap();
+
+        assert_eq!(counts.len(), 1, "{counts:?}");
+        assert_eq!(MARKED.read().versions[&file_id(&last)].length, 100);
+    }
+}

@@ -294,3 +294,10 @@ async fn a_filter_sees_the_tls_session_and_edits_http2() {
     assert!(send("do-describe: 1").ends_with(expected), "{}", send("do-describe: 1"));
     assert!(send("do-status: 418").starts_with("HTTP/2 418"));
 }
+
+/// `Headers` borrows its head mutably, which rules out `UnwindSafe`.
+#[test]
+fn headers_are_ref_unwind_safe_as_released() {
+    const fn assert_ref_unwind_safe<T: std::panic::RefUnwindSafe>() {}
+    assert_ref_unwind_safe::<evenkeel::extend::Headers<'_>>();
+}
