@@ -10,6 +10,7 @@
 pub mod action;
 pub mod addresses;
 pub mod conditions;
+mod duplicates;
 pub(crate) mod final_request;
 pub mod guards;
 pub(crate) mod htaccess;

@@ -1,16 +1,17 @@
 //! Reads the routes of a listener.
 
-use std::collections::HashMap;
+use std::cell::LazyCell;
 use std::sync::Arc;
 
 use evenkeel_route::{PathPattern, RouteConditions};
-use evenkeel_types::{PoolName, Regex, RouteName};
+use evenkeel_types::{PoolName, Regex};
 
 use crate::Role;
 use crate::action;
 use crate::action::Action;
 use crate::conditions::WHEN;
 use crate::conditions::{self, WhenReader};
+use crate::duplicates::{RouteNames, UsedConditions};
 use crate::final_request::{hints, mapped_routes};
 use crate::guards::has_role;
 use crate::identity_headers::IdentityHeaders;
@@ -58,33 +59,42 @@ pub fn read(
         hints::hint(first.cx, &routes, &positions);
         shadowing::hint(first.cx, &routes, &positions);
         crate::htaccess::hint(first.cx, &routes, &positions);
-        let identity = IdentityHeaders::new(&routes, jwt, None).all;
-        for (route, position) in routes.iter().zip(&positions) {
-            if let Some((name, _)) = route.when.headers.iter().find(|(name, _)| identity.has(name))
-            {
-                first.cx.hint(
-                    position,
-                    format!("this route never matches: {name:?} is set by a guard, after routing"),
-                    "to restrict a route to some users, use `jwt.require`",
-                );
-            }
-        }
+        hint_at_identity_conditions(first.cx, &routes, &positions, jwt);
     }
     routes
 }
 
+fn hint_at_identity_conditions(
+    cx: &ReadContext<'_>,
+    routes: &[Arc<Route>],
+    positions: &[Position],
+    jwt: Option<&Arc<Jwt>>,
+) {
+    let identity = LazyCell::new(|| IdentityHeaders::new(routes, jwt, None).all);
+
+    for (route, position) in routes.iter().zip(positions) {
+        if let Some((name, _)) = route.when.headers.iter().find(|(name, _)| identity.has(name)) {
+            cx.hint(
+                position,
+                format!("this route never matches: {name:?} is set by a guard, after routing"),
+                "to restrict a route to some users, use `jwt.require`",
+            );
+        }
+    }
+}
+
 /// The names and conditions that a listener's routes have used so far.
 #[derive(Default)]
-pub struct EarlierRoutes {
+pub struct EarlierRoutes<'a> {
     names: RouteNames,
-    sites: Sites,
-    conditions: HashMap<String, Position>,
+    sites: Sites<'a>,
+    conditions: UsedConditions,
 }
 
 /// Reads one route, of a file or of a contribution. With an `action`, its keys need none.
-pub fn read_route(
-    reader: &RouteReader<'_>,
-    earlier: &mut EarlierRoutes,
+pub fn read_route<'a>(
+    reader: &RouteReader<'a>,
+    earlier: &mut EarlierRoutes<'a>,
     traffic: Traffic,
     jwt: Option<&Arc<Jwt>>,
     action: Option<Action>,
@@ -107,24 +117,9 @@ pub fn read_route(
         site.restrict(&mut when, reader);
     }
 
-    // With the same conditions, the same route always wins, so the other is never reached.
-    let is_sure = reader.cx.count() == problems;
-    if is_sure
-        && let Some(other) = when
-            .expanded()
-            .find_map(|one| earlier.conditions.insert(format!("{one:?}"), reader.position.clone()))
-    {
-        let message = if when.expanded().nth(1).is_some() {
-            "a listed host or path is never reached: another route has the same conditions"
-        } else {
-            "this route is never reached: another one has the same conditions"
-        };
-        let advice = "remove it, or give it another condition";
-        reader.cx.add(
-            PendingDiagnostic::new(&reader.position, message)
-                .with_advice(advice)
-                .with_related(&other),
-        );
+    // Conditions with a problem are incomplete, and may only look like those of another route.
+    if reader.cx.count() == problems {
+        earlier.conditions.add(&when, reader);
     }
     // In a file, they have been replaced by their keys.
     if reader.has(ROUTE.snippets) {
@@ -136,8 +131,7 @@ pub fn read_route(
     let regex = when.path.as_ref().and_then(PathPattern::regex);
     let jwt = site.and_then(Inheritance::jwt).or(jwt);
     let merged = site.and_then(|site| site.merged(reader));
-    let policies =
-        Policies::read(merged.as_ref().unwrap_or(reader), regex, jwt).unwrap_or_default();
+    let policies = read_policies(merged.as_ref().unwrap_or(reader), regex, jwt);
     let action = match site {
         Some(site) if !site.has_action => site.main.action.clone(),
         _ if let Some(pool) = policies.php.as_ref().and_then(Php::pool) => php_action(reader, pool),
@@ -169,6 +163,23 @@ pub fn read_route(
     }
     hint_at_rewritten_path(&route, reader);
     Some(route)
+}
+
+/// Most routes of a large file only select a pool, and need none of the readers of policies.
+fn read_policies(
+    reader: &RouteReader<'_>,
+    regex: Option<&Regex>,
+    jwt: Option<&Arc<Jwt>>,
+) -> Policies {
+    const PLAIN_KEYS: [&str; 4] =
+        [ROUTE.name.name(), ROUTE.site.name(), ROUTE.when.name(), ROUTE.pool.name()];
+
+    let mut keys = reader.table.iter().flat_map(|table| table.members());
+    if keys.all(|key| PLAIN_KEYS.contains(&key.name.as_str())) {
+        return Policies::default();
+    }
+
+    Policies::read(reader, regex, jwt).unwrap_or_default()
 }
 
 /// In Envoy, a script runs before the path is rewritten, so its rules are for the client's paths.
@@ -344,30 +355,14 @@ fn split(reader: &RouteReader<'_>) -> Option<Action> {
     Some(Action::Split { shares, by })
 }
 
-/// Labels that stats use for requests not counted under a route of their own.
-const RESERVED: [&str; 2] = [Route::NONE, Route::OTHER];
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// The names of a listener's routes so far.
-#[derive(Default)]
-struct RouteNames(HashMap<RouteName, Position>);
+    #[test]
+    fn route_without_keys_has_the_default_policies() {
+        let read = with_defaults(|reader| Policies::read(reader, None, None));
 
-impl RouteNames {
-    /// Reads a route's name, if any, and reports duplicates and reserved names.
-    fn read(&mut self, reader: &Reader<'_, RouteKeys>) -> Option<RouteName> {
-        let name = reader.parse(ROUTE.name)?;
-        let position = reader.item(ROUTE.name)?.position;
-        if RESERVED.contains(&name.as_str()) {
-            let message = format!("a route cannot be called {:?}", name.as_str());
-            let advice = "metrics use this name for requests that are not counted under any route; choose another name";
-            reader.cx.add(PendingDiagnostic::new(&position, message).with_advice(advice));
-        } else if let Some(other) = self.0.insert(name.clone(), position.clone()) {
-            let message = format!("this listener already has a route {:?}", name.as_str());
-            reader.cx.add(
-                PendingDiagnostic::new(&position, message)
-                    .with_advice("choose another name")
-                    .with_related(&other),
-            );
-        }
-        Some(name)
+        assert_eq!(read, Policies::default());
     }
 }

@@ -24,10 +24,10 @@ type RouteReader<'a> = Reader<'a, RouteKeys>;
 
 /// The main routes that a listener has so far.
 #[derive(Default)]
-pub(crate) struct Sites(HashMap<RouteName, MainRoute>);
+pub(crate) struct Sites<'a>(HashMap<RouteName, MainRoute<'a>>);
 
-struct MainRoute {
-    keys: tree::Table,
+struct MainRoute<'a> {
+    keys: &'a tree::Table,
     /// `None` if it is invalid.
     route: Option<Arc<Route>>,
 }
@@ -51,11 +51,11 @@ pub(crate) struct Inheritance {
     pub has_action: bool,
 }
 
-impl Sites {
+impl<'a> Sites<'a> {
     /// `None` if the route's site is missing or invalid, which has been reported.
     pub(crate) fn role(
         &mut self,
-        reader: &RouteReader<'_>,
+        reader: &RouteReader<'a>,
         name: Option<&RouteName>,
     ) -> Option<SiteRole> {
         let written = reader.table?;
@@ -71,7 +71,7 @@ impl Sites {
 
         let Some(site) = site else { return Some(SiteRole::Outside) };
         if name == Some(&site) {
-            self.0.insert(site.clone(), MainRoute { keys: written.clone(), route: None });
+            self.0.insert(site.clone(), MainRoute { keys: written, route: None });
             return Some(SiteRole::Main(site));
         }
 
@@ -90,7 +90,7 @@ impl Sites {
             name: site,
             policies: inherit::without(route.policies.clone(), &skipped),
             main: route,
-            merged: inherit::merge_tables(written, &main.keys, &skipped),
+            merged: inherit::merge_tables(written, main.keys, &skipped),
             skipped,
             has_action: has_action(written),
         })))
@@ -234,12 +234,16 @@ pub(crate) fn check_outside_routes(
 
         for main in by_host.chain(by_order) {
             let is_member = route.site.as_ref().map(|site| &site.name) == main.name.as_ref();
+            if is_member {
+                continue;
+            }
+
             let mut skipped = main.guards_skipped_by(route);
             // A site without an action responds with 404, which protects nothing. A route with a cache
             // of its own is valid, and gets a hint if it shadows the site.
             skipped.retain(|key| has_role(key, Role::Guard) || has_role(key, Role::Limit));
 
-            if is_member || skipped.is_empty() {
+            if skipped.is_empty() {
                 continue;
             }
 

@@ -12,6 +12,9 @@ use std::time::Duration;
 
 pub use key_path::{KeyPath, PathStep};
 
+/// A larger table is searched by bisection.
+const MAX_SCANNED_MEMBERS: usize = 8;
+
 /// The value of a configuration key: a string, integer, boolean, duration, list or [`Table`]. Make
 /// one with `From`. A string is never parsed as TOML.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -151,6 +154,12 @@ impl Table {
 
     #[doc(hidden)]
     pub fn member(&self, name: &str) -> Option<&Member> {
+        // Readers ask a small table for dozens of keys that it lacks. Most names differ in their
+        // length, so a scan compares almost no text.
+        if self.members.len() <= MAX_SCANNED_MEMBERS {
+            return self.members.iter().find(|member| member.name == name);
+        }
+
         self.members.get(self.index_of(name).ok()?)
     }
 

@@ -45,6 +45,11 @@ pub fn with_path_spellings(regex: Regex) -> Result<Regex, RegexError> {
 
 /// [`canonical_text`] for one segment.
 pub(crate) fn canonical_segment(segment: &str) -> Option<String> {
+    let is_word = segment.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    if is_word && !segment.is_empty() {
+        return Some(segment.to_owned());
+    }
+
     let path = canonical_text(&format!("/{segment}"))?;
     Some(path.strip_prefix('/').filter(|segment| !segment.is_empty())?.to_owned())
 }

@@ -110,6 +110,10 @@ impl Pass<'_> {
     }
 
     fn visit(&mut self, value: &mut Value, scope: Scope<'_>) {
+        if !has_dollar_sign(value) {
+            return;
+        }
+
         match &mut value.data {
             Data::Table(table) => self.visit_table(table, scope),
             Data::Array(entries) if matches!(scope.kind, ValueKind::Tables(_)) => {
@@ -155,6 +159,16 @@ impl Pass<'_> {
             Ok(text) => value.data = typed(text, scope.kind),
             Err(error) => self.cx.problem(&position, error.message, error.advice),
         }
+    }
+}
+
+/// Every reference begins with `$`, so a value without one needs no look-up of its keys.
+fn has_dollar_sign(value: &Value) -> bool {
+    match &value.data {
+        Data::String(text) => text.contains('$'),
+        Data::Array(entries) => entries.iter().any(has_dollar_sign),
+        Data::Table(table) => table.members().iter().any(|key| has_dollar_sign(&key.value)),
+        _ => false,
     }
 }
 

@@ -19,7 +19,10 @@ pub(super) fn parse(cx: &ReadContext<'_>, file: usize, text: &str) -> Option<Tab
         cx.problem(&start, "the file is too large", Some(advice));
         return None;
     }
-    if let Err(error) = count_toml_values(text, MAX_VALUES) {
+    // Each value takes at least one byte, so a small file needs no count.
+    if text.len() > MAX_VALUES
+        && let Err(error) = count_toml_values(text, MAX_VALUES)
+    {
         cx.problem(&start, "the file is too large", Some(error.to_string()));
         return None;
     }

@@ -6,7 +6,10 @@ use crate::values::unsafe_chars::{escape_unsafe_chars, find_unsafe_char};
 
 /// Rejects characters that make logs and terminals show a different text. `what` names the value in
 /// the message.
-pub(crate) fn reject_unsafe_chars(what: &str, text: &str) -> Result<(), ValueError> {
+pub(crate) fn reject_unsafe_chars(
+    what: impl std::fmt::Display,
+    text: &str,
+) -> Result<(), ValueError> {
     let Some(character) = find_unsafe_char(text) else { return Ok(()) };
     let advice = format!("remove \"{character}\": logs and terminals would show a different text");
     Err(ValueError::new(format!("{what} has a hidden character: \"{text}\""), advice))

@@ -77,7 +77,7 @@ impl<'a> Item<'a> {
         if !matches!(
             self.kind,
             ValueKind::MultilineText { .. } | ValueKind::Map | ValueKind::ListMap
-        ) && let Err(value_error) = reject_unsafe_chars(&format!("`{}`", self.name), text)
+        ) && let Err(value_error) = reject_unsafe_chars(format_args!("`{}`", self.name), text)
         {
             self.report(value_error);
             return None;

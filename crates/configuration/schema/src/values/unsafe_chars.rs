@@ -4,6 +4,10 @@ use evenkeel_types::is_unsafe_char;
 
 /// The first such character, escaped.
 pub fn find_unsafe_char(text: &str) -> Option<String> {
+    if text.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return None;
+    }
+
     text.chars().find(|c| is_unsafe_char(*c)).map(|c| c.escape_default().to_string())
 }
 

@@ -233,7 +233,7 @@ impl<'s> Site<'s> {
 
         Some(Self {
             reader,
-            name: names::of_site(site.name, reader.table?)?,
+            name: names::of_host(&host, reader.table?),
             host,
             aliases: reader.get(SITE.aliases),
             redirect_from: reader.get(SITE.redirect_from),
@@ -402,8 +402,9 @@ fn check_pool_keys<T: Table>(written: &Reader<'_, T>) -> bool {
 
 /// Reports a key if it is set.
 fn reject<T: Table>(written: &Reader<'_, T>, name: &str, advice: &str) {
-    let Some(key) = T::SECTION.key(name).map(Key::<T, ()>::new) else { return };
-    if written.has(key) {
+    if written.contains(name)
+        && let Some(key) = T::SECTION.key(name).map(Key::<T, ()>::new)
+    {
         written.conflict(key, format!("`{name}` cannot be used here"), advice);
     }
 }

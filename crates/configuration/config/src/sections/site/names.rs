@@ -8,6 +8,7 @@ use evenkeel_types::MAX_NAME_BYTES;
 
 use super::SITE;
 use super::address::SiteAddress;
+use crate::CertificateName;
 use evenkeel_policy::conditions::WHEN;
 use evenkeel_policy::route_keys::ROUTE;
 use evenkeel_schema::tree::Table;
@@ -16,7 +17,12 @@ use evenkeel_schema::tree::Table;
 /// invalid.
 pub(crate) fn of_site(header: &str, site: &Table) -> Option<String> {
     let host = SiteAddress::parse(header).ok()?.host;
-    Some(written(site).unwrap_or_else(|| shortened(host.as_str().replace(['*', ':'], "_"))))
+    Some(of_host(&host, site))
+}
+
+/// [`of_site`] for a header that has been parsed.
+pub(super) fn of_host(host: &CertificateName, site: &Table) -> String {
+    written(site).unwrap_or_else(|| shortened(host.as_str().replace(['*', ':'], "_")))
 }
 
 /// The name of each further route and of its pool: `name`, or else `example.com_api` for `/api/**`.

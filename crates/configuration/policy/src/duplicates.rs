@@ -1,0 +1,78 @@
+//! Finds routes of one listener that have the same name or the same conditions.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+use evenkeel_route::RouteConditions;
+use evenkeel_types::RouteName;
+
+use crate::conditions::conditions_text;
+use crate::route_keys::{ROUTE, RouteKeys};
+use crate::routes::Route;
+use evenkeel_schema::diagnostics::problem::Position;
+use evenkeel_schema::prelude::*;
+
+/// Labels that stats use for requests not counted under a route of their own.
+const RESERVED: [&str; 2] = [Route::NONE, Route::OTHER];
+
+/// The names of a listener's routes so far.
+#[derive(Default)]
+pub(crate) struct RouteNames(HashMap<RouteName, Position>);
+
+impl RouteNames {
+    /// Reads a route's name, if any, and reports duplicates and reserved names.
+    pub(crate) fn read(&mut self, reader: &Reader<'_, RouteKeys>) -> Option<RouteName> {
+        let name = reader.parse(ROUTE.name)?;
+        let position = reader.item(ROUTE.name)?.position;
+        if RESERVED.contains(&name.as_str()) {
+            let message = format!("a route cannot be called {:?}", name.as_str());
+            let advice = "metrics use this name for requests that are not counted under any route; choose another name";
+            reader.cx.add(PendingDiagnostic::new(&position, message).with_advice(advice));
+        } else if let Some(other) = self.0.insert(name.clone(), position.clone()) {
+            let message = format!("this listener already has a route {:?}", name.as_str());
+            reader.cx.add(
+                PendingDiagnostic::new(&position, message)
+                    .with_advice("choose another name")
+                    .with_related(&other),
+            );
+        }
+        Some(name)
+    }
+}
+
+/// The conditions of a listener's routes so far, each with one host and one path.
+#[derive(Default)]
+pub(crate) struct UsedConditions(HashMap<Box<RouteConditions>, Position>);
+
+impl UsedConditions {
+    /// Adds the conditions of a route, and reports it if an earlier route has them. The same route
+    /// would always win, so the other would never be reached.
+    pub(crate) fn add(&mut self, when: &RouteConditions, reader: &Reader<'_, RouteKeys>) {
+        let earlier = when.expanded().find_map(|one| self.insert(&one, &reader.position));
+        let Some(earlier) = earlier else { return };
+
+        let message = if when.expanded().nth(1).is_some() {
+            "a listed host or path is never reached: another route has the same conditions"
+        } else {
+            "this route is never reached: another one has the same conditions"
+        };
+        let advice = "remove it, or give it another condition";
+        let diagnostic = PendingDiagnostic::new(&reader.position, message);
+        reader.cx.add(diagnostic.with_advice(advice).with_related(&earlier));
+    }
+
+    /// Returns the position of the last route with these conditions.
+    fn insert(&mut self, when: &RouteConditions, position: &Position) -> Option<Position> {
+        let key = Box::new(RouteConditions { order: None, rank: None, ..when.clone() });
+
+        match self.0.entry(key) {
+            Entry::Vacant(entry) => {
+                entry.insert(position.clone());
+                None
+            }
+            // Two spellings of a regular expression can be equal. A file with both is valid.
+            Entry::Occupied(entry) if conditions_text(entry.key()) != conditions_text(when) => None,
+            Entry::Occupied(mut entry) => Some(entry.insert(position.clone())),
+        }
+    }
+}
