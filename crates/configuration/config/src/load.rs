@@ -239,7 +239,7 @@ impl IncludedFiles {
     fn add(&mut self, item: &Item<'_>, pattern: &str) -> bool {
         let cannot =
             |error: String| item.problem(format!("{pattern:?} cannot be included: {error}"), None);
-        let found = match item.cx.source.include(pattern) {
+        let found = match item.cx.source().include(pattern) {
             Ok(found) => found,
             Err(error) => {
                 cannot(error);
@@ -299,5 +299,7 @@ fn report_no_match(item: &Item<'_>, pattern: &str) {
     }
 }
 
+#[cfg(test)]
+pub(crate) mod reuse_tests;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -126,7 +126,7 @@ impl Searched {
         let search = || {
             let allowed = MAX_ENTRIES_PER_ROOT.min(MAX_ENTRIES - self.entries.get());
             let mut left = allowed;
-            let files = cx.source.htaccess_files(root, &mut left);
+            let files = cx.source().htaccess_files(root, &mut left);
             self.entries.set(self.entries.get() + allowed - left);
 
             files

@@ -24,6 +24,7 @@ use crate::shadowing;
 use crate::site_members::{self, Inheritance, Sites};
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::prelude::*;
+use evenkeel_schema::read::{TableCache, TableKey};
 
 type RouteReader<'a> = Reader<'a, RouteKeys>;
 
@@ -46,8 +47,7 @@ pub fn read(
     let mut routes = Vec::new();
     let mut positions = Vec::new();
     for reader in readers {
-        if let Some(route) = read_route(reader, &mut earlier, traffic, jwt, None) {
-            let route = Arc::new(route);
+        if let Some(route) = reuse_or_read(reader, &mut earlier, traffic, jwt) {
             earlier.sites.add(&route);
             routes.push(route);
             positions.push(reader.key_position(ROUTE.when));
@@ -89,6 +89,60 @@ pub struct EarlierRoutes<'a> {
     names: RouteNames,
     sites: Sites<'a>,
     conditions: UsedConditions,
+}
+
+/// Takes a route from the previous load if its table is unchanged, and otherwise reads it.
+fn reuse_or_read<'a>(
+    reader: &RouteReader<'a>,
+    earlier: &mut EarlierRoutes<'a>,
+    traffic: Traffic,
+    jwt: Option<&Arc<Jwt>>,
+) -> Option<Arc<Route>> {
+    // A route builds on the `jwt` of its listener, whose keys may be in a file that has changed.
+    if jwt.is_some() {
+        return read_route(reader, earlier, traffic, jwt, None).map(Arc::new);
+    }
+
+    let table = reader.table?;
+    let cache = reader.cx.shared::<TableCache<Route>>();
+    let key = match traffic {
+        Traffic::Requests => TableKey::new("http", table),
+        Traffic::Connections => TableKey::new("tcp", table),
+    };
+
+    if let Some(route) = cache.get(&key)
+        && earlier.sites.has_same_main_route(&route)
+    {
+        check_reused(&route, reader, earlier);
+        cache.insert(key, &route);
+        return Some(route);
+    }
+
+    // The reference in `pool` is the one use of the context that `check_reused` repeats.
+    let expected_uses = reader.cx.uses() + usize::from(reader.has(ROUTE.pool));
+    let problems = reader.cx.count();
+    let route = Arc::new(read_route(reader, earlier, traffic, jwt, None)?);
+
+    if reader.cx.uses() == expected_uses && reader.cx.count() == problems {
+        cache.insert(key, &route);
+    }
+    Some(route)
+}
+
+/// Repeats those steps of [`read_route`] that involve other routes and pools.
+fn check_reused<'a>(route: &Route, reader: &RouteReader<'a>, earlier: &mut EarlierRoutes<'a>) {
+    let problems = reader.cx.count();
+    let name = earlier.names.read(reader);
+
+    if route.is_site() {
+        earlier.sites.role(reader, name.as_ref());
+    }
+    if reader.cx.count() == problems {
+        earlier.conditions.add(&route.when, reader);
+    }
+
+    // Reading the key records that the pool must exist.
+    reader.get(ROUTE.pool);
 }
 
 /// Reads one route, of a file or of a contribution. With an `action`, its keys need none.

@@ -51,7 +51,7 @@ pub(crate) fn redirect_tls<T: Table, V>(
     } else {
         let mut store = TrustStore::default();
         for path in &ca {
-            store.add(&reader.cx.source.authorities(Some(path)).ok()?).ok()?;
+            store.add(&reader.cx.source().authorities(Some(path)).ok()?).ok()?;
         }
         Arc::new(store)
     };

@@ -96,6 +96,16 @@ impl<'a> Sites<'a> {
         })))
     }
 
+    /// Returns false if a route of the previous load has inherited from a main route that this load
+    /// has not reused.
+    pub(crate) fn has_same_main_route(&self, route: &Route) -> bool {
+        let Some(site) = &route.site else { return true };
+        let Some(previous) = &site.main else { return true };
+
+        let current = self.0.get(&site.name).and_then(|main| main.route.as_ref());
+        current.is_some_and(|current| Arc::ptr_eq(current, previous))
+    }
+
     /// Makes a route known to later ones, if it is the main route of a site.
     pub(crate) fn add(&mut self, route: &Arc<Route>) {
         if let Some(site) = &route.site

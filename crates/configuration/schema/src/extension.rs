@@ -203,7 +203,7 @@ pub fn find<T: ?Sized>(
 ) -> Option<NamedExtension<T>> {
     let text = item.text()?;
     let name = text.strip_prefix(CUSTOM).unwrap_or(text);
-    let known = item.cx.source.extensions().map(among).unwrap_or_default();
+    let known = item.cx.source().extensions().map(among).unwrap_or_default();
     let found = known.iter().rfind(|one| one.name() == name);
     if found.is_none() {
         let advice = match known {

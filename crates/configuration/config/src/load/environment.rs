@@ -51,7 +51,7 @@ pub(super) fn expand_files(
         if left == 0 {
             break;
         }
-        let trial = ReadContext::with_all_problems(cx.source, crate::all_sections);
+        let trial = ReadContext::with_all_problems(cx.source(), crate::all_sections);
         read(&trial, files);
         let found = trial.take_problems().into_iter().map(|problem| problem.position);
         pass.invalid = found.map(|at| (at.file, at.span.start)).collect();
@@ -155,7 +155,7 @@ impl Pass<'_> {
             return self.literal.push(position);
         }
         self.done.insert(id);
-        match expand(text, scope.groups, |name| self.cx.source.env(name)) {
+        match expand(text, scope.groups, |name| self.cx.source().env(name)) {
             Ok(text) => value.data = typed(text, scope.kind),
             Err(error) => self.cx.problem(&position, error.message, error.advice),
         }

@@ -111,7 +111,7 @@ impl Check<'_> {
 
     fn text(&self, text: &str, value: &Value, meaning: Meaning) {
         // A reference to a variable that is not set reveals nothing, and may be a group of a pattern.
-        let is_set = |name: &&str| self.cx.source.env(name).is_some();
+        let is_set = |name: &&str| self.cx.source().env(name).is_some();
         let used = references(text).map(|found| found.name).filter(is_set);
         let named = (meaning == Meaning::Variable).then_some(text);
         let is_listed = |name: &&str| self.fleet.env.iter().any(|own| own == name);

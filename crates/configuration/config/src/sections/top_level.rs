@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_types::{
-    IssuerName, ListName, ListenerName, LoginName, NodeName, PoolName, RouterName, ScriptName,
+    IssuerName, ListName, ListenerName, LoginName, NodeName, RouterName, ScriptName,
 };
 
 use super::addresses;
@@ -45,6 +45,7 @@ use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::extension::Extensions;
 use evenkeel_schema::field::ReadField;
 use evenkeel_schema::prelude::*;
+use evenkeel_schema::read::{KnownTables, TableCache};
 use evenkeel_schema::tree;
 
 /// Reads the top-level table of one file.
@@ -103,7 +104,8 @@ section! {
     let has_fleet_secret = fleet_table.as_ref().is_some_and(|table| table.has(FLEET.secret));
     let () = cx.is_alone.set(!has_fleet_secret && !tops.iter().any(|top| top.has(TOP.cluster) || top.has(TOP.sync)));
     let () = cx.has_sources.set(tops.iter().any(|top| top.has(TOP.docker) || top.has(TOP.kubernetes) || top.has(TOP.fleet)));
-    let running = cx.source.attachment::<Self>();
+    let running = cx.source().attachment::<Self>();
+    let () = running.into_iter().for_each(|running| running.offer_tables(cx));
     pub geo: Option<Arc<Geo>> = one(),
         read reader.setting(TOP.geo).table(TOP.geo).and_then(|table| Geo::read(&table, running.and_then(|own| own.geo.as_deref()))).map(Arc::new);
     let lists = reader.named(TOP.list, |named| AddressList::read(&named.reader, named.name(ListName::new), running.map_or(&[], |own| &own.lists)));
@@ -120,7 +122,7 @@ section! {
     let pools = reader.tables(TOP.pool);
     let () = sites.add_php_pools(listeners.iter().chain(&additions), &pools);
     let pools = pools.into_iter().chain(sites.pools.iter().map(|pool| pool.open(cx)));
-    let pools = read_named(TOP.pool, pools, |named| Pool::read(&named.reader, named.name(PoolName::new)));
+    let pools = read_named(TOP.pool, pools, Pool::reuse_or_read);
     let listeners = listeners.into_iter().chain(sites.listeners.iter().map(|listener| listener.open(cx))).collect::<Vec<_>>();
     let mut added = added_routes(cx, &sites, &additions, &listeners);
     let mut redirects = Vec::new();
@@ -182,9 +184,13 @@ section! {
     pub scripts: Vec<Arc<Script>> => scripts;
     /// The extensions of the embedding application, used or not. Configuration changes at run time
     /// may use them too.
-    pub extensions: Extensions => cx.source.extensions().cloned().unwrap_or_default();
+    pub extensions: Extensions => cx.source().extensions().cloned().unwrap_or_default();
     /// In a fleet, what this configuration was loaded from.
     pub texts: FleetTexts => FleetTexts::default();
+    /// The routes that the next load may reuse.
+    pub known_routes: KnownTables<Route> => cx.shared::<TableCache<Route>>().take();
+    /// The pools that the next load may reuse.
+    pub known_pools: KnownTables<Pool> => cx.shared::<TableCache<Pool>>().take();
     /// The number of data workers.
     pub workers: WorkerCount => WorkerCount::read(&reader.table_or_defaults(TOP.workers));
     /// In the order of the configuration. Names are unique.
@@ -193,7 +199,7 @@ section! {
     /// configuration moves it to the certificate store, so it is empty in a snapshot.
     pub tls_files: Vec<Arc<TlsFiles>> => cx.shared::<LoadedTlsFiles>().0.take();
     /// In the order of the configuration. Names are unique.
-    pub pools: Vec<Arc<Pool>> => valid_values(pools);
+    pub pools: Vec<Arc<Pool>> => pools.into_iter().filter_map(|table| table.value).collect();
     /// In the order of the configuration. Names are unique.
     pub routers: Vec<Arc<VirtualRouter>> => valid_values(routers);
     /// In the order of the configuration. Names are unique.
@@ -228,6 +234,12 @@ impl Config {
     /// The listener with this name.
     pub fn listener(&self, name: &str) -> Option<&Arc<Listener>> {
         self.listeners.iter().find(|l| l.name.as_str() == name)
+    }
+
+    /// Lets a load reuse the routes and pools of this configuration.
+    fn offer_tables(&self, cx: &ReadContext<'_>) {
+        cx.shared::<TableCache<Route>>().offer(&self.known_routes);
+        cx.shared::<TableCache<Pool>>().offer(&self.known_pools);
     }
 
     /// What was read from the files of this listener.
@@ -396,7 +408,7 @@ fn hint_at_two_names(top: &TopReader<'_>, fleet: Option<&Fleet>, cluster: Option
 fn check_across_tables(
     cx: &ReadContext<'_>,
     tops: &[TopReader<'_>],
-    pools: &[NamedSection<'_, Pool>],
+    pools: &[NamedSection<'_, Arc<Pool>>],
     listeners: &[NamedSection<'_, Listener>],
     routers: &[NamedSection<'_, VirtualRouter>],
 ) {

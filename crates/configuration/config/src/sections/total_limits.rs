@@ -1,5 +1,7 @@
 //! Checks the limits on totals, and that there is at least one listener.
 
+use std::sync::Arc;
+
 use crate::{Config, Listener, Pool};
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::limits::{MAX_LISTENERS, MAX_POOLS, MAX_ROUTES};
@@ -7,7 +9,7 @@ use evenkeel_schema::read::{NamedSection, ReadContext};
 
 pub(super) fn check(
     cx: &ReadContext<'_>,
-    pools: &[NamedSection<'_, Pool>],
+    pools: &[NamedSection<'_, Arc<Pool>>],
     listeners: &[NamedSection<'_, Listener>],
 ) {
     let routes = listeners

@@ -182,7 +182,7 @@ impl GeoFile {
 
     fn read(item: &Item<'_>, running: Option<&Geo>) -> Option<Self> {
         let name = item.text()?.to_owned();
-        let (path, bytes) = item.cx.source.data_file(&name);
+        let (path, bytes) = item.cx.source().data_file(&name);
 
         match bytes.and_then(|bytes| GeoDatabase::parse(bytes).map_err(|bad| bad.to_string())) {
             Ok(database) => {

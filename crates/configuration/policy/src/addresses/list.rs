@@ -93,7 +93,7 @@ fn read_file(
     labels: &[String],
     is_running: bool,
 ) -> (PathBuf, Option<AddressRanges>) {
-    let (path, bytes) = reader.cx.source.data_file(file);
+    let (path, bytes) = reader.cx.source().data_file(file);
     let mut parsed = bytes.and_then(|bytes| {
         AddressRanges::parse_published(&bytes, labels).map_err(|bad| bad.to_string())
     });

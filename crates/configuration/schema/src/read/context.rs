@@ -20,9 +20,12 @@ use crate::values::unsafe_chars::escape_unsafe_chars;
 pub type Catalog = fn() -> Vec<&'static Section>;
 
 /// The state of reading one configuration.
+///
+/// The readers of routes and pools use only its methods, and none of its public fields. The methods
+/// count their [uses](Self::uses), which decide whether a reload may skip a reader.
 pub struct ReadContext<'s> {
-    /// The only access to files and variables.
-    pub source: &'s dyn Source,
+    source: &'s dyn Source,
+    uses: Cell<usize>,
     /// A file could not be read, so missing names may be defined in it.
     pub is_incomplete: Cell<bool>,
     /// Routes and certificates may be contributed later, so a listener needs none yet.
@@ -33,8 +36,7 @@ pub struct ReadContext<'s> {
     pub(super) catalog: Catalog,
     /// What the readers of particular tables share; see [`ReadContext::shared`].
     shared: RefCell<Vec<Rc<dyn Any>>>,
-    /// The authorities of the services that are reached by URL.
-    pub(crate) service_authorities: FileCache<Arc<TrustStore>>,
+    service_authorities: FileCache<Arc<TrustStore>>,
     /// The authorities that the system trusts, read once for all pools.
     authorities: OnceCell<Result<Arc<TrustStore>, String>>,
     /// The pools that were named so far, for the checks across tables.
@@ -85,6 +87,7 @@ impl<'s> ReadContext<'s> {
         let (is_incomplete, authorities, pool_references, binds) = Default::default();
         Self {
             source,
+            uses: Cell::new(0),
             is_incomplete,
             has_sources: Cell::new(false),
             is_alone: Cell::default(),
@@ -100,8 +103,31 @@ impl<'s> ReadContext<'s> {
         }
     }
 
+    /// How often readers have consulted or changed this context, which includes every problem and
+    /// hint. If reading a table leaves the count unchanged, the result depends on that table alone.
+    pub fn uses(&self) -> usize {
+        self.uses.get()
+    }
+
+    fn count_use(&self) {
+        self.uses.set(self.uses.get() + 1);
+    }
+
+    /// The only access to files and variables.
+    pub fn source(&self) -> &'s dyn Source {
+        self.count_use();
+        self.source
+    }
+
+    /// The authorities of the services that are reached by URL.
+    pub(crate) fn service_authorities(&self) -> &FileCache<Arc<TrustStore>> {
+        self.count_use();
+        &self.service_authorities
+    }
+
     /// The one value of this type that all readers share. It is created at its first use.
     pub fn shared<T: Default + 'static>(&self) -> Rc<T> {
+        self.count_use();
         let mut all = self.shared.borrow_mut();
         let known = all.iter().find_map(|value| Rc::clone(value).downcast().ok());
 
@@ -114,6 +140,7 @@ impl<'s> ReadContext<'s> {
 
     /// Reports a key `shared` if there is no node to share with.
     pub fn check_peers(&self, position: &Position) {
+        self.count_use();
         if self.is_alone.get() {
             let advice = "add [cluster], [sync] or `fleet.secret`, or remove `shared`".to_owned();
             self.problem(position, "`shared` needs [cluster] or [sync]".to_owned(), Some(advice));
@@ -127,12 +154,14 @@ impl<'s> ReadContext<'s> {
 
     /// Records that the pool `name` must exist.
     pub fn refer_to_pool(&self, name: &str, position: &Position) {
+        self.count_use();
         let reference = PoolReference { name: name.to_owned(), position: position.clone() };
         self.pool_references.borrow_mut().push(reference);
     }
 
     /// Records a TCP address that `owner`, which is not a listener, listens on.
     pub fn reserve(&self, address: &BindAddr, owner: &str, position: Option<Position>) {
+        self.count_use();
         self.binds.borrow_mut().push(Bind {
             address: address.clone(),
             is_udp: false,
@@ -144,6 +173,7 @@ impl<'s> ReadContext<'s> {
 
     /// The authorities that the system trusts, or why there are none.
     pub fn authorities(&self) -> Result<Arc<TrustStore>, String> {
+        self.count_use();
         let read = || {
             let list = self.source.authorities(None)?;
             TrustStore::from_bundle(&list)
@@ -160,11 +190,13 @@ impl<'s> ReadContext<'s> {
 
     /// Reports a problem that has further details.
     pub fn add(&self, diagnostic: PendingDiagnostic) {
+        self.count_use();
         self.problems.add(diagnostic);
     }
 
     /// Reports something harmless that is probably unintended.
     pub fn hint(&self, position: &Position, message: impl Into<String>, advice: impl Into<String>) {
+        self.count_use();
         self.hints.add(PendingDiagnostic::new(position, message).with_advice(advice));
     }
 

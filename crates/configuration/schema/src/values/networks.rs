@@ -32,7 +32,7 @@ pub fn hint_unless_local_address(
     address: IpAddr,
     until_then: &str,
 ) {
-    if !address.is_multicast() && !cx.source.has_address(address) {
+    if !address.is_multicast() && !cx.source().has_address(address) {
         let advice = format!("`ip addr` lists its addresses; {until_then}");
         cx.hint(position, format!("this machine has no address {address}"), advice);
     }

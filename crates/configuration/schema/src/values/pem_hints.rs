@@ -19,7 +19,7 @@ pub fn hint_notes(item: &Item<'_>, path: &str, notes: &[String]) {
 /// expires soon, or has expired.
 pub fn hint(item: &Item<'_>, path: &str, certificate: &Certificate) {
     hint_notes(item, path, certificate.notes());
-    let Some(now) = item.cx.source.now() else { return };
+    let Some(now) = item.cx.source().now() else { return };
     let begins_in = certificate.not_before() - now;
     let message = if begins_in > 0 {
         let names = certificate.names().join(", ");

@@ -167,13 +167,13 @@ pub fn stored<T: Table>(
 ) -> Option<(String, SecretSource)> {
     let cx = reader.cx;
     match (reader.plain(env), reader.plain(file)) {
-        (Some(_), None) if !cx.source.has_environment() => {
+        (Some(_), None) if !cx.source().has_environment() => {
             let message = "a contributed object cannot refer to environment variables";
             reader.item(env)?.problem(message, None);
             None
         }
         (Some(name), None) => {
-            let value = cx.source.env(name);
+            let value = cx.source().env(name);
             let is_name = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
             if value.is_none() && !is_name {
                 let advice = "write the name of the variable that has the secret, not the secret";
@@ -188,7 +188,7 @@ pub fn stored<T: Table>(
             Some((value?, SecretSource::Env(name.to_owned())))
         }
         (None, Some(path)) => {
-            let value = cx.source.secret_file(path).map_err(|error| {
+            let value = cx.source().secret_file(path).map_err(|error| {
                 if let Some(item) = reader.item(file) {
                     let advice = "give the balancer's user access; with [privileges], a reload reads as that user";
                     let advice = error.contains("permission denied").then(|| advice.to_owned());

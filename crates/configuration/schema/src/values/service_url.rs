@@ -100,7 +100,7 @@ pub fn of_parts<T: Table, V>(
             let files: Vec<_> = entries.iter().filter_map(Item::text).collect();
             let read = || authorities(reader, ca, position);
             let trusted = match !files.is_empty() && files.len() == entries.len() {
-                true => reader.cx.service_authorities.get_or_read(&files, read),
+                true => reader.cx.service_authorities().get_or_read(&files, read),
                 false => read(),
             };
             let terms = ClientTlsConfig {

@@ -35,13 +35,13 @@ pub fn authorities<T: Table, V>(
         return None;
     }
     let paths: Vec<&str> = files.iter().filter_map(Item::text).collect();
-    let last = reader.cx.source.last_authorities(&paths);
+    let last = reader.cx.source().last_authorities(&paths);
     let mut all = TrustStore::default();
     let mut is_complete = paths.len() == files.len();
     for (item, path) in files.iter().zip(paths) {
         let read = item
             .cx
-            .source
+            .source()
             .authorities(Some(path))
             .map_err(|cause| format!("{path} cannot be read: {cause}"));
         let added = read.and_then(|text| {

@@ -70,12 +70,12 @@ impl CertificateLocation {
         files: &mut Vec<CertificateEntry>,
     ) -> Option<Self> {
         let (location, items) = location(item, title)?;
-        if let Some(kept) = kept_files(&location, item.cx.source) {
+        if let Some(kept) = kept_files(&location, item.cx.source()) {
             files.extend(kept);
             return Some(location);
         }
-        let last = last_valid(&location, item.cx.source);
-        let found = load_certificates(&location, &last, item.cx.source);
+        let last = last_valid(&location, item.cx.source());
+        let found = load_certificates(&location, &last, item.cx.source());
         found.iter().for_each(|found| report(&items, &location, found, &last));
         files.extend(with_last_valid(found.into_iter().map(|found| found.file).collect(), &last));
         Some(location)

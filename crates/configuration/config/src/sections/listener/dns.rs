@@ -2,6 +2,7 @@
 //! trailing dot.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_rate_limit::Rate;
@@ -270,7 +271,7 @@ fn protocol(text: &str) -> Result<String, ValueError> {
 /// Rejects targets that have no IP address to put in an answer.
 pub(crate) fn check(
     cx: &ReadContext<'_>,
-    pools: &[NamedSection<'_, Pool>],
+    pools: &[NamedSection<'_, Arc<Pool>>],
     listeners: &[NamedSection<'_, Listener>],
 ) {
     let services = listeners.iter().filter_map(|listener| listener.value.as_ref()?.dns());

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_balance::Algorithm;
@@ -204,7 +205,7 @@ fn overlap(a: &ServiceAddr, b: &ServiceAddr) -> bool {
 /// Checks DSR listeners against each other, and against the rest of the configuration.
 pub(crate) fn check(
     cx: &ReadContext<'_>,
-    pools: &[NamedSection<'_, Pool>],
+    pools: &[NamedSection<'_, Arc<Pool>>],
     listeners: &[NamedSection<'_, Listener>],
     routers: &[NamedSection<'_, VirtualRouter>],
 ) {
@@ -227,7 +228,7 @@ pub(crate) fn check(
         check_sockets(cx, placed, dsr, listeners);
         let pool =
             pools.iter().find(|pool| Some(pool.name) == dsr.pool.as_ref().map(PoolName::as_str));
-        check_routers(cx, placed, dsr, pool.and_then(|pool| pool.value.as_ref()), routers);
+        check_routers(cx, placed, dsr, pool.and_then(|pool| pool.value.as_deref()), routers);
         if let Some(pool) = pool.filter(|pool| checked.insert(pool.name)) {
             check_pool(cx, pool, dsr);
         }
@@ -326,7 +327,7 @@ fn check_routers(
     }
 }
 
-fn check_pool(cx: &ReadContext<'_>, placed: &NamedSection<'_, Pool>, dsr: &DsrService) {
+fn check_pool(cx: &ReadContext<'_>, placed: &NamedSection<'_, Arc<Pool>>, dsr: &DsrService) {
     let Some(pool) = &placed.value else { return };
     let about =
         |what: &str| format!("the pool {:?} is used by a DSR listener, {what}", placed.name);

@@ -14,7 +14,7 @@ use evenkeel_schema::prelude::*;
 /// not belong to a client connection.
 pub(crate) fn check(
     cx: &ReadContext<'_>,
-    pools: &[NamedSection<'_, Pool>],
+    pools: &[NamedSection<'_, Arc<Pool>>],
     listeners: &[NamedSection<'_, Listener>],
     scripts: &[Arc<Script>],
 ) {

@@ -407,7 +407,7 @@ fn clients(
     let ca = reader.get(TLS.client_ca)?;
     let policy = policy.unwrap_or(ClientPolicy::Required);
     let item_of = |list: Option<usize>| list.and_then(|index| lists.get(index)).unwrap_or(&item);
-    let (authority, error) = match authority(&ca, &crl, policy, reader.cx.source) {
+    let (authority, error) = match authority(&ca, &crl, policy, reader.cx.source()) {
         Ok((authority, notes)) => {
             for note in notes {
                 reader.cx.hint(&item_of(note.crl).position, note.text, PEM_NOTE_HINT);
@@ -416,7 +416,7 @@ fn clients(
         }
         Err(AuthorityMessage { crl: list, text: error }) => {
             let item = item_of(list);
-            let Some(last) = last_authority(&ca, &crl, policy, reader.cx.source) else {
+            let Some(last) = last_authority(&ca, &crl, policy, reader.cx.source()) else {
                 item.problem(error, None);
                 return None;
             };
@@ -424,7 +424,7 @@ fn clients(
             (last, Some(error))
         }
     };
-    let now = reader.cx.source.now();
+    let now = reader.cx.source().now();
     for warning in now.into_iter().flat_map(|now| authority.warnings(now)) {
         reader.cx.hint(
             &item.position,

@@ -379,7 +379,7 @@ pub(crate) fn require_tunnel_auth(reader: &ListenerReader<'_>, listener: &Listen
 /// uses.
 pub(crate) fn check(
     cx: &ReadContext<'_>,
-    pools: &[NamedSection<'_, Pool>],
+    pools: &[NamedSection<'_, Arc<Pool>>],
     listeners: &[NamedSection<'_, Listener>],
 ) {
     let pools = || pools.iter().filter_map(|pool| pool.value.as_ref());

@@ -1,6 +1,7 @@
 //! `[listener.NAME.udp]`, and the pool settings that a UDP listener cannot use.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_types::{PoolName, ProxyVersion, TargetAddr};
@@ -118,7 +119,7 @@ keyword_enum! {
 /// Hints if each datagram is a query of its own, but only a flow's first one names its client.
 fn hint_at_first_header(
     cx: &ReadContext<'_>,
-    pools: &[NamedSection<'_, Pool>],
+    pools: &[NamedSection<'_, Arc<Pool>>],
     named: &NamedSection<'_, Listener>,
 ) {
     let Some(listener) = &named.value else { return };
@@ -145,7 +146,7 @@ fn hint_at_first_header(
 /// Rejects pool settings that a UDP listener cannot use, and ambiguous PROXY protocol settings.
 pub(crate) fn check(
     cx: &ReadContext<'_>,
-    pools: &[NamedSection<'_, Pool>],
+    pools: &[NamedSection<'_, Arc<Pool>>],
     listeners: &[NamedSection<'_, Listener>],
 ) {
     listeners.iter().for_each(|listener| check_proxies(cx, listener));

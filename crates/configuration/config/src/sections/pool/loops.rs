@@ -3,6 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 
 use evenkeel_types::{BindAddr, PoolName, TargetAddr, effective_addr};
 
@@ -16,7 +17,7 @@ const MAX_EXAMINED_HOPS: usize = 32;
 
 /// A hop from a pool, through a target or one of our own agents, to a listener.
 struct Hop<'c> {
-    pool: &'c NamedSection<'c, Pool>,
+    pool: &'c NamedSection<'c, Arc<Pool>>,
     /// `None`: the listener is an agent of the pool.
     target: Option<&'c TargetAddr>,
     listener: &'c Listener,
@@ -26,7 +27,7 @@ struct Hop<'c> {
 /// known only at run time.
 pub(crate) fn check(
     cx: &ReadContext<'_>,
-    pools: &[NamedSection<'_, Pool>],
+    pools: &[NamedSection<'_, Arc<Pool>>],
     listeners: &[NamedSection<'_, Listener>],
 ) {
     let streams = ListenersByAddress::new(listeners, false);
@@ -47,7 +48,7 @@ fn is_own_agent(listener: &Listener, by_address: &ListenersByAddress<'_>) -> boo
         .is_some_and(Listener::accepts_agents)
 }
 
-fn is_agent_of(listener: &Listener, pool: &NamedSection<'_, Pool>) -> bool {
+fn is_agent_of(listener: &Listener, pool: &NamedSection<'_, Arc<Pool>>) -> bool {
     let discover = pool.value.as_ref().and_then(|pool| pool.discover.as_ref());
     let both = discover.zip(listener.agent.as_ref());
     both.is_some_and(|(discover, agent)| discover.accepts_agents_of(agent.endpoint.as_str()))
@@ -55,7 +56,7 @@ fn is_agent_of(listener: &Listener, pool: &NamedSection<'_, Pool>) -> bool {
 
 fn check_one(
     cx: &ReadContext<'_>,
-    pools: &[NamedSection<'_, Pool>],
+    pools: &[NamedSection<'_, Arc<Pool>>],
     by_address: &ListenersByAddress<'_>,
     agents: &[&Listener],
 ) {

@@ -27,6 +27,7 @@ use crate::{CustomAlgorithm, NamedExtension};
 use evenkeel_policy::origin::Origin;
 use evenkeel_schema::extension;
 use evenkeel_schema::prelude::*;
+use evenkeel_schema::read::{TableCache, TableKey};
 use evenkeel_schema::values::address;
 use evenkeel_schema::values::networks::hint_unless_local_address;
 
@@ -192,6 +193,24 @@ impl Pool {
         with_defaults(|reader| Self::read(reader, Some(name)))
     }
 
+    /// Takes a pool from the previous load if its table is unchanged, and otherwise reads it.
+    pub(crate) fn reuse_or_read(named: &NamedTable<'_, PoolKeys>) -> Option<Arc<Self>> {
+        let cx = named.reader.cx;
+        let cache = cx.shared::<TableCache<Self>>();
+        let key = TableKey::new(named.name, named.reader.table?);
+
+        let uses = cx.uses();
+        let pool = match cache.get(&key) {
+            Some(pool) => pool,
+            None => Arc::new(Self::read(&named.reader, named.name(PoolName::new))?),
+        };
+
+        if cx.uses() == uses {
+            cache.insert(key, &pool);
+        }
+        Some(pool)
+    }
+
     /// Its own table, then its inner tables, to print or to compare. Targets are left out.
     pub(crate) fn tables(&self) -> Vec<TableEntries> {
         TableEntries::all(&["pool", self.name.as_str()], |out| self.print(out))
@@ -301,7 +320,7 @@ fn read_source(reader: &PoolReader<'_>, targets: &[Target]) -> Option<SourceAddr
         let message = format!("the target {} cannot be reached from {source}", target.address);
         item.problem(message, Some("use only IPv4 or only IPv6 for `source` and `targets`".into()));
     }
-    let elsewhere = |target: &&Target| matches!(target.address, TargetAddr::Ip(a) if source.is_loopback() && !reader.cx.source.has_address(a.ip()));
+    let elsewhere = |target: &&Target| matches!(target.address, TargetAddr::Ip(a) if source.is_loopback() && !reader.cx.source().has_address(a.ip()));
     if let Some(target) = targets.iter().find(elsewhere) {
         let message = format!("the target {} cannot be reached from {source}", target.address);
         let advice = "a loopback address only reaches this machine; remove `source`, or write another address";

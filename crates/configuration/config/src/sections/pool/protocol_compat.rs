@@ -3,6 +3,7 @@
 //! understand the requests.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use crate::sections::pool::loops::pools_of;
 use crate::{Listener, Pool, Route, Service};
@@ -11,7 +12,7 @@ use evenkeel_schema::read::{NamedSection, ReadContext};
 
 pub(crate) fn check(
     cx: &ReadContext<'_>,
-    pools: &[NamedSection<'_, Pool>],
+    pools: &[NamedSection<'_, Arc<Pool>>],
     listeners: &[NamedSection<'_, Listener>],
 ) {
     let listeners = listeners.iter().filter_map(|listener| listener.value.as_ref());

@@ -1,6 +1,7 @@
 //! Pools by name: finds names without a pool, and pools that nothing uses.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use evenkeel_types::PoolName;
 
@@ -13,7 +14,7 @@ use evenkeel_schema::read::{NamedSection, PoolReference, ReadContext, Reader};
 pub(crate) fn check<T: Table>(
     cx: &ReadContext<'_>,
     tops: &[Reader<'_, T>],
-    pools: &[NamedSection<'_, Pool>],
+    pools: &[NamedSection<'_, Arc<Pool>>],
     uses: &[PoolReference],
 ) {
     let known: HashSet<&str> = pools.iter().map(|pool| pool.name).collect();
@@ -50,7 +51,7 @@ fn unknown(
     cx: &ReadContext<'_>,
     PoolReference { name, position }: &PoolReference,
     times: usize,
-    pools: &[NamedSection<'_, Pool>],
+    pools: &[NamedSection<'_, Arc<Pool>>],
 ) {
     if let Err(error) = PoolName::new(name) {
         return cx.problem(position, format!("{name:?} cannot be a name: {error}"), None);

@@ -69,7 +69,7 @@ pub(crate) fn certificate<T: Table, V>(
         key: key.as_ref().map(|key| key.path.to_owned()),
     };
 
-    let last = last_valid_certificate(cert.cx.source, &files);
+    let last = last_valid_certificate(cert.cx.source(), &files);
     let loaded = load(&chain, key.as_ref(), last.is_some());
     Some((files, loaded.or(last)))
 }
@@ -86,7 +86,7 @@ impl<'i, 'a> NamedFile<'i, 'a> {
     }
 
     fn read(&self, has_last: bool) -> Option<Vec<u8>> {
-        let content = self.item.cx.source.key_file(self.path);
+        let content = self.item.cx.source().key_file(self.path);
         if let Err(cause) = &content {
             report(self.item, format!("{} cannot be read: {cause}", self.path), None, has_last);
         }

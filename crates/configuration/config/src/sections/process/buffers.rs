@@ -21,7 +21,7 @@ impl BufferStorage {
     /// Only a hint: a service manager may create the folder, and it may be inside of `privileges.chroot`.
     fn validate(&self, reader: &Reader<'_, BuffersKeys>) {
         let Some(folder) = &self.folder else { return };
-        let Some(cause) = reader.cx.source.folder_problem(folder) else { return };
+        let Some(cause) = reader.cx.source().folder_problem(folder) else { return };
 
         reader.cx.hint(
             &reader.key_position(BUFFERS.folder),

@@ -140,7 +140,7 @@ impl PhpFolders {
             .chain(listed);
 
         let folders =
-            all.filter_map(tree::Data::as_str).flat_map(|name| cx.source.real_folders(name));
+            all.filter_map(tree::Data::as_str).flat_map(|name| cx.source().real_folders(name));
         cx.shared::<Self>().folders.borrow_mut().extend(folders);
     }
 
@@ -150,7 +150,7 @@ impl PhpFolders {
             folder.ancestors().any(|outer| known.contains(outer))
                 || known.range(folder.clone()..).next().is_some_and(|own| own.starts_with(&folder))
         };
-        !known.is_empty() && names.flat_map(|name| cx.source.real_folders(name)).any(overlaps)
+        !known.is_empty() && names.flat_map(|name| cx.source().real_folders(name)).any(overlaps)
     }
 }
 
@@ -189,7 +189,7 @@ fn folder(
     if_missing: &str,
 ) -> Option<PathBuf> {
     let report = |cause| item.problem(format!("cannot serve files from {root:?}: {cause}"), None);
-    let folder = reader.cx.source.served_folder(root).map_err(report).ok()?;
+    let folder = reader.cx.source().served_folder(root).map_err(report).ok()?;
     // A deployment may create it later, and it may be inside of `privileges.chroot`.
     if let Some(cause) = folder.problem {
         let message = format!("the folder {:?} cannot be opened: {cause}", folder.path);
@@ -199,7 +199,7 @@ fn folder(
 }
 
 fn hint_at_source(reader: &Reader<'_, FilesKeys>, folder: &Path) {
-    if let Some(script) = reader.cx.source.php_script(folder) {
+    if let Some(script) = reader.cx.source().php_script(folder) {
         let message = format!(
             "PHP scripts such as {script:?} are sent as source, with any passwords in them"
         );

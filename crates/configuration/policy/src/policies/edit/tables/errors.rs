@@ -56,7 +56,7 @@ impl Page {
     pub fn read(item: &Item<'_>) -> Option<Self> {
         let name = item.plain()?;
         let report = |cause| item.problem(format!("{name:?} cannot be read: {cause}"), None);
-        let read = || item.cx.source.page_file(name).map(Arc::from).map_err(report).ok();
+        let read = || item.cx.source().page_file(name).map(Arc::from).map_err(report).ok();
         let content = item.cx.shared::<ParsedFiles>().pages.get_or_read(&[name], read)?;
         Some(Self { name: name.into(), content })
     }

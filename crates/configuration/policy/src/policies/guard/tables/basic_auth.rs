@@ -104,7 +104,7 @@ pub fn read_users(item: &Item<'_>, file: &str) -> Option<Users> {
     };
     let text = item
         .cx
-        .source
+        .source()
         .users_file(file)
         .map_err(|error| reject(error, "check the path and its permissions"));
     let users = Users::parse(&text.ok()?).map_err(|bad| {

@@ -274,7 +274,7 @@ fn read_key_file(
     location: &JwksLocation,
     name: &str,
 ) -> Option<Arc<VerifyingKeys>> {
-    let text = match item.cx.source.certificate_file(name) {
+    let text = match item.cx.source().certificate_file(name) {
         Ok(Some(text)) => text,
         Ok(None) => {
             item.problem(format!("{name:?} cannot be read: no such file"), None);

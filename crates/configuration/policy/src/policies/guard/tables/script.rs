@@ -79,7 +79,7 @@ section! {
         pools: pools.iter().map(|pool| (pool.to_string(), pool.clone())).chain(clusters.clone()).collect(),
         metadata: metadata.clone(),
         payload_key: payload_in_metadata.as_deref().unwrap_or("jwt_payload").to_owned(),
-        variables: env.iter().map(|name| (name.clone(), reader.cx.source.env(name))).collect(),
+        variables: env.iter().map(|name| (name.clone(), reader.cx.source().env(name))).collect(),
         secret: value.map(|secret| secret.0),
     };
     let code = name.as_ref().zip(file.as_ref()).and_then(|(name, file)| load(reader, name, file, settings));
@@ -200,7 +200,7 @@ fn load(
     settings: Settings,
 ) -> Option<ScriptCode> {
     let item = reader.item(SCRIPT.file)?;
-    let source = reader.cx.source;
+    let source = reader.cx.source();
     let cannot_read = |path: &str, cause: &str| {
         let advice = "check the path and its permissions".to_owned();
         item.problem(format!("cannot read the script {path:?}: {cause}"), Some(advice));
