@@ -314,7 +314,7 @@ impl Balancer {
             (before, changes)
         };
         let (before, changes) = self.lifecycle()?.reload(config, Some(logs), publish).await?;
-        self.revisions().record(&before, &changes);
+        self.revisions().record(&before, &self.registry.snapshot().base, &changes);
         debug!("reload: workers updated");
         Ok(changes)
     }

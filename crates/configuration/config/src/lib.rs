@@ -62,7 +62,7 @@ pub use from_args::{UsageError, tree_for_files, tree_from_args};
 pub use inherited_files::{InheritedFile, InheritedFiles};
 pub use known_key::is_known_key;
 pub use load::{expands_all, load, load_shared, load_tree, load_with_hints, parse_tree};
-pub use print::{to_toml, to_tree};
+pub use print::{DeferredText, print_unshared, to_toml, to_tree};
 pub use restart::effective_config;
 pub use sections::pool::tls_files::last_authorities;
 pub use sections::public::*;

@@ -1,9 +1,15 @@
 //! Prints a checked configuration as TOML, or converts it to a value tree.
 
+mod deferred;
+
 use std::fmt::Write as _;
+use std::sync::Arc;
+
+use evenkeel_types::ListenerName;
 
 use crate::sections::pool::pools::POOL;
-use crate::{Config, Pool};
+use crate::{Config, Pool, Route};
+pub use deferred::{DeferredText, print_unshared};
 use evenkeel_schema::entries::{TableEntries, Value, key_text, value_text};
 use evenkeel_schema::tree;
 
@@ -12,17 +18,16 @@ use evenkeel_schema::tree;
 /// Contributed routes and pools are left out too.
 pub fn to_toml(config: &Config) -> String {
     let mut out = String::new();
-    visit_blocks(config, |block, pool| {
-        write_block(&mut out, &block);
-        out.extend(pool.map(targets_line));
-    });
+    for part in parts(config) {
+        append(&mut out, &part.text());
+    }
     out
 }
 
 /// The same keys as [`to_toml`], as a value tree.
 pub fn to_tree(config: &Config) -> tree::Table {
     let mut top = tree::Table::new();
-    visit_blocks(config, |block, pool| {
+    for (block, pool) in parts(config).into_iter().flat_map(Part::blocks) {
         let table = top.table_at(&block.path, block.is_entry);
         for entry in block.entries {
             table.set(entry.key.name, entry.value);
@@ -31,50 +36,73 @@ pub fn to_tree(config: &Config) -> tree::Table {
             let targets: Vec<_> = pool.targets.iter().map(crate::Target::to_value).collect();
             table.set(POOL.targets.name(), targets);
         }
-    });
+    }
     top
 }
 
-/// Visits the tables to write, without default values. A pool's own table comes with the pool, for
-/// its targets.
-fn visit_blocks(config: &Config, mut visit: impl FnMut(TableEntries, Option<&Pool>)) {
-    let mut visit = |mut block: TableEntries, pool: Option<&Pool>| {
-        block.entries.retain(|entry| !entry.is_default);
-        if !block.entries.is_empty() || block.is_always_written {
-            visit(block, pool);
-        }
-    };
-    for block in config.tables() {
-        visit(block, None);
-    }
+/// A piece of a configuration that is printed on its own.
+enum Part<'c> {
+    Tables(Vec<TableEntries>),
+    Route(&'c ListenerName, &'c Arc<Route>),
+    Pool(&'c Arc<Pool>),
+}
+
+/// The parts of a configuration, in the order in which they are printed.
+fn parts(config: &Config) -> Vec<Part<'_>> {
+    let mut parts = vec![Part::Tables(config.tables())];
+
     for listener in &config.listeners {
-        for block in listener.tables() {
-            visit(block, None);
+        parts.push(Part::Tables(listener.tables()));
+
+        let routes = listener.routes().iter().filter(|route| route.origin.is_none());
+        parts.extend(routes.map(|route| Part::Route(&listener.name, route)));
+    }
+
+    parts.extend(config.pools.iter().filter(|pool| pool.origin.is_none()).map(Part::Pool));
+    parts.extend(config.scripts.iter().map(|script| Part::Tables(script.tables())));
+    parts.extend(config.lists.iter().map(|list| Part::Tables(list.tables())));
+    parts.extend(config.logins.iter().map(|login| Part::Tables(login.tables())));
+    parts.extend(config.issuers.iter().map(|issuer| Part::Tables(issuer.tables())));
+    parts.extend(config.routers.iter().map(|router| Part::Tables(router.tables())));
+    parts
+}
+
+impl<'c> Part<'c> {
+    /// The tables to write, without default values. A pool's own table comes with the pool, for its
+    /// targets.
+    fn blocks(self) -> Vec<(TableEntries, Option<&'c Pool>)> {
+        let (tables, mut pool) = match self {
+            Self::Tables(tables) => (tables, None),
+            Self::Route(listener, route) => (vec![route.table(listener.as_str())], None),
+            Self::Pool(pool) => (pool.tables(), Some(&**pool)),
+        };
+
+        let mut blocks = Vec::new();
+        for mut block in tables {
+            block.entries.retain(|entry| !entry.is_default);
+            if !block.entries.is_empty() || block.is_always_written {
+                blocks.push((block, pool.take()));
+            }
         }
-        for route in listener.routes().iter().filter(|route| route.origin.is_none()) {
-            visit(route.table(listener.name.as_str()), None);
+        blocks
+    }
+
+    fn text(self) -> String {
+        let mut out = String::new();
+        for (block, pool) in self.blocks() {
+            write_block(&mut out, &block);
+            out.extend(pool.map(targets_line));
         }
+        out
     }
-    for pool in config.pools.iter().filter(|pool| pool.origin.is_none()) {
-        for (index, block) in pool.tables().into_iter().enumerate() {
-            visit(block, (index == 0).then_some(pool));
-        }
+}
+
+/// Appends the text of a part, after a blank line.
+fn append(out: &mut String, text: &str) {
+    if !out.is_empty() && !text.is_empty() {
+        out.push('\n');
     }
-    for script in &config.scripts {
-        script.tables().into_iter().for_each(|block| visit(block, None));
-    }
-    for list in &config.lists {
-        list.tables().into_iter().for_each(|block| visit(block, None));
-    }
-    for login in &config.logins {
-        login.tables().into_iter().for_each(|block| visit(block, None));
-    }
-    for issuer in &config.issuers {
-        issuer.tables().into_iter().for_each(|block| visit(block, None));
-    }
-    for router in &config.routers {
-        router.tables().into_iter().for_each(|block| visit(block, None));
-    }
+    out.push_str(text);
 }
 
 fn write_block(out: &mut String, block: &TableEntries) {

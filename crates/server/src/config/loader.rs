@@ -226,7 +226,11 @@ pub(crate) fn load_revision(
     running: &Arc<Config>,
 ) -> Result<(Config, Hints), LoadError> {
     let (running, scripts) = (Some(Arc::clone(running)), revision.scripts.clone());
-    load_beside(&revision.text, path, &FileSource { running, scripts, ..FileSource::beside(path) })
+    load_beside(
+        &revision.text.to_toml(),
+        path,
+        &FileSource { running, scripts, ..FileSource::beside(path) },
+    )
 }
 
 /// [`reload_text`] for an edit of a route or a target, which reads no script and no certificate of a

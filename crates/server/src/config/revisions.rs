@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use evenkeel_config::{Change, Config, diff, to_toml};
+use evenkeel_config::{Change, Config, DeferredText, diff, print_unshared};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
@@ -25,7 +25,7 @@ pub(crate) struct Revisions {
 pub(crate) struct Revision {
     /// Takes a fraction of the memory of a [`Config`], and brings back no secret or certificate
     /// that has been replaced since.
-    pub(crate) text: String,
+    pub(crate) text: DeferredText,
     pub(crate) scripts: ScriptFiles,
     pub(crate) until: SystemTime,
     pub(crate) changes: Vec<String>,
@@ -53,7 +53,7 @@ pub(crate) struct UnconfirmedReload {
 impl Revisions {
     /// Keeps a configuration that was replaced, unless by an equal one: reloads that only reopen
     /// logs must not push out the others.
-    pub(crate) fn record(&mut self, replaced: &Config, changes: &[Change]) {
+    pub(crate) fn record(&mut self, replaced: &Config, running: &Config, changes: &[Change]) {
         if changes.iter().all(Change::needs_restart) {
             return;
         }
@@ -63,11 +63,23 @@ impl Revisions {
             changes.iter().take(MAX_CHANGE_LINES).map(ToString::to_string).chain(more).collect();
         self.earlier.truncate(MAX_REVISIONS - 1);
         self.earlier.push_front(Revision {
-            text: to_toml(replaced),
+            text: DeferredText::of(replaced),
             scripts: script_files(replaced),
             until: SystemTime::now(),
             changes,
         });
+
+        let texts = self.earlier.iter_mut().map(|revision| &mut revision.text);
+        print_unshared(texts.collect(), running);
+    }
+
+    /// Copies of all revisions, with each route and pool printed once instead of once for each.
+    pub(crate) fn printed(&self) -> Vec<Revision> {
+        let mut revisions = Vec::from(self.earlier.clone());
+
+        let texts = revisions.iter_mut().map(|revision| &mut revision.text);
+        print_unshared(texts.collect(), &Config::default());
+        revisions
     }
 
     /// Stops the timer, if there is one, and returns the configuration that it would have brought

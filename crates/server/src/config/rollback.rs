@@ -46,7 +46,7 @@ pub(crate) async fn earlier(balancer: &Balancer, steps: usize) -> Result<Config,
 
 /// The text that [`earlier`] loads.
 pub(crate) fn earlier_text(balancer: &Balancer, steps: usize) -> Option<String> {
-    revision(balancer, steps).map(|kept| kept.text)
+    revision(balancer, steps).map(|kept| kept.text.to_toml())
 }
 
 fn revision(balancer: &Balancer, steps: usize) -> Option<Revision> {

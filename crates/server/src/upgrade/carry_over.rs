@@ -15,7 +15,7 @@ use crate::upgrade::preserved::PreservedState;
 /// Runs on another thread, because ten thousand routes or certificates take a while.
 pub(crate) async fn collect(balancer: &Balancer) -> io::Result<PreservedState> {
     let registry = Arc::clone(&balancer.registry);
-    let revisions = balancer.revisions().earlier.iter().cloned().collect();
+    let revisions = balancer.revisions().printed();
     let collected = spawn_blocking(move || {
         let config = registry.snapshot().running_config();
         PreservedState {
@@ -40,7 +40,7 @@ pub(crate) async fn apply(balancer: &Balancer, preserved: PreservedState) -> Vec
         let config = balancer.registry.snapshot().running_config();
         let running = Arc::clone(&config);
         if let Ok(Some(replaced)) = spawn_blocking(move || replaced(&text, file, &running)).await {
-            balancer.revisions().record(&replaced, &diff(&replaced, &config));
+            balancer.revisions().record(&replaced, &config, &diff(&replaced, &config));
         }
     }
     if preserved.lookups.is_empty() {

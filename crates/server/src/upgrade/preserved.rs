@@ -102,7 +102,7 @@ impl PreservedState {
         self.config_text.iter().for_each(|text| add(&["config", text]));
         for Revision { text, scripts, until, changes } in &self.revisions {
             let until_ms = until.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-            add(&["revision", text, &until_ms.to_string(), &changes.join("\n")]);
+            add(&["revision", &text.to_toml(), &until_ms.to_string(), &changes.join("\n")]);
             scripts.iter().for_each(|(path, code)| add(&["revision-script", path, code]));
         }
         self.lookups.iter().for_each(|record| add(&["lookup", record]));
@@ -137,7 +137,7 @@ impl PreservedState {
             }
             [b"config", text, ..] => self.config_text = parsed(text),
             [b"revision", text, until_ms, changes, ..] => self.revisions.push(Revision {
-                text: parsed(text)?,
+                text: str::from_utf8(text).ok()?.into(),
                 scripts: ScriptFiles::new(),
                 until: UNIX_EPOCH.checked_add(Duration::from_millis(parsed(until_ms)?))?,
                 changes: parsed::<String>(changes)?.lines().map(str::to_owned).collect(),
