@@ -277,16 +277,18 @@ impl Sampler {
     }
 
     fn follow(&mut self, snapshot: &Snapshot) {
-        self.targets.clear();
+        // A new watch is due ten times, so the targets of unchanged pools keep theirs.
+        let mut before: IdMap<_, _> =
+            self.targets.drain(..).map(|sampled| (sampled.target.id, sampled)).collect();
+
         for pool in snapshot.pools.values().filter(|pool| needs_sampling(pool)) {
-            let sampled = |target: &Arc<Target>| SampledTarget {
-                activity: ActivityWatch::new(&target.live, CounterReader::Health),
-                pool: pool.name().clone(),
-                uses_latency: pool.config.uses_latency(),
-                target: Arc::clone(target),
-            };
-            self.targets
-                .extend(pool.targets.iter().filter(|target| !target.emergency).map(sampled));
+            for target in pool.targets.iter().filter(|target| !target.emergency) {
+                let sampled = match before.remove(&target.id) {
+                    Some(known) if Arc::ptr_eq(&known.target, target) => known,
+                    _ => SampledTarget::new(pool, target),
+                };
+                self.targets.push(sampled);
+            }
         }
 
         let ids: HashSet<_> = self.targets.iter().map(|sampled| sampled.target.id).collect();
@@ -304,6 +306,15 @@ impl Sampler {
 }
 
 impl SampledTarget {
+    fn new(pool: &Pool, target: &Arc<Target>) -> Self {
+        Self {
+            activity: ActivityWatch::new(&target.live, CounterReader::Health),
+            pool: pool.name().clone(),
+            uses_latency: pool.config.uses_latency(),
+            target: Arc::clone(target),
+        }
+    }
+
     fn counts(&self, missing_replies: &mut IdMap<TargetId, MissingReplyTracker>) -> ResponseCounts {
         let live = &self.target.live;
         let (responses, no_response) = live.responses();
@@ -355,6 +366,25 @@ fn response_outcome(last: ResponseCounts, now: ResponseCounts) -> Option<Outcome
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tests::harness::config;
+
+    #[test]
+    fn new_pool_does_not_make_idle_targets_due() {
+        let keys = "targets = ['127.0.0.1:1']\npassive.http_5xx_percent = 50";
+        let registry = Registry::new(1, config(&[("idle", keys.into())]), 7);
+        let mut sampler = Sampler::default();
+        for _ in 0..20 {
+            sampler.take(&registry.snapshot());
+        }
+
+        registry.apply(config(&[("idle", keys.into()), ("new", keys.into())]));
+        sampler.take(&registry.snapshot());
+
+        assert_eq!(sampler.targets.len(), 2);
+        for sampled in &mut sampler.targets {
+            assert_eq!(sampled.activity.is_due(), sampled.pool.as_str() == "new");
+        }
+    }
 
     #[test]
     fn missing_response_counts_as_server_error() {

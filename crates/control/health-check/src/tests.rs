@@ -2,7 +2,7 @@
 
 mod changes;
 mod grpc;
-mod harness;
+pub(crate) mod harness;
 mod http;
 mod origin;
 mod passive;

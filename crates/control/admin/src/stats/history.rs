@@ -4,7 +4,7 @@
 mod sample;
 
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
@@ -172,9 +172,11 @@ impl HistoryData {
             }
         }
 
-        let is_new = self.generation.replace(snapshot.generation) != Some(snapshot.generation);
-        let mut pools =
-            if is_new { WatchedPool::all(snapshot) } else { std::mem::take(&mut self.pools) };
+        if self.generation.replace(snapshot.generation) != Some(snapshot.generation) {
+            self.follow(snapshot);
+        }
+
+        let mut pools = std::mem::take(&mut self.pools);
         for watched in &mut pools {
             if watched.is_due() {
                 self.add_pool(watched, elapsed, passed);
@@ -184,15 +186,24 @@ impl HistoryData {
         self.pools = pools;
         self.add(SeriesKey::All, all, elapsed, passed);
 
-        // Only a new snapshot removes anything, and then everything has been sampled.
         let newest = self.newest;
         self.routes.retain(|_, last| last.number == newest);
-        if is_new {
-            self.series.retain(|_, series| series.last.number == newest);
-            self.long_series =
-                self.series.values().filter(|series| !series.seconds.is_empty()).count();
-            self.targets.retain(|_, last| last.number == newest);
-        }
+    }
+
+    /// Watches the pools of a new snapshot, and forgets what the snapshot has removed.
+    fn follow(&mut self, snapshot: &Snapshot) {
+        self.pools = WatchedPool::all(snapshot, std::mem::take(&mut self.pools));
+
+        self.series.retain(|subject, _| match subject {
+            SeriesKey::All => true,
+            SeriesKey::Listener(name) => snapshot.listeners.contains_key(name),
+            SeriesKey::Pool(name) => snapshot.pools.contains_key(name),
+        });
+        self.long_series = self.series.values().filter(|series| !series.seconds.is_empty()).count();
+
+        let targets = snapshot.pools.values().flat_map(|pool| &pool.targets);
+        let targets: HashSet<_> = targets.map(|target| target.id).collect();
+        self.targets.retain(|id, _| targets.contains(id));
     }
 
     fn add_pool(&mut self, watched: &mut WatchedPool, elapsed: Duration, passed: u64) {
@@ -244,21 +255,26 @@ impl HistoryData {
 }
 
 impl WatchedPool {
-    fn all(snapshot: &Snapshot) -> Vec<Self> {
+    /// A new watch is due ten times, so an unchanged pool keeps the watch that it had `before`.
+    fn all(snapshot: &Snapshot, before: Vec<Self>) -> Vec<Self> {
+        let mut before: HashMap<_, _> =
+            before.into_iter().map(|watched| (Arc::as_ptr(&watched.pool), watched)).collect();
+
         let mut pools: Vec<_> = snapshot.pools.values().collect();
         pools.sort_unstable_by_key(|pool| pool.name());
 
-        let watched = |pool: &Arc<Pool>| Self {
-            pool: Arc::clone(pool),
-            targets: pool
-                .targets
-                .iter()
-                .map(|one| ActivityWatch::new(&one.live, CounterReader::History))
-                .collect(),
-            is_always_due: true,
-            last: None,
-        };
-        pools.into_iter().map(watched).collect()
+        pools
+            .into_iter()
+            .map(|pool| before.remove(&Arc::as_ptr(pool)).unwrap_or_else(|| Self::new(pool)))
+            .collect()
+    }
+
+    fn new(pool: &Arc<Pool>) -> Self {
+        let targets = pool.targets.iter();
+        let targets =
+            targets.map(|target| ActivityWatch::new(&target.live, CounterReader::History));
+
+        Self { pool: Arc::clone(pool), targets: targets.collect(), is_always_due: true, last: None }
     }
 
     /// Asks every target, since each one counts its own idle samples.
@@ -338,6 +354,39 @@ mod tests {
         assert_eq!(after(3), [5, 7]);
         assert!(after(5).is_empty());
         assert_eq!(after(99), [0, 1, 3, 5, 7], "the number of an earlier process");
+    }
+
+    #[test]
+    fn reload_samples_only_new_pools_and_forgets_removed_ones() {
+        let config = |last: &str| {
+            let mut text =
+                "[listener.web]\nbind = ':80'\nprotocol = 'tcp'\npool = 'a0'\n".to_owned();
+            for name in (0..MAX_SERIES)
+                .map(|number| format!("a{number}"))
+                .chain(["idle".into(), last.into()])
+            {
+                text += &format!("[pool.{name}]\ntargets = ['127.0.0.1:1']\n");
+            }
+            evenkeel_config::load(&text, "test", &evenkeel_config::EmptySource).unwrap()
+        };
+        let registry = Registry::new(1, config("removed"), 7);
+        let mut history = HistoryData::default();
+        for _ in 0..20 {
+            history.record(&registry.snapshot(), SECOND, SystemTime::UNIX_EPOCH);
+        }
+
+        registry.apply(config("new"));
+        history.record(&registry.snapshot(), SECOND, SystemTime::UNIX_EPOCH);
+
+        let last_sampled = |name| {
+            let series = history.series.get(&SeriesKey::Pool(PoolName::new(name).unwrap()))?;
+            Some(series.last.number)
+        };
+        assert_eq!(
+            ["a0", "idle", "new", "removed"].map(last_sampled),
+            [Some(21), Some(10), Some(21), None]
+        );
+        assert_eq!(history.targets.len(), MAX_SERIES + 2);
     }
 
     #[test]
