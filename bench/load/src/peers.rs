@@ -155,7 +155,7 @@ impl Peer {
             "traefik" => work.http3.is_some(),
             _ if work.http3.is_some() => self.is_ours() || self.has_quic,
             // The others need a socket for each flow.
-            _ if work.flows > 0 => self.is_ours(),
+            _ if work.flows > 0 || work.plain_sites > 0 => self.is_ours(),
             _ if work.dsr.is_some() || work.automatic.is_some() => self.is_ours(),
             _ if work.round_trip_ms > 0 => self.is_ours(),
             _ if work.viewers.is_some() || work.distinct_urls => self.is_ours(),

@@ -47,6 +47,7 @@ pub(crate) enum RunKind {
     Sites,
     Packets,
     Reload,
+    AddSite,
     Bulk,
     Datagrams,
     Paced,
@@ -112,6 +113,9 @@ pub(crate) struct Workload {
     pub(crate) automatic: Option<bool>,
     /// The number of host names with a certificate each; only Evenkeel and Caddy take part.
     pub(crate) sites: usize,
+    /// The number of plain HTTP sites, each with its own pool. Every reload adds one. Only Evenkeel
+    /// takes part.
+    pub(crate) plain_sites: usize,
     /// Requests and responses have the headers of a browser and a web application.
     pub(crate) browser: bool,
     /// The proxy uses HTTP/2 to the origin, which nginx cannot.
@@ -249,6 +253,7 @@ impl Default for Workload {
             rsa: false,
             automatic: None,
             sites: 0,
+            plain_sites: 0,
             browser: false,
             http2_targets: false,
             compress: None,

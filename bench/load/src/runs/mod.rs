@@ -1,5 +1,6 @@
 //! How one run of one peer is made: one file per kind of run.
 
+mod add_site;
 mod balancing;
 mod bulk;
 pub(crate) mod closed_loop;
@@ -37,6 +38,7 @@ pub(crate) fn measure(run: RunKind, setup: &RunSetup<'_>) -> Result<Sample> {
         RunKind::Sites => sites::measure(setup),
         RunKind::Packets => packets::measure(setup),
         RunKind::Reload => reload::measure(setup),
+        RunKind::AddSite => add_site::measure(setup),
         RunKind::Balancing => balancing::measure(setup),
         RunKind::Bulk => bulk::measure(setup),
         RunKind::Datagrams => datagrams::measure(setup),

@@ -53,7 +53,7 @@ pub(super) fn measure(setup: &RunSetup<'_>) -> Result<Sample> {
 
 /// Writes the next configuration, reloads, and waits until requests are served by it; returns how
 /// long that took.
-fn reload(setup: &RunSetup<'_>, proxy: &Proxy, generation: u64) -> Result<Duration> {
+pub(super) fn reload(setup: &RunSetup<'_>, proxy: &Proxy, generation: u64) -> Result<Duration> {
     setup.configure(proxy.address, generation)?;
     let sent_at = Instant::now();
     proxy.process.signal(setup.peer.reload_signal());
