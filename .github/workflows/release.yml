@@ -13,7 +13,7 @@ jobs:
 
   build:
     runs-on: ubuntu-24.04
-    timeout-minutes: 240
+    timeout-minutes: 330
     steps:
       - uses: actions/checkout@v5
       - run: .ci/release tools

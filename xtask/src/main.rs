@@ -28,7 +28,7 @@ cargo xtask TASK
   ci [--no-install]    what continuous integration runs (.ci/run)
   compat [COMMIT]      test upgrades, pairs, clusters and agents against that commit (default: the last release)
   compare              report where clients and servers fare worse than with the last release or HAProxy; --help
-  dist [TARGET…]       build archives, Debian packages and the image; --profile NAME (default: dist)
+  dist [TARGET…]       build archives, Debian packages and the image; --profile NAME (default: dist), --no-pgo
   bench [ROW…]         measure side by side with other proxies; --help for its options
 
 Exit: 0 success, 1 failure, 2 invalid command line.";
@@ -55,7 +55,7 @@ fn main() -> ExitCode {
             }
         },
         ["ci", options @ ..] => exec_program(Command::new(root.join(".ci/run")).args(options)),
-        ["bench", options @ ..] => exec_program(run_bench(root).args(options)),
+        ["bench", options @ ..] => exec_program(process::bench(root).args(options)),
         ["help" | "--help" | "-h"] => {
             println!("{USAGE}");
             Ok(())
@@ -72,15 +72,6 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
-}
-
-fn run_bench(root: &Path) -> Command {
-    let mut cargo = process::cargo(Path::new("."));
-    cargo
-        .args(["run", "--quiet", "--release", "--manifest-path"])
-        .arg(root.join("bench/load/Cargo.toml"))
-        .arg("--");
-    cargo
 }
 
 /// Replaces this process by another program; returns only if that cannot be started.

@@ -19,6 +19,16 @@ pub(crate) fn cargo(directory: &Path) -> Command {
     cargo
 }
 
+/// Builds and runs the load benchmark.
+pub(crate) fn bench(root: &Path) -> Command {
+    let mut cargo = cargo(Path::new("."));
+    cargo
+        .args(["run", "--quiet", "--release", "--manifest-path"])
+        .arg(root.join("bench/load/Cargo.toml"))
+        .arg("--");
+    cargo
+}
+
 /// Runs a command to completion. Returns its standard output, if that is piped.
 pub(crate) fn execute(command: &mut Command) -> TaskResult<String> {
     let output = command.spawn().and_then(std::process::Child::wait_with_output);

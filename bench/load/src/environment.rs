@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use evenkeel_testkit::{ChildProcess, TempDir, TestCa, TlsClient, program};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
@@ -185,6 +185,17 @@ impl Process {
     pub(crate) fn finish(&self, limit: Duration) -> Result<String> {
         ensure!(wait_until(limit, || self.exited().is_some()), "{} did not end in time", self.name);
         Ok(self.printed())
+    }
+}
+
+impl Drop for Process {
+    /// A build that is instrumented for profile-guided optimisation writes its counts only when it
+    /// exits by itself.
+    fn drop(&mut self) {
+        if std::env::var_os("LLVM_PROFILE_FILE").is_some() && self.exited().is_none() {
+            self.signal(Signal::TERM.as_raw());
+            wait_until(START_TIMEOUT, || self.exited().is_some());
+        }
     }
 }
 

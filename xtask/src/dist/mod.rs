@@ -1,4 +1,5 @@
-//! `cargo xtask dist [--profile NAME] [TARGET…]`: builds the files of a release in `target/distrib`.
+//! `cargo xtask dist [--profile NAME] [--no-pgo] [TARGET…]`: builds the files of a release in
+//! `target/distrib`.
 //!
 //! `cargo zigbuild` compiles for all targets on one Linux machine, because zig has a linker and the
 //! C headers for each.
@@ -6,6 +7,7 @@
 mod archive;
 mod image;
 mod macos;
+mod pgo;
 mod targets;
 
 use std::fs;
@@ -22,6 +24,8 @@ use targets::{MIN_GLIBC, Packaging, TARGETS, Target};
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Options<'a> {
     profile: &'a str,
+    /// The targets that run on this machine get profile-guided optimisation.
+    uses_pgo: bool,
     targets: Vec<&'static Target>,
 }
 
@@ -47,9 +51,10 @@ struct Build {
 
 impl<'a> Options<'a> {
     /// # Errors
-    /// If a word is neither `--profile NAME` nor a target of releases.
+    /// If a word is neither an option nor a target of releases.
     pub(crate) fn parse(mut words: &[&'a str]) -> TaskResult<Self> {
         let mut profile = "dist";
+        let mut wants_pgo = true;
         let mut triples = Vec::new();
         let known = TARGETS.map(|target| target.triple);
         loop {
@@ -59,18 +64,25 @@ impl<'a> Options<'a> {
                     profile = name;
                     rest
                 }
+                ["--no-pgo", rest @ ..] => {
+                    wants_pgo = false;
+                    rest
+                }
                 [triple, rest @ ..] if known.contains(triple) => {
                     triples.push(*triple);
                     rest
                 }
                 [word, ..] => {
                     let known = known.join(", ");
-                    return Err(format!("expected --profile NAME or one of {known}; found {word}"));
+                    return Err(format!(
+                        "expected --profile NAME, --no-pgo or one of {known}; found {word}"
+                    ));
                 }
             };
         }
         let is_wanted = |target: &&Target| triples.is_empty() || triples.contains(&target.triple);
-        Ok(Self { profile, targets: TARGETS.iter().filter(is_wanted).collect() })
+        let uses_pgo = wants_pgo && profile != "dev";
+        Ok(Self { profile, uses_pgo, targets: TARGETS.iter().filter(is_wanted).collect() })
     }
 }
 
@@ -84,7 +96,7 @@ pub(crate) fn run(root: &Path, options: &Options<'_>) -> TaskResult {
     let metadata = MetadataCommand::new().current_dir(root).no_deps().exec();
     let target_dir = metadata.map_err(|error| error.to_string())?.target_directory;
     let target_dir = target_dir.as_std_path();
-    let compile = |target| compile(root, target_dir, options.profile, target);
+    let compile = |target| compile(root, target_dir, options, target);
     let builds = options.targets.iter().copied().map(compile).collect::<TaskResult<Vec<_>>>()?;
     // Manual pages and completions are the same for all targets, and printed by the binary.
     let native = match builds.iter().find(|build| build.target.is_native()) {
@@ -123,12 +135,8 @@ impl Release {
             output: target_dir.join("distrib"),
             staging: target_dir.join("distrib-staging"),
         };
-        for folder in [&release.output, &release.staging] {
-            if folder.exists() {
-                fs::remove_dir_all(folder).map_err(|error| path_error(folder, &error))?;
-            }
-            create_folder(folder)?;
-        }
+        create_empty_folder(&release.output)?;
+        create_empty_folder(&release.staging)?;
         Ok(release)
     }
 
@@ -146,21 +154,42 @@ impl Release {
 fn compile(
     root: &Path,
     target_dir: &Path,
-    profile: &str,
+    options: &Options<'_>,
     target: &'static Target,
 ) -> TaskResult<Build> {
+    let profile = options.profile;
+    let profile_folder = if profile == "dev" { "debug" } else { profile };
+    let build = Build { target, folder: target_dir.join(target.triple).join(profile_folder) };
+    let mut command = build_command(root, target_dir, profile, target)?;
+
+    if options.uses_pgo && target.is_native() {
+        let instrumented = build_command(root, target_dir, profile, target)?;
+        let counts = pgo::train(root, &build, instrumented)?;
+        pgo::optimise(&build, command, &counts)?;
+    } else {
+        println!("{} is built without profile-guided optimisation", target.triple);
+        execute(&mut command)?;
+    }
+    Ok(build)
+}
+
+fn build_command(
+    root: &Path,
+    target_dir: &Path,
+    profile: &str,
+    target: &Target,
+) -> TaskResult<Command> {
     let triple = target.triple;
     let zigbuild = |triple: &str, packages: &[&str]| zigbuild(root, profile, triple, packages);
-    execute(&mut match target.packaging {
+
+    Ok(match target.packaging {
         Packaging::Debian => zigbuild(&format!("{triple}.{MIN_GLIBC}"), &["evenkeel"]),
         Packaging::Image => zigbuild(triple, image::PACKAGES),
         Packaging::ArchiveOnly if triple.ends_with("darwin") => {
             macos::command(root, target_dir, profile, triple)?
         }
         Packaging::ArchiveOnly => zigbuild(triple, &["evenkeel"]),
-    })?;
-    let profile_folder = if profile == "dev" { "debug" } else { profile };
-    Ok(Build { target, folder: target_dir.join(triple).join(profile_folder) })
+    })
 }
 
 fn zigbuild(root: &Path, profile: &str, triple: &str, packages: &[&str]) -> Command {
@@ -213,6 +242,13 @@ fn create_folder(path: &Path) -> TaskResult {
     fs::create_dir_all(path).map_err(|error| path_error(path, &error))
 }
 
+fn create_empty_folder(path: &Path) -> TaskResult {
+    if path.exists() {
+        fs::remove_dir_all(path).map_err(|error| path_error(path, &error))?;
+    }
+    create_folder(path)
+}
+
 /// Writes a file, and creates its folder if necessary.
 fn write(path: &Path, content: impl AsRef<[u8]>) -> TaskResult {
     path.parent().map_or(Ok(()), create_folder)?;
@@ -233,6 +269,15 @@ mod tests {
     fn the_default_is_every_target_with_the_dist_profile() {
         let options = Options::parse(&[]).unwrap();
         assert_eq!((options.profile, options.targets.len()), ("dist", TARGETS.len()));
+    }
+
+    #[test]
+    fn optimised_builds_use_a_profile_unless_that_is_switched_off() {
+        let uses_pgo = |words: &[&str]| Options::parse(words).unwrap().uses_pgo;
+
+        assert!(uses_pgo(&[]));
+        assert!(!uses_pgo(&["--no-pgo"]));
+        assert!(!uses_pgo(&["--profile", "dev"]));
     }
 
     #[test]
