@@ -129,6 +129,15 @@ pub(crate) struct FrameHeader {
     pub(crate) stream: u32,
 }
 
+/// How many bytes are missing from the frame at the start of `bytes`. `None` if the frame is complete,
+/// or if its header is not.
+#[inline]
+pub fn missing_frame_bytes(bytes: &[u8]) -> Option<usize> {
+    let (header, payload) = bytes.split_first_chunk()?;
+    let missing = FrameHeader::of(*header).length.saturating_sub(payload.len());
+    (missing > 0).then_some(missing)
+}
+
 impl FrameHeader {
     pub(crate) const BYTES: usize = 9;
 
@@ -168,4 +177,17 @@ impl FrameHeader {
 /// The number of 31 bits with which these bytes begin. The first bit is reserved.
 pub(crate) fn read_u31(bytes: &[u8]) -> u32 {
     bytes.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes) & MAX_U31)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_partial_payload_has_missing_bytes() {
+        let bytes = [0, 0, 2, 0, 0, 0, 0, 0, 1, b'a', b'b', 0];
+        let missing = [8, 9, 10, 11, 12].map(|length| missing_frame_bytes(&bytes[..length]));
+
+        assert_eq!(missing, [None, Some(2), Some(1), None, None]);
+    }
 }

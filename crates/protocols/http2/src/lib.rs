@@ -28,7 +28,7 @@ pub use client::{
 };
 pub use codec::{Codec, Event, Settings, StreamHandle};
 pub use describe::describe_control_frames;
-pub use frame::{ConnectionError, DEFAULT_WINDOW_SIZE, ErrorCode, PREFACE};
+pub use frame::{ConnectionError, DEFAULT_WINDOW_SIZE, ErrorCode, PREFACE, missing_frame_bytes};
 pub use handle_set::HandleSet;
 pub use hpack::{FieldIter, FieldList};
 pub use message::Request;

@@ -131,6 +131,12 @@ impl Stream {
         }
     }
 
+    /// Returns true if reads come from a buffer, so that a short read costs no further system call.
+    #[inline]
+    pub fn has_buffered_reads(&self) -> bool {
+        matches!(self.layer, StreamLayer::Tls(_))
+    }
+
     /// Reads what is available into the buffer. `Ok(0)`: the stream has ended, or the buffer is
     /// full.
     #[inline]

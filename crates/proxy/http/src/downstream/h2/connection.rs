@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use evenkeel_http2::{ErrorCode, Event, PREFACE, Settings, StreamHandle};
+use evenkeel_http2::{ErrorCode, Event, PREFACE, Settings, StreamHandle, missing_frame_bytes};
 use evenkeel_net::budget::{self, Work};
 use evenkeel_net::rt::{Deadline, Instant};
 use evenkeel_net::{Buffer, DrainSignal, DrainWatch};
@@ -213,7 +213,8 @@ impl<F: Future<Output = ()> + Unpin> ConnectionDriver<F> {
                 budget::spend(Work::Io(0));
                 continue;
             }
-            match self.transport.stream.poll_read(cx, &mut self.incoming) {
+            let limit = self.read_limit();
+            match self.transport.stream.poll_read_at_most(cx, &mut self.incoming, limit) {
                 Poll::Ready(Ok(0)) => {
                     return Err(CloseCause::ClientGone(
                         self.goaway_reason.unwrap_or(self.eof_reason()),
@@ -232,6 +233,15 @@ impl<F: Future<Output = ()> + Unpin> ConnectionDriver<F> {
             self.go_away(Reason::Finished);
         }
         Ok(())
+    }
+
+    /// A read that ends with a frame lets the buffer become empty. Otherwise most frames of an upload
+    /// would reach the end of the buffer, and be copied to its start.
+    fn read_limit(&self) -> usize {
+        match missing_frame_bytes(self.incoming.filled()) {
+            Some(missing) if self.transport.stream.has_buffered_reads() => missing,
+            _ => usize::MAX,
+        }
     }
 
     /// Whether reading has to wait: for the client to take our output, or for cancelled requests to
