@@ -109,8 +109,11 @@ impl FileCache {
     }
 
     fn open_known(&self, config: &StaticFiles, key: &[u8]) -> Option<LookupResult> {
-        let file = self.known.borrow_mut().open(&config.folder, key, self.is_frequent(key))?;
-        Some(self.share(key, Ok(Rc::new(Found::File(file)))))
+        let is_frequent = self.is_frequent(key);
+        let file = self.known.borrow_mut().open(&config.folder, key, is_frequent)?;
+
+        let result = Ok(Rc::new(Found::File(file)));
+        Some(if is_frequent { self.share(key, result) } else { result })
     }
 
     /// Repeats a look-up that finds no free descriptor.
