@@ -80,7 +80,7 @@ impl Directives {
     /// `None` if the list has no directive that we know.
     fn of_list<'l>(list: impl Iterator<Item = (&'l [u8], &'l [u8])>) -> Option<Self> {
         let mut all = Self::default();
-        for (name, value) in list {
+        for (name, value) in list.filter(|(name, _)| !name.is_empty()) {
             let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
             all.no_store |= is("no-store");
             all.no_cache |= is("no-cache");

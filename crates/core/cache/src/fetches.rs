@@ -4,6 +4,7 @@
 //! covers. Their waiters then start again.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -108,8 +109,10 @@ impl Fetches {
 
     /// `None` if it was purged.
     pub(crate) fn take(&mut self, id: &FetchId) -> Option<Fetch> {
-        self.pending.get(&id.key).filter(|fetch| fetch.serial == id.serial)?;
-        self.pending.remove(&id.key)
+        match self.pending.entry(id.key.clone()) {
+            Entry::Occupied(entry) if entry.get().serial == id.serial => Some(entry.remove()),
+            _ => None,
+        }
     }
 
     pub(crate) fn purge_url(&mut self, url: &Arc<[u8]>) {

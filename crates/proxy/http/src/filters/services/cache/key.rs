@@ -21,6 +21,18 @@ const NEVER_IN_KEY: [&str; 5] =
 /// The beginnings of the fields that only we and trusted proxies add.
 const ALWAYS_IN_KEY: [&str; 3] = ["x-forwarded-", "client-cert", "ssl-client-"];
 
+/// Whether each byte can occur in the name of a node (RFC 7239 §6).
+const NODE_BYTES: [bool; 256] = {
+    let mut table = [false; 256];
+    let mut byte = 0_u8;
+    while byte.is_ascii() {
+        table[byte as usize] =
+            byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b':' | b'[' | b']' | b'_' | b'-');
+        byte += 1;
+    }
+    table
+};
+
 /// The cache settings of a route, and what its other policies mean for them.
 #[derive(Debug)]
 pub(crate) struct CachePolicy {
@@ -116,17 +128,6 @@ impl CacheKey {
     /// `Forwarded` (RFC 7239) names the client and the proxies, which differ for nearly every request.
     /// All else in it, such as `host` and `proto`, may change the response.
     fn push_forwarded(&mut self, value: &[u8]) {
-        let names_node = |pair: &[u8]| {
-            let Some(at) = pair.iter().position(|byte| *byte == b'=') else { return false };
-            let (name, node) = (&pair[..at], &pair[at + 1..]);
-
-            // Within quotes, a separator is part of the value, and with an open quote, so is the next pair.
-            let node =
-                node.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(node);
-            (name.eq_ignore_ascii_case(b"for") || name.eq_ignore_ascii_case(b"by"))
-                && node.iter().all(|byte| byte.is_ascii_alphanumeric() || b".:[]_-".contains(byte))
-        };
-
         // Targets read the first element, the last one or that of a trusted proxy, so its place counts too.
         for (place, element) in value.split(|byte| *byte == b',').enumerate() {
             let pairs = element.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
@@ -160,6 +161,19 @@ impl CachePolicy {
             && !NEVER_IN_KEY.iter().any(|never| name.is(never))
             && !self.ignored.matches(name)
     }
+}
+
+/// Returns true for a pair of `Forwarded` that only names a client or a proxy, as `for=192.0.2.1` does.
+fn names_node(pair: &[u8]) -> bool {
+    let ([b'f' | b'F', b'o' | b'O', b'r' | b'R', b'=', node @ ..]
+    | [b'b' | b'B', b'y' | b'Y', b'=', node @ ..]) = pair
+    else {
+        return false;
+    };
+
+    // Within quotes, a separator is part of the value, and with an open quote, so is the next pair.
+    let ([b'"', node @ .., b'"'] | node) = node;
+    node.iter().all(|byte| NODE_BYTES[usize::from(*byte)])
 }
 
 pub(crate) fn is_credential(name: FieldName<'_>) -> bool {
