@@ -17,7 +17,7 @@ use std::time::Duration;
 use evenkeel_config::contribution::Rejection;
 use evenkeel_config::{Config, Kubernetes, ObjectName};
 use evenkeel_kubernetes_config::{Kind, Notice, Objects, Owners, StatusContext, Translation};
-use evenkeel_server::{ContributionSource, ServiceError};
+use evenkeel_server::ContributionSource;
 use kube::Client;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -245,9 +245,7 @@ impl<'s> Controller<'s> {
         let based_on = self.objects.owners.clone();
         self.proposals.send_replace(Some(Proposal { owners: Arc::clone(&new.owners), based_on }));
 
-        let services = new.service_targets.clone().into_iter();
-        let services = services.map(|(port, found)| (port, found.map_err(ServiceError::Unusable)));
-        self.source.set_service_targets(services.collect());
+        self.source.set_service_targets(new.service_targets.clone());
 
         if is_first || old.contribution != new.contribution {
             self.source.replace(Some(new.contribution.clone())).await;

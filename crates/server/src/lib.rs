@@ -66,7 +66,6 @@ pub use doctor::{
 pub use evenkeel_acme::{local_root, stored_local_roots};
 pub use evenkeel_config::{Change, Config, Problems};
 pub use evenkeel_http::ScriptSamples;
-pub use evenkeel_state::ServiceError;
 pub use evenkeel_telemetry::log::LogError;
 pub use evenkeel_types::{BindAddr, ListenerName};
 pub use evenkeel_worker::remote;

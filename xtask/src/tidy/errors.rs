@@ -9,15 +9,19 @@ use syn::{Ident, ImplItem, Item, Token, TraitItem, Type, Visibility};
 use super::source::File;
 use super::violation;
 
-/// Their errors are parts of diagnostics, which are only ever shown.
-const EXEMPT_CRATES: [&str; 3] = ["config", "policy", "schema"];
-/// The errors of Services in a translation are diagnostics too.
-const EXEMPT_FILE: &str = "crates/translators/kubernetes-config/src/translation.rs";
+/// These files pass on the cause of an unreadable file or a skipped entry. That cause is a phrase within
+/// a diagnostic, and is only ever shown.
+const EXEMPT_FILES: [&str; 4] = [
+    "crates/configuration/config/src/contribution/merge.rs",
+    "crates/configuration/config/src/target_list/listing.rs",
+    "crates/configuration/schema/src/read/context.rs",
+    "crates/configuration/schema/src/source.rs",
+];
 
 pub(super) fn check(files: &[File]) -> Vec<String> {
     let is_checked = |file: &&File| {
-        file.crate_name().is_some_and(|name| !EXEMPT_CRATES.contains(&name))
-            && file.path != EXEMPT_FILE
+        file.crate_name().is_some()
+            && !EXEMPT_FILES.contains(&file.path.as_str())
             && file.words.iter().any(|word| word == "Result")
     };
     let mut found = Vec::new();
@@ -175,7 +179,7 @@ mod tests {
         ] {
             let found = |path| check(&files(&[(path, code)])).len();
             assert_eq!(found("crates/core/net/src/a.rs"), usize::from(is_rejected), "{code}");
-            assert_eq!(found("crates/configuration/config/src/a.rs") + found("xtask/src/a.rs"), 0);
+            assert_eq!(found(EXEMPT_FILES[0]) + found("xtask/src/a.rs"), 0);
         }
     }
 }

@@ -39,6 +39,7 @@ pub use evenkeel_schema::definition::{
     DefaultValue, KeyDefinition, RATIONALE_MARKER, Section, ValueKind,
 };
 pub use evenkeel_schema::diagnostics::problem::{Hints, Problem, Problems};
+pub use evenkeel_schema::diagnostics::value_error::ValueError;
 pub use evenkeel_schema::limits;
 pub use evenkeel_schema::source::{EmptySource, Files, ServedFolder, Source};
 pub use evenkeel_schema::tree::{Data, KeyPath, PathStep, Table, Value};
@@ -67,5 +68,6 @@ pub use restart::effective_config;
 pub use sections::pool::tls_files::last_authorities;
 pub use sections::public::*;
 pub use target_list::{
-    TargetList, listing, parse_json, targets_of_json, targets_of_toml, targets_to_json,
+    ServiceError, TargetList, TargetListError, listing, parse_json, targets_of_json,
+    targets_of_toml, targets_to_json,
 };

@@ -4,7 +4,7 @@ pub mod listing;
 
 use std::collections::{HashMap, HashSet};
 
-use evenkeel_types::{MAX_NAME_BYTES, TargetName, decode_text};
+use evenkeel_types::{MAX_NAME_BYTES, TargetName, TextError, decode_text};
 use serde_json::{Map, Value as Json, json};
 
 use crate::Target;
@@ -17,7 +17,7 @@ use evenkeel_schema::limits::{MAX_PROBLEMS, MAX_VALUES};
 use evenkeel_schema::read::{Item, ReadContext, Reader};
 use evenkeel_schema::source::EmptySource;
 use evenkeel_schema::tree;
-use evenkeel_schema::tree::size::{check_json_values, count_toml_values};
+use evenkeel_schema::tree::size::{TooManyValues, check_json_values, count_toml_values};
 use evenkeel_schema::values::address::{normalized_key, target_address};
 use evenkeel_schema::values::unsafe_chars::escape_unsafe_chars;
 
@@ -33,6 +33,41 @@ pub struct TargetList {
     pub skipped: Vec<String>,
 }
 
+/// Why a document has no usable list of targets.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TargetListError {
+    /// The document is not text.
+    #[error(transparent)]
+    Encoding(#[from] TextError),
+    /// Parsing the document would take too much memory.
+    #[error(transparent)]
+    TooLarge(#[from] TooManyValues),
+    /// The document is not TOML, or not JSON.
+    #[error("{0}")]
+    Syntax(String),
+    /// The list is missing, or has an unusable entry.
+    #[error("{0}")]
+    Content(String),
+}
+
+/// For callers that only show the error.
+impl From<TargetListError> for String {
+    fn from(error: TargetListError) -> Self {
+        error.to_string()
+    }
+}
+
+/// Why a port of a Kubernetes Service has no targets.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ServiceError {
+    /// This program has no Kubernetes client.
+    #[error("it needs the program evenkeel-kubernetes")]
+    NoClient,
+    /// The Service or its port is missing, or cannot be used.
+    #[error("{0}")]
+    Unusable(String),
+}
+
 impl TargetList {
     /// Reads `targets = […]` from TOML, as in a pool.
     ///
@@ -41,11 +76,12 @@ impl TargetList {
     ///
     /// # Errors
     /// The first problem, in one line, if the text is not such a list or no entry is usable.
-    pub fn of_toml(text: &str) -> Result<Self, String> {
+    pub fn of_toml(text: &str) -> Result<Self, TargetListError> {
         if text.lines().any(|line| line.trim_start().starts_with("[[")) {
-            return Err("it must be a single list: targets = [ … ]".to_owned());
+            let message = "it must be a single list: targets = [ … ]";
+            return Err(TargetListError::Content(message.to_owned()));
         }
-        count_toml_values(text, MAX_VALUES).map_err(|error| error.to_string())?;
+        count_toml_values(text, MAX_VALUES)?;
 
         let locate = |offset| {
             let before = &text[..text.floor_char_boundary(offset)];
@@ -54,16 +90,17 @@ impl TargetList {
         let table = tree::Table::parse(text).map_err(|error| {
             let at = error.span().map_or(0, |span| span.start);
             let place = locate(at);
-            match crate::load::lookalike::find(text, at) {
+            TargetListError::Syntax(match crate::load::lookalike::find(text, at) {
                 Some(found) => format!("{place}{}; {}", found.message, found.advice),
                 None => format!("{place}this is not TOML: {}", error.message()),
-            }
+            })
         })?;
         read(table, locate, |_, item| {
             let address = item.value.as_table().and_then(|entry| entry.get(TARGET.address.name()));
             let span = address.map_or(&item.position.span, |address| &address.span);
             text.get(span.clone()).unwrap_or_default().to_owned()
         })
+        .map_err(TargetListError::Content)
     }
 
     /// Reads the same in JSON: `{"targets": ["10.0.0.1:80", {"address": "10.0.0.2:80", "weight":
@@ -73,10 +110,11 @@ impl TargetList {
     ///
     /// # Errors
     /// The first problem, in one line, if the text is not such a list or no entry is usable.
-    pub fn of_json(text: &[u8]) -> Result<Self, String> {
+    pub fn of_json(text: &[u8]) -> Result<Self, TargetListError> {
         let json = parse_json(text, MAX_VALUES)?;
         let list = entries(group_targets(&json).unwrap_or(&json));
-        let list = list.ok_or("it has no list `targets`")?;
+        let list =
+            list.ok_or_else(|| TargetListError::Content("it has no list `targets`".to_owned()))?;
         // Groups often repeat an address, which must not count towards the limit.
         let mut seen = HashSet::new();
         let entries: Vec<&Json> = list
@@ -90,10 +128,14 @@ impl TargetList {
             value_text(&value(address.filter(|json| !json.is_null()).unwrap_or(entries[index])))
         };
         read(tree::Table::new().with(POOL.targets.name(), targets), |_| String::new(), quote)
+            .map_err(TargetListError::Content)
     }
 
-    fn require_all(self) -> Result<Vec<Target>, String> {
-        self.skipped.into_iter().next().map_or(Ok(self.targets), Err)
+    fn require_all(self) -> Result<Vec<Target>, TargetListError> {
+        match self.skipped.into_iter().next() {
+            Some(problem) => Err(TargetListError::Content(problem)),
+            None => Ok(self.targets),
+        }
     }
 }
 
@@ -102,17 +144,18 @@ impl TargetList {
 /// # Errors
 /// Why it cannot be used, in one line.
 #[doc(hidden)]
-pub fn parse_json(text: &[u8], max_values: usize) -> Result<Json, String> {
-    let text = decode_text(text).map_err(|error| error.to_string())?;
-    check_json_values(&text, max_values).map_err(|error| error.to_string())?;
-    serde_json::from_str(&text).map_err(|error| format!("it is not JSON: {error}"))
+pub fn parse_json(text: &[u8], max_values: usize) -> Result<Json, TargetListError> {
+    let text = decode_text(text)?;
+    check_json_values(&text, max_values)?;
+    serde_json::from_str(&text)
+        .map_err(|error| TargetListError::Syntax(format!("it is not JSON: {error}")))
 }
 
 /// Like [`TargetList::of_toml`], but every entry must be usable.
 ///
 /// # Errors
 /// The first problem, in one line.
-pub fn targets_of_toml(text: &str) -> Result<Vec<Target>, String> {
+pub fn targets_of_toml(text: &str) -> Result<Vec<Target>, TargetListError> {
     TargetList::of_toml(text)?.require_all()
 }
 
@@ -120,7 +163,7 @@ pub fn targets_of_toml(text: &str) -> Result<Vec<Target>, String> {
 ///
 /// # Errors
 /// The first problem, in one line.
-pub fn targets_of_json(text: &[u8]) -> Result<Vec<Target>, String> {
+pub fn targets_of_json(text: &[u8]) -> Result<Vec<Target>, TargetListError> {
     TargetList::of_json(text)?.require_all()
 }
 
@@ -273,7 +316,9 @@ fn quoted_entry(entry: &str) -> String {
 mod tests {
     use super::*;
 
-    fn shown(targets: Result<Vec<Target>, String>) -> Result<Vec<String>, String> {
+    fn shown(
+        targets: Result<Vec<Target>, TargetListError>,
+    ) -> Result<Vec<String>, TargetListError> {
         let one = |t: &Target| {
             format!("{} {} {} {:?}", t.address, t.weight.as_u16(), t.priority, t.max_connections)
         };
@@ -342,7 +387,7 @@ mod tests {
             ("algorithm = \"first\"\ntargets = []", "line 1: "),
             ("[[targets]]\naddress = \"a:1\"", "it must be a single list"),
         ] {
-            let found = targets_of_toml(text).unwrap_err();
+            let found = targets_of_toml(text).unwrap_err().to_string();
             assert!(found.starts_with(problem), "{text:?}: {found}");
         }
         for (text, problem) in [
@@ -352,7 +397,7 @@ mod tests {
             ("[{\"targets\": [null]}]", "the address is empty"),
             ("[\"a:1\"", "it is not JSON"),
         ] {
-            let found = targets_of_json(text.as_bytes()).unwrap_err();
+            let found = targets_of_json(text.as_bytes()).unwrap_err().to_string();
             assert!(found.starts_with(problem), "{text:?}: {found}");
         }
     }

@@ -9,6 +9,20 @@ use evenkeel_schema::prelude::*;
 use evenkeel_schema::values::service_url::url;
 use evenkeel_schema::values::service_url::{ServiceUrl, ServiceUrlTls};
 
+/// Why a redirect is not followed.
+#[derive(Debug, thiserror::Error)]
+pub enum RedirectError {
+    /// The location is malformed, or has another scheme.
+    #[error("it redirects to a location that is not a valid HTTP URL")]
+    Invalid,
+    /// The redirect leaves TLS for this URL.
+    #[error("it redirects from https:// to {0}, which is not secure")]
+    Insecure(String),
+    /// The server at this URL cannot be verified.
+    #[error("it redirects to {0}, but the trusted authorities cannot be read")]
+    NoAuthorities(String),
+}
+
 /// The URL that a `Location` header refers to (RFC 3986 §5.2). It keeps the token only within
 /// the same origin. `tls` applies if the redirect leads from `http://` to `https://`.
 ///
@@ -18,22 +32,20 @@ pub fn redirected_url(
     from: &ServiceUrl,
     location: &str,
     tls: Option<&ServiceUrlTls>,
-) -> Result<ServiceUrl, String> {
-    let invalid = || "it redirects to a location that is not a valid HTTP URL".to_owned();
-    let text = resolve(from, location).ok_or_else(invalid)?;
-    let (is_secure, address, path) = url(&text).map_err(|_| invalid())?;
+) -> Result<ServiceUrl, RedirectError> {
+    let text = resolve(from, location).ok_or(RedirectError::Invalid)?;
+    let (is_secure, address, path) = url(&text).map_err(|_| RedirectError::Invalid)?;
     if !matches!(address, TargetAddr::Ip(_) | TargetAddr::Name { .. }) {
-        return Err(invalid());
+        return Err(RedirectError::Invalid);
     }
-    let tls = match (is_secure, from.tls.as_ref()) {
-        (false, None) => None,
-        (false, Some(_)) => {
-            return Err(format!("it redirects from https:// to {text}, which is not secure"));
-        }
-        (true, own) => Some(own.or(tls).cloned().ok_or_else(|| {
-            format!("it redirects to {text}, but the trusted authorities cannot be read")
-        })?),
+
+    let tls = match from.tls.as_ref().or(tls) {
+        Some(tls) if is_secure => Some(tls.clone()),
+        None if is_secure => return Err(RedirectError::NoAuthorities(text)),
+        _ if from.tls.is_some() => return Err(RedirectError::Insecure(text)),
+        _ => None,
     };
+
     let is_same_origin = address == from.address && is_secure == from.tls.is_some();
     let token = from.token.clone().filter(|_| is_same_origin);
     Ok(ServiceUrl { url: text, address, path, tls, token, token_from: None })

@@ -80,7 +80,7 @@ pub(super) async fn get(
             let body = reply.body(MAX_FILE_BYTES).await.map_err(located)?.into();
             return Ok(Document { url, body });
         };
-        url = redirected_url(&url, location, redirect_tls)?;
+        url = redirected_url(&url, location, redirect_tls).map_err(|error| error.to_string())?;
     }
     Err(format!("it redirects more than {MAX_REDIRECTS} times").into())
 }

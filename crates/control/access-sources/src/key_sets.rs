@@ -77,7 +77,7 @@ impl Source for KeySetSource {
         };
         let Some(text) = text else { return Ok(None) };
 
-        let keys = self.set.source.location.read(&text)?;
+        let keys = self.set.source.location.read(&text).map_err(String::from)?;
         Ok(Some(FetchedKeys { keys, text }))
     }
 

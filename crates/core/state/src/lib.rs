@@ -128,7 +128,7 @@ pub use registry::discovery::DiscoveryCommands;
 pub use registry::health::HealthCommands;
 pub use registry::sources::SourceCommands;
 pub use registry::targets::TargetCommands;
-pub use registry::{Registry, ServiceError, ServiceTargets};
+pub use registry::{Registry, ServiceTargets};
 pub use select::dns_selection::{AddressFamily, DnsPools};
 pub use select::dsr_weights::DsrWeights;
 pub use select::selection::{

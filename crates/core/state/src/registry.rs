@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use evenkeel_bans::{Bans, Clock};
 use evenkeel_cache::{Purge, ResponseCache};
-use evenkeel_config::{Change, Config, ServicePort};
+use evenkeel_config::{Change, Config, ServiceError, ServicePort};
 use evenkeel_telemetry::SpanQueue;
 use evenkeel_telemetry::otlp::MetricHistory;
 use evenkeel_tls::TokenKey;
@@ -61,17 +61,6 @@ const MAX_PENDING_REPORTS: usize = 1024;
 
 /// The targets of Kubernetes Services, or why each has none.
 pub type ServiceTargets = HashMap<ServicePort, Result<Vec<evenkeel_config::Target>, ServiceError>>;
-
-/// Why a port of a Kubernetes Service has no targets.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ServiceError {
-    /// This program has no Kubernetes client.
-    #[error("it needs the program evenkeel-kubernetes")]
-    NoClient,
-    /// The Service or its port is missing, or cannot be used.
-    #[error("{0}")]
-    Unusable(String),
-}
 
 /// The only writer of routing state.
 #[derive(Debug)]

@@ -51,7 +51,7 @@ impl ExplainInput {
                 "{to:?} has a space or a control character; in a URL, write %20 for a space"
             ));
         }
-        let address = || bind_address(&with_any_host(to));
+        let address = || bind_address(&with_any_host(to)).map_err(String::from);
         match kind {
             "tcp" => address().map(Self::Tcp),
             "udp" => address().map(Self::Udp),

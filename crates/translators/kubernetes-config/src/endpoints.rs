@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
 
-use evenkeel_config::{ObjectName, Target, target_address};
+use evenkeel_config::{ObjectName, ServiceError, Target, target_address};
 use evenkeel_types::TargetAddr;
 use serde_json::Value as Json;
 
@@ -85,8 +85,11 @@ impl<'o> Services<'o> {
     pub(crate) fn discover(
         &self,
         port: &evenkeel_config::ServicePort,
-    ) -> Result<Vec<Target>, String> {
-        self.find(&port.service, &port.port, &["TCP", "UDP"]).map(|backend| self.targets(backend))
+    ) -> Result<Vec<Target>, ServiceError> {
+        let backend = self
+            .find(&port.service, &port.port, &["TCP", "UDP"])
+            .map_err(ServiceError::Unusable)?;
+        Ok(self.targets(backend))
     }
 
     pub(crate) fn targets(&self, backend: Backend<'_>) -> Vec<Target> {

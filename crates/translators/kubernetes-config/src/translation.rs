@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use evenkeel_config::contribution::{Contribution, Rejection};
-use evenkeel_config::{Config, DiscoverySource, ObjectName, ServicePort, Target};
+use evenkeel_config::{Config, DiscoverySource, ObjectName, ServiceError, ServicePort, Target};
 
 use crate::hosts::Hosts;
 use crate::notice::Notice;
@@ -18,7 +18,7 @@ pub struct Translation {
     /// The listeners, routes, pools and certificates.
     pub contribution: Contribution,
     /// The targets of the pools with `discover.kubernetes`.
-    pub service_targets: HashMap<ServicePort, Result<Vec<Target>, String>>,
+    pub service_targets: HashMap<ServicePort, Result<Vec<Target>, ServiceError>>,
     /// The Ingresses that are served.
     pub ingresses: BTreeSet<ObjectName>,
     /// Who has each host and port. To outlast the process, it must return as [`Objects::owners`].

@@ -12,6 +12,7 @@ use crate::{Config, Route};
 use evenkeel_policy::route_keys::{self, ROUTE};
 use evenkeel_schema::definition::{Section, Table as _, ValueKind};
 use evenkeel_schema::diagnostics::problem::Problem;
+use evenkeel_schema::diagnostics::value_error::ValueError;
 use evenkeel_schema::entries;
 use evenkeel_schema::entries::value_text;
 use evenkeel_schema::tree::{self, Data, KeyPath, PathStep};
@@ -34,13 +35,13 @@ impl RouteKeys {
     ///
     /// # Errors
     /// What is wrong with the first word that has no such form.
-    pub fn of_words<'w>(words: impl IntoIterator<Item = &'w str>) -> Result<Self, String> {
+    pub fn of_words<'w>(words: impl IntoIterator<Item = &'w str>) -> Result<Self, ValueError> {
         let mut keys = Map::new();
         for word in words {
             let rejected = || {
-                format!(
+                ValueError::without_advice(format!(
                     "{word:?} is not a key with its value, such as pool=shop or when.path=/buy/**"
-                )
+                ))
             };
             let (key, value) = word.split_once('=').ok_or_else(rejected)?;
             let path = Key::parse(key).map_err(|_| rejected())?;

@@ -34,6 +34,15 @@ impl fmt::Display for ValueError {
     }
 }
 
+impl std::error::Error for ValueError {}
+
+/// For callers that only show the error.
+impl From<ValueError> for String {
+    fn from(error: ValueError) -> Self {
+        error.to_string()
+    }
+}
+
 impl ValueError {
     /// An error with advice.
     pub fn new(message: impl Into<String>, advice: impl Into<String>) -> Self {

@@ -12,34 +12,32 @@ use crate::diagnostics::value_error::{ValueError, reject_unsafe_chars};
 ///
 /// # Errors
 /// What is wrong and what to write instead, in one line. Never repeats a password.
-pub fn target_address(text: &str) -> Result<TargetAddr, String> {
+pub fn target_address(text: &str) -> Result<TargetAddr, ValueError> {
     if let Ok(agent @ TargetAddr::Agent(_)) = text.parse() {
         return Ok(agent);
     }
     if is_agent_address(text) {
-        return Err(
-            "an agent ID has 16 hexadecimal digits, as `evenkeel status agents` shows them"
-                .to_owned(),
-        );
+        let message =
+            "an agent ID has 16 hexadecimal digits, as `evenkeel status agents` shows them";
+        return Err(ValueError::without_advice(message));
     }
-    let read = reject_unsafe_chars("the address", text).and_then(|()| target(text));
-    let read = read.and_then(|address| match url_uses_tls(text) {
-        Some(true) => {
-            let message = "TLS is configured for the whole pool, in [pool.NAME.tls]";
-            Err(ValueError::new(message, format!("write \"{address}\"")))
-        }
-        _ => Ok(address),
-    });
-    read.map_err(|value_error| value_error.to_string())
+
+    reject_unsafe_chars("the address", text)?;
+    let address = target(text)?;
+    if url_uses_tls(text) == Some(true) {
+        let message = "TLS is configured for the whole pool, in [pool.NAME.tls]";
+        return Err(ValueError::new(message, format!("write \"{address}\"")));
+    }
+    Ok(address)
 }
 
 /// Parses an address to listen on, for callers such as the command line.
 ///
 /// # Errors
 /// What is wrong and what to write instead, in one line.
-pub fn bind_address(text: &str) -> Result<BindAddr, String> {
-    let read = reject_unsafe_chars("the address", text).and_then(|()| bind(text));
-    read.map_err(|value_error| value_error.to_string())
+pub fn bind_address(text: &str) -> Result<BindAddr, ValueError> {
+    reject_unsafe_chars("the address", text)?;
+    bind(text)
 }
 
 /// On the command line, `8080` and `:8080` to connect to are short for `127.0.0.1:8080`. Any other
@@ -263,7 +261,9 @@ mod tests {
         assert!(target("agent:8080").is_ok());
         assert!(target("agent:99999").unwrap_err().message.contains("is not a port"));
         // The API receives addresses of existing agents, so this is a mistyped agent number.
-        assert!(target_address("agent:abc").unwrap_err().contains("16 hexadecimal digits"));
+        assert!(
+            target_address("agent:abc").unwrap_err().to_string().contains("16 hexadecimal digits")
+        );
     }
 
     #[test]
@@ -289,10 +289,10 @@ mod tests {
             ("https://web1", "for the whole pool, in [pool.NAME.tls]; write \"web1:443\""),
             ("web1", "the port is missing"),
         ] {
-            let error = target_address(text).unwrap_err();
+            let error = target_address(text).unwrap_err().to_string();
             assert!(error.contains(reported) && !error.contains(['\n', '\u{202e}']), "{error}");
         }
-        assert!(!target_address("me:hunter2@web1:80").unwrap_err().contains("hunter2"));
+        assert!(!target_address("me:hunter2@web1:80").unwrap_err().to_string().contains("hunter2"));
     }
 
     #[test]

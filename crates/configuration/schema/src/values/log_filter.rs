@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::diagnostics::suggest::nearest;
+use crate::diagnostics::value_error::ValueError;
 
 /// Bounds the cost of matching an event.
 const MAX_MODULES: usize = 32;
@@ -103,9 +104,15 @@ impl LogFilter {
 }
 
 impl FromStr for LogFilter {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
+        Self::parse(text).map_err(ValueError::without_advice)
+    }
+}
+
+impl LogFilter {
+    fn parse(text: &str) -> Result<Self, String> {
         let mut level = None;
         let mut modules: Vec<(String, LogLevel)> = Vec::new();
         for part in text.split(',').map(str::trim) {
@@ -186,7 +193,7 @@ mod tests {
             ("a-b=debug,a_b=info", "the module a_b has two levels"),
             (&many.join(","), "too many modules"),
         ] {
-            let found = text.parse::<LogFilter>().unwrap_err();
+            let found = text.parse::<LogFilter>().unwrap_err().to_string();
             assert!(found.contains(error), "{text}: {found}");
         }
     }

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::diagnostics::value_error::ValueError;
+
 /// A share, in millionths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Percentage(u32);
@@ -29,7 +31,7 @@ impl fmt::Display for Percentage {
 }
 
 impl FromStr for Percentage {
-    type Err = &'static str;
+    type Err = ValueError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let number = text.strip_suffix('%').map(str::trim_end).filter(|number| {
@@ -38,12 +40,18 @@ impl FromStr for Percentage {
         let percent = number
             .and_then(|number| number.parse::<f64>().ok())
             .filter(|percent| *percent <= 100.0);
-        let percent = percent.ok_or(
-            "this is not a percentage; write one from \"0%\" to \"100%\", such as \"0.5%\"",
-        )?;
+        let percent = percent.ok_or_else(|| {
+            ValueError::new(
+                "this is not a percentage",
+                "write one from \"0%\" to \"100%\", such as \"0.5%\"",
+            )
+        })?;
         let millionths = (percent * f64::from(ALL / 100)).round() as u32;
         if millionths == 0 && percent > 0.0 {
-            return Err("this is less than one in a million; write \"0.0001%\" or more");
+            return Err(ValueError::new(
+                "this is less than one in a million",
+                "write \"0.0001%\" or more",
+            ));
         }
         Ok(Self(millionths))
     }

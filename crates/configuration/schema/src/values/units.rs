@@ -8,16 +8,16 @@ use crate::diagnostics::value_error::ValueError;
 ///
 /// # Errors
 /// What is wrong with it, and what to write.
-pub fn read_duration(text: &str) -> Result<Duration, String> {
-    duration(text).map_err(|value_error| value_error.to_string())
+pub fn read_duration(text: &str) -> Result<Duration, ValueError> {
+    duration(text)
 }
 
 /// Reads a size as a configuration has it: `16KiB`, `1MiB`, or plain bytes.
 ///
 /// # Errors
 /// What is wrong with it, and what to write.
-pub fn read_size(text: &str) -> Result<u64, String> {
-    size(text).map_err(|value_error| value_error.to_string())
+pub fn read_size(text: &str) -> Result<u64, ValueError> {
+    size(text)
 }
 
 const DURATION_UNITS: [(&str, u64); 5] =

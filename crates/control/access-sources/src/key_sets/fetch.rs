@@ -44,7 +44,8 @@ impl KeySetClient {
         let location = jwks_uri(&document.body, openid)?;
         let located = |what| format!("its `jwks_uri` is {}; {what}", quoted(&location));
         let url = redirected_url(&document.url, &location, source.redirect_tls.as_ref());
-        Ok(self.get(url.map_err(located)?, source).await.map_err(located)?.body)
+        let url = url.map_err(|error| located(error.to_string()))?;
+        Ok(self.get(url, source).await.map_err(located)?.body)
     }
 
     async fn get(&self, url: ServiceUrl, source: &KeySource) -> Result<Document, String> {

@@ -276,7 +276,7 @@ impl ProviderClient {
 
     fn url(&self, location: &str) -> Result<ServiceUrl, LoginError> {
         redirected_url(&self.config.url, location, self.config.redirect_tls.as_ref())
-            .map_err(LoginError::invalid)
+            .map_err(|error| LoginError::invalid(error.to_string()))
     }
 
     async fn get(&self, url: ServiceUrl) -> Result<Vec<u8>, LoginError> {

@@ -38,6 +38,6 @@ impl CustomSource {
         let entries: Json =
             listed.map_err(|error| error.to_string())?.into_iter().map(entry).collect();
         // The same limits and messages as for every other list.
-        TargetList::of_json(entries.to_string().as_bytes())
+        Ok(TargetList::of_json(entries.to_string().as_bytes())?)
     }
 }

@@ -76,11 +76,11 @@ fn read(watched: &mut WatchedFile) -> Result<Option<TargetList>, String> {
 fn parse(path: &Path, text: &[u8]) -> ListingResult {
     let has_extension = |name| path.extension().is_some_and(|own| own.eq_ignore_ascii_case(name));
     if has_extension("json") {
-        return TargetList::of_json(text);
+        return Ok(TargetList::of_json(text)?);
     }
     let list = TargetList::of_toml(&decode_text(text).map_err(|error| error.to_string())?);
     if list.is_err() && (has_extension("yml") || has_extension("yaml")) {
         return Err("YAML is not supported, because a half-written list is valid YAML; write it as JSON in a *.json file".to_owned());
     }
-    list
+    Ok(list?)
 }

@@ -76,7 +76,8 @@ impl HttpSource {
         }
         let reply = reply.require_ok()?;
         let etag = reply.header("etag").map(str::to_owned);
-        let listed = TargetList::of_json(&reply.body(MAX_FILE_BYTES).await?)?;
+        let listed =
+            TargetList::of_json(&reply.body(MAX_FILE_BYTES).await?).map_err(String::from)?;
         // Store the ETag only after parsing succeeds, so that an unreadable list is sent again.
         self.etag = etag;
         Ok(Some(listed))

@@ -1,7 +1,7 @@
 //! The endpoints of a Kubernetes Service, as `evenkeel-kubernetes` publishes them.
 
-use evenkeel_config::{ServicePort, Target, TargetList};
-use evenkeel_state::{Registry, ServiceError, ServiceTargets};
+use evenkeel_config::{ServiceError, ServicePort, Target, TargetList};
+use evenkeel_state::{Registry, ServiceTargets};
 use tokio::sync::watch;
 
 use super::remote_service::ListingResult;

@@ -142,7 +142,7 @@ fn load(file: &mut WatchedFile) -> Result<Option<StoredTargets>, LoadError> {
         }
         Err(error) => return Err(LoadError::Io(error)),
     };
-    let json = parse_json(&text, MAX_VALUES).map_err(LoadError::Damaged)?;
+    let json = parse_json(&text, MAX_VALUES).map_err(|error| LoadError::Damaged(error.into()))?;
     // Release 0.1.0 wrote version 1 without this member.
     match json.get("version").map_or(Some(1), Json::as_u64) {
         Some(FORMAT_VERSION) => {}
@@ -151,7 +151,7 @@ fn load(file: &mut WatchedFile) -> Result<Option<StoredTargets>, LoadError> {
     }
     let source =
         json["feed"].as_str().ok_or_else(|| LoadError::Damaged("it has no `feed`".to_owned()))?;
-    let targets = targets_of_json(&text).map_err(LoadError::Damaged)?;
+    let targets = targets_of_json(&text).map_err(|error| LoadError::Damaged(error.into()))?;
     // Release 0.1.0 also stored socket paths with shell syntax.
     let list = listing::validate(TargetList { targets, skipped: Vec::new() });
     let targets = list.map_err(LoadError::Damaged)?.targets;

@@ -204,7 +204,10 @@ fn words_are_toml_or_text() {
     assert_eq!(Json::Object(read.json().clone()).to_string(), expected);
     for word in ["pool", "=x", "a b=1", "a.=1"] {
         assert!(
-            RouteKeys::of_words([word]).unwrap_err().contains("is not a key with its value"),
+            RouteKeys::of_words([word])
+                .unwrap_err()
+                .to_string()
+                .contains("is not a key with its value"),
             "{word}"
         );
     }

@@ -70,15 +70,18 @@ impl fmt::Display for FileMode {
 }
 
 impl FromStr for FileMode {
-    type Err = &'static str;
+    type Err = ValueError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let is_octal =
             (3..=4).contains(&text.len()) && text.bytes().all(|b| matches!(b, b'0'..=b'7'));
         let bits = u32::from_str_radix(text, 8).ok().filter(|bits| is_octal && *bits <= 0o777);
-        bits.map(Self).ok_or(
-            "these are not file permissions; write them in octal, such as \"0600\" or \"0660\"",
-        )
+        bits.map(Self).ok_or_else(|| {
+            ValueError::new(
+                "these are not file permissions",
+                "write them in octal, such as \"0600\" or \"0660\"",
+            )
+        })
     }
 }
 

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValue, RangedI64ValueParser, TypedValueParser};
 use evenkeel_admin_api::{NodeState, Target, TargetState};
-use evenkeel_config::{bind_address, limits, read_duration, target_address, with_default_host};
+use evenkeel_config::{
+    ValueError, bind_address, limits, read_duration, target_address, with_default_host,
+};
 use evenkeel_types::{BindAddr, TargetAddr, TargetName, Weight, whole_number};
 
 /// The maximum number of data workers, as in a configuration.
@@ -138,7 +140,7 @@ impl Default for AdminBind {
 }
 
 /// An address to listen on. A bare port is on loopback, and `:PORT` on every address.
-pub(super) fn local_bind(text: &str) -> Result<BindAddr, String> {
+pub(super) fn local_bind(text: &str) -> Result<BindAddr, ValueError> {
     if text.starts_with(':') { bind_address(text) } else { bind_address(&with_default_host(text)) }
 }
 
@@ -153,7 +155,7 @@ pub(super) fn socket_bind(text: &str) -> Result<SocketAddr, String> {
 
 /// A target's address. Without a host, it is on this machine.
 pub(super) fn target(text: &str) -> Result<TargetAddr, String> {
-    target_address(&with_default_host(text))
+    Ok(target_address(&with_default_host(text))?)
 }
 
 impl fmt::Display for AdminBind {

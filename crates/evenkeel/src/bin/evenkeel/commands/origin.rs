@@ -57,9 +57,15 @@ async fn respond(
     request: Request,
 ) -> Result<Response, (StatusCode, String)> {
     let bad = |what: String| (StatusCode::BAD_REQUEST, what + "\n");
-    let delay =
-        overrides.delay.as_deref().map(read_duration).transpose().map_err(bad)?.or(origin.delay);
-    let size = overrides.size.as_deref().map(read_size).transpose().map_err(bad)?;
+    let delay = overrides
+        .delay
+        .as_deref()
+        .map(read_duration)
+        .transpose()
+        .map_err(|error| bad(error.into()))?
+        .or(origin.delay);
+    let size =
+        overrides.size.as_deref().map(read_size).transpose().map_err(|error| bad(error.into()))?;
     let status = overrides.status.or(origin.status).unwrap_or(200);
     let status = StatusCode::from_u16(status).ok().filter(|status| !status.is_informational());
     let status = status.ok_or_else(|| bad("status must be 200 to 999".to_owned()))?;

@@ -70,20 +70,24 @@ impl JwksLocation {
     ///
     /// # Errors
     /// What is wrong with them, in one phrase.
-    pub fn read(&self, text: &[u8]) -> Result<VerifyingKeys, String> {
+    pub fn read(&self, text: &[u8]) -> Result<VerifyingKeys, ValueError> {
         let keys = match self {
             Self::Secret(_) => VerifyingKeys::secrets(text),
             Self::PublicKey(_) => {
                 let keys = PemFile::parse(text).and_then(|file| file.public_keys());
-                VerifyingKeys::public(&keys.map_err(|error| error.to_string())?)
+                VerifyingKeys::public(
+                    &keys.map_err(|error| ValueError::without_advice(error.to_string()))?,
+                )
             }
             Self::JwksFile(_) | Self::Url(_) => VerifyingKeys::jwks(
-                decode_text(text).map_err(|error| error.to_string())?.as_bytes(),
+                decode_text(text)
+                    .map_err(|error| ValueError::without_advice(error.to_string()))?
+                    .as_bytes(),
             ),
         };
         keys.map_err(|bad| match self.skipped_keys(text) {
-            Some(skipped) => format!("{bad}; {skipped}"),
-            None => bad.to_string(),
+            Some(skipped) => ValueError::new(bad.to_string(), skipped),
+            None => ValueError::without_advice(bad.to_string()),
         })
     }
 
