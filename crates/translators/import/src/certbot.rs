@@ -4,9 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::output::printed;
 use crate::statement::{Line, Status};
 use crate::values::list;
+use crate::values::toml::printed;
 
 /// Whether certbot renews this file or folder.
 pub(crate) fn owns(path: &str) -> bool {

@@ -13,7 +13,6 @@ mod toml;
 
 pub(crate) use self::defaults::{Owner, definition};
 pub(crate) use self::routes::route_blocks;
-pub(crate) use self::toml::printed;
 use crate::table::{Block, Style};
 
 /// The text of all blocks.

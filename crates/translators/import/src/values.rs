@@ -1,5 +1,7 @@
 //! Parses values in other balancers' syntax, and builds ours.
 
+pub(crate) mod toml;
+
 use std::fmt::Display;
 use std::time::Duration;
 

@@ -7,9 +7,9 @@ use super::scope::Scope;
 use super::syntax::{address, url, without_path};
 use super::variables::Variables;
 use crate::draft::{NameLookup, Pool};
-use crate::output::printed;
 use crate::statement::{Line, Status};
 use crate::table::{RuleResult, Table};
+use crate::values::toml::printed;
 use crate::values::{
     DEFAULT_RESPONSE_HEAD_BYTES, duration, has_host_name, list, milliseconds, number, size,
 };

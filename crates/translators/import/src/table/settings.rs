@@ -1,8 +1,8 @@
 //! Settings that several dialects translate in the same way.
 
 use super::{Entry, Key, RuleResult, Table};
-use crate::output::printed;
 use crate::statement::{Line, Status};
+use crate::values::toml::printed;
 use crate::values::{duration, inline_table, is_bare, list};
 
 /// What all our timeouts allow.

@@ -5,10 +5,11 @@ use std::time::Duration;
 use evenkeel_config::{Data, KeyDefinition, Value, ValueKind, duration_text};
 
 use crate::draft::{DraftConfig, Pool};
-use crate::output::{Owner, definition, printed};
+use crate::output::{Owner, definition};
 use crate::statement::Status;
 use crate::table::{Entry, Table};
 use crate::values::milliseconds;
+use crate::values::toml::printed;
 
 /// Replaces each by the nearest valid value, with a note.
 pub(super) fn fit_all(draft: &mut DraftConfig) {
