@@ -42,7 +42,11 @@ impl RouteNames {
 
 /// The conditions of a listener's routes so far, each with one host and one path.
 #[derive(Default)]
-pub(crate) struct UsedConditions(HashMap<Box<RouteConditions>, Position>);
+pub(crate) struct UsedConditions {
+    first_spellings: HashMap<Box<RouteConditions>, Position>,
+    /// Two spellings of a regular expression can be equal, and a file with both is valid.
+    other_spellings: HashMap<String, Position>,
+}
 
 impl UsedConditions {
     /// Adds the conditions of a route, and reports it if an earlier route has them. The same route
@@ -65,14 +69,37 @@ impl UsedConditions {
     fn insert(&mut self, when: &RouteConditions, position: &Position) -> Option<Position> {
         let key = Box::new(RouteConditions { order: None, rank: None, ..when.clone() });
 
-        match self.0.entry(key) {
+        match self.first_spellings.entry(key) {
             Entry::Vacant(entry) => {
                 entry.insert(position.clone());
                 None
             }
-            // Two spellings of a regular expression can be equal. A file with both is valid.
-            Entry::Occupied(entry) if conditions_text(entry.key()) != conditions_text(when) => None,
+            Entry::Occupied(entry) if conditions_text(entry.key()) != conditions_text(when) => {
+                self.other_spellings.insert(conditions_text(when), position.clone())
+            }
             Entry::Occupied(mut entry) => Some(entry.insert(position.clone())),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_spelling_of_a_regular_expression_may_occur_once() {
+        let when = |pattern: &str| {
+            let regex = evenkeel_types::Regex::whole(pattern).unwrap();
+            let regex = regex.translated(|_| "a".to_owned()).unwrap();
+            let header = ("x".to_owned(), evenkeel_route::ValueMatcher::Regex(regex));
+            RouteConditions { headers: vec![header], ..RouteConditions::default() }
+        };
+        assert_eq!(when("a"), when("[a]"));
+
+        let mut used = UsedConditions::default();
+        let is_repeated = ["a", "[a]", "[a]", "a"]
+            .map(|pattern| used.insert(&when(pattern), &Position::default()).is_some());
+
+        assert_eq!(is_repeated, [false, false, true, true]);
     }
 }
