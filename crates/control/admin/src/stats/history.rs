@@ -203,7 +203,13 @@ impl HistoryData {
 
         let targets = snapshot.pools.values().flat_map(|pool| &pool.targets);
         let targets: HashSet<_> = targets.map(|target| target.id).collect();
+        let was_full = self.targets.len() >= MAX_TARGETS;
         self.targets.retain(|id, _| targets.contains(id));
+
+        // An idle pool needs one sample to take a place that has become free.
+        if self.long_series < MAX_SERIES || (was_full && self.targets.len() < MAX_TARGETS) {
+            self.pools.iter_mut().for_each(|watched| watched.is_always_due = true);
+        }
     }
 
     fn add_pool(&mut self, watched: &mut WatchedPool, elapsed: Duration, passed: u64) {
@@ -387,6 +393,14 @@ mod tests {
             [Some(21), Some(10), Some(21), None]
         );
         assert_eq!(history.targets.len(), MAX_SERIES + 2);
+
+        let mut smaller = config("new");
+        smaller.pools.drain(1..10);
+        registry.apply(smaller);
+        history.record(&registry.snapshot(), SECOND, SystemTime::UNIX_EPOCH);
+
+        let idle = &history.series[&SeriesKey::Pool(PoolName::new("idle").unwrap())];
+        assert_eq!(idle.seconds.len(), 1, "the idle pool takes a free place");
     }
 
     #[test]
