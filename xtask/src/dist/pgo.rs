@@ -17,7 +17,8 @@ use crate::process::{bench, execute, path_error};
 use crate::tidy::TaskResult;
 
 /// The compiler optimises code that no row reaches for size, so these rows cover every protocol.
-const TRAINING_ROWS: [&str; 3] = ["training", "training-udp", "training-reload"];
+const TRAINING_ROWS: [&str; 4] =
+    ["training", "training-policies", "training-udp", "training-reload"];
 
 /// The crates to which the profile must apply.
 const HOT_CRATES: [&str; 6] = [
