@@ -17,8 +17,6 @@ const INDIRECT: [&str; 5] = ["either", "derive_more", "futures", "tokio-util", "
 pub(super) fn check(needs: &[DependencyEdge], files: &[File]) -> Vec<String> {
     let mut found = Vec::new();
     let needs: Vec<_> = needs.iter().filter(|need| need.dependent != WORKSPACE_HACK).collect();
-    let only_sets_features =
-        |need: &DependencyEdge| need.name == WORKSPACE_HACK || need.name == need.dependent;
     for need in needs.iter().filter(|need| !only_sets_features(need) && !is_named(need, files)) {
         let where_it_may_be = if need.for_tests { "tests" } else { "code other than tests" };
         found.push(violation(
@@ -44,6 +42,13 @@ pub(super) fn check(needs: &[DependencyEdge], files: &[File]) -> Vec<String> {
         }
     }
     found
+}
+
+/// Returns true for a dependency that only gives tests the features of the workspace. A package that
+/// links `net` indirectly has to name it for that, since `workspace-hack` has only external crates.
+fn only_sets_features(need: &DependencyEdge) -> bool {
+    let sets_allocator = need.for_tests && need.name == "evenkeel-net";
+    sets_allocator || need.name == WORKSPACE_HACK || need.name == need.dependent
 }
 
 /// Whether the package's sources mention the dependency.
