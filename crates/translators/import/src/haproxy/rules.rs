@@ -468,13 +468,18 @@ impl<'a> RuleInterpreter<'a> {
     /// Recognises `deny if { sc_http_req_rate(0) gt N }` for clients that are tracked by their
     /// addresses.
     fn rate_limit(&mut self, proxy: &Proxy, line: &Line, condition: &Condition) -> Option<()> {
-        let (max, acl) =
-            condition.rate().filter(|_| line.is("http-request deny") && !self.limit.has_keys())?;
+        let (max, acl) = condition.rate()?;
+        if !line.is("http-request deny") || self.limit.has_keys() {
+            return None;
+        }
+
         let (tracking, _) =
             proxy.rules.iter().find(|(line, _)| line.words().contains(&"track-sc0"))?;
-        let table = proxy
-            .last("stick-table")
-            .filter(|_| tracking.words().ends_with(&["track-sc0", "src"]))?;
+        let table = proxy.last("stick-table")?;
+        if !tracking.words().ends_with(&["track-sc0", "src"]) {
+            return None;
+        }
+
         let period = table
             .words()
             .into_iter()
