@@ -9,7 +9,7 @@ use evenkeel::contribute::{
 use evenkeel::prelude::*;
 use evenkeel_testkit::{
     AdminClient, IssuedCert, Load, LoadPlan, Origin, Stream, TempDir, TestCa, TlsClient,
-    WAIT_TIMEOUT, reconcile,
+    WAIT_TIMEOUT, reconcile, wait_until,
 };
 use serde_json::Value;
 
@@ -57,7 +57,9 @@ async fn no_request_fails_while_a_route_moves_to_new_pools() {
 
     source.remove().await.unwrap();
     assert_eq!(program.client().get("/shop").origin(), "own");
-    assert_eq!(program.admin.pools().len(), 1);
+
+    // A pool that was removed during a request is listed until the next check for drained targets.
+    wait_until("the removed pools to leave", WAIT_TIMEOUT, || program.admin.pools().len() == 1);
 }
 
 #[tokio::test]
