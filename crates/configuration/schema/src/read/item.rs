@@ -220,7 +220,7 @@ impl<'a> Item<'a> {
     /// The value as a duration within the range of its key.
     pub fn duration(&self) -> Option<Duration> {
         let ValueKind::Duration { min, max, zero } = self.kind else { return None };
-        let value = self.read(units::duration)?;
+        let value = self.read(units::read_duration)?;
         if value.is_zero() && zero.is_some() || (*min..=*max).contains(&value) {
             return Some(value);
         }
@@ -257,7 +257,7 @@ impl<'a> Item<'a> {
             (
                 ValueKind::Size { min, max } | ValueKind::SizeOr { min, max, .. },
                 Data::String(_),
-            ) => self.within(Some(self.read(units::size)?), *min, *max, units::size_text),
+            ) => self.within(Some(self.read(units::read_size)?), *min, *max, units::size_text),
             _ => self.mismatch(),
         }
     }

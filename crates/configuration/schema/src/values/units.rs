@@ -4,27 +4,14 @@ use std::time::Duration;
 
 use crate::diagnostics::value_error::ValueError;
 
+const DURATION_UNITS: [(&str, u64); 5] =
+    [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+
 /// Reads a duration as a configuration has it: `500ms`, `2s`, `1h30m`, or `0`.
 ///
 /// # Errors
 /// What is wrong with it, and what to write.
 pub fn read_duration(text: &str) -> Result<Duration, ValueError> {
-    duration(text)
-}
-
-/// Reads a size as a configuration has it: `16KiB`, `1MiB`, or plain bytes.
-///
-/// # Errors
-/// What is wrong with it, and what to write.
-pub fn read_size(text: &str) -> Result<u64, ValueError> {
-    size(text)
-}
-
-const DURATION_UNITS: [(&str, u64); 5] =
-    [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
-
-/// `500ms`, `2s`, `1h30m`, or `0`.
-pub fn duration(text: &str) -> Result<Duration, ValueError> {
     let advice = "write a number and a unit: \"500ms\", \"2s\", \"5m\", \"1h\" or \"1d\"";
     if text == "0" {
         return Ok(Duration::ZERO);
@@ -58,7 +45,7 @@ pub fn duration(text: &str) -> Result<Duration, ValueError> {
     Ok(Duration::from_millis(total))
 }
 
-/// The shortest form that `duration` reads back; fractions of a millisecond are lost.
+/// The shortest form that [`read_duration`] reads back; fractions of a millisecond are lost.
 pub fn duration_text(value: Duration) -> String {
     let millis = u64::try_from(value.as_millis()).unwrap_or(u64::MAX);
     if millis == 0 {
@@ -72,8 +59,11 @@ pub fn duration_text(value: Duration) -> String {
 const SIZE_UNITS: [(&str, u64); 4] =
     [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
-/// `16KiB`, `1MiB`, or plain bytes.
-pub fn size(text: &str) -> Result<u64, ValueError> {
+/// Reads a size as a configuration has it: `16KiB`, `1MiB`, or plain bytes.
+///
+/// # Errors
+/// What is wrong with it, and what to write.
+pub fn read_size(text: &str) -> Result<u64, ValueError> {
     let (number, unit) = split_number(text);
     let advice = "write bytes, or a number with KiB, MiB or GiB";
     if number.is_empty() {
@@ -159,7 +149,7 @@ mod tests {
 
     #[test]
     fn durations_read_as_written() {
-        let ms = |text: &str| duration(text).unwrap().as_millis();
+        let ms = |text: &str| read_duration(text).unwrap().as_millis();
         assert_eq!(
             (ms("500ms"), ms("2s"), ms("5m"), ms("1h"), ms("1d")),
             (500, 2_000, 300_000, 3_600_000, 86_400_000)
@@ -178,19 +168,19 @@ mod tests {
             "213503982335d",
             "é",
         ] {
-            assert!(duration(wrong).is_err(), "{wrong}");
+            assert!(read_duration(wrong).is_err(), "{wrong}");
         }
     }
 
     #[test]
     fn sizes_read_as_written() {
         assert_eq!(
-            (size("16KiB"), size("1MiB"), size("7"), size("7B")),
+            (read_size("16KiB"), read_size("1MiB"), read_size("7"), read_size("7B")),
             (Ok(16384), Ok(1 << 20), Ok(7), Ok(7))
         );
-        assert_eq!(size("16kb").unwrap_err().advice.as_deref(), Some("write \"16KiB\""));
+        assert_eq!(read_size("16kb").unwrap_err().advice.as_deref(), Some("write \"16KiB\""));
         for wrong in ["", "KiB", "-1", "1.5MiB", "99999999999GiB", "1 KiB", "1é"] {
-            assert!(size(wrong).is_err(), "{wrong}");
+            assert!(read_size(wrong).is_err(), "{wrong}");
         }
     }
 
@@ -207,13 +197,13 @@ mod tests {
         #[test]
         fn texts_read_back(millis in 0_u64..1 << 50, bytes in 0_u64..1 << 60) {
             let time = Duration::from_millis(millis);
-            prop_assert_eq!(duration(&duration_text(time)), Ok(time));
-            prop_assert_eq!(size(&size_text(bytes)), Ok(bytes));
+            prop_assert_eq!(read_duration(&duration_text(time)), Ok(time));
+            prop_assert_eq!(read_size(&size_text(bytes)), Ok(bytes));
         }
 
         #[test]
         fn no_text_panics(text in ".{0,12}") {
-            let _ = (duration(&text), size(&text), statuses(&text));
+            let _ = (read_duration(&text), read_size(&text), statuses(&text));
         }
     }
 }
