@@ -113,6 +113,8 @@ pub(super) struct DependencyEdge {
     pub(super) for_tests: bool,
     /// The other package belongs to this workspace.
     pub(super) is_workspace_member: bool,
+    /// It enables features of the other package.
+    pub(super) has_features: bool,
 }
 
 /// The dependencies of all packages, as cargo sees them; nothing is downloaded.
@@ -134,6 +136,7 @@ pub(super) fn needs(root: &Path) -> TaskResult<Vec<DependencyEdge>> {
             home: home.as_str().trim_end_matches("Cargo.toml").to_owned(),
             for_tests: of.kind == DependencyKind::Development,
             is_workspace_member: of.path.is_some(),
+            has_features: !of.features.is_empty(),
             name: of.name,
         };
         needs.extend(package.dependencies.into_iter().map(need));
@@ -243,6 +246,7 @@ mod tests {
             name: of.to_owned(),
             for_tests,
             is_workspace_member,
+            has_features: false,
         };
         assert!(check(&[need(true)], &files).is_empty(), "tests may use it");
         check(&[need(false)], &files).pop()

@@ -45,10 +45,10 @@ pub(super) fn check(needs: &[DependencyEdge], files: &[File]) -> Vec<String> {
 }
 
 /// Returns true for a dependency that only gives tests the features of the workspace. A package that
-/// links `net` indirectly has to name it for that, since `workspace-hack` has only external crates.
+/// links one of our crates indirectly has to name it, since `workspace-hack` has only external crates.
 fn only_sets_features(need: &DependencyEdge) -> bool {
-    let sets_allocator = need.for_tests && need.name == "evenkeel-net";
-    sets_allocator || need.name == WORKSPACE_HACK || need.name == need.dependent
+    let configures_own_crate = need.for_tests && need.is_workspace_member && need.has_features;
+    configures_own_crate || need.name == WORKSPACE_HACK || need.name == need.dependent
 }
 
 /// Whether the package's sources mention the dependency.
@@ -85,6 +85,7 @@ mod tests {
                 name: of.to_owned(),
                 for_tests,
                 is_workspace_member: false,
+                has_features: false,
             };
             check(&[need], &files).into_iter().find(|message| message.starts_with("evenkeel-net"))
         };
