@@ -159,6 +159,12 @@ impl<'b> FieldSummary<'b> {
     }
 
     fn connection(&mut self, value: &[u8]) {
+        // Browsers and most servers send exactly this, and one comparison is cheaper than a list.
+        if value == b"keep-alive" {
+            self.keep_alive = true;
+            return;
+        }
+
         for option in tokens(value) {
             match parse_option(option) {
                 Some(ConnectionOption::Close) => self.close = true,
