@@ -235,6 +235,11 @@ impl Headers<'_> {
     /// Also removes the client's fields that a target may take for this one, such as `x_user` for
     /// `x-user`. Otherwise a client could forge what the script vouches for.
     fn remove_fields(&mut self, name: &str) -> Result<()> {
+        // Most fields that a script replaces are absent, and a search is cheaper than a removal.
+        if !self.editable()?.iter().any(|(field, _)| field.is_read_as(name)) {
+            return Ok(());
+        }
+
         let is_of_client = self.section == Section::Request;
         let added = std::mem::take(&mut self.call.added_names);
         let is_alike = |field: FieldName<'_>| {
