@@ -1,9 +1,9 @@
 //! Failures, reloads, metrics and `explain`.
 
-use evenkeel_testkit::{Load, LoadPlan, reconcile};
+use evenkeel_testkit::{Load, LoadPlan, command, need, reconcile};
 
 use super::*;
-use crate::support::run_in;
+use crate::support::{binary, run_in};
 
 #[test]
 fn a_failure_rejects_one_request_and_names_its_line() {
@@ -284,4 +284,20 @@ fn check_names_what_a_script_uses_and_evenkeel_lacks() {
     ] {
         assert!(text.contains(&format!("own.lua:2 uses {subject}")), "{subject}: {text}");
     }
+}
+
+#[test]
+#[ignore = "second tier: needs valgrind"]
+fn the_cpu_time_of_a_script_is_limited_under_valgrind() {
+    need!("valgrind");
+    let folder = TempDir::new();
+    folder.write("own.lua", "while true do end");
+    let config = through("127.0.0.1:9", "[script.own]\nfile = 'own.lua'");
+    let path = folder.write("evenkeel.toml", &config.to_string());
+
+    let mut valgrind = command("valgrind");
+    let output = valgrind.arg("--tool=none").arg(binary()).arg("check").arg(path).output().unwrap();
+
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(errors.contains("own.lua:1: out of CPU time"), "{errors}");
 }
