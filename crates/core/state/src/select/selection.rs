@@ -349,9 +349,13 @@ impl Pool {
     /// target.
     #[inline]
     fn waits_for_own_target(&self, context: &SelectionContext, tried: &TriedTargets) -> bool {
-        if !self.config.affinity.as_ref().is_some_and(|affinity| affinity.wait) {
-            return false;
-        }
+        let waits = self.config.affinity.as_ref().is_some_and(|affinity| affinity.wait);
+        waits && self.is_own_target_eligible(context, tried)
+    }
+
+    /// Kept out of line, so that its caller is inlined and pools without `affinity.wait` make no call.
+    #[inline(never)]
+    fn is_own_target_eligible(&self, context: &SelectionContext, tried: &TriedTargets) -> bool {
         let Some(slot) = self.own_slot(context) else { return false };
 
         let target = &self.targets[slot.0 as usize];
