@@ -113,7 +113,7 @@ pub(super) struct DependencyEdge {
     pub(super) for_tests: bool,
     /// The other package belongs to this workspace.
     pub(super) is_workspace_member: bool,
-    /// It enables features of the other package.
+    /// The dependent enables features of the other package.
     pub(super) has_features: bool,
 }
 
