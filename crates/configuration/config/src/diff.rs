@@ -620,7 +620,7 @@ fn shown(value: Option<&Value>) -> String {
     }
 }
 
-/// A route in two texts for people: its conditions (empty: every request), and its action.
+/// A route in two texts for people: its conditions (`{}` for every request), and its action.
 pub fn route_texts(route: &Route) -> (String, String) {
     (when_text(route), action_text(&route.action))
 }

@@ -67,6 +67,12 @@ fn is_about(claim: &str, (host, path): (&str, &str)) -> bool {
         && value("path =").is_none_or(|start| path.starts_with(start))
 }
 
+fn plan(proxy: &Evenkeel, config: Config) -> Plan {
+    proxy.write_config(config);
+    let response = proxy.admin.change("POST", "/api/v1/reload?dry_run=1", "");
+    serde_json::from_slice(&response.body).unwrap()
+}
+
 #[test]
 fn a_plan_names_all_requests_that_move_and_no_others() {
     let mut random = SplitMix64::new(1);
@@ -79,11 +85,7 @@ fn a_plan_names_all_requests_that_move_and_no_others() {
             statuses[random.below(4) as usize][random.below(4) as usize] =
                 Some(200 + random.below(9)).filter(|status| *status < 203);
         }
-        proxy.write_config(config(&statuses));
-        let plan: Plan = serde_json::from_slice(
-            &proxy.admin.change("POST", "/api/v1/reload?dry_run=1", "").body,
-        )
-        .unwrap();
+        let plan = plan(&proxy, config(&statuses));
         proxy.admin.reload();
         let after = actions(&proxy);
 
@@ -107,4 +109,29 @@ fn a_plan_names_all_requests_that_move_and_no_others() {
         assert!(unexplained.is_empty(), "round {round}: {unexplained:?} {plan:?}");
         before = after;
     }
+}
+
+#[test]
+fn a_route_without_conditions_replaces_the_default_pool() {
+    let with_default = || Config::http().target("127.0.0.1:9");
+    let with_route = |lines: &str| {
+        with_default().without_default_pool().append(format!("[[listener.web.route]]\n{lines}"))
+    };
+    let proxy = start(with_default());
+    let effects = |config| -> Vec<_> {
+        plan(&proxy, config).effects.into_iter().map(|effect| effect.text).collect()
+    };
+
+    assert_eq!(
+        effects(with_route("respond.status = 200")),
+        ["listener web: everything moves from pool app to respond 200"]
+    );
+    assert_eq!(
+        effects(with_route("when.path = '/a'\npool = 'app'")),
+        ["listener web: what matches no route moves from pool app to a rejection"]
+    );
+    assert_eq!(effects(with_route("pool = 'app'")), [""; 0]);
+
+    proxy.admin.reload();
+    assert_eq!(effects(with_default()), [""; 0]);
 }

@@ -42,7 +42,9 @@ pub(super) fn moves<'l>(old: &'l Listener, new: &'l Listener) -> Vec<(&'l str, S
         moves.extend(text.map(|text| (&*rule.route.label, text)));
     }
 
-    if before.default != after.default {
+    // A route without conditions leaves no request for the default, and has its own sentence above.
+    let is_default_used = !before.has_catch_all() && !after.has_catch_all();
+    if is_default_used && before.default != after.default {
         let text =
             format!("what matches no route moves from {} to {}", before.default, after.default);
         moves.push((Route::NONE, text));
@@ -106,6 +108,10 @@ impl<'l> Rules<'l> {
         Self { rules, default }
     }
 
+    fn has_catch_all(&self) -> bool {
+        self.rules.iter().any(Rule::is_catch_all)
+    }
+
     fn mark_kept(&mut self, other: &Self) {
         let others: HashSet<_> =
             other.rules.iter().map(|rule| (&*rule.when, &rule.action)).collect();
@@ -147,11 +153,19 @@ impl Rule<'_> {
             || !other.when.outranks(&self.when) && self.index < other.index
     }
 
+    fn is_catch_all(&self) -> bool {
+        *self.when == RouteConditions::default()
+    }
+
     fn requests(&self) -> String {
+        if self.is_catch_all() {
+            return "everything".to_owned();
+        }
+
         let mut single = self.route.clone();
         single.when = self.when.clone().into_owned();
 
         let (when, _) = route_texts(&single);
-        if when.is_empty() { "everything".to_owned() } else { format!("what matches {when}") }
+        format!("what matches {when}")
     }
 }
