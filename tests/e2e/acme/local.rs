@@ -96,6 +96,21 @@ fn trust_and_untrust_reach_the_system_and_the_browser() {
 }
 
 #[test]
+fn creating_a_root_in_the_default_folder_is_reported_once() {
+    let state = TempDir::new();
+    let mut print_root = std::process::Command::new(binary());
+    print_root.args(["certificate", "root"]).env_clear().env("STATE_DIRECTORY", state.path());
+
+    let first = print_root.output().unwrap();
+    let warning = format!("created a new local CA in {}", state.path().display());
+    assert!(String::from_utf8_lossy(&first.stderr).contains(&warning), "{first:?}");
+    assert!(first.stdout.starts_with(b"-----BEGIN CERTIFICATE"), "{first:?}");
+
+    let second = print_root.output().unwrap();
+    assert_eq!((second.stdout, second.stderr), (first.stdout, Vec::new()));
+}
+
+#[test]
 fn a_public_name_needs_accepted_terms() {
     let dir = TempDir::new();
     let line = ["http", ":443", "127.0.0.1:8080", "--print-config", "--tls", "auto:example.com"];

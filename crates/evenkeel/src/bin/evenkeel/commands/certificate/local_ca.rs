@@ -88,9 +88,17 @@ fn root_files(args: &LocalCaArgs, config: &Config) -> Result<Vec<PathBuf>, CliEr
         let advice = "start the balancer first, or run this command without sudo";
         return Err(CliError::failed(format!("{} has no local CA; {advice}", folder.display())));
     }
-    local_root(&folder)
-        .map(|file| vec![file])
-        .map_err(|error| CliError::failed(format!("cannot create the local CA: {error}")))
+
+    let created = local_root(&folder)
+        .map_err(|error| CliError::failed(format!("cannot create the local CA: {error}")))?;
+    if args.config.is_none() {
+        output::warning(&format!(
+            "created a new local CA in {}; if your configuration sets state_dir, name its file \
+             with --config",
+            folder.display()
+        ));
+    }
+    Ok(vec![created])
 }
 
 /// The certificate folder of the systemd service, if its file is named, or if none is and it may
