@@ -131,6 +131,7 @@ fn a_route_without_conditions_replaces_the_default_pool() {
         ["listener web: what matches no route moves from pool app to a rejection"]
     );
     assert_eq!(effects(with_route("pool = 'app'")), [""; 0]);
+    assert_eq!(effects(with_route("when.path = '/**'\npool = 'app'")), [""; 0]);
 
     proxy.admin.reload();
     assert_eq!(effects(with_default()), [""; 0]);

@@ -109,7 +109,7 @@ impl<'l> Rules<'l> {
     }
 
     fn has_catch_all(&self) -> bool {
-        self.rules.iter().any(Rule::is_catch_all)
+        self.rules.iter().any(|rule| rule.when.matches_all())
     }
 
     fn mark_kept(&mut self, other: &Self) {
@@ -153,12 +153,8 @@ impl Rule<'_> {
             || !other.when.outranks(&self.when) && self.index < other.index
     }
 
-    fn is_catch_all(&self) -> bool {
-        *self.when == RouteConditions::default()
-    }
-
     fn requests(&self) -> String {
-        if self.is_catch_all() {
+        if self.when.matches_all() {
             return "everything".to_owned();
         }
 
