@@ -17,15 +17,24 @@ const CLOCK_TICK: Duration = Duration::from_millis(5);
 /// to wait for.
 #[track_caller]
 pub fn wait_until(what: &str, timeout: Duration, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + timeout;
-    let mut pause = Duration::from_millis(1);
+    poll(what, timeout, &condition);
+}
+
+#[track_caller]
+fn poll(what: &str, timeout: Duration, condition: &dyn Fn() -> bool) {
+    let begun = Instant::now();
     while !condition() {
-        assert!(Instant::now() < deadline, "waited {timeout:?} in vain for {what}");
-        thread::sleep(pause);
-        // Many conditions open a connection to the process under test, so check less and less
-        // often.
-        pause = (pause * 2).min(Duration::from_millis(8));
+        let waited = begun.elapsed();
+        assert!(waited < timeout, "waited {timeout:?} in vain for {what}");
+        thread::sleep(poll_interval(waited));
     }
+}
+
+/// Most conditions ask the process under test, which costs milliseconds of CPU time. A long wait
+/// therefore polls less often.
+fn poll_interval(waited: Duration) -> Duration {
+    let shortest = waited.clamp(Duration::from_millis(1), Duration::from_millis(8));
+    (waited / 10).clamp(shortest, Duration::from_millis(100))
 }
 
 /// Panics unless what began at `begun` was just ended by a configured timeout: no sooner, and later
@@ -51,6 +60,12 @@ pub fn first_quartile(mut times: Vec<Duration>) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_wait_polls_less_often() {
+        let intervals = [0, 4, 50, 500, 60_000].map(Duration::from_millis).map(poll_interval);
+        assert_eq!(intervals, [1, 4, 8, 50, 100].map(Duration::from_millis));
+    }
 
     #[test]
     fn first_quartile_ignores_outliers_but_shows_constant_delays() {
