@@ -48,6 +48,8 @@ pub struct ScriptedServer {
     thread: Option<JoinHandle<()>>,
 }
 
+type Handler = Arc<dyn Fn(ServerConnection) + Send + Sync>;
+
 #[derive(Debug, Default)]
 struct ServerStats {
     accepted: AtomicU64,
@@ -64,6 +66,11 @@ impl ScriptedServer {
 
     /// Listens on this address.
     pub fn start_on(addr: &Addr, serve: impl Fn(ServerConnection) + Send + Sync + 'static) -> Self {
+        Self::listen(addr, Arc::new(serve))
+    }
+
+    /// Not generic, because each test would otherwise compile the code that starts threads.
+    fn listen(addr: &Addr, serve: Handler) -> Self {
         let listener =
             Listener::bind(addr, BACKLOG).unwrap_or_else(|error| panic!("{addr}: {error}"));
         let addr = listener.addr(addr);
@@ -71,7 +78,7 @@ impl ScriptedServer {
         let shared = Arc::new(ServerStats::default());
         let its = Arc::clone(&listener);
         let counts = Arc::clone(&shared);
-        let thread = thread::spawn(move || accept_all(&its, &counts, &Arc::new(serve)));
+        let thread = thread::spawn(move || accept_all(&its, &counts, &serve));
         Self { addr, listener, shared, thread: Some(thread) }
     }
 
@@ -129,11 +136,7 @@ impl Drop for ScriptedServer {
     }
 }
 
-fn accept_all(
-    listener: &Listener,
-    shared: &Arc<ServerStats>,
-    serve: &Arc<impl Fn(ServerConnection) + Send + Sync + 'static>,
-) {
+fn accept_all(listener: &Listener, shared: &Arc<ServerStats>, serve: &Handler) {
     for number in 0.. {
         let Ok((stream, from)) = listener.accept() else { return };
         stream.set_read_timeout(Some(IO_TIMEOUT));
