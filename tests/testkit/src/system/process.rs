@@ -214,8 +214,9 @@ impl ChildProcess {
             let marked =
                 environment.split(|&byte| byte == 0).any(|variable| variable == mark.as_bytes());
             // Some servers overwrite the mark with their title, but are still in the group.
-            is_alive(*pid)
-                && (marked || (group != 0 && stat_field(*pid, 5) == Some(u64::from(group))))
+            let is_related =
+                marked || (group != 0 && stat_field(*pid, 5) == Some(u64::from(group)));
+            is_related && is_alive(*pid)
         };
         let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
         processes
