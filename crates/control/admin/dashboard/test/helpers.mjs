@@ -45,8 +45,12 @@ export async function origin(name, at = "127.0.0.1:0") {
 
 /** What people with a screen reader, a keyboard or weak eyes would stumble over. */
 export async function checkAccess(page, view) {
-  await page.evaluate(readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8"));
-  const { violations } = await page.evaluate("axe.run()");
+  if (!(await page.evaluate("'axe' in window"))) {
+    await page.evaluate(readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8"));
+  }
+
+  // Describing the elements that pass, and sending them here, takes longer than the checks.
+  const violations = await page.evaluate("axe.run({ resultTypes: ['violations'] }).then((result) => result.violations)");
   const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
   const told = serious.map(({ id, help, nodes }) => `${id}: ${help}\n  ${nodes.map((node) => node.html).slice(0, 3).join("\n  ")}`);
   assert.equal(serious.length, 0, `${view}:\n${told.join("\n")}`);
