@@ -4,6 +4,7 @@
 use std::fmt::Display;
 use std::net::TcpStream;
 
+use evenkeel_test_size::test_size;
 use evenkeel_testkit::{
     Client, Config, Evenkeel, Origin, ReservedPort, WAIT_TIMEOUT, need, reserve_port, wait_until,
 };
@@ -49,9 +50,9 @@ fn served(node: &Evenkeel, clients: std::ops::Range<u32>) -> Vec<String> {
 
 #[test]
 #[ignore = "second tier: takes long"]
-fn a_hundred_thousand_clients_keep_their_targets_when_the_machine_dies() {
-    const CLIENTS: u32 = 100_000;
+fn many_clients_keep_their_targets_when_the_machine_dies() {
     const AT_ONCE: u32 = 50;
+    let count = test_size(20_000, 100_000);
     let ports = [reserve_port(), reserve_port()];
     let targets = [udp_target(), udp_target(), udp_target()];
     // In another order, so that their numbers differ.
@@ -65,10 +66,10 @@ fn a_hundred_thousand_clients_keep_their_targets_when_the_machine_dies() {
             let requests: Vec<_> = clients.iter().map(|client| client.send(web)).collect();
             requests.iter().map(|client| client.receive().0).collect::<Vec<_>>()
         };
-        (0..CLIENTS / AT_ONCE).flat_map(some).collect()
+        (0..count / AT_ONCE).flat_map(some).collect()
     };
     let before = send_all(a.web());
-    wait_clients(&b, CLIENTS);
+    wait_clients(&b, count);
     drop(a);
     assert_eq!(send_all(b.web()).iter().zip(&before).filter(|(now, then)| now != then).count(), 0);
 }

@@ -3,6 +3,7 @@
 use std::sync::Mutex;
 use std::thread;
 
+use evenkeel_test_size::test_size;
 use evenkeel_types::SplitMix64;
 
 /// Bytes with a meaning in HTTP, or for careless parsers.
@@ -40,9 +41,11 @@ pub fn mutated(samples: &[&[u8]], random: &mut SplitMix64) -> Vec<u8> {
 }
 
 /// Runs `hold` on every sample and on `rounds` mutations, on all cores. Reports a mutation that
-/// fails, with the seed.
+/// fails, with the seed. Unless tests run at full size, it stops after a fifth of the rounds.
 pub fn check_mutations(samples: &[&[u8]], seed: u64, rounds: usize, hold: fn(&[u8])) {
     samples.iter().for_each(|sample| hold(sample));
+
+    let rounds = test_size(rounds / 5, rounds);
     let mut random = SplitMix64::new(seed);
     let inputs = Mutex::new((0..rounds).map(|round| (round, mutated(samples, &mut random))));
     let next = || inputs.lock().unwrap().next();

@@ -143,6 +143,7 @@ impl Measurement {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_test_size::test_size;
     use evenkeel_types::SplitMix64;
 
     use super::*;
@@ -217,13 +218,16 @@ mod tests {
     #[test]
     #[ignore = "second tier: takes long"]
     fn at_most_one_in_a_hundred_equal_versions_is_rolled_back() {
+        let runs = test_size(25, 250);
         let mut rollbacks = 0;
         for (errors, has_shared_outage) in [(0, false), (1, true), (10, false), (50, false)] {
-            rollbacks +=
-                Scenario { errors, has_shared_outage, ..Scenario::default() }.rollbacks(250, 2_000);
+            rollbacks += Scenario { errors, has_shared_outage, ..Scenario::default() }
+                .rollbacks(runs, 2_000);
         }
-        println!("{rollbacks} of 1,000 rolled back");
-        assert!(rollbacks <= 10);
+
+        let all_runs = 4 * runs as usize;
+        println!("{rollbacks} of {all_runs} rolled back");
+        assert!(100 * rollbacks <= all_runs);
     }
 
     #[test]

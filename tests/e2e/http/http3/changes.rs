@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
+use evenkeel_test_size::test_size;
 use evenkeel_testkit::{NewProcess, wait_until};
 use tokio::task::JoinSet;
 
@@ -69,12 +70,12 @@ impl Load {
 }
 
 #[test]
-fn a_hundred_reloads_touch_no_connection() {
+fn reloads_touch_no_connection() {
     let site = Site::new();
     let proxy = start(site.config());
     run(async {
         let (load, clients) = Load::start(&site);
-        for round in 0..100 {
+        for round in 0..test_size(20, 100) {
             let keys = ["http3.retry = 'always'", "http3 = true\nhttp.max_streams = 9"];
             proxy.reload(
                 site.https()
@@ -102,7 +103,7 @@ fn connections_end_at_their_limits_without_losing_a_request() {
 }
 
 #[test]
-fn twenty_upgrades_lose_no_request() {
+fn repeated_upgrades_lose_no_request() {
     need_linux!("steering by connection ID");
     let site = Site::new();
     let proxy = start(site.config());
@@ -110,7 +111,7 @@ fn twenty_upgrades_lose_no_request() {
         let (load, clients) = Load::start(&site);
         let pid = Cell::new(proxy.pid());
         let mut processes = Vec::new();
-        for _ in 0..20 {
+        for _ in 0..test_size(5, 20) {
             load.wait_for_responses();
             let connections = load.connections.load(SeqCst);
             run_cli_on(&proxy, &["upgrade"]).expect_success();
@@ -121,8 +122,10 @@ fn twenty_upgrades_lose_no_request() {
             });
         }
         load.finish(clients, &site).await;
+
+        let (_, old_processes) = processes.split_last().unwrap();
         wait_until("the old processes to end", WAIT_TIMEOUT, || {
-            !processes[..19].iter().any(NewProcess::is_running)
+            !old_processes.iter().any(NewProcess::is_running)
         });
     });
 }

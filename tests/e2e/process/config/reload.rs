@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use evenkeel_test_size::test_size;
 use evenkeel_testkit::{
     ClientJournal, Config, Evenkeel, Load, LoadPlan, Origin, RequestOutcome, TempDir, WAIT_TIMEOUT,
     WebSocket, reconcile, wait_until,
@@ -136,8 +137,8 @@ fn assert_none_closed(name: &str, plan_connections: usize, client: &ClientJourna
 
 #[test]
 #[ignore = "second tier: takes long"]
-fn f21_two_hundred_reloads_under_load_lose_no_request_and_cut_no_websocket() {
-    const RELOADS: usize = 200;
+fn f21_reloads_under_load_lose_no_request_and_cut_no_websocket() {
+    let reloads = test_size(40, 200);
     let origins = Origins::start();
     let proxy = start(origins.config(0));
     let plan = LoadPlan {
@@ -155,7 +156,7 @@ fn f21_two_hundred_reloads_under_load_lose_no_request_and_cut_no_websocket() {
     let mut requests = 0;
     let mut total = 0.0;
     let started = Instant::now();
-    for n in 1..=RELOADS {
+    for n in 1..=reloads {
         proxy.write_config(origins.config(n));
         match n % 10 {
             0 => {
@@ -187,7 +188,7 @@ fn f21_two_hundred_reloads_under_load_lose_no_request_and_cut_no_websocket() {
             total = metric;
         }
     }
-    println!("F21: {RELOADS} reloads in {:?}", started.elapsed());
+    println!("F21: {reloads} reloads in {:?}", started.elapsed());
     sockets.finish();
     let http = http.stop();
     let tcp = tcp.stop();

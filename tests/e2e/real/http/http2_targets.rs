@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use evenkeel_admin_api::{Duty, EditTarget, drain_path};
+use evenkeel_test_size::test_size;
 use evenkeel_testkit::{
     Config, Evenkeel, ExternalProcess, Load, LoadPlan, Nginx, Origin, ReadyCheck, ReservedPort,
     TempDir, TestCa, WAIT_TIMEOUT, hash, need, reconcile, reserve_port, signal, wait_until,
@@ -135,7 +136,7 @@ fn nothing_is_lost_while_nginx_reloads_and_sends_goaway_repeatedly() {
     need!("nginx");
     // The last case is for rare races (grpc-go#1387, envoy#39876).
     for (is_secure, requests, unit) in
-        [(false, 2_000, 1_000), (true, 2_000, 1_000), (false, 100_000, 1)]
+        [(false, 2_000, 1_000), (true, 2_000, 1_000), (false, test_size(6_000, 100_000), 1)]
     {
         let certificates = Certificates::new();
         let origin = Origin::start("app");

@@ -1,5 +1,7 @@
 //! When a deployment switches, and what it leaves if it does not.
 
+use evenkeel_test_size::test_size;
+
 use super::*;
 
 fn starting(name: &str) -> Origin {
@@ -10,13 +12,13 @@ fn starting(name: &str) -> Origin {
 
 #[test]
 #[ignore = "second tier: takes long"]
-fn fifty_deployments_lose_no_request_and_no_message() {
+fn repeated_deployments_lose_no_request_and_no_message() {
     let mut versions = vec![Origin::start("v0")];
     // A retry would hide a request that was sent to a stopped server.
     let proxy = start(config(&versions[0]).pool(HEALTH).pool("retry.attempts = 0"));
     let load = load(&proxy);
 
-    for number in 1..=50 {
+    for number in 1..=test_size(10, 50) {
         let mut socket = WebSocket::connect(proxy.web(), "/", WAIT_TIMEOUT).unwrap();
         let new = Origin::start(&format!("v{number}"));
         new.set(|o| o.delay_head = Duration::from_millis(10));
@@ -35,7 +37,7 @@ fn fifty_deployments_lose_no_request_and_no_message() {
     }
 
     let journals: Vec<_> = versions.iter().map(Origin::journal).collect();
-    reconcile(&load.stop(), &journals).assert_all_succeeded("fifty deployments");
+    reconcile(&load.stop(), &journals).assert_all_succeeded("deployments");
 }
 
 #[test]

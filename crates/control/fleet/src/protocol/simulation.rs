@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use evenkeel_admin_api::FleetChangeState;
+use evenkeel_test_size::test_size;
 use evenkeel_types::SplitMix64;
 
 use self::clients::{Clients, FAULTS, fault_of};
@@ -194,7 +195,8 @@ fn bad_changes_are_withdrawn_good_ones_pass_and_all_nodes_converge() {
 #[test]
 #[ignore = "second tier: takes long"]
 fn the_same_holds_for_many_seeds() {
-    let seeds = std::env::var("EVENKEEL_FLEET_SEEDS").unwrap_or_else(|_| "20..100".to_owned());
+    let seeds = std::env::var("EVENKEEL_FLEET_SEEDS")
+        .unwrap_or_else(|_| test_size("20..40", "20..100").to_owned());
     let (first, end) = seeds.split_once("..").unwrap();
     simulate(first.parse().unwrap()..end.parse().unwrap());
 }

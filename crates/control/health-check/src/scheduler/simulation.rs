@@ -6,6 +6,7 @@ use std::fmt::Write;
 use evenkeel_config::{EmptySource, load};
 use evenkeel_health::Outcome;
 use evenkeel_state::Registry;
+use evenkeel_test_size::test_size;
 use evenkeel_types::Reason;
 
 use super::*;
@@ -329,7 +330,7 @@ fn silent_targets_do_not_delay_another_pool() {
 #[test]
 #[ignore = "second tier: takes long"]
 fn any_server_that_can_carry_its_probes_ends_up_available() {
-    for seed in 0..20 {
+    for seed in 0..test_size(5, 20) {
         let mut random = SplitMix64::new(seed);
         let mut below = |bound: u64| usize::try_from(random.next_u64() % bound).unwrap();
         let servers = addresses(0, 1 + below(3));

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use evenkeel_config::{Config, EmptySource, load};
 use evenkeel_health::Outcome;
+use evenkeel_test_size::test_size;
 use evenkeel_types::{ClientAddr, Reason, TargetAddr, WorkerId};
 use shuttle::Runner;
 use shuttle::future::block_on;
@@ -27,10 +28,13 @@ use crate::worker::PoolRef;
 
 const WORKERS: u16 = 4;
 const SEED: u64 = 8;
-/// How many interleavings of each test are tried with each scheduler.
-const INTERLEAVINGS: usize = 5_000;
 /// Most bugs show when threads are switched at a few critical moments.
 const PREEMPTION_DEPTH: usize = 3;
+
+/// How many interleavings of each test are tried with each scheduler.
+fn interleavings() -> usize {
+    test_size(1_000, 5_000)
+}
 
 fn config(pool: &str) -> Config {
     let text = format!(
@@ -53,9 +57,9 @@ fn in_any_order(pool: &str, scenario: fn(&Registry)) {
             pool.target_slots.iter().map(|target_slot| target_slot.live.limited.load(SeqCst));
         assert_eq!(taken.sum::<u32>() + pool.live.limited.load(SeqCst), 0);
     };
-    Runner::new(RandomScheduler::new_from_seed(SEED, INTERLEAVINGS), shuttle::Config::default())
+    Runner::new(RandomScheduler::new_from_seed(SEED, interleavings()), shuttle::Config::default())
         .run(play.clone());
-    let unlucky = PctScheduler::new_from_seed(SEED, PREEMPTION_DEPTH, INTERLEAVINGS);
+    let unlucky = PctScheduler::new_from_seed(SEED, PREEMPTION_DEPTH, interleavings());
     Runner::new(unlucky, shuttle::Config::default()).run(play);
 }
 
@@ -246,7 +250,7 @@ fn a_half_open_target_gets_no_more_requests_than_trials() {
         });
         assert_eq!(pool_of(&registry).target_slots[0].live.trials.load(SeqCst), TRIALS);
     };
-    Runner::new(RandomScheduler::new_from_seed(SEED, INTERLEAVINGS), shuttle::Config::default())
+    Runner::new(RandomScheduler::new_from_seed(SEED, interleavings()), shuttle::Config::default())
         .run(play);
 }
 

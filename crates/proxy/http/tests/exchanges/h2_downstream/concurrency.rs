@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_net::rt::{self, Instant};
+use evenkeel_test_size::test_size;
 use evenkeel_types::SplitMix64;
 use h2::client::SendRequest;
 
@@ -57,7 +58,7 @@ async fn send_request(client: &SendRequest<bytes::Bytes>, method: &str) -> Resul
 fn no_request_is_lost_around_drains() {
     let mut random = SplitMix64::new(4);
     let all = Rc::new(Cell::new(0));
-    while all.get() < 100_000 {
+    while all.get() < test_size(10_000, 100_000) {
         let drain_at = all.get() + 1 + random.below(1_000) as u32;
         let before = all.get();
         run_scenario(&h2c(ONE_TARGET), async |world| {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_test_size::test_size;
 use evenkeel_types::SplitMix64;
 
 use super::*;
@@ -214,7 +215,7 @@ fn run_exchange(seed: u64, streams: usize, max: u64, limits: MuxLimits) {
 fn every_byte_arrives_once_in_order_without_lost_wakeups() {
     let tight =
         MuxLimits { queued_bytes: 20_000, received_bytes: 50_000, streams: 20, ..ACCEPTING };
-    for seed in 0..30 {
+    for seed in 0..test_size(6, 30) {
         run_exchange(seed, 40, 100_000, ACCEPTING);
         run_exchange(seed, 40, 100_000, tight);
         run_exchange(seed, 200, 3000, tight);
