@@ -20,7 +20,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ),
     (
         "script",
-        "aws-lc-rs data-encoding http md-5 memchr mlua percent-encoding serde serde_json strsim",
+        "aws-lc-rs data-encoding http lua-src md-5 memchr mlua percent-encoding serde serde_json strsim",
     ),
     ("compression", "brotli flate2 zstd"),
     // Patterns of routes and what probes expect; linear time, whatever an operator writes.

@@ -63,15 +63,18 @@ pub(crate) fn is_out_of_memory(error: &Error) -> bool {
 /// else with `fallback`.
 pub(crate) fn describe(error: &Error, fallback: &str) -> String {
     let (text, place) = parts(error);
-
-    // The lines of our own Lua code mean nothing to the user.
-    let own = text.strip_prefix(&OWN_CHUNK[1..]).and_then(|rest| rest.split_once(": "));
-    let text = own.map_or(text.as_str(), |(_, rest)| rest);
+    let text = without_own_place(&text).unwrap_or(&text);
 
     match place_of(text) {
         Some(_) => text.to_owned(),
         None => format!("{}: {text}", place.as_deref().unwrap_or(fallback)),
     }
+}
+
+/// The rest of a message that begins with a line of our own Lua code, which means nothing to the user.
+pub(crate) fn without_own_place(text: &str) -> Option<&str> {
+    let (_, message) = text.strip_prefix(&OWN_CHUNK[1..])?.split_once(": ")?;
+    Some(message)
 }
 
 /// The innermost message, and the innermost place in the user's code.

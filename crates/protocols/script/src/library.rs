@@ -11,9 +11,8 @@ use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, Result, Value};
 
 use crate::context::{Context, Functions, Text, fail};
-use crate::error::describe;
+use crate::error::{describe, without_own_place};
 use crate::program::{SourceFile, module_path};
-use crate::source::concatenation::wrap_operands;
 
 pub(crate) fn add(native: &Functions<'_>) -> Result<()> {
     strings::add(native)?;
@@ -42,6 +41,12 @@ pub(crate) fn add(native: &Functions<'_>) -> Result<()> {
             Value::Error(error) => {
                 lua.create_string(describe(&error, &context.program.main.path)).map(Value::String)
             }
+            Value::String(text) => {
+                match text.to_str().ok().as_deref().and_then(without_own_place) {
+                    Some(message) => lua.create_string(message).map(Value::String),
+                    None => Ok(Value::String(text)),
+                }
+            }
             other => Ok(other),
         }
     })
@@ -52,14 +57,6 @@ pub(crate) fn compile(lua: &Lua, file: &SourceFile) -> Result<Function> {
     let skipped = if file.text.starts_with('#') { file.text.find('\n') } else { Some(0) };
     let code = &file.text[skipped.unwrap_or(file.text.len())..];
 
-    // Syntax errors must quote the user's own code. That code also runs if the rewritten one exceeds a
-    // limit of Lua, such as that on local variables.
-    let original = load(lua, file, code)?;
-    let rewritten = wrap_operands(code).and_then(|code| load(lua, file, &code).ok());
-    Ok(rewritten.unwrap_or(original))
-}
-
-fn load(lua: &Lua, file: &SourceFile, code: &str) -> Result<Function> {
     // Lua does not verify bytecode.
     lua.load(code).set_mode(ChunkMode::Text).set_name(format!("@{}", file.path)).into_function()
 }

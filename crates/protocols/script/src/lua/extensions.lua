@@ -19,6 +19,8 @@ setmetatable(evenkeel, {
   end,
 })
 
+unpack = table.unpack
+
 function table.getn(list)
   return #list
 end

@@ -6,7 +6,19 @@
 ---@type table<string, any>, integer The functions of `library.rs`, and the seed of `math.random`.
 local native, seed = ...
 local error, rawget, select, type = error, rawget, select, type
-local raw_pcall, raw_setmetatable, caught = pcall, setmetatable, native.caught
+local raw_pcall, tonumber, caught = pcall, tonumber, native.caught
+
+-- The functions that are replaced below. Lua's errors call a function by the name of its field.
+local raw = {
+  date = os.date,
+  insert = table.insert,
+  move = table.move,
+  remove = table.remove,
+  rep = string.rep,
+  setmetatable = setmetatable,
+  sort = table.sort,
+  time = os.time,
+}
 
 local MAX_ITEMS = 1 << 20
 
@@ -42,7 +54,7 @@ end
 local raw_getmetatable = getmetatable
 
 -- All that a script can change, and so give a `__close` later.
-local metatables = raw_setmetatable({}, { __mode = "k" })
+local metatables = raw.setmetatable({}, { __mode = "k" })
 
 function setmetatable(value, metatable)
   if type(metatable) == "table" then
@@ -53,7 +65,7 @@ function setmetatable(value, metatable)
     end
     metatables[metatable] = true
   end
-  return raw_setmetatable(value, metatable)
+  return raw.setmetatable(value, metatable)
 end
 
 function getmetatable(value)
@@ -66,7 +78,7 @@ end
 
 -- Strings
 
-local raw_rep, next_match, memory_limit = string.rep, native.next_match, native.memory_limit()
+local next_match, memory_limit = native.next_match, native.memory_limit()
 
 string.find, string.match, string.gsub, string.dump = native.find, native.match, native.gsub, nil
 
@@ -90,18 +102,16 @@ function string.gmatch(text, pattern, init)
 end
 
 function string.rep(text, count, separator)
-  local length = #raw_rep(text, 1) + #raw_rep(separator or "", 1)
+  local length = #raw.rep(text, 1) + #raw.rep(separator or "", 1)
   if length == 0 then
     return ""
-  elseif length * (count + 0.0) > memory_limit then
+  elseif length * ((tonumber(count) or 0) + 0.0) > memory_limit then
     error("not enough memory for the result of 'rep'", 0)
   end
-  return raw_rep(text, count, separator)
+  return raw.rep(text, count, separator)
 end
 
 -- Tables. With holes or with `__len`, a small table can claim any length.
-
-local raw_insert, raw_move, raw_remove, raw_sort = table.insert, table.move, table.remove, table.sort
 
 ---@param count number
 local function check_count(count)
@@ -122,25 +132,30 @@ local function with_checked_length(list)
 
   local length = #list
   check_count(length + 0.0)
-  return raw_setmetatable({}, { __index = list, __newindex = list, __len = function() return length end })
+  return raw.setmetatable({}, { __index = list, __newindex = list, __len = function() return length end })
 end
 
 function table.insert(list, ...)
-  return raw_insert(select("#", ...) > 1 and with_checked_length(list) or list, ...)
+  return raw.insert(select("#", ...) > 1 and with_checked_length(list) or list, ...)
 end
 
 function table.remove(list, position)
-  return raw_remove(position and with_checked_length(list) or list, position)
+  -- LuaJIT ignores a position outside of the list.
+  local index = position and tonumber(position)
+  if index and type(list) == "table" and (index < 1 or index - 1 >= #list) then
+    return nil
+  end
+  return raw.remove(position and with_checked_length(list) or list, position)
 end
 
 function table.move(from, first, last, at, to)
   check_count(last + 0.0 - first)
-  return raw_move(from, first, last, at, to)
+  return raw.move(from, first, last, at, to)
 end
 
 -- The comparison is always a function in Lua, in which the time is checked.
 function table.sort(list, is_less)
-  return raw_sort(with_checked_length(list), function(a, b)
+  return raw.sort(with_checked_length(list), function(a, b)
     if is_less then
       return is_less(a, b)
     end
@@ -165,7 +180,7 @@ end
 ---@param name string
 ---@param functions table<string, function>
 local function restricted(name, functions)
-  return raw_setmetatable(functions, {
+  return raw.setmetatable(functions, {
     __index = function(_, key)
       return function()
         error(name .. "." .. tostring(key) .. "() is not available to scripts in Evenkeel", 0)
@@ -173,8 +188,6 @@ local function restricted(name, functions)
     end,
   })
 end
-
-local raw_date, raw_time = os.date, os.time
 
 local function now()
   return native.unix_microseconds() // 1000000
@@ -185,10 +198,10 @@ os = restricted("os", {
   difftime = os.difftime,
   getenv = native.getenv,
   date = function(format, time)
-    return raw_date(format, time and time // 1 or now())
+    return raw.date(format, time and time // 1 or now())
   end,
   time = function(date)
-    return date and raw_time(date) or now()
+    return date and raw.time(date) or now()
   end,
 })
 

@@ -241,5 +241,45 @@ fn concatenation_keeps_its_meaning_wherever_it_is_written() {
     }
 
     let error = error_of("local t = {}\nprint('a' .. t.name)", GET);
-    assert_eq!(error.to_string(), "main.lua:3: attempt to concatenate a nil value (t.name)");
+    assert_eq!(error.to_string(), "main.lua:3: attempt to concatenate a nil value (field 'name')");
+}
+
+#[test]
+fn a_metamethod_gets_the_operands_of_a_concatenation_unchanged() {
+    let object = "setmetatable({}, { __concat = function(a, b) return type(a) .. type(b) end })";
+    assert_eq!(printed(&format!("{object} .. 1.5, missing .. {object}")), "tablenumber niltable");
+}
+
+#[test]
+fn an_error_names_the_function_that_the_script_has_called() {
+    for (expression, name) in [
+        ("string.sub(nil, 1)", "sub"),
+        ("string.byte('a', {})", "byte"),
+        ("string.upper(nil)", "upper"),
+        ("string.rep('a')", "rep"),
+        ("table.insert(nil, 1)", "insert"),
+        ("table.remove(nil, 1)", "remove"),
+        ("unpack({}, {})", "unpack"),
+        ("tonumber(nil, 16)", "tonumber"),
+        ("setmetatable(1, {})", "setmetatable"),
+        ("os.date({})", "date"),
+    ] {
+        let error = error_of(expression, GET).to_string();
+        assert!(error.starts_with("main.lua:2: bad argument"), "{error}");
+        assert!(error.contains(&format!("to '{name}'")), "{error}");
+
+        let caught = printed(&format!("pcall(function() {expression} end)"));
+        assert!(!caught.contains("evenkeel"), "{caught}");
+    }
+
+    let error = error_of("local function f(text)\nreturn string.lower(text)\nend\nf()", GET);
+    assert!(error.to_string().starts_with("main.lua:3: "), "{error}");
+}
+
+#[test]
+fn only_the_arguments_of_functions_lose_their_fraction() {
+    assert_eq!(printed("math.tointeger(1.5), ({ 1 })[1.5], ('abc'):sub(-1.9)"), "nil nil c");
+    for statements in ["local a = 1.5 | 1", "string.char(0 / 0)", "string.char(1e100)"] {
+        assert!(error_of(statements, GET).to_string().contains("no integer representation"));
+    }
 }

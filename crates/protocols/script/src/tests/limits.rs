@@ -165,3 +165,11 @@ fn a_script_that_cannot_work_does_not_load() {
         assert_eq!(load(code, TICKING).unwrap_err().to_string(), expected);
     }
 }
+
+#[test]
+fn a_loop_over_bytes_runs_only_its_own_instructions() {
+    // With this clock, `cpu_time` is about 50,000 instructions.
+    let statements =
+        "local s = ('a'):rep(3000) for i = 1, #s do local c = s:sub(i, i) .. s:byte(i) end";
+    call(&script(statements, TICKING), GET).step.unwrap();
+}
