@@ -52,6 +52,8 @@ pub(crate) struct CallState {
     pub(crate) http_calls: u32,
     pub(crate) keeps_duplicates: bool,
     pub(crate) has_read_path: bool,
+    /// `body(true)` has returned an empty buffer for a message without a body.
+    pub(crate) has_empty_buffer: bool,
 }
 
 impl Context {

@@ -168,3 +168,15 @@ fn a_script_replaces_a_short_body_once() {
     let origin = ScriptedServer::responding_with("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nab");
     assert_eq!(get(&start(through(&origin, &table)), "/", "").text(), "new");
 }
+
+#[test]
+fn an_empty_buffer_stays_for_the_rest_of_its_call() {
+    let (origin, scripts) = (Origin::start("a"), Scripts::new());
+    let statements = "assert(h:body() == nil) h:body(true) h:body():setBytes('new')";
+    let proxy = start(through(&origin, &scripts.table("own", statements, "")));
+
+    for _ in 0..2 {
+        assert_eq!(get(&proxy, "/", "").status, 200);
+        assert_eq!(origin.journal().last().unwrap().body_bytes, 3);
+    }
+}

@@ -8,6 +8,11 @@ use crate::message::{Direction, Message};
 
 pub(super) fn add(native: &Functions<'_>) -> Result<()> {
     native.add("has_trailers", |_, context, ()| Ok(context.message.borrow().trailers.is_some()))?;
+    native.add("has_empty_buffer", |_, context, creates: bool| {
+        let mut call = context.call.borrow_mut();
+        call.has_empty_buffer |= creates;
+        Ok(call.has_empty_buffer)
+    })?;
     native.add("needs_final_chunk", |_, context, ()| {
         Ok(needs_final_chunk(&context.message.borrow()))
     })?;

@@ -178,7 +178,7 @@ end
 
 ---@param always_wraps boolean?
 function shared.body(_, always_wraps)
-  if wait(BODY) ~= END or always_wraps then
+  if wait(BODY) ~= END or native.has_empty_buffer(always_wraps) then
     return buffer
   end
   return nil
