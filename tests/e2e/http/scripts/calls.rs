@@ -106,3 +106,17 @@ fn a_script_that_calls_its_own_listener_ends() {
     proxy.reload(with_service(&origin, &link, &table));
     assert_eq!(get(&proxy, "/", "").status_and_reason().1, "loop");
 }
+
+#[test]
+fn a_call_keeps_te_trailers_but_no_other_coding() {
+    let ([origin, service], scripts) = (["a", "s"].map(Origin::start), Scripts::new());
+    let statements = call("POST", "'', 9000").replace('{', "{ TE = h:headers():get('x-te'),");
+    let proxy = start(with_service(&origin, &service, &scripts.table("own", &statements, "")));
+
+    for (written, sent) in
+        [("trailers", Some("trailers")), ("gzip, Trailers", Some("trailers")), ("gzip", None)]
+    {
+        assert_eq!(get(&proxy, "/", &format!("x-te: {written}")).status, 200);
+        assert_eq!(service.journal().last().unwrap().header("te"), sent);
+    }
+}

@@ -137,6 +137,8 @@ fn bytes_of(body: Option<&Text>) -> Vec<u8> {
 struct Written {
     pseudo_headers: Vec<(String, Vec<u8>)>,
     fields: Head,
+    /// It has `te: trailers`, which gRPC servers require.
+    accepts_trailers: bool,
 }
 
 impl Written {
@@ -148,7 +150,8 @@ impl Written {
         // The order of a table differs from run to run.
         entries.sort_by(|(one, _), (other, _)| one.cmp(other));
 
-        let mut written = Self { pseudo_headers: Vec::new(), fields: Head::default() };
+        let mut written =
+            Self { pseudo_headers: Vec::new(), fields: Head::default(), accepts_trailers: false };
         for (name, value) in entries {
             match value {
                 Value::Table(list) => {
@@ -178,6 +181,11 @@ impl Written {
         match access(name)? {
             Access::Free => self.fields.add(name, value),
             Access::Host => set_pseudo_header(":authority"),
+            Access::Reserved if name.eq_ignore_ascii_case("te") => {
+                let mut codings = value.split(|byte| *byte == b',');
+                self.accepts_trailers |=
+                    codings.any(|coding| coding.trim_ascii().eq_ignore_ascii_case(b"trailers"));
+            }
             // Scripts copy whole heads from other messages, whose connections do not matter here.
             Access::Derived | Access::Reserved => {}
         }
@@ -209,6 +217,10 @@ impl Written {
         head.start_request(&method, path);
         head.add("host", checked_host(self.pseudo_header(":authority")?)?);
         head.append(&self.fields);
+        if self.accepts_trailers {
+            head.add("connection", "te");
+            head.add("te", "trailers");
+        }
         Ok(head)
     }
 }
