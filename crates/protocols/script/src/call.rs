@@ -16,6 +16,7 @@ use crate::request::RequestState;
 /// How much a script may add to a head.
 const MAX_ADDED_HEAD_BYTES: usize = 64 << 10;
 const MAX_IDLE_COROUTINES: usize = 16;
+const FINAL_CHUNK_NOTE: &str = "at the empty last chunk, which `empty_last_chunk = false` omits";
 
 /// A call that has not begun, or waits. Dropping it runs no further code of the script.
 #[derive(Debug)]
@@ -95,6 +96,10 @@ impl Call {
         };
         match result {
             Ok(wanted) => Ok(self.step(wanted)),
+            Err(error) if self.state.is_at_final_chunk => {
+                let failure = instance.handle_failure(&error, direction);
+                Err(ScriptError::new(failure.kind, format!("{failure} ({FINAL_CHUNK_NOTE})")))
+            }
             Err(error) => Err(instance.handle_failure(&error, direction)),
         }
     }
@@ -107,6 +112,11 @@ impl Call {
     /// Whether it has looked at the path of the request.
     pub fn has_read_path(&self) -> bool {
         self.state.has_read_path
+    }
+
+    /// Whether it has handled all bytes of the body, and is at the empty chunk that follows them.
+    pub fn is_at_final_chunk(&self) -> bool {
+        self.state.is_at_final_chunk
     }
 
     /// The numbers on both sides of a yield are those of `lua/envoy.lua`.

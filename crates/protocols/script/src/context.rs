@@ -54,6 +54,8 @@ pub(crate) struct CallState {
     pub(crate) has_read_path: bool,
     /// `body(true)` has returned an empty buffer for a message without a body.
     pub(crate) has_empty_buffer: bool,
+    /// Its loop over `bodyChunks()` is at the empty chunk that follows the body.
+    pub(crate) is_at_final_chunk: bool,
 }
 
 impl Context {

@@ -51,6 +51,8 @@ pub struct Settings {
     pub cpu_time: Duration,
     /// The largest body that it can read or make.
     pub max_body_bytes: usize,
+    /// `bodyChunks()` ends with an empty chunk.
+    pub has_final_chunk: bool,
     /// The pools that it may use, each under the name by which it knows the pool.
     pub pools: Vec<(String, PoolName)>,
     /// What `handle:metadata()` has, as a JSON object.

@@ -180,3 +180,43 @@ fn an_empty_buffer_stays_for_the_rest_of_its_call() {
         assert_eq!(origin.journal().last().unwrap().body_bytes, 3);
     }
 }
+
+const CHUNKED_JSON: &str = "2\r\n{}\r\n0\r\n\r\n";
+
+/// A loop that fails on an empty chunk, and runs these statements for each other one.
+fn parse_chunks(statements: &str) -> String {
+    format!(
+        "for c in h:bodyChunks() do evenkeel.json.decode(c:getBytes(0, c:length())) {statements} end"
+    )
+}
+
+#[test]
+fn a_failure_at_the_empty_last_chunk_keeps_a_response_whole_unless_bytes_are_held_back() {
+    let scripts = Scripts::new();
+    let origin = ScriptedServer::responding_with(format!(
+        "HTTP/1.1 200 OK\r\nconnection: close\r\ntransfer-encoding: chunked\r\n\r\n{CHUNKED_JSON}"
+    ));
+    let config = |edit| through(&origin, &scripts.table("own", "", &parse_chunks(edit)));
+
+    let proxy = start(config("c:setBytes('[]')"));
+    assert_eq!(get(&proxy, "/", "").text(), "[]");
+    assert_logged(&proxy, "which `empty_last_chunk = false` omits");
+
+    proxy.reload(config("c:setBytes('')"));
+    let mut client = Client::connect(proxy.web());
+    client.send(evenkeel_testkit::get("/"));
+    assert!(client.try_response("GET").ok().is_none_or(|response| response.status == 503));
+}
+
+#[test]
+fn a_request_fails_at_the_empty_last_chunk_unless_that_is_omitted() {
+    let (origin, scripts) = (Origin::start("a"), Scripts::new());
+    let table = scripts.table("own", &parse_chunks(""), "");
+    let proxy = start(through(&origin, &table));
+    let upload = || send(&proxy, "PUT /", "transfer-encoding: chunked", CHUNKED_JSON).status;
+    assert_eq!(upload(), 503);
+    assert_logged(&proxy, "`bodyChunks()` ends with an empty chunk");
+
+    proxy.reload(through(&origin, &(table + "empty_last_chunk = false")));
+    assert_eq!(upload(), 200, "script.NAME.empty_last_chunk");
+}

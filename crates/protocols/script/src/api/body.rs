@@ -14,7 +14,11 @@ pub(super) fn add(native: &Functions<'_>) -> Result<()> {
         Ok(call.has_empty_buffer)
     })?;
     native.add("needs_final_chunk", |_, context, ()| {
-        Ok(needs_final_chunk(&context.message.borrow()))
+        Ok(context.program.settings.has_final_chunk && needs_final_chunk(&context.message.borrow()))
+    })?;
+    native.add("set_at_final_chunk", |_, context, is_there: bool| {
+        context.call.borrow_mut().is_at_final_chunk = is_there;
+        Ok(())
     })?;
     native.add("replace_from", |_, context, (start, bytes): (usize, Text)| {
         let mut body = context.message.borrow().body.clone().unwrap_or_default();

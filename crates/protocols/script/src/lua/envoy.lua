@@ -216,8 +216,10 @@ function shared.bodyChunks()
     -- A short body is exactly one chunk, unless the script has held it back.
     if needs_final_chunk and (not is_whole or buffer:length() == 0) then
       needs_final_chunk = false
+      native.set_at_final_chunk(true)
       return final_chunk()
     end
+    native.set_at_final_chunk(false)
     return nil
   end
 end

@@ -71,11 +71,15 @@ section! {
     /// them pass. Turn this off for a script that verifies signed URLs or single-use tokens.
     /// Why this default: Otherwise such spellings avoid the script's rules for paths.
     pub path_variants: bool = flag(true);
+    /// Whether `bodyChunks()` ends with an [empty chunk](scripts.md#bodies). Turn this off for a script
+    /// that expects data in every chunk. Without this key, it does, as in Envoy.
+    pub empty_last_chunk: Option<bool> = inherited_flag();
 
     let settings = Settings {
         memory_bytes: memory as usize,
         cpu_time,
         max_body_bytes: max_body_bytes as usize,
+        has_final_chunk: empty_last_chunk.unwrap_or(true),
         pools: pools.iter().map(|pool| (pool.to_string(), pool.clone())).chain(clusters.clone()).collect(),
         metadata: metadata.clone(),
         payload_key: payload_in_metadata.as_deref().unwrap_or("jwt_payload").to_owned(),
@@ -220,6 +224,12 @@ fn load(
 
     for UnsupportedUse { place, subject, advice } in unsupported_uses(&program) {
         let message = format!("{place} uses {subject}, which Evenkeel lacks");
+        reader.cx.hint(&item.position, message, advice);
+    }
+
+    if program.mentions("bodyChunks") && !reader.has(SCRIPT.empty_last_chunk) {
+        let message = "`bodyChunks()` ends with an empty chunk, unlike in version 0.5";
+        let advice = "set `empty_last_chunk = false` if the script expects data in every chunk, and otherwise `true`";
         reader.cx.hint(&item.position, message, advice);
     }
 

@@ -37,6 +37,8 @@ pub(super) struct ScriptStream {
     message: Message,
     /// The script waits for a chunk, and not for the end.
     wants_chunks: bool,
+    /// The script has emptied the latest chunk, and may still have to write those bytes.
+    has_emptied_chunk: bool,
     sender: Option<Rc<dyn SubrequestSender>>,
     /// The call that the script waits for.
     pending: Option<Pin<Box<dyn Future<Output = WholeMessage>>>>,
@@ -62,6 +64,7 @@ impl ScriptStream {
             direction,
             message,
             wants_chunks: matches!(wanted, Step::Chunk),
+            has_emptied_chunk: false,
             sender,
             pending: None,
             released: Vec::new(),
@@ -78,11 +81,8 @@ impl ScriptStream {
             let step = match script.loaded.resume(&mut script.call, &mut self.message, &input) {
                 Ok(step) => step,
                 Err(error) => {
-                    return script.instances.handle_failure(
-                        &script.loaded,
-                        script.on_error,
-                        &error,
-                    );
+                    let on_error = self.on_error(&script);
+                    return script.instances.handle_failure(&script.loaded, on_error, &error);
                 }
             };
 
@@ -103,6 +103,7 @@ impl ScriptStream {
                 Step::Chunk | Step::Trailers if self.has_ended => Input::End,
                 Step::Chunk | Step::Trailers => {
                     self.wants_chunks = matches!(step, Step::Chunk);
+                    self.has_emptied_chunk = self.message.body.as_ref().is_some_and(Vec::is_empty);
                     self.script = Some(script);
                     return Ok(());
                 }
@@ -114,6 +115,17 @@ impl ScriptStream {
             }
         }
         Ok(())
+    }
+
+    /// A response stays whole if the script fails only at the empty chunk that we have added. A request
+    /// does not, because the rest of the script may be a guard.
+    fn on_error(&self, script: &RunningScript) -> OnFilterError {
+        let is_whole = script.call.is_at_final_chunk() && !self.has_emptied_chunk;
+        if is_whole && self.direction == Direction::Response {
+            OnFilterError::Pass
+        } else {
+            script.on_error
+        }
     }
 
     fn send(&mut self, mut call: HttpCall, script: &RunningScript) {
