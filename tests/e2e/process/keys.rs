@@ -362,7 +362,7 @@ fn needs_own_fixture(key: &str) -> bool {
         ban ban_on rate_limit.shared skip_guards serve_guarded snippets scripts filters query_string \
         files.search files.serve_php_source route.site route.issuer route.login route.php route.fastcgi \
         route.buffer route.accel_redirect route.internal route.cache discover.kubernetes discover.custom \
-        pool.NAME.max_connection_age keep_port consecutive_5xx drain_status agent_check";
+        pool.NAME.max_connection_age keep_port consecutive_5xx drain_status agent_check affinity.learn";
 
     TABLES.split(' ').any(|table| key.starts_with(&format!("{table}.")))
         || PARTS.split(' ').any(|part| format!(".{key}.").contains(&format!(".{part}.")))

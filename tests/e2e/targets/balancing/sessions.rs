@@ -90,3 +90,25 @@ fn a_bound_client_waits_for_its_full_target_but_not_for_a_dead_one() {
         assert_ne!(get(&proxy, &session).origin(), own.name());
     }
 }
+
+#[test]
+fn a_value_in_a_response_is_bound_only_with_learn() {
+    for (name, keys, learns) in [
+        ("x-tenant", "", false),
+        ("X-Session", "", true),
+        ("x-tenant", "affinity.learn = true", true),
+        ("x-session", "affinity.learn = false", false),
+    ] {
+        let origins = ["a", "b", "c"].map(Origin::start);
+        let config =
+            Config::http().targets(&origins).pool(format!("affinity.by = 'header:{name}'"));
+        let proxy = start(config.pool(keys));
+
+        let follows_issuer = (0..30).all(|value| {
+            issue(&origins, &[(name, &value.to_string())]);
+            let first = get(&proxy, "x: 1");
+            get(&proxy, &format!("{name}: {value}")).origin() == first.origin()
+        });
+        assert_eq!(follows_issuer, learns, "{name} {keys}");
+    }
+}

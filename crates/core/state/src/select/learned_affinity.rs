@@ -9,14 +9,19 @@ use crate::pools::pool::Pool;
 use crate::pools::target::Target;
 
 impl Pool {
-    /// Binds the value of the affinity header or cookie in a target's `response` to that target.
+    /// Binds the value of the affinity header or cookie in a target's `response` to that target, if
+    /// the pool has `affinity.learn`.
     ///
-    /// A known value keeps its target. Servers may name a tenant in every response, also to requests
+    /// A known value keeps its target. Servers may repeat it in every response, also to requests
     /// that were balanced without the header.
     pub fn learn_affinity(&self, response: &Head, target: &Target) {
         let (Some(affinity), Some(clients)) = (&self.config.affinity, &self.clients) else {
             return;
         };
+        if !affinity.learns() {
+            return;
+        }
+
         let value = match &affinity.by {
             AffinitySource::Header(name) => response.get(name),
             AffinitySource::ApplicationCookie(name) => set_cookie_value(response, name),

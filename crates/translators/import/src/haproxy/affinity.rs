@@ -90,7 +90,8 @@ fn stick(sections: &Sections<'_>, proxy: &Proxy, rules: &[&Line], table: &mut Ta
 
     let line = proxy.last("stick-table")?;
     rules.iter().for_each(|rule| table.cite(rule));
-    table.set(key!("affinity.by"), by, lookup);
+    let learns = rules.iter().any(|line| line.is("stick store-response"));
+    bind_by(table, by, learns, lookup);
     table.set(key!("affinity.ttl"), MAX_TTL, line);
     for pair in line.words().windows(2) {
         match pair {
@@ -114,6 +115,15 @@ fn stick(sections: &Sections<'_>, proxy: &Proxy, rules: &[&Line], table: &mut Ta
         }
     }
     Some(())
+}
+
+/// States `learn` too, since its default depends on the name of the header.
+fn bind_by(table: &mut Table, by: String, learns: bool, line: &Line) {
+    let can_learn = by != "client-ip";
+    table.set(key!("affinity.by"), by, line);
+    if can_learn {
+        table.set(key!("affinity.learn"), learns, line);
+    }
 }
 
 /// The `affinity.by` for a `stick` rule.
@@ -147,7 +157,7 @@ fn wait_for_full_target(proxy: &Proxy, table: &mut Table) {
         match by {
             Some(by) if by.starts_with("query:") => line.note(Status::Required, why),
             Some(by) if by != "header:host" => {
-                table.set(key!("affinity.by"), by, line);
+                bind_by(table, by, false, line);
                 table.set(key!("affinity.fail_back"), true, line);
             }
             // A path or a host names no session.

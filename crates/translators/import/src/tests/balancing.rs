@@ -50,6 +50,9 @@ fn the_bindings_of_haproxy_are_translated() {
             "cookie S insert dynamic domain .a.test attr SameSite=None",
             &["domain = \"a.test\"", "same_site = \"none\""],
         ),
+        ("stick on req.hdr(a)\nstick store-response res.hdr(a)", &["learn = true"]),
+        ("stick on req.hdr(session)", &["learn = false"]),
+        ("balance hdr(session)\ndefault-server maxconn 1", &["learn = false"]),
         ("balance source\ndefault-server maxconn 1", &["by = \"client-ip\"", "wait = true"]),
         ("balance hdr(a)\ndefault-server maxconn 1", &["by = \"header:a\"", "wait = true"]),
     ] {

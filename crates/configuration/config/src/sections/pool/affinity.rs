@@ -24,12 +24,15 @@ section! {
     /// What identifies a client. `client-ip`: its address. `cookie` (HTTP): a cookie that it gets
     /// with its first response, which also works after a restart, and behind other proxies.
     /// `header:NAME` (HTTP): the value of this header, such as a user or tenant; requests without
-    /// it are balanced as usual. `cookie:NAME` (HTTP): the same for a cookie of the application. A
-    /// new value in a response is bound to the target that sent it.
+    /// it are balanced as usual. `cookie:NAME` (HTTP): the same for a cookie of the application.
     /// Why this default: It works with every protocol.
     pub by?: AffinitySource = form("\"client-ip\", \"cookie\", \"cookie:NAME\" or \"header:NAME\"").or_text("client-ip"),
         read reader.item(AFFINITY.by).map_or(Some(AffinitySource::ClientIp), |item| item.read(|text| source(text, reader, pool))),
         print |affinity, out| affinity.by.print(out);
+    /// With `header:NAME` or `cookie:NAME`: bind a new value in a response to the target that sent it,
+    /// for sessions that servers issue. Without this key, that is done for cookies, and for headers with
+    /// `session` in their name.
+    pub learn: Option<bool> = inherited_flag();
     /// The name of the cookie. Without this key, `ek-` and the pool's name.
     /// Why this default: Pools on the same host need different cookies.
     cookie: Text = text("a name such as \"session-server\"", 64);
@@ -119,8 +122,35 @@ keyword_enum! {
 }
 
 impl Affinity {
+    /// The value of `learn` that is in effect.
+    pub fn learns(&self) -> bool {
+        self.learn.unwrap_or_else(|| match &self.by {
+            AffinitySource::Header(name) => name.contains("session"),
+            AffinitySource::ApplicationCookie(_) => true,
+            AffinitySource::ClientIp | AffinitySource::Cookie(_) => false,
+        })
+    }
+
+    fn validate_learning(&self, reader: &Reader<'_, AffinityKeys>) {
+        match &self.by {
+            AffinitySource::ClientIp | AffinitySource::Cookie(_) if self.learns() => {
+                let message = "`learn` is only for by = \"header:NAME\" or \"cookie:NAME\"";
+                reader.conflict(AFFINITY.learn, message, "remove it");
+            }
+            AffinitySource::Header(name) if self.learn.is_none() && !self.learns() => {
+                let Some(item) = reader.item(AFFINITY.by) else { return };
+                let message =
+                    format!("{name} is not learned from responses, unlike in version 0.6");
+                let advice = "set `affinity.learn = true` if the servers issue its values, and otherwise `false`";
+                reader.cx.hint(&item.position, message, advice);
+            }
+            _ => {}
+        }
+    }
+
     fn validate(&self, reader: &Reader<'_, AffinityKeys>) {
         reject_unused_keys(reader, &self.by);
+        self.validate_learning(reader);
         if u64::from(self.table_size) < MIN_AFFINITY_CLIENTS
             && let Some(item) = reader.item(AFFINITY.table_size)
         {

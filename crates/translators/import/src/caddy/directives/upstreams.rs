@@ -202,6 +202,7 @@ fn balancing(line: &Line, pool: &mut Pool) -> Option<()> {
         }
         ["lb_policy", "header", name] => {
             table.set(key!("affinity.by"), format!("header:{}", name.to_ascii_lowercase()), line);
+            table.set(key!("affinity.learn"), false, line);
         }
         ["lb_policy", "weighted_round_robin", ref weights @ ..] => {
             for (target, weight) in pool.targets.iter_mut().zip(weights) {
