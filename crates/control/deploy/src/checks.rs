@@ -82,11 +82,18 @@ impl Checks {
         if connecting.is_empty() && self.protocols.contains(&Protocol::Http) {
             // An open port proves little: Docker accepts connections before its container does. But
             // a server need not have a page at `/`.
-            return Some(http_check("/", 499));
+            return Some(http_check("/", self.max_root_status()));
         }
 
         let is_covered = connecting.iter().any(|probe| has_pool_tls(probe, target));
         (!is_covered).then_some(connect)
+    }
+
+    /// If a check judges the target itself, as a program does, any response shows that the port works.
+    /// On a `health.port`, the old version may be the one that responds.
+    fn max_root_status(&self) -> u16 {
+        let mut probes = self.configured.iter().flat_map(|check| &check.probes);
+        if probes.any(|probe| probe.port.is_none()) { 599 } else { 499 }
     }
 }
 

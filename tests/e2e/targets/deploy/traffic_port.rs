@@ -116,3 +116,15 @@ fn a_probe_of_the_traffic_port_needs_no_page_at_the_root() {
     run(&proxy, format!("deploy app {new}"));
     assert!(new.journal().is_empty());
 }
+
+#[test]
+fn a_target_that_a_program_has_checked_needs_no_page_at_the_root() {
+    let [old, new] = ["old", "new"].map(Origin::start);
+    new.set(|o| o.status = 500);
+    let on_old = format!("health = {{ check = 'http', port = {} }}", port_of(&old));
+    let proxy = start(config(&old).pool(on_old));
+    assert_held_back(&proxy, &new, "probe-status");
+
+    proxy.reload(config(&old).pool(EXEC));
+    run(&proxy, format!("deploy app {new} --timeout 10s"));
+}
