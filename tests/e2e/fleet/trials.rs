@@ -109,3 +109,15 @@ fn a_wrong_health_path_is_withdrawn_before_its_probes_are_due() {
     node.apply(&config("/other"), &["--trial", "3s"]).expect_success();
     assert_eq!(failures(&load.stop()), 0);
 }
+
+#[test]
+#[ignore = "second tier: needs etcd"]
+fn a_site_with_traffic_can_be_removed() {
+    need!("etcd");
+    let (etcd, origin) = (Etcd::start(), Origin::start("a"));
+    let kept = site("shop.test", &origin);
+    let [node] = start_fleet(&etcd, &(site("blog.test", &origin) + &kept));
+    let _loads = [load_at(node.web(), "shop.test", 100), load_at(node.web(), "blog.test", 10)];
+
+    node.apply(&kept, &["--trial", "3s"]).expect_success();
+}

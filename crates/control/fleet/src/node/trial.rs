@@ -63,9 +63,7 @@ impl Node {
         self.state().trial_baseline = Some(baseline.clone());
 
         let after = self.registry.snapshot();
-        let touched = touched_sites(&before.config, &after.config);
-        let closed = closed_listeners(&before.config, &after.config);
-        let trial = Trial { time, baseline, touched, closed };
+        let trial = plan_trial(&before.config, &after.config, time, baseline);
         let (figures, ()) = tokio::try_join!(self.observe(&trial, &watch), self.probe(&before))?;
         Ok(figures)
     }
@@ -147,14 +145,30 @@ impl Node {
     }
 }
 
-/// The sites of either configuration whose listener, routes or pools differ.
-fn touched_sites(old: &Config, new: &Config) -> BTreeSet<SiteKey> {
+/// The trial of the sites of either configuration whose listener, routes or pools differ.
+fn plan_trial(old: &Config, new: &Config, time: Duration, baseline: Period) -> Trial {
     let changed = ChangedParts::between(old, new);
+    let scopes = [old, new].map(scopes_of);
+    let touched = scopes.iter().flatten().filter(|scope| changed.touches(scope));
+    let [old_sites, new_sites] = scopes
+        .each_ref()
+        .map(|all| all.iter().map(|scope| scope.site.clone()).collect::<BTreeSet<_>>());
 
-    let mut touched = BTreeSet::new();
-    for listener in old.listeners.iter().chain(&new.listeners) {
+    Trial {
+        time,
+        baseline,
+        touched: touched.map(|scope| scope.site.clone()).collect(),
+        removed: &old_sites - &new_sites,
+        adds_site: !new_sites.is_subset(&old_sites),
+        closed: closed_listeners(old, new),
+    }
+}
+
+/// Each site with each of its routes, and with each pool that they depend on.
+fn scopes_of(config: &Config) -> Vec<Scope> {
+    let mut scopes = Vec::new();
+    for listener in &config.listeners {
         let unrouted = SiteKey { listener: listener.name.clone(), name: None };
-        let mut scopes = Vec::new();
         if listener.pool().is_some() || (listener.http().is_none() && listener.routes().is_empty())
         {
             scopes.push(Scope {
@@ -189,11 +203,8 @@ fn touched_sites(old: &Config, new: &Config) -> BTreeSet<SiteKey> {
                 });
             }
         }
-
-        scopes.retain(|scope| changed.touches(scope));
-        touched.extend(scopes.into_iter().map(|scope| scope.site));
     }
-    touched
+    scopes
 }
 
 /// The listeners of `old` with an address that `new` does not serve in the same protocol.

@@ -3,6 +3,10 @@
 //! A site that fares worse ends the trial at once. The trial passes after its time if each touched site
 //! with traffic has enough successes, and otherwise continues up to its limit. At the limit, a site
 //! whose clients are not served fails the trial, and one with too few requests is named as unchecked.
+//!
+//! A site that the change removes is meant to lose its clients, so it is not judged. There are two
+//! exceptions: the change also adds a site, as a mistyped host does; or the node as a whole fares worse,
+//! as with a file that lacks most sites.
 
 #[cfg(test)]
 mod tests;
@@ -28,8 +32,11 @@ const UNSERVED_MARGIN: f64 = 0.15;
 const MIN_UNSERVED: u64 = 5;
 /// If fewer successes are expected, their absence may be chance.
 const MIN_EXPECTED_SUCCESSES: f64 = 10.0;
+/// By how much the removal of sites may raise the share of a node's requests that do not succeed.
+const REMOVAL_MARGIN: f64 = 0.2;
 const NEARLY_ALL: f64 = 0.9;
 const MAX_NAMED_SITES: usize = 5;
+const REMOVAL_ADVICE: &str = "; if you mean to remove it, use `fleet apply --trial 0`";
 
 /// The trial of one change.
 #[derive(Debug, Default)]
@@ -39,6 +46,10 @@ pub(crate) struct Trial {
     pub(crate) baseline: Period,
     /// The sites of both configurations that the change touches.
     pub(crate) touched: BTreeSet<SiteKey>,
+    /// The sites that only the old configuration has.
+    pub(crate) removed: BTreeSet<SiteKey>,
+    /// The new configuration has a site that the old one lacks.
+    pub(crate) adds_site: bool,
     /// The listeners with an address that the change closes. Clients who fail there leave no record.
     pub(crate) closed: BTreeSet<ListenerName>,
 }
@@ -79,13 +90,14 @@ impl Trial {
         let is_at_limit = served.length >= limit;
         let mut must_continue = served.length < self.time;
 
-        let mut unchecked: BTreeSet<_> = self.touched.iter().collect();
+        let mut unchecked: BTreeSet<_> = self.touched.difference(&self.removed).collect();
         let findings = self.findings(served);
         for (site, finding) in &findings {
             match finding {
                 Finding::Doubtful(_) | Finding::Open { .. } if !is_at_limit => must_continue = true,
                 Finding::Worse(why) | Finding::Doubtful(why) => {
-                    return Some(Decision::Withdraw(format!("{}: {why}", site.title())));
+                    let advice = if self.removed.contains(site) { REMOVAL_ADVICE } else { "" };
+                    return Some(Decision::Withdraw(format!("{}: {why}{advice}", site.title())));
                 }
                 Finding::Open { is_checked: false } => {}
                 Finding::Open { is_checked: true } | Finding::Cleared => {
@@ -116,6 +128,8 @@ impl Trial {
         let ratio =
             served.length.div_duration_f64(self.baseline.length.max(Duration::from_secs(1)));
 
+        let accepts_removal = !self.adds_site && !has_lost_many_clients(&sites, ratio);
+
         let mut findings = Vec::new();
         for (site, verdict) in served.compare_sites(&self.baseline) {
             let Some(records) = sites.get(&site) else { continue };
@@ -124,6 +138,7 @@ impl Trial {
             let is_displaced = records.new.requests() == 0 && listeners.contains(&site.listener);
 
             let finding = match verdict {
+                _ if accepts_removal && self.removed.contains(&site) => continue,
                 Verdict::Worse(regression)
                     if (is_touched || is_displaced) && holds_among(regression, compared) =>
                 {
@@ -249,6 +264,21 @@ fn site_name(site: &SiteKey) -> String {
         Some(name) => format!("{name} (listener {})", site.listener),
         None => format!("listener {}", site.listener),
     }
+}
+
+/// Whether far fewer requests succeed in all sites together.
+fn has_lost_many_clients(sites: &Sites<'_>, ratio: f64) -> bool {
+    let mut sum = Records::default();
+    for records in sites.values() {
+        sum.add(records);
+    }
+
+    let [new, old] = [&sum.new, &sum.old].map(|record| BadShare {
+        bad: record.count(Rejected) + record.count(Failed),
+        total: record.requests(),
+    });
+    let has_only_errors = new.bad > 0 && new.bad == new.total;
+    has_only_errors || new.is_worse_than(old, REMOVAL_MARGIN) || sum.has_lost_successes(ratio)
 }
 
 /// For each listener, the sum of the sites that have no successes, such as requests without a route.

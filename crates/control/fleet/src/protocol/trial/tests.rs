@@ -26,7 +26,7 @@ fn trial(touched: &[&str], before: &[(&str, u16, u64)]) -> Trial {
         time: Duration::from_secs(10),
         baseline: period(60, before),
         touched: touched.iter().map(|name| scope(name).site).collect(),
-        closed: BTreeSet::new(),
+        ..Trial::default()
     }
 }
 
@@ -97,4 +97,22 @@ fn a_change_of_many_sites_is_not_withdrawn_by_chance() {
         let decision = trial(&names, &draw(300)).poll(&period(20, &draw(100)));
         assert!(!matches!(decision, Some(Decision::Withdraw(_))), "{run}: {decision:?}");
     }
+}
+
+#[test]
+fn a_removed_site_may_lose_its_clients_unless_that_looks_like_a_mistake() {
+    let removal = |name| Trial {
+        removed: [scope(name).site].into(),
+        ..trial(&[name], &[("shop", 200, 6_000), ("blog", 200, 600)])
+    };
+    let without_blog = period(10, &[("shop", 200, 1_000), ("unrouted", 404, 100)]);
+    assert_ends(&removal("blog"), &without_blog, "Pass");
+    assert_ends(&Trial { adds_site: true, ..removal("blog") }, &without_blog, "--trial 0");
+
+    let without_shop = period(10, &[("blog", 200, 100), ("unrouted", 404, 1_000)]);
+    assert_ends(&removal("shop"), &without_shop, "--trial 0");
+
+    let closing = Trial { closed: [scope("blog").site.listener].into(), ..removal("blog") };
+    assert_ends(&closing, &period(10, &[("shop", 200, 1_000)]), "Pass");
+    assert_ends(&closing, &period(10, &[]), "closes their address");
 }
