@@ -134,6 +134,9 @@ pub enum Outcome {
         /// How many of these had a status of 500 to 599; at most `requests`.
         failures_5xx: u64,
     },
+    /// The target's consecutive 5xx responses are not due to one client or one page. Only then do they
+    /// eject it. Report this after the `Responses` that count them.
+    AtFault,
     /// Response latencies since the last such report.
     Latencies {
         /// How many there were.

@@ -132,6 +132,10 @@ impl TargetHealth {
                 self.breaker.as_mut()?.record_responses(requests, failures_5xx, now);
                 None
             }
+            Outcome::AtFault => {
+                self.ejector.confirm_fault();
+                None
+            }
             Outcome::Latencies { responses, slow, total_us } => {
                 self.ejector.record_latencies(responses, total_us, now);
                 self.breaker.as_mut()?.record_latencies(responses, slow, now);

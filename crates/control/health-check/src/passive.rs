@@ -188,6 +188,8 @@ struct SampledTarget {
     activity: ActivityWatch,
     pool: PoolName,
     uses_latency: bool,
+    /// The pool sets `passive.consecutive_5xx`, which also counts the errors of one client or page.
+    counts_any_streak: bool,
     target: Arc<Target>,
 }
 
@@ -257,9 +259,14 @@ impl Sampler {
             let id = sampled.target.id;
             let Some(last) = self.last.insert(id, now) else { continue };
 
-            for outcome in
-                [response_outcome(last, now), latency_outcome(last, now)].into_iter().flatten()
-            {
+            let responses = response_outcome(last, now);
+            let has_errors =
+                matches!(responses, Some(Outcome::Responses { failures_5xx: 1.., .. }));
+            let is_at_fault =
+                has_errors && (sampled.counts_any_streak || sampled.target.live.is_at_fault());
+            let fault = is_at_fault.then_some(Outcome::AtFault);
+
+            for outcome in [responses, fault, latency_outcome(last, now)].into_iter().flatten() {
                 match outcomes.last_mut() {
                     Some((pool, of_pool)) if *pool == sampled.pool => of_pool.push((id, outcome)),
                     _ => outcomes.push((sampled.pool.clone(), vec![(id, outcome)])),
@@ -270,7 +277,7 @@ impl Sampler {
         // Errors are judged by the successes of the other targets, so those come first.
         for (_, of_pool) in &mut outcomes {
             of_pool.sort_by_key(|(_, outcome)| {
-                matches!(outcome, Outcome::Responses { failures_5xx: 1.., .. })
+                matches!(outcome, Outcome::Responses { failures_5xx: 1.., .. } | Outcome::AtFault)
             });
         }
         outcomes
@@ -284,7 +291,9 @@ impl Sampler {
         for pool in snapshot.pools.values().filter(|pool| needs_sampling(pool)) {
             for target in pool.targets.iter().filter(|target| !target.emergency) {
                 let sampled = match before.remove(&target.id) {
-                    Some(known) if Arc::ptr_eq(&known.target, target) => known,
+                    Some(known) if Arc::ptr_eq(&known.target, target) => {
+                        SampledTarget { counts_any_streak: counts_any_streak(pool), ..known }
+                    }
                     _ => SampledTarget::new(pool, target),
                 };
                 self.targets.push(sampled);
@@ -311,6 +320,7 @@ impl SampledTarget {
             activity: ActivityWatch::new(&target.live, CounterReader::Health),
             pool: pool.name().clone(),
             uses_latency: pool.config.uses_latency(),
+            counts_any_streak: counts_any_streak(pool),
             target: Arc::clone(target),
         }
     }
@@ -332,6 +342,10 @@ impl SampledTarget {
         }
         now
     }
+}
+
+fn counts_any_streak(pool: &Pool) -> bool {
+    pool.config.passive.as_ref().is_some_and(|passive| passive.consecutive_5xx.is_some())
 }
 
 fn needs_sampling(pool: &Pool) -> bool {

@@ -2,6 +2,7 @@
 
 pub(crate) mod attribution;
 pub(crate) mod breaker;
+mod consecutive_errors;
 pub(crate) mod ejection;
 pub(crate) mod fail_open;
 pub(crate) mod outage;

@@ -28,6 +28,8 @@ pub(crate) struct Ejection {
 struct ConsecutiveErrors {
     count: u64,
     since: Duration,
+    /// They are not due to one client or one page.
+    is_confirmed: bool,
 }
 
 /// The traffic statistics that can eject a target, its current ejection, and a count of earlier
@@ -115,9 +117,18 @@ impl Ejector {
         if failures < requests {
             self.consecutive_5xx = None;
         } else {
-            let errors =
-                self.consecutive_5xx.get_or_insert(ConsecutiveErrors { count: 0, since: now });
+            let errors = self.consecutive_5xx.get_or_insert(ConsecutiveErrors {
+                count: 0,
+                since: now,
+                is_confirmed: false,
+            });
             errors.count = errors.count.saturating_add(requests);
+        }
+    }
+
+    pub(crate) fn confirm_fault(&mut self) {
+        if let Some(errors) = &mut self.consecutive_5xx {
+            errors.is_confirmed = true;
         }
     }
 
@@ -125,7 +136,7 @@ impl Ejector {
     pub(crate) fn failing_since(&self, policy: &PassivePolicy) -> Option<Duration> {
         let errors = self.consecutive_5xx?;
         let max = u64::from(policy.consecutive_5xx);
-        (max > 0 && errors.count >= max).then_some(errors.since)
+        (max > 0 && errors.count >= max && errors.is_confirmed).then_some(errors.since)
     }
 
     pub(crate) fn record_latencies(&mut self, responses: u64, total_us: u64, now: Duration) {

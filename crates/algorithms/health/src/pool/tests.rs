@@ -40,6 +40,7 @@ fn few_consecutive_errors_eject_only_while_another_target_succeeds() {
         for step in 0..4 {
             let now = at(20 * step as u64);
             health.handle(0, Outcome::Responses { requests: 1, failures_5xx: own[step] }, now);
+            health.handle(0, Outcome::AtFault, now);
             health.handle(1, Outcome::Responses { requests: 1, failures_5xx: other[step] }, now);
         }
         assert_eq!(health.state(0) == Some(ejected(Reason::ErrorShare, 70)), is_ejected);

@@ -1,5 +1,6 @@
 //! The right to use a target once.
 
+mod error_streak;
 mod flags;
 mod history;
 
@@ -491,8 +492,7 @@ impl Lease {
     /// Records the status of a gRPC call. If the pool counts it as a failure, it is treated like a
     /// 5xx response.
     pub fn record_grpc_status(&self, status: GrpcStatus, request: &Head) {
-        let passive = self.pool.config.passive.as_ref();
-        let is_failure = passive.is_some_and(|passive| passive.grpc_status.contains(&status));
+        let is_failure = self.is_grpc_failure(status);
         self.record_grpc_outcome(status, is_failure);
         if !is_failure {
             return self.record_working_url(request);
@@ -501,6 +501,11 @@ impl Lease {
             self.counters().failed_calls.add(1);
             self.report_trial(false);
         }
+    }
+
+    fn is_grpc_failure(&self, status: GrpcStatus) -> bool {
+        let passive = self.pool.config.passive.as_ref();
+        passive.is_some_and(|passive| passive.grpc_status.contains(&status))
     }
 
     /// Records that this many more replies are expected from the target (UDP, where their number is

@@ -8,6 +8,7 @@ mod broken_page;
 pub(crate) mod content_version;
 pub(crate) mod deployed;
 pub(crate) mod down_signal;
+pub(crate) mod error_streak;
 pub(crate) mod identity;
 pub(crate) mod idle_connections;
 pub(crate) mod pool;

@@ -422,6 +422,9 @@ pub struct PoolLive {
     /// The same for the responses that the clients of its canary get.
     pub canary_version: ContentVersion,
     pub(crate) request_errors: RequestErrors,
+    /// The slot of the last target whose errors one client or one page may have caused, or `u32::MAX`.
+    /// Successes are compared with the errors of only this target, which bounds their cost.
+    pub(crate) suspect: AtomicU32,
     /// Only workers take this lock.
     budget: Mutex<RetryBudget>,
     /// The budget's percentage, which the control plane sets.
@@ -448,6 +451,7 @@ impl PoolLive {
             adaptive: AtomicU32::new(AdaptiveLimit::default().limit()),
             exempt: CachePadded::default(),
             request_errors: RequestErrors::default(),
+            suspect: AtomicU32::new(u32::MAX),
             restart: RestartWindow::default(),
             waiting: CachePadded::default(),
             freed: Notify::new(),

@@ -16,6 +16,7 @@ use super::activity_flag::ActivityFlag;
 use crate::atomic::AtomicU32;
 use crate::counters::{Counter, PerWorker, TargetCounters, TargetTotals, in_flight};
 use crate::pools::down_signal::DownSignal;
+use crate::pools::error_streak::ErrorStreak;
 use crate::pools::idle_connections::{IdleConnections, IdlePermit, PassedConnection, WaitingProbe};
 use crate::pools::shared_limit::SharedLimit;
 use crate::pools::timeout_history::TimeoutHistory;
@@ -355,6 +356,7 @@ pub struct TargetLive {
     pub(crate) failures_in_a_row: AtomicU32,
     /// Consecutive responses that failed after their heads.
     pub(crate) broken_in_a_row: AtomicU32,
+    pub(crate) error_streak: ErrorStreak,
     /// Its recent timeouts.
     pub(crate) timeouts: TimeoutHistory,
     /// Why the last attempt failed, as an index into [`Reason::ALL`].
@@ -390,6 +392,7 @@ impl TargetLive {
             trials: AtomicU32::new(0),
             failures_in_a_row: AtomicU32::new(0),
             broken_in_a_row: AtomicU32::new(0),
+            error_streak: ErrorStreak::default(),
             timeouts: TimeoutHistory::default(),
             last_failure: AtomicU32::new(Reason::ConnectErrors as u32),
             last_available: AtomicU64::new(0),
@@ -539,6 +542,11 @@ impl TargetLive {
             sum.0[4] += failed_calls;
         }
         sum
+    }
+
+    /// Whether its latest responses are errors that neither one client nor one page explains.
+    pub fn is_at_fault(&self) -> bool {
+        self.error_streak.is_due_to_target()
     }
 
     /// How many replies were expected so far, and how many arrived, over all workers (UDP).

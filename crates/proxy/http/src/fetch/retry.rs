@@ -92,6 +92,14 @@ impl Fetch<'_> {
         upload: &Transfer,
         clock: &WaitClock,
     ) {
+        lease.record_in_streak(
+            response.status,
+            response.grpc_status,
+            &self.request.outgoing,
+            self.request.affinity_key.as_ref(),
+            || self.client_addr().ip(),
+        );
+
         if response.status >= 500 && clock.measures_latency(upload.moved()) {
             lease.attribute_server_error(&self.request.outgoing, self.client_addr().ip());
         }
