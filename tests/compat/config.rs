@@ -111,6 +111,7 @@ fn released_free_form_values_pass_check() {
         let authority = dir.write("ca.pem", &TestCa::new("values").pem());
         let config = dir.write("evenkeel.toml", &release.read("config-values.toml"));
         dir.write("secret", &"s".repeat(32));
+        dir.write("ranges.json", r#"{"hooks": ["192.0.2.0/24"]}"#);
         dir.write("blocked.txt", "192.0.2.0/24");
         let record = [("country_code", GeoValue::Text("DE")), ("asn", GeoValue::Text("AS64496"))];
         let database = geo_database(&[("192.0.2.0/24", GeoValue::Map(&record))]);
@@ -184,7 +185,12 @@ fn check_examples(release: Release, checked: &mut HashSet<String>) {
     let secret = "0123456789abcdef".repeat(2);
     let files = fs::read_dir(release.fixture("examples")).unwrap().map(Result::unwrap);
     let examples: Vec<_> = files.filter(|file| file.path().is_file()).collect();
-    assert_eq!(examples.len(), if release < Release::V0_4_0 { 57 } else { 60 });
+    let expected = match release {
+        Release::V0_1_0 | Release::V0_2_0 | Release::V0_3_0 => 57,
+        Release::V0_4_0 | Release::V0_5_0 => 60,
+        Release::V0_6_0 => 61,
+    };
+    assert_eq!(examples.len(), expected);
     for example in examples {
         let text = fs::read_to_string(example.path()).unwrap();
         let includes_files = text.contains("conf.d");

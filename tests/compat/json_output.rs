@@ -19,12 +19,14 @@ use crate::{admin_url, binary, command, stdout};
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
 /// Objects whose keys are data, such as reason strings.
-const MAPS: [&str; 8] = [
+const MAPS: [&str; 10] = [
     "[].connections_ended",
     "[].dropped",
     "[].errors",
+    "[].mean_us",
     "[].reasons",
     "[].requests_ended",
+    "[].statuses",
     ".tls.ciphers",
     ".tls.failures",
     ".tls.handshakes",
@@ -113,6 +115,8 @@ fn output_about_a_process_is_kept() {
         ("listeners", "/0"),
         ("pools", "/0"),
         ("routes", "/0"),
+        ("slow", "/clients/0"),
+        ("slow", "/paths/0"),
         ("slow", "/slowest/0"),
         ("targets", "/0"),
         ("errors", "/failed/0"),

@@ -6,8 +6,8 @@ use crate::surface::Surface;
 use crate::traffic::{AUTOMATIC_HTTPS, Traffic, start_router};
 
 /// Labels whose values come from a fixed set that is always exported. Queries depend on these values, too.
-const ENUMERATED_LABELS: [&str; 9] =
-    ["answer", "class", "end", "le", "phase", "result", "resumed", "state", "way"];
+const ENUMERATED_LABELS: [&str; 10] =
+    ["answer", "class", "end", "le", "phase", "result", "resumed", "severity", "state", "way"];
 
 fn scrape(proxy: &Evenkeel) -> String {
     proxy.admin.request("GET", "/metrics", "").text()

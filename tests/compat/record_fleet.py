@@ -63,12 +63,12 @@ def read_copy() -> dict[str, Any]:
 
 
 @contextlib.contextmanager
-def node(binary: pathlib.Path, config: str) -> Iterator[None]:
+def node(binary: pathlib.Path, config: str) -> Iterator[subprocess.Popen[bytes]]:
     pathlib.Path("node.toml").write_text(f'state_dir = "state"\nadmin.bind = "{SOCKETS}/admin.sock"\n{config}')
     process = subprocess.Popen([binary, "run", "node.toml"])
     try:
         time.sleep(3)
-        yield
+        yield process
     finally:
         process.kill()
         process.wait()
@@ -87,14 +87,14 @@ def writes() -> Iterator[dict[str, Any]]:
                 yield {"key": key, "has_lease": "lease" in entry, "value": json.loads(base64.b64decode(entry["value"]))}
 
 
-def record_with_etcd(binary: pathlib.Path, output: pathlib.Path) -> None:
+def record_with_etcd(binary: pathlib.Path, output: pathlib.Path, process: subprocess.Popen[bytes]) -> None:
     for line in COMMANDS:
         run(binary, line).check_returncode()
     # A deployment that fails leaves its probes in the node's report.
     assert run(binary, f"deploy app {SOCKETS}/missing.sock --timeout 2s").returncode == 1
 
     shutil.copyfile(COPY, output / "copy.json")
-    (output / "etcd.jsonl").write_text("".join(json.dumps(write) + "\n" for write in writes()))
+    recorded = list(writes())
 
     # Another node may store a configuration that is invalid on this node.
     document = read_copy()["document"]
@@ -104,6 +104,11 @@ def record_with_etcd(binary: pathlib.Path, output: pathlib.Path) -> None:
     etcdctl("put", "/evenkeel/default/shared/document", json.dumps({"version": 1, "content": document}))
     wait_until(lambda: read_copy()["valid_config"])
     shutil.copyfile(COPY, output / "copy-rejected.json")
+
+    process.terminate()
+    process.wait()
+    recorded += [write for write in writes() if "/stopped/" in write["key"]]
+    (output / "etcd.jsonl").write_text("".join(json.dumps(write) + "\n" for write in recorded))
 
 
 def record_with_url(binary: pathlib.Path, output: pathlib.Path) -> None:
@@ -139,8 +144,10 @@ def main(binary: pathlib.Path, output: pathlib.Path) -> None:
     etcd = subprocess.Popen(["etcd", "--listen-client-urls", ETCD, "--advertise-client-urls", ETCD], stderr=subprocess.DEVNULL)
     try:
         etcdctl("get", "/", "--dial-timeout=30s", "--command-timeout=30s")
-        with node(binary, f'{config}etcd = "{ETCD}"'):
-            record_with_etcd(binary, output)
+        # With a secret, the node reports its address for peers.
+        pathlib.Path("secret").write_text("0123456789abcdef" * 2)
+        with node(binary, f'{config}etcd = "{ETCD}"\nsecret.file = "secret"\nbind = "127.0.0.1:9910"') as process:
+            record_with_etcd(binary, output, process)
     finally:
         etcd.kill()
 

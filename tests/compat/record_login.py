@@ -1,8 +1,8 @@
-"""Records what a release gives to browsers: session cookies, and the cookie and `state` of a login that has begun.
+"""Records what a release gives to browsers: session and logout cookies, and the cookie and `state` of a login that has begun.
 
     unshare --net python3 tests/compat/record_login.py BINARY OUTPUT_FOLDER
 
-Runs BINARY with OUTPUT_FOLDER/evenkeel.toml against a mock provider. Both values expire some time after they were
+Runs BINARY with OUTPUT_FOLDER/evenkeel.toml against a mock provider. The values expire some time after they were
 issued, so libfaketime sets the clock of BINARY a century ahead.
 """
 
@@ -22,6 +22,7 @@ responses: dict[str, Any] = {
         "authorization_endpoint": f"{ISSUER}/authorize",
         "token_endpoint": f"{ISSUER}/token",
         "jwks_uri": f"{ISSUER}/keys",
+        "end_session_endpoint": f"{ISSUER}/logout",
     }
 }
 
@@ -68,7 +69,8 @@ def log_in(work: pathlib.Path, headers: dict[str, str]) -> dict[str, Any]:
     responses["/token"] = {"id_token": id_token(work, asked["nonce"]), "access_token": "access", "token_type": "Bearer"}
     callback = f"{urllib.parse.urlsplit(asked['redirect_uri']).path}?code=1&state={asked['state']}"
     completed = get(callback, {**headers, "cookie": cookie})
-    session = completed["set-cookie"].split(";")[0]
+    session, hint = (line.split(";")[0] for line in completed.get_all("set-cookie"))
+    logout = urllib.parse.urlsplit(callback).path.replace("callback", "logout")
 
     paths = ("/denied", "/missing", "/unverified")
     reasons = {path: get(path, {**headers, "cookie": session})["x-evenkeel-reason"] for path in paths}
@@ -80,6 +82,7 @@ def log_in(work: pathlib.Path, headers: dict[str, str]) -> dict[str, Any]:
         "location": completed["location"],
         "session": session,
         "reasons": reasons,
+        "logout": {"path": logout, "cookie": hint, "location": get(logout, {**headers, "cookie": hint})["location"]},
     }
 
 

@@ -10,11 +10,12 @@ pub(crate) enum Release {
     V0_3_0,
     V0_4_0,
     V0_5_0,
+    V0_6_0,
 }
 
 impl Release {
-    pub(crate) const ALL: [Self; 5] =
-        [Self::V0_1_0, Self::V0_2_0, Self::V0_3_0, Self::V0_4_0, Self::V0_5_0];
+    pub(crate) const ALL: [Self; 6] =
+        [Self::V0_1_0, Self::V0_2_0, Self::V0_3_0, Self::V0_4_0, Self::V0_5_0, Self::V0_6_0];
 
     /// `first`, and all later releases.
     pub(crate) fn since(first: Self) -> impl Iterator<Item = Self> {
@@ -28,6 +29,7 @@ impl Release {
             Self::V0_3_0 => "v0.3.0",
             Self::V0_4_0 => "v0.4.0",
             Self::V0_5_0 => "v0.5.0",
+            Self::V0_6_0 => "v0.6.0",
         }
     }
 
@@ -86,6 +88,11 @@ macro_rules! test_each_release {
             #[test]
             fn v0_5_0() {
                 super::$test(crate::release::Release::V0_5_0);
+            }
+
+            #[test]
+            fn v0_6_0() {
+                super::$test(crate::release::Release::V0_6_0);
             }
         }
     )+};

@@ -26,7 +26,7 @@ time = 'always'
 [access_log]
 path = '{dir}/access.log'
 format = '{format}'
-fields = ['user_agent', 'referer', 'request_id', 'ja4', 'proxy', 'unique_id']
+fields = ['user_agent', 'referer', 'request_id', 'ja4', 'proxy', 'unique_id', 'user']
 headers = ['x-tenant']
 [tracing]
 otlp = 'http://{closed}'
@@ -53,6 +53,7 @@ bind = '127.0.0.1:0'
 protocol = 'http'
 pool = 'app'
 scripts = 'mark'
+jwt.secret.env = 'SECRET'
 [script.mark]
 file = '{files}/mark.lua'
 [listener.https]
@@ -169,6 +170,10 @@ pub(crate) fn start_router() -> Option<Evenkeel> {
 const JWKS: &str =
     r#"{"keys":[{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#;
 
+/// A JWT for the subject `anna`, signed with `SECRET`.
+const TOKEN: &str = "eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhbm5hIiwiZXhwIjo0OTAwMDAwMDAwfQ.\
+    bLC5wsryPoIFr4d-brRoPAKTnIi9ZpBmwwhRhNJzwh0";
+
 fn udp_socket() -> UdpSocket {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
@@ -192,7 +197,11 @@ fn send_http(proxy: &Evenkeel) {
     // The response states no lifetime, so its log line also has a `cache_detail`.
     assert_eq!(Client::connect(proxy.listener_addr("cached")).get("/cached").status, 200);
 
-    assert_eq!(Client::connect(proxy.listener_addr("scripted")).get("/scripted").status, 200);
+    let mut client = Client::connect(proxy.listener_addr("scripted"));
+    client.send(format!(
+        "GET /scripted HTTP/1.1\r\nhost: a\r\nauthorization: Bearer {TOKEN}\r\n\r\n"
+    ));
+    assert_eq!(client.response("GET").status, 200);
 
     // A PROXY v2 header from 192.0.2.1:1 to 192.0.2.2:2, with the unique ID `id`.
     let mut client = Client::connect(proxy.listener_addr("proxied"));

@@ -8,8 +8,8 @@ use std::{env, fs};
 use crate::process::{cargo, execute, git, path_error};
 use crate::tidy::TaskResult;
 
-/// The commit of release 0.5.0.
-pub(crate) const LAST_RELEASE: &str = "1f08d2b8";
+/// The commit of release 0.6.0.
+pub(crate) const LAST_RELEASE: &str = "a62bc5dc";
 /// The path of the earlier binary. The tests read it; if it is already set, that binary is not
 /// built.
 const PREVIOUS_BINARY: &str = "EVENKEEL_PREVIOUS_BINARY";

@@ -6,7 +6,7 @@ use std::fs;
 
 use evenkeel_admin_api::TargetState;
 use evenkeel_testkit::{
-    Client, Etcd, Evenkeel, Launcher, TempDir, WAIT_TIMEOUT, need, reserve_port, wait_until,
+    Client, Etcd, Evenkeel, Launcher, Origin, TempDir, WAIT_TIMEOUT, need, reserve_port, wait_until,
 };
 use serde_json::Value;
 
@@ -52,10 +52,22 @@ fn a_new_node_joins_a_released_fleet_and_rolls_it_back() {
         // A release rejects a document with further fields, so the node must add none.
         let path = state.path().join(COPY);
         wait_until("the copy", WAIT_TIMEOUT, || path.exists());
-        let stored: Value = fs::read_to_string(path).unwrap().parse().unwrap();
+        let mut stored: Value = fs::read_to_string(path).unwrap().parse().unwrap();
+        // Beside the document, the node soon notes the address that the recorded node has reported.
+        if release >= Release::V0_6_0
+            && let Some(peers) = stored["content"].as_object_mut().unwrap().remove("peers")
+        {
+            assert_eq!(peers, serde_json::json!(["127.0.0.1:9910"]));
+        }
         assert_eq!(stored, release.read("fleet/copy.json").parse::<Value>().unwrap());
 
-        let status = query(&node, &["fleet", "status"]);
+        let read_status = || query(&node, &["fleet", "status"]);
+        wait_until("a problem and a warning", WAIT_TIMEOUT, || {
+            let status = read_status();
+            status["nodes"][1]["problems"][0].is_object()
+                && status["status"]["warnings"][0].is_string()
+        });
+        let status = read_status();
         let mut surface = Surface::default();
         add_value(&mut surface, "fleet status", &status);
         surface.assert_compatible_since(Release::V0_5_0, "json/fleet.txt");
@@ -86,6 +98,27 @@ fn a_document_of_an_unknown_version_is_kept_and_the_copy_serves() {
     let mut change = command(&["maintenance", "off", "closed", "--api", &admin_url(&node)]);
     assert_eq!(change.output().unwrap().status.code(), Some(1));
     assert_eq!(etcd.control(&["get", key, "--print-value-only"]).trim(), later);
+}
+
+#[test]
+#[ignore = "second tier: needs etcd"]
+fn a_deployment_names_a_released_node_that_was_stopped() {
+    need!("etcd", "etcdctl");
+    for release in Release::since(Release::V0_6_0) {
+        let etcd = restore_etcd(release);
+        let writes = release.read("fleet/etcd.jsonl");
+        let stopped: Value = writes.lines().last().unwrap().parse().unwrap();
+        etcd.control(&["put", &plain(&stopped["key"]), &stopped["value"].to_string()]);
+        etcd.control(&["del", "/evenkeel/default/nodes/lb1/report"]);
+
+        let state = TempDir::new();
+        let node = start_node(release, &state, &etcd.keys());
+        let origin = Origin::start("new");
+        let mut deploy =
+            command(&["deploy", "app", &origin.to_string(), "--api", &admin_url(&node)]);
+        let output = format!("{:?}", deploy.output().unwrap());
+        assert!(output.contains("node lb1 was stopped"), "{output}");
+    }
 }
 
 /// An etcd with the keys that remain after the recorded node has lost its lease.

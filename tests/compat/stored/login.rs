@@ -1,4 +1,4 @@
-//! What browsers hold across an upgrade: sessions, and logins that have begun.
+//! What browsers hold across an upgrade: sessions, logout cookies, and logins that have begun.
 //!
 //! The keys of cookies depend on the provider's address, so each test runs in its own network
 //! namespace, with a provider that repeats the responses from `record_login.py`.
@@ -15,7 +15,7 @@ use crate::surface::{members, plain};
 
 #[test]
 fn released_sessions_keep_their_users_and_rights() {
-    for_each_browser(|browser, origin| {
+    for_each_browser(Release::V0_5_0, |browser, origin| {
         let session = plain(&browser["session"]);
         for (path, reason) in members(&browser["reasons"]) {
             let response = get(browser, path, &session);
@@ -31,7 +31,7 @@ fn released_sessions_keep_their_users_and_rights() {
 
 #[test]
 fn a_login_that_a_release_has_begun_is_completed() {
-    for_each_browser(|browser, _| {
+    for_each_browser(Release::V0_5_0, |browser, _| {
         let response = get(browser, &plain(&browser["callback"]), &plain(&browser["cookie"]));
         assert_eq!(response.header("location"), browser["location"].as_str());
 
@@ -42,7 +42,7 @@ fn a_login_that_a_release_has_begun_is_completed() {
 
 #[test]
 fn a_session_of_an_unknown_version_leads_to_a_new_login() {
-    for_each_browser(|browser, origin| {
+    for_each_browser(Release::V0_5_0, |browser, origin| {
         // The first character has the upper bits of the version.
         let later = plain(&browser["session"]).replace("=A", "=B");
 
@@ -52,8 +52,20 @@ fn a_session_of_an_unknown_version_leads_to_a_new_login() {
     });
 }
 
-fn for_each_browser(check: impl Fn(&Value, &Origin) + Sync) {
-    for release in Release::since(Release::V0_5_0) {
+#[test]
+fn a_released_logout_cookie_gives_the_provider_its_token() {
+    for_each_browser(Release::V0_6_0, |browser, _| {
+        let logout = &browser["logout"];
+        let response = get(browser, &plain(&logout["path"]), &plain(&logout["cookie"]));
+        let location = response.header("location").unwrap();
+
+        assert_eq!(logout["location"], location);
+        assert!(location.contains(&plain(&browser["provider"]["/token"]["id_token"])));
+    });
+}
+
+fn for_each_browser(first: Release, check: impl Fn(&Value, &Origin) + Sync) {
+    for release in Release::since(first) {
         let browsers: Vec<Value> =
             serde_json::from_str(&release.read("login/browsers.json")).unwrap();
 

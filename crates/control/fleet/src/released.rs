@@ -9,10 +9,12 @@ use serde_json::Value;
 
 use crate::copy::LocalCopy;
 use crate::document::{Document, decode, encode};
-use crate::records::{EarlierConfig, Proposal, Report, Rollout};
+use crate::records::{EarlierConfig, Proposal, Report, Rollout, StoppedNode};
 
-const RELEASES: [&str; 1] =
-    [concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/compat/v0.5.0/fleet")];
+const RELEASES: [&str; 2] = [
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/compat/v0.5.0/fleet"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/compat/v0.6.0/fleet"),
+];
 
 /// Nodes of two releases read each other's values, so a value must also be written as it was.
 fn assert_round_trip<T: Serialize + DeserializeOwned>(released: &Value) {
@@ -35,13 +37,17 @@ fn every_value_in_etcd_is_read_whole() {
                 "shared/rollouts/app" => assert_round_trip::<Rollout>,
                 "nodes/lb1/lease" => assert_round_trip::<String>,
                 "nodes/lb1/report" => assert_round_trip::<Report>,
+                "stopped/lb1" => assert_round_trip::<StoppedNode>,
                 "history" => assert_round_trip::<EarlierConfig>,
                 _ => panic!("unknown key {key}"),
             };
             check(&write["value"]);
             kinds.insert(kind.to_owned());
         }
-        assert_eq!(kinds.len(), 6, "{kinds:?}");
+
+        // Release 0.5.0 has no records of stopped nodes.
+        let expected = if folder == RELEASES[0] { 6 } else { 7 };
+        assert_eq!(kinds.len(), expected, "{kinds:?}");
     }
 }
 
