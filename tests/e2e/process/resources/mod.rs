@@ -2,6 +2,7 @@
 
 mod churn;
 pub(crate) mod descriptors;
+mod documents;
 mod full_disk;
 mod limits;
 pub(crate) mod memory;

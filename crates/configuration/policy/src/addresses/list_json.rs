@@ -1,47 +1,148 @@
 //! Lists in JSON. Each publisher has its own layout, so every string that is a network counts.
+//!
+//! No tree is built, since that takes up to a hundred times the size of the text. A label may follow
+//! its address, so a first pass notes the labels of each object, and a second one takes the addresses.
 
-use ipnet::IpNet;
-use serde_json::{Deserializer, Value};
+use std::fmt;
 
-use super::list_text::{network, range};
+use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-/// The networks with all these labels, in one document or in one document per line.
+use super::list_text::{Entry, network, range};
+
+/// One bit for each label of `select`, which has at most eight.
+type LabelSet = u8;
+
+/// Passes on the entries with all these labels, from one document or from one document per line.
 ///
-/// The labels of a network are the names of the members that lead to it, and the other strings in the
+/// The labels of an entry are the names of the members that lead to it, and the other strings in the
 /// objects around it.
-pub(super) fn networks_in(text: &str, labels: &[String]) -> serde_json::Result<Vec<IpNet>> {
-    let documents: Vec<Value> =
-        Deserializer::from_str(text).into_iter().collect::<Result<_, _>>()?;
-    let labels: Vec<_> = labels.iter().map(String::as_str).collect();
+pub(super) fn read_json(
+    text: &str,
+    labels: &[String],
+    add: &mut dyn FnMut(Entry),
+) -> serde_json::Result<()> {
+    let mut scan = Scan { labels, object_labels: Vec::new(), next_object: 0, add: None };
+    let documents = scan.pass(text, Place::default())?;
 
-    let mut found = Vec::new();
-    for document in &documents {
-        collect(document, &labels, documents.len() > 1, &mut found);
-    }
-    Ok(found)
+    scan.add = Some(add);
+    let missing = scan.labels_where(|_| true);
+    scan.pass(text, Place { missing, is_in_list: documents > 1 })?;
+    Ok(())
 }
 
-/// `missing` has the labels that were not found on the way to `value`. The parser bounds the depth.
-fn collect(value: &Value, missing: &[&str], is_in_list: bool, found: &mut Vec<IpNet>) {
-    match value {
-        // An error message may name the address of its client.
-        Value::String(text) if missing.is_empty() && (is_in_list || text.contains('/')) => {
-            match text.split_once('-') {
-                Some((first, last)) => found.extend(range(first, last).unwrap_or_default()),
-                None => found.extend(network(text).ok()),
-            }
-        }
-        Value::Array(items) => items.iter().for_each(|item| collect(item, missing, true, found)),
-        Value::Object(members) => {
-            let mut missing = missing.to_vec();
-            missing.retain(|label| !members.values().any(|member| member == label));
+struct Scan<'s> {
+    labels: &'s [String],
+    /// The labels among the strings of each object, in the order in which the objects begin.
+    object_labels: Vec<LabelSet>,
+    next_object: usize,
+    /// `None` in the first pass.
+    add: Option<&'s mut dyn FnMut(Entry)>,
+}
 
-            for (name, member) in members {
-                let mut missing = missing.clone();
-                missing.retain(|label| label != name);
-                collect(member, &missing, is_in_list, found);
-            }
+/// Where a value is in its document.
+#[derive(Clone, Copy, Default)]
+struct Place {
+    /// The labels that were not found on the way.
+    missing: LabelSet,
+    is_in_list: bool,
+}
+
+/// Reads one value, and returns the labels that it equals. The parser bounds the depth.
+struct ValueReader<'r, 's> {
+    scan: &'r mut Scan<'s>,
+    place: Place,
+}
+
+impl Scan<'_> {
+    /// Returns the number of documents.
+    fn pass(&mut self, text: &str, place: Place) -> serde_json::Result<usize> {
+        self.next_object = 0;
+
+        // `Deserializer::end` would compute a position after each document, in quadratic time.
+        let mut parser = serde_json::Deserializer::from_str(text);
+        let mut documents = 0;
+        for document in serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>() {
+            document?;
+            ValueReader { scan: self, place }.deserialize(&mut parser)?;
+            documents += 1;
         }
-        _ => {}
+        Ok(documents)
+    }
+
+    fn labels_where(&self, matches: impl Fn(&str) -> bool) -> LabelSet {
+        self.labels.iter().fold(0, |set, label| (set << 1) | LabelSet::from(matches(label)))
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for ValueReader<'_, '_> {
+    type Value = LabelSet;
+
+    fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<LabelSet, D::Error> {
+        parser.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for ValueReader<'_, '_> {
+    type Value = LabelSet;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    fn visit_unit<E>(self) -> Result<LabelSet, E> {
+        Ok(0)
+    }
+
+    fn visit_bool<E>(self, _: bool) -> Result<LabelSet, E> {
+        Ok(0)
+    }
+
+    fn visit_i64<E>(self, _: i64) -> Result<LabelSet, E> {
+        Ok(0)
+    }
+
+    fn visit_u64<E>(self, _: u64) -> Result<LabelSet, E> {
+        Ok(0)
+    }
+
+    fn visit_f64<E>(self, _: f64) -> Result<LabelSet, E> {
+        Ok(0)
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<LabelSet, E> {
+        // An error message may name the address of its client.
+        if let Some(add) = &mut self.scan.add
+            && self.place.missing == 0
+            && (self.place.is_in_list || text.contains('/'))
+            && let Some(entry) = range(text).or_else(|| network(text).ok().map(Entry::from))
+        {
+            add(entry);
+        }
+        Ok(self.scan.labels_where(|label| label == text))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<LabelSet, A::Error> {
+        let place = Place { is_in_list: true, ..self.place };
+        while items.next_element_seed(ValueReader { scan: self.scan, place })?.is_some() {}
+        Ok(0)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<LabelSet, A::Error> {
+        let scan = self.scan;
+        let index = scan.next_object;
+        scan.next_object += 1;
+        if index == scan.object_labels.len() {
+            scan.object_labels.push(0);
+        }
+
+        while let Some(name) = members.next_key::<String>()? {
+            let mut place = self.place;
+            place.missing &=
+                !(scan.object_labels[index] | scan.labels_where(|label| label == name));
+
+            let labels = members.next_value_seed(ValueReader { scan, place })?;
+            scan.object_labels[index] |= labels;
+        }
+        Ok(0)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use ipnet::{IpNet, IpSubnets, Ipv4Subnets, Ipv6Subnets};
+use ipnet::IpNet;
 
 /// Why a line is no entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -15,16 +15,41 @@ pub enum EntryError {
     HostBits,
 }
 
-/// The networks of a line without its comment.
-pub(super) fn networks_of(line: &str) -> Result<Vec<IpNet>, EntryError> {
-    let words = line.split(|own: char| own.is_whitespace() || own == ',');
-    let error = match words.filter(|word| !word.is_empty()).map(network).collect() {
-        Ok(networks) => return Ok(networks),
-        Err(error) => error,
-    };
+/// The first and the last address of a network or a range. A range is never split into networks,
+/// because it may have hundreds of them.
+#[derive(Clone, Copy)]
+pub(super) enum Entry {
+    V4(u32, u32),
+    V6(u128, u128),
+}
 
-    let dashed = line.split_once('-').and_then(|(first, last)| range(first, last));
-    dashed.or_else(|| table_row(line)).ok_or(error)
+impl From<IpNet> for Entry {
+    fn from(network: IpNet) -> Self {
+        match network {
+            IpNet::V4(net) => Self::V4(net.network().to_bits(), net.broadcast().to_bits()),
+            IpNet::V6(net) => Self::V6(net.network().to_bits(), net.broadcast().to_bits()),
+        }
+    }
+}
+
+/// Passes on the entries of a line without its comment, unless any part of it is invalid.
+pub(super) fn read_line(line: &str, add: &mut dyn FnMut(Entry)) -> Result<(), EntryError> {
+    if let Some(entry) = network(line.trim()).ok().map(Entry::from).or_else(|| range(line)) {
+        add(entry);
+        return Ok(());
+    }
+
+    // A line may be as long as the document, so it is read twice instead of being collected.
+    match networks(line).find_map(Result::err) {
+        None => networks(line).flatten().for_each(|net| add(net.into())),
+        Some(error) => add(table_row(line).ok_or(error)?.into()),
+    }
+    Ok(())
+}
+
+fn networks(line: &str) -> impl Iterator<Item = Result<IpNet, EntryError>> {
+    let words = line.split(|own: char| own.is_whitespace() || own == ',');
+    words.filter(|word| !word.is_empty()).map(network)
 }
 
 /// An address or a network. Host bits are ignored, as CrowdSec and nginx do.
@@ -47,30 +72,30 @@ pub(super) fn network(word: &str) -> Result<IpNet, EntryError> {
 }
 
 /// A row whose first column is the entry, as in a geofeed, or whose first two are a range, as at DShield.
-fn table_row(line: &str) -> Option<Vec<IpNet>> {
-    let columns = line.split(['\t', ',']).map(|column| column.trim().trim_matches('"'));
-    let columns: Vec<_> = columns.collect();
+fn table_row(line: &str) -> Option<IpNet> {
+    let mut columns = line.split(['\t', ',']).map(|column| column.trim().trim_matches('"'));
+    let leading: Vec<_> = columns.clone().take(3).collect();
 
-    if let [first, last, length, ..] = columns[..]
+    if let [first, last, length] = leading[..]
         && let Ok(net) = network(&format!("{first}/{length}"))
         && last.parse() == Ok(net.broadcast())
     {
-        return Some(vec![net]);
+        return Some(net);
     }
 
     // The feeds of F5 have the prefix length in a column of its own.
-    if let [address, length, "bl" | "wl", ..] = columns[..]
+    if let [address, length, "bl" | "wl"] = leading[..]
         && !length.is_empty()
     {
-        return Some(vec![network(&format!("{address}/{length}")).ok()?]);
+        return network(&format!("{address}/{length}")).ok();
     }
 
     // A line with several entries, of which one is mistyped, must not pass for a row.
-    let (first, others) = columns.split_first()?;
-    if others.iter().any(|column| resembles_entry(column)) {
+    let first = columns.next()?;
+    if columns.any(resembles_entry) {
         return None;
     }
-    Some(vec![network(first).ok()?])
+    network(first).ok()
 }
 
 fn resembles_entry(column: &str) -> bool {
@@ -78,15 +103,16 @@ fn resembles_entry(column: &str) -> bool {
     has_octets || column.contains("::") || network(column).is_ok()
 }
 
-pub(super) fn range(first: &str, last: &str) -> Option<Vec<IpNet>> {
-    let networks: IpSubnets = match (first.trim().parse().ok()?, last.trim().parse().ok()?) {
+/// Two addresses with a dash between them.
+pub(super) fn range(text: &str) -> Option<Entry> {
+    let (first, last) = text.split_once('-')?;
+    match (first.trim().parse().ok()?, last.trim().parse().ok()?) {
         (IpAddr::V4(first), IpAddr::V4(last)) if first <= last => {
-            Ipv4Subnets::new(first, last, 0).into()
+            Some(Entry::V4(first.to_bits(), last.to_bits()))
         }
         (IpAddr::V6(first), IpAddr::V6(last)) if first <= last => {
-            Ipv6Subnets::new(first, last, 0).into()
+            Some(Entry::V6(first.to_bits(), last.to_bits()))
         }
-        _ => return None,
-    };
-    Some(networks.collect())
+        _ => None,
+    }
 }

@@ -4,10 +4,9 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use evenkeel_types::decode_text_lossy;
-use ipnet::{IpNet, Ipv4Subnets, Ipv6Subnets};
 
-use super::list_json::networks_in;
-use super::list_text::{EntryError, networks_of};
+use super::list_json::read_json;
+use super::list_text::{Entry, EntryError, read_line};
 
 /// Sorted ranges that do not overlap, so that a lookup is a binary search.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -47,14 +46,16 @@ impl AddressRanges {
         let text = decode_text_lossy(bytes);
         if !text.trim_start().starts_with(['{', '[']) {
             return if labels.is_empty() {
-                Self::parse(bytes)
+                Self::parse_lines(&text)
             } else {
                 Err(ListError::NothingSelected)
             };
         }
 
-        let networks = networks_in(&text, labels).map_err(|error| ListError::Json(error.line()))?;
-        if networks.is_empty() && text.trim() != "[]" {
+        let mut all = Self::default();
+        read_json(&text, labels, &mut |entry| all.add(entry))
+            .map_err(|error| ListError::Json(error.line()))?;
+        if all.entries == 0 && text.trim() != "[]" {
             return Err(if labels.is_empty() {
                 ListError::NoAddress
             } else {
@@ -62,8 +63,6 @@ impl AddressRanges {
             });
         }
 
-        let mut all = Self::default();
-        networks.into_iter().for_each(|network| all.add(network));
         Ok(all.merged())
     }
 
@@ -73,18 +72,19 @@ impl AddressRanges {
     /// # Errors
     /// If most lines are invalid, or the text is HTML. An error page must not become the list.
     pub fn parse(bytes: &[u8]) -> Result<Self, ListError> {
-        let text = decode_text_lossy(bytes);
+        Self::parse_lines(&decode_text_lossy(bytes))
+    }
+
+    fn parse_lines(text: &str) -> Result<Self, ListError> {
         let mut all = Self::default();
 
         let lines = text.lines().enumerate();
         for (index, line) in lines.flat_map(|(at, own)| own.split('\r').map(move |part| (at, part)))
         {
-            match networks_of(line.split(['#', ';']).next().unwrap_or_default()) {
-                Ok(networks) => networks.into_iter().for_each(|network| all.add(network)),
-                Err(error) => {
-                    all.skipped_lines += 1;
-                    all.first_skipped.get_or_insert(ListError::Line(index + 1, error));
-                }
+            let content = line.split(['#', ';']).next().unwrap_or_default();
+            if let Err(error) = read_line(content, &mut |entry| all.add(entry)) {
+                all.skipped_lines += 1;
+                all.first_skipped.get_or_insert(ListError::Line(index + 1, error));
             }
         }
 
@@ -115,7 +115,7 @@ impl AddressRanges {
         self.merged()
     }
 
-    /// How many entries its text had.
+    /// How many entries its text had. A range counts as the networks that cover it.
     pub fn entries(&self) -> usize {
         self.entries
     }
@@ -132,31 +132,66 @@ impl AddressRanges {
     fn merged(mut self) -> Self {
         merge(&mut self.v4);
         merge(&mut self.v6);
+        self.v4.shrink_to_fit();
+        self.v6.shrink_to_fit();
         self
     }
 
-    fn add(&mut self, network: IpNet) {
-        self.entries += 1;
-        match network {
-            IpNet::V4(net) => self.v4.push((net.network().to_bits(), net.broadcast().to_bits())),
-            IpNet::V6(net) => self.v6.push((net.network().to_bits(), net.broadcast().to_bits())),
+    fn add(&mut self, entry: Entry) {
+        match entry {
+            Entry::V4(first, last) => {
+                self.entries += network_count(first.into(), last.into());
+                push(&mut self.v4, (first, last));
+            }
+            Entry::V6(first, last) => {
+                self.entries += network_count(first, last);
+                push(&mut self.v6, (first, last));
+            }
         }
     }
 }
 
-/// One network on each line.
+/// One network or range on each line.
 impl fmt::Display for AddressRanges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for &(first, last) in &self.v4 {
-            let mut networks = Ipv4Subnets::new(Ipv4Addr::from(first), Ipv4Addr::from(last), 0);
-            networks.try_for_each(|network| writeln!(f, "{network}"))?;
+            let address = Ipv4Addr::from(first);
+            match network_count(first.into(), last.into()) {
+                1 => writeln!(f, "{address}/{}", (first ^ last).leading_zeros())?,
+                _ => writeln!(f, "{address}-{}", Ipv4Addr::from(last))?,
+            }
         }
         for &(first, last) in &self.v6 {
-            let mut networks = Ipv6Subnets::new(Ipv6Addr::from(first), Ipv6Addr::from(last), 0);
-            networks.try_for_each(|network| writeln!(f, "{network}"))?;
+            let address = Ipv6Addr::from(first);
+            match network_count(first, last) {
+                1 => writeln!(f, "{address}/{}", (first ^ last).leading_zeros())?,
+                _ => writeln!(f, "{address}-{}", Ipv6Addr::from(last))?,
+            }
         }
         Ok(())
     }
+}
+
+/// The least number of networks that cover exactly this range.
+fn network_count(first: u128, last: u128) -> usize {
+    let Some(bit) = (first ^ last).checked_ilog2() else { return 1 };
+
+    // On each side of the most aligned address, every bit of the length is one network.
+    let middle = (last >> bit) << bit;
+    let lengths = [middle - first, last - middle + 1];
+    if lengths == [1 << bit; 2] {
+        return 1;
+    }
+    (lengths[0].count_ones() + lengths[1].count_ones()) as usize
+}
+
+/// Merges before the vector grows, so that repeated entries take no memory.
+fn push<T: Ord + Copy>(ranges: &mut Vec<(T, T)>, range: (T, T)) {
+    if ranges.len() == ranges.capacity() {
+        merge(ranges);
+        ranges.reserve(ranges.len() / 2);
+    }
+    ranges.push(range);
 }
 
 fn merge<T: Ord + Copy>(ranges: &mut Vec<(T, T)>) {
@@ -168,7 +203,6 @@ fn merge<T: Ord + Copy>(ranges: &mut Vec<(T, T)>) {
         }
         overlaps
     });
-    ranges.shrink_to_fit();
 }
 
 #[inline]
@@ -180,6 +214,7 @@ fn has<T: Ord + Copy>(ranges: &[(T, T)], value: T) -> bool {
 #[cfg(test)]
 mod tests {
     use evenkeel_types::SplitMix64;
+    use ipnet::{IpNet, Ipv4Subnets};
 
     use super::*;
 
@@ -233,7 +268,7 @@ mod tests {
             ("192.0.2.1\t7", "192.0.2.1/32\n"),
             ("192.0.2.0/27,GB,GB-EN,London,", "192.0.2.0/27\n"),
             ("192.0.2.0\t192.0.2.255\t24\t342\tA-NET\tUS\ta@a.test", "192.0.2.0/24\n"),
-            ("192.0.2.1 - 192.0.2.3", "192.0.2.1/32\n192.0.2.2/31\n"),
+            ("192.0.2.1 - 192.0.2.3", "192.0.2.1-192.0.2.3\n"),
         ] {
             let ranges = AddressRanges::parse(text.as_bytes()).unwrap();
             assert_eq!((&*ranges.to_string(), ranges.skipped()), (expected, None));
@@ -273,5 +308,20 @@ mod tests {
             let error = ListError::Line(line, EntryError::Syntax);
             assert_eq!(AddressRanges::parse(text.as_bytes()), Err(error));
         }
+    }
+
+    #[test]
+    fn a_range_counts_as_its_networks_and_is_printed_in_one_line() {
+        for first in (0..34).map(Ipv4Addr::from_bits) {
+            for last in (first.to_bits()..34).map(Ipv4Addr::from_bits) {
+                let ranges = AddressRanges::parse(format!("{first}-{last}").as_bytes()).unwrap();
+                assert_eq!(ranges.entries(), Ipv4Subnets::new(first, last, 0).count());
+
+                let printed = ranges.to_string();
+                assert_eq!(printed.lines().count(), 1);
+                assert_eq!(AddressRanges::parse(printed.as_bytes()), Ok(ranges));
+            }
+        }
+        assert_eq!(network_count(1, u128::MAX - 1), 254);
     }
 }

@@ -1,6 +1,7 @@
 //! The last valid content of a list from URLs, for the next start.
 //!
-//! The file is `NAME.list.txt`: a comment with the version and a hash of the URLs, then the networks.
+//! The file is `NAME.list.txt`: a comment with the version and a hash of the URLs, then the networks
+//! and ranges.
 
 use std::io;
 use std::path::Path;

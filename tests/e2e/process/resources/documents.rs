@@ -1,0 +1,56 @@
+//! A fetched document takes little memory, whatever it contains.
+
+use evenkeel_testkit::{
+    Client, Config, Evenkeel, ScriptedServer, TempDir, WAIT_TIMEOUT, wait_until,
+};
+
+use crate::support::start;
+
+fn serving(body: &str) -> ScriptedServer {
+    let head = format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}", body.len());
+    ScriptedServer::responding_with(format!("{head}\r\n\r\n{body}"))
+}
+
+/// A list in JSON whose tree would take about 280 MB. It has fewer than a million values.
+fn tiny_objects() -> String {
+    let nested = format!("{}0{},", r#"{"":"#.repeat(20), "}".repeat(20));
+    format!(r#"[{}"127.0.0.1"]"#, nested.repeat(22_000))
+}
+
+#[track_caller]
+fn assert_small(proxy: &Evenkeel) {
+    let peak = proxy.peak_memory_bytes();
+    assert!(peak < 100 << 20, "{} MiB", peak >> 20);
+}
+
+/// The server has a list with the address of this machine.
+#[track_caller]
+fn assert_list_is_used(server: &ScriptedServer) {
+    let state = TempDir::new();
+    let config = Config::http()
+        .top_level(format!("state_dir = {:?}", state.path()))
+        .route("path = '/'", "respond.status = 200\nallow = 'list:a'")
+        .append(format!("[list.a]\nurl = 'http://{server}/'"));
+    let proxy = start(config);
+
+    wait_until("the stored list", 3 * WAIT_TIMEOUT, || state.path().join("a.list.txt").exists());
+    assert_eq!(Client::connect(proxy.web()).get("/").status, 200);
+    assert_small(&proxy);
+}
+
+#[test]
+fn a_list_of_tiny_objects_is_used() {
+    assert_list_is_used(&serving(&tiny_objects()));
+}
+
+#[test]
+fn a_list_of_wide_ranges_is_used() {
+    let ranges: Vec<_> = (1..30_000).map(|at| format!("{at:x}::1-{at:x}:ffff::")).collect();
+    assert_list_is_used(&serving(&format!("127.0.0.1\n{}", ranges.join("\n"))));
+}
+
+#[test]
+#[ignore = "second tier: takes long"]
+fn a_list_with_millions_of_columns_is_used() {
+    assert_list_is_used(&serving(&format!("127.0.0.1,a{}", ",".repeat(6_000_000))));
+}
