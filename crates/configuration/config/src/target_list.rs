@@ -8,6 +8,7 @@ use evenkeel_types::{MAX_NAME_BYTES, TargetName, TextError, decode_text};
 use serde_json::{Map, Value as Json, json};
 
 use crate::Target;
+use crate::json_budget::{JsonBudget, JsonTooLarge};
 use crate::sections::pool::pools::POOL;
 use crate::sections::pool::targets::{LISTING, ListingKeys, Schemes, TARGET, target};
 use evenkeel_schema::diagnostics::problem::{PendingDiagnostic, Position};
@@ -42,6 +43,9 @@ pub enum TargetListError {
     /// Parsing the document would take too much memory.
     #[error(transparent)]
     TooLarge(#[from] TooManyValues),
+    /// The same, because of its many objects or lists.
+    #[error(transparent)]
+    OverBudget(#[from] JsonTooLarge),
     /// The document is not TOML, or not JSON.
     #[error("{0}")]
     Syntax(String),
@@ -139,7 +143,8 @@ impl TargetList {
     }
 }
 
-/// Parses JSON from another program, unless it has more than `max_values` keys and values.
+/// Parses JSON from another program, unless it has more than `max_values` keys and values, or
+/// exceeds [`JsonBudget::for_listings`].
 ///
 /// # Errors
 /// Why it cannot be used, in one line.
@@ -147,6 +152,7 @@ impl TargetList {
 pub fn parse_json(text: &[u8], max_values: usize) -> Result<Json, TargetListError> {
     let text = decode_text(text)?;
     check_json_values(&text, max_values)?;
+    JsonBudget::for_listings().spend(text.as_bytes())?;
     serde_json::from_str(&text)
         .map_err(|error| TargetListError::Syntax(format!("it is not JSON: {error}")))
 }

@@ -3,9 +3,10 @@
 use std::time::{Duration, SystemTime};
 
 use evenkeel_config::limits::MAX_FILE_BYTES;
-use evenkeel_config::{ServiceUrl, ServiceUrlTls, redirected_url};
+use evenkeel_config::{JsonBudget, ServiceUrl, ServiceUrlTls, redirected_url};
 use evenkeel_discovery::{NameResolver, RemoteService};
 use evenkeel_http_client::{Bytes, Error, Response, StatusCode, retry_after};
+use evenkeel_types::decode_text_lossy;
 use tokio::task::JoinError;
 use tokio::time::timeout;
 
@@ -13,7 +14,7 @@ const MAX_REDIRECTS: usize = 5;
 const MAX_ERROR_BYTES: usize = 256;
 const ERROR_BODY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Servers such as kube-apiserver respond with 406 unless their type is listed.
-pub(super) const JSON: &str = "application/json, application/jwk-set+json, */*;q=0.1";
+const JSON: &str = "application/json, application/jwk-set+json, */*;q=0.1";
 
 /// A response body, and its URL after redirects.
 pub(super) struct Document {
@@ -83,6 +84,19 @@ pub(super) async fn get(
         url = redirected_url(&url, location, redirect_tls).map_err(|error| error.to_string())?;
     }
     Err(format!("it redirects more than {MAX_REDIRECTS} times").into())
+}
+
+/// Like [`get`], for a document that is parsed into a tree.
+pub(super) async fn get_json(
+    url: ServiceUrl,
+    redirect_tls: Option<&ServiceUrlTls>,
+    names: &NameResolver,
+    advice: &(dyn Fn(&ServiceUrl, &Error) -> &'static str + Sync),
+) -> Result<Document, DocumentError> {
+    let document = get(url, redirect_tls, names, JSON, advice).await?;
+    let fits = JsonBudget::for_messages().spend(decode_text_lossy(&document.body).as_bytes());
+    fits.map_err(|error| error.to_string())?;
+    Ok(document)
 }
 
 async fn short_body(response: Response) -> Option<Bytes> {

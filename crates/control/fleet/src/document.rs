@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evenkeel_config::Config;
+use evenkeel_config::{Config, JsonBudget};
 use evenkeel_deploy::{deployed_of_json, deployed_to_json};
 use evenkeel_state::{AdminState, DeployedPools, DeployedTargets, PoolEdit, continued_deployments};
 use serde::de::{DeserializeOwned, Error as _};
@@ -173,6 +173,7 @@ pub(crate) fn encode<T: Serialize>(content: &T) -> Vec<u8> {
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FormatError> {
+    JsonBudget::for_listings().spend(bytes)?;
     let Versioned { version, content } = serde_json::from_slice(bytes)?;
     if version != VERSION {
         return Err(FormatError::Version(version));

@@ -67,6 +67,8 @@ pub(crate) enum FormatError {
     Version(u64),
     #[error(transparent)]
     Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    TooLarge(#[from] evenkeel_config::JsonTooLarge),
 }
 
 impl StoreError {
@@ -125,7 +127,7 @@ fn advice(message: &str) -> &'static str {
 fn repair_advice(cause: &FormatError) -> &'static str {
     match cause {
         FormatError::Version(_) => "",
-        FormatError::Json(_) => {
+        FormatError::Json(_) | FormatError::TooLarge(_) => {
             "; unless a later release has written it, delete the key, and the nodes restore their copy"
         }
     }

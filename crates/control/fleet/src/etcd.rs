@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use data_encoding::BASE64;
-use evenkeel_config::{Fleet, ServiceUrl};
+use evenkeel_config::{Fleet, JsonBudget, ServiceUrl};
 use evenkeel_discovery::{NameResolver, RemoteService};
 use evenkeel_http_client::{Bytes, Connection, Error, Request, Response, header};
 use evenkeel_state::Registry;
@@ -308,6 +308,7 @@ impl Etcd {
 
         let status = response.status.as_u16();
         let (text, connection) = response.finish(MAX_RESPONSE_BYTES).await?;
+        JsonBudget::for_messages().spend(&text).map_err(|error| Error::Body(error.into()))?;
         *lock(&self.idle) = Some((url.clone(), connection));
         Ok((status, text))
     }
@@ -324,6 +325,7 @@ impl Watch {
         loop {
             while let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<_> = self.buffer.drain(..=end).collect();
+                JsonBudget::for_messages().spend(&line).map_err(|_| StoreError::WatchEnded)?;
                 let message: Value = serde_json::from_slice(&line).unwrap_or_default();
 
                 let result = &message["result"];

@@ -1,10 +1,10 @@
 //! A fetched document takes little memory, whatever it contains.
 
 use evenkeel_testkit::{
-    Client, Config, Evenkeel, ScriptedServer, TempDir, WAIT_TIMEOUT, wait_until,
+    ChildProcess, Client, Config, ScriptedServer, TempDir, WAIT_TIMEOUT, command, wait_until,
 };
 
-use crate::support::start;
+use crate::support::{binary, start};
 
 fn serving(body: &str) -> ScriptedServer {
     let head = format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}", body.len());
@@ -18,8 +18,8 @@ fn tiny_objects() -> String {
 }
 
 #[track_caller]
-fn assert_small(proxy: &Evenkeel) {
-    let peak = proxy.peak_memory_bytes();
+fn assert_small(process: &ChildProcess) {
+    let peak = process.peak_memory_bytes();
     assert!(peak < 100 << 20, "{} MiB", peak >> 20);
 }
 
@@ -53,4 +53,50 @@ fn a_list_of_wide_ranges_is_used() {
 #[ignore = "second tier: takes long"]
 fn a_list_with_millions_of_columns_is_used() {
     assert_list_is_used(&serving(&format!("127.0.0.1,a{}", ",".repeat(6_000_000))));
+}
+
+/// `URL` stands for a server that responds to every request with [`tiny_objects`].
+#[track_caller]
+fn assert_rejected(route: &str, tables: &str) {
+    let server = serving(&tiny_objects());
+    let config = Config::http()
+        .top_level("state_dir = '{dir}'\nadmin.bind = 'unix:{dir}/admin.sock'")
+        .route("path = '/'", format!("respond.status = 200\n{route}"))
+        .append(tables);
+    let config = config.to_string().replace("URL", &format!("http://{server}"));
+    let dir = TempDir::new();
+    let mut run = command(binary());
+    run.arg("run").arg(dir.write("evenkeel.toml", &config)).env("SECRET", "s".repeat(32));
+
+    // A node of a fleet does not become ready without its configuration.
+    let process = ChildProcess::spawn(run).unwrap();
+    let report = process.wait_stderr("its JSON would take more than", WAIT_TIMEOUT);
+    assert_small(&process);
+    assert!(report.is_some(), "{}", process.stderr());
+}
+
+#[test]
+fn a_key_set_of_tiny_objects_is_rejected() {
+    assert_rejected("jwt = { jwks = 'URL/keys', issuer = 'a', audience = 'a' }", "");
+}
+
+#[test]
+fn openid_metadata_of_tiny_objects_is_rejected() {
+    assert_rejected("jwt = { openid = 'URL', audience = 'a' }", "");
+    assert_rejected(
+        "login = { provider = 'a', emails = '*@a.test' }",
+        "[login.a]\nopenid = 'URL'\nclient_id = 'a'\nclient_secret.env = 'SECRET'",
+    );
+}
+
+#[test]
+fn a_listing_of_tiny_objects_is_rejected() {
+    for source in ["http = 'URL'", "consul = 'URL/web'", "docker = 'URL'"] {
+        assert_rejected("", &format!("[pool.found]\ndiscover.{source}"));
+    }
+}
+
+#[test]
+fn a_response_of_etcd_with_tiny_objects_is_rejected() {
+    assert_rejected("", "[fleet]\netcd = 'URL'\nnode = 'a'");
 }

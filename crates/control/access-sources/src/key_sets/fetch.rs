@@ -51,8 +51,7 @@ impl KeySetClient {
     async fn get(&self, url: ServiceUrl, source: &KeySource) -> Result<Document, String> {
         let advice = |url: &ServiceUrl, error: &Error| self.advice(url, error);
         let result =
-            document::get(url, source.redirect_tls.as_ref(), &self.names, document::JSON, &advice)
-                .await;
+            document::get_json(url, source.redirect_tls.as_ref(), &self.names, &advice).await;
         result.map_err(|error| error.message)
     }
 

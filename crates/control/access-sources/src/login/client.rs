@@ -8,7 +8,9 @@ use evenkeel_auth::login::{
     Attempt, AuthMethod, CompletedLogin, Identity, LoginError, Metadata, Prompt, Seed, Session,
     TokenRequest, Tokens,
 };
-use evenkeel_config::{Admission, LoginProvider, RouteLogin, ServiceUrl, redirected_url};
+use evenkeel_config::{
+    Admission, JsonBudget, LoginProvider, RouteLogin, ServiceUrl, redirected_url,
+};
 use evenkeel_discovery::{NameResolver, RemoteService};
 use evenkeel_http_client::{Bytes, Error, Request, Response};
 use evenkeel_state::ReturnedLogin;
@@ -281,13 +283,8 @@ impl ProviderClient {
 
     async fn get(&self, url: ServiceUrl) -> Result<Vec<u8>, LoginError> {
         let place = place_of(&url);
-        let getting = document::get(
-            url,
-            self.config.redirect_tls.as_ref(),
-            &self.names,
-            document::JSON,
-            &|_, _| "",
-        );
+        let getting =
+            document::get_json(url, self.config.redirect_tls.as_ref(), &self.names, &|_, _| "");
 
         let result = timeout(TIMEOUT, getting).await;
         let result = result.unwrap_or_else(|_| Err(Error::Timeout.to_string().into()));
@@ -330,7 +327,9 @@ impl Reply {
         let status = response.status.as_u16();
         let [date, location] =
             ["date", "location"].map(|name| response.header(name).map(str::to_owned));
-        Ok(Self { status, date, location, body: response.body(MAX_RESPONSE_BYTES).await? })
+        let body = response.body(MAX_RESPONSE_BYTES).await?;
+        JsonBudget::for_messages().spend(&body).map_err(|error| Error::Body(error.into()))?;
+        Ok(Self { status, date, location, body })
     }
 }
 

@@ -12,7 +12,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_config::{AskService, CertificateName, DnsChallenge, DnsProvider, ServiceUrl};
+use evenkeel_config::{
+    AskService, CertificateName, DnsChallenge, DnsProvider, JsonBudget, ServiceUrl,
+};
 use evenkeel_discovery::{NameResolver, RemoteService};
 use evenkeel_http_client::Bytes;
 use evenkeel_state::Registry;
@@ -159,6 +161,8 @@ impl HttpSender for SystemNetwork {
             *response.status_mut() = received.status;
             *response.headers_mut() = std::mem::take(&mut received.headers);
             *response.body_mut() = received.body(MAX_BODY_BYTES).await.map_err(failed)?;
+            let fits = JsonBudget::for_messages().spend(response.body());
+            fits.map_err(|error| failed(evenkeel_http_client::Error::Body(error.into())))?;
             Ok(response)
         })
     }

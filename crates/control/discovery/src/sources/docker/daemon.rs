@@ -3,10 +3,11 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use evenkeel_config::JsonBudget;
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_docker_labels::containers::{self, ContainerReader};
 use evenkeel_http_client::{Error, Response, percent_encode};
-use evenkeel_types::TargetAddr;
+use evenkeel_types::{TargetAddr, decode_text_lossy};
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, timeout_at};
 
@@ -109,16 +110,17 @@ impl Daemon {
         let mut filters = label.map_or_else(|| json!({}), |label| json!({ "label": [label] }));
         let response = self.get_filtered(&filters).await?;
         let is_podman = response.header("libpod-api-version").is_some();
-        let members = json_list(&response.body(MAX_FILE_BYTES).await?)?;
+        let mut budget = JsonBudget::for_listings();
+        let members = read_list(response, &mut budget).await?;
         // Podman before version 6 lists no health status, but can filter by it.
         let mut unhealthy = Vec::new();
         if is_podman && members.iter().all(|container| container["Health"].is_null()) {
             filters["health"] = json!(["starting", "unhealthy"]);
-            unhealthy = json_list(&self.get_filtered(&filters).await?.body(MAX_FILE_BYTES).await?)?;
+            unhealthy = read_list(self.get_filtered(&filters).await?, &mut budget).await?;
         }
         let mut all = Vec::new();
         if members.iter().any(|container| containers::network_owner(container).is_some()) {
-            all = json_list(&self.get("/containers/json").await?.body(MAX_FILE_BYTES).await?)?;
+            all = read_list(self.get("/containers/json").await?, &mut budget).await?;
         }
         let has_event = std::mem::take(&mut self.has_event);
         self.due = Instant::now() + if has_event { RECHECK_DELAY } else { RESYNC_INTERVAL };
@@ -160,9 +162,17 @@ impl EventStream {
             self.partial_line.clear();
         }
         let dead_container = |line: &[u8]| {
+            JsonBudget::for_messages().spend(line).ok()?;
             let event: Json = serde_json::from_slice(line).ok()?;
             event["Actor"]["ID"].as_str().filter(|_| event["Action"] == "die").map(str::to_owned)
         };
         Some(lines.split(|byte| *byte == b'\n').filter_map(dead_container).collect())
     }
+}
+
+/// The lists of one [`Listing`] are in memory together, so they share a budget.
+async fn read_list(response: Response, budget: &mut JsonBudget) -> Result<Vec<Json>, FetchError> {
+    let body = response.body(MAX_FILE_BYTES).await?;
+    budget.spend(decode_text_lossy(&body).as_bytes()).map_err(|error| error.to_string())?;
+    Ok(json_list(&body)?)
 }
