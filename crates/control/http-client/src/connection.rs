@@ -105,8 +105,15 @@ impl Response {
     /// # Errors
     /// [`Error::Body`].
     pub async fn finish(self, max_bytes: usize) -> Result<(Bytes, Connection), Error> {
-        let body = Limited::new(self.body, max_bytes).collect().await.map_err(Error::Body)?;
-        Ok((body.to_bytes(), self.connection))
+        // `collect` would keep each chunk with its read buffer, which the limit does not count.
+        let mut frames = Limited::new(self.body, max_bytes);
+        let mut body = Vec::new();
+        while let Some(frame) = frames.frame().await {
+            if let Some(data) = frame.map_err(Error::Body)?.data_ref() {
+                body.extend_from_slice(data);
+            }
+        }
+        Ok((body.into(), self.connection))
     }
 
     /// The next chunk of a possibly endless body; `None` at its end.
@@ -167,5 +174,22 @@ mod tests {
             };
             assert_eq!(read.await.unwrap_err().to_string(), text);
         }
+    }
+
+    #[test]
+    fn a_body_of_tiny_chunks_takes_little_memory() {
+        const BYTES: usize = 20_000;
+        let chunks = "1\r\na\r\n".repeat(BYTES);
+        let text =
+            format!("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n{chunks}0\r\n\r\n");
+        let responses = vec![&*text.leak()].leak();
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+
+        let read = async {
+            let response = connect(responses).await.send(Request::default()).await.unwrap();
+            assert_eq!(response.finish(BYTES).await.unwrap().0.len(), BYTES);
+        };
+        let peak = allocation_counter::measure(|| runtime.block_on(read)).bytes_max;
+        assert!(peak < 200_000, "{peak}");
     }
 }
