@@ -370,3 +370,10 @@ fn a_reload_tells_a_list_from_a_certificate_whatever_their_names() {
         assert!(!is_ok && text.contains(expected), "{text}");
     }
 }
+
+#[test]
+fn an_address_with_a_netmask_is_a_network() {
+    let dir = TempDir::new();
+    let file = dir.write("list.txt", "198.51.100.0 255.255.255.0\n");
+    assert!(is_listed(&start(config(&format!("file = {file:?}"))), OTHER));
+}

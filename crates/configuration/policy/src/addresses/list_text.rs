@@ -1,6 +1,7 @@
 //! The lines of a list in plain text.
 
-use std::net::IpAddr;
+use std::iter;
+use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::IpNet;
 
@@ -13,6 +14,9 @@ pub enum EntryError {
     /// The prefix length looks cut off.
     #[error("has a very large network with host bits set")]
     HostBits,
+    /// The bits of a netmask are not contiguous.
+    #[error("has an invalid netmask")]
+    Netmask,
 }
 
 /// The first and the last address of a network or a range. A range is never split into networks,
@@ -49,11 +53,42 @@ pub(super) fn read_line(line: &str, add: &mut dyn FnMut(Entry)) -> Result<(), En
 
 fn networks(line: &str) -> impl Iterator<Item = Result<IpNet, EntryError>> {
     let words = line.split(|own: char| own.is_whitespace() || own == ',');
-    words.filter(|word| !word.is_empty()).map(network)
+    let mut words = words.filter(|word| !word.is_empty()).peekable();
+
+    iter::from_fn(move || {
+        let word = words.next()?;
+        let Some(net) = words.peek().and_then(|mask| masked(word, mask)) else {
+            return Some(network(word));
+        };
+        words.next();
+        Some(net)
+    })
+}
+
+/// An IPv4 address with a netmask, or with Cisco's inverted mask. `None` if `mask` could be the
+/// address of a client, which none in `240.0.0.0/4` and `0.0.0.0/8` is.
+fn masked(address: &str, mask: &str) -> Option<Result<IpNet, EntryError>> {
+    let bits = match mask.parse::<Ipv4Addr>().ok()?.to_bits() {
+        bits @ 0xf000_0000.. => bits,
+        bits @ 1..=0x00ff_ffff => !bits,
+        _ => return None,
+    };
+    let address: Ipv4Addr = address.parse().ok()?;
+
+    if bits.leading_ones() != bits.count_ones() {
+        // Anything else is a reserved address, as in a list of bogons.
+        return mask.starts_with("255.").then_some(Err(EntryError::Netmask));
+    }
+    Some(network(&format!("{address}/{}", bits.leading_ones())))
 }
 
 /// An address or a network. Host bits are ignored, as CrowdSec and nginx do.
 pub(super) fn network(word: &str) -> Result<IpNet, EntryError> {
+    if let Some(net) = word.split_once(['/', ' ']).and_then(|(address, mask)| masked(address, mask))
+    {
+        return net;
+    }
+
     let single = || word.parse::<IpAddr>().map(IpNet::from);
     let mut net: IpNet = word.parse().or_else(|_| single()).map_err(|_| EntryError::Syntax)?;
 
@@ -92,10 +127,11 @@ fn table_row(line: &str) -> Option<IpNet> {
 
     // A line with several entries, of which one is mistyped, must not pass for a row.
     let first = columns.next()?;
-    if columns.any(resembles_entry) {
+    let with_mask = leading.get(1).and_then(|mask| masked(first, mask));
+    if columns.skip(usize::from(with_mask.is_some())).any(resembles_entry) {
         return None;
     }
-    network(first).ok()
+    with_mask.unwrap_or_else(|| network(first)).ok()
 }
 
 fn resembles_entry(column: &str) -> bool {

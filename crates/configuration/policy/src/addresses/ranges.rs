@@ -324,4 +324,23 @@ mod tests {
         }
         assert_eq!(network_count(1, u128::MAX - 1), 254);
     }
+
+    #[test]
+    fn a_netmask_belongs_to_the_address_before_it() {
+        for (text, expected) in [
+            ("198.51.100.0 255.255.255.0", "198.51.100.0/24"),
+            ("198.51.100.7\t 255.255.255.0 # a", "198.51.100.0/24"),
+            ("198.51.100.0/255.255.255.0", "198.51.100.0/24"),
+            ("198.51.100.0,255.255.255.0,office", "198.51.100.0/24"),
+            ("198.51.100.0 0.0.0.255", "198.51.100.0/24"),
+            ("10.0.0.0 255.0.0.0, ::1, 224.0.0.0 240.0.0.0", "10.0.0.0/8\n::1\n224.0.0.0/4"),
+            ("10.0.0.1 192.0.0.0 0.0.0.0", "10.0.0.1\n192.0.0.0\n0.0.0.0"),
+        ] {
+            let expected = AddressRanges::parse(expected.as_bytes()).unwrap();
+            assert_eq!(AddressRanges::parse(text.as_bytes()), Ok(expected), "{text}");
+        }
+
+        let error = ListError::Line(1, EntryError::Netmask);
+        assert_eq!(AddressRanges::parse(b"198.51.100.0 255.255.225.0"), Err(error));
+    }
 }
