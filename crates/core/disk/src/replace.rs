@@ -1,9 +1,9 @@
 //! Replaces files atomically, even in a folder in which others may write.
 
-use std::fs::{self, File, Metadata, Permissions};
+use std::fs::{self, File, Metadata};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, fchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use evenkeel_types::encode_like;
 
@@ -27,11 +27,11 @@ pub enum FileAccess {
     Umask,
     /// Mode 0600, from its creation on.
     Owner,
-    /// These, whatever the umask.
-    Exactly(Permissions),
-    /// The owner, the group and the mode of another file. The write fails with `PermissionDenied` if
-    /// this process cannot give a file to that owner.
-    Like(Box<Metadata>),
+    /// The mode and, on Linux, the ACL of this file, whatever the umask.
+    PermissionsOf(PathBuf),
+    /// The same, with its owner and group. The write fails with `PermissionDenied` if this process
+    /// cannot give a file to that owner.
+    Like(PathBuf),
 }
 
 /// Replaces a file by renaming, so that readers see either the old text or the new one, never a
@@ -43,30 +43,29 @@ pub fn replace_file(path: &Path, text: &str, options: &ReplaceOptions) -> io::Re
     replace_bytes(path, text.as_bytes(), options)
 }
 
-/// Gives a file of the user a new text, and keeps its encoding, owner, group, mode and hard links.
+/// Gives a file of the user a new text, and keeps its encoding, owner, group, mode, ACL and hard links.
 /// The file is replaced atomically where that is possible. If this process may write only the
-/// folder, the new file belongs to the process, and has the encoding and the mode of the old one.
+/// folder, the new file belongs to the process, and has the encoding and the permissions of the
+/// old one.
 ///
 /// # Errors
 /// If the file can neither be replaced nor written.
 pub fn rewrite_file(path: &Path, text: &str) -> io::Result<()> {
     let content = encode_like(text, &fs::read(path)?);
-    let metadata = path.metadata()?;
-    let permissions = metadata.permissions();
     let replace = |access| {
         replace_bytes(path, &content, &ReplaceOptions { access, ..ReplaceOptions::default() })
     };
 
-    if metadata.nlink() == 1 {
+    if path.metadata()?.nlink() == 1 {
         // A service may write its file but not the folder, and a mount cannot be replaced.
-        let replaced = replace(FileAccess::Like(Box::new(metadata)));
+        let replaced = replace(FileAccess::Like(path.to_owned()));
         if !replaced.as_ref().is_err_and(is_protected) {
             return replaced;
         }
     }
 
     match overwrite_file(path, &content) {
-        Err(error) if is_protected(&error) => replace(FileAccess::Exactly(permissions)),
+        Err(error) if is_protected(&error) => replace(FileAccess::PermissionsOf(path.to_owned())),
         written => written,
     }
 }
@@ -88,7 +87,7 @@ fn replace_bytes(path: &Path, content: &[u8], options: &ReplaceOptions) -> io::R
     let _ = fs::remove_file(&temporary);
 
     let replaced =
-        write_new(&temporary, content, options).and_then(|()| fs::rename(&temporary, path));
+        write_new(&temporary, path, content, options).and_then(|()| fs::rename(&temporary, path));
     if let Err(error) = replaced {
         let _ = fs::remove_file(&temporary);
         return Err(error);
@@ -118,26 +117,28 @@ fn overwrite_file(path: &Path, content: &[u8]) -> io::Result<()> {
     write(content).inspect_err(|_| drop(write(&old)))
 }
 
-fn write_new(path: &Path, content: &[u8], options: &ReplaceOptions) -> io::Result<()> {
+/// Writes the file that will be renamed to `path`.
+fn write_new(
+    temporary: &Path,
+    path: &Path,
+    content: &[u8],
+    options: &ReplaceOptions,
+) -> io::Result<()> {
     let mode = match options.access {
         FileAccess::Umask => 0o666,
-        FileAccess::Owner | FileAccess::Exactly(_) | FileAccess::Like(_) => 0o600,
+        FileAccess::Owner | FileAccess::PermissionsOf(_) | FileAccess::Like(_) => 0o600,
     };
-    let mut file = File::options().write(true).create_new(true).mode(mode).open(path)?;
-    match &options.access {
-        FileAccess::Umask | FileAccess::Owner => {}
-        FileAccess::Exactly(permissions) => file.set_permissions(permissions.clone())?,
-        FileAccess::Like(other) => {
-            let own = file.metadata()?;
-            if (own.uid(), own.gid()) != (other.uid(), other.gid()) {
-                // A filter of system calls may kill an unprivileged service that calls `chown`.
-                if own.uid() != 0 {
-                    return Err(io::ErrorKind::PermissionDenied.into());
-                }
-                fchown(&file, Some(other.uid()), Some(other.gid()))?;
-            }
-            file.set_permissions(other.permissions())?;
+    let mut file = File::options().write(true).create_new(true).mode(mode).open(temporary)?;
+
+    if let FileAccess::Like(model) = &options.access {
+        copy_owner(&model.metadata()?, &file)?;
+    }
+    if let FileAccess::Like(model) | FileAccess::PermissionsOf(model) = &options.access {
+        cfg_select! {
+            target_os = "linux" => { crate::acl::copy_acl(model, &file, model == path)?; }
+            _ => { let _ = path; }
         }
+        file.set_permissions(model.metadata()?.permissions())?;
     }
 
     file.write_all(content)?;
@@ -145,6 +146,19 @@ fn write_new(path: &Path, content: &[u8], options: &ReplaceOptions) -> io::Resul
         file.sync_all()?;
     }
     Ok(())
+}
+
+fn copy_owner(model: &Metadata, file: &File) -> io::Result<()> {
+    let own = file.metadata()?;
+    if (own.uid(), own.gid()) == (model.uid(), model.gid()) {
+        return Ok(());
+    }
+
+    // A filter of system calls may kill an unprivileged service that calls `chown`.
+    if own.uid() != 0 {
+        return Err(io::ErrorKind::PermissionDenied.into());
+    }
+    fchown(file, Some(model.uid()), Some(model.gid()))
 }
 
 #[cfg(test)]
@@ -160,7 +174,10 @@ mod tests {
         fs::create_dir_all(folder.join("taken")).unwrap();
         fs::write(folder.join("a.json.new"), "left by a crash").unwrap();
 
-        let shared = FileAccess::Exactly(Permissions::from_mode(0o664));
+        let model = folder.join("taken/model");
+        File::create(&model).unwrap().set_permissions(fs::Permissions::from_mode(0o664)).unwrap();
+
+        let shared = FileAccess::PermissionsOf(model);
         for (access, mode) in [(shared, 0o664), (FileAccess::Owner, 0o600)] {
             let options = ReplaceOptions { access, is_durable: true, is_only_writer: true };
             replace_file(&path, &mode.to_string(), &options).unwrap();
@@ -171,6 +188,36 @@ mod tests {
         replace_file(&folder.join("taken"), "", &ReplaceOptions::default()).unwrap_err();
 
         assert_eq!(fs::read_dir(&folder).unwrap().count(), 2);
+        fs::remove_dir_all(folder).unwrap();
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_rewritten_file_keeps_its_acl_and_gets_none_from_its_folder() {
+        use rustix::fs::{XattrFlags, getxattr, setxattr};
+
+        const NAME: &str = "system.posix_acl_access";
+        // The version, then `user::rw-`, `user:0:rw-`, `group::---`, `mask::rw-` and `other::---`.
+        let words: [u32; 11] = [2, 0x6_0001, !0, 0x6_0002, 0, 0x4, !0, 0x6_0010, !0, 0x20, !0];
+        let acl = words.map(u32::to_le_bytes).concat();
+        let acl_of = |path: &Path| {
+            let mut value = [0_u8; 44];
+            getxattr(path, NAME, &mut value).ok().map(|_| value.to_vec())
+        };
+
+        let folder = std::env::temp_dir().join(format!("evenkeel-acl-{}", std::process::id()));
+        let [shared, plain] = ["shared", "plain"].map(|name| folder.join(name));
+        fs::create_dir_all(&folder).unwrap();
+        fs::write(&shared, "old").unwrap();
+        fs::write(&plain, "old").unwrap();
+
+        // Not every file system has ACLs.
+        if setxattr(&shared, NAME, &acl, XattrFlags::empty()).is_ok() {
+            rewrite_file(&shared, "new").unwrap();
+            setxattr(&folder, "system.posix_acl_default", &acl, XattrFlags::empty()).unwrap();
+            rewrite_file(&plain, "new").unwrap();
+            assert_eq!([acl_of(&shared), acl_of(&plain)], [Some(acl), None]);
+        }
         fs::remove_dir_all(folder).unwrap();
     }
 }

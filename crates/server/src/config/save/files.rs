@@ -81,11 +81,10 @@ fn create(main: &Path, path: &Path, text: &str) -> io::Result<()> {
         fs::create_dir_all(folder)?;
     }
 
-    let metadata = main.metadata()?;
-    let permissions = metadata.permissions();
     let write =
         |access| replace_file(path, text, &ReplaceOptions { access, ..ReplaceOptions::default() });
-    write(FileAccess::Like(Box::new(metadata))).or_else(|_| write(FileAccess::Exactly(permissions)))
+    write(FileAccess::Like(main.to_owned()))
+        .or_else(|_| write(FileAccess::PermissionsOf(main.to_owned())))
 }
 
 fn name_of(main: &Path, file: &Path) -> String {

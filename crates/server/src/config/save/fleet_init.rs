@@ -158,7 +158,7 @@ fn check_same(
 /// Writes a file that the same users can read as `model`.
 fn write_like(path: &Path, text: &str, model: &Path) -> std::io::Result<()> {
     let metadata = fs::metadata(model)?;
-    let access = FileAccess::Exactly(metadata.permissions());
+    let access = FileAccess::PermissionsOf(model.to_owned());
     replace_file(
         path,
         text,
