@@ -54,7 +54,7 @@ pub fn check(path: &Path) -> Result<(Config, Hints), LoadError> {
 }
 
 /// The key and the error of each file with targets that discovery would reject. Skipped entries get
-/// hints. A missing file is no problem, since another program may have yet to write it.
+/// hints. A missing or empty file is no problem, since another program may have yet to write it.
 fn broken_target_files(
     config: &Config,
     main: &Path,
@@ -74,6 +74,11 @@ fn broken_target_files(
 
         let key = format!("pool.{}.discover.file", pool.name);
         match read_target_file(&file) {
+            Err(_) if is_placeholder(&file) => hints.push(PathHint {
+                key,
+                message: format!("{} is empty", file.display()),
+                advice: "the pool gets no targets from it until it has a list".to_owned(),
+            }),
             Err(error) => broken.push((key, error.to_string())),
             Ok(list) => hints.extend(list.skipped.iter().map(|entry| PathHint {
                 key: key.clone(),
@@ -83,6 +88,13 @@ fn broken_target_files(
         }
     }
     broken
+}
+
+/// Whether a file has only blank lines and comments.
+fn is_placeholder(file: &Path) -> bool {
+    read_regular(file, MAX_FILE_BYTES).is_ok_and(|text| {
+        text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#'))
+    })
 }
 
 /// The logs and pid file that could not be written on this machine, each as its configuration key

@@ -285,6 +285,8 @@ fn check_reads_the_file_of_targets() {
         ("targets = ['a:1'", false, "targets.toml: line 1: this is not TOML"),
         ("\ntargets\u{a0}= []", false, "targets.toml: line 2: this is a no-break space"),
         ("targets = ['a:1', 'b']", true, "this entry is skipped"),
+        ("", true, "targets.toml is empty"),
+        ("\u{feff}# Generated later.\r\n \r\n", true, "targets.toml is empty"),
     ] {
         dir.write("targets.toml", text);
         let (has_passed, output) = run_in(dir.path(), &["check", "main.toml"]);
