@@ -45,6 +45,8 @@ pub(crate) struct Attempt<'a> {
     pub(crate) methods: Vec<Method<'a>>,
     /// Order even if nothing can be stored, because expiry would be worse.
     pub(crate) is_overdue: bool,
+    /// The name is on demand and has no certificate yet, so a handshake may be waiting.
+    pub(crate) is_awaited: bool,
 }
 
 impl<'a> Attempt<'a> {
@@ -84,6 +86,7 @@ impl<'a> Attempt<'a> {
             claim: self.claim,
             is_superseded: self.is_superseded,
             dns_failures,
+            is_awaited: self.is_awaited,
         };
         match self.order(&cx).await {
             Ok(certificate) => {

@@ -50,6 +50,8 @@ pub(crate) struct SolverContext<'c> {
     pub(crate) claim: Option<&'c Claim>,
     /// How many validations with dns-01 have failed in a row.
     pub(crate) dns_failures: u32,
+    /// The name is on demand and has no certificate yet, so a handshake may be waiting.
+    pub(crate) is_awaited: bool,
 }
 
 /// The response of one order.
@@ -72,8 +74,7 @@ struct ExternalRecord<'s> {
 impl ExternalRecord<'_> {
     /// A name and its wildcard have one record, and the CA would find the first value in its cache. So
     /// the claim is kept until that value will have expired when the next order, on any node, is validated.
-    fn release_after_caches(self) {
-        let delay = self.dns.propagation_delay;
+    fn release_after_caches(self, delay: Duration) {
         if let Some(claim) = self.claim
             && !delay.is_zero()
         {
@@ -97,7 +98,7 @@ impl<'s> Solver<'s> {
             let was_known = self.note(record).await;
             let added = self.update_record(record, Action::Present).await;
             if added.is_ok() {
-                let delay = propagation_delay(record.dns, self.cx.dns_failures);
+                let delay = grown_delay(self.base_delay(record.dns), self.cx.dns_failures);
                 debug!(record = %record.txt.name, ?delay, "waiting before the validation");
                 sleep(delay).await;
             }
@@ -162,7 +163,8 @@ impl<'s> Solver<'s> {
             Err(error) => warn!("the TXT record {} was not removed: {error}", record.txt.name),
         }
         if record.is_published {
-            record.release_after_caches();
+            let delay = self.base_delay(record.dns);
+            record.release_after_caches(delay);
         }
     }
 
@@ -199,6 +201,13 @@ impl<'s> Solver<'s> {
         blocking(move || note.forget(&root)).await;
     }
 
+    fn base_delay(&self, dns: &DnsChallenge) -> Duration {
+        if self.cx.is_awaited && self.cx.dns_failures == 0 {
+            return dns.first_delay_on_demand();
+        }
+        dns.propagation_delay
+    }
+
     fn network(&self) -> &'s dyn Network {
         &*self.cx.transport.network
     }
@@ -214,9 +223,9 @@ pub(crate) async fn claim_record(peers: &Peers, dns: &DnsChallenge, name: &Name)
 }
 
 /// The wait for the machines of an anycast name server that our own queries do not reach.
-fn propagation_delay(dns: &DnsChallenge, failures: u32) -> Duration {
-    let grown = dns.propagation_delay.saturating_mul(DELAY_FACTOR.saturating_pow(failures));
-    grown.min(MAX_GROWN_DELAY).max(dns.propagation_delay)
+fn grown_delay(base: Duration, failures: u32) -> Duration {
+    let grown = base.saturating_mul(DELAY_FACTOR.saturating_pow(failures));
+    grown.min(MAX_GROWN_DELAY).max(base)
 }
 
 fn tls_response(proof: &Proof<'_>) -> Result<ChallengeResponse, OrderError> {

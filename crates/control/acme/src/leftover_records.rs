@@ -106,7 +106,8 @@ impl LeftoverRecords {
         let certificates = self.registry.automatic_certificates();
         let is_managed = CertificateName::new(&record.certificate)
             .is_some_and(|name| certificates.status(&name).is_some());
-        let waits = dns.propagation_timeout + dns.propagation_delay.max(MAX_GROWN_DELAY);
+        let delay = dns.propagation_delay.max(dns.first_delay_on_demand());
+        let waits = dns.propagation_timeout + delay.max(MAX_GROWN_DELAY);
         let longest = waits.as_secs().cast_signed() + MAX_TIME_IN_USE;
 
         is_managed && unix_time() - record.added_at < longest

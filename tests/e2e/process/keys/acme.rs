@@ -76,6 +76,9 @@ impl Backends {
             "dns.propagation_delay" => {
                 (update(env), update(&format!("{env}, propagation_delay = '1s'")))
             }
+            "dns.on_demand_delay" => {
+                (update(env), update(&format!("{env}, on_demand_delay = '1s'")))
+            }
             "accept_terms" => {
                 let after = self.base().append("[issuer.a]\naccept_terms = true");
                 return Some(self.observable(after, |world| {

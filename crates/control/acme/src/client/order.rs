@@ -53,6 +53,8 @@ pub(crate) struct OrderContext<'c> {
     pub(crate) is_superseded: &'c AtomicBool,
     /// How many validations with dns-01 have failed in a row.
     pub(crate) dns_failures: u32,
+    /// The name is on demand and has no certificate yet, so a handshake may be waiting.
+    pub(crate) is_awaited: bool,
 }
 
 /// How a CA identifies a certificate (RFC 9773 §4.1).
@@ -101,9 +103,17 @@ impl OrderContext<'_> {
         kind: ChallengeKind,
         is_resumed: bool,
     ) -> Result<Certificate, OrderError> {
-        let Self { transport, root, challenges, peers, claim, dns_failures, .. } = *self;
-        let mut solver =
-            Solver::new(SolverContext { transport, root, challenges, peers, claim, dns_failures });
+        let Self { transport, root, challenges, peers, claim, dns_failures, is_awaited, .. } =
+            *self;
+        let mut solver = Solver::new(SolverContext {
+            transport,
+            root,
+            challenges,
+            peers,
+            claim,
+            dns_failures,
+            is_awaited,
+        });
         let mut validated = Ok(());
         if order.state().status == OrderStatus::Pending {
             validated = self.validate(order, kind, &mut solver).await;

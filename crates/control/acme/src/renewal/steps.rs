@@ -202,6 +202,7 @@ impl RenewalTask {
             is_overdue: self
                 .current()
                 .is_some_and(|(_, issued)| issued.overdue_at() <= unix_time()),
+            is_awaited: self.assignment.wanted.on_demand.is_some() && known.is_none(),
             methods: self.assignment.methods(issuer, &self.records.name),
             records: &mut self.records,
             challenges: &self.registry.automatic_certificates().challenges,

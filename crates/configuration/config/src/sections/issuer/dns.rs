@@ -12,6 +12,8 @@ use evenkeel_schema::values::service_url::{self, service_url_without_token};
 
 type DnsReader<'a> = Reader<'a, DnsChallengeKeys>;
 
+const DEFAULT_DELAY: Duration = seconds(15);
+
 section! {
     /// How the TXT record of a DNS-01 challenge is published, which wildcards need. Set one of
     /// `provider`, `listener`, `update` and `command`. A CNAME at `_acme-challenge` is followed. See
@@ -61,7 +63,10 @@ section! {
     /// CA is asked. The wait grows with each failed validation.
     /// Why this default: The CA may reach other machines behind the same anycast address, which get the
     /// record some seconds later.
-    pub propagation_delay: Duration = wait(seconds(15)).zero_is("never wait");
+    pub propagation_delay: Duration = wait(DEFAULT_DELAY).zero_is("never wait");
+    /// Replaces `propagation_delay` in the first validation of a name from `on_demand`, for which a
+    /// handshake waits. Without this key, it is `propagation_delay`, or `"0"` if that is 15 seconds.
+    pub on_demand_delay: Option<Duration> = inherited_wait().zero_is("do not wait");
 
     /// The content of `secret`.
     pub key: Option<Secret> => key;
@@ -113,6 +118,16 @@ impl DnsProvider {
 }
 
 impl DnsChallenge {
+    /// The wait before the first validation of a name on demand. The default of `propagation_delay`
+    /// would outlast the handshake.
+    pub fn first_delay_on_demand(&self) -> Duration {
+        match self.on_demand_delay {
+            Some(delay) => delay,
+            None if self.propagation_delay == DEFAULT_DELAY => Duration::ZERO,
+            None => self.propagation_delay,
+        }
+    }
+
     /// `None` for the provider's default.
     fn own_endpoint(&self) -> Option<&String> {
         let url = &self.endpoint.as_ref()?.url;
