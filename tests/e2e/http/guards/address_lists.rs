@@ -377,3 +377,49 @@ fn an_address_with_a_netmask_is_a_network() {
     let file = dir.write("list.txt", "198.51.100.0 255.255.255.0\n");
     assert!(is_listed(&start(config(&format!("file = {file:?}"))), OTHER));
 }
+
+#[test]
+fn an_error_that_names_an_address_ends_no_ban_even_after_an_upgrade_or_a_restart() {
+    let state = TempDir::new();
+    let server = serving(&format!(r#"{{"bans": ["{LISTED}"]}}"#));
+    let keys = format!("url = 'http://{server}/'\nrefresh = '1s'");
+    let config = |keys: &str| config(keys).top_level(format!("state_dir = {:?}", state.path()));
+    let assert_rejected = |proxy: &Evenkeel| {
+        wait_problem(proxy, "another shape");
+        assert_eq!([LISTED, OTHER].map(|client| is_listed(proxy, client)), [true, false]);
+    };
+
+    let proxy = start(config(&keys));
+    wait_until("the stored list", WAIT_TIMEOUT, || state.path().join("a.list.txt").exists());
+    publish(&server, 200, &format!(r#"{{"throttled": ["{OTHER}"]}}"#));
+    assert_rejected(&proxy);
+
+    publish(&server, 200, &format!("Slow down\n{OTHER}\n"));
+    proxy.signal(evenkeel_testkit::signal::SIGUSR2);
+    let _successor = NewProcess::wait(&proxy.admin, proxy.pid());
+    assert_rejected(&proxy);
+
+    let restarted = start(config(&keys));
+    assert_rejected(&restarted);
+    restarted.reload(config(&format!("{keys}\ncheck_shape = false")));
+    wait_until("list.NAME.check_shape", WAIT_TIMEOUT, || is_listed(&restarted, OTHER));
+}
+
+#[test]
+fn an_error_that_names_an_address_is_not_the_first_copy() {
+    let server = serving(&format!("Too many requests from\n{OTHER}\n"));
+    let proxy = start(config(&format!("url = 'http://{server}/'")));
+
+    assert_eq!([LISTED, OTHER].map(|client| statuses(&proxy, client)), [[403, 403]; 2]);
+    wait_problem(&proxy, "looks like an error message");
+}
+
+#[test]
+fn an_error_that_names_an_address_is_not_used_from_a_file() {
+    let dir = TempDir::new();
+    let proxy = start(config(&format!("file = {:?}", dir.write("list.txt", LISTED))));
+
+    dir.write("list.txt", &format!(r#"{{"errors": [{{"ip": "{OTHER}"}}]}}"#));
+    wait_problem(&proxy, "looks like an error message");
+    assert!(is_listed(&proxy, LISTED));
+}

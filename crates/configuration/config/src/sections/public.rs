@@ -71,12 +71,12 @@ pub use evenkeel_policy::{
     ClientAuth, ClientKey, Combination, Country, DEFAULT_BUFFER_BYTES, Effective, ErrorPages,
     ExternalFilter, FastCgi, ForwardAuth, FrontScript, Geo, GeoFile, Handshake, HeaderPatterns,
     HeaderUse, HostHandshake, IdentityHeaders, InheritedSetting, JwksLocation, Jwt, JwtRule,
-    KeySource, Live, LoginProvider, MappedRoutes, Mirror, NamePattern, NamePatternError,
-    OnFilterError, OpenId, Page, ParseClientKeyError, ParseTokenLocationError, Php, Policies,
-    PolicySecret, RateLimit, ResponseRewrite, Role, Route, RouteLogin, RouteSet, RouteTimeouts,
-    RoutedRequest, Script, ScriptCode, Served, ServedKind, SiteMembership, StaticFiles,
-    Subrequests, TokenLocation, Verdict, WrittenJwt, authentication_of, combination_of, guard_keys,
-    policy_roles,
+    KeySource, ListCopy, ListShape, Live, LoginProvider, MappedRoutes, Mirror, NamePattern,
+    NamePatternError, OnFilterError, OpenId, Page, ParseClientKeyError, ParseTokenLocationError,
+    Php, Policies, PolicySecret, RateLimit, ResponseRewrite, Role, Route, RouteLogin, RouteSet,
+    RouteTimeouts, RoutedRequest, Script, ScriptCode, Served, ServedKind, SiteMembership,
+    StaticFiles, Subrequests, TokenLocation, Verdict, WrittenJwt, authentication_of,
+    combination_of, guard_keys, policy_roles,
 };
 pub use evenkeel_schema::extension::{
     AsyncCallback, BoxError, CustomAlgorithm, CustomCheck, CustomDiscovery, DiscoveredTarget,

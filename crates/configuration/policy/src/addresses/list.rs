@@ -7,7 +7,7 @@ use std::time::Duration;
 use evenkeel_types::ListName;
 
 use super::live::Live;
-use super::ranges::AddressRanges;
+use super::ranges::{AddressRanges, ListCopy, ListError};
 use crate::redirects::{is_local, redirect_tls};
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::prelude::*;
@@ -36,6 +36,10 @@ section! {
     /// For a list in JSON: take only the addresses that have [all of these labels](../guides/address-lists.md#formats),
     /// such as `"CLOUDFRONT"`.
     pub select: Vec<String> = one_or_list(&LABEL, 8);
+    /// Reject a copy that [looks like an error message](../guides/address-lists.md#errors-that-name-an-address),
+    /// or that has another shape than the last copy from its URL.
+    /// Why this default: An error with status 200 that names an address would otherwise end all bans.
+    pub check_shape: bool = flag(true);
     /// How often the URLs are fetched.
     /// Why this default: Block lists change within minutes, and their servers are shared by many.
     pub refresh: Duration = time(seconds(1), seconds(7 * 86_400), seconds(300));
@@ -48,7 +52,7 @@ section! {
         reader.conflict(LIST.url, "a list needs either `file` or `url`", "write one of them");
     };
     let is_running = running.iter().any(|own| Some(&own.name) == name.as_ref() && own.file == file && own.select == select);
-    let (path, content) = file.as_ref().map(|file| read_file(reader, file, &select, is_running)).unzip();
+    let (path, content) = file.as_ref().map(|file| read_file(reader, file, &select, check_shape, is_running)).unzip();
     let is_plain = urls.iter().any(|url| url.tls.is_none());
     /// The table's name.
     pub name: ListName => name?;
@@ -64,6 +68,14 @@ impl AddressList {
     /// Its table, to print or to compare.
     pub fn tables(&self) -> Vec<TableEntries> {
         TableEntries::all(&["list", self.name.as_str()], |out| self.print(out))
+    }
+
+    /// Reads the content of its file, or of one of its URLs.
+    ///
+    /// # Errors
+    /// If that is no list.
+    pub fn parse_copy(&self, bytes: &[u8]) -> Result<ListCopy, ListError> {
+        parse_copy(bytes, &self.select, self.check_shape)
     }
 
     /// The file or the URLs of the list, as written, and the labels that it selects.
@@ -86,16 +98,27 @@ impl AddressList {
     }
 }
 
+fn parse_copy(bytes: &[u8], labels: &[String], check_shape: bool) -> Result<ListCopy, ListError> {
+    let copy = ListCopy::parse(bytes, labels)?;
+    if check_shape {
+        copy.check_content()?;
+    }
+    Ok(copy)
+}
+
 /// `is_running`: the process has content for it, so a broken file must not block a reload.
 fn read_file(
     reader: &Reader<'_, ListKeys>,
     file: &str,
     labels: &[String],
+    check_shape: bool,
     is_running: bool,
 ) -> (PathBuf, Option<AddressRanges>) {
     let (path, bytes) = reader.cx.source().data_file(file);
     let mut parsed = bytes.and_then(|bytes| {
-        AddressRanges::parse_published(&bytes, labels).map_err(|bad| bad.to_string())
+        parse_copy(&bytes, labels, check_shape)
+            .map(|copy| copy.ranges)
+            .map_err(|bad| bad.to_string())
     });
     let position = reader.key_position(LIST.file);
 

@@ -5,9 +5,14 @@
 
 use std::fmt;
 
+use evenkeel_balance::hash_bytes;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
+use super::list_shape::{ListShape, has_error_phrase};
 use super::list_text::{Entry, network, range};
+
+/// The form of an entry outside of all objects.
+const BARE_FORM: u64 = 1;
 
 /// One bit for each label of `select`, which has at most eight.
 type LabelSet = u8;
@@ -20,14 +25,21 @@ pub(super) fn read_json(
     text: &str,
     labels: &[String],
     add: &mut dyn FnMut(Entry),
-) -> serde_json::Result<()> {
-    let mut scan = Scan { labels, object_labels: Vec::new(), next_object: 0, add: None };
+) -> serde_json::Result<ListShape> {
+    let mut scan = Scan {
+        labels,
+        object_labels: Vec::new(),
+        next_object: 0,
+        add: None,
+        shape: ListShape::default(),
+    };
     let documents = scan.pass(text, Place::default())?;
 
     scan.add = Some(add);
+    scan.shape = ListShape::default();
     let missing = scan.labels_where(|_| true);
-    scan.pass(text, Place { missing, is_in_list: documents > 1 })?;
-    Ok(())
+    scan.pass(text, Place { missing, is_in_list: documents > 1, ..Place::default() })?;
+    Ok(scan.shape)
 }
 
 struct Scan<'s> {
@@ -35,6 +47,7 @@ struct Scan<'s> {
     /// The labels among the strings of each object, in the order in which the objects begin.
     object_labels: Vec<LabelSet>,
     next_object: usize,
+    shape: ListShape,
     /// `None` in the first pass.
     add: Option<&'s mut dyn FnMut(Entry)>,
 }
@@ -45,6 +58,39 @@ struct Place {
     /// The labels that were not found on the way.
     missing: LabelSet,
     is_in_list: bool,
+    /// A hash of the names of the members on the way; `None` outside of all objects.
+    path: Option<u64>,
+    /// That of the outermost member.
+    role: Role,
+    /// Whether the outermost object is one of a list.
+    is_in_record: bool,
+}
+
+/// What a member of an outermost object may say about the request.
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Role {
+    #[default]
+    Data,
+    Error,
+    Success,
+    Status,
+}
+
+impl Place {
+    fn member(mut self, name: &str) -> Self {
+        if self.path.is_none() {
+            self.is_in_record = self.is_in_list;
+            self.role = match &*name.to_ascii_lowercase() {
+                "error" | "errors" => Role::Error,
+                "success" | "ok" => Role::Success,
+                "status" | "code" | "message" | "detail" => Role::Status,
+                _ => Role::Data,
+            };
+        }
+
+        let outer = self.path.unwrap_or(0).rotate_left(1);
+        Self { path: Some(outer ^ hash_bytes(name.as_bytes())), ..self }
+    }
 }
 
 /// Reads one value, and returns the labels that it equals. The parser bounds the depth.
@@ -74,6 +120,17 @@ impl Scan<'_> {
     }
 }
 
+impl ValueReader<'_, '_> {
+    /// The error of a record may be the reason for its ban, so it only changes the shape.
+    fn note_error(&mut self) {
+        if self.place.is_in_record {
+            self.scan.shape.note_sentence("error");
+        } else {
+            self.scan.shape.has_error_member = true;
+        }
+    }
+}
+
 impl<'de> DeserializeSeed<'de> for ValueReader<'_, '_> {
     type Value = LabelSet;
 
@@ -93,7 +150,10 @@ impl<'de> Visitor<'de> for ValueReader<'_, '_> {
         Ok(0)
     }
 
-    fn visit_bool<E>(self, _: bool) -> Result<LabelSet, E> {
+    fn visit_bool<E>(mut self, value: bool) -> Result<LabelSet, E> {
+        if matches!((self.place.role, value), (Role::Error, true) | (Role::Success, false)) {
+            self.note_error();
+        }
         Ok(0)
     }
 
@@ -101,7 +161,10 @@ impl<'de> Visitor<'de> for ValueReader<'_, '_> {
         Ok(0)
     }
 
-    fn visit_u64<E>(self, _: u64) -> Result<LabelSet, E> {
+    fn visit_u64<E>(mut self, value: u64) -> Result<LabelSet, E> {
+        if matches!((self.place.role, value), (Role::Error, 1..) | (Role::Status, 400..600)) {
+            self.note_error();
+        }
         Ok(0)
     }
 
@@ -109,7 +172,13 @@ impl<'de> Visitor<'de> for ValueReader<'_, '_> {
         Ok(0)
     }
 
-    fn visit_str<E>(self, text: &str) -> Result<LabelSet, E> {
+    fn visit_str<E>(mut self, text: &str) -> Result<LabelSet, E> {
+        match self.place.role {
+            Role::Error if !matches!(text, "" | "0" | "false" | "none") => self.note_error(),
+            Role::Status if text == "fail" || has_error_phrase(text) => self.note_error(),
+            _ => {}
+        }
+
         // An error message may name the address of its client.
         if let Some(add) = &mut self.scan.add
             && self.place.missing == 0
@@ -117,6 +186,9 @@ impl<'de> Visitor<'de> for ValueReader<'_, '_> {
             && let Some(entry) = range(text).or_else(|| network(text).ok().map(Entry::from))
         {
             add(entry);
+            self.scan.shape.note_form(self.place.path.unwrap_or(BARE_FORM));
+        } else if self.scan.add.is_some() && self.place.path.is_none() {
+            self.scan.shape.note_invalid(text);
         }
         Ok(self.scan.labels_where(|label| label == text))
     }
@@ -136,7 +208,7 @@ impl<'de> Visitor<'de> for ValueReader<'_, '_> {
         }
 
         while let Some(name) = members.next_key::<String>()? {
-            let mut place = self.place;
+            let mut place = self.place.member(&name);
             place.missing &=
                 !(scan.object_labels[index] | scan.labels_where(|label| label == name));
 

@@ -5,6 +5,7 @@ pub mod geo;
 pub mod group;
 pub mod list;
 mod list_json;
+pub(crate) mod list_shape;
 pub(crate) mod list_text;
 pub(crate) mod live;
 pub(crate) mod ranges;

@@ -6,7 +6,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use evenkeel_types::decode_text_lossy;
 
 use super::list_json::read_json;
+use super::list_shape::ListShape;
 use super::list_text::{Entry, EntryError, read_line};
+
+/// Begins a printed list. For a release that does not know this version, the line is a comment.
+const SHAPES_PREFIX: &str = "# shapes, version 1: ";
 
 /// Sorted ranges that do not overlap, so that a lookup is a binary search.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -16,6 +20,8 @@ pub struct AddressRanges {
     entries: usize,
     skipped_lines: usize,
     first_skipped: Option<ListError>,
+    /// For each URL, that of its last copy with entries.
+    shapes: Vec<Option<ListShape>>,
 }
 
 /// Why a text is no list. The message quotes nothing, since the file may be a secret that was named by
@@ -34,15 +40,31 @@ pub enum ListError {
     /// A label may be mistyped.
     #[error("no address has all labels of `select`, which needs JSON")]
     NothingSelected,
+    /// The text has an address, but also the words or members of an error.
+    #[error("it looks like an error message; if it is the list, set `check_shape = false`")]
+    ErrorMessage,
+    /// The text may be an error message in other words.
+    #[error(
+        "it has another shape than the last copy, and other addresses; if it is the list, set `check_shape = false`"
+    )]
+    OtherShape,
 }
 
-impl AddressRanges {
-    /// Reads a list as it is published: in JSON, or as [lines](Self::parse). Of JSON, only the addresses
-    /// with all `labels` are taken.
+/// What a file or a URL had at one time.
+#[derive(Debug, Default)]
+pub struct ListCopy {
+    /// Its addresses.
+    pub ranges: AddressRanges,
+    shape: ListShape,
+}
+
+impl ListCopy {
+    /// Reads a list as it is published: in JSON, or as [lines](AddressRanges::parse). Of JSON, only the
+    /// addresses with all `labels` are taken.
     ///
     /// # Errors
     /// If the text is neither, or nothing has the labels.
-    pub fn parse_published(bytes: &[u8], labels: &[String]) -> Result<Self, ListError> {
+    pub fn parse(bytes: &[u8], labels: &[String]) -> Result<Self, ListError> {
         let text = decode_text_lossy(bytes);
         if !text.trim_start().starts_with(['{', '[']) {
             return if labels.is_empty() {
@@ -52,8 +74,8 @@ impl AddressRanges {
             };
         }
 
-        let mut all = Self::default();
-        read_json(&text, labels, &mut |entry| all.add(entry))
+        let mut all = AddressRanges::default();
+        let shape = read_json(&text, labels, &mut |entry| all.add(entry))
             .map_err(|error| ListError::Json(error.line()))?;
         if all.entries == 0 && text.trim() != "[]" {
             return Err(if labels.is_empty() {
@@ -62,37 +84,89 @@ impl AddressRanges {
                 ListError::NothingSelected
             });
         }
-
-        Ok(all.merged())
+        Ok(Self::new(all, shape))
     }
 
-    /// Reads lines with addresses, networks or ranges. `#` and `;` begin a comment. Invalid lines are
-    /// [skipped](Self::skipped), so that one of them cannot hold back all later bans.
-    ///
-    /// # Errors
-    /// If most lines are invalid, or the text is HTML. An error page must not become the list.
-    pub fn parse(bytes: &[u8]) -> Result<Self, ListError> {
-        Self::parse_lines(&decode_text_lossy(bytes))
+    pub(super) fn check_content(&self) -> Result<(), ListError> {
+        if self.shape.is_error_message() { Err(ListError::ErrorMessage) } else { Ok(()) }
     }
 
     fn parse_lines(text: &str) -> Result<Self, ListError> {
-        let mut all = Self::default();
+        let mut all = AddressRanges::default();
+        let mut shape = ListShape::default();
 
         let lines = text.lines().enumerate();
         for (index, line) in lines.flat_map(|(at, own)| own.split('\r').map(move |part| (at, part)))
         {
             let content = line.split(['#', ';']).next().unwrap_or_default();
-            if let Err(error) = read_line(content, &mut |entry| all.add(entry)) {
+            if let Err(error) = read_line(content, &mut shape, &mut |entry| all.add(entry)) {
                 all.skipped_lines += 1;
                 all.first_skipped.get_or_insert(ListError::Line(index + 1, error));
+                shape.note_invalid(content);
             }
         }
 
         let is_other_text = all.skipped_lines > all.entries || text.trim_start().starts_with('<');
         match all.first_skipped {
             Some(error) if is_other_text => Err(error),
-            _ => Ok(all.merged()),
+            _ => Ok(Self::new(all, shape)),
         }
+    }
+
+    fn new(unmerged: AddressRanges, mut shape: ListShape) -> Self {
+        let ranges = unmerged.merged();
+        shape.networks = ranges.len();
+        Self { ranges, shape }
+    }
+}
+
+impl AddressRanges {
+    /// Reads lines with addresses, networks or ranges, as `Display` writes them. `#` and `;` begin a
+    /// comment. Invalid lines are [skipped](Self::skipped), so that one of them cannot hold back all
+    /// later bans.
+    ///
+    /// # Errors
+    /// If most lines are invalid, or the text is HTML. An error page must not become the list.
+    pub fn parse(bytes: &[u8]) -> Result<Self, ListError> {
+        let text = decode_text_lossy(bytes);
+        let json = text.lines().next().and_then(|line| line.strip_prefix(SHAPES_PREFIX));
+        let shapes = json.and_then(|json| serde_json::from_str(json).ok());
+        Ok(ListCopy::parse_lines(&text)?.ranges.with_shapes(shapes.unwrap_or_default()))
+    }
+
+    /// Remembers the result of [`Self::next_shape`] for each URL.
+    #[must_use]
+    pub fn with_shapes(self, shapes: Vec<Option<ListShape>>) -> Self {
+        Self { shapes, ..self }
+    }
+
+    /// The shape that the URL with this index has after a new copy. An empty copy changes nothing.
+    ///
+    /// # Errors
+    /// [`ListError::OtherShape`].
+    pub fn next_shape(&self, url: usize, copy: &ListCopy) -> Result<Option<ListShape>, ListError> {
+        match self.shapes.get(url).and_then(Option::as_ref) {
+            last if copy.ranges.entries == 0 => Ok(last.cloned()),
+            Some(last) if !copy.shape.may_follow(last, self.shared(&copy.ranges)) => {
+                Err(ListError::OtherShape)
+            }
+            _ => Ok(Some(copy.shape.clone())),
+        }
+    }
+
+    /// Releases up to 0.6.0 have stored no shapes. If any copy could be a message, the next list must
+    /// then keep most of this one.
+    ///
+    /// # Errors
+    /// [`ListError::OtherShape`].
+    pub fn check_unknown_shapes(&self, next: &Self) -> Result<(), ListError> {
+        let is_doubtful = self.shapes.is_empty()
+            && self.entries > 0
+            && !next.shapes.iter().flatten().all(ListShape::is_clearly_list);
+        if is_doubtful && next.shared(self) <= self.len() / 2 {
+            return Err(ListError::OtherShape);
+        }
+        Ok(())
     }
 
     /// A phrase about the invalid lines of the text, if there were any.
@@ -129,6 +203,16 @@ impl AddressRanges {
         }
     }
 
+    fn len(&self) -> usize {
+        self.v4.len() + self.v6.len()
+    }
+
+    /// How many ranges of `other` begin within these.
+    fn shared(&self, other: &Self) -> usize {
+        other.v4.iter().filter(|(first, _)| has(&self.v4, *first)).count()
+            + other.v6.iter().filter(|(first, _)| has(&self.v6, *first)).count()
+    }
+
     fn merged(mut self) -> Self {
         merge(&mut self.v4);
         merge(&mut self.v6);
@@ -154,6 +238,12 @@ impl AddressRanges {
 /// One network or range on each line.
 impl fmt::Display for AddressRanges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.shapes.is_empty()
+            && let Ok(json) = serde_json::to_string(&self.shapes)
+        {
+            writeln!(f, "{SHAPES_PREFIX}{json}")?;
+        }
+
         for &(first, last) in &self.v4 {
             let address = Ipv4Addr::from(first);
             match network_count(first.into(), last.into()) {
@@ -222,7 +312,7 @@ mod tests {
     fn a_feed_of_f5_and_a_range_in_json_cover_their_whole_networks() {
         for text in ["192.0.2.0,24,bl,ssh", r#"["192.0.2.0-192.0.2.255"]"#] {
             assert_eq!(
-                AddressRanges::parse_published(text.as_bytes(), &[]),
+                ListCopy::parse(text.as_bytes(), &[]).map(|copy| copy.ranges),
                 AddressRanges::parse(b"192.0.2.0/24")
             );
         }
@@ -288,8 +378,8 @@ mod tests {
             ("[]\n", None, Ok("")),
         ] {
             let label = label.map(str::to_owned);
-            let parsed = AddressRanges::parse_published(text.as_bytes(), label.as_slice());
-            assert_eq!(parsed.map(|ranges| ranges.to_string()), expected.map(str::to_owned));
+            let parsed = ListCopy::parse(text.as_bytes(), label.as_slice());
+            assert_eq!(parsed.map(|copy| copy.ranges.to_string()), expected.map(str::to_owned));
         }
     }
 

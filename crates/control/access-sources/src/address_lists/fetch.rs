@@ -1,8 +1,9 @@
 //! Fetches the URLs of a list once.
 
 use std::fmt::Display;
+use std::sync::Arc;
 
-use evenkeel_config::{AddressList, AddressRanges, ServiceUrl};
+use evenkeel_config::{AddressList, AddressRanges, ListCopy, ListShape, ServiceUrl};
 use evenkeel_discovery::NameResolver;
 use tokio::task::spawn_blocking;
 
@@ -19,38 +20,68 @@ pub(super) struct Fetched {
     pub(super) entries: Vec<Option<usize>>,
 }
 
+/// The copies of the URLs that were fetched so far.
+#[derive(Default)]
+struct Copies {
+    content: AddressRanges,
+    skipped: Option<String>,
+    entries: Vec<Option<usize>>,
+    shapes: Vec<Option<ListShape>>,
+}
+
 /// All URLs must work, or a part of the list would be missing.
 pub(super) async fn fetch(
-    list: &AddressList,
+    list: &Arc<AddressList>,
     names: &NameResolver,
 ) -> Result<Fetched, DocumentError> {
-    let mut content = AddressRanges::default();
-    let mut skipped = None;
-    let mut entries = Vec::new();
+    let mut copies = Copies::default();
 
     for url in &list.urls {
         let tls = list.redirect_tls.as_ref();
         let body = match document::get(url.clone(), tls, names, ACCEPT, &|_, _| "").await {
-            Ok(document) => document.body,
-            Err(error) if error.body.trim_ascii() == NO_DECISIONS => {
-                entries.push(None);
-                continue;
-            }
+            Ok(document) => Some(document.body),
+            Err(error) if error.body.trim_ascii() == NO_DECISIONS => None,
             Err(error) => return Err(DocumentError { message: located(url, &error), ..error }),
         };
 
-        let labels = list.select.clone();
-        let parsing = spawn_blocking(move || {
-            AddressRanges::parse_published(&body, &labels).map(|own| (content.union(&own), own))
-        });
-        let parsed = parsing.await.map_err(|error| located(url, error))?;
-        let (joined, own) = parsed.map_err(|error| located(url, error))?;
-
-        content = joined;
-        skipped = skipped.or(own.skipped().map(|what| located(url, what)));
-        entries.push(Some(own.entries()));
+        let list = Arc::clone(list);
+        copies = spawn_blocking(move || copies.with_next(&list, body.as_deref())).await??;
     }
+
+    let Copies { content, skipped, entries, shapes } = copies;
+    let content = content.with_shapes(shapes);
+    with_last(list, |last| last.check_unknown_shapes(&content))
+        .map_err(|error| error.to_string())?;
     Ok(Fetched { update: Update { content, skipped }, entries })
+}
+
+impl Copies {
+    /// `body` is `None` if the server has said that it has no entries.
+    fn with_next(mut self, list: &AddressList, body: Option<&[u8]>) -> Result<Self, DocumentError> {
+        let index = self.entries.len();
+        let url = &list.urls[index];
+        let copy = match body {
+            Some(body) => list.parse_copy(body).map_err(|error| located(url, error))?,
+            None => ListCopy::default(),
+        };
+
+        let shape = with_last(list, |last| last.next_shape(index, &copy));
+        self.shapes.push(shape.map_err(|error| located(url, error))?);
+        self.entries.push(body.map(|_| copy.ranges.entries()));
+        self.skipped = self.skipped.or(copy.ranges.skipped().map(|what| located(url, what)));
+        self.content = self.content.union(&copy.ranges);
+        Ok(self)
+    }
+}
+
+/// Compares with the content in use. Without `check_shape`, every copy counts as the first.
+fn with_last<T>(list: &AddressList, compare: impl Fn(&AddressRanges) -> T) -> T {
+    if list.check_shape
+        && let Some(result) = list.content.with(&compare)
+    {
+        return result;
+    }
+    compare(&AddressRanges::default())
 }
 
 pub(super) fn located(url: &ServiceUrl, what: impl Display) -> String {

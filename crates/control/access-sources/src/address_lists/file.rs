@@ -138,8 +138,7 @@ impl Poller {
 }
 
 fn parse_list(list: &AddressList, bytes: &[u8]) -> Result<Update<AddressRanges>, DocumentError> {
-    let parsed = AddressRanges::parse_published(bytes, &list.select);
-    let content = parsed.map_err(|error| error.to_string())?;
+    let content = list.parse_copy(bytes).map_err(|error| error.to_string())?.ranges;
     Ok(Update { skipped: content.skipped(), content })
 }
 
