@@ -28,6 +28,7 @@ pub mod privileged;
 mod restart;
 mod sections;
 mod target_list;
+mod toml_tables;
 
 pub use certificate_expiry::expiries;
 pub use certificates::{CertificateChange, certificate_changes, certificate_errors};

@@ -11,10 +11,11 @@ use crate::Target;
 use crate::json_budget::{JsonBudget, JsonTooLarge};
 use crate::sections::pool::pools::POOL;
 use crate::sections::pool::targets::{LISTING, ListingKeys, Schemes, TARGET, target};
+use crate::toml_tables::has_more_tables;
 use evenkeel_schema::diagnostics::problem::{PendingDiagnostic, Position};
 use evenkeel_schema::entries::Value;
 use evenkeel_schema::entries::value_text;
-use evenkeel_schema::limits::{MAX_PROBLEMS, MAX_VALUES};
+use evenkeel_schema::limits::{MAX_PROBLEMS, MAX_TARGETS, MAX_VALUES};
 use evenkeel_schema::read::{Item, ReadContext, Reader};
 use evenkeel_schema::source::EmptySource;
 use evenkeel_schema::tree;
@@ -86,6 +87,9 @@ impl TargetList {
             return Err(TargetListError::Content(message.to_owned()));
         }
         count_toml_values(text, MAX_VALUES)?;
+        if has_more_tables(text, MAX_TARGETS) {
+            return Err(TargetListError::Content(format!("it has more than {MAX_TARGETS} tables")));
+        }
 
         let locate = |offset| {
             let before = &text[..text.floor_char_boundary(offset)];

@@ -58,7 +58,12 @@ fn a_list_with_millions_of_columns_is_used() {
 /// `URL` stands for a server that responds to every request with [`tiny_objects`].
 #[track_caller]
 fn assert_rejected(route: &str, tables: &str) {
-    let server = serving(&tiny_objects());
+    assert_reported(&tiny_objects(), route, tables, "its JSON would take more than");
+}
+
+#[track_caller]
+fn assert_reported(body: &str, route: &str, tables: &str, message: &str) {
+    let server = serving(body);
     let config = Config::http()
         .top_level("state_dir = '{dir}'\nadmin.bind = 'unix:{dir}/admin.sock'")
         .route("path = '/'", format!("respond.status = 200\n{route}"))
@@ -70,7 +75,7 @@ fn assert_rejected(route: &str, tables: &str) {
 
     // A node of a fleet does not become ready without its configuration.
     let process = ChildProcess::spawn(run).unwrap();
-    let report = process.wait_stderr("its JSON would take more than", WAIT_TIMEOUT);
+    let report = process.wait_stderr(message, WAIT_TIMEOUT);
     assert_small(&process);
     assert!(report.is_some(), "{}", process.stderr());
 }
@@ -99,4 +104,15 @@ fn a_listing_of_tiny_objects_is_rejected() {
 #[test]
 fn a_response_of_etcd_with_tiny_objects_is_rejected() {
     assert_rejected("", "[fleet]\netcd = 'URL'\nnode = 'a'");
+}
+
+#[test]
+fn toml_of_tiny_tables_is_rejected() {
+    let lines: Vec<_> = (0..3000).map(|at| format!("k{at}{} = 1\n", ".a".repeat(60))).collect();
+    let text = lines.concat();
+    assert_reported(&text, "", "[fleet]\nurl = 'URL/shared.toml'\nnode = 'a'", "too large");
+
+    let dir = TempDir::new();
+    let pool = format!("[pool.found]\ndiscover.file = {:?}", dir.write("targets.toml", &text));
+    assert_reported("", "", &pool, "more than 50000 tables");
 }

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use toml::de::DeTable;
 
 use super::lookalike;
+use crate::toml_tables::has_more_tables;
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::limits::{MAX_FILE_BYTES, MAX_VALUES};
 use evenkeel_schema::read::ReadContext;
@@ -24,6 +25,12 @@ pub(super) fn parse(cx: &ReadContext<'_>, file: usize, text: &str) -> Option<Tab
         && let Err(error) = count_toml_values(text, MAX_VALUES)
     {
         cx.problem(&start, "the file is too large", Some(error.to_string()));
+        return None;
+    }
+    let max_tables = MAX_DENSE_TABLES.max(text.len() / MIN_BYTES_PER_TABLE);
+    if has_more_tables(text, max_tables) {
+        let advice = format!("it has more than {max_tables} tables");
+        cx.problem(&start, "the file is too large", Some(advice));
         return None;
     }
     if text.trim().is_empty() {
@@ -52,6 +59,11 @@ pub(super) fn parse(cx: &ReadContext<'_>, file: usize, text: &str) -> Option<Tab
         }
     }
 }
+
+/// With the names of real keys, a table takes more text than this.
+const MIN_BYTES_PER_TABLE: usize = 6;
+/// So many tables are parsed however short their text is.
+const MAX_DENSE_TABLES: usize = 100_000;
 
 /// For a larger file, only the first syntax error is reported.
 const MAX_RECOVERED_BYTES: usize = 1 << 20;
