@@ -38,6 +38,19 @@ impl From<IpNet> for Entry {
     }
 }
 
+/// `#` and `;` begin a comment, except for the `;` that a spreadsheet puts before a netmask.
+pub(super) fn without_comment(line: &str) -> &str {
+    let mut parts = line.split('#').next().unwrap_or_default().split(';');
+    let first = parts.next().unwrap_or_default();
+
+    match parts.next() {
+        Some(mask) if masked(first.trim_start(), mask.trim_end()).is_some() => {
+            &line[..=first.len() + mask.len()]
+        }
+        _ => first,
+    }
+}
+
 /// Passes on the entries of a line without its comment, unless any part of it is invalid.
 pub(super) fn read_line(
     line: &str,
@@ -97,7 +110,8 @@ fn masked(address: &str, mask: &str) -> Option<Result<IpNet, EntryError>> {
 
 /// An address or a network. Host bits are ignored, as CrowdSec and nginx do.
 pub(super) fn network(word: &str) -> Result<IpNet, EntryError> {
-    if let Some(net) = word.split_once(['/', ' ']).and_then(|(address, mask)| masked(address, mask))
+    if let Some(net) =
+        word.split_once(['/', ' ', ';']).and_then(|(address, mask)| masked(address, mask))
     {
         return net;
     }

@@ -7,7 +7,7 @@ use evenkeel_types::decode_text_lossy;
 
 use super::list_json::read_json;
 use super::list_shape::ListShape;
-use super::list_text::{Entry, EntryError, read_line};
+use super::list_text::{Entry, EntryError, read_line, without_comment};
 
 /// Begins a printed list. For a release that does not know this version, the line is a comment.
 const SHAPES_PREFIX: &str = "# shapes, version 1: ";
@@ -98,7 +98,7 @@ impl ListCopy {
         let lines = text.lines().enumerate();
         for (index, line) in lines.flat_map(|(at, own)| own.split('\r').map(move |part| (at, part)))
         {
-            let content = line.split(['#', ';']).next().unwrap_or_default();
+            let content = without_comment(line);
             if let Err(error) = read_line(content, &mut shape, &mut |entry| all.add(entry)) {
                 all.skipped_lines += 1;
                 all.first_skipped.get_or_insert(ListError::Line(index + 1, error));
@@ -422,6 +422,8 @@ mod tests {
             ("198.51.100.7\t 255.255.255.0 # a", "198.51.100.0/24"),
             ("198.51.100.0/255.255.255.0", "198.51.100.0/24"),
             ("198.51.100.0,255.255.255.0,office", "198.51.100.0/24"),
+            ("198.51.100.0;255.255.255.0;office", "198.51.100.0/24"),
+            ("198.51.100.0 ; 255.255.255.0", "198.51.100.0"),
             ("198.51.100.0 0.0.0.255", "198.51.100.0/24"),
             ("10.0.0.0 255.0.0.0, ::1, 224.0.0.0 240.0.0.0", "10.0.0.0/8\n::1\n224.0.0.0/4"),
             ("10.0.0.1 192.0.0.0 0.0.0.0", "10.0.0.1\n192.0.0.0\n0.0.0.0"),
