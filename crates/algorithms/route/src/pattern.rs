@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use evenkeel_types::{CaptureGroups, Regex, RegexError};
 
+use crate::path::RequestPath;
 use crate::path::spellings::{canonical_segment, unescaped_segment, with_path_spellings};
 use crate::path::variants::{decoded_text, with_single_slashes};
 use crate::path_regex::literal_prefix_segments;
@@ -279,6 +280,35 @@ impl PathPattern {
         })
     }
 
+    /// The most specific entry of a list that matches this canonical path. `None` also if the
+    /// pattern is not a list.
+    pub fn entry_for(&self, path: &str) -> Option<&Self> {
+        let matching = self.list.iter().rev().filter(|entry| entry.matches(path));
+        matching.max_by_key(|entry| entry.rank())
+    }
+
+    /// Whether `is_wanted` holds for an entry that some reading of `path` selects. The caller knows
+    /// that the pattern matches one of those readings.
+    pub fn any_entry_for(&self, path: &str, is_wanted: &dyn Fn(&Self) -> bool) -> bool {
+        if self.list.is_empty() {
+            return is_wanted(self);
+        }
+
+        let variants = RequestPath::parse(path, true).and_then(|path| path.variants());
+        let Ok(variants) = variants else { return self.list.iter().any(is_wanted) };
+
+        let readings = std::iter::once(path).chain(variants.iter().map(String::as_str));
+        let decoded =
+            self.list.iter().filter(|entry| path.contains('%') && entry.matches_decoded(path));
+        let mut selected =
+            readings.filter_map(|reading| self.entry_for(reading)).chain(decoded).peekable();
+
+        if selected.peek().is_none() {
+            return self.list.iter().any(is_wanted);
+        }
+        selected.any(is_wanted)
+    }
+
     /// Whether it lists its paths, without a wildcard or a regular expression.
     pub fn is_exact(&self) -> bool {
         self.entries().iter().all(|entry| {
@@ -350,8 +380,7 @@ impl PathPattern {
     /// What the groups of the regular expression match; empty without one. In a list, the most
     /// specific entry that matches counts.
     pub fn groups(&self, path: &str) -> Vec<String> {
-        let matching = self.list.iter().rev().filter(|entry| entry.matches(path));
-        let entry = matching.max_by_key(|entry| entry.rank()).unwrap_or(self);
+        let entry = self.entry_for(path).unwrap_or(self);
         let path = with_single_slashes(path);
         let ranges = entry
             .regex

@@ -20,11 +20,12 @@ mod mount;
 
 use std::net::IpAddr;
 
-use evenkeel_route::{PathPattern, Request, RequestPath, RouteTable, split_at_script};
+use evenkeel_route::{Request, RequestPath, RouteTable, split_at_script};
 
 use self::mapped_routes::MappedRoutes;
 use self::mount::Mount;
 use crate::model::description::Role;
+use crate::path_entry::PathEntry;
 use crate::{Action, Route, RouteSet};
 
 /// A request that has taken a route.
@@ -166,7 +167,7 @@ impl<R: Request> Check<'_, R> {
                 && self.has_route(path, &|other| {
                     let counts =
                         self.served.kind == ServedKind::Link || !self.is_exception_to(other);
-                    counts && self.is_stricter(other, path)
+                    counts && self.is_stricter(&other, path)
                 })
         };
 
@@ -182,7 +183,7 @@ impl<R: Request> Check<'_, R> {
         let own = self.mount();
         let is_protected_by = |mount: Mount<'_>, has_mount: &dyn Fn(&Route) -> bool| {
             mount.any_url(own, path, &|url| {
-                self.has_route(url, &|other| has_mount(other) && self.protects(other, path))
+                self.has_route(url, &|other| has_mount(&other) && self.protects(other, path))
             })
         };
 
@@ -211,6 +212,10 @@ impl<R: Request> Check<'_, R> {
             }
         };
         is_protected_by(own.without_prefixes(), &keeps_path)
+    }
+
+    fn taken_entry(&self) -> PathEntry<'_> {
+        self.routed.taken.entry_for(self.routed.request.path())
     }
 
     fn mount(&self) -> Mount<'_> {
@@ -257,22 +262,22 @@ impl<R: Request> Check<'_, R> {
     }
 
     /// Whether the served request, under any reading of this URL, takes another route that is wanted.
-    fn has_route(&self, url: &str, is_wanted: &dyn Fn(&Route) -> bool) -> bool {
+    fn has_route(&self, url: &str, is_wanted: &dyn Fn(PathEntry<'_>) -> bool) -> bool {
         let RoutedRequest { routes, table, request, taken, .. } = *self.routed;
         let Ok(url) = RequestPath::parse(url, true) else { return true };
 
         table.is_guarded_at(&EditedRequest { request, served: self.served }, &url, |at| {
             let other = &routes.routes[at];
-            other.label != taken.label && is_wanted(other)
+            other.label != taken.label && other.any_entry_for(&url, is_wanted)
         })
     }
 
     /// Whether `other`, which would deliver the same `path`, keeps it from this request.
-    fn protects(&self, other: &Route, path: &str) -> bool {
-        self.is_in_scope(other)
+    fn protects(&self, other: PathEntry<'_>, path: &str) -> bool {
+        self.is_in_scope(&other)
             && !self.is_exception_to(other)
-            && (self.is_stricter(other, path) || self.disables_script(other, path))
-            && !other.is_second_url_for(self.routed.taken, self.served.query)
+            && (self.is_stricter(&other, path) || self.disables_script(&other, path))
+            && !other.is_second_url_for(self.taken_entry(), self.served.query)
     }
 
     /// Outside a site, rewriting a path is a way to publish it, as in nginx and Kubernetes.
@@ -289,11 +294,11 @@ impl<R: Request> Check<'_, R> {
     }
 
     /// Whether the request's route has deliberately taken it from `other`.
-    fn is_exception_to(&self, other: &Route) -> bool {
+    fn is_exception_to(&self, other: PathEntry<'_>) -> bool {
         let RoutedRequest { request, taken, .. } = *self.routed;
         let is_edited = self.served.kind == ServedKind::EditedPage;
 
-        if !other.is_overruled_at(request.path())
+        if !other.matches(request.path())
             || (self.has_new_method_or_query() && !other.when.matches(request))
             || (is_edited && (taken.has_method_or_query() || other.has_method_or_query()))
         {
@@ -305,8 +310,7 @@ impl<R: Request> Check<'_, R> {
 
         // `/two/**` outranks a guard on `?page=admin` without meaning to. And a client must not get past
         // that guard by sending the parameter that a rewrite sets anyway.
-        let is_specific = taken.has_method_or_query()
-            || taken.when.path.as_ref().is_some_and(PathPattern::is_exact);
+        let is_specific = taken.has_method_or_query() || self.taken_entry().is_exact();
         is_specific && (other.when.query.is_empty() || !self.may_have_set_query())
     }
 

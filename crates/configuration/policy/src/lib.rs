@@ -19,6 +19,7 @@ pub mod model;
 pub mod origin;
 pub(crate) mod parsed_files;
 pub mod path_bypass;
+mod path_entry;
 pub mod policies;
 pub mod reader;
 pub mod redirects;

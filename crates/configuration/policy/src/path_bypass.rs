@@ -109,7 +109,9 @@ impl RouteSet<'_> {
         path: &str,
     ) -> Result<Option<usize>, Reason> {
         let found = table.route_at(request, path, |bypass| self.is_bypassed_by(bypass))?;
-        Ok(found.filter(|index| !self.routes[*index].is_overruled_at(request.path())))
+        Ok(found.filter(|index| {
+            self.routes[*index].any_entry_for(path, &|entry| !entry.matches(request.path()))
+        }))
     }
 
     /// The route that has the checks of both; `None` if they have the same. If each has a check that the

@@ -89,12 +89,6 @@ impl Route {
             .is_some_and(|(own, other)| own.name == other.name)
     }
 
-    /// Returns true if this route also matches `path`. The request's own route is then a deliberate
-    /// exception, as `/admin/login` is to `/admin/**`.
-    pub(crate) fn is_overruled_at(&self, path: &str) -> bool {
-        self.when.path.as_ref().is_none_or(|own| own.matches(path))
-    }
-
     /// Its `login`, if that is at this provider, and the route may get requests for this host.
     pub fn login_at(&self, provider: &str, host: &str) -> Option<&Arc<RouteLogin>> {
         let login = self.policies.access_control.login.as_ref()?;

@@ -321,3 +321,25 @@ fn a_guard_protects_only_the_host_and_the_parameters_that_its_route_sets() {
         assert_eq!(arrives, expected, "{keys}");
     }
 }
+
+#[test]
+fn an_exception_to_one_listed_path_is_no_exception_to_the_others() {
+    let world = World::new();
+    let guarded = format!("when.path = ['/admin/**', '/api/**'], {GUARD}");
+    let public = "when.path = '/api/public/**', rewrite.strip_prefix = '/api/public'";
+
+    let mut browser = world.serve("pool = 'app'", &[&guarded, public]);
+    assert_eq!(browser.delivers("/api/public/admin/x"), None);
+    assert_eq!(browser.delivers("/api/public/admin%2Fx"), None);
+    assert_eq!(browser.delivers("/api/public/x").unwrap(), "/x");
+
+    // The page behind a front script is checked in the same way.
+    world.dir.write("index.php", "<?php");
+    let php = ScriptedServer::fastcgi(|_| "status: 200\r\n\r\npage".to_owned());
+    let guarded = format!("when.path = ['/admin/**', '~.*[.]php.*'], {GUARD}");
+    let site = format!("files.root = '{{dir}}'\nphp = '{php}'");
+
+    let mut browser = world.serve(&site, &[&guarded, "when.path = '/index.php/**'"]);
+    assert_eq!(browser.delivers("/index.php/admin/x"), None);
+    assert_eq!(browser.delivers("/index.php/x").unwrap(), "page");
+}

@@ -4,86 +4,97 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use evenkeel_http_filters::{TemplateValues, Variable};
-use evenkeel_route::PathPattern;
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::read::ReadContext;
 
 use super::mount::Mount;
 use crate::guards::has_role;
+use crate::path_entry::PathEntry;
 use crate::{Role, Route};
 
 /// Hints at most once at each route of a site. `positions` has one entry per route.
 pub(crate) fn hint(cx: &ReadContext<'_>, routes: &[Arc<Route>], positions: &[Position]) {
-    let mut sites: HashMap<_, Vec<&Route>> = HashMap::new();
+    let mut sites: HashMap<_, Vec<PathEntry<'_>>> = HashMap::new();
     for route in routes {
         if let Some(site) = &route.site {
-            sites.entry(&site.name).or_default().push(route);
+            sites.entry(&site.name).or_default().extend(route.path_entries());
         }
     }
 
     for (route, position) in routes.iter().zip(positions) {
         let Some(site) = &route.site else { continue };
-        let is_moved =
-            !route.policies.rewrite.keeps_path() || route.has_own_mount() || has_own_script(route);
-        if route.is_site()
-            || !is_moved
-            || !route.action.serves_path()
-            || !route.policies.effective(None).restricts_access()
-        {
+        if route.is_site() {
             continue;
         }
 
-        let guarded = GuardedRoute { route, path: sample_path(route) };
         let members = &sites[&site.name];
-        if members.iter().any(|other| guarded.is_settled_by(other)) {
-            continue;
-        }
-        if let Some(message) = members.iter().find_map(|other| guarded.describe(other)) {
+        if let Some(message) =
+            route.path_entries().find_map(|entry| describe_delivered_path(entry, members))
+        {
             let advice = "add a route for the path that the target gets, with the same key or with serve_guarded = true";
             cx.hint(position, message, advice);
         }
     }
 }
 
+/// Says what the other routes of the site do with a path that a protected route delivers.
+fn describe_delivered_path(route: PathEntry<'_>, members: &[PathEntry<'_>]) -> Option<String> {
+    let is_moved =
+        !route.policies.rewrite.keeps_path() || route.has_own_mount() || has_own_script(route);
+    if !is_moved
+        || !route.action.serves_path()
+        || !route.policies.effective(None).restricts_access()
+    {
+        return None;
+    }
+
+    let guarded = GuardedRoute { route, path: sample_path(route) };
+    if members.iter().any(|other| guarded.is_settled_by(*other)) {
+        return None;
+    }
+    members.iter().find_map(|other| guarded.describe(*other))
+}
+
 struct GuardedRoute<'r> {
-    route: &'r Route,
+    route: PathEntry<'r>,
     /// One of the paths that it delivers.
     path: String,
 }
 
 impl GuardedRoute<'_> {
     /// Whether `other` says what applies to the delivered path.
-    fn is_settled_by(&self, other: &Route) -> bool {
+    fn is_settled_by(&self, other: PathEntry<'_>) -> bool {
         let decides =
-            other.serves_guarded_paths() || self.route.guards_skipped_by(other).is_empty();
-        other.label != self.route.label && decides && self.is_offered_by(other)
+            other.serves_guarded_paths() || self.route.guards_skipped_by(&other).is_empty();
+        let is_same = other.label == self.route.label && other.pattern == self.route.pattern;
+        !is_same && decides && self.is_offered_by(other)
     }
 
-    fn is_offered_by(&self, other: &Route) -> bool {
+    fn is_offered_by(&self, other: PathEntry<'_>) -> bool {
         other.policies.rewrite.regex.is_none()
-            && Mount::of(other)
-                .any_url(Mount::of(self.route), &self.path, &|url| other.is_overruled_at(url))
+            && Mount::of(&other)
+                .any_url(Mount::of(&self.route), &self.path, &|url| other.matches(url))
     }
 
     /// Says what happens if `open` is asked for the same content, unless that is evident.
-    fn describe(&self, open: &Route) -> Option<String> {
+    fn describe(&self, open: PathEntry<'_>) -> Option<String> {
         let route = self.route;
-        let is_exception = route.is_overruled_at(&first_url(open));
+        let is_exception = route.matches(&open.literal_prefix());
         if is_exception
             || open.serves_guarded_paths()
-            || !Mount::of(route).overlaps(Mount::of(open))
+            || !Mount::of(&route).overlaps(Mount::of(&open))
         {
             return None;
         }
 
         let key =
-            route.guards_skipped_by(open).into_iter().find(|key| !has_role(key, Role::Limit))?;
+            route.guards_skipped_by(&open).into_iter().find(|key| !has_role(key, Role::Limit))?;
         let label = &open.label;
         let cause = if route.policies.rewrite.regex.is_some() {
             "guards cannot follow `rewrite.regex`"
         } else if has_own_script(route) {
             "guards cannot follow `fastcgi.script`"
-        } else if !route.may_deliver(open, "") {
+        } else if !route.may_deliver(&open, "") {
             return None;
         } else if route.is_second_url_for(open, "") {
             "this route only gives that content a second URL"
@@ -101,38 +112,32 @@ impl GuardedRoute<'_> {
 }
 
 /// Whether its requests go to another script than those of its site, or reach their script as a query.
-fn has_own_script(route: &Route) -> bool {
+fn has_own_script(route: PathEntry<'_>) -> bool {
     let Some(script) = route.policies.fastcgi.as_ref().and_then(|own| own.script.as_ref()) else {
         return false;
     };
     let of_site = route.main_route().and_then(|main| main.policies.front_script());
 
-    let is_other = script
-        .path
-        .as_deref()
-        .is_some_and(|own| Some(own) != of_site && !route.is_overruled_at(own));
+    let is_other =
+        script.path.as_deref().is_some_and(|own| Some(own) != of_site && !route.matches(own));
     is_other || script.suffix.as_str().contains('?')
 }
 
-fn sample_path(route: &Route) -> String {
+fn sample_path(route: PathEntry<'_>) -> String {
     if has_own_script(route)
         && let Some(script) = route.policies.front_script()
     {
         return script.to_owned();
     }
 
-    let mut url = first_url(route);
-    if !url.ends_with('/') && !route.when.path.as_ref().is_some_and(PathPattern::is_exact) {
+    let mut url = route.literal_prefix();
+    if !url.ends_with('/') && !route.is_exact() {
         url.push('/');
     }
 
     let mut path = Vec::new();
     route.policies.rewrite.write_path(&url, &NoValues, &mut path);
     String::from_utf8_lossy(&path).into_owned()
-}
-
-fn first_url(route: &Route) -> String {
-    route.when.path.as_ref().map_or_else(|| "/".to_owned(), PathPattern::literal_prefix)
 }
 
 struct NoValues;

@@ -1,7 +1,8 @@
 //! How the URLs of a route map to the paths at its destination.
 
-use evenkeel_route::{PathPattern, RequestPath, ValueMatcher, has_parameter};
+use evenkeel_route::{RequestPath, ValueMatcher, has_parameter};
 
+use crate::path_entry::PathEntry;
 use crate::{Action, Route};
 
 /// A destination, and the prefixes that a route changes on the way there. A regular expression cannot be
@@ -122,42 +123,6 @@ impl Route {
             && !own.has_same_prefixes(of_site)
     }
 
-    /// Whether it is a second URL for all that `taken` or its site serves. Its guards then cannot be meant
-    /// for that content, unless the served `query` has the parameters that only this route sets.
-    pub(super) fn is_second_url_for(&self, taken: &Self, query: &str) -> bool {
-        let Some(pattern) = &self.when.path else { return false };
-        if pattern.matches("/") || self.is_marked_in(query) == Some(true) {
-            return false;
-        }
-
-        let mounted =
-            if self.action.serves_path() { self } else { self.main_route().unwrap_or(self) };
-        let own = Mount::of(mounted);
-        let covers = |route: &Self, url: &str| {
-            let source = Mount::of(route);
-            let rest = below(url, source.strip_prefix).unwrap_or(url);
-            with_prefix(source.add_prefix, rest, &|path| {
-                own.any_url(source, path, &|url| pattern.matches(url))
-            })
-        };
-        if taken.main_route().is_some_and(|main| covers(main, "/")) {
-            return true;
-        }
-
-        // The content's own URL keeps its guards, even if an alias has nothing else to serve.
-        if !self.has_own_mount() || own.has_same_prefixes(own.without_prefixes()) {
-            return false;
-        }
-        match &taken.when.path {
-            Some(paths) if taken.policies.rewrite.regex.is_none() && taken.has_own_mount() => paths
-                .entries()
-                .iter()
-                .map(PathPattern::literal_prefix)
-                .all(|url| covers(taken, &url)),
-            _ => covers(taken, "/"),
-        }
-    }
-
     /// Whether its rewrite can lead to the host that `taken` requests, with this query.
     pub(super) fn may_deliver(&self, taken: &Self, query: &str) -> bool {
         self.policies.rewrite.host == taken.policies.rewrite.host
@@ -175,6 +140,43 @@ impl Route {
         Some(own.all(|(name, value)| {
             has_parameter(query, name, &ValueMatcher::Exact(value.as_str().into()))
         }))
+    }
+}
+
+impl PathEntry<'_> {
+    /// Whether it is a second URL for all that `taken` or its site serves. Its guards then cannot be meant
+    /// for that content, unless the served `query` has the parameters that only this route sets.
+    pub(super) fn is_second_url_for(self, taken: PathEntry<'_>, query: &str) -> bool {
+        let Some(pattern) = self.pattern else { return false };
+        if pattern.matches("/") || self.is_marked_in(query) == Some(true) {
+            return false;
+        }
+
+        let mounted = if self.action.serves_path() {
+            self.route
+        } else {
+            self.main_route().unwrap_or(self.route)
+        };
+        let own = Mount::of(mounted);
+        let covers = |route: &Route, url: &str| {
+            let source = Mount::of(route);
+            let rest = below(url, source.strip_prefix).unwrap_or(url);
+            with_prefix(source.add_prefix, rest, &|path| {
+                own.any_url(source, path, &|url| pattern.matches(url))
+            })
+        };
+        if taken.main_route().is_some_and(|main| covers(main, "/")) {
+            return true;
+        }
+
+        // The content's own URL keeps its guards, even if an alias has nothing else to serve.
+        if !self.has_own_mount() || own.has_same_prefixes(own.without_prefixes()) {
+            return false;
+        }
+        if taken.policies.rewrite.regex.is_none() && taken.has_own_mount() {
+            return covers(&taken, &taken.literal_prefix());
+        }
+        covers(&taken, "/")
     }
 }
 
