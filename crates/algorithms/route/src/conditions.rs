@@ -277,11 +277,17 @@ impl RouteConditions {
             && self.constraints.is_empty()
     }
 
+    /// Whether there are conditions other than the host and the path.
+    pub fn has_further_conditions(&self) -> bool {
+        self.count_further_conditions() > 0 || !self.constraints.is_empty()
+    }
+
     /// Decides among routes with the same host and path.
     pub(crate) fn further_conditions(&self) -> usize {
-        if let Some(rank) = self.rank {
-            return rank.into();
-        }
+        self.rank.map_or_else(|| self.count_further_conditions(), usize::from)
+    }
+
+    fn count_further_conditions(&self) -> usize {
         usize::from(!self.methods.is_empty())
             + usize::from(self.random_below.is_some())
             + usize::from(!self.from.is_empty())

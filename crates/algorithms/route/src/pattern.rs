@@ -309,6 +309,19 @@ impl PathPattern {
         selected.any(is_wanted)
     }
 
+    /// Whether it matches everything in this folder, whose path ends with a slash. A regular expression
+    /// must do so evidently, by ending in `.*`.
+    pub fn matches_all_in(&self, folder: &str) -> bool {
+        let has_open_end = match self.regex.as_ref().map(Regex::as_str) {
+            Some(text) => {
+                let has_exceptions = text.contains("(?!") || text.contains('|');
+                !has_exceptions && text.trim_end_matches([')', '?', '$']).ends_with(".*")
+            }
+            None => self.end == PathEnd::Below,
+        };
+        self.list.is_empty() && has_open_end && self.matches(folder)
+    }
+
     /// Whether it lists its paths, without a wildcard or a regular expression.
     pub fn is_exact(&self) -> bool {
         self.entries().iter().all(|entry| {

@@ -155,7 +155,9 @@ impl<R: Request> Check<'_, R> {
         if self.role == Role::Guard && taken.serves_guarded_paths() {
             return false;
         }
-        self.any_script_reading(self.served.path, &|path| self.is_protected_at_destination(path))
+        self.any_script_reading(self.served.path, &|path| {
+            self.is_protected_at_destination(path) || self.is_protected_as_written(path)
+        })
     }
 
     /// Under the client's own path, any route counts, wherever it leads.
@@ -212,6 +214,35 @@ impl<R: Request> Check<'_, R> {
             }
         };
         is_protected_by(own.without_prefixes(), &keeps_path)
+    }
+
+    /// Reads the `when.path` of other routes as a path at the destination, whatever their prefixes are.
+    fn is_protected_as_written(&self, path: &str) -> bool {
+        let taken = self.routed.taken;
+        if taken.policies.rewrite.keeps_path() && self.served.kind != ServedKind::EditedPage {
+            return false;
+        }
+
+        let own = self.mount().without_prefixes();
+        let main = taken.main_route().unwrap_or(taken);
+        let site = Mount::of(main).without_prefixes();
+        let protects =
+            |other: PathEntry<'_>| self.restricts(other, path) && !other.closes_all_of(main);
+
+        let serves_site = site.has_same_urls(own);
+        let by_destination = self.has_route(path, &|other| {
+            let has_destination = other.action.serves_path()
+                && Mount::of(&other).without_prefixes().has_same_urls(own);
+            (has_destination || (serves_site && other.is_in_site_of(taken))) && protects(other)
+        });
+        if by_destination || serves_site {
+            return by_destination;
+        }
+
+        // The request's folder may be within that of its site.
+        site.any_url(own, path, &|url| {
+            self.has_route(url, &|other| other.is_in_site_of(taken) && protects(other))
+        })
     }
 
     fn taken_entry(&self) -> PathEntry<'_> {
@@ -274,10 +305,15 @@ impl<R: Request> Check<'_, R> {
 
     /// Whether `other`, which would deliver the same `path`, keeps it from this request.
     fn protects(&self, other: PathEntry<'_>, path: &str) -> bool {
+        self.restricts(other, path)
+            && !other.is_second_url_for(self.taken_entry(), self.served.query)
+    }
+
+    /// Whether `other` has a rule that the request's route lacks, and is meant to apply to that route.
+    fn restricts(&self, other: PathEntry<'_>, path: &str) -> bool {
         self.is_in_scope(&other)
             && !self.is_exception_to(other)
             && (self.is_stricter(&other, path) || self.disables_script(&other, path))
-            && !other.is_second_url_for(self.taken_entry(), self.served.query)
     }
 
     /// Outside a site, rewriting a path is a way to publish it, as in nginx and Kubernetes.

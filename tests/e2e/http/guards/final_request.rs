@@ -2,7 +2,8 @@
 //!
 //! The oracle knows nothing of how the balancer decides. It first serves a random site in which one route
 //! only marks its responses, and records what the target receives through that route. Once the route has a
-//! guard, no URL may deliver one of those requests, and all others must arrive as before.
+//! guard, no URL may deliver one of those requests, or be rewritten to one of the route's own URLs. All
+//! others must arrive as before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -82,7 +83,11 @@ impl World {
     }
 
     fn hints(&self, routes: &[&str]) -> String {
-        self.dir.write("a.toml", &self.config("pool = 'app'", routes).to_string());
+        self.hints_of_site("pool = 'app'", routes)
+    }
+
+    fn hints_of_site(&self, site: &str, routes: &[&str]) -> String {
+        self.dir.write("a.toml", &self.config(site, routes).to_string());
         let (is_valid, printed) = run_in(self.dir.path(), &["check", "a.toml"]);
         assert!(is_valid, "{printed}");
         printed
@@ -157,7 +162,9 @@ fn check_random_sites(seeds: Range<u64>) {
         for _ in 0..40 {
             let url = random_url(random, seed);
             let delivered = browser.delivers(&url).unwrap();
-            let is_open = !is_marked(&mut browser, &delivered);
+            let closes_site = rewrite.contains("'/app'") && protected.contains("'/app/**'");
+            let is_own_url = browser.send(&delivered, "").header("x-protected").is_some();
+            let is_open = !is_marked(&mut browser, &delivered) && (closes_site || !is_own_url);
             outcomes.insert(is_open);
             expected.insert(url, is_open.then_some(delivered));
         }
@@ -202,7 +209,7 @@ fn a_guard_follows_the_prefix_of_its_site_in_any_spelling() {
         for url in ["/two/admin/x", "/raw/app%2Fadmin/x", "/raw/app;a/admin", "/raw//app//admin"] {
             assert_eq!(browser.delivers(url), None, "{url}");
         }
-        assert_eq!(browser.delivers("/raw/admin/x").unwrap(), "/admin/x");
+        assert_eq!(browser.delivers("/raw/other/x").unwrap(), "/other/x");
     }
 }
 
@@ -342,4 +349,33 @@ fn an_exception_to_one_listed_path_is_no_exception_to_the_others() {
     let mut browser = world.serve(&site, &[&guarded, "when.path = '/index.php/**'"]);
     assert_eq!(browser.delivers("/index.php/admin/x"), None);
     assert_eq!(browser.delivers("/index.php/x").unwrap(), "page");
+}
+
+#[test]
+fn a_guard_also_protects_its_written_path_at_the_target() {
+    let world = World::new();
+    let site = "pool = 'app'\nrewrite.add_prefix = '/app'";
+
+    for guard in [GUARD, "respond.status = 403"] {
+        let guarded = format!("when.path = ['/app/admin/**', '/app/**'], {guard}");
+        for (key, is_served) in
+            [("", false), ("serve_guarded = false", false), ("serve_guarded = true", true)]
+        {
+            let site = format!("{site}\n{key}");
+            let mut browser = world.serve(&site, &[&guarded]);
+
+            assert_eq!(browser.delivers("/admin/x").is_some(), is_served, "{guard}, {key}");
+            assert_eq!(browser.delivers("/app/admin/x"), None);
+            assert_eq!(browser.delivers("/x").unwrap(), "/app/x");
+
+            let hints = world.hints_of_site(&site, &[&guarded]);
+            assert_eq!(hints.contains("responds with 403 for /admin"), key.is_empty(), "{hints}");
+        }
+
+        let guarded = format!("when.path = '/admin/**', {guard}");
+        let routes = [&guarded, OPEN_ROUTES[1]];
+        assert_eq!(world.serve(site, &routes).delivers("/raw/admin/x"), None);
+        assert!(world.hints_of_site(site, &routes).contains("403 for /raw/admin"));
+        assert!(!world.hints_of_site(site, &routes[..1]).contains("serve_guarded"));
+    }
 }

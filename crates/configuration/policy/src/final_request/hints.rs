@@ -1,5 +1,6 @@
 //! Hints at guards that protect less than their route delivers, or that close other URLs of its site.
 
+use std::cell::OnceCell;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use crate::guards::has_role;
 use crate::path_entry::PathEntry;
 use crate::{Role, Route};
 
-/// Hints at most once at each route of a site. `positions` has one entry per route.
+/// Hints at the protected routes of sites. `positions` has one entry per route.
 pub(crate) fn hint(cx: &ReadContext<'_>, routes: &[Arc<Route>], positions: &[Position]) {
     let mut sites: HashMap<_, Vec<PathEntry<'_>>> = HashMap::new();
     for route in routes {
@@ -34,6 +35,13 @@ pub(crate) fn hint(cx: &ReadContext<'_>, routes: &[Arc<Route>], positions: &[Pos
             let advice = "add a route for the path that the target gets, with the same key or with serve_guarded = true";
             cx.hint(position, message, advice);
         }
+
+        if let Some(message) =
+            route.path_entries().find_map(|entry| describe_written_path(entry, members))
+        {
+            let advice = "on that route, set serve_guarded = true to serve this URL, or serve_guarded = false to confirm the 403";
+            cx.hint(position, message, advice);
+        }
     }
 }
 
@@ -53,6 +61,61 @@ fn describe_delivered_path(route: PathEntry<'_>, members: &[PathEntry<'_>]) -> O
         return None;
     }
     members.iter().find_map(|other| guarded.describe(*other))
+}
+
+/// With a prefix, `when.path` may mean the client's URL or the target's path, and both are protected.
+/// Names a URL that only the second meaning closes.
+fn describe_written_path(guarded: PathEntry<'_>, members: &[PathEntry<'_>]) -> Option<String> {
+    let main = guarded.main_route()?;
+    let mount = Mount::of(if guarded.has_only_own_paths() { &guarded } else { main });
+    if mount.has_same_prefixes(mount.without_prefixes())
+        || !guarded.is_protected()
+        || guarded.closes_all_of(main)
+    {
+        return None;
+    }
+
+    let site = Mount::of(main).without_prefixes();
+    let path = guarded.literal_prefix();
+    let is_delivered = mount.any_url(site, &path, &|url| url == path || guarded.matches(url));
+
+    members.iter().find_map(|open| {
+        if open.policies.serve_guarded.is_some() || open.policies.internal || open.policies.rewrite.keeps_path() {
+            return None;
+        }
+
+        if is_delivered && !guarded.is_second_url_for(*open, "") {
+            return None;
+        }
+
+        let mut skipped = guarded.guards_skipped_by(open).into_iter();
+        let key = skipped.find(|key| guarded.action.rejects_all() || has_role(key, Role::Guard))?;
+        let url = url_for(*open, site, &path)?;
+
+        let has_guard = members.iter().any(|other| {
+            other.matches(&url) && !other.is_site() && guarded.guards_skipped_by(other).is_empty()
+        });
+        (!has_guard).then(|| {
+            format!(
+                "this route's `{key}` also protects {path} at the target, so route {:?} responds with 403 for {url}",
+                open.label
+            )
+        })
+    })
+}
+
+/// A URL under which `route` serves what `source` has at `path`.
+fn url_for(route: PathEntry<'_>, source: Mount<'_>, path: &str) -> Option<String> {
+    if route.policies.rewrite.regex.is_some() {
+        let leads_there =
+            sample_path(route).starts_with(path) && Mount::of(&route).overlaps(source);
+        return leads_there.then(|| route.literal_prefix());
+    }
+
+    let found = OnceCell::new();
+    Mount::of(&route)
+        .any_url(source, path, &|url| route.matches(url) && found.set(url.to_owned()).is_ok());
+    found.into_inner()
 }
 
 struct GuardedRoute<'r> {

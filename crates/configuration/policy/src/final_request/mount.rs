@@ -83,7 +83,7 @@ impl<'r> Mount<'r> {
             || (below(rest, self.strip_prefix).is_none() && is_wanted(rest))
     }
 
-    fn has_same_prefixes(self, other: Self) -> bool {
+    pub(super) fn has_same_prefixes(self, other: Self) -> bool {
         self.strip_prefix == other.strip_prefix && self.add_prefix == other.add_prefix
     }
 
@@ -144,6 +144,18 @@ impl Route {
 }
 
 impl PathEntry<'_> {
+    /// Whether it names no particular path, or matches every request that `site` sends to its
+    /// destination, as `/app/**` does if the site adds `/app`.
+    pub(super) fn closes_all_of(self, site: &Route) -> bool {
+        let Some(pattern) = self.pattern else { return true };
+        if pattern.matches_all_in("/") {
+            return true;
+        }
+
+        !self.when.has_further_conditions()
+            && with_prefix(Mount::of(site).add_prefix, "/", &|root| pattern.matches_all_in(root))
+    }
+
     /// Whether it is a second URL for all that `taken` or its site serves. Its guards then cannot be meant
     /// for that content, unless the served `query` has the parameters that only this route sets.
     pub(super) fn is_second_url_for(self, taken: PathEntry<'_>, query: &str) -> bool {
