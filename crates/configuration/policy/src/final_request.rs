@@ -1,22 +1,29 @@
 //! Checks what a request is finally served with against the routes that protect it.
 //!
-//! **The rule:** a request must not reach, through one route, what a stricter route would deliver. The
-//! check undoes each protected route's own prefixes to find the URL with which a client would ask for the
-//! same destination, method, path and query, and then looks that URL up.
+//! **The rule:** a request must not reach, through one route, what a stricter route protects at the same
+//! destination. A route protects the paths in its `when.path`, and the requests that it delivers. For the
+//! latter, the check undoes the route's prefixes to find the URL with which a client would ask for the same
+//! method, path and query, and then looks that URL up.
 //!
-//! For example, a site adds the prefix `/app` and guards `/admin/**`. Another route rewrites `/two/admin/x`
-//! to `/app/admin/x`. Without the site's prefix that is `/admin/x`, whose route has a guard, so the request
-//! is rejected. A guard on `/app/**` would protect `/app/app/**`, and let it pass.
+//! For example, a site adds the prefix `/app` and guards `/admin/**`. Other routes can then lead neither to
+//! `/app/admin/x` nor to `/admin/x`.
 //!
-//! Two kinds of stricter routes do not count, because the configuration says that they are not meant to:
+//! These are all exceptions:
 //!
-//! * The request's route is an exception to them, as `/admin/login` is to `/admin/**`.
-//! * They are a second URL for all that the site or the request's route serves, as `/staff/**` is if it
-//!   strips `/staff`.
+//! * The request's route has `serve_guarded` or `internal`.
+//! * The request's route is an exception to the stricter one, as `/admin/login` is to `/admin/**`.
+//! * The two routes are not in one site. A guard then counts only after a script, or for a query that the
+//!   request's route has set. A route that keeps responses private always counts.
+//! * The stricter route would close all that the site or the request's route serves: `/app/**` in the site
+//!   above, or `/staff/**` if it strips `/staff`.
+//! * The stricter route has prefixes or a folder of its own, and either delivers another request (see
+//!   [`second_url`]) or has no guard that could reject this client.
+//! * What a route delivers through `rewrite.regex` or its own `fastcgi.script` is not known.
 
 pub(crate) mod hints;
 pub(crate) mod mapped_routes;
 mod mount;
+mod second_url;
 
 use std::net::IpAddr;
 
@@ -193,7 +200,9 @@ impl<R: Request> Check<'_, R> {
             mapped.beside(taken, own.action).map(|at| &*routes.routes[at]).any(|route| {
                 self.is_in_scope(route)
                     && route.may_deliver(taken, self.served.query)
-                    && is_protected_by(Mount::of(route), &|other| other.label == route.label)
+                    && is_protected_by(Mount::of(route), &|other| {
+                        other.label == route.label && self.applies_from_second_url(other, path)
+                    })
             });
         if by_mapped_route || !self.is_moved() {
             return by_mapped_route;
@@ -214,6 +223,18 @@ impl<R: Request> Check<'_, R> {
             }
         };
         is_protected_by(own.without_prefixes(), &keeps_path)
+    }
+
+    /// Whether the rules of a route with prefixes or a folder of its own concern this request.
+    fn applies_from_second_url(&self, other: &Route, path: &str) -> bool {
+        let RoutedRequest { routes, request, taken, .. } = *self.routed;
+        if self.disables_script(other, path) {
+            return true;
+        }
+
+        let comparison = routes.compare(&taken.policies, &other.policies);
+        other.offers_same_as(taken, request)
+            && (self.role == Role::Privacy || comparison.lacks_guard_against(request.client()))
     }
 
     /// Reads the `when.path` of other routes as a path at the destination, whatever their prefixes are.

@@ -34,6 +34,8 @@ const OPEN_ROUTES: &[&str] = &[
     "when.path = '/p/**', rewrite = { strip_prefix = '/p', query.set.page = 'admin' }",
     "when.path = '/lua/**', rewrite = {}, scripts = 'strip'",
 ];
+const DRAFTS: &str =
+    "when.path = '/drafts/**', rewrite.strip_prefix = '/drafts', rewrite.add_prefix = '/posts'";
 const SCRIPT: &str = "function envoy_on_request(h)
     h:headers():replace(':path', h:headers():get(':path'):sub(5))
 end";
@@ -312,8 +314,6 @@ fn files_and_listings_respect_a_guarded_route_for_a_folder_within_the_root() {
 fn a_guard_protects_only_the_host_and_the_parameters_that_its_route_sets() {
     let world = World::new();
     world.dir.write("strip.lua", "function envoy_on_response(h) h:headers():add('x-a', 'a') end");
-    let drafts =
-        "when.path = '/drafts/**', rewrite.strip_prefix = '/drafts', rewrite.add_prefix = '/posts'";
 
     for (keys, expected) in [
         (GUARD.to_owned(), [false, false]),
@@ -321,7 +321,7 @@ fn a_guard_protects_only_the_host_and_the_parameters_that_its_route_sets() {
         (format!("{GUARD}, rewrite.host = 'other.test'"), [true, true]),
         ("scripts = 'strip'".to_owned(), [true, true]),
     ] {
-        let routes = [&format!("{drafts}, {keys}"), "when.path = '/posts/**', compress = true"];
+        let routes = [&format!("{DRAFTS}, {keys}"), "when.path = '/posts/**', compress = true"];
         let mut browser = world.serve("pool = 'app'", &routes);
 
         let arrives = ["/posts/1", "/posts/1?draft=1"].map(|url| browser.delivers(url).is_some());
@@ -377,5 +377,58 @@ fn a_guard_also_protects_its_written_path_at_the_target() {
         assert_eq!(world.serve(site, &routes).delivers("/raw/admin/x"), None);
         assert!(world.hints_of_site(site, &routes).contains("403 for /raw/admin"));
         assert!(!world.hints_of_site(site, &routes[..1]).contains("serve_guarded"));
+    }
+}
+
+#[test]
+fn a_second_url_with_a_header_protects_only_requests_with_that_header() {
+    let world = World::new();
+    let preview = format!("{DRAFTS}, {GUARD}, headers.request.set.x-preview = '1'");
+
+    for (site, expected) in [
+        ("", [200, 403]),
+        ("headers.request.remove = ['x-preview']", [200, 200]),
+        ("headers.request.set.x-preview = '1'", [403, 403]),
+    ] {
+        let mut browser = world.serve(&format!("pool = 'app'\n{site}"), &[&preview]);
+        let statuses = ["", "x-preview: 1\r\n"].map(|field| browser.send("/posts/1", field).status);
+        assert_eq!(statuses, expected, "{site}");
+    }
+    assert!(world.hints(&[&preview]).contains("`headers.request`"));
+}
+
+#[test]
+fn a_second_url_with_a_listing_protects_only_the_listing() {
+    let world = World::new();
+    std::fs::create_dir(world.dir.path().join("posts")).unwrap();
+    world.dir.write("posts/a.txt", "post");
+    let site = "files.root = '{dir}'";
+    let listing = format!("{DRAFTS}, {GUARD}, files.listing = true");
+
+    let mut browser = world.serve(site, &[&listing]);
+    assert_eq!(browser.delivers("/posts/a.txt").unwrap(), "post");
+    assert_eq!(browser.delivers("/drafts/"), None);
+    assert!(world.hints_of_site(site, &[&listing]).contains("only the listing is protected"));
+
+    let mut browser = world.serve(&format!("{site}\nfiles.listing = true"), &[&listing]);
+    assert_eq!(browser.delivers("/posts/"), None);
+}
+
+#[test]
+fn a_second_url_closes_the_first_only_for_clients_that_it_could_reject() {
+    let world = World::new();
+
+    for (keys, code, is_served) in [
+        ("deny = '192.0.2.1'", "", true),
+        ("deny = '127.0.0.1'", "", false),
+        ("allow = '127.0.0.1'", "", true),
+        ("scripts = 'strip'", "h:headers():add('x-a', 'a')", true),
+        ("scripts = 'strip', allow = '192.0.2.1'", "h:headers():add('x-a', 'a')", false),
+        ("scripts = 'strip'", "h:respond({ [':status'] = '401' }, '')", false),
+    ] {
+        world.dir.write("strip.lua", &format!("function envoy_on_request(h) {code} end"));
+        let mut browser = world.serve("pool = 'app'", &[&format!("{DRAFTS}, {keys}")]);
+
+        assert_eq!(browser.delivers("/posts/1").is_some(), is_served, "{keys}: {code}");
     }
 }

@@ -11,6 +11,7 @@ use evenkeel_schema::read::ReadContext;
 use super::mount::Mount;
 use crate::guards::has_role;
 use crate::path_entry::PathEntry;
+use crate::route_keys::ROUTE;
 use crate::{Role, Route};
 
 /// Hints at the protected routes of sites. `positions` has one entry per route.
@@ -161,9 +162,22 @@ impl GuardedRoute<'_> {
             return None;
         } else if route.is_second_url_for(open, "") {
             "this route only gives that content a second URL"
-        } else if route.has_own_mount() && has_role(key, Role::Guard) && self.is_offered_by(open) {
+        } else if !route.has_own_mount() || !self.is_offered_by(open) {
+            return None;
+        } else if route.adds_listing_to(&open) {
+            "only this route has `files.listing`, so only the listing is protected"
+        } else if route.headers_missing_in(&open).next().is_some() {
+            "only requests with the values of this route's `headers.request` are protected"
+        } else if key == ROUTE.scripts.name()
+            && !route.policies.scripts.iter().any(|script| script.code.may_reject)
+        {
+            "these scripts reject no request"
+        } else if has_role(key, Role::Guard) {
+            let is_by_address = [ROUTE.allow.name(), ROUTE.deny.name()].contains(&key);
+            let clients =
+                if is_by_address { " to the clients that this route rejects" } else { "" };
             return Some(format!(
-                "route {label:?} lacks this route's `{key}`, so it responds with 403 for the same content"
+                "route {label:?} lacks this route's `{key}`, so it responds with 403 for the same content{clients}"
             ));
         } else {
             return None;

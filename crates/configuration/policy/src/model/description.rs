@@ -1,5 +1,6 @@
 //! What a policy says about itself.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::route_keys::{Policies, has_action};
@@ -106,6 +107,11 @@ pub(crate) trait Policy: Sync {
 
     /// Whether `taken` lacks something that `other` has: a check, a limit, or a destination.
     fn is_weaker(&self, comparison: Comparison<'_>) -> bool;
+
+    /// For a guard of `other` that `taken` lacks: whether it could reject a request of this client.
+    fn may_reject(&self, _: Comparison<'_>, _client: Option<IpAddr>) -> bool {
+        true
+    }
 
     /// Completes the policies of a site's route with those of the site.
     fn inherit(&self, route: &mut Policies, site: &Policies);

@@ -1,5 +1,7 @@
 //! Every key of a route with its policy, and the questions that are asked of all of them.
 
+use std::net::IpAddr;
+
 use super::description::{Comparison, Policy, Role};
 use crate::policies::{action, edit, guard, limit, privacy};
 use crate::route_keys::{Policies, ROUTE, RouteKeys};
@@ -138,6 +140,15 @@ impl Comparison<'_> {
     /// Whether `taken` is weaker than `other` in a policy with this role.
     pub(crate) fn is_weaker_in(self, role: Role) -> bool {
         POLICIES.iter().any(|entry| entry.policy.role() == role && entry.policy.is_weaker(self))
+    }
+
+    /// Whether `taken` lacks a guard of `other` that could reject a request of this client.
+    pub(crate) fn lacks_guard_against(self, client: Option<IpAddr>) -> bool {
+        POLICIES.iter().map(|entry| entry.policy).any(|policy| {
+            policy.role() == Role::Guard
+                && policy.is_weaker(self)
+                && policy.may_reject(self, client)
+        })
     }
 }
 

@@ -1,5 +1,7 @@
 //! `allow` and `deny`: the networks that may use a route.
 
+use std::net::IpAddr;
+
 use crate::addresses::group::AddressGroup;
 use crate::model::description::{Combination, Comparison, Policy, Role};
 use crate::route_keys::Policies;
@@ -19,6 +21,10 @@ impl Policy for Allow {
     fn is_weaker(&self, Comparison { taken, other, .. }: Comparison<'_>) -> bool {
         let Some(wanted) = &other.access_control.access.allow else { return false };
         !taken.access_control.access.allow.as_ref().is_some_and(|allowed| covers(wanted, allowed))
+    }
+
+    fn may_reject(&self, comparison: Comparison<'_>, client: Option<IpAddr>) -> bool {
+        !comparison.other.access_control.access.admits(client)
     }
 
     fn inherit(&self, route: &mut Policies, site: &Policies) {
@@ -52,6 +58,10 @@ impl Policy for Deny {
 
     fn is_weaker(&self, Comparison { taken, other, .. }: Comparison<'_>) -> bool {
         !covers(&taken.access_control.access.deny, &other.access_control.access.deny)
+    }
+
+    fn may_reject(&self, comparison: Comparison<'_>, client: Option<IpAddr>) -> bool {
+        !comparison.other.access_control.access.admits(client)
     }
 
     fn inherit(&self, route: &mut Policies, site: &Policies) {

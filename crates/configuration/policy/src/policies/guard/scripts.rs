@@ -1,8 +1,10 @@
 //! `scripts` as a policy. Any script may be a guard, also one that only removes secrets from
 //! responses.
 
+use std::net::IpAddr;
+
 use crate::model::description::{Authentication, Comparison, Effective, Policy, Role, Secret};
-use crate::policies::guard::tables::script::joined;
+use crate::policies::guard::tables::script::{Script, joined};
 use crate::route_keys::Policies;
 
 /// The site's scripts run first, and then the route's.
@@ -17,8 +19,12 @@ impl Policy for Scripts {
         !policies.scripts.is_empty()
     }
 
-    fn is_weaker(&self, Comparison { taken, other, .. }: Comparison<'_>) -> bool {
-        other.scripts.iter().any(|script| taken.scripts.iter().all(|own| own.name != script.name))
+    fn is_weaker(&self, comparison: Comparison<'_>) -> bool {
+        missing(comparison).next().is_some()
+    }
+
+    fn may_reject(&self, comparison: Comparison<'_>, _: Option<IpAddr>) -> bool {
+        missing(comparison).any(|script| script.code.may_reject)
     }
 
     fn inherit(&self, route: &mut Policies, site: &Policies) {
@@ -48,4 +54,10 @@ impl Policy for Scripts {
     fn is_inherited_from_listener(&self) -> bool {
         true
     }
+}
+
+/// The scripts of `other` that `taken` does not run.
+fn missing(Comparison { taken, other, .. }: Comparison<'_>) -> impl Iterator<Item = &Script> {
+    let wanted = other.scripts.iter().map(AsRef::as_ref);
+    wanted.filter(|script: &&Script| taken.scripts.iter().all(|own| own.name != script.name))
 }

@@ -105,6 +105,8 @@ pub struct ScriptCode {
     pub handles_requests: bool,
     /// It has `envoy_on_response`.
     pub handles_responses: bool,
+    /// It handles requests, and its code names a function that ends a request.
+    pub may_reject: bool,
 }
 
 /// The scripts of the file that is being read. A contribution has no such list.
@@ -236,6 +238,8 @@ fn load(
     let clock = source.attachment().copied().unwrap_or(Clock::STOPPED);
     match Instance::new(&program, clock, 0, None) {
         Ok(loaded) => Some(ScriptCode {
+            may_reject: loaded.handles(Direction::Request)
+                && ["respond", "error", "assert"].iter().any(|name| program.mentions(name)),
             program,
             handles_requests: loaded.handles(Direction::Request),
             handles_responses: loaded.handles(Direction::Response),
