@@ -22,6 +22,9 @@ pub struct RouteConditions {
     /// Among routes with the same host and path, the highest rank wins. `None`: the number of
     /// further conditions.
     pub rank: Option<u16>,
+    /// Its path `/**` wins over an earlier route that is equally specific. The routes of a site need
+    /// this, because the site itself comes first and matches any path.
+    pub overrides_default: bool,
     /// The host; `None`: any.
     pub host: Option<HostPattern>,
     /// The path; `None`: any, like `/**`.
@@ -60,7 +63,7 @@ pub fn random_number(bits: u64) -> u32 {
 }
 
 /// See [`RouteConditions::precedence`].
-pub(crate) type Precedence = (Reverse<u32>, usize, PathRank, usize);
+pub(crate) type Precedence = (Reverse<u32>, usize, PathRank, usize, bool);
 type Pairs = Vec<(String, ValueMatcher)>;
 
 /// The value that a header, parameter or cookie must have.
@@ -271,10 +274,28 @@ impl RouteConditions {
 
     /// Whether every request for one of the route's hosts meets these conditions.
     pub fn has_only_hosts(&self) -> bool {
-        self.path.is_none()
-            && self.rank.is_none()
-            && self.further_conditions() == 0
-            && self.constraints.is_empty()
+        self.matches_any_path() && self.rank.is_none() && !self.has_further_conditions()
+    }
+
+    /// Whether there is no condition on the path, or it is `/**`.
+    pub fn matches_any_path(&self) -> bool {
+        self.path.as_ref().is_none_or(PathPattern::matches_any_path)
+    }
+
+    /// The form that all spellings of these [expanded](Self::expanded) conditions have in common.
+    /// It has nothing that only decides their precedence.
+    #[must_use]
+    pub fn normalized(&self) -> Self {
+        let mut normal = Self { order: None, rank: None, overrides_default: false, ..self.clone() };
+        normal.path.take_if(|path| path.matches_any_path());
+
+        normal.methods.sort();
+        normal.alpn.sort();
+        normal.from.sort();
+        for pairs in [&mut normal.headers, &mut normal.query, &mut normal.cookies] {
+            pairs.sort_by(|one, other| one.0.cmp(&other.0));
+        }
+        normal
     }
 
     /// Whether there are conditions other than the host and the path.
@@ -336,7 +357,12 @@ impl Alternative<'_> {
             Some(HostMatcher::Exact(_)) => usize::MAX,
         };
         let order = Reverse(self.when.order.map_or(u32::MAX, u32::from));
-        (order, host, self.path_rank(), self.when.further_conditions())
+        (order, host, self.path_rank(), self.when.further_conditions(), self.overrides_default())
+    }
+
+    /// See [`RouteConditions::overrides_default`].
+    pub(crate) fn overrides_default(self) -> bool {
+        self.when.overrides_default && self.path.is_some_and(PathPattern::matches_any_path)
     }
 
     pub(crate) fn path_rank(self) -> PathRank {

@@ -30,6 +30,7 @@ impl RouteConditions {
             from: first_non_empty(&self.from, &winner.from),
             alpn: first_non_empty(&self.alpn, &winner.alpn),
             random_below: self.random_below.or(winner.random_below),
+            overrides_default: winner.overrides_default,
             constraints: [&self.constraints[..], &winner.constraints].concat(),
         };
 

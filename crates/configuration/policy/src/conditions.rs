@@ -82,6 +82,7 @@ pub(crate) fn read(reader: &WhenReader<'_>) -> RouteConditions {
         ),
         order: None,
         rank: None,
+        overrides_default: false,
         constraints: Vec::new(),
         random_below: reader.get(WHEN.random_below),
         from: networks(reader, WHEN.from)

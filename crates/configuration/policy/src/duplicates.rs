@@ -43,42 +43,76 @@ impl RouteNames {
 /// The conditions of a listener's routes so far, each with one host and one path.
 #[derive(Default)]
 pub(crate) struct UsedConditions {
-    first_spellings: HashMap<Box<RouteConditions>, Position>,
-    /// Two spellings of a regular expression can be equal, and a file with both is valid.
+    first_spellings: HashMap<Box<RouteConditions>, FirstUse>,
+    /// A file is valid with two spellings of the same conditions, such as `/**` and no path.
     other_spellings: HashMap<String, Position>,
+}
+
+/// The first route with certain normalized conditions.
+struct FirstUse {
+    position: Position,
+    /// Its conditions, if they differ from the normalized ones.
+    written: Option<Box<RouteConditions>>,
+}
+
+/// An earlier route with the same conditions.
+enum Repetition {
+    SameSpelling(Position),
+    /// The two also have the same precedence, so the earlier route wins.
+    OtherSpelling,
 }
 
 impl UsedConditions {
     /// Adds the conditions of a route, and reports it if an earlier route has them. The same route
     /// would always win, so the other would never be reached.
     pub(crate) fn add(&mut self, when: &RouteConditions, reader: &Reader<'_, RouteKeys>) {
-        let earlier = when.expanded().find_map(|one| self.insert(&one, &reader.position));
-        let Some(earlier) = earlier else { return };
+        let mut repetition = None;
+        for one in when.expanded() {
+            repetition = self.insert(&one, &reader.position).or(repetition);
+            if matches!(repetition, Some(Repetition::SameSpelling(_))) {
+                break;
+            }
+        }
+        let Some(repetition) = repetition else { return };
 
         let message = if when.expanded().nth(1).is_some() {
             "a listed host or path is never reached: another route has the same conditions"
         } else {
             "this route is never reached: another one has the same conditions"
         };
+        let Repetition::SameSpelling(earlier) = repetition else {
+            let advice = "none of its keys apply there; give it a higher `rank`, such as rank = 10, or remove it";
+            return reader.cx.hint(&reader.position, message, advice);
+        };
+
         let advice = "remove it, or give it another condition";
         let diagnostic = PendingDiagnostic::new(&reader.position, message);
         reader.cx.add(diagnostic.with_advice(advice).with_related(&earlier));
     }
 
-    /// Returns the position of the last route with these conditions.
-    fn insert(&mut self, when: &RouteConditions, position: &Position) -> Option<Position> {
-        let key = Box::new(RouteConditions { order: None, rank: None, ..when.clone() });
-
-        match self.first_spellings.entry(key) {
+    fn insert(&mut self, when: &RouteConditions, position: &Position) -> Option<Repetition> {
+        let mut entry = match self.first_spellings.entry(Box::new(when.normalized())) {
+            Entry::Occupied(entry) => entry,
             Entry::Vacant(entry) => {
-                entry.insert(position.clone());
-                None
+                let written = (**entry.key() != *when).then(|| Box::new(when.clone()));
+                entry.insert(FirstUse { position: position.clone(), written });
+                return None;
             }
-            Entry::Occupied(entry) if conditions_text(entry.key()) != conditions_text(when) => {
-                self.other_spellings.insert(conditions_text(when), position.clone())
-            }
-            Entry::Occupied(mut entry) => Some(entry.insert(position.clone())),
+        };
+
+        let first = entry.get().written.as_ref().unwrap_or(entry.key());
+        let text = conditions_text(when);
+        if conditions_text(first) == text {
+            let earlier = std::mem::replace(&mut entry.get_mut().position, position.clone());
+            return Some(Repetition::SameSpelling(earlier));
         }
+
+        if let Some(earlier) = self.other_spellings.insert(text, position.clone()) {
+            return Some(Repetition::SameSpelling(earlier));
+        }
+
+        let has_same_precedence = !when.outranks(first) && !first.outranks(when);
+        has_same_precedence.then_some(Repetition::OtherSpelling)
     }
 }
 
@@ -97,8 +131,12 @@ mod tests {
         assert_eq!(when("a"), when("[a]"));
 
         let mut used = UsedConditions::default();
-        let is_repeated = ["a", "[a]", "[a]", "a"]
-            .map(|pattern| used.insert(&when(pattern), &Position::default()).is_some());
+        let is_repeated = ["a", "[a]", "[a]", "a"].map(|pattern| {
+            matches!(
+                used.insert(&when(pattern), &Position::default()),
+                Some(Repetition::SameSpelling(_))
+            )
+        });
 
         assert_eq!(is_repeated, [false, false, true, true]);
     }

@@ -90,7 +90,7 @@ fn is_guarded(route: &Route, routes: &[Arc<Route>]) -> bool {
 
     let taken = if site.is_some() { main.map_or(&nothing, |own| &own.policies) } else { &nothing };
     let comparison = Comparison { taken, other: &route.policies, listener_jwt: None };
-    route.when.path.is_some() && comparison.is_weaker_in(Role::Guard)
+    !route.when.matches_any_path() && comparison.is_weaker_in(Role::Guard)
 }
 
 fn describe(protects: Protects, folder: &str, url: &str, root: &str) -> (String, String) {

@@ -3,7 +3,7 @@
 use std::cell::LazyCell;
 use std::sync::Arc;
 
-use evenkeel_route::{PathPattern, RouteConditions};
+use evenkeel_route::PathPattern;
 use evenkeel_types::{PoolName, Regex};
 
 use crate::Role;
@@ -168,11 +168,15 @@ pub fn read_route<'a>(
     let site = role.inheritance();
     let mut when = conditions::read(&table);
     if let Some(site) = site {
+        site.override_site(&mut when, reader, jwt.is_some());
         site.restrict(&mut when, reader);
     }
 
     // Conditions with a problem are incomplete, and may only look like those of another route.
-    if reader.cx.count() == problems {
+    let is_complete = reader.cx.count() == problems;
+    when.order = reader.get(ROUTE.order);
+    when.rank = reader.get(ROUTE.rank);
+    if is_complete {
         earlier.conditions.add(&when, reader);
     }
     // In a file, they have been replaced by their keys.
@@ -180,8 +184,6 @@ pub fn read_route<'a>(
         let message = "only a configuration file can use `snippets`";
         reader.conflict(ROUTE.snippets, message, "write the keys themselves");
     }
-    let when =
-        RouteConditions { order: reader.get(ROUTE.order), rank: reader.get(ROUTE.rank), ..when };
     let regex = when.path.as_ref().and_then(PathPattern::regex);
     let jwt = site.and_then(Inheritance::jwt).or(jwt);
     let merged = site.and_then(|site| site.merged(reader));

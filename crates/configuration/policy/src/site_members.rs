@@ -12,10 +12,11 @@ use evenkeel_types::RouteName;
 
 use crate::guards::has_role;
 use crate::model::inherit::{self, MergedKeys, WrittenTables};
+use crate::policies::guard::tables::jwt::JWT;
 use crate::policies::privacy::tables::cache::CACHE;
 use crate::route_keys::{Policies, ROUTE, RouteKeys, SiteGuard, has_action};
 use crate::routes::{Route, SiteMembership};
-use crate::{Jwt, Role};
+use crate::{Action, Jwt, Role};
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::prelude::*;
 use evenkeel_schema::tree;
@@ -188,11 +189,44 @@ impl Inheritance {
         }
     }
 
+    /// Lets a route for `/**` take the requests of its site. If it skips a guard of the site or the
+    /// listener, it needs a `rank` for that, since it would open the whole site.
+    pub(crate) fn override_site(
+        &self,
+        when: &mut RouteConditions,
+        reader: &RouteReader<'_>,
+        has_listener_jwt: bool,
+    ) {
+        let has_precedence = reader.has(ROUTE.order) || reader.has(ROUTE.rank);
+        if when.path.is_none() || !when.has_only_hosts() || has_precedence {
+            return;
+        }
+
+        let jwt = reader.table.and_then(|keys| keys.get(ROUTE.jwt.name()));
+        let waives_tokens = jwt.is_some_and(|jwt| is_waiver(&jwt.data));
+        when.overrides_default = self.skipped.is_empty() && !(has_listener_jwt && waives_tokens);
+
+        let site_has_action = !matches!(self.main.action, Action::Respond { status: 404, .. });
+        if when.overrides_default && when.host.is_none() && self.has_action && site_has_action {
+            reader.cx.hint(
+                &reader.key_position(ROUTE.when),
+                "with this `when.path`, the route takes all requests that the site itself would get",
+                "remove the action that is not wanted, or add rank = 1 if this is intended",
+            );
+        }
+    }
+
     /// A reader for the route's keys together with those that its tables inherit, if there are any.
     pub(crate) fn merged<'a>(&'a self, reader: &RouteReader<'a>) -> Option<RouteReader<'a>> {
         let table = &self.merged.as_ref()?.table;
         Some(Reader::unchecked(reader.cx, table, reader.position.clone(), reader.title.clone()))
     }
+}
+
+/// Whether a route's `jwt` admits clients without a token.
+fn is_waiver(jwt: &tree::Data) -> bool {
+    let optional = jwt.as_table().and_then(|keys| keys.get(JWT.optional.name())?.data.as_bool());
+    optional == Some(true) || jwt.as_bool() == Some(false)
 }
 
 /// A route with a `cache` of its own may be meant to store only what its targets mark as fresh.

@@ -113,7 +113,7 @@ impl Purge {
         let mut others = Vec::new();
         for route in config.listeners.iter().flat_map(|listener| listener.routes()) {
             let entries = route.when.host.as_ref().map_or(&[][..], HostPattern::entries);
-            let is_whole = route.site.is_some() || route.when.path.is_none();
+            let is_whole = route.site.is_some() || route.when.matches_any_path();
             if !is_whole {
                 continue;
             }

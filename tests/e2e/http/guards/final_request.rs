@@ -432,3 +432,39 @@ fn a_second_url_closes_the_first_only_for_clients_that_it_could_reject() {
         assert_eq!(browser.delivers("/posts/1").is_some(), is_served, "{keys}: {code}");
     }
 }
+
+#[test]
+fn a_route_for_all_paths_takes_the_requests_of_its_site() {
+    let world = World::new();
+
+    for paths in ["'/**'", "['/a', '/**']"] {
+        let guarded = format!("when.path = {paths}, {GUARD}");
+        let routes = [&guarded, "when.path = '/public/**'", "when.query.public = '1'"];
+        let mut browser = world.serve("pool = 'app'", &routes);
+
+        assert_eq!(browser.delivers("/x"), None, "{paths}");
+        assert_eq!(browser.delivers("/public/x").unwrap(), "/public/x");
+        assert_eq!(browser.delivers("/x?public=1").unwrap(), "/x?public=1");
+        assert!(!world.hints(&routes).contains("never reached"));
+    }
+
+    let hints = world.hints(&["when.path = '/**', respond.status = 200"]);
+    assert!(hints.contains("takes all requests"), "{hints}");
+}
+
+#[test]
+fn a_route_for_all_paths_skips_the_guards_of_its_site_only_with_a_rank() {
+    let world = World::new();
+    let site = format!("pool = 'app'\n{GUARD}");
+
+    for (rank, is_served) in [("", false), (", rank = 1", true)] {
+        let route = format!("when.path = '/**', skip_guards = 'allow'{rank}");
+
+        assert_eq!(world.serve(&site, &[&route]).delivers("/x").is_some(), is_served);
+        assert_eq!(world.hints_of_site(&site, &[&route]).contains("never reached"), !is_served);
+    }
+
+    let methods =
+        ["when.method = ['PUT', 'POST']", "when = { path = '/**', method = ['POST', 'PUT'] }"];
+    assert!(world.hints(&methods).contains("never reached"));
+}

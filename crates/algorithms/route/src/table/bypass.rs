@@ -73,8 +73,7 @@ impl RouteTable {
             for (index, route) in self.routes.iter().enumerate() {
                 if route.matches_apart_from_path(request) {
                     others.push(Some(index));
-                    is_always_routed |= route.constraints.is_empty()
-                        && route.path.as_ref().is_none_or(PathPattern::matches_any_path);
+                    is_always_routed |= route.constraints.is_empty() && route.matches_any_path();
                 }
             }
             others.extend((!is_always_routed).then_some(None));

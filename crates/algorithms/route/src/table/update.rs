@@ -60,7 +60,10 @@ impl RouteTable {
 
         // Of `/a:b` and `/a%3Ab`, a request takes the one that is written as it is.
         let sort_key = |Entry { route, combination }| {
-            (Reverse(routes[route].further_conditions()), combination.is_unescaped, route)
+            let when = &routes[route];
+            let rank =
+                (when.further_conditions(), when.alternative(combination).overrides_default());
+            (Reverse(rank), combination.is_unescaped, route)
         };
         for (route, conditions) in (removed.start..).zip(added) {
             for combination in conditions.spellings() {

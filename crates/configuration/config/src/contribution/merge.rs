@@ -474,6 +474,7 @@ impl<'m> Unordered<'m> {
         let RouteConditions {
             order: _,
             rank: _,
+            overrides_default: _,
             host,
             path,
             methods,

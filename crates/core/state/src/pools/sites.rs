@@ -27,7 +27,7 @@ pub fn pools_of_site<'c>(config: &'c Config, site: &str) -> Option<BTreeSet<&'c 
 
             for route in listener.routes() {
                 let is_member = route.site.as_ref().map(|site| &site.name) == main.name.as_ref();
-                let takes_host = route.when.host != main.when.host && route.when.path.is_none();
+                let takes_host = route.when.host != main.when.host && route.when.matches_any_path();
                 if is_member && (!has_pool || takes_host && has_host(route)) {
                     pools.extend(route.action.pools());
                 }
