@@ -4,7 +4,7 @@ mod environment;
 pub(crate) mod lookalike;
 mod secrets;
 mod shared;
-mod snippets;
+pub(crate) mod snippets;
 mod syntax;
 
 use std::collections::HashSet;

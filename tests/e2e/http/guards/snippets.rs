@@ -4,7 +4,7 @@ use evenkeel_testkit::{Config, Origin, TempDir};
 
 use super::helpers::{bearer, get, with_jwt, with_routes};
 use crate::process::helpers::run_cli_on;
-use crate::support::start;
+use crate::support::{run_in, start};
 
 #[test]
 fn switching_the_cache_on_keeps_the_snippets_session_cookies() {
@@ -30,6 +30,24 @@ fn switching_tokens_on_keeps_the_snippets_claims() {
     let proxy = start(config.append("[snippet.writers]\njwt.require.scope = 'write'"));
 
     assert_eq!(["anna", "otto"].map(|user| get(&proxy, "/", &[&bearer(user)]).status), [200, 403]);
+}
+
+#[test]
+fn switching_a_check_on_overrides_a_snippet_that_waives_it() {
+    let origin = Origin::start("a");
+    let routes = [("/on", "jwt = true\nsnippets = 'guests'"), ("/", "snippets = 'guests'")];
+    let config = with_routes(with_jwt(&origin, "audience = 'shop'"), &routes)
+        .append("[snippet.guests]\njwt.optional = true\n[snippet.lax]\ntls.verify = false")
+        .append(format!("[site.'tls.test']\nlistener = 'web'\ntargets = ['{origin}']"))
+        .append("tls = true\nsnippets = 'lax'");
+    let proxy = start(config);
+
+    assert_eq!(["/on", "/"].map(|path| get(&proxy, path, &[]).status), [401, 200]);
+    assert_eq!(get(&proxy, "/on", &[&bearer("anna")]).status, 200);
+    assert!(!proxy.admin.config().contains("verify = false"));
+
+    let (_, hints) = run_in(proxy.dir(), &["check", "evenkeel.toml"]);
+    assert!(hints.contains("`jwt.optional`") && hints.contains("`tls.verify`"), "{hints}");
 }
 
 #[test]

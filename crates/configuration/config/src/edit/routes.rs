@@ -306,7 +306,7 @@ fn value_of_json(json: &Json, section: Option<&'static Section>) -> entries::Val
     }
 }
 
-fn json_of_value(value: entries::Value) -> Json {
+pub(super) fn json_of_value(value: entries::Value) -> Json {
     match value {
         entries::Value::Text(text) => text.into(),
         // Numbers and booleans are written alike.

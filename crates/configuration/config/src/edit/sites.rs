@@ -6,7 +6,8 @@ use evenkeel_policy::route_keys::ROUTE;
 use serde_json::{Map, Value as Json};
 use toml_edit::DocumentMut;
 
-use super::routes::json_of;
+use super::routes::{RouteKeys, json_of, json_of_value};
+use crate::load::snippets::merge::SnippetMerge;
 use crate::sections::site::names;
 use crate::sections::top_level::TOP;
 use crate::{Listener, Target};
@@ -42,21 +43,22 @@ impl WrittenSite {
         let mut found = BTreeMap::<String, SnippetKey>::new();
         let Some(names) = self.keys.get(ROUTE.snippets.name()) else { return found };
         let names = names.as_array().map_or(std::slice::from_ref(names), Vec::as_slice);
-        let files: Vec<DocumentMut> = texts.iter().flat_map(|text| text.parse()).collect();
+        let files: Vec<Table> = texts.iter().flat_map(|text| Table::parse(text)).collect();
 
-        // A key that is there already stays, so the last snippet goes first.
-        let mut keys = self.keys.clone();
+        let mut keys = RouteKeys::of_json(self.keys.clone()).to_tree();
+        let mut merge = SnippetMerge::default();
         for name in names.iter().rev().filter_map(Json::as_str) {
-            let snippet = files.iter().find_map(|file| file.get(TOP.snippet.name())?.get(name));
-            let Some(Json::Object(snippet)) = snippet.map(json_of) else { continue };
+            let Some(snippet) = files.iter().find_map(|file| snippet_in(file, name)) else {
+                continue;
+            };
+            let before = keys.clone();
+            merge.add(&mut keys, snippet.clone());
 
-            for (key, outer) in snippet {
-                let value = keys.entry(&key).or_insert(Json::Null);
-                if add_missing(value, outer) {
-                    let entry = found.entry(key).or_default();
-                    entry.value = value.clone();
-                    entry.snippets.push(name.to_owned());
-                }
+            for key in keys.members().iter().filter(|key| before.get(&key.name) != Some(&key.value))
+            {
+                let entry = found.entry(key.name.clone()).or_default();
+                entry.value = json_of_value((&key.value.data).into());
+                entry.snippets.push(name.to_owned());
             }
         }
         found
@@ -72,22 +74,8 @@ pub struct SnippetKey {
     pub snippets: Vec<String>,
 }
 
-/// Follows [`evenkeel_policy::model::merge`] for JSON. Returns whether `outer` has added anything.
-fn add_missing(own: &mut Json, outer: Json) -> bool {
-    match (own, outer) {
-        (Json::Object(own), Json::Object(outer)) => {
-            let mut has_added = false;
-            for (name, value) in outer {
-                has_added |= add_missing(own.entry(name).or_insert(Json::Null), value);
-            }
-            has_added
-        }
-        (own @ Json::Null, outer) | (own @ Json::Bool(true), outer @ Json::Object(_)) => {
-            *own = outer;
-            true
-        }
-        _ => false,
-    }
+fn snippet_in<'f>(file: &'f Table, name: &str) -> Option<&'f Table> {
+    file.get(TOP.snippet.name())?.data.as_table()?.get(name)?.data.as_table()
 }
 
 /// A target as an entry of `targets`.

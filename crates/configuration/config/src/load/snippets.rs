@@ -2,10 +2,12 @@
 //!
 //! This happens before anything is read, so a snippet's keys mean exactly what they would mean in place.
 
+pub(crate) mod merge;
+
 use std::collections::BTreeMap;
 
+use self::merge::SnippetMerge;
 use crate::sections::top_level::TOP;
-use evenkeel_policy::model::merge::{Layer, add_missing};
 use evenkeel_policy::route_keys::ROUTE;
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::diagnostics::suggest::nearest;
@@ -108,10 +110,13 @@ impl Expansion<'_> {
         let Some(names) = table.remove(ROUTE.snippets.name()) else { return };
         let names = names.data.as_array().unwrap_or(std::slice::from_ref(&names));
 
-        // A key that is there already stays, so the last snippet goes first.
+        let mut merge = SnippetMerge::default();
         for name in names.iter().rev() {
-            if let Some(keys) = self.keys(name, &Position { file, span: name.span.clone() }) {
-                add_missing(table, &keys, Layer::Snippet);
+            let position = Position { file, span: name.span.clone() };
+            let Some(keys) = self.keys(name, &position) else { continue };
+
+            for hint in merge.add(table, keys) {
+                self.cx.hint(&position, hint.message, hint.advice);
             }
         }
     }
@@ -186,6 +191,26 @@ mod tests {
              route = [{ when.path = '/a', allow = '10.0.0.0/8' }]",
         );
         assert_eq!(with_snippets.unwrap(), in_place.unwrap());
+    }
+
+    #[test]
+    fn true_takes_no_key_that_waives_its_check() {
+        let snippets = "[snippet.lax]\ncache = { store_despite = 'cookie', wait = '1s' }
+             [snippet.users]\ncache.session_cookies = 'id'
+             [snippet.on]\ncache = true";
+
+        for (written, meant) in [
+            ("cache = true\nsnippets = 'lax'", "cache.wait = '1s'"),
+            ("snippets = ['lax', 'on']", "cache.wait = '1s'"),
+            (
+                "cache = true\nsnippets = ['lax', 'users']",
+                "cache = { wait = '1s', session_cookies = 'id' }",
+            ),
+            ("snippets = ['on', 'lax']", "cache = { store_despite = 'cookie', wait = '1s' }"),
+        ] {
+            let merged = site(&format!("{written}\n{snippets}")).unwrap();
+            assert_eq!(merged, site(meant).unwrap(), "{written}");
+        }
     }
 
     #[test]

@@ -1,0 +1,105 @@
+//! Merges snippets into the table that names them. Short forms are normalized first, so that they
+//! combine as their tables would.
+
+use crate::sections::pool::pools::POOL;
+use crate::sections::pool::tls::POOL_TLS;
+use evenkeel_policy::model::merge::{Layer, add_missing};
+use evenkeel_policy::policies::guard::tables::jwt::JWT;
+use evenkeel_policy::policies::privacy::tables::cache::CACHE;
+use evenkeel_policy::route_keys::ROUTE;
+use evenkeel_schema::tree::{Data, Table};
+
+/// `jwt = true` asks for a check, so it must not take the key of a snippet that waives this check.
+static WAIVERS: [Waiver; 3] = [
+    Waiver { table: ROUTE.jwt.name(), key: JWT.optional.name(), strict: Data::Boolean(false) },
+    Waiver { table: POOL.tls.name(), key: POOL_TLS.verify.name(), strict: Data::Boolean(true) },
+    Waiver {
+        table: ROUTE.cache.name(),
+        key: CACHE.store_despite.name(),
+        strict: Data::Array(Vec::new()),
+    },
+];
+
+/// The state of one table's merge. A key that is there already stays, so the last snippet goes first.
+#[derive(Default)]
+pub(crate) struct SnippetMerge {
+    /// For each of [`WAIVERS`], whether its table was switched on with `true`.
+    is_switched_on: [bool; WAIVERS.len()],
+}
+
+/// A result of a merge that its author may not expect.
+pub(crate) struct MergeHint {
+    pub(crate) message: String,
+    pub(crate) advice: String,
+}
+
+struct Waiver {
+    table: &'static str,
+    key: &'static str,
+    /// The value that waives nothing.
+    strict: Data,
+}
+
+impl SnippetMerge {
+    /// Adds the keys of `snippet` that `own` lacks.
+    pub(crate) fn add(&mut self, own: &mut Table, mut snippet: Table) -> Vec<MergeHint> {
+        let mut hints = Vec::new();
+
+        for (waiver, is_switched_on) in WAIVERS.iter().zip(&mut self.is_switched_on) {
+            *is_switched_on |= is_true(own, waiver.table);
+            if *is_switched_on {
+                hints.extend(waiver.remove_from(&mut snippet));
+            }
+        }
+        hints.extend(hint_at_other_tokens(own, &snippet));
+
+        add_missing(own, &snippet, Layer::Snippet);
+        hints
+    }
+}
+
+impl Waiver {
+    fn remove_from(&self, snippet: &mut Table) -> Option<MergeHint> {
+        let Self { table, key, strict } = self;
+        let value = snippet.get(table)?.data.as_table()?.get(key)?;
+        if value.data == *strict {
+            return None;
+        }
+
+        let keys = snippet.table_mut(table);
+        keys.remove(key);
+        if keys.members().is_empty() {
+            snippet.remove(table);
+        }
+
+        Some(MergeHint {
+            message: format!("`{table} = true` overrides this snippet's `{table}.{key}`"),
+            advice: format!(
+                "write `{table}.{key}` with the value that you want, instead of `{table} = true`"
+            ),
+        })
+    }
+}
+
+/// `jwt = true` alone stands for the listener's tokens, whose rules a snippet may replace.
+fn hint_at_other_tokens(own: &Table, snippet: &Table) -> Option<MergeHint> {
+    if !is_true(own, ROUTE.jwt.name()) {
+        return None;
+    }
+
+    let narrowing = [JWT.require.name(), JWT.headers.name(), JWT.optional.name()];
+    let keys = snippet.get(ROUTE.jwt.name())?.data.as_table()?.members();
+    let key = keys.iter().find(|key| !narrowing.contains(&key.name.as_str()))?;
+
+    Some(MergeHint {
+        message: format!(
+            "this snippet's `jwt.{}` applies beside `jwt = true`, and decides which tokens are accepted",
+            key.name
+        ),
+        advice: "remove `jwt = true` if this is intended".to_owned(),
+    })
+}
+
+fn is_true(table: &Table, key: &str) -> bool {
+    table.get(key).is_some_and(|value| value.data == Data::Boolean(true))
+}
