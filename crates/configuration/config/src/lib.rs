@@ -27,6 +27,7 @@ mod print;
 pub mod privileged;
 mod restart;
 mod sections;
+mod short_forms;
 mod target_list;
 mod toml_tables;
 

@@ -5,6 +5,7 @@ use serde_json::{Map, Value as Json};
 use super::objects::{ContributedPool, ContributedRoute};
 use crate::edit::typed_word;
 use crate::sections::pool::pools::PoolKeys;
+use crate::short_forms;
 use evenkeel_policy::model::merge::{Layer, add_missing};
 use evenkeel_policy::route_keys::RouteKeys;
 use evenkeel_schema::definition::{Section, Table as _};
@@ -38,7 +39,10 @@ impl ContributedPool {
 
 fn set_word(keys: &mut Table, section: &Section, key: &str, value: &str) {
     let path: Vec<&str> = key.split('.').collect();
-    keys.set(key, value_of(typed_word(&path, value, section)));
+    let value = value_of(typed_word(&path, value, section));
+
+    short_forms::expand(keys, &Table::new().with(key, value.clone()));
+    keys.set(key, value);
 }
 
 fn value_of(json: Json) -> Value {
@@ -51,5 +55,19 @@ fn value_of(json: Json) -> Value {
             Table::from_iter(members.into_iter().map(|(name, one)| (name, value_of(one)))).into()
         }
         Json::Null => "".into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_further_key_keeps_the_check_of_a_short_form() {
+        let pool = ContributedPool::new("a").set_word("health", "/up").set_word("health.rise", "5");
+        let health = pool.keys.get("health").unwrap().data.as_table().unwrap();
+
+        let names: Vec<_> = health.members().iter().map(|key| key.name.as_str()).collect();
+        assert_eq!(names, ["check", "path", "rise"]);
     }
 }

@@ -14,6 +14,7 @@ use evenkeel_schema::diagnostics::suggest::nearest;
 use evenkeel_schema::limits::MAX_INCLUDED_VALUES;
 use evenkeel_schema::read::ReadContext;
 use evenkeel_schema::tree::{Data, Member, Table, Value};
+use evenkeel_schema::values::variables;
 
 struct Snippet {
     keys: Table,
@@ -115,8 +116,23 @@ impl Expansion<'_> {
             let position = Position { file, span: name.span.clone() };
             let Some(keys) = self.keys(name, &position) else { continue };
 
+            self.expand_switches(table, &keys);
             for hint in merge.add(table, keys) {
                 self.cx.hint(&position, hint.message, hint.advice);
+            }
+        }
+    }
+
+    /// Variables are expanded after snippets, but `cache = "${CACHE}"` must merge as its value does.
+    fn expand_switches(&self, own: &mut Table, snippet: &Table) {
+        for Member { name, value, .. } in own.members_mut() {
+            if let Data::String(text) = &value.data
+                && text.contains('$')
+                && snippet.get(name).is_some_and(|outer| outer.data.is_table())
+                && let Ok(text) = variables::expand(text, &[], |name| self.cx.source().env(name))
+                && text == "true"
+            {
+                value.data = Data::Boolean(true);
             }
         }
     }
@@ -210,6 +226,32 @@ mod tests {
         ] {
             let merged = site(&format!("{written}\n{snippets}")).unwrap();
             assert_eq!(merged, site(meant).unwrap(), "{written}");
+        }
+    }
+
+    #[test]
+    fn short_forms_merge_as_their_long_forms() {
+        let both = "health = { check = 'http', path = '/up', rise = 5 }";
+
+        for (own, snippet, meant) in [
+            ("health = '/up'", "health.rise = 5", both),
+            ("health.rise = 5", "health = '/up'", both),
+            ("health = true", "health = '/up'", "health = '/up'"),
+            ("health = '/up'", "health = { check = 'redis', user = 'a' }", "health = '/up'"),
+            ("health.check = 'tcp'", "health = '/up'", "health = true"),
+            (
+                "cache = '${UNSET:-true}'",
+                "cache.session_cookies = 'id'",
+                "cache.session_cookies = 'id'",
+            ),
+            (
+                "headers.request.set.X-A = '1'",
+                "headers.request.set.x-a = '2'",
+                "headers.request.set.x-a = '1'",
+            ),
+        ] {
+            let merged = site(&format!("{own}\nsnippets = 'a'\n[snippet.a]\n{snippet}")).unwrap();
+            assert_eq!(merged, site(meant).unwrap(), "{own} beside {snippet}");
         }
     }
 

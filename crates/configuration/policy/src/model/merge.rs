@@ -20,7 +20,26 @@ pub enum Layer {
 
 /// Adds the keys of `outer` that `own` lacks.
 pub fn add_missing(own: &mut Table, outer: &Table, layer: Layer) {
+    add_missing_names(own, outer, layer, false);
+}
+
+/// Whether the maps in and below a key with this name have the names of header fields, whose case
+/// does not matter.
+pub fn has_header_names(key: &str) -> bool {
+    matches!(key, "header" | "headers")
+}
+
+fn add_missing_names(own: &mut Table, outer: &Table, layer: Layer, ignores_case: bool) {
     for Member { name, value, .. } in outer.members() {
+        let has_other_spelling = ignores_case
+            && own
+                .members()
+                .iter()
+                .any(|key| key.name.eq_ignore_ascii_case(name) && !outer.contains_key(&key.name));
+        if has_other_spelling {
+            continue;
+        }
+
         match (own.get(name).map(|written| &written.data), &value.data) {
             (None, _) | (Some(Data::Boolean(true)), Data::Table(_)) => {
                 own.remove(name);
@@ -29,7 +48,8 @@ pub fn add_missing(own: &mut Table, outer: &Table, layer: Layer) {
             (Some(Data::Table(written)), _)
                 if layer == Layer::Site && written.members().is_empty() => {}
             (Some(Data::Table(_)), Data::Table(inner)) => {
-                add_missing(own.table_mut(name), inner, layer);
+                let ignores_case = ignores_case || has_header_names(name);
+                add_missing_names(own.table_mut(name), inner, layer, ignores_case);
             }
             (Some(written), further) if layer == Layer::AttachedPolicy && name == "remove" => {
                 let names = written.strings().chain(further.strings());

@@ -3,6 +3,7 @@
 
 use crate::sections::pool::pools::POOL;
 use crate::sections::pool::tls::POOL_TLS;
+use crate::short_forms;
 use evenkeel_policy::model::merge::{Layer, add_missing};
 use evenkeel_policy::policies::guard::tables::jwt::JWT;
 use evenkeel_policy::policies::privacy::tables::cache::CACHE;
@@ -52,6 +53,15 @@ impl SnippetMerge {
             }
         }
         hints.extend(hint_at_other_tokens(own, &snippet));
+
+        let expanded =
+            short_forms::expand(own, &snippet).or_else(|| short_forms::expand(&mut snippet, own));
+        hints.extend(expanded.map(|key| MergeHint {
+            message: format!(
+                "`{key}` is set both here and in this snippet, and the keys of both apply"
+            ),
+            advice: format!("write `{key}` as a table in both places if this is intended"),
+        }));
 
         add_missing(own, &snippet, Layer::Snippet);
         hints
