@@ -1,6 +1,7 @@
 //! Changes of targets and routes at run time. `evenkeel-config-tools` writes them back to a file.
 
 mod location;
+mod patch;
 mod routes;
 mod sites;
 mod snippets;
@@ -17,6 +18,7 @@ use evenkeel_schema::values::address;
 use evenkeel_schema::values::variables::expand;
 
 pub use location::{ListenerTable, SiteTable};
+pub use patch::{EmptiedTable, apply_patch};
 pub(crate) use routes::typed_word;
 pub use routes::{RouteChange, RouteKeys, find_route, new_route_index, route_key, tree_with_route};
 pub use sites::{

@@ -82,3 +82,23 @@ fn a_saved_route_follows_later_changes_to_its_snippet() {
         assert!(save("allow=").stderr.contains("`allow` comes from a snippet"), "{table}");
     }
 }
+
+#[test]
+fn removing_a_key_of_a_table_that_is_off_leaves_it_off() {
+    let origin = Origin::start("a");
+    origin.set(|origin| origin.headers = vec![("cache-control".into(), "max-age=600".into())]);
+    let routes = [("/", "name = 'r'\ncache = false\ncors = false")];
+    let proxy = start(with_routes(Config::http().target(&origin), &routes));
+    let before = proxy.admin.config();
+
+    for words in [["cache.ttl=", "cors.max_age="], ["compress.min_bytes=", "redirect.status="]] {
+        run_cli_on(&proxy, &[&["route", "set", "web", "r"], &words[..]].concat()).expect_success();
+        assert_eq!(proxy.admin.config(), before);
+    }
+
+    for _ in 0..2 {
+        let response = get(&proxy, "/", &["origin: https://other.test"]);
+        assert_eq!(response.header("access-control-allow-origin"), None);
+    }
+    assert_eq!(origin.journal().len(), 2);
+}

@@ -1,6 +1,6 @@
 //! Adds, changes and removes a whole site in a configuration's text.
 
-use evenkeel_config::edit::EditError;
+use evenkeel_config::edit::{EditError, EmptiedTable, WrittenSite, apply_patch};
 use serde_json::{Map, Value as Json};
 use toml_edit::{InlineTable, Value};
 
@@ -17,7 +17,7 @@ pub fn add_site(text: &str, header: &str, keys: &Map<String, Json>) -> Result<St
     }
 
     let mut site = InlineTable::new();
-    merge(&mut site, keys)?;
+    write_patched(&mut site, &Map::new(), keys)?;
     editor::write(text, &path, Some(site))
 }
 
@@ -35,20 +35,10 @@ pub fn patch_site(
     let mut site =
         editor::read(text, &path)?.ok_or_else(|| EditError::NoSite(header.to_owned()))?;
 
-    // A patch of other keys of `health` must not lose the check that `health = "/path"` stands for.
-    let has_other_keys = patch
-        .get("health")
-        .and_then(Json::as_object)
-        .is_some_and(|keys| !keys.contains_key("check"));
-    if has_other_keys
-        && let Some(health @ Value::String(_)) = site.get_mut("health")
-        && health.as_str().is_some_and(|text| text.starts_with('/'))
-    {
-        *health =
-            InlineTable::from_iter([("check", "http".into()), ("path", health.clone())]).into();
-    }
+    let written =
+        WrittenSite::by_header(text, header).ok_or_else(|| EditError::NoSite(header.to_owned()))?;
 
-    merge(&mut site, patch)?;
+    write_patched(&mut site, &written.keys, patch)?;
     write_with_targets(text, &path, site)
 }
 
@@ -62,42 +52,60 @@ pub fn remove_site(text: &str, header: &str) -> Result<String, EditError> {
     editor::write(text, &path, None)
 }
 
-fn merge(table: &mut InlineTable, patch: &Map<String, Json>) -> Result<(), EditError> {
-    for (name, wanted) in patch {
-        match wanted {
-            Json::Null => drop(table.remove(name)),
-            Json::Object(inner) if !inner.is_empty() => merge_table(table, name, inner)?,
-            Json::Object(_) if table.get(name).is_some_and(Value::is_inline_table) => {}
-            _ => {
-                let fresh = value_of(wanted).ok_or_else(|| EditError::NoValue(name.clone()))?;
-                table.insert(name, fresh);
+/// `old` has the same keys as `site`.
+fn write_patched(
+    site: &mut InlineTable,
+    old: &Map<String, Json>,
+    patch: &Map<String, Json>,
+) -> Result<(), EditError> {
+    let mut new = old.clone();
+    apply_patch(&mut new, patch, EmptiedTable::Remove);
+    write_changes(site, old, &new)
+}
+
+/// Leaves the values that have not changed as they are written.
+fn write_changes(
+    table: &mut InlineTable,
+    old: &Map<String, Json>,
+    new: &Map<String, Json>,
+) -> Result<(), EditError> {
+    table.retain(|name, _| new.contains_key(name));
+
+    for (name, wanted) in new.iter().filter(|(name, wanted)| old.get(*name) != Some(wanted)) {
+        let value = match (table.get(name), old.get(name), wanted) {
+            (Some(Value::InlineTable(known)), Some(Json::Object(old)), Json::Object(new)) => {
+                let mut known = known.clone();
+                write_changes(&mut known, old, new)?;
+                known.into()
             }
+            (replaced, _, Json::Object(new)) if !new.is_empty() => new_table(replaced, new)?.into(),
+            _ => value_of(wanted).ok_or_else(|| EditError::NoValue(name.clone()))?,
+        };
+
+        match table.get_mut(name) {
+            Some(known) => *known = value,
+            None => drop(table.insert(name, value)),
         }
     }
     Ok(())
 }
 
-fn merge_table(
-    parent: &mut InlineTable,
-    name: &str,
-    patch: &Map<String, Json>,
-) -> Result<(), EditError> {
-    if let Some(known) = parent.get_mut(name).and_then(Value::as_inline_table_mut) {
-        merge(known, patch)?;
-        if known.is_empty() {
-            parent.remove(name);
+/// A new table has dotted keys, as in the manual. One that expands a short form stays on its line, and
+/// keeps that text as it is written.
+fn new_table(replaced: Option<&Value>, keys: &Map<String, Json>) -> Result<InlineTable, EditError> {
+    let mut table = InlineTable::new();
+    write_changes(&mut table, &Map::new(), keys)?;
+
+    let mut is_expanded = false;
+    if let Some(short @ Value::String(_)) = replaced {
+        for (_, value) in table.iter_mut().filter(|(_, value)| value.as_str() == short.as_str()) {
+            value.clone_from(short);
+            is_expanded = true;
         }
-        return Ok(());
     }
 
-    // Dotted keys, as in the manual.
-    let mut fresh = InlineTable::new();
-    fresh.set_dotted(true);
-    merge(&mut fresh, patch)?;
-    if !fresh.is_empty() {
-        parent.insert(name, fresh.into());
-    }
-    Ok(())
+    table.set_dotted(!is_expanded);
+    Ok(table)
 }
 
 /// `None` if it has a null, which TOML cannot express.

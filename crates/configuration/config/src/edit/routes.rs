@@ -5,6 +5,7 @@ use serde_json::{Map, Value as Json, json};
 use toml_edit::{Item, Key, TableLike, Value};
 
 use super::EditError;
+use super::patch::{EmptiedTable, apply_patch, sets_value};
 use crate::print::to_tree;
 use crate::sections::listener::LISTENER;
 use crate::sections::top_level::TOP;
@@ -48,7 +49,7 @@ impl RouteKeys {
             let path: Vec<&str> = path.iter().map(Key::get).collect();
             let leaf = typed_word(&path, value, route_keys::RouteKeys::SECTION);
             if let Json::Object(read) = nested(&path, leaf) {
-                merge(&mut keys, read);
+                add_word(&mut keys, read);
             }
         }
         Ok(Self(keys))
@@ -119,17 +120,10 @@ impl RouteChange {
             (Self::Merge(change), _) if change.0.contains_key(ROUTE.snippets.name()) => {
                 return Err(EditError::Snippets);
             }
-            (Self::Merge(mut change), Some((_, old))) => {
+            (Self::Merge(change), Some((_, old))) => {
                 let mut keys = RouteKeys::of(old);
-                let headers = ROUTE.headers.name();
-                if let (Some(named), Some(loaded)) =
-                    (change.0.get_mut(headers), keys.0.get(headers))
-                {
-                    match_case(named, loaded);
-                }
                 drop_other_actions(&mut keys.0, &change.0);
-                merge(&mut keys.0, change.0);
-                strip(&mut keys.0);
+                apply_patch(&mut keys.0, &change.0, EmptiedTable::Keep);
                 keys
             }
         };
@@ -344,21 +338,11 @@ pub(super) fn json_of(item: &Item) -> Json {
     }
 }
 
-/// Header names are loaded in lower case, so a change of `X-Name` is one of a loaded `x-name`.
-fn match_case(named: &mut Json, loaded: &Json) {
-    let Json::Object(named) = named else { return };
-    for (name, mut value) in std::mem::take(named) {
-        let lower = name.to_ascii_lowercase();
-        match_case(&mut value, &loaded[&lower]);
-        named.insert(if loaded.get(&lower).is_some() { lower } else { name }, value);
-    }
-}
-
 /// A route has one action: if a change has another one, the old one goes.
 fn drop_other_actions(keys: &mut Map<String, Json>, change: &Map<String, Json>) {
     let actions =
         [ROUTE.pool.name(), ROUTE.split.name(), ROUTE.respond.name(), ROUTE.redirect.name()];
-    let is_set = |action: &&&str| change.get(**action).is_some_and(|value| !value.is_null());
+    let is_set = |action: &&&str| change.get(**action).is_some_and(sets_value);
     // `files` can go with a pool, but not with these.
     for fixed in [ROUTE.respond.name(), ROUTE.redirect.name()] {
         if is_set(&&fixed) {
@@ -379,23 +363,16 @@ fn drop_other_actions(keys: &mut Map<String, Json>, change: &Map<String, Json>) 
     }
 }
 
-/// Changes an object as a merge patch (RFC 7396): null removes, tables are merged, everything else
-/// is replaced.
-fn merge(object: &mut Map<String, Json>, change: Map<String, Json>) {
+/// Adds the keys of one word of a command line to those of the earlier words. Nulls are kept.
+fn add_word(object: &mut Map<String, Json>, change: Map<String, Json>) {
     for (key, value) in change {
         match (object.get_mut(&key), value) {
-            (Some(Json::Object(known)), Json::Object(inner)) => merge(known, inner),
+            (Some(Json::Object(known)), Json::Object(inner)) => add_word(known, inner),
             (_, value) => {
                 object.insert(key, value);
             }
         }
     }
-}
-
-/// Removes what is null.
-fn strip(object: &mut Map<String, Json>) {
-    object.retain(|_, value| !value.is_null());
-    object.values_mut().filter_map(Json::as_object_mut).for_each(strip);
 }
 
 /// The first key that is null, such as `when.path`.
