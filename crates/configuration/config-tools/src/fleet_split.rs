@@ -33,11 +33,18 @@ pub fn split_for_fleet(texts: &[&str]) -> Result<FleetSplit, EditError> {
     let parsed: Result<Vec<DocumentMut>, _> = texts.iter().map(|text| text.parse()).collect();
     let files = parsed.map_err(|error| EditError::Syntax(error.to_string()))?;
 
+    let snippets = files.iter().filter_map(|file| file.get(SNIPPET)?.as_table_like());
+    let local_snippets: Vec<&str> = snippets
+        .flat_map(TableLike::iter)
+        .filter_map(|(name, snippet)| runs_command(snippet, &[]).then_some(name))
+        .collect();
+
     // Each round may keep further tables, and with them further names.
     let mut kept = Words::default();
     let (own, mut shared) = loop {
         let mut own = files.clone();
-        let shared: Vec<_> = own.iter_mut().map(|file| take_shared(file, &kept)).collect();
+        let shared: Vec<_> =
+            own.iter_mut().map(|file| take_shared(file, &kept, &local_snippets)).collect();
 
         let words = Words::of_files(&own);
         if words == kept {
@@ -99,6 +106,11 @@ impl Words {
 impl<'d> Visit<'d> for Words {
     fn visit_table_like_kv(&mut self, key: &'d str, item: &'d Item) {
         self.keys.insert(key.to_owned());
+        if key == "split"
+            && let Some(shares) = item.as_table_like()
+        {
+            self.values.extend(shares.iter().map(|(pool, _)| pool.to_owned()));
+        }
         visit_table_like_kv(self, key, item);
     }
 
@@ -107,7 +119,7 @@ impl<'d> Visit<'d> for Words {
     }
 }
 
-fn take_shared(file: &mut DocumentMut, kept: &Words) -> DocumentMut {
+fn take_shared(file: &mut DocumentMut, kept: &Words, local_snippets: &[&str]) -> DocumentMut {
     let mut shared = DocumentMut::new();
     for kind in MOVABLE {
         let Some(tables) = file.get_mut(kind).and_then(Item::as_table_like_mut) else { continue };
@@ -116,7 +128,7 @@ fn take_shared(file: &mut DocumentMut, kept: &Words) -> DocumentMut {
         for name in names {
             let Some(table) = tables.get_mut(&name) else { continue };
 
-            let moved = match (must_stay(kind, &name, table, kept), kind) {
+            let moved = match (must_stay(kind, &name, table, kept, local_snippets), kind) {
                 (false, _) => tables.remove(&name),
                 (true, "listener") => take_routes(table),
                 (true, _) => None,
@@ -133,7 +145,7 @@ fn take_shared(file: &mut DocumentMut, kept: &Words) -> DocumentMut {
     shared
 }
 
-fn must_stay(kind: &str, name: &str, table: &Item, kept: &Words) -> bool {
+fn must_stay(kind: &str, name: &str, table: &Item, kept: &Words, local_snippets: &[&str]) -> bool {
     let is_named = kept.values.contains(name);
     if kind == "listener" {
         // Without `bind`, the table only adds routes to a listener.
@@ -143,7 +155,13 @@ fn must_stay(kind: &str, name: &str, table: &Item, kept: &Words) -> bool {
 
     // `tls.automatic` uses an issuer without naming it.
     let is_implied = kind == "issuer" && kept.keys.contains("automatic");
-    is_named || is_implied || Words::of(table).keys.contains("command")
+    is_named || is_implied || runs_command(table, local_snippets)
+}
+
+/// `local_snippets` are the names of the snippets that have a command.
+fn runs_command(table: &Item, local_snippets: &[&str]) -> bool {
+    let words = Words::of(table);
+    words.keys.contains("command") || local_snippets.iter().any(|name| words.values.contains(*name))
 }
 
 fn is_wildcard(address: &str) -> bool {
@@ -191,6 +209,17 @@ mod tests {
             names.extend(tables.map(|(name, _)| format!("{kind}.{name}")));
         }
         Vec::from_iter(names).join(" ")
+    }
+
+    #[test]
+    fn a_command_in_a_snippet_and_a_pool_in_a_split_count_as_written_in_place() {
+        let text = "[snippet.probe]\nhealth = { check = 'exec', command = 'up' }\n\
+            [pool.api]\ntargets = ['a:2']\n\
+            [site.'a.test']\ntargets = ['a:1']\nsnippets = 'probe'\n\
+            route = [{ when.path = '/api', split = { api = 1 } }]\n";
+
+        let split = split_for_fleet(&[text]).unwrap();
+        assert_eq!(split, FleetSplit { own: vec![text.to_owned()], shared: String::new() });
     }
 
     #[test]
