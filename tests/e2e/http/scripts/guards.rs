@@ -253,3 +253,25 @@ fn a_rate_limit_counts_the_header_that_a_script_has_set() {
     let by_key = ["a", "a", "a", "b"].map(|key| status("/key", format!("x-key: {key}\r\n")));
     assert_eq!(by_key, [200, 200, 429, 200]);
 }
+
+#[test]
+fn a_rate_limit_by_a_header_stops_guesses_before_the_service_sees_them() {
+    let (origin, scripts) = (Origin::start("a"), Scripts::new());
+    let service = Origin::start("auth");
+    service.set(|service| service.status = 401);
+
+    let keys = "pool = 'app'\nscripts = 'own'\nforward_auth.pool = 'auth'\n\
+        rate_limit = { rate = '5/h', key = 'header:x-account' }";
+    let config = Config::http()
+        .target(&origin)
+        .route("path = '/**'", keys)
+        .append(format!("[pool.auth]\ntargets = ['{service}']"));
+    let proxy = start(config.append(scripts.table("own", "h:headers():add('x-a', 'a')", "")));
+
+    for (field, guesses) in [("x-account: anna\r\n", 5), ("x-account: ben\r\n", 10), ("", 15)] {
+        let statuses = [0; 7].map(|_| get(&proxy, "/", field).status);
+
+        assert_eq!(statuses, [401, 401, 401, 401, 401, 429, 429], "{field}");
+        assert_eq!(service.journal().len(), guesses, "{field}");
+    }
+}

@@ -1,8 +1,9 @@
 //! `rate_limit` of a listener and of a route. A limit is applied as soon as its key is verified, so
 //! limits have four places in the chain.
 
-use evenkeel_config::{ClientKey, HeaderPatterns, HeaderUse, RateLimit};
+use evenkeel_config::{Authentication, ClientKey, HeaderPatterns, HeaderUse, RateLimit};
 use evenkeel_http1::{FieldKind, FieldKinds, Head};
+use evenkeel_rate_limit::RateLimitKey;
 use evenkeel_state::{ExportedRateLimit, FilterScope, RateLimiter, uptime};
 use evenkeel_types::Reason;
 
@@ -76,7 +77,8 @@ enum Stage {
     AfterEdits,
     /// After passwords and `forward_auth`.
     AfterWaiting,
-    /// After `external`, scripts and custom filters, which may set any header.
+    /// After `external`, scripts and custom filters, which may set any header. A value that the client
+    /// has sent also counts before them.
     Last,
 }
 
@@ -110,6 +112,8 @@ impl Stage {
 #[derive(Debug, Clone)]
 struct Limit {
     stage: Stage,
+    /// The route has a guard that verifies credentials, or asks a service.
+    protects_credentials: bool,
     scope: &'static str,
     limiter: RateLimiter,
 }
@@ -122,23 +126,45 @@ impl Limit {
         let export =
             ExportedRateLimit { kind: scope, is_configured: true, limiter: limiter.clone() };
         ctx.exports.rate_limits.push(export);
-        Self { stage: Stage::of(&config.key, ctx), scope, limiter }
+        Self::with_limiter(scope, limiter, ctx)
     }
 
     /// The same budgets, for another route.
     fn shared(&self, scope: &'static str, ctx: &CompileContext<'_>) -> Self {
-        Self { stage: Stage::of(self.limiter.by(), ctx), scope, limiter: self.limiter.clone() }
+        Self::with_limiter(scope, self.limiter.clone(), ctx)
     }
 
-    /// Whether a limit of the last stage has no budget for the value that the client has sent. Usually no
-    /// script changes that value, and the limit then also protects the scripts and their services.
-    fn is_used_up_early(&self, ctx: &RequestContext<'_>, head: &Head, state: &FilterState) -> bool {
+    fn with_limiter(scope: &'static str, limiter: RateLimiter, ctx: &CompileContext<'_>) -> Self {
+        let protects_credentials =
+            ctx.effective().authentications().any(|kind| kind != Authentication::Custom);
+        Self { stage: Stage::of(limiter.by(), ctx), protects_credentials, scope, limiter }
+    }
+
+    /// Lets a limit of the last stage also protect the guards and scripts that run before it.
+    fn charge_early(
+        &self,
+        ctx: &RequestContext<'_>,
+        head: &Head,
+        state: &mut FilterState,
+    ) -> Result<(), Reason> {
+        if self.counts_early(ctx) {
+            return self.charge(ctx, head, state);
+        }
+
+        // Without the header, a script may still name the user. So the budget of the address decides now
+        // only where a client could guess credentials.
+        let address = budget::client_key(&self.limiter, ctx, head, state);
+        if self.protects_credentials && self.limiter.left(address, uptime()).is_err() {
+            return self.charge(ctx, head, state);
+        }
+        Ok(())
+    }
+
+    /// Whether [`charge_early`](Self::charge_early) counts this request.
+    fn counts_early(&self, ctx: &RequestContext<'_>) -> bool {
+        let ClientKey::Header(name) = self.limiter.by() else { return false };
         self.stage == Stage::Last
-            && matches!(self.limiter.by(), ClientKey::Header(name) if head.get(name).is_some())
-            && self
-                .limiter
-                .left(budget::client_key(&self.limiter, ctx, head, state), uptime())
-                .is_err()
+            && ctx.request.fields.find(name).is_some_and(|value| !value.is_empty())
     }
 
     fn charge(
@@ -152,6 +178,12 @@ impl Limit {
         }
         budget::charge(&self.limiter, self.scope, ctx, head, state)
     }
+}
+
+/// The key for a value that scripts have left in a request. It has a budget of its own, so that a forged
+/// name cannot use up the budget of the user to whom a script gives that name.
+fn after_scripts(key: RateLimitKey) -> RateLimitKey {
+    RateLimitKey(!key.0)
 }
 
 /// All limits of a route. It applies those of the first stage.
@@ -178,8 +210,10 @@ impl Filter for RateLimits {
         // A request that is read again was charged the first time.
         if !ctx.parse_ctx.reread.is_over() {
             for limit in &self.0 {
-                if limit.stage == Stage::First || limit.is_used_up_early(ctx, head, state) {
-                    limit.charge(ctx, head, state)?;
+                match limit.stage {
+                    Stage::First => limit.charge(ctx, head, state)?,
+                    Stage::Last => limit.charge_early(ctx, head, state)?,
+                    Stage::AfterEdits | Stage::AfterWaiting => {}
                 }
             }
         }
@@ -240,18 +274,29 @@ fn charge_denied(
     if !matches!(stop, Stop::Deny(_)) || ctx.parse_ctx.reread.is_pending() {
         return Ok(());
     }
-    limits.iter().try_for_each(|limit| limit.charge(ctx, &Head::default(), state))
+    let mut uncounted = limits.iter().filter(|limit| !limit.counts_early(ctx));
+    uncounted.try_for_each(|limit| limit.charge(ctx, &Head::default(), state))
 }
 
 #[derive(Debug)]
 struct LimitsAfterWaiting(Vec<Limit>);
 
-struct IsGrpc(bool);
+/// What the limits need to know of a request after it has waited.
+#[derive(Clone, Copy, Default)]
+struct WaitingRequest {
+    is_grpc: bool,
+    /// The scopes of the limits that have counted the client's own value.
+    counted_early: [&'static str; 3],
+}
 
 impl LimitsAfterWaiting {
     fn charge(&self, request: &mut SuspendedRequest<'_>, is_verified: bool) -> Result<(), Reason> {
-        for Limit { scope, limiter, .. } in &self.0 {
-            if *scope == ROUTE && is_borrowed(request.state) {
+        let WaitingRequest { is_grpc, counted_early } =
+            request.state.get().copied().unwrap_or_default();
+
+        for Limit { stage, scope, limiter, .. } in &self.0 {
+            let is_counted = !is_verified && counted_early.contains(scope);
+            if is_counted || (*scope == ROUTE && is_borrowed(request.state)) {
                 continue;
             }
 
@@ -259,9 +304,12 @@ impl LimitsAfterWaiting {
                 ClientKey::Header(name) if is_verified => budget::header_value(request.head, name),
                 _ => None,
             };
-            let key = budget::key_of(limiter, value, request.client.ip());
+            let mut key = budget::key_of(limiter, value, request.client.ip());
+            if *stage == Stage::Last && value.is_some_and(|value| !value.is_empty()) {
+                key = after_scripts(key);
+            }
+
             if let Err(wait) = request.worker.take_from(limiter, key, uptime()) {
-                let is_grpc = matches!(request.state.get(), Some(IsGrpc(true)));
                 let fields = request.state.response_fields(&request.shared.buffers);
                 budget::add_retry_headers(fields, scope, limiter.quota(), wait, is_grpc);
                 return Err(Reason::RateLimited);
@@ -282,7 +330,13 @@ impl Filter for LimitsAfterWaiting {
         _: &mut Head,
         state: &mut FilterState,
     ) -> Result<Flow, Stop> {
-        state.insert(ctx.parse_ctx.worker_state, IsGrpc(ctx.is_grpc()));
+        let mut waiting = WaitingRequest { is_grpc: ctx.is_grpc(), ..WaitingRequest::default() };
+        let counted = self.0.iter().filter(|limit| limit.counts_early(ctx));
+        for (scope, limit) in waiting.counted_early.iter_mut().zip(counted) {
+            *scope = limit.scope;
+        }
+
+        state.insert(ctx.parse_ctx.worker_state, waiting);
         Ok(Flow::Suspend)
     }
 
