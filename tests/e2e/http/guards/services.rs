@@ -3,7 +3,7 @@
 use evenkeel_testkit::{Config, Origin};
 
 use super::helpers::{auth_service, get, received, with_routes};
-use crate::support::{launch, start};
+use crate::support::{launch, run_in, start};
 
 fn config(origin: &Origin, service: &Origin, keys: &str) -> Config {
     with_routes(Config::http().target(origin).add_pool("auth", [service], ""), &[("/**", keys)])
@@ -120,4 +120,35 @@ fn a_401_becomes_a_login_redirect() {
     service.set(|service| service.status = 403);
     assert_eq!(get(&proxy, "/", &[]).status, 403);
     assert!(origin.journal().is_empty());
+}
+
+#[test]
+fn the_operators_own_cache_control_is_sent_as_it_is_written() {
+    let origin = Origin::start("a");
+    origin.set(|origin| origin.headers = vec![("cache-control".into(), "max-age=9".into())]);
+    let service = auth_service();
+
+    let routes = [
+        ("/set", "snippets = 'auth'\nheaders.response.set.Cache-Control = 'max-age=60'"),
+        (
+            "/200",
+            "snippets = 'auth'\nheaders.response.by_status = [{ status = '200', set.cache-control = 'no-cache' }]",
+        ),
+        (
+            "/404",
+            "snippets = 'auth'\nheaders.response.by_status = [{ status = '404', set.cache-control = 'no-cache' }]",
+        ),
+    ];
+    let tables =
+        format!("[snippet.auth]\nforward_auth.pool = 'auth'\n[pool.auth]\ntargets = ['{service}']");
+    let proxy = start(with_routes(Config::http().target(&origin), &routes).append(tables));
+
+    for (path, expected) in
+        [("/set", "max-age=60"), ("/200", "no-cache"), ("/404", "private, max-age=9")]
+    {
+        assert_eq!(get(&proxy, path, &[]).header("cache-control"), Some(expected), "{path}");
+    }
+
+    let (_, hints) = run_in(proxy.dir(), &["check", "evenkeel.toml"]);
+    assert_eq!(hints.matches("lets a CDN").count(), 1, "{hints}");
 }

@@ -422,6 +422,7 @@ fn check_across_tables(
     pool::protocol_compat::check(cx, pools, listeners);
     listener::udp::check(cx, pools, listeners);
     listener::dns::check(cx, pools, listeners);
+    super::guard_hints::hint_at_shared_responses(cx, listeners);
 }
 
 /// A guard that is defined but not named protects nothing.

@@ -3,10 +3,8 @@
 //! Such a cache knows that a request with `Authorization` is personal (RFC 9111 §3.5), but does not know
 //! our cookies.
 
-use evenkeel_config::{Authentication, TokenLocation};
 use evenkeel_http1::Head;
 
-use crate::filters::access::credentials;
 use crate::filters::{CompileContext, Filter, Phase, ResponseInfo};
 
 const CACHE_CONTROL: &str = "cache-control";
@@ -16,22 +14,33 @@ const DECIDING_DIRECTIVES: [&str; 3] = ["private", "no-store", "public"];
 const MAX_JOINED_BYTES: usize = 128;
 
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
-    let has_login = ctx.policies()?.access_control.login.is_some();
-    let asks_service =
-        ctx.effective().authentications().any(|kind| kind == Authentication::Service);
-    let has_own_token_field = credentials::token_config(ctx).is_some_and(|jwt| {
-        !jwt.is_optional
-            && matches!(jwt.from, TokenLocation::Cookie(_) | TokenLocation::NamedHeader(_))
-    });
+    let policies = ctx.policies()?;
+    if !ctx.effective().hides_credentials_from_caches() {
+        return None;
+    }
 
-    (has_login || asks_service || has_own_token_field)
-        .then(|| Box::new(PrivateResponses { marks_all: has_login }) as _)
+    Some(Box::new(PrivateResponses {
+        marks_all: policies.access_control.login.is_some(),
+        own_values: policies.cache_control_values().map(Into::into).collect(),
+    }))
 }
 
 #[derive(Debug)]
 struct PrivateResponses {
     /// Otherwise, only the responses from which a cache can derive a lifetime are marked.
     marks_all: bool,
+    /// The values that the route's header rules give the field.
+    own_values: Vec<Box<str>>,
+}
+
+impl PrivateResponses {
+    /// Whether the whole field is the operator's, which is sent as it is written.
+    fn has_own_value(&self, head: &Head) -> bool {
+        head.get(CACHE_CONTROL).is_some()
+            && head
+                .get_all(CACHE_CONTROL)
+                .all(|value| self.own_values.iter().any(|own| own.as_bytes() == value))
+    }
 }
 
 impl Filter for PrivateResponses {
@@ -46,7 +55,7 @@ impl Filter for PrivateResponses {
         // In a 304, a new field would replace the one that the browser has stored.
         let needs_mark =
             has(CACHE_CONTROL) || (may_be_stored && !matches!(head.status(), 101 | 304));
-        if needs_mark && !is_decided(head) {
+        if needs_mark && !is_decided(head) && !self.has_own_value(head) {
             add_private(head);
         }
     }
