@@ -1,7 +1,7 @@
 //! End to end: servers that connect to the balancer, as agents.
 
 mod behind_nginx;
-mod client_tokens;
+pub(crate) mod client_tokens;
 mod cluster;
 mod credentials;
 mod forward;

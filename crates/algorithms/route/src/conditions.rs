@@ -199,7 +199,7 @@ impl RouteConditions {
     }
 
     /// Whether the conditions other than host and path are met.
-    fn further_match(&self, request: &impl Request) -> bool {
+    pub fn further_match(&self, request: &impl Request) -> bool {
         (self.methods.is_empty() || self.methods.iter().any(|method| method == request.method()))
             && (self.from.is_empty()
                 || request.client().is_some_and(|ip| {

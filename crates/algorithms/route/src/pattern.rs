@@ -322,6 +322,18 @@ impl PathPattern {
         self.list.is_empty() && has_open_end && self.matches(folder)
     }
 
+    /// Whether it matches a path that a server may read `path` as.
+    pub fn matches_any_reading(&self, path: &str) -> bool {
+        let Ok(path) = RequestPath::parse(path, true) else { return true };
+        let Ok(variants) = path.variants() else { return true };
+
+        std::iter::once(&*path).chain(variants.iter().map(String::as_str)).any(|reading| {
+            self.matches(reading)
+                || (reading.contains('%')
+                    && self.entries().iter().any(|entry| entry.matches_decoded(reading)))
+        })
+    }
+
     /// Whether it lists its paths, without a wildcard or a regular expression.
     pub fn is_exact(&self) -> bool {
         self.entries().iter().all(|entry| {

@@ -20,6 +20,7 @@
 //!   [`second_url`]) or has no guard that could reject this client.
 //! * What a route delivers through `rewrite.regex` or its own `fastcgi.script` is not known.
 
+pub(crate) mod endpoints;
 pub(crate) mod hints;
 pub(crate) mod mapped_routes;
 mod mount;

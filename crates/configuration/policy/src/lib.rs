@@ -37,6 +37,7 @@ pub use addresses::list_shape::ListShape;
 pub use addresses::list_text::EntryError;
 pub use addresses::live::Live;
 pub use addresses::ranges::{AddressRanges, ListCopy, ListError};
+pub use final_request::endpoints::{AgentPools, EndpointGuards, WildcardRoute};
 pub use final_request::mapped_routes::MappedRoutes;
 pub use final_request::{RoutedRequest, Served, ServedKind, Verdict};
 pub use identity_headers::{HeaderPatterns, IdentityHeaders};

@@ -3,12 +3,13 @@
 
 use std::net::IpAddr;
 
-use evenkeel_config::{Action, DiscoverySource};
+use evenkeel_config::{Action, DiscoverySource, WildcardRoute};
 use evenkeel_http1::{RequestHead, ResponseHead};
 use evenkeel_state::{EndpointPools, ListenerView, Pool, RouteAction, VerifiedToken};
 use evenkeel_types::Reason;
 
 use crate::message::request_context::RouteMatch;
+use crate::message::route_input::RouteInput;
 
 /// A request whose route and pool have been chosen.
 #[derive(Debug, Clone, Copy)]
@@ -37,6 +38,30 @@ pub(crate) fn endpoint_of(request: &RequestHead<'_>, endpoints: &EndpointPools) 
         // of that name.
         None => endpoints.find(host.as_bytes()).unwrap_or(EndpointPools::UNNAMED),
     }
+}
+
+/// Whether a request names an endpoint of a wildcard pool whose own route would have checked it.
+#[inline(never)]
+pub(crate) fn avoids_guard(input: &RouteInput<'_>, route_match: RouteMatch) -> bool {
+    let RouteInput { view, request, target, .. } = *input;
+    let Some(guards) = &view.endpoint_guards else { return false };
+    if !matches!(route_match.plan(view).map(|plan| &plan.action), Ok(RouteAction::EndpointPools(_)))
+    {
+        return false;
+    }
+
+    let endpoint = requested_endpoint(request).and_then(|name| str::from_utf8(name).ok());
+    let taken = WildcardRoute {
+        listener: &view.config.name,
+        routes: view.config.route_set(),
+        route: route_match.route(view),
+    };
+    endpoint.is_some_and(|name| guards.rejects(taken, name, input, target.path.forwarded()))
+}
+
+/// The endpoint that a request names in a header, or else in its host.
+fn requested_endpoint<'r>(request: &'r RequestHead<'r>) -> Option<&'r [u8]> {
+    named_endpoint(request).or_else(|| request.host_name().split('.').next().map(str::as_bytes))
 }
 
 /// The endpoint that a request names in a header.
@@ -83,8 +108,7 @@ fn addressed_endpoint(routed: RoutedRequest<'_>) -> Option<&[u8]> {
     match (&discover.discovery_source, action) {
         (DiscoverySource::Agents(Some(endpoint)), _) => Some(endpoint.as_str().as_bytes()),
         (_, RouteAction::EndpointPools(_)) if pool_index != EndpointPools::UNNAMED => {
-            let header = named_endpoint(routed.request);
-            header.or_else(|| routed.request.host_name().split('.').next().map(str::as_bytes))
+            requested_endpoint(routed.request)
         }
         _ => routed_endpoint(routed),
     }

@@ -67,6 +67,7 @@ advice! {
     LoginClock TokenEarly => "Synchronise the clocks of this machine and the provider.";
     LoginTooLarge => "Use fewer claims in `login.require` and `login.headers`, or make the provider send fewer groups.";
     AgentGone TunnelLost TunnelRetired StreamReset => "Read the agent's log, and check its network and its service.";
+    EndpointGuarded => "Use the endpoint's own host, or give the route to the wildcard pool the same guard.";
     EndpointUnknown => "Add a pool whose `discover.agents` names the endpoint.";
     TunnelFull DatagramDropped AgentTooHeavy => "Raise the agent's `connections`, or run more agents.";
     BadStream BadOffset BadWebSocket TextMessage WindowExceeded => "Update the agent, and check any proxy between it and the balancer.";

@@ -5,6 +5,7 @@ mod admin_rights;
 mod combinations;
 mod countries;
 mod credentials;
+mod endpoints;
 mod final_request;
 pub(super) mod helpers;
 mod identity_headers;

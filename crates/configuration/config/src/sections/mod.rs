@@ -4,6 +4,7 @@
 mod addresses;
 pub(crate) mod catalog;
 pub(crate) mod cluster;
+mod endpoint_guards;
 mod guard_hints;
 pub(crate) mod issuer;
 pub(crate) mod listener;

@@ -14,6 +14,7 @@ use super::cluster::affinity_sync::AffinitySyncConfig;
 use super::cluster::fleet::{FLEET, Fleet};
 use super::cluster::node::{self, Cluster};
 use super::cluster::vrrp::{self, VirtualRouter, VrrpKeys};
+use super::endpoint_guards;
 use super::issuer::{Issuer, IssuerKeys};
 use super::listener::added_routes::AddedRoutes;
 use super::listener::{self, Listener, ListenerKeys};
@@ -226,6 +227,13 @@ impl Config {
         of_cluster.map(NodeName::as_str).or_else(|| self.fleet.as_ref()?.node.as_deref())
     }
 
+    /// The guards that its wildcard pools must respect, if there are any.
+    #[doc(hidden)]
+    pub fn endpoint_guards(&self) -> Option<evenkeel_policy::EndpointGuards> {
+        let pools = self.pools.iter().filter_map(endpoint_guards::agent_pool).collect();
+        endpoint_guards::find(&pools, &mut self.listeners.iter().map(AsRef::as_ref))
+    }
+
     /// The pool with this name.
     pub fn pool(&self, name: &str) -> Option<&Arc<Pool>> {
         self.pools.iter().find(|p| p.name.as_str() == name)
@@ -422,6 +430,7 @@ fn check_across_tables(
     pool::protocol_compat::check(cx, pools, listeners);
     listener::udp::check(cx, pools, listeners);
     listener::dns::check(cx, pools, listeners);
+    endpoint_guards::hint(cx, pools, listeners);
     super::guard_hints::hint_at_shared_responses(cx, listeners);
 }
 

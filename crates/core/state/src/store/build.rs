@@ -71,6 +71,12 @@ impl RoutingState {
             list.insert(name.clone(), built);
         }
         let endpoints = endpoint_pools(&pools);
+        let endpoint_guards = match self.last.listeners.values().next() {
+            Some(view) if Arc::ptr_eq(&self.last.config, &self.config) => {
+                view.endpoint_guards.clone()
+            }
+            _ => self.config.endpoint_guards().map(Arc::new),
+        };
         let mut before = std::mem::take(&mut self.compiled);
         let mut listeners = HashMap::with_capacity(self.config.listeners.len());
         let mut certificates = self.certificates.listeners().iter().peekable();
@@ -95,6 +101,7 @@ impl RoutingState {
                         .next_if(|next| next.files.listener == config.name)
                         .cloned(),
                     tracing: self.config.tracing.as_ref().map(|tracing| tracing.sample),
+                    endpoint_guards: endpoint_guards.clone(),
                     ..build_listener(config, live, compiled, &pools, &endpoints, self.identity)
                 }),
             );
@@ -189,6 +196,7 @@ fn build_listener(
         live: Arc::clone(live),
         table: compiled.table,
         mapped_routes: compiled.mapped_routes,
+        endpoint_guards: None,
         handshakes: compiled.handshakes,
         identity_headers: compiled.identity_headers,
         zones: None,

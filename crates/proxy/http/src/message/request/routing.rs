@@ -59,6 +59,9 @@ pub(super) fn match_route(
     if !is_internal && found.route(view).is_some_and(|route| route.policies.internal) {
         return RouteMatch::Reject(Reason::NoRoute);
     }
+    if view.endpoint_guards.is_some() && piko::avoids_guard(&input, found) {
+        return RouteMatch::Reject(Reason::EndpointGuarded);
+    }
     found
 }
 

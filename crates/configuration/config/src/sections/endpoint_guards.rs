@@ -1,0 +1,79 @@
+//! Finds the guards that wildcard pools must respect; see [`EndpointGuards`].
+
+use std::sync::Arc;
+
+use evenkeel_policy::{Action, AgentPools, EndpointGuards, WildcardRoute};
+use evenkeel_schema::prelude::*;
+use evenkeel_types::PoolName;
+
+use crate::{DiscoverySource, Listener, Pool};
+
+/// `None` if there is no wildcard pool, or no guarded endpoint.
+pub(super) fn find(
+    pools: &AgentPools<'_>,
+    listeners: &mut dyn Iterator<Item = &Listener>,
+) -> Option<EndpointGuards> {
+    if !pools.values().any(Option::is_none) {
+        return None;
+    }
+
+    let mut guards = EndpointGuards::default();
+    for listener in listeners {
+        guards.add(&listener.name, listener.route_set(), pools);
+    }
+    (!guards.is_empty()).then_some(guards)
+}
+
+/// The entry of [`AgentPools`] for a pool, if its targets are agents.
+pub(super) fn agent_pool(pool: &Arc<Pool>) -> Option<(&PoolName, Option<&PoolName>)> {
+    match &pool.discover.as_ref()?.discovery_source {
+        DiscoverySource::Agents(endpoint) => Some((&pool.name, endpoint.as_ref())),
+        _ => None,
+    }
+}
+
+/// Hints once for each listener on which a wildcard pool does not reach all endpoints.
+pub(super) fn hint(
+    cx: &ReadContext<'_>,
+    pools: &[NamedSection<'_, Arc<Pool>>],
+    listeners: &[NamedSection<'_, Listener>],
+) {
+    let pools: AgentPools<'_> =
+        pools.iter().filter_map(|named| agent_pool(named.value.as_ref()?)).collect();
+    let mut valid = listeners.iter().filter_map(|named| named.value.as_ref());
+    let Some(guards) = find(&pools, &mut valid) else { return };
+
+    for named in listeners {
+        if let Some(listener) = &named.value
+            && let Some(message) = describe_closed_endpoint(listener, &pools, &guards)
+        {
+            let advice = "on the site or route of the wildcard pool, set serve_guarded = false to confirm this, or serve_guarded = true to serve all endpoints";
+            cx.hint(&named.position, message, advice);
+        }
+    }
+}
+
+fn describe_closed_endpoint(
+    listener: &Listener,
+    pools: &AgentPools<'_>,
+    guards: &EndpointGuards,
+) -> Option<String> {
+    let undecided = listener.routes().iter().filter(|route| route.policies.serve_guarded.is_none());
+    let of_routes = undecided.filter_map(|route| match &route.action {
+        Action::Pool(pool) => Some((pool, Some(&**route))),
+        _ => None,
+    });
+    let of_listener = listener.pool().map(|pool| (pool, None));
+    let mut wildcards =
+        of_routes.chain(of_listener).filter(|(pool, _)| pools.get(pool) == Some(&None));
+
+    wildcards.find_map(|(pool, route)| {
+        let taken = WildcardRoute { listener: &listener.name, routes: listener.route_set(), route };
+        let (endpoint, guard) = guards.first_closed(taken)?;
+        Some(format!(
+            "route {:?} guards the endpoint {endpoint:?}, so clients that would avoid its guard through the wildcard pool {:?} get 403",
+            guard.label,
+            pool.as_str()
+        ))
+    })
+}

@@ -1,0 +1,223 @@
+//! Keeps the clients of a wildcard pool from the endpoints that other routes guard.
+//!
+//! Such a client chooses the endpoint itself, so `admin.x.example.com` and `x-piko-endpoint: admin`
+//! lead to the same agent as the guarded `admin.example.com`. The request is rejected if that route has a
+//! guard for its path that the request's own route lacks.
+//!
+//! Guards on another listener count only against a site. A listener that has the wildcard pool without a
+//! site is the way to give an internal network access to all endpoints.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use evenkeel_route::{HostPattern, Request};
+use evenkeel_types::{ListenerName, PoolName};
+
+use super::mount::Mount;
+use crate::model::description::Comparison;
+use crate::{Action, Policies, Role, Route, RouteSet};
+
+/// The pools that have `discover.agents`, each with its endpoint; `None` for a wildcard pool.
+pub type AgentPools<'p> = HashMap<&'p PoolName, Option<&'p PoolName>>;
+
+/// The guarded routes of each endpoint.
+#[derive(Debug, Default)]
+pub struct EndpointGuards {
+    by_endpoint: BTreeMap<String, Vec<Guard>>,
+    /// The policies of a request that has no route.
+    no_policies: Policies,
+}
+
+/// A way to a wildcard pool.
+#[derive(Debug, Clone, Copy)]
+pub struct WildcardRoute<'r> {
+    /// The name of its listener.
+    pub listener: &'r ListenerName,
+    /// All routes of that listener.
+    pub routes: RouteSet<'r>,
+    /// `None` for the listener's own `pool`.
+    pub route: Option<&'r Route>,
+}
+
+#[derive(Debug)]
+struct Guard {
+    listener: ListenerName,
+    route: Arc<Route>,
+    /// The route that leads to the endpoint. It differs from `route` if that one only rejects requests.
+    serving: Arc<Route>,
+}
+
+impl EndpointGuards {
+    /// Adds the guards of one listener.
+    pub fn add(&mut self, listener: &ListenerName, routes: RouteSet<'_>, pools: &AgentPools<'_>) {
+        let to_agents: Vec<_> = routes
+            .routes
+            .iter()
+            .filter(|route| route.action.pools().any(|pool| pools.contains_key(pool)))
+            .collect();
+        let mut add = |endpoints: Vec<&str>, route: &Arc<Route>, serving: &Arc<Route>| {
+            for endpoint in endpoints {
+                let guard = Guard {
+                    listener: listener.clone(),
+                    route: Arc::clone(route),
+                    serving: Arc::clone(serving),
+                };
+                self.by_endpoint.entry(endpoint.to_owned()).or_default().push(guard);
+            }
+        };
+
+        for route in &to_agents {
+            if route.policies.effective(routes.jwt).restricts_access() {
+                add(endpoints(route, route, pools), route, route);
+            }
+        }
+
+        let has_wildcard_default = routes.pool.is_some_and(|pool| pools.get(pool) == Some(&None));
+        for route in routes.routes.iter().filter(|route| blocks_requests(route)) {
+            // In a site, the rejected requests would otherwise go to a route of that site.
+            let is_member = route.site.is_some() && !route.is_site();
+
+            for serving in &to_agents {
+                let is_behind = match is_member {
+                    true => serving.is_in_site_of(route),
+                    false => exact_hosts(route)
+                        .any(|host| serving.when.host.as_ref().is_none_or(|own| own.matches(host))),
+                };
+                if is_behind {
+                    add(endpoints(serving, route, pools), route, serving);
+                }
+            }
+            if has_wildcard_default && !is_member {
+                add(exact_hosts(route).map(first_label).collect(), route, route);
+            }
+        }
+    }
+
+    /// Whether no endpoint has a guard.
+    pub fn is_empty(&self) -> bool {
+        self.by_endpoint.is_empty()
+    }
+
+    /// Whether a request would avoid a guard of this endpoint. `path` is its path as it is forwarded.
+    pub fn rejects(
+        &self,
+        taken: WildcardRoute<'_>,
+        endpoint: &str,
+        request: &impl Request,
+        path: &str,
+    ) -> bool {
+        let Some(guards) = self.by_endpoint.get(endpoint) else { return false };
+
+        // A route that names the endpoint's host publishes it on purpose.
+        let is_own_label = first_label(request.host()) == endpoint;
+        if taken.route.is_some_and(|route| is_own_label && has_exact_host(route, request.host())) {
+            return false;
+        }
+
+        guards.iter().any(|guard| {
+            let Some(comparison) = self.compare(taken, guard) else { return false };
+
+            // Under the guard's own host, routing has already decided whether the guard applies.
+            let is_routed = is_own_label
+                && guard.listener == *taken.listener
+                && has_exact_host(&guard.route, request.host());
+            let is_stricter = guard.route.action.rejects_all()
+                || comparison.lacks_guard_against(request.client());
+
+            !is_routed && is_stricter && (taken.may_change_request() || guard.covers(request, path))
+        })
+    }
+
+    /// The first endpoint for which some requests through `taken` are rejected, and the route that guards it.
+    pub fn first_closed(&self, taken: WildcardRoute<'_>) -> Option<(&str, &Route)> {
+        self.by_endpoint.iter().find_map(|(endpoint, guards)| {
+            let guard = guards.iter().find(|guard| {
+                self.compare(taken, guard).is_some_and(|comparison| {
+                    guard.route.action.rejects_all() || comparison.is_weaker_in(Role::Guard)
+                })
+            })?;
+            Some((endpoint.as_str(), &*guard.route))
+        })
+    }
+
+    /// `None` if the guard does not concern this route.
+    fn compare<'c>(&'c self, taken: WildcardRoute<'c>, guard: &'c Guard) -> Option<Comparison<'c>> {
+        let is_same_listener = guard.listener == *taken.listener;
+        let is_site = taken.route.is_some_and(|route| route.site.is_some());
+        if !(is_same_listener || is_site) || taken.route.is_some_and(Route::serves_guarded_paths) {
+            return None;
+        }
+
+        Some(Comparison {
+            taken: taken.route.map_or(&self.no_policies, |route| &route.policies),
+            other: &guard.route.policies,
+            listener_jwt: if is_same_listener { taken.routes.jwt } else { None },
+        })
+    }
+}
+
+impl WildcardRoute<'_> {
+    /// Whether the endpoint may get another URL than the client has sent.
+    fn may_change_request(self) -> bool {
+        let mut all =
+            self.route.map(|route| &route.policies).into_iter().chain(self.routes.policies);
+        all.any(|policies| {
+            !policies.rewrite.keeps_path()
+                || !policies.rewrite.query.is_empty()
+                || policies.effective(None).has_custom_guard()
+        })
+    }
+}
+
+impl Guard {
+    /// Whether the guard protects what the endpoint serves for this request.
+    fn covers(&self, request: &impl Request, path: &str) -> bool {
+        // The conditions of a route with its own destination select the endpoint, and not a part of it.
+        let is_part = self.route.action.rejects_all()
+            || self.route.site.as_ref().is_some_and(|site| site.inherits_action);
+        if is_part && !self.route.when.further_match(request) {
+            return false;
+        }
+
+        let Some(pattern) = &self.route.when.path else { return true };
+        let mount = Mount::of(&self.serving);
+
+        self.serving.policies.rewrite.regex.is_some()
+            || pattern.matches_any_reading(path)
+            || mount
+                .any_url(mount.without_prefixes(), path, &|url| pattern.matches_any_reading(url))
+    }
+}
+
+/// The endpoints to which `serving` leads under the hosts of `addressed`.
+fn endpoints<'r>(serving: &'r Route, addressed: &'r Route, pools: &AgentPools<'r>) -> Vec<&'r str> {
+    match &serving.action {
+        Action::Endpoint { endpoint, .. } => vec![endpoint.as_str()],
+        Action::Pool(pool) if pools.get(pool) == Some(&None) => {
+            exact_hosts(addressed).map(first_label).collect()
+        }
+        action => {
+            action.pools().filter_map(|pool| *pools.get(pool)?).map(PoolName::as_str).collect()
+        }
+    }
+}
+
+/// A 404 for a whole host is only the default of a site without an action.
+fn blocks_requests(route: &Route) -> bool {
+    let is_default =
+        matches!(route.action, Action::Respond { status: 404, .. }) && route.when.has_only_hosts();
+    route.action.rejects_all() && !is_default
+}
+
+fn exact_hosts(route: &Route) -> impl Iterator<Item = &str> {
+    route.when.host.iter().flat_map(HostPattern::entries).filter_map(HostPattern::exact)
+}
+
+fn has_exact_host(route: &Route, host: &str) -> bool {
+    let host = host.strip_suffix('.').unwrap_or(host);
+    exact_hosts(route).any(|own| own.eq_ignore_ascii_case(host))
+}
+
+fn first_label(host: &str) -> &str {
+    host.split_once('.').map_or(host, |(label, _)| label)
+}
