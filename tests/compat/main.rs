@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod admin_api;
+mod behaviour;
 mod cli;
 mod config;
 mod docker_labels;
