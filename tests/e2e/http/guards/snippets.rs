@@ -35,7 +35,8 @@ fn switching_tokens_on_keeps_the_snippets_claims() {
 #[test]
 fn switching_a_check_on_overrides_a_snippet_that_waives_it() {
     let origin = Origin::start("a");
-    let routes = [("/on", "jwt = true\nsnippets = 'guests'"), ("/", "snippets = 'guests'")];
+    let routes =
+        [("/on", "name = 'on'\njwt = true\nsnippets = 'guests'"), ("/", "snippets = 'guests'")];
     let config = with_routes(with_jwt(&origin, "audience = 'shop'"), &routes)
         .append("[snippet.guests]\njwt.optional = true\n[snippet.lax]\ntls.verify = false")
         .append(format!("[site.'tls.test']\nlistener = 'web'\ntargets = ['{origin}']"))
@@ -48,6 +49,11 @@ fn switching_a_check_on_overrides_a_snippet_that_waives_it() {
 
     let (_, hints) = run_in(proxy.dir(), &["check", "evenkeel.toml"]);
     assert!(hints.contains("`jwt.optional`") && hints.contains("`tls.verify`"), "{hints}");
+
+    run_cli_on(&proxy, &["route", "set", "web", "on", "jwt.require.scope=write", "--save"])
+        .expect_success();
+    proxy.admin.reload();
+    assert_eq!(get(&proxy, "/on", &[]).status, 401);
 }
 
 #[test]

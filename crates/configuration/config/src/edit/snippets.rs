@@ -9,6 +9,7 @@ use evenkeel_policy::route_keys::ROUTE;
 use serde_json::{Map, Value as Json};
 
 use super::EditError;
+use super::patch::keep_checks;
 use super::routes::RouteKeys;
 
 /// The forms of one key. Null stands for a key that is absent.
@@ -35,6 +36,9 @@ pub(super) fn keep_references(
     let [complete, changed, loaded] =
         &[&complete, changed, loaded].map(|keys| Json::from(keys.json().clone()));
     let mut keys = own_keys(Versions { written, loaded, changed, complete })?;
+    if let Some(written) = written.as_object() {
+        keep_checks(written, &mut keys);
+    }
 
     // A route that was named after its path keeps that name when the path changes.
     if let Some(name) = complete.get(ROUTE.name.name()) {

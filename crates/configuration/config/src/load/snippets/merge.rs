@@ -68,6 +68,12 @@ impl SnippetMerge {
     }
 }
 
+/// The key and the value with which this table keeps the check that `true` asks for.
+pub(crate) fn strict_setting(table: &str) -> Option<(&'static str, &'static Data)> {
+    let waiver = WAIVERS.iter().find(|waiver| waiver.table == table)?;
+    Some((waiver.key, &waiver.strict))
+}
+
 impl Waiver {
     fn remove_from(&self, snippet: &mut Table) -> Option<MergeHint> {
         let Self { table, key, strict } = self;

@@ -45,6 +45,13 @@ impl JwtRule {
                 if listener.is_none() {
                     let advice = "write a table with `secret`, `public_key`, `jwks` or `openid`, or add `jwt` to the listener";
                     route.conflict(key, "`jwt` has no key to verify tokens with", advice);
+                } else if listener.is_some_and(|inherited| inherited.is_optional) && !has_passwords
+                {
+                    route.cx.hint(
+                        &route.key_position(key),
+                        "this route inherits `jwt.optional`, so `jwt = true` requires no token",
+                        "to require a token, name a claim in `jwt.require`; otherwise remove this key",
+                    );
                 }
                 Self::Inherited
             }
