@@ -17,7 +17,7 @@
 //! * The stricter route would close all that the site or the request's route serves: `/app/**` in the site
 //!   above, or `/staff/**` if it strips `/staff`.
 //! * The stricter route has prefixes or a folder of its own, and either delivers another request (see
-//!   [`second_url`]) or has no guard that could reject this client.
+//!   [`second_url`]) or has no guard that could reject this client. It still keeps responses private.
 //! * What a route delivers through `rewrite.regex` or its own `fastcgi.script` is not known.
 
 pub(crate) mod endpoints;
@@ -229,13 +229,12 @@ impl<R: Request> Check<'_, R> {
     /// Whether the rules of a route with prefixes or a folder of its own concern this request.
     fn applies_from_second_url(&self, other: &Route, path: &str) -> bool {
         let RoutedRequest { routes, request, taken, .. } = *self.routed;
-        if self.disables_script(other, path) {
+        if self.role == Role::Privacy || self.disables_script(other, path) {
             return true;
         }
 
         let comparison = routes.compare(&taken.policies, &other.policies);
-        other.offers_same_as(taken, request)
-            && (self.role == Role::Privacy || comparison.lacks_guard_against(request.client()))
+        other.offers_same_as(taken, request) && comparison.lacks_guard_against(request.client())
     }
 
     /// Reads the `when.path` of other routes as a path at the destination, whatever their prefixes are.

@@ -394,7 +394,16 @@ fn a_second_url_with_a_header_protects_only_requests_with_that_header() {
         let statuses = ["", "x-preview: 1\r\n"].map(|field| browser.send("/posts/1", field).status);
         assert_eq!(statuses, expected, "{site}");
     }
-    assert!(world.hints(&[&preview]).contains("`headers.request`"));
+
+    let twin = preview.replace("drafts", "team");
+    let routes = [&*preview, &twin, &format!("when.method = 'POST', {GUARD}")];
+    assert!(world.hints(&routes).contains("`headers.request`"));
+
+    let mounted = preview.replace("x-preview", "x-forwarded-prefix");
+    assert_eq!(world.serve("pool = 'app'", &[&mounted]).delivers("/posts/1"), None);
+
+    let private = preview.replace(GUARD, "cache = false");
+    assert!(!world.serve("pool = 'app'\ncache = true", &[&private]).shares("/posts/1"));
 }
 
 #[test]

@@ -128,10 +128,20 @@ struct GuardedRoute<'r> {
 impl GuardedRoute<'_> {
     /// Whether `other` says what applies to the delivered path.
     fn is_settled_by(&self, other: PathEntry<'_>) -> bool {
-        let decides =
-            other.serves_guarded_paths() || self.route.guards_skipped_by(&other).is_empty();
+        // The route's rewrite or script may have turned its path into a query.
+        let is_by_query =
+            has_own_script(self.route) || !self.route.policies.rewrite.query.is_empty();
+        let takes_all =
+            !other.when.has_further_conditions() || (is_by_query && !other.when.query.is_empty());
+
+        // A further second URL leaves the first one as it is.
+        let has_guard = !other.has_own_mount() && self.route.guards_skipped_by(&other).is_empty();
         let is_same = other.label == self.route.label && other.pattern == self.route.pattern;
-        !is_same && decides && self.is_offered_by(other)
+
+        !is_same
+            && takes_all
+            && (has_guard || other.serves_guarded_paths())
+            && self.is_offered_by(other)
     }
 
     fn is_offered_by(&self, other: PathEntry<'_>) -> bool {
@@ -162,7 +172,8 @@ impl GuardedRoute<'_> {
             return None;
         } else if route.is_second_url_for(open, "") {
             "this route only gives that content a second URL"
-        } else if !route.has_own_mount() || !self.is_offered_by(open) {
+        } else if !has_role(key, Role::Guard) || !route.has_own_mount() || !self.is_offered_by(open)
+        {
             return None;
         } else if route.adds_listing_to(&open) {
             "only this route has `files.listing`, so only the listing is protected"
@@ -172,15 +183,13 @@ impl GuardedRoute<'_> {
             && !route.policies.scripts.iter().any(|script| script.code.may_reject)
         {
             "these scripts reject no request"
-        } else if has_role(key, Role::Guard) {
+        } else {
             let is_by_address = [ROUTE.allow.name(), ROUTE.deny.name()].contains(&key);
             let clients =
                 if is_by_address { " to the clients that this route rejects" } else { "" };
             return Some(format!(
                 "route {label:?} lacks this route's `{key}`, so it responds with 403 for the same content{clients}"
             ));
-        } else {
-            return None;
         };
         Some(format!(
             "route {label:?} may serve the same content without this route's `{key}`: {cause}"

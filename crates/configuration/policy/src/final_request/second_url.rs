@@ -4,7 +4,7 @@
 use evenkeel_http_filters::Template;
 use evenkeel_route::Request;
 
-use crate::Route;
+use crate::{Action, Route};
 
 type HeaderRule = (Box<str>, Template);
 
@@ -32,7 +32,9 @@ impl Route {
         self.header_rules().filter(|(name, value)| {
             let may_be_equal =
                 |own: &HeaderRule| own.0 == *name && (own.1 == *value || !own.1.is_fixed());
-            value.is_fixed() && !taken.header_rules().any(may_be_equal)
+            let selects_content = self.action != Action::Files && !describes_forwarding(name);
+
+            selects_content && value.is_fixed() && !taken.header_rules().any(may_be_equal)
         })
     }
 
@@ -43,4 +45,9 @@ impl Route {
     fn has_listing(&self) -> bool {
         self.policies.files.as_ref().is_some_and(|files| files.listing)
     }
+}
+
+/// These headers tell a target how it was reached, which any second URL may have to do.
+fn describes_forwarding(name: &str) -> bool {
+    name.starts_with("x-forwarded-") || ["forwarded", "x-script-name", "x-real-ip"].contains(&name)
 }
