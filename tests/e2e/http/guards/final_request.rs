@@ -377,6 +377,9 @@ fn a_guard_also_protects_its_written_path_at_the_target() {
         assert_eq!(world.serve(site, &routes).delivers("/raw/admin/x"), None);
         assert!(world.hints_of_site(site, &routes).contains("403 for /raw/admin"));
         assert!(!world.hints_of_site(site, &routes[..1]).contains("serve_guarded"));
+
+        let guarded = format!("when.path = '/*/*/edit', {guard}");
+        assert!(world.hints_of_site(site, &[&guarded]).contains("403 for /x/edit"));
     }
 }
 

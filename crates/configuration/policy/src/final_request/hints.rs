@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use evenkeel_http_filters::{TemplateValues, Variable};
+use evenkeel_route::PathPattern;
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::read::ReadContext;
 
@@ -77,7 +78,7 @@ fn describe_written_path(guarded: PathEntry<'_>, members: &[PathEntry<'_>]) -> O
     }
 
     let site = Mount::of(main).without_prefixes();
-    let path = guarded.literal_prefix();
+    let path = written_path(guarded, main);
     let is_delivered = mount.any_url(site, &path, &|url| url == path || guarded.matches(url));
 
     members.iter().find_map(|open| {
@@ -97,12 +98,27 @@ fn describe_written_path(guarded: PathEntry<'_>, members: &[PathEntry<'_>]) -> O
             other.matches(&url) && !other.is_site() && guarded.guards_skipped_by(other).is_empty()
         });
         (!has_guard).then(|| {
-            format!(
-                "this route's `{key}` also protects {path} at the target, so route {:?} responds with 403 for {url}",
-                open.label
-            )
+            let part = if guarded.pattern.and_then(PathPattern::regex).is_some() { "a part of " } else { "" };
+            let label = &open.label;
+            format!("this route's `{key}` also protects {part}{path} at the target, so route {label:?} responds with 403 for {part}{url}")
         })
     })
+}
+
+/// A path that the entry matches, if possible below the prefix that its site adds.
+fn written_path(entry: PathEntry<'_>, site: &Route) -> String {
+    let Some(pattern) = entry.pattern.filter(|pattern| pattern.regex().is_none()) else {
+        return entry.literal_prefix();
+    };
+
+    let prefix = site.policies.rewrite.add_prefix.as_deref().unwrap_or_default();
+    let substitutes = prefix.trim_end_matches('/').split('/').chain(std::iter::repeat("x"));
+
+    let text = pattern.to_string();
+    let segments = text.trim_end_matches("/**").split('/').zip(substitutes);
+    let segments: Vec<_> =
+        segments.map(|(own, other)| if own == "*" { other } else { own }).collect();
+    segments.join("/")
 }
 
 /// A URL under which `route` serves what `source` has at `path`.
