@@ -207,11 +207,11 @@ impl Inheritance {
         when.overrides_default = self.skipped.is_empty() && !(has_listener_jwt && waives_tokens);
 
         let site_has_action = !matches!(self.main.action, Action::Respond { status: 404, .. });
-        if when.overrides_default && when.host.is_none() && self.has_action && site_has_action {
+        if when.overrides_default && site_has_action {
             reader.cx.hint(
                 &reader.key_position(ROUTE.when),
                 "with this `when.path`, the route takes all requests that the site itself would get",
-                "remove the action that is not wanted, or add rank = 1 if this is intended",
+                "move its keys to the site, or add rank = 1 if this is intended",
             );
         }
     }

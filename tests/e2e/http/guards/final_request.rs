@@ -460,7 +460,7 @@ fn a_route_for_all_paths_takes_the_requests_of_its_site() {
         assert!(!world.hints(&routes).contains("never reached"));
     }
 
-    let hints = world.hints(&["when.path = '/**', respond.status = 200"]);
+    let hints = world.hints(&["when.path = '/**', cache.ttl = '1m'"]);
     assert!(hints.contains("takes all requests"), "{hints}");
 }
 
