@@ -2,7 +2,7 @@
 
 use evenkeel_testkit::{Client, Config, Evenkeel, Origin, WAIT_TIMEOUT, wait_until};
 
-use super::helpers::{PASSWORD, USERS};
+use super::helpers::{PASSWORD, USERS, auth_service};
 use crate::agents::client_tokens::get;
 use crate::agents::helpers::{agent, agent_count, balancer, port};
 use crate::support::{run_in, start};
@@ -61,7 +61,7 @@ fn a_wildcard_pool_does_not_serve_a_guarded_endpoint() {
         }
 
         let (_, hints) = run_in(proxy.dir(), &["check", "evenkeel.toml"]);
-        assert!(hints.contains("guards the endpoint \"admin\""), "{hints}");
+        assert!(hints.contains("these endpoints: admin"), "{hints}");
     }
 }
 
@@ -108,4 +108,16 @@ fn on_another_listener_only_a_site_respects_the_guard() {
         client.send(format!("GET / HTTP/1.1\r\nhost: {host}\r\n\r\n"));
         assert_eq!(client.response("GET").status, status, "{host}");
     }
+}
+
+#[test]
+fn the_consent_of_a_service_under_another_host_is_not_enough() {
+    let (origin, service) = (Origin::start("a"), auth_service());
+    let guard = "forward_auth.pool = 'auth'";
+    let proxy =
+        start(sites(guard, &format!("pool = 'app'\n{guard}")).add_pool("auth", [&service], ""));
+    let _agent = start_agent(&proxy, "admin", &origin);
+
+    assert_guarded(&proxy, "/");
+    assert_eq!(get(&proxy, "/", "host: admin.example.test").status, 200);
 }

@@ -8,6 +8,8 @@ use evenkeel_types::PoolName;
 
 use crate::{DiscoverySource, Listener, Pool};
 
+const MAX_NAMED_ENDPOINTS: usize = 10;
+
 /// `None` if there is no wildcard pool, or no guarded endpoint.
 pub(super) fn find(
     pools: &AgentPools<'_>,
@@ -47,7 +49,7 @@ pub(super) fn hint(
         if let Some(listener) = &named.value
             && let Some(message) = describe_closed_endpoint(listener, &pools, &guards)
         {
-            let advice = "on the site or route of the wildcard pool, set serve_guarded = false to confirm this, or serve_guarded = true to serve all endpoints";
+            let advice = "use the wildcard pool only in sites or routes with serve_guarded = false to confirm this, or with serve_guarded = true to serve all endpoints";
             cx.hint(&named.position, message, advice);
         }
     }
@@ -69,11 +71,13 @@ fn describe_closed_endpoint(
 
     wildcards.find_map(|(pool, route)| {
         let taken = WildcardRoute { listener: &listener.name, routes: listener.route_set(), route };
-        let (endpoint, guard) = guards.first_closed(taken)?;
-        Some(format!(
-            "route {:?} guards the endpoint {endpoint:?}, so clients that would avoid its guard through the wildcard pool {:?} get 403",
-            guard.label,
-            pool.as_str()
-        ))
+        let closed = guards.closed_to(taken);
+        let mut names = closed[..closed.len().min(MAX_NAMED_ENDPOINTS)].join(", ");
+        if closed.len() > MAX_NAMED_ENDPOINTS {
+            names = format!("{names} and {} more", closed.len() - MAX_NAMED_ENDPOINTS);
+        }
+
+        let pool = pool.as_str();
+        (!closed.is_empty()).then(|| format!("the wildcard pool {pool:?} responds with 403 to requests that would avoid the guards of these endpoints: {names}"))
     })
 }

@@ -8,14 +8,17 @@
 //! site is the way to give an internal network access to all endpoints.
 
 use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use evenkeel_route::{HostPattern, Request};
 use evenkeel_types::{ListenerName, PoolName};
 
 use super::mount::Mount;
-use crate::model::description::Comparison;
-use crate::{Action, Policies, Role, Route, RouteSet};
+use crate::model::description::{Comparison, Policy};
+use crate::model::list::POLICIES;
+use crate::policies::guard::addresses::{Allow, Deny};
+use crate::{Action, Authentication, Policies, Route, RouteSet};
 
 /// The pools that have `discover.agents`, each with its endpoint; `None` for a wildcard pool.
 pub type AgentPools<'p> = HashMap<&'p PoolName, Option<&'p PoolName>>;
@@ -121,23 +124,45 @@ impl EndpointGuards {
             let is_routed = is_own_label
                 && guard.listener == *taken.listener
                 && has_exact_host(&guard.route, request.host());
-            let is_stricter = guard.route.action.rejects_all()
-                || comparison.lacks_guard_against(request.client());
+            let is_stricter = self.is_stricter(guard, comparison, request.client());
 
             !is_routed && is_stricter && (taken.may_change_request() || guard.covers(request, path))
         })
     }
 
-    /// The first endpoint for which some requests through `taken` are rejected, and the route that guards it.
-    pub fn first_closed(&self, taken: WildcardRoute<'_>) -> Option<(&str, &Route)> {
-        self.by_endpoint.iter().find_map(|(endpoint, guards)| {
-            let guard = guards.iter().find(|guard| {
-                self.compare(taken, guard).is_some_and(|comparison| {
-                    guard.route.action.rejects_all() || comparison.is_weaker_in(Role::Guard)
-                })
-            })?;
-            Some((endpoint.as_str(), &*guard.route))
-        })
+    /// The endpoints for which some requests through `taken` are rejected.
+    pub fn closed_to(&self, taken: WildcardRoute<'_>) -> Vec<&str> {
+        let closes = |guard: &Guard| {
+            self.compare(taken, guard).is_some_and(|comparison| {
+                self.is_stricter(guard, comparison, None)
+                    || Allow.is_weaker(comparison)
+                    || Deny.is_weaker(comparison)
+            })
+        };
+
+        let closed = self.by_endpoint.iter().filter(|(_, guards)| guards.iter().any(closes));
+        closed.map(|(endpoint, _)| endpoint.as_str()).collect()
+    }
+
+    fn is_stricter(
+        &self,
+        guard: &Guard,
+        comparison: Comparison<'_>,
+        client: Option<IpAddr>,
+    ) -> bool {
+        // A service or a script may decide by the host, so its consent under another host is not enough.
+        let alone = Comparison { taken: &self.no_policies, ..comparison };
+        let may_decide_by_host = POLICIES.iter().map(|entry| entry.policy).any(|policy| {
+            matches!(
+                policy.authentication(),
+                Some(Authentication::Service | Authentication::Custom)
+            ) && policy.is_weaker(alone)
+                && policy.may_reject(alone, client)
+        });
+
+        guard.route.action.rejects_all()
+            || may_decide_by_host
+            || comparison.lacks_guard_against(client)
     }
 
     /// `None` if the guard does not concern this route.
@@ -202,11 +227,11 @@ fn endpoints<'r>(serving: &'r Route, addressed: &'r Route, pools: &AgentPools<'r
     }
 }
 
-/// A 404 for a whole host is only the default of a site without an action.
+/// A 404 or 410 for a whole host only says that this name is not in use.
 fn blocks_requests(route: &Route) -> bool {
-    let is_default =
-        matches!(route.action, Action::Respond { status: 404, .. }) && route.when.has_only_hosts();
-    route.action.rejects_all() && !is_default
+    let is_unused = matches!(route.action, Action::Respond { status: 404 | 410, .. })
+        && route.when.has_only_hosts();
+    route.action.rejects_all() && !is_unused
 }
 
 fn exact_hosts(route: &Route) -> impl Iterator<Item = &str> {
