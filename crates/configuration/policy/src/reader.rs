@@ -6,7 +6,6 @@ use std::sync::Arc;
 use evenkeel_route::PathPattern;
 use evenkeel_types::{PoolName, Regex};
 
-use crate::Role;
 use crate::action;
 use crate::action::Action;
 use crate::conditions::WHEN;
@@ -22,6 +21,7 @@ use crate::route_keys::{Policies, ROUTE, RouteKeys};
 use crate::routes::Route;
 use crate::shadowing;
 use crate::site_members::{self, Inheritance, Sites};
+use crate::{Authentication, Role};
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::prelude::*;
 use evenkeel_schema::read::{TableCache, TableKey};
@@ -185,9 +185,9 @@ pub fn read_route<'a>(
         reader.conflict(ROUTE.snippets, message, "write the keys themselves");
     }
     let regex = when.path.as_ref().and_then(PathPattern::regex);
-    let jwt = site.and_then(Inheritance::jwt).or(jwt);
+    let inherited_jwt = site.and_then(Inheritance::jwt).or(jwt);
     let merged = site.and_then(|site| site.merged(reader));
-    let policies = read_policies(merged.as_ref().unwrap_or(reader), regex, jwt);
+    let policies = read_policies(merged.as_ref().unwrap_or(reader), regex, inherited_jwt);
     let action = match site {
         Some(site) if !site.has_action => site.main.action.clone(),
         _ if let Some(pool) = policies.php.as_ref().and_then(Php::pool) => php_action(reader, pool),
@@ -218,6 +218,7 @@ pub fn read_route<'a>(
         check_php(&route, reader);
     }
     hint_at_rewritten_path(&route, reader);
+    hint_at_late_limit_key(&route, reader, jwt);
     Some(route)
 }
 
@@ -250,6 +251,26 @@ fn hint_at_rewritten_path(route: &Route, reader: &RouteReader<'_>) {
             format!("the script {:?} sees the path after this `rewrite`", script.name.as_str()),
             "make sure that the script expects the rewritten path, or let the script rewrite the \
              path",
+        );
+    }
+}
+
+/// If only a script names the user, the address is all that can limit guesses before authentication.
+fn hint_at_late_limit_key(route: &Route, reader: &RouteReader<'_>, jwt: Option<&Arc<Jwt>>) {
+    let Some(limit) = &route.policies.access_control.rate_limit else { return };
+    let ClientKey::Header(name) = &limit.key else { return };
+    let effective = route.policies.effective(jwt);
+
+    if (reader.has(ROUTE.rate_limit) || reader.has(ROUTE.scripts))
+        && effective.authentications().any(|kind| kind != Authentication::Custom)
+        && !effective.is_credential(name)
+        && !effective.identity_headers().any(|verified| verified == &**name)
+        && route.policies.scripts.iter().any(|script| script.code.program.mentions(name))
+    {
+        reader.cx.hint(
+            &reader.key_position(ROUTE.rate_limit),
+            format!("if only a script sets {name:?}, failed logins limit all users at the same address"),
+            "let `rate_limit.key` name a cookie, or a header that the guard sets, such as one in `forward_auth.copy_headers`",
         );
     }
 }

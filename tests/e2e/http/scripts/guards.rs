@@ -266,7 +266,8 @@ fn a_rate_limit_by_a_header_stops_guesses_before_the_service_sees_them() {
         .target(&origin)
         .route("path = '/**'", keys)
         .append(format!("[pool.auth]\ntargets = ['{service}']"));
-    let proxy = start(config.append(scripts.table("own", "h:headers():add('x-a', 'a')", "")));
+    let proxy = start(config.append(scripts.table("own", "h:headers():get('x-account')", "")));
+    assert!(proxy.admin.reload().hints.concat().contains("`rate_limit.key`"));
 
     for (field, guesses) in [("x-account: anna\r\n", 5), ("x-account: ben\r\n", 10), ("", 15)] {
         let statuses = [0; 7].map(|_| get(&proxy, "/", field).status);

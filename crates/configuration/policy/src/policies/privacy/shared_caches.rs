@@ -58,7 +58,10 @@ impl Route {
 
 fn decides_sharing(value: &str) -> bool {
     let value = value.to_ascii_lowercase();
-    ["private", "public", "s-maxage", "no-store", "no-cache", "max-age=0"]
-        .iter()
-        .any(|directive| value.contains(directive))
+    let is_always_validated = value.contains("max-age=0") && !value.contains("stale-");
+
+    is_always_validated
+        || ["private", "public", "s-maxage", "no-store", "no-cache"]
+            .iter()
+            .any(|directive| value.contains(directive))
 }
