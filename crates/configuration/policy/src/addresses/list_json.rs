@@ -88,6 +88,8 @@ impl Place {
             };
         }
 
+        // A date or a number is data, and differs in the next copy.
+        let name = if name.starts_with(|first: char| first.is_ascii_digit()) { "0" } else { name };
         let outer = self.path.unwrap_or(0).rotate_left(1);
         Self { path: Some(outer ^ hash_bytes(name.as_bytes())), ..self }
     }
@@ -195,7 +197,17 @@ impl<'de> Visitor<'de> for ValueReader<'_, '_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<LabelSet, A::Error> {
         let place = Place { is_in_list: true, ..self.place };
-        while items.next_element_seed(ValueReader { scan: self.scan, place })?.is_some() {}
+        let mut is_empty = true;
+        while items.next_element_seed(ValueReader { scan: self.scan, place })?.is_some() {
+            is_empty = false;
+        }
+
+        if is_empty
+            && place.role == Role::Data
+            && let Some(form) = place.path
+        {
+            self.scan.shape.note_empty_list(form);
+        }
         Ok(0)
     }
 

@@ -43,6 +43,9 @@ pub(super) const PLAIN_FORM: u64 = 0;
 pub struct ListShape {
     /// Hashes of the separators of columns, or of the names of the members that lead to entries.
     forms: BTreeSet<u64>,
+    /// The same for members with an empty list, which may have the entries of the next copy.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    empty_forms: BTreeSet<u64>,
     /// A hash of the words in the first sentence, such as the heading of a table.
     sentence: Option<u64>,
     /// How many separate networks and ranges the copy has.
@@ -64,7 +67,9 @@ impl ListShape {
         let has_new_sentence = self.networks <= MAX_MESSAGE_NETWORKS
             && self.sentence.is_some()
             && self.sentence != last.sentence;
-        let is_alike = !self.forms.is_disjoint(&last.forms) && !has_new_sentence;
+        let has_known_form =
+            !self.forms.is_disjoint(&last.forms) || !self.forms.is_disjoint(&last.empty_forms);
+        let is_alike = has_known_form && !has_new_sentence;
 
         is_alike
             || kept > last.networks / 2
@@ -79,6 +84,12 @@ impl ListShape {
     pub(super) fn note_form(&mut self, form: u64) {
         if self.forms.insert(form) && self.forms.len() > MAX_FORMS {
             self.forms.pop_last();
+        }
+    }
+
+    pub(super) fn note_empty_list(&mut self, form: u64) {
+        if self.empty_forms.len() < MAX_FORMS {
+            self.empty_forms.insert(form);
         }
     }
 
@@ -103,6 +114,7 @@ impl ListShape {
     pub(super) fn note_sentence(&mut self, text: &str) {
         if self.sentence.is_none() {
             let words = words(text, &[',', '=', '_']);
+            let words: String = words.split(' ').filter(|word| !is_part_of_date(word)).collect();
             self.sentence = (!words.is_empty()).then(|| hash_bytes(words.as_bytes()));
         }
     }
@@ -110,6 +122,14 @@ impl ListShape {
 
 pub(super) fn has_error_phrase(text: &str) -> bool {
     has_phrase(text, &ERROR_PHRASES)
+}
+
+/// A heading may say when its list was made.
+fn is_part_of_date(word: &str) -> bool {
+    const NAMES: &str = "monday tuesday wednesday thursday friday saturday sunday am pm january \
+        february march april may june july august september october november december";
+
+    NAMES.split(' ').any(|name| name == word || name.get(..3) == Some(word))
 }
 
 /// A heading such as `ip,error` has none.
@@ -183,6 +203,18 @@ mod tests {
             ] {
                 assert_eq!(follow(stored, text), Err(ListError::OtherShape), "{stored}{text}");
             }
+        }
+    }
+
+    #[test]
+    fn dates_and_filled_members_are_no_other_shape() {
+        for (first, second) in [
+            (r#"{"sshd": ["10.0.0.1"], "web": []}"#, r#"{"sshd": [], "web": ["10.0.0.9"]}"#),
+            (r#"{"2027-01-01": ["10.0.0.1"]}"#, r#"{"2027-01-02": ["10.0.0.9"]}"#),
+            ("Updated Fri Jan 1\n10.0.0.1\n10.0.0.3", "Updated Sat Jan 2\n10.0.0.7\n10.0.0.9"),
+        ] {
+            let stored = follow("", first).unwrap();
+            assert!(follow(&stored, second).unwrap().contains("10.0.0.9"), "{second}");
         }
     }
 
