@@ -1,10 +1,13 @@
-//! Locates the programs that the end-to-end and compatibility tests run.
+//! Locates the programs that the smoke, end-to-end and compatibility tests run, and has their
+//! [`common`] helpers.
 //!
-//! Cargo passes the path of a binary only to tests of the same package. `cargo test --workspace`
-//! builds these programs anyway; `cargo test -p evenkeel-tests` does not, so they are built here if
-//! they are missing or older than the sources.
+//! Cargo passes the path of a binary only to tests of the same package. `cargo test` builds these
+//! programs anyway; `cargo test -p evenkeel-tests` does not, so they are built here if they are
+//! missing or older than the sources.
 
 #![allow(clippy::expect_used, reason = "test code")]
+
+pub mod common;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -13,6 +13,8 @@ use crate::tidy::{self, TaskResult};
 
 /// The package of the end-to-end and compatibility tests, which run only if they match a filter.
 const E2E_PACKAGE: &str = "evenkeel-tests";
+/// The package of the end-to-end tests of the first tier.
+const SMOKE_PACKAGE: &str = "evenkeel-smoke-tests";
 /// The files that affect how every package compiles.
 const WORKSPACE_FILES: &[&str] =
     &["Cargo.toml", "Cargo.lock", "clippy.toml", "rust-toolchain.toml", ".cargo/config.toml"];
@@ -36,8 +38,8 @@ const GENERATED_FILE_TESTS: &[TestGroup<'_>] = &[
         tests: &["sources_and_object_have_their_recorded_hashes"],
     },
     TestGroup {
-        packages: &["evenkeel-config", E2E_PACKAGE],
-        targets: &["--test", "golden", "--test", "e2e"],
+        packages: &["evenkeel-config", SMOKE_PACKAGE],
+        targets: &["--test", "golden", "--test", "smoke"],
         tests: &[
             "golden_files",
             "the_manual_lists_every_reason",
@@ -81,7 +83,7 @@ pub(crate) fn run(root: &Path, filters: &[&str]) -> TaskResult {
         println!("no further end-to-end test ran; name some, as in `cargo xtask check http::cors`");
         return Ok(());
     }
-    TestGroup { packages: &[E2E_PACKAGE], targets: &[], tests: filters }.run(root)
+    TestGroup { packages: &[SMOKE_PACKAGE, E2E_PACKAGE], targets: &[], tests: filters }.run(root)
 }
 
 /// The tests of one `cargo test` command.
@@ -189,6 +191,7 @@ mod tests {
             ("crates/control/admin-api/Cargo.toml", Some("evenkeel-admin-api")),
             ("tests/testkit/src/lib.rs", Some("evenkeel-testkit")),
             ("tests/e2e/main.rs", Some(E2E_PACKAGE)),
+            ("tests/smoke/main.rs", Some(SMOKE_PACKAGE)),
             ("docs/performance.md", None),
         ] {
             assert_eq!(owners(&packages, &[file.to_owned()]).pop_first(), expected, "{file}");

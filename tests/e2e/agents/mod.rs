@@ -6,7 +6,6 @@ mod cluster;
 mod credentials;
 mod forward;
 mod health;
-pub(crate) mod helpers;
 mod intermediaries;
 mod key_rotation;
 mod native_agent;
@@ -19,3 +18,5 @@ mod slow_lines;
 mod tokens;
 mod transparency;
 mod udp_tunnels;
+
+pub(crate) use evenkeel_tests::common::agents as helpers;

@@ -6,7 +6,6 @@ mod accounting;
 mod cors;
 mod default_pauses;
 mod error_pages;
-mod fastcgi;
 mod files;
 mod guards;
 pub(crate) mod http2_clients;

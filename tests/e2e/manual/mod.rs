@@ -1,11 +1,6 @@
-//! End to end: the manual agrees with the binary. Its examples work, and its generated pages are
-//! current. `UPDATE_GOLDEN=1` rewrites those pages.
+//! End to end: the longer walks through the manual. `tests/smoke` checks its other pages.
 
-mod api;
-mod commands;
-mod config_blocks;
-mod helpers;
-mod metrics;
-mod scripts;
 mod together;
 mod tutorial;
+
+use evenkeel_tests::common::manual as helpers;

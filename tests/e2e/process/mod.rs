@@ -1,7 +1,6 @@
 //! End to end: what happens to the process. The real binary, real sockets, one topic per file.
 pub(crate) mod cli;
 mod config;
-pub(crate) mod helpers;
 mod lifecycle;
 pub(crate) mod observability;
 mod resources;
@@ -11,3 +10,5 @@ mod clock;
 mod dns_resolution;
 mod keys;
 mod packaging;
+
+pub(crate) use evenkeel_tests::common::cli as helpers;

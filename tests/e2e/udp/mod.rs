@@ -1,5 +1,4 @@
 //! End to end: the UDP proxy. The real binary, real sockets, one topic per file.
-pub(crate) mod helpers;
 
 mod addresses;
 mod balance;
@@ -17,3 +16,5 @@ mod proxy_protocol;
 mod relay;
 mod reply_ports;
 mod upgrade;
+
+pub(crate) use evenkeel_tests::common::udp as helpers;

@@ -95,7 +95,8 @@ const ALLOWED_EVERYWHERE: &[&str] = &["parking_lot", "thiserror"];
 const TOP_LAYER: u8 = 16;
 /// The crates outside the layers that may link any product crate; the other tools only read the
 /// sources.
-pub(super) const MAY_LINK: &[&str] = &["microbench", "test-harness", "test-support", "testkit"];
+pub(super) const MAY_LINK: &[&str] =
+    &["microbench", "test-harness", "test-support", "testkit", "tests"];
 
 /// Up to this layer, time, randomness and files are passed in as arguments; clippy rejects their
 /// sources there, as configured in [`PURE_LINTS`].

@@ -6,8 +6,6 @@ mod combinations;
 mod countries;
 mod credentials;
 mod endpoints;
-mod final_request;
-pub(super) mod helpers;
 mod identity_headers;
 mod inheritance;
 mod offenders;
@@ -16,3 +14,5 @@ mod services;
 mod sites;
 mod snippets;
 mod third_parties;
+
+pub(super) use evenkeel_tests::common::guards as helpers;

@@ -3,7 +3,6 @@
 
 mod addresses;
 mod changes;
-pub(crate) mod client;
 mod features;
 mod limits;
 mod sharing;
@@ -12,6 +11,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use evenkeel_testkit::{Config, Evenkeel, Origin, TempDir, TestCa, TlsClient, WAIT_TIMEOUT};
+pub(crate) use evenkeel_tests::common::http3 as client;
 
 use crate::support::start;
 use crate::udp::helpers::non_ephemeral_address;

@@ -1,14 +1,14 @@
 //! `login`, with a mock provider. `real/login` has a real provider and a real browser.
 
-pub(crate) mod browser;
 mod flow;
 mod keys;
 mod policies;
-pub(crate) mod provider;
 mod responses;
 mod variants;
 
 use evenkeel_testkit::{Config, Evenkeel, Origin, WAIT_TIMEOUT, wait_until};
+pub(crate) use evenkeel_tests::common::browser;
+pub(crate) use evenkeel_tests::common::provider;
 use serde_json::json;
 
 use self::browser::Browser;

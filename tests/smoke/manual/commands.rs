@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 use std::process::{Command, Stdio};
 
-use super::helpers::{GeneratedPage, table_row};
-use crate::support::binary;
+use evenkeel_tests::binary;
+use evenkeel_tests::common::manual::{GeneratedPage, table_row};
 
 const PAGE: GeneratedPage =
     GeneratedPage { file: "commands.md", title: "Command reference", source: "--help" };

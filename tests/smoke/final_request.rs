@@ -10,9 +10,8 @@ use std::io::Write;
 use std::ops::Range;
 
 use evenkeel_testkit::{Client, Config, Evenkeel, Response, ScriptedServer, TempDir};
+use evenkeel_tests::common::process::{run_in, start};
 use evenkeel_types::SplitMix64;
-
-use crate::support::{run_in, start};
 
 const GUARD: &str = "allow = '192.0.2.1'";
 const MARK: &str = "headers.response.set.x-protected = 'yes'";
@@ -195,7 +194,6 @@ fn exactly_the_protected_requests_are_kept_from_the_target() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
 fn exactly_the_protected_requests_are_kept_from_the_target_of_many_sites() {
     check_random_sites(7..63);
 }

@@ -16,7 +16,7 @@ const NAME_QUERY: &[u8] = b"who?";
 
 /// An address whose port is below the ephemeral range, so that the kernel never assigns it to
 /// another socket.
-pub(crate) fn non_ephemeral_address() -> String {
+pub fn non_ephemeral_address() -> String {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     let first = std::process::id() as usize * 31;
     let free = |n: usize| {
@@ -30,14 +30,14 @@ pub(crate) fn non_ephemeral_address() -> String {
 
 /// Waits until exactly so many datagrams have ended for this reason.
 #[track_caller]
-pub(crate) fn wait_ended(proxy: &Evenkeel, reason: &str, count: u64) {
+pub fn wait_ended(proxy: &Evenkeel, reason: &str, count: u64) {
     wait_until(&format!("{count} times {reason}"), WAIT_TIMEOUT, || {
         proxy.admin.requests_ended(reason) == count
     });
 }
 
 /// A socket with this IP address, for a test that plays the server itself.
-pub(crate) fn socket_at(ip: &str) -> UdpSocket {
+pub fn socket_at(ip: &str) -> UdpSocket {
     let socket = UdpSocket::bind((ip, 0)).unwrap();
     socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     socket
@@ -45,15 +45,15 @@ pub(crate) fn socket_at(ip: &str) -> UdpSocket {
 
 /// The next datagram at such a socket, and its sender.
 #[track_caller]
-pub(crate) fn receive_from(socket: &UdpSocket) -> (Vec<u8>, SocketAddr) {
+pub fn receive_from(socket: &UdpSocket) -> (Vec<u8>, SocketAddr) {
     let mut space = vec![0; 1 << 16];
     let (len, from) = socket.recv_from(&mut space).expect("a datagram");
     (space[..len].to_vec(), from)
 }
 
 /// A server that echoes datagrams. Its port closes when it is dropped.
-pub(crate) struct EchoServer {
-    pub(crate) addr: SocketAddr,
+pub struct EchoServer {
+    pub addr: SocketAddr,
     socket: Option<UdpSocket>,
     stop: Arc<AtomicBool>,
     received: Arc<AtomicUsize>,
@@ -67,11 +67,11 @@ impl fmt::Display for EchoServer {
 }
 
 impl EchoServer {
-    pub(crate) fn start(name: &'static str) -> Self {
+    pub fn start(name: &'static str) -> Self {
         Self::at("127.0.0.1:0".parse().unwrap(), name)
     }
 
-    pub(crate) fn at(addr: SocketAddr, name: &'static str) -> Self {
+    pub fn at(addr: SocketAddr, name: &'static str) -> Self {
         let bound = OnceCell::new();
         // A server that was there before may not be gone yet; see `drop`.
         wait_until("the port to be free", WAIT_TIMEOUT, || match UdpSocket::bind(addr) {
@@ -100,12 +100,12 @@ impl EchoServer {
     }
 
     /// Stops replying, but keeps the port open.
-    pub(crate) fn fall_silent(mut self) -> UdpSocket {
+    pub fn fall_silent(mut self) -> UdpSocket {
         self.socket.take().unwrap()
     }
 
     /// How many datagrams it has received.
-    pub(crate) fn received(&self) -> usize {
+    pub fn received(&self) -> usize {
         self.received.load(SeqCst)
     }
 }
@@ -122,31 +122,31 @@ impl Drop for EchoServer {
 }
 
 /// A client. Since it is connected, it accepts replies only from the address that it writes to.
-pub(crate) struct UdpClient(UdpSocket);
+pub struct UdpClient(UdpSocket);
 
 impl UdpClient {
-    pub(crate) fn new(to: SocketAddr) -> Self {
+    pub fn new(to: SocketAddr) -> Self {
         let any = if to.is_ipv4() { "127.0.0.1:0" } else { "[::1]:0" };
         Self::from(any, to)
     }
 
-    pub(crate) fn from(from: &str, to: SocketAddr) -> Self {
+    pub fn from(from: &str, to: SocketAddr) -> Self {
         let socket = UdpSocket::bind(from).unwrap();
         socket.connect(to).unwrap();
         socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         Self(socket)
     }
 
-    pub(crate) fn addr(&self) -> SocketAddr {
+    pub fn addr(&self) -> SocketAddr {
         self.0.local_addr().unwrap()
     }
 
-    pub(crate) fn send(&self, bytes: &[u8]) {
+    pub fn send(&self, bytes: &[u8]) {
         self.0.send(bytes).unwrap();
     }
 
     #[track_caller]
-    pub(crate) fn receive(&self) -> Vec<u8> {
+    pub fn receive(&self) -> Vec<u8> {
         let mut space = vec![0; 1 << 16];
         let len = self.0.recv(&mut space).expect("an answer");
         space.truncate(len);
@@ -154,7 +154,7 @@ impl UdpClient {
     }
 
     /// The next reply, if it comes within this time.
-    pub(crate) fn receive_within(&self, time: Duration) -> Option<Vec<u8>> {
+    pub fn receive_within(&self, time: Duration) -> Option<Vec<u8>> {
         self.0.set_read_timeout(Some(time)).unwrap();
         let mut space = vec![0; 1 << 16];
         let len = self.0.recv(&mut space);
@@ -164,14 +164,14 @@ impl UdpClient {
 
     /// The name of the server that replies.
     #[track_caller]
-    pub(crate) fn server_name(&self) -> String {
+    pub fn server_name(&self) -> String {
         self.send(NAME_QUERY);
         String::from_utf8(self.receive()).unwrap()
     }
 
     /// The name of the server that replies; resends the query until one does.
     #[track_caller]
-    pub(crate) fn server_name_with_retries(&self) -> String {
+    pub fn server_name_with_retries(&self) -> String {
         let found = (0..40).find_map(|_| {
             self.send(NAME_QUERY);
             self.receive_within(WAIT_TIMEOUT / 40)

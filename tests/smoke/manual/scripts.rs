@@ -3,9 +3,8 @@
 use std::fs;
 
 use evenkeel_testkit::{Client, Config, Evenkeel, Origin, Response, ScriptedServer, TempDir};
-
-use super::helpers::{code_blocks, repository_path};
-use crate::support::start;
+use evenkeel_tests::common::manual::{code_blocks, repository_path};
+use evenkeel_tests::common::process::start;
 
 /// Saves each script under the name in its first line.
 pub(super) fn write_scripts(folder: &TempDir) {

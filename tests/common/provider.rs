@@ -11,34 +11,34 @@ use evenkeel_testkit::{Head, ScriptedServer};
 use rcgen::{KeyPair, SigningKey as _};
 use serde_json::{Value, json};
 
-pub(crate) const CLIENT_SECRET: &str = "a secret of the client: 0123456789";
+pub const CLIENT_SECRET: &str = "a secret of the client: 0123456789";
 
-pub(crate) struct Provider {
+pub struct Provider {
     server: ScriptedServer,
     state: Arc<Mutex<State>>,
 }
 
-pub(super) struct State {
+pub struct State {
     /// By the name of a message, the members that replace its own; null removes one. The names are
     /// `metadata`, `callback`, `response`, `header`, `claims` and `userinfo`.
-    pub(super) edits: Value,
+    pub edits: Value,
     /// The paths that fail, with their statuses.
-    pub(super) failing: HashMap<&'static str, u16>,
+    pub failing: HashMap<&'static str, u16>,
     /// Whether credentials in `Authorization` are percent-decoded, as RFC 6749 demands.
-    pub(super) decodes_basic: bool,
-    pub(super) key: KeyPair,
+    pub decodes_basic: bool,
+    pub key: KeyPair,
     /// It signs instead of the published key.
-    pub(super) other_key: Option<KeyPair>,
+    pub other_key: Option<KeyPair>,
     /// The parameters of the last request of a browser.
-    pub(super) asked: HashMap<String, String>,
-    pub(super) paths: Vec<String>,
-    pub(super) last_id_token: String,
+    pub asked: HashMap<String, String>,
+    pub paths: Vec<String>,
+    pub last_id_token: String,
     codes: HashMap<String, HashMap<String, String>>,
-    pub(super) issuer: String,
+    pub issuer: String,
 }
 
 impl Provider {
-    pub(crate) fn start() -> Self {
+    pub fn start() -> Self {
         let state = Arc::new(Mutex::new(State {
             edits: json!({}),
             failing: HashMap::new(),
@@ -71,19 +71,19 @@ impl Provider {
         Self { server, state }
     }
 
-    pub(crate) fn issuer(&self) -> String {
+    pub fn issuer(&self) -> String {
         format!("http://{}", self.server)
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+    pub fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap()
     }
 
-    pub(crate) fn edit(&self, edits: Value) {
+    pub fn edit(&self, edits: Value) {
         self.state().edits = edits;
     }
 
-    pub(super) fn count(&self, path: &str) -> usize {
+    pub fn count(&self, path: &str) -> usize {
         self.state().paths.iter().filter(|own| *own == path).count()
     }
 }
@@ -189,7 +189,7 @@ impl State {
         (200, self.edited("response", own))
     }
 
-    pub(super) fn sign(&self, claims: &Value) -> String {
+    pub fn sign(&self, claims: &Value) -> String {
         let key_id = BASE64URL_NOPAD.encode(self.key.public_key_raw());
         let header = self.edited("header", json!({ "alg": "EdDSA", "kid": key_id }));
         let signed =
@@ -215,11 +215,11 @@ impl State {
     }
 }
 
-pub(super) fn new_key() -> KeyPair {
+pub fn new_key() -> KeyPair {
     KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap()
 }
 
-pub(super) fn now() -> u64 {
+pub fn now() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs()
 }
 

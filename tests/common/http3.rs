@@ -12,19 +12,19 @@ use quinn::{
     SendStream, WriteError,
 };
 
-pub(crate) const NO_ERROR: u64 = 0x100;
-pub(crate) const INTERNAL_ERROR: u64 = 0x102;
-pub(crate) const EXCESSIVE_LOAD: u64 = 0x107;
-pub(crate) const REQUEST_REJECTED: u64 = 0x10b;
-pub(crate) const REQUEST_CANCELLED: u64 = 0x10c;
-pub(crate) const VERSION_FALLBACK: u64 = 0x110;
+pub const NO_ERROR: u64 = 0x100;
+pub const INTERNAL_ERROR: u64 = 0x102;
+pub const EXCESSIVE_LOAD: u64 = 0x107;
+pub const REQUEST_REJECTED: u64 = 0x10b;
+pub const REQUEST_CANCELLED: u64 = 0x10c;
+pub const VERSION_FALLBACK: u64 = 0x110;
 const DATA: u64 = 0;
 const HEADERS: u64 = 1;
 const GOAWAY: u64 = 7;
 
 /// Why a stream has ended early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Failure {
+pub enum Failure {
     Connection,
     Stream(u64),
 }
@@ -49,19 +49,19 @@ impl From<WriteError> for Failure {
     }
 }
 
-pub(crate) struct H3Client {
-    pub(crate) endpoint: Endpoint,
-    pub(crate) connection: Connection,
-    pub(crate) control: SendStream,
+pub struct H3Client {
+    pub endpoint: Endpoint,
+    pub connection: Connection,
+    pub control: SendStream,
 }
 
 impl H3Client {
     /// With the server name `a.test`.
-    pub(crate) async fn connect(to: SocketAddr, tls: &TlsClient) -> Result<Self, ConnectionError> {
+    pub async fn connect(to: SocketAddr, tls: &TlsClient) -> Result<Self, ConnectionError> {
         Self::connect_with(to, client_config(tls)).await
     }
 
-    pub(crate) async fn connect_with(
+    pub async fn connect_with(
         to: SocketAddr,
         config: ClientConfig,
     ) -> Result<Self, ConnectionError> {
@@ -74,7 +74,7 @@ impl H3Client {
     }
 
     /// Sends a head. `host` among the fields replaces the authority `a.test`.
-    pub(crate) async fn request(
+    pub async fn request(
         &self,
         method: &str,
         path: &str,
@@ -90,13 +90,13 @@ impl H3Client {
         Ok(stream)
     }
 
-    pub(crate) async fn open(&self) -> Result<H3Stream, Failure> {
+    pub async fn open(&self) -> Result<H3Stream, Failure> {
         let (to, from) = self.connection.open_bi().await.map_err(|_| Failure::Connection)?;
         Ok(H3Stream { to, from })
     }
 
     /// The status, fields and body of the response.
-    pub(crate) async fn get(
+    pub async fn get(
         &self,
         path: &str,
         fields: &[(&str, &str)],
@@ -108,7 +108,7 @@ impl H3Client {
     }
 
     /// Returns once the server has sent GOAWAY, with its control stream, which must stay open.
-    pub(crate) async fn goaway(&self) -> Result<RecvStream, Failure> {
+    pub async fn goaway(&self) -> Result<RecvStream, Failure> {
         let mut from = self.connection.accept_uni().await.map_err(|_| Failure::Connection)?;
         assert_eq!(read_varint(&mut from).await?, Some(0));
         while read_frame(&mut from).await?.unwrap().0 != GOAWAY {}
@@ -116,14 +116,14 @@ impl H3Client {
     }
 
     /// The code with which the server closes the connection.
-    pub(crate) async fn close_code(&self) -> u64 {
+    pub async fn close_code(&self) -> u64 {
         match self.connection.closed().await {
             ConnectionError::ApplicationClosed(close) => close.error_code.into(),
             other => panic!("{other}"),
         }
     }
 
-    pub(crate) async fn close(self) {
+    pub async fn close(self) {
         // quinn sends its CONNECTION_CLOSE only once, and not at all while an upload fills the congestion
         // window. The server would then keep the connection until its idle timeout.
         let mut sent = 0;
@@ -136,19 +136,19 @@ impl H3Client {
     }
 }
 
-pub(crate) fn client_config(tls: &TlsClient) -> ClientConfig {
+pub fn client_config(tls: &TlsClient) -> ClientConfig {
     let mut tls = rustls::ClientConfig::clone(&tls.clone().config());
     tls.alpn_protocols = vec![b"h3".to_vec()];
     ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).unwrap()))
 }
 
-pub(crate) struct H3Stream {
-    pub(crate) to: SendStream,
-    pub(crate) from: RecvStream,
+pub struct H3Stream {
+    pub to: SendStream,
+    pub from: RecvStream,
 }
 
 impl H3Stream {
-    pub(crate) async fn send_fields(&mut self, fields: &[(&str, &str)]) -> Result<(), Failure> {
+    pub async fn send_fields(&mut self, fields: &[(&str, &str)]) -> Result<(), Failure> {
         let mut section = Vec::new();
         qpack::encode_stateless(
             &mut section,
@@ -158,7 +158,7 @@ impl H3Stream {
         self.send_frame(HEADERS, &section).await
     }
 
-    pub(crate) async fn send_data(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+    pub async fn send_data(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         self.send_frame(DATA, bytes).await
     }
 
@@ -168,16 +168,16 @@ impl H3Stream {
     }
 
     /// Ends the request, unless it has ended.
-    pub(crate) fn finish(&mut self) {
+    pub fn finish(&mut self) {
         let _ = self.to.finish();
     }
 
-    pub(crate) fn cancel(&mut self, code: u64) {
+    pub fn cancel(&mut self, code: u64) {
         let code = code.try_into().unwrap();
         let _ = (self.to.reset(code), self.from.stop(code));
     }
 
-    pub(crate) async fn head(&mut self) -> Result<(u16, HeaderMap), Failure> {
+    pub async fn head(&mut self) -> Result<(u16, HeaderMap), Failure> {
         let (kind, section) = read_frame(&mut self.from).await?.unwrap();
         assert_eq!(kind, HEADERS);
         let (status, fields) = decode(&section);
@@ -185,17 +185,17 @@ impl H3Stream {
     }
 
     /// Whether the response ends before any further frame.
-    pub(crate) async fn is_at_end(&mut self) -> bool {
+    pub async fn is_at_end(&mut self) -> bool {
         read_frame(&mut self.from).await.unwrap().is_none()
     }
 
     /// The payload of the next frame; `None` at the end.
-    pub(crate) async fn data(&mut self) -> Result<Option<Vec<u8>>, Failure> {
+    pub async fn data(&mut self) -> Result<Option<Vec<u8>>, Failure> {
         Ok(read_frame(&mut self.from).await?.map(|(_, payload)| payload))
     }
 
     /// The body and its trailers.
-    pub(crate) async fn body(&mut self) -> Result<(Vec<u8>, HeaderMap), Failure> {
+    pub async fn body(&mut self) -> Result<(Vec<u8>, HeaderMap), Failure> {
         let (mut body, mut trailers) = (Vec::new(), None);
         while let Some((kind, mut payload)) = read_frame(&mut self.from).await? {
             match (kind, &trailers) {
@@ -208,7 +208,7 @@ impl H3Stream {
     }
 
     /// Waits until the server resets the response, or after a complete one, stops the request.
-    pub(crate) async fn aborted(&mut self) -> Failure {
+    pub async fn aborted(&mut self) -> Failure {
         let code = match self.from.received_reset().await {
             Ok(None) => self.to.stopped().await.ok().flatten(),
             reset => reset.ok().flatten(),

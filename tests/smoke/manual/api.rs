@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
 
+use evenkeel_tests::common::manual::{GeneratedPage, repository_path, table_row};
 use serde_json::Value;
-
-use super::helpers::{GeneratedPage, repository_path, table_row};
 
 const PAGE: GeneratedPage =
     GeneratedPage { file: "api.md", title: "Admin API reference", source: "docs/openapi.json" };

@@ -1,10 +1,9 @@
-//! PHP sites, with a mock in place of PHP-FPM. `real::php` has the tests with the real one.
+//! PHP sites, with a mock in place of PHP-FPM. `e2e/real/php` has the tests with the real one.
 
 use std::fs;
 
 use evenkeel_testkit::{Client, Config, ScriptedServer, TempDir};
-
-use crate::support::start;
+use evenkeel_tests::common::process::start;
 
 #[test]
 fn a_php_site_runs_its_scripts_and_serves_its_other_files() {

@@ -9,20 +9,20 @@ use evenkeel_testkit::{Client, Response, Stream, TlsClient, WAIT_TIMEOUT, read_r
 const NAVIGATION: &str = "accept: text/html\r\nsec-fetch-mode: navigate\r\n";
 
 #[derive(Clone)]
-pub(crate) struct Browser {
-    pub(crate) proxy: SocketAddr,
-    pub(crate) origin: &'static str,
+pub struct Browser {
+    pub proxy: SocketAddr,
+    pub origin: &'static str,
     /// Without it, the browser acts as if a proxy had ended TLS.
-    pub(crate) tls: Option<TlsClient>,
-    pub(crate) cookies: BTreeMap<String, String>,
+    pub tls: Option<TlsClient>,
+    pub cookies: BTreeMap<String, String>,
     /// The cookies that are limited to the path of the logout.
-    pub(crate) logout_cookies: BTreeMap<String, String>,
+    pub logout_cookies: BTreeMap<String, String>,
     /// The URLs of the last visit.
-    pub(crate) trail: Vec<String>,
+    pub trail: Vec<String>,
 }
 
 impl Browser {
-    pub(crate) fn new(proxy: SocketAddr) -> Self {
+    pub fn new(proxy: SocketAddr) -> Self {
         Self {
             proxy,
             origin: "https://wiki.test",
@@ -35,7 +35,7 @@ impl Browser {
 
     /// Opens a path or a URL, and follows all redirects.
     #[track_caller]
-    pub(crate) fn visit(&mut self, url: &str) -> Response {
+    pub fn visit(&mut self, url: &str) -> Response {
         self.trail = vec![url.to_owned()];
         loop {
             let response = self.open(&self.trail.last().unwrap().clone());
@@ -48,12 +48,12 @@ impl Browser {
 
     /// Opens a path or a URL, and returns where it redirects to.
     #[track_caller]
-    pub(super) fn step(&mut self, url: &str) -> String {
+    pub fn step(&mut self, url: &str) -> String {
         self.open(url).header("location").unwrap().to_owned()
     }
 
     #[track_caller]
-    pub(super) fn open(&mut self, url: &str) -> Response {
+    pub fn open(&mut self, url: &str) -> Response {
         let own = url.strip_prefix(self.origin).unwrap_or(url);
         if own.starts_with('/') {
             return self.send(&format!("GET {own}"), NAVIGATION);
@@ -66,12 +66,12 @@ impl Browser {
     }
 
     /// As a script would.
-    pub(crate) fn fetch(&mut self, path: &str) -> Response {
+    pub fn fetch(&mut self, path: &str) -> Response {
         self.send(&format!("GET {path}"), "sec-fetch-mode: cors\r\n")
     }
 
     /// `line` has the method and the target.
-    pub(crate) fn send(&mut self, line: &str, fields: &str) -> Response {
+    pub fn send(&mut self, line: &str, fields: &str) -> Response {
         let (scheme, host) = self.origin.split_once("://").unwrap();
         let mut cookies = self.cookies.clone();
         if line.contains("/logout") {

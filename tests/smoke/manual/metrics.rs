@@ -11,9 +11,10 @@ use evenkeel_testkit::{
     Client, Config, Evenkeel, Origin, Stream, TempDir, TestCa, TlsClient, WAIT_TIMEOUT, get,
     reserve_port, skip,
 };
-
-use super::helpers::{GeneratedPage, JWKS, find_files, repository_path, retry, table_row};
-use crate::support::launch;
+use evenkeel_tests::common::manual::{
+    GeneratedPage, JWKS, find_files, repository_path, retry, table_row,
+};
+use evenkeel_tests::common::process::launch;
 
 const PAGE: GeneratedPage = GeneratedPage {
     file: "metrics.md",

@@ -6,19 +6,19 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Begins the comment that marks a page as generated.
-pub(super) const GENERATED_MARKER: &str = "<!-- Generated from";
+pub const GENERATED_MARKER: &str = "<!-- Generated from";
 
 /// A key set with the Ed25519 public key of RFC 8037, appendix A.
-pub(super) const JWKS: &str =
+pub const JWKS: &str =
     r#"{"keys":[{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#;
 
 /// Longer than the usual timeout, since the tutorial waits for probes at their default interval.
-pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(30);
+pub const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Repeats an attempt until it succeeds. Panics with its last error after [`STEP_TIMEOUT`].
 #[track_caller]
-pub(super) fn retry<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
+pub fn retry<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
     let deadline = Instant::now() + STEP_TIMEOUT;
     loop {
         match attempt() {
@@ -30,12 +30,12 @@ pub(super) fn retry<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
 }
 
 /// The absolute path of a file or folder in the repository.
-pub(super) fn repository_path(path: &str) -> PathBuf {
+pub fn repository_path(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().join(path)
 }
 
 /// The files with this extension in a folder and its subfolders, sorted.
-pub(super) fn find_files(folder: &Path, extension: &str) -> Vec<PathBuf> {
+pub fn find_files(folder: &Path, extension: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -50,16 +50,16 @@ pub(super) fn find_files(folder: &Path, extension: &str) -> Vec<PathBuf> {
 }
 
 /// A fenced code block.
-pub(super) struct CodeBlock {
+pub struct CodeBlock {
     /// The first word after the opening fence: `toml` for both `toml` and `toml,agent`.
-    pub(super) language: String,
+    pub language: String,
     /// The line number of the opening fence.
-    pub(super) line: usize,
-    pub(super) text: String,
+    pub line: usize,
+    pub text: String,
 }
 
 /// The code blocks of a page, including indented ones.
-pub(super) fn code_blocks(markdown: &str) -> Vec<CodeBlock> {
+pub fn code_blocks(markdown: &str) -> Vec<CodeBlock> {
     let mut blocks = Vec::new();
     let mut lines = markdown.lines().zip(1..);
     while let Some((opening, line)) = lines.next() {
@@ -75,25 +75,25 @@ pub(super) fn code_blocks(markdown: &str) -> Vec<CodeBlock> {
 }
 
 /// One row of a Markdown table.
-pub(super) fn table_row(cells: &[&str]) -> String {
+pub fn table_row(cells: &[&str]) -> String {
     let escape = |cell: &&str| cell.trim().replace('|', "\\|").replace('\n', " ");
     format!("| {} |\n", cells.iter().map(escape).collect::<Vec<_>>().join(" | "))
 }
 
 /// A page of `docs/reference` that a test generates.
-pub(super) struct GeneratedPage {
-    pub(super) file: &'static str,
-    pub(super) title: &'static str,
+pub struct GeneratedPage {
+    pub file: &'static str,
+    pub title: &'static str,
     /// What it is generated from.
-    pub(super) source: &'static str,
+    pub source: &'static str,
 }
 
 impl GeneratedPage {
     /// Fails unless the page has this body. With `UPDATE_GOLDEN`, writes it instead.
     #[track_caller]
-    pub(super) fn assert_current(&self, body: &str) {
+    pub fn assert_current(&self, body: &str) {
         let Self { file, title, source } = self;
-        let update = "UPDATE_GOLDEN=1 cargo test -p evenkeel-tests --test e2e manual::";
+        let update = "UPDATE_GOLDEN=1 cargo test -p evenkeel-smoke-tests manual::";
         let expected =
             format!("# {title}\n\n{GENERATED_MARKER} {source}. To update: {update} -->\n\n{body}");
         let path = repository_path("docs/reference").join(file);

@@ -9,29 +9,30 @@ use std::thread;
 use evenkeel_admin_api::{Target, TargetState};
 use evenkeel_testkit::{ChildProcess, Client, Config, Evenkeel, WAIT_TIMEOUT, wait_until};
 
-use crate::support::{binary, start};
+use super::process::start;
+use crate::binary;
 
 /// A pool setting with which the health state follows each probe.
-pub(crate) const HEALTH_CHECK: &str = "health = { check = 'http', path = '/healthz', interval = '2s', timeout = '2s', rise = 1, fall = 1 }";
+pub const HEALTH_CHECK: &str = "health = { check = 'http', path = '/healthz', interval = '2s', timeout = '2s', rise = 1, fall = 1 }";
 
 /// A balancer whose HTTP clients name an endpoint, and whose agents connect to the listener
 /// `agents`.
-pub(crate) fn balancer() -> Config {
+pub fn balancer() -> Config {
     Config::http().pool("discover = { agents = '*' }").append(listener(""))
 }
 
 /// The listener for agents, with further lines.
-pub(crate) fn listener(lines: &str) -> String {
+pub fn listener(lines: &str) -> String {
     format!("[listener.agents]\nbind = '127.0.0.1:0'\nprotocol = 'tunnel'\n{lines}\n")
 }
 
 /// Where agents connect.
-pub(crate) fn port(balancer: &Evenkeel) -> u16 {
+pub fn port(balancer: &Evenkeel) -> u16 {
     balancer.listener_addr("agents").port()
 }
 
 /// The configuration of an agent for the endpoint `shop` in front of this server.
-pub(crate) fn agent(port: u16, protocol: &str, server: impl Display) -> String {
+pub fn agent(port: u16, protocol: &str, server: impl Display) -> String {
     format!(
         "[workers]\ncount = 1\n[listener.shop]\nprotocol = '{protocol}'\npool = 'app'\n\
          agent = {{ connect = 'http://127.0.0.1:{port}' }}\n[pool.app]\ntargets = ['{server}']\n"
@@ -39,7 +40,7 @@ pub(crate) fn agent(port: u16, protocol: &str, server: impl Display) -> String {
 }
 
 /// Starts an agent, and waits until requests can reach it.
-pub(crate) fn start_agent(
+pub fn start_agent(
     balancer: &Evenkeel,
     protocol: &str,
     pool: &str,
@@ -52,7 +53,7 @@ pub(crate) fn start_agent(
 }
 
 /// Starts a long-running subcommand.
-pub(crate) fn spawn(line: &str) -> ChildProcess {
+pub fn spawn(line: &str) -> ChildProcess {
     let mut command = Command::new(binary());
     command.args(line.split(' ')).stdin(Stdio::null()).env_remove("EVENKEEL_ADMIN_TOKEN");
     ChildProcess::spawn(command).unwrap()
@@ -60,12 +61,12 @@ pub(crate) fn spawn(line: &str) -> ChildProcess {
 
 /// A balancer with nothing but a listener for agents, and for clients that want a connection to
 /// them.
-pub(crate) fn forwarder() -> Evenkeel {
+pub fn forwarder() -> Evenkeel {
     start(format!("[pool.app]\ndiscover.agents = '*'\n{}", listener("tunnel.forward = true")))
 }
 
 /// How many agents a pool has. It may not exist yet.
-pub(crate) fn agent_count(balancer: &Evenkeel, pool: &str) -> usize {
+pub fn agent_count(balancer: &Evenkeel, pool: &str) -> usize {
     let pools = balancer.admin.pools();
     if !pools.iter().any(|known| known.name == pool) {
         return 0;
@@ -76,7 +77,7 @@ pub(crate) fn agent_count(balancer: &Evenkeel, pool: &str) -> usize {
 
 /// Waits until a pool, which may not exist yet, has a target in this state.
 #[track_caller]
-pub(crate) fn wait_target(balancer: &Evenkeel, pool: &str, state: TargetState) -> Target {
+pub fn wait_target(balancer: &Evenkeel, pool: &str, state: TargetState) -> Target {
     let found = RefCell::new(None);
     wait_until(&format!("a target of {pool} to be {state:?}"), 3 * WAIT_TIMEOUT, || {
         if balancer.admin.pools().iter().any(|known| known.name == pool) {
@@ -89,15 +90,15 @@ pub(crate) fn wait_target(balancer: &Evenkeel, pool: &str, state: TargetState) -
 }
 
 /// A client of the endpoint `shop`, for one request after the other.
-pub(crate) struct EndpointClient(Client);
+pub struct EndpointClient(Client);
 
 impl EndpointClient {
-    pub(crate) fn new(balancer: &Evenkeel) -> Self {
+    pub fn new(balancer: &Evenkeel) -> Self {
         Self(Client::connect(balancer.web()).with_timeout(6 * WAIT_TIMEOUT))
     }
 
     /// Sends a request; returns the status and body of the response.
-    pub(crate) fn request(&mut self, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
+    pub fn request(&mut self, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
         let head = format!(
             "{method} {path} HTTP/1.1\r\nHost: shop.example.com\r\nContent-Length: {}\r\n\r\n",
             body.len()
@@ -110,7 +111,7 @@ impl EndpointClient {
 
 /// Sends requests from several clients, half of them POST, while `meanwhile` runs. Returns the
 /// number of requests; all must succeed.
-pub(crate) fn under_load(balancer: &Evenkeel, meanwhile: impl FnOnce()) -> usize {
+pub fn under_load(balancer: &Evenkeel, meanwhile: impl FnOnce()) -> usize {
     let is_over = AtomicBool::new(false);
     let shop = |number: usize| {
         let mut shopper = EndpointClient::new(balancer);
@@ -141,7 +142,7 @@ pub(crate) fn under_load(balancer: &Evenkeel, meanwhile: impl FnOnce()) -> usize
 }
 
 /// Ends the load when dropped.
-pub(crate) struct StopGuard<'o>(pub(crate) &'o AtomicBool);
+pub struct StopGuard<'o>(pub &'o AtomicBool);
 
 impl Drop for StopGuard<'_> {
     fn drop(&mut self) {

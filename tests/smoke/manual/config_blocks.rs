@@ -7,9 +7,10 @@ use std::fs;
 use std::process::Command;
 
 use evenkeel_testkit::{GeoValue, TempDir, TestCa, geo_database};
-
-use super::helpers::{GENERATED_MARKER, JWKS, code_blocks, find_files, repository_path};
-use crate::support::binary;
+use evenkeel_tests::binary;
+use evenkeel_tests::common::manual::{
+    GENERATED_MARKER, JWKS, code_blocks, find_files, repository_path,
+};
 
 fn example_folder() -> TempDir {
     let folder = TempDir::new();

@@ -1,0 +1,84 @@
+//! Access control: passwords, tokens, an authentication service, logins and rate limits.
+
+use evenkeel_testkit::{Config, Origin};
+use evenkeel_tests::common::browser::Browser;
+use evenkeel_tests::common::guards::{
+    PASSWORD, USERS, WRONG_PASSWORD, auth_service, bearer, get, received, with_jwt, with_routes,
+};
+use evenkeel_tests::common::process::{launch, start};
+use evenkeel_tests::common::provider::{CLIENT_SECRET, Provider};
+
+/// One route for all paths, with these keys.
+fn guarded(origin: &Origin, keys: &str) -> Config {
+    with_routes(Config::http().without_default_pool().target(origin), &[("/**", keys)])
+}
+
+#[test]
+fn basic_auth_requires_the_right_password() {
+    let origin = Origin::start("a");
+    let proxy = start(guarded(&origin, &format!("basic_auth.users = '{USERS}'")));
+
+    assert_eq!(get(&proxy, "/", &[]).status, 401);
+    assert_eq!(get(&proxy, "/", &[WRONG_PASSWORD]).status, 401);
+    assert_eq!(get(&proxy, "/", &[PASSWORD]).status, 200);
+    assert_eq!(origin.journal().len(), 1);
+}
+
+#[test]
+fn jwt_requires_a_token_for_its_audience() {
+    let origin = Origin::start("a");
+    let proxy = start(with_jwt(&origin, "audience = 'shop'"));
+
+    assert_eq!(get(&proxy, "/", &[]).status, 401);
+    assert_eq!(get(&proxy, "/", &[&bearer("eve")]).status, 401);
+    assert_eq!(get(&proxy, "/", &[&bearer("anna")]).status, 200);
+    assert_eq!(origin.journal().len(), 1);
+}
+
+#[test]
+fn forward_auth_follows_the_decision_of_its_service() {
+    let origin = Origin::start("a");
+    let service = auth_service();
+    let keys = "forward_auth = { pool = 'auth', copy_headers = ['x-auth-user'], timeout = '1h' }";
+    let proxy = start(guarded(&origin, keys).add_pool("auth", [&service], ""));
+
+    assert_eq!(get(&proxy, "/", &["x-auth-user: root"]).status, 200);
+    assert_eq!(received(&origin, "x-auth-user"), ["anna"]);
+
+    service.set(|behaviour| behaviour.status = 403);
+    assert_eq!(get(&proxy, "/", &[]).status, 403);
+    assert_eq!(origin.journal().len(), 1);
+}
+
+#[test]
+fn a_login_leads_through_the_provider_to_the_page() {
+    let origin = Origin::start("a");
+    let provider = Provider::start();
+    let login = format!(
+        "[login.staff]\nopenid = '{}'\nclient_id = 'lb'\nclient_secret.env = 'CLIENT_SECRET'",
+        provider.issuer()
+    );
+    let keys = "pool = 'app'\n\
+                login = { provider = 'staff', require.groups = 'editors', headers.x-user = 'email' }";
+    let config = Config::http()
+        .without_default_pool()
+        .target(&origin)
+        .listener("http.trust_forwarded = true")
+        .route("host = 'wiki.test'", keys);
+    let proxy = launch(config.append(login)).env("CLIENT_SECRET", CLIENT_SECRET).start();
+    let mut browser = Browser::new(proxy.web());
+
+    assert_eq!(browser.fetch("/page").status, 401);
+    assert_eq!(browser.visit("/page").status, 200);
+    assert_eq!(origin.journal().last().unwrap().path, "/page");
+    assert_eq!(received(&origin, "x-user"), ["anna@a.test"]);
+}
+
+#[test]
+fn a_rate_limit_rejects_requests_beyond_its_burst() {
+    let origin = Origin::start("a");
+    let proxy = start(guarded(&origin, "rate_limit = { rate = '1/d', burst = 2 }"));
+
+    let statuses: Vec<_> = (0..3).map(|_| get(&proxy, "/", &[]).status).collect();
+    assert_eq!(statuses, [200, 200, 429]);
+}

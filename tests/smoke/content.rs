@@ -1,0 +1,63 @@
+//! Responses that the balancer creates or changes: files, the cache, compression and scripts.
+
+use std::io;
+
+use evenkeel_testkit::{Config, Origin, ScriptedServer, TempDir};
+use evenkeel_tests::common::guards::{get, received, with_routes};
+use evenkeel_tests::common::process::start;
+use flate2::read::GzDecoder;
+
+#[test]
+fn static_files_are_served_whole_and_in_ranges() {
+    let root = TempDir::new();
+    root.write("index.html", "<p>home</p>");
+    let config = Config::http().without_default_pool();
+    let proxy = start(config.route("path = '/**'", root.expand("files.root = '{dir}'")));
+
+    assert_eq!(get(&proxy, "/", &[]).text(), "<p>home</p>");
+    assert_eq!(get(&proxy, "/index.html", &["range: bytes=3-6"]).text(), "home");
+    assert_eq!(get(&proxy, "/missing", &[]).status, 404);
+}
+
+#[test]
+fn the_cache_serves_a_repeated_request() {
+    let origin = Origin::start("a");
+    let config = Config::http().workers(1).target(&origin);
+    let proxy = start(with_routes(config, &[("/**", "cache.ttl = '1h'")]));
+
+    for path in ["/one", "/one", "/two"] {
+        assert_eq!(get(&proxy, path, &[]).status, 200);
+    }
+    let fetched: Vec<_> = origin.journal().entries().into_iter().map(|entry| entry.path).collect();
+    assert_eq!(fetched, ["/one", "/two"]);
+}
+
+#[test]
+fn a_response_is_compressed_for_a_client_that_accepts_gzip() {
+    let text = "a line of text\n".repeat(500);
+    let server = ScriptedServer::responding_with(format!(
+        "HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\ncontent-length: {}\r\n\r\n{text}",
+        text.len()
+    ));
+    let proxy = start(with_routes(Config::http().target(&server), &[("/**", "compress = true")]));
+
+    let response = get(&proxy, "/", &["accept-encoding: gzip"]);
+    assert_eq!(response.header("content-encoding"), Some("gzip"));
+    assert_eq!(io::read_to_string(GzDecoder::new(&*response.body)).unwrap(), text);
+}
+
+#[test]
+fn a_script_edits_the_request_and_the_response() {
+    let origin = Origin::start("a");
+    let dir = TempDir::new();
+    let file = dir.write(
+        "mark.lua",
+        "function envoy_on_request(h) h:headers():add('x-mark', 'request') end
+         function envoy_on_response(h) h:headers():add('x-mark', 'response') end",
+    );
+    let config = with_routes(Config::http().target(&origin), &[("/**", "scripts = 'mark'")]);
+    let proxy = start(config.append(format!("[script.mark]\nfile = {file:?}")));
+
+    assert_eq!(get(&proxy, "/", &[]).header("x-mark"), Some("response"));
+    assert_eq!(received(&origin, "x-mark"), ["request"]);
+}
