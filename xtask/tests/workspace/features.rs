@@ -43,6 +43,24 @@ fn the_demo_is_built_with_the_features_of_the_workspace() {
 }
 
 #[test]
+fn the_first_tier_is_built_with_the_features_of_the_workspace() {
+    let differences: Vec<_> = tree(&[]).difference(&tree(&["--workspace"])).cloned().collect();
+    assert_eq!(differences, [""; 0], "add these features to tests/workspace-hack");
+}
+
+#[test]
+fn the_first_tier_omits_only_the_expensive_packages() {
+    let members = tree(&["--workspace", "--depth=0"]);
+    let first_tier = tree(&["--depth=0"]);
+    let omitted: Vec<_> =
+        members.difference(&first_tier).map(|line| line.split(' ').next().unwrap()).collect();
+
+    let expected =
+        ["evenkeel-bench", "evenkeel-kubernetes", "evenkeel-microbench", "evenkeel-tests"];
+    assert_eq!(omitted, expected, "add new packages to default-members");
+}
+
+#[test]
 fn shipped_packages_have_no_features_for_tests() {
     for line in tree(&["--package=evenkeel", "--package=evenkeel-sdk", "--edges=no-dev"]) {
         for word in ["evenkeel-workspace-hack", "test-util", "utoipa"] {
