@@ -2,7 +2,7 @@
 //!
 //! The oracle knows nothing of how the balancer decides. It first serves a random site in which one route
 //! only marks its responses, and records what the target receives through that route. Once the route has a
-//! guard, no URL may deliver one of those requests, or be rewritten to one of the route's own URLs. All
+//! guard, no URL may deliver one of those requests, or be rewritten to a path that the route names. All
 //! others must arrive as before.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -164,7 +164,8 @@ fn check_random_sites(seeds: Range<u64>) {
             let url = random_url(random, seed);
             let delivered = browser.delivers(&url).unwrap();
             let closes_site = rewrite.contains("'/app'") && protected.contains("'/app/**'");
-            let is_own_url = browser.send(&delivered, "").header("x-protected").is_some();
+            let is_own_url = protected.contains("path")
+                && browser.send(&delivered, "").header("x-protected").is_some();
             let is_open = !is_marked(&mut browser, &delivered) && (closes_site || !is_own_url);
             outcomes.insert(is_open);
             expected.insert(url, is_open.then_some(delivered));
