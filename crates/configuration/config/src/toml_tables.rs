@@ -28,6 +28,16 @@ pub(crate) fn has_more_tables(text: &str, max: usize) -> bool {
     tables > max
 }
 
+/// Whether more brackets and braces are opened than closed, so that they are no tables at all.
+pub(crate) fn has_unclosed_brackets(text: &str) -> bool {
+    let changes = Source::new(text).lex().map(|token| match token.kind() {
+        TokenKind::LeftCurlyBracket | TokenKind::LeftSquareBracket => 1,
+        TokenKind::RightCurlyBracket | TokenKind::RightSquareBracket => -1,
+        _ => 0,
+    });
+    changes.sum::<i64>() > 0
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

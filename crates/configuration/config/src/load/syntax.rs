@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use toml::de::DeTable;
 
 use super::lookalike;
-use crate::toml_tables::has_more_tables;
+use crate::toml_tables::{has_more_tables, has_unclosed_brackets};
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::limits::{MAX_FILE_BYTES, MAX_VALUES};
 use evenkeel_schema::read::ReadContext;
@@ -29,6 +29,11 @@ pub(super) fn parse(cx: &ReadContext<'_>, file: usize, text: &str) -> Option<Tab
     }
     let max_tables = MAX_DENSE_TABLES.max(text.len() / MIN_BYTES_PER_TABLE);
     if has_more_tables(text, max_tables) {
+        if has_unclosed_brackets(text) {
+            cx.problem(&start, "this is not TOML: a bracket is never closed", None);
+            return None;
+        }
+
         let advice = format!("it has more than {max_tables} tables");
         cx.problem(&start, "the file is too large", Some(advice));
         return None;
