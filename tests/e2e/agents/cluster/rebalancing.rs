@@ -1,7 +1,7 @@
 //! Three nodes are added to three. With `EVENKEEL_CLUSTER_AGENTS=3000`, that is done with so many
 //! agents and the default policy.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::fs::File;
 use std::time::Instant;
 
 use evenkeel_admin_api::{Node, NodeState};
@@ -25,10 +25,12 @@ const SENSITIVE_POLICY: &str =
 const UDP_CONFIG: &str = "[pool.flows]\ndiscover.agents = 'flows'\n[listener.flows]\nbind = '127.0.0.1:0'\nprotocol = 'udp'\npool = 'flows'";
 
 /// Serialises these scenarios. Nodes measure their CPU wait time, and correctly report overload if
-/// several scenarios share a small machine.
-fn exclusive_lock() -> MutexGuard<'static, ()> {
-    static MACHINE: Mutex<()> = Mutex::new(());
-    MACHINE.lock().unwrap_or_else(PoisonError::into_inner)
+/// several scenarios share a small machine. The lock is on a file, because `.ci/cpu-times` runs each
+/// test in a process of its own.
+fn exclusive_lock() -> File {
+    let file = File::open(std::env::current_exe().unwrap()).unwrap();
+    file.lock().unwrap();
+    file
 }
 
 /// The number of tunnels in a scenario, and its policy, which is `small` except at full size.
