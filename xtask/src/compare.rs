@@ -37,7 +37,7 @@ fn has_option(options: &[&str], name: &str) -> bool {
 
 /// Makes a debug build, like that of the last release.
 fn build(root: &Path) -> TaskResult<PathBuf> {
-    execute(cargo(root).arg("build"))?;
+    execute(cargo(root).args(["build", "--bin", "evenkeel"]))?;
 
     let target = env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
     Ok(root.join(target).join("debug/evenkeel"))
