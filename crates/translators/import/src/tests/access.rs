@@ -206,7 +206,6 @@ const ACLS: [Acl; 12] = [
 ];
 
 #[test]
-#[ignore = "second tier: takes long"]
 fn routes_match_the_rules_or_note_that_they_reject_more() {
     for seed in 0..200 {
         let kinds = if seed % 2 == 0 { ACLS.len() } else { ACLS.len() - 2 };

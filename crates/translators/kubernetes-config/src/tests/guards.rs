@@ -116,7 +116,6 @@ fn damage_seeds() -> u64 {
 
 /// A damaged value may be another valid one, such as another network, so kinds of guards are compared.
 #[test]
-#[ignore = "second tier: takes long"]
 fn damaging_one_annotation_never_admits_more() {
     for (number, (words, path)) in (0_u64..).zip(GUARDED) {
         let mut cluster = cluster(words, path);
@@ -169,7 +168,6 @@ fn damage_policy(random: &mut SplitMix64, value: &mut Json, own: &str) {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
 fn damaging_one_field_of_a_policy_never_admits_more() {
     let all = [LOGIN, PASSWORD, TOKEN, "allow: [192.0.2.0/24], rate_limit: {rate: 5/s}"];
     let cases = all

@@ -83,7 +83,6 @@ fn after_edit(cluster: &mut Cluster, add: impl FnOnce(&mut Cluster)) -> [Merged;
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
 fn no_object_of_another_namespace_gets_requests_or_handshakes() {
     let mut cluster = Cluster::with_ingresses("");
     let fixed = cluster.all.len();
