@@ -126,7 +126,7 @@ os.execv("{binary}", sys.argv)
 "#;
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn unknown_upgrade_version_fails_and_the_old_process_keeps_serving() {
     need!("python3");
     let origin = Origin::start("a");

@@ -15,7 +15,7 @@ use self::world::{CLIENTS, World};
 const RECORDINGS: [&str; 2] = ["0.5.0", "0.6.0"];
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn configurations_behave_as_in_the_releases() {
     if let Ok(release) = std::env::var("EVENKEEL_RECORD_BEHAVIOUR") {
         return record(&release);

@@ -40,7 +40,7 @@ fn a_node_starts_from_a_released_copy_without_its_url() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_new_node_joins_a_released_fleet_and_rolls_it_back() {
     need!("etcd", "etcdctl");
     for release in Release::since(Release::V0_5_0) {
@@ -82,7 +82,7 @@ fn a_new_node_joins_a_released_fleet_and_rolls_it_back() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_document_of_an_unknown_version_is_kept_and_the_copy_serves() {
     need!("etcd", "etcdctl");
     let key = "/evenkeel/default/shared/document";
@@ -101,7 +101,7 @@ fn a_document_of_an_unknown_version_is_kept_and_the_copy_serves() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_deployment_names_a_released_node_that_was_stopped() {
     need!("etcd", "etcdctl");
     for release in Release::since(Release::V0_6_0) {

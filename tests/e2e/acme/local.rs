@@ -38,7 +38,7 @@ fn private_names_need_no_issuer_and_stay_with_their_listener() {
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn the_root_key_cannot_certify_a_public_name() {
     need!("openssl");
     let state = TempDir::new();
@@ -62,7 +62,7 @@ fn the_root_key_cannot_certify_a_public_name() {
 }
 
 #[test]
-#[ignore = "second tier: needs certutil"]
+#[ignore = "needs certutil"]
 fn trust_and_untrust_reach_the_system_and_the_browser() {
     need!("unshare", "curl", "update-ca-certificates", "certutil");
     if !has_network_capabilities() {

@@ -39,7 +39,7 @@ pub(super) fn sync_table(ports: &[ReservedPort], own: usize) -> String {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn five_nodes_get_fifty_certificates_although_an_owner_dies_at_each_step() {
     let ca = ScriptedCa::start();
     let mut names: Vec<_> = (0..50).map(|number| format!("n{number}.example.com")).collect();
@@ -134,7 +134,7 @@ fn each_node_answers_a_challenge_and_only_those_that_want_a_name_get_its_key() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_pair_renews_once_and_a_lone_node_renews_late() {
     let ca = ScriptedCa::with_lifetime(12);
     let (ports, names) = ([(); 2].map(|()| reserve_port()), ["a.example.com".to_owned()]);

@@ -145,7 +145,7 @@ fn txt_records(name: &str) -> String {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn one_line_gets_certificates_for_a_name_and_an_address() {
     with_pebble(&USUAL, |world| {
         let origin = Origin::start("app");
@@ -174,7 +174,7 @@ fn one_line_gets_certificates_for_a_name_and_an_address() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn http_01_is_the_fallback_and_comes_before_redirects_and_guards() {
     with_pebble(&Options { requires_eab: true, ..USUAL }, |world| {
         let plain = "[listener.plain]\nbind = ':80'\nprotocol = 'http'\njwt.secret.file = '{dir}/key'\n\
@@ -198,7 +198,7 @@ fn http_01_is_the_fallback_and_comes_before_redirects_and_guards() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn tls_alpn_01_needs_no_client_certificate_and_admits_nobody() {
     with_pebble(&USUAL, |world| {
         let clients = TestCa::new("Clients");
@@ -220,7 +220,7 @@ fn tls_alpn_01_needs_no_client_certificate_and_admits_nobody() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn dns_01_by_rfc_2136_follows_aliases_and_keeps_foreign_records() {
     with_pebble(&USUAL, |world| {
         let names = ["example.com", "*.example.com", "*.alias.example.com", "*.apps.example.com"];
@@ -242,7 +242,7 @@ fn dns_01_by_rfc_2136_follows_aliases_and_keeps_foreign_records() {
 
 /// caddyserver/certmagic#219
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn dns_01_by_command_survives_a_blocked_propagation_check() {
     with_pebble(&USUAL, |world| {
         let hook = format!(
@@ -266,7 +266,7 @@ fn dns_01_by_command_survives_a_blocked_propagation_check() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn dns_01_by_our_own_listener() {
     with_pebble(&Options { name_server: "127.0.0.2:53", ..USUAL }, |world| {
         let listener = "[listener.ns]\nbind = '127.0.0.2:53'\nprotocol = 'dns'\n\
@@ -277,7 +277,7 @@ fn dns_01_by_our_own_listener() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn certificates_of_two_minutes_are_renewed_under_load_without_a_failed_handshake() {
     with_pebble(&Options { lifetime_s: 120, ..USUAL }, |world| {
         let proxy = start(world.site("'example.com'", ""));
@@ -300,7 +300,7 @@ fn certificates_of_two_minutes_are_renewed_under_load_without_a_failed_handshake
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn doctor_says_why_a_challenge_cannot_reach_us() {
     with_pebble(&USUAL, |world| {
         let usual = || world.site("'example.com'", "");
@@ -340,7 +340,7 @@ fn doctor_says_why_a_challenge_cannot_reach_us() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn a_node_answers_the_challenges_of_its_peer() {
     with_pebble(&USUAL, |world| {
         let names: Vec<_> = (0..16).map(|number| format!("n{number}.apps.example.com")).collect();

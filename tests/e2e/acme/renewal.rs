@@ -196,7 +196,7 @@ fn a_first_certificate_comes_from_the_second_ca_at_once() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_ca_that_is_down_never_affects_serving() {
     let main = ScriptedCa::with_lifetime(40);
     let spare = ScriptedCa::start();

@@ -22,7 +22,7 @@ fn finish(mut from: &TcpStream, mut to: &TcpStream) {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn agent_and_forward_use_a_path_prefix_and_keep_half_closes() {
     need!("nginx");
     let balancer = forwarder();

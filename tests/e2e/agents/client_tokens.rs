@@ -32,7 +32,7 @@ fn start_balancer() -> Evenkeel {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn a_token_that_lists_endpoints_reaches_no_other() {
     need!("python3");
     let origin = Origin::start("a");
@@ -63,7 +63,7 @@ fn a_token_that_lists_endpoints_reaches_no_other() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn x_piko_authorization_leaves_authorization_to_the_server() {
     need!("python3");
     let origin = Origin::start("a");

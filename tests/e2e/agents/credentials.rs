@@ -91,7 +91,7 @@ fn static_token_is_valid_only_for_its_endpoints() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn static_and_signed_tokens_work_side_by_side() {
     need!("python3");
     let lines = format!("jwt.secret.env = 'JWT'\ntunnel.tokens = [{SHOP_TOKEN}]");
@@ -159,7 +159,7 @@ fn static_token_is_revoked_even_while_jwt_keys_are_unavailable() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_revoked_token_ends_its_connections_in_an_old_process() {
     let origin = Origin::start("a");
     let with = |tokens: &str| {

@@ -35,7 +35,7 @@ fn tunnel_uses_websocket_framing_only_if_a_proxy_requires_it() {
 }
 
 #[test]
-#[ignore = "second tier: needs tinyproxy"]
+#[ignore = "needs tinyproxy"]
 fn agent_connects_through_an_http_proxy_with_a_client_certificate() {
     need!("tinyproxy");
     let server = Origin::start("a");

@@ -29,7 +29,7 @@ fn connect(balancer: &Evenkeel, path: &str, tenant: &str, key: usize) -> (u16, C
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn the_first_handshake_with_a_new_key_waits_for_it() {
     need!("python3");
     retry_if_late(|| {
@@ -49,7 +49,7 @@ fn the_first_handshake_with_a_new_key_waits_for_it() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn an_unknown_key_gets_401_only_if_the_issuer_confirms_it() {
     need!("python3");
     retry_if_late(|| {
@@ -64,7 +64,7 @@ fn an_unknown_key_gets_401_only_if_the_issuer_confirms_it() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn a_renewal_with_a_new_key_is_accepted_at_the_first_attempt() {
     need!("python3");
     retry_if_late(|| {

@@ -34,7 +34,7 @@ fn start_piko(balancer: &Evenkeel, name: &str) -> ExternalProcess {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn requests_are_balanced_over_piko_agents() {
     if !have("python3") {
         skip!("python3 is not installed");
@@ -63,7 +63,7 @@ fn requests_are_balanced_over_piko_agents() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn tcp_connections_reach_a_piko_agent() {
     if !have("python3") {
         skip!("python3 is not installed");
@@ -77,7 +77,7 @@ fn tcp_connections_reach_a_piko_agent() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn piko_agent_with_a_dead_server_is_ejected_and_only_gets_are_retried() {
     if !have("python3") {
         skip!("python3 is not installed");
@@ -94,7 +94,7 @@ fn piko_agent_with_a_dead_server_is_ejected_and_only_gets_are_retried() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn piko_agents_reconnect_without_a_close_frame_when_the_listener_is_removed() {
     if !have("python3") {
         skip!("python3 is not installed");

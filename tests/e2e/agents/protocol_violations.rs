@@ -70,7 +70,7 @@ fn agent_protocol_violations_close_the_tunnel_in_bounded_memory() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn agent_that_sends_but_never_reads_loses_its_tunnel() {
     let balancer = start(balancer());
     let (agent, _client) = agent_with_pending_request(&balancer, "deaf");

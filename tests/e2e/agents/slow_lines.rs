@@ -228,28 +228,28 @@ macro_rules! site {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn downloads_share_a_slow_tunnel_and_a_small_request_overtakes_them() {
     need_linux!("TCP_NOTSENT_LOWAT");
     assert_line_is_shared(site!(SLOW, Path::Tunnel), Direction::Download);
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn uploads_share_a_slow_tunnel_and_a_small_request_overtakes_them() {
     need_linux!("TCP_NOTSENT_LOWAT");
     assert_line_is_shared(site!(SLOW, Path::Tunnel), Direction::Upload);
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn downloads_share_a_slow_link_and_a_small_request_overtakes_them() {
     need_linux!("TCP_NOTSENT_LOWAT");
     assert_line_is_shared(site!(SLOW, Path::Link), Direction::Download);
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn the_window_of_a_download_grows_in_a_distant_tunnel() {
     let mut site = site!(DISTANT, Path::Tunnel);
     site.transfer(Direction::Download);
@@ -257,7 +257,7 @@ fn the_window_of_a_download_grows_in_a_distant_tunnel() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn the_windows_of_a_resumable_upload_grow_on_a_distant_link() {
     let mut site = site!(DISTANT, Path::Link);
     site.transfer(Direction::Upload);
@@ -265,7 +265,7 @@ fn the_windows_of_a_resumable_upload_grow_on_a_distant_link() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn paused_downloads_do_not_shrink_the_window_of_another() {
     let plan = LinePlan { mbit_per_second: 200, round_trip: Duration::from_millis(40), loss: 0.0 };
     let mut site = site!(plan, Path::Tunnel);

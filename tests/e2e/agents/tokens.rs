@@ -53,7 +53,7 @@ pub(crate) fn connect_with_token(
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn token_limits_an_agents_endpoints_and_lifetime() {
     need!("python3");
     let config = Config::http()
@@ -110,7 +110,7 @@ fn connected_client(balancer: &Evenkeel) -> Client {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn a_stream_outlives_the_first_token_if_its_file_is_rewritten() {
     need!("python3");
     retry_if_late(outlive_the_first_token);
@@ -155,7 +155,7 @@ fn outlive_the_first_token() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn renewal_for_another_endpoint_is_rejected_and_extends_nothing() {
     need!("python3");
     retry_if_late(renew_for_another_endpoint);
@@ -219,7 +219,7 @@ fn hide_renewal(
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn without_renewal_a_new_token_opens_a_new_tunnel_and_no_request_fails() {
     need!("python3");
     let config =
@@ -261,7 +261,7 @@ fn without_renewal_a_new_token_opens_a_new_tunnel_and_no_request_fails() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn token_without_expiry_is_accepted_for_agents_but_not_for_http() {
     need!("python3");
     let jwt = "jwt.secret.env = 'JWT'";
@@ -279,7 +279,7 @@ fn token_without_expiry_is_accepted_for_agents_but_not_for_http() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn tenant_key_is_valid_only_for_its_own_endpoints() {
     need!("python3");
     let other = &*SECRET.replace('a', "b");
@@ -317,7 +317,7 @@ fn tenant_key_is_valid_only_for_its_own_endpoints() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn removing_a_key_disconnects_only_its_agents() {
     need!("python3");
     let new = &*SECRET.replace('a', "b");

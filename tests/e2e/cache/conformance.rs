@@ -45,7 +45,7 @@ fn a_response_can_forbid_its_stale_use() {
 }
 
 #[test]
-#[ignore = "second tier: needs node"]
+#[ignore = "needs node"]
 fn all_required_cases_pass_but_the_listed_ones() {
     need!("node");
     if !Path::new(FOLDER).join("node_modules").exists() {

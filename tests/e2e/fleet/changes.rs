@@ -14,7 +14,7 @@ fn has_traffic(asked: &Node) -> Vec<bool> {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn one_command_changes_all_nodes_and_a_rollback_returns_them() {
     need!("etcd");
     let (etcd, [a, b]) = (Etcd::start(), ["a", "b"].map(Origin::start));
@@ -52,7 +52,7 @@ fn one_command_changes_all_nodes_and_a_rollback_returns_them() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_change_that_fails_requests_reaches_one_node() {
     need!("etcd");
     let (etcd, origin) = (Etcd::start(), Origin::start("a"));
@@ -94,7 +94,7 @@ fn a_change_that_fails_requests_reaches_one_node() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn the_fleet_ends_in_one_version_whatever_dies_in_a_trial() {
     need!("etcd");
     let (etcd, [a, b, c]) = (Etcd::start(), ["a", "b", "c"].map(Origin::start));
@@ -131,7 +131,7 @@ fn the_fleet_ends_in_one_version_whatever_dies_in_a_trial() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_node_uses_only_what_its_own_file_allows() {
     need!("etcd");
     let (etcd, origin) = (Etcd::start(), Origin::start("a"));
@@ -170,7 +170,7 @@ fn a_node_uses_only_what_its_own_file_allows() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_node_keeps_its_own_file_apart() {
     need!("etcd");
     let (etcd, [a, b]) = (Etcd::start(), ["a", "b"].map(Origin::start));
@@ -213,7 +213,7 @@ fn a_node_keeps_its_own_file_apart() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn etcd_is_used_with_tls_and_with_tokens_that_expire() {
     need!("etcd", "etcdctl");
     let (mut etcd, authority) = (Etcd::stopped(), TestCa::new("etcd"));
@@ -267,7 +267,7 @@ fn etcd_is_used_with_tls_and_with_tokens_that_expire() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn names_keep_fleets_and_nodes_apart() {
     need!("etcd");
     let etcd = Etcd::start();
@@ -284,7 +284,7 @@ fn names_keep_fleets_and_nodes_apart() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_new_role_in_etcd_does_not_lock_out_nodes_with_a_jwt() {
     need!("etcd", "etcdctl");
     let mut etcd = Etcd::stopped();
@@ -303,7 +303,7 @@ fn a_new_role_in_etcd_does_not_lock_out_nodes_with_a_jwt() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_node_writes_only_the_sites_of_its_own_files() {
     need!("etcd");
     let etcd = Etcd::start();

@@ -12,7 +12,7 @@ use crate::support::binary;
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/control/admin/dashboard");
 
 #[test]
-#[ignore = "second tier: needs etcd and chromium"]
+#[ignore = "needs etcd and chromium"]
 fn dashboard_lists_the_nodes_and_changes_the_shared_configuration() {
     need!("etcd", "node", "chromium");
     if !Path::new(FOLDER).join("node_modules/playwright-core").exists() {

@@ -12,7 +12,7 @@ pub(super) fn start_deployed(name: &str, old: &Origin, new: &Origin) -> Node {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn the_first_node_brings_its_deployments_and_drains() {
     need!("etcd");
     let (etcd, [old, new, drained]) = (Etcd::start(), ["old", "new", "drained"].map(Origin::start));
@@ -31,7 +31,7 @@ fn the_first_node_brings_its_deployments_and_drains() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn an_upgrade_into_a_fleet_that_lacks_a_deployment_fails() {
     need!("etcd");
     let (etcd, [old, new]) = (Etcd::start(), ["old", "new"].map(Origin::start));
@@ -51,7 +51,7 @@ fn an_upgrade_into_a_fleet_that_lacks_a_deployment_fails() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn the_first_configuration_keeps_the_deployments_of_a_restarted_node() {
     need!("etcd");
     let (etcd, [old, new]) = (Etcd::start(), ["old", "new"].map(Origin::start));
@@ -65,7 +65,7 @@ fn the_first_configuration_keeps_the_deployments_of_a_restarted_node() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn init_moves_sites_and_deployments_without_losing_a_request() {
     need!("etcd");
     let (etcd, [old, new]) = (Etcd::start(), ["old", "new"].map(Origin::start));
@@ -96,7 +96,7 @@ fn init_moves_sites_and_deployments_without_losing_a_request() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn init_changes_nothing_unless_the_node_can_serve_the_same() {
     need!("etcd");
     let (etcd, closed) = (Etcd::start(), Etcd::stopped());

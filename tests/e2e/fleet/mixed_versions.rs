@@ -17,7 +17,7 @@ fn start_previous(name: &str, etcd: &Etcd) -> Node {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn nodes_of_two_releases_change_and_deploy_together() {
     need!("etcd");
     if !command(previous_binary().to_str().unwrap())

@@ -91,7 +91,7 @@ fn repeat(node: &Node, args: &[&str]) {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn five_nodes_converge_under_load_while_nodes_and_members_fail() {
     need!("etcd", "ip");
     if !is_privileged() {

@@ -11,7 +11,7 @@ use evenkeel_testkit::{Link, LinkPlan, ScriptedServer, signal};
 use super::*;
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn nodes_serve_and_start_without_etcd_and_changes_are_refused() {
     need!("etcd");
     let (mut etcd, [a, b, c]) = (Etcd::start(), ["a", "b", "c"].map(Origin::start));
@@ -51,7 +51,7 @@ fn nodes_serve_and_start_without_etcd_and_changes_are_refused() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_broken_copy_is_reported_and_replaced() {
     need!("etcd");
     let mut etcd = Etcd::start();
@@ -69,7 +69,7 @@ fn a_broken_copy_is_reported_and_replaced() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn nodes_do_not_go_back_when_etcd_is_restored_or_emptied() {
     need!("etcd", "etcdctl");
     let mut etcd = Etcd::start();
@@ -107,7 +107,7 @@ fn nodes_do_not_go_back_when_etcd_is_restored_or_emptied() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_node_that_was_cut_off_during_a_compaction_misses_no_change() {
     need!("etcd", "etcdctl");
     let etcd = Etcd::start();
@@ -129,7 +129,7 @@ fn a_node_that_was_cut_off_during_a_compaction_misses_no_change() {
 /// Like a firewall that has forgotten an idle connection: the first watch delivers nothing more, while
 /// all other calls work.
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_watch_that_falls_silent_is_replaced() {
     need!("etcd");
     let etcd = Etcd::start();
@@ -167,7 +167,7 @@ fn a_watch_that_falls_silent_is_replaced() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn idle_nodes_only_renew_their_leases() {
     need!("etcd");
     let etcd = Etcd::start();
@@ -182,7 +182,7 @@ fn idle_nodes_only_renew_their_leases() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_node_authenticates_again_after_etcd_is_restored_from_a_snapshot() {
     need!("etcd", "etcdctl");
     let mut etcd = Etcd::stopped();
@@ -211,7 +211,7 @@ fn a_node_authenticates_again_after_etcd_is_restored_from_a_snapshot() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_full_etcd_is_a_problem_until_it_has_space() {
     need!("etcd", "etcdctl");
     let mut etcd = Etcd::start();
@@ -229,7 +229,7 @@ fn a_full_etcd_is_a_problem_until_it_has_space() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_dead_node_is_a_problem_until_it_is_forgotten() {
     need!("etcd");
     let etcd = Etcd::start();
@@ -243,7 +243,7 @@ fn a_dead_node_is_a_problem_until_it_is_forgotten() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn status_on_any_node_shows_the_problems_of_all() {
     need!("etcd");
     let etcd = Etcd::start();

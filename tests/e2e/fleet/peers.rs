@@ -10,7 +10,7 @@ fn keys(etcd: &Etcd, bind: &dyn std::fmt::Display) -> String {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn limits_purges_affinity_and_bans_work_across_nodes() {
     need!("etcd", "etcdctl");
     let (etcd, origins) = (Etcd::start(), ["a", "b", "c"].map(Origin::start));
@@ -60,7 +60,7 @@ fn limits_purges_affinity_and_bans_work_across_nodes() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn nodes_that_start_without_etcd_find_their_peers_in_their_copies() {
     need!("etcd");
     let (mut etcd, ports) = (Etcd::start(), [reserve_port(), reserve_port()]);
@@ -75,7 +75,7 @@ fn nodes_that_start_without_etcd_find_their_peers_in_their_copies() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_peer_with_another_secret_or_a_wrong_address_is_a_problem() {
     need!("etcd");
     let (etcd, port, closed) = (Etcd::start(), reserve_port(), reserve_port());
@@ -97,7 +97,7 @@ fn a_peer_with_another_secret_or_a_wrong_address_is_a_problem() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn nodes_move_from_sync_to_the_secret_one_at_a_time() {
     need!("etcd");
     let (etcd, ports) = (Etcd::start(), [reserve_port(), reserve_port()]);
@@ -121,7 +121,7 @@ fn nodes_move_from_sync_to_the_secret_one_at_a_time() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn apply_warns_of_what_needs_a_peer_channel() {
     need!("etcd");
     let etcd = Etcd::start();
@@ -151,7 +151,7 @@ fn apply_warns_of_what_needs_a_peer_channel() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_node_has_the_same_name_in_its_cluster() {
     need!("etcd");
     let (etcd, port) = (Etcd::start(), reserve_port());

@@ -9,7 +9,7 @@ fn address(origin: &Origin) -> String {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_change_on_any_node_reaches_all_and_one_that_starts_later() {
     need!("etcd");
     let (etcd, [a, b]) = (Etcd::start(), ["a", "b"].map(Origin::start));
@@ -49,7 +49,7 @@ fn a_change_on_any_node_reaches_all_and_one_that_starts_later() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn changes_at_the_same_time_are_all_kept() {
     need!("etcd");
     let (etcd, origin) = (Etcd::start(), Origin::start("a"));
@@ -65,7 +65,7 @@ fn changes_at_the_same_time_are_all_kept() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_deployment_switches_all_nodes_and_waits_for_all_their_work() {
     need!("etcd");
     let (etcd, [old, new, third]) = (Etcd::start(), ["old", "new", "third"].map(Origin::start));
@@ -110,7 +110,7 @@ fn a_deployment_switches_all_nodes_and_waits_for_all_their_work() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_canary_is_judged_by_the_traffic_of_all_nodes() {
     need!("etcd");
     let (etcd, [old, new]) = (Etcd::start(), ["old", "new"].map(Origin::start));
@@ -153,7 +153,7 @@ fn a_canary_is_judged_by_the_traffic_of_all_nodes() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_drain_waits_for_the_other_nodes() {
     need!("etcd");
     let (etcd, origin) = (Etcd::start(), Origin::start("a"));
@@ -172,7 +172,7 @@ fn a_drain_waits_for_the_other_nodes() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_node_that_rejects_a_change_never_returns_to_a_retired_server() {
     need!("etcd");
     let (etcd, [old, deployed, drained, new]) =
@@ -205,7 +205,7 @@ fn a_node_that_rejects_a_change_never_returns_to_a_retired_server() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_server_is_kept_for_a_node_that_has_restarted_without_etcd() {
     need!("etcd");
     let (etcd, [old, new]) = (Etcd::start(), ["old", "new"].map(Origin::start));
@@ -231,7 +231,7 @@ fn a_server_is_kept_for_a_node_that_has_restarted_without_etcd() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_canary_that_fails_every_seventh_request_on_five_nodes_is_rolled_back() {
     need!("etcd");
     let (etcd, [old, new]) = (Etcd::start(), ["old", "new"].map(Origin::start));

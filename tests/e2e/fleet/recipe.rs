@@ -74,7 +74,7 @@ fn wait_active(machines: &[Netns], except: Option<usize>) -> usize {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd and pebble"]
+#[ignore = "needs etcd and pebble"]
 fn three_nodes_have_one_address_one_configuration_and_one_certificate() {
     need!("etcd", "ip");
     with_pebble(&USUAL, |world| {

@@ -303,7 +303,7 @@ fn run(services: &Services<'_>) {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd, pebble and php-fpm"]
+#[ignore = "needs etcd, pebble and php-fpm"]
 fn a_pair_becomes_a_fleet_and_keeps_every_guard() {
     need!("etcd", "php-fpm", "python3");
     with_pebble(&USUAL, |world| run(&Services::start(world)));

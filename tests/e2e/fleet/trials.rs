@@ -26,7 +26,7 @@ fn assert_withdrawn(node: &Node, config: &str, expected: &str) {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_site_whose_server_never_responds_is_withdrawn_beside_a_busy_one() {
     need!("etcd");
     let (etcd, [good, silent]) = (Etcd::start(), ["good", "silent"].map(Origin::start));
@@ -40,7 +40,7 @@ fn a_site_whose_server_never_responds_is_withdrawn_beside_a_busy_one() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_mistyped_host_is_withdrawn_each_time_at_five_requests_per_second() {
     need!("etcd");
     let (etcd, origin) = (Etcd::start(), Origin::start("a"));
@@ -53,7 +53,7 @@ fn a_mistyped_host_is_withdrawn_each_time_at_five_requests_per_second() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_change_that_locks_out_new_connections_is_withdrawn() {
     need!("etcd");
     let (etcd, origin) = (Etcd::start(), Origin::start("a"));
@@ -79,7 +79,7 @@ fn a_change_that_locks_out_new_connections_is_withdrawn() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_change_that_passes_names_the_sites_that_stayed_unchecked() {
     need!("etcd");
     let (etcd, [a, b]) = (Etcd::start(), ["a", "b"].map(Origin::start));
@@ -93,7 +93,7 @@ fn a_change_that_passes_names_the_sites_that_stayed_unchecked() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_wrong_health_path_is_withdrawn_before_its_probes_are_due() {
     need!("etcd");
     let (etcd, origin) = (Etcd::start(), Origin::start("a"));
@@ -111,7 +111,7 @@ fn a_wrong_health_path_is_withdrawn_before_its_probes_are_due() {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_site_with_traffic_can_be_removed() {
     need!("etcd");
     let (etcd, origin) = (Etcd::start(), Origin::start("a"));

@@ -6,7 +6,7 @@ use super::lan::{self, GATEWAY, VIRTUAL_ADDRESS, has_virtual_address};
 use super::*;
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn a_node_without_a_configuration_leaves_the_address_to_another() {
     need!("etcd", "ip");
     let Ok(outside) = Netns::new() else { skip!("no network namespace can be created") };

@@ -15,7 +15,7 @@ const PAUSE: Duration = Duration::from_secs(35);
 const DOWNLOAD_BYTES: usize = 20 << 20;
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn event_stream_grpc_watch_and_download_survive_a_pause() {
     let server = ScriptedServer::start(|call| {
         let mut reader = call.into_reader();

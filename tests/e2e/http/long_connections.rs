@@ -20,7 +20,7 @@ fn the_last_request_of_a_connection_gets_its_response() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn curl_continues_on_new_connections() {
     need!("curl");
     for limit in ["max_connection_requests = 2", "max_connection_age = '50ms'"] {

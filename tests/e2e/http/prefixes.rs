@@ -177,7 +177,7 @@ fn webdav_headers_are_mapped_to_the_target() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn a_stock_nginx_redirects_under_the_prefix() {
     need!("nginx");
     let port = reserve_port();

@@ -63,7 +63,7 @@ fn serves_home(node: &Evenkeel) -> bool {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn nothing_is_lost_and_every_guard_holds() {
     need!("php-fpm");
     let [old, new, home] = ["old", "new", "home"].map(Origin::start);

@@ -124,7 +124,7 @@ fn wait_until_settled(command: &str, admin_port: &ReservedPort) {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn the_commands_print_what_the_tutorial_shows() {
     need!("bash", "curl", "mkfifo");
     retry_if_stalled(SHORTEST_TIMEOUT, run_tutorial);

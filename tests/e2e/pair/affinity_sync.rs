@@ -49,7 +49,7 @@ fn served(node: &Evenkeel, clients: std::ops::Range<u32>) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn many_clients_keep_their_targets_when_the_machine_dies() {
     const AT_ONCE: u32 = 50;
     let count = test_size(20_000, 100_000);

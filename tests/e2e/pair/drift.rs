@@ -22,7 +22,7 @@ fn reports(node: &Evenkeel) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn the_node_of_a_cluster_with_another_guard_is_named() {
     let origin = Origin::start("a");
     let ports = [(); 3].map(|()| reserve_port());

@@ -6,7 +6,7 @@ use crate::pair::helpers::{LONG_TIMEOUT, is_privileged};
 use crate::support::binary;
 
 #[test]
-#[ignore = "second tier: needs dpkg-deb"]
+#[ignore = "needs dpkg-deb"]
 fn debian_package_installs_runs_as_its_own_user_upgrades_and_uninstalls() {
     need!("dpkg-deb", "useradd", "setpriv", "systemd-analyze", "curl", "ip");
     if !is_privileged() {

@@ -50,7 +50,7 @@ fn assert_confined(pid: u32, capabilities: u64) {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn low_ports_reloads_and_upgrades_work_in_a_jail_with_one_capability() {
     need!("curl", "ip");
     if !is_privileged() {

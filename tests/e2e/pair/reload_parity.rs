@@ -45,13 +45,13 @@ macro_rules! situations {
     ($($module:ident::$situation:ident,)+) => {$(
         mod $situation {
             #[test]
-            #[ignore = "second tier: needs python3"]
+            #[ignore = "needs python3"]
             fn reload() {
                 super::$module::$situation(super::Apply::Reload);
             }
 
             #[test]
-            #[ignore = "second tier: needs python3"]
+            #[ignore = "needs python3"]
             fn upgrade() {
                 super::$module::$situation(super::Apply::Upgrade);
             }

@@ -30,7 +30,7 @@ fn systemd_is_notified_of_the_new_main_process_which_pings_the_watchdog() {
 }
 
 #[test]
-#[ignore = "second tier: needs systemd-socket-activate"]
+#[ignore = "needs systemd-socket-activate"]
 fn socket_activated_listeners_are_served_and_stay_owned_by_systemd() {
     need!("systemd-socket-activate");
     let origin = Origin::start("a");
@@ -71,7 +71,7 @@ fn socket_activated_listeners_are_served_and_stay_owned_by_systemd() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn socket_activated_udp_listener_keeps_its_flows() {
     need!("python3");
     const ACTIVATE: &str = "import os, socket, sys
@@ -120,7 +120,7 @@ fn pid_1_in_a_container_stays_alive_across_upgrades() {
 
 /// systemd decides once, when it gets `MAINPID=`, whether it can wait for that process.
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn the_new_main_process_is_a_child_of_the_service_manager_when_it_is_named() {
     need!("python3");
     const MANAGER: &str = "import ctypes, os, socket, subprocess, sys

@@ -94,7 +94,7 @@ fn shift_of_date(proxy: &Evenkeel) -> i64 {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn f41_wall_clock_jumps_trigger_no_timeout() {
     need!("cc");
     let dir = TempDir::new();

@@ -14,7 +14,7 @@ const DOCKERFILE: &str = include_str!("../../../packaging/Dockerfile");
 const UNIT: &str = include_str!("../../../packaging/evenkeel.service");
 
 #[test]
-#[ignore = "second tier: needs systemd-analyze"]
+#[ignore = "needs systemd-analyze"]
 fn systemd_accepts_the_unit_file() {
     need!("systemd-analyze");
     let dir = TempDir::new();
@@ -134,7 +134,7 @@ fn the_containers_of_the_manual_start_again_with_docker() {
 }
 
 #[test]
-#[ignore = "second tier: needs actionlint"]
+#[ignore = "needs actionlint"]
 fn workflows_are_valid_and_run_only_our_scripts() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let entries = root.join(".github/workflows").read_dir().unwrap();

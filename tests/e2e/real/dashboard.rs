@@ -10,13 +10,13 @@ use crate::support::binary;
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/control/admin/dashboard");
 
 #[test]
-#[ignore = "second tier: needs chromium"]
+#[ignore = "needs chromium"]
 fn dashboard_shows_and_changes_the_running_state() {
     run_scenario("browser.mjs");
 }
 
 #[test]
-#[ignore = "second tier: needs chromium"]
+#[ignore = "needs chromium"]
 fn a_site_from_the_form_serves_https_and_survives_a_restart() {
     run_scenario("sites.mjs");
 }

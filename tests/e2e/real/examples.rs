@@ -75,7 +75,7 @@ const ANY: &str = "accept: */*";
 const FIRST: &str = "10.0.0.1:8080";
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn routes_canary_and_rewriting_examples_work() {
     need!("curl");
     let routes = Example::start("routes", &[]);
@@ -110,7 +110,7 @@ fn routes_canary_and_rewriting_examples_work() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn browser_and_compression_examples_work() {
     need!("curl");
     let browsers = Example::start("browsers", &[]);
@@ -137,7 +137,7 @@ fn browser_and_compression_examples_work() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn rate_limit_login_filter_and_token_examples_work() {
     need!("curl");
     let limits = Example::start("rate-limits", &[]);
@@ -165,7 +165,7 @@ fn rate_limit_login_filter_and_token_examples_work() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn sticky_clients_example_works() {
     need!("curl");
     let example = Example::start("sticky-clients", &[]);
@@ -188,7 +188,7 @@ fn sticky_clients_example_works() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn overloaded_servers_example_works() {
     need!("curl");
     let example = Example::start("overloaded-servers", &[]);
@@ -210,7 +210,7 @@ fn overloaded_servers_example_works() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn limits_and_queue_example_works() {
     need!("curl");
     let example = Example::start("limits-and-queue", &[("[listener.web.http]\n", "http.")]);
@@ -222,7 +222,7 @@ fn limits_and_queue_example_works() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn health_checks_example_works() {
     need!("curl");
     let example = Example::start("health-checks", &[("fall = 3", "fall = 1")]);
@@ -238,7 +238,7 @@ fn health_checks_example_works() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn discovery_and_tracing_examples_work() {
     need!("curl");
     let nowhere = "'{dir}'\nresolver.nameservers = ['127.0.0.1:9']";
@@ -259,7 +259,7 @@ fn discovery_and_tracing_examples_work() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn mirror_example_works() {
     need!("curl");
     let example = Example::start("mirror", &[]);
@@ -270,7 +270,7 @@ fn mirror_example_works() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn slow_servers_example_works() {
     need!("curl");
     let example = Example::start("slow-servers", &[]);
@@ -284,7 +284,7 @@ fn slow_servers_example_works() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn basic_auth_example_works() {
     need!("curl");
     let users = format!("'{}'", crate::real::http::access_control::USERS);
@@ -305,7 +305,7 @@ fn basic_auth_example_works() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn access_log_example_works() {
     need!("curl");
     for (format, end) in [("common", ""), ("combined", r#" "http://a.test/" "tea""#)] {

@@ -73,35 +73,35 @@ fn prove_all(program: &str, at_least: usize) {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn imports_from_haproxy_treat_requests_like_it() {
     need!("haproxy");
     prove_all("haproxy", 15);
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn imports_from_nginx_treat_requests_like_it() {
     need!("nginx");
     prove_all("nginx", 15);
 }
 
 #[test]
-#[ignore = "second tier: needs caddy"]
+#[ignore = "needs caddy"]
 fn imports_from_caddy_treat_requests_like_it() {
     need!("caddy");
     prove_all("caddy", 6);
 }
 
 #[test]
-#[ignore = "second tier: needs pen"]
+#[ignore = "needs pen"]
 fn imports_from_pen_treat_connections_like_it() {
     need!("pen");
     prove_all("pen", 7);
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn tcp_and_udp_of_nginx_are_imported() {
     need!("nginx");
     if !Path::new("/usr/share/nginx/modules/ngx_stream_module.so").exists() {
@@ -111,7 +111,7 @@ fn tcp_and_udp_of_nginx_are_imported() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn imported_debian_haproxy_examples_admit_nothing_that_haproxy_denies() {
     need!("haproxy");
     for (name, code, words) in [
@@ -136,7 +136,7 @@ fn imported_debian_haproxy_examples_admit_nothing_that_haproxy_denies() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn debians_site_for_nginx_serves_its_files() {
     need!("nginx");
     let sites = fs::read_to_string("/etc/nginx/sites-enabled/default").unwrap_or_default();
@@ -149,7 +149,7 @@ fn debians_site_for_nginx_serves_its_files() {
 }
 
 #[test]
-#[ignore = "second tier: needs pen"]
+#[ignore = "needs pen"]
 fn the_command_lines_of_pens_howto_are_imported() {
     need!("pen", "zcat");
     const HOWTO: &str = "/usr/share/doc/pen/HOWTO.gz";
@@ -168,7 +168,7 @@ fn the_command_lines_of_pens_howto_are_imported() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn prove_reports_the_effect_of_a_rule_imported_as_deny() {
     need!("haproxy");
     let text = "listen web\n mode http\n bind :80\n http-request deny if { path_beg /a } { path_len gt 99 }\n server a a:80\n";
@@ -205,7 +205,7 @@ fn only_comments_may_be_latin_1_and_a_required_line_fails_the_import() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn a_proof_in_which_no_request_reaches_a_target_fails() {
     need!("nginx");
     ImportResult::proved("nginx", "server { location @app { proxy_pass http://a; } }")
@@ -213,7 +213,7 @@ fn a_proof_in_which_no_request_reaches_a_target_fails() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn a_proof_that_misses_a_pool_fails() {
     need!("haproxy");
     let text = "listen web\n bind :80\n use_backend six if { src 2001:db8::/32 }\n server a a:80\n\
@@ -223,7 +223,7 @@ fn a_proof_that_misses_a_pool_fails() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn a_proof_counts_the_attempts_of_a_failing_request() {
     need!("haproxy");
     let text = "listen web\n mode http\n bind :80\n retries 2\n retry-on 500\n server a a:80\n";
@@ -233,7 +233,7 @@ fn a_proof_counts_the_attempts_of_a_failing_request() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn a_proof_compares_the_probes() {
     need!("haproxy");
     let text = "listen db\n bind :5432\n option httpchk GET /primary\n\
@@ -252,7 +252,7 @@ fn a_proof_compares_the_probes() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn a_proof_sends_requests_over_ipv6() {
     need!("nginx");
     if std::net::TcpListener::bind("[::1]:0").is_err() {
@@ -265,7 +265,7 @@ fn a_proof_sends_requests_over_ipv6() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn a_proof_needs_further_loopback_addresses_only_for_rules_about_clients() {
     need!("nginx", "unshare", "ip");
     let isolated = |script: &str| {
@@ -317,7 +317,7 @@ fn a_certificate_that_the_user_cannot_reload_needs_a_decision() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn a_proof_compares_the_balancing_of_haproxy() {
     need!("haproxy");
     let text = "defaults\nmode http\ntimeout server 5s
@@ -344,7 +344,7 @@ fn a_proof_compares_the_balancing_of_haproxy() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn a_proof_reports_differences_in_balancing() {
     need!("haproxy");
     for (lines, behaviour) in [
@@ -365,7 +365,7 @@ fn a_proof_reports_differences_in_balancing() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn a_proof_compares_the_balancing_of_nginx() {
     need!("nginx");
     let text = "limit_req_zone $binary_remote_addr zone=a:1m rate=9r/s;
@@ -385,7 +385,7 @@ fn a_proof_compares_the_balancing_of_nginx() {
 }
 
 #[test]
-#[ignore = "second tier: needs caddy"]
+#[ignore = "needs caddy"]
 fn a_proof_compares_the_affinity_of_caddy() {
     need!("caddy");
     let text = ":80 {\nreverse_proxy /a* a b {\nlb_policy uri_hash\n}\nreverse_proxy c d {\nlb_policy cookie\n}\n}";

@@ -69,7 +69,7 @@ fn server(respond: impl Fn(&Head) -> String + Send + Sync + 'static) -> Scripted
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn a_client_keeps_its_servers_in_two_backends_with_one_cookie() {
     need!("haproxy");
     let origins = ["a", "b", "c", "d"].map(Origin::start);
@@ -104,7 +104,7 @@ fn a_client_keeps_its_servers_in_two_backends_with_one_cookie() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn a_hashed_value_keeps_its_server() {
     need!("haproxy");
     let [a, b] = ["a", "b"].map(Origin::start);
@@ -131,7 +131,7 @@ fn a_hashed_value_keeps_its_server() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn a_session_stays_on_the_server_that_has_issued_it() {
     need!("haproxy");
     let [a, b] = ["a", "b"].map(|name| {
@@ -167,7 +167,7 @@ fn a_session_stays_on_the_server_that_has_issued_it() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn a_bound_client_waits_for_its_full_server() {
     need!("haproxy");
     let [a, b] = ["a", "b"].map(Origin::start);
@@ -189,7 +189,7 @@ fn a_bound_client_waits_for_its_full_server() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn a_status_is_retried_unless_its_method_is_exempt() {
     need!("haproxy");
     let app = Origin::start("app");
@@ -208,7 +208,7 @@ fn a_status_is_retried_unless_its_method_is_exempt() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn a_userlist_admits_its_users_and_groups() {
     need!("haproxy");
     let app = Origin::start("app");
@@ -254,7 +254,7 @@ fn a_userlist_admits_its_users_and_groups() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn the_backends_of_a_frontend_share_its_rate_limit() {
     need!("haproxy");
     let app = Origin::start("app");
@@ -270,7 +270,7 @@ fn the_backends_of_a_frontend_share_its_rate_limit() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn clients_wait_at_the_limit_of_a_frontend() {
     need!("haproxy");
     let active = AtomicUsize::new(0);
@@ -294,7 +294,7 @@ fn clients_wait_at_the_limit_of_a_frontend() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn a_probe_may_take_longer_than_its_interval() {
     need!("haproxy");
     let probes = Arc::new(AtomicUsize::new(0));
@@ -328,7 +328,7 @@ fn wait_for_servers(web: SocketAddr, expected: &[&str]) {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn a_server_whose_probe_gets_404_keeps_only_its_clients() {
     need!("haproxy");
     let [a, b] = ["a", "b"].map(Origin::start);
@@ -348,7 +348,7 @@ fn a_server_whose_probe_gets_404_keeps_only_its_clients() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn an_agent_takes_its_server_out_of_use_and_back() {
     need!("haproxy");
     let app = Origin::start("app");
@@ -374,7 +374,7 @@ fn an_agent_takes_its_server_out_of_use_and_back() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn a_client_has_a_limited_number_of_connections() {
     need!("haproxy");
     let app = Origin::start("app");
@@ -403,7 +403,7 @@ fn a_client_has_a_limited_number_of_connections() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn a_range_of_ports_leads_to_the_same_ports_of_a_server() {
     need!("haproxy");
     // No other test uses these addresses, and the kernel assigns no such ports.
@@ -423,7 +423,7 @@ fn a_range_of_ports_leads_to_the_same_ports_of_a_server() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn a_specific_address_wins_over_the_wildcard_on_its_port() {
     need!("haproxy");
     let [a, b] = ["a", "b"].map(Origin::start);
@@ -434,7 +434,7 @@ fn a_specific_address_wins_over_the_wildcard_on_its_port() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn errors_take_a_server_out_of_use_only_with_observe() {
     need!("haproxy");
     let [a, b] = ["a", "b"].map(Origin::start);

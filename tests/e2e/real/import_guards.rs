@@ -178,7 +178,7 @@ fn media_type(response: &Response) -> Option<&str> {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn a_folder_has_the_guards_of_its_index_page() {
     need!("nginx");
     let both = Balancers::start(&[format!(r"location / {{}} location ~ \.html$ {{ {PASSWORD} }}")]);
@@ -192,7 +192,7 @@ fn a_folder_has_the_guards_of_its_index_page() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn the_source_of_an_index_page_with_another_handler_is_not_served() {
     need!("nginx");
     let both = Balancers::start(&["location = /admin/index.html { proxy_pass {app}; }"]);
@@ -202,7 +202,7 @@ fn the_source_of_an_index_page_with_another_handler_is_not_served() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn a_location_for_folders_does_not_open_their_index_pages() {
     need!("nginx");
     let both = Balancers::start(&[format!("location ~ /$ {{}} location /admin/ {{ {PASSWORD} }}")]);
@@ -212,7 +212,7 @@ fn a_location_for_folders_does_not_open_their_index_pages() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn guarded_fallback_and_error_pages_are_not_served() {
     need!("nginx");
     for page in
@@ -228,7 +228,7 @@ fn guarded_fallback_and_error_pages_are_not_served() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn an_alias_gives_a_guarded_file_no_second_path() {
     need!("nginx");
     let both =
@@ -238,7 +238,7 @@ fn an_alias_gives_a_guarded_file_no_second_path() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn locations_may_have_spaces_and_any_letters() {
     need!("nginx");
     let both = Balancers::start(&[format!(
@@ -250,7 +250,7 @@ fn locations_may_have_spaces_and_any_letters() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn the_auth_service_is_asked_at_its_virtual_host() {
     need!("nginx");
     for (service, status) in [
@@ -266,7 +266,7 @@ fn the_auth_service_is_asked_at_its_virtual_host() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn the_auth_service_gets_no_credentials_that_nginx_withholds() {
     need!("nginx");
     with_auth_request("proxy_set_header X-Key secret;", "").assert_statuses("/", [401, 401]);
@@ -276,7 +276,7 @@ fn the_auth_service_gets_no_credentials_that_nginx_withholds() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn a_header_that_the_auth_service_would_miss_closes_the_route() {
     need!("nginx");
     for header in ["X-Forwarded-Host staff", "X-Key staff-$pid"] {
@@ -290,7 +290,7 @@ fn a_header_that_the_auth_service_would_miss_closes_the_route() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn files_keep_their_media_types() {
     need!("nginx");
     let both = Balancers::start(&["location /admin/ { types {} default_type text/plain; }
@@ -310,7 +310,7 @@ fn files_keep_their_media_types() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn a_client_cannot_choose_the_request_id() {
     need!("nginx");
     let both = Balancers::start(&[
@@ -418,7 +418,7 @@ fn random_server(random: &mut SplitMix64) -> String {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn nothing_is_served_that_nginx_denies() {
     need!("nginx");
     let mut served = 0;

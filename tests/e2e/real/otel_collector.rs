@@ -171,7 +171,7 @@ fn a_request_is_a_span_between_those_of_its_client_and_its_target() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn requests_over_http2_are_traced_alike() {
     need!("curl");
     let origin = Origin::start("a");

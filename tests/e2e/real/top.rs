@@ -77,7 +77,7 @@ impl Drop for Terminal {
 }
 
 #[test]
-#[ignore = "second tier: needs tmux"]
+#[ignore = "needs tmux"]
 fn top_shows_problems_and_runs_actions_on_small_and_large_screens() {
     need!("tmux");
     for size in [["80", "24"], ["200", "60"]] {
@@ -140,7 +140,7 @@ fn top_shows_problems_and_runs_actions_on_small_and_large_screens() {
 }
 
 #[test]
-#[ignore = "second tier: needs tmux"]
+#[ignore = "needs tmux"]
 fn long_lists_are_sorted_and_filtered_at_any_size() {
     need!("tmux");
     let many = (0..1000).map(|n| format!("10.0.{}.{}:80", n / 250, n % 250));

@@ -207,7 +207,7 @@ fn wait_heard(proxy: &Evenkeel, priority: u8) {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn f31_virtual_ip_fails_over_to_the_healthy_machine() {
     need!("curl");
     let lan = match Lan::new(3) {
@@ -244,7 +244,7 @@ fn f31_virtual_ip_fails_over_to_the_healthy_machine() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn f32_after_a_split_one_machine_has_the_address() {
     need!("curl");
     let lan = match Lan::new(3) {
@@ -266,7 +266,7 @@ fn f32_after_a_split_one_machine_has_the_address() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn an_upgrade_does_not_move_the_address() {
     need!("curl");
     let lan = match Lan::new(3) {
@@ -286,7 +286,7 @@ fn an_upgrade_does_not_move_the_address() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn a_machine_without_targets_leaves_the_address_to_one_that_has_some() {
     need!("curl");
     let lan = match Lan::new(3) {
@@ -309,7 +309,7 @@ fn a_machine_without_targets_leaves_the_address_to_one_that_has_some() {
 }
 
 #[test]
-#[ignore = "second tier: needs keepalived"]
+#[ignore = "needs keepalived"]
 fn keepalived_and_evenkeel_agree_on_who_is_active() {
     need!("curl");
     need!("keepalived");

@@ -22,7 +22,7 @@ fn config(targets: &[&Origin], prefix: &str) -> Config {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn targets_weights_rewrites_and_a_breaker_change_and_no_request_fails() {
     let [a, b, c, d] = ["a", "b", "c", "d"].map(Origin::start);
     let proxy = start(config(&[&a, &b], "/v1"));

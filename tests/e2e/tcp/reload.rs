@@ -115,7 +115,7 @@ fn f21_a_hundred_reloads_cut_and_reject_no_connection() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn f21_a_hundred_hangup_signals_cut_no_flow() {
     let a = ScriptedServer::echo("a");
     let b = ScriptedServer::echo("b");

@@ -24,7 +24,7 @@ fn addresses(output: &Output) -> Vec<&str> {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn dig_gets_all_responses_while_a_server_dies() {
     need!("dig");
     let servers = [

@@ -59,7 +59,7 @@ fn assert_dig_prints(proxy: &Evenkeel, words: &str, parts: &[&str]) {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn every_query_type_works_over_udp_and_tcp() {
     need!("dig");
     let pool = "algorithm = 'first'\ntargets = ['192.0.2.1:443', '[2001:db8::]:8443']\n[access_log]\npath = '{dir}/access.log'";
@@ -142,7 +142,7 @@ fn log_metrics_and_status_agree_on_the_bytes_of_queries() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn weights_hold_within_each_family_and_backups_stay_out() {
     need!("dig");
     let pool = "targets = ['192.0.2.1:80', { address = '192.0.2.2:80', weight = 3 }, '[fd00::1]:80', \
@@ -160,7 +160,7 @@ fn weights_hold_within_each_family_and_backups_stay_out() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn dead_and_drained_targets_are_left_out_of_responses() {
     need!("dig");
     let [a, b, c] = [1, 2, 3].map(|host| EchoServer::at(([127, 0, 0, host], 0).into(), "x"));
@@ -194,7 +194,7 @@ fn dead_and_drained_targets_are_left_out_of_responses() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn a_network_keeps_its_target_until_that_drains() {
     need!("dig");
     for by in ["algorithm = 'rendezvous'", "affinity.by = 'client-ip'"] {
@@ -224,7 +224,7 @@ fn a_network_keeps_its_target_until_that_drains() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn the_target_with_the_least_load_is_named() {
     need!("dig");
     let a = Origin::start("a");
@@ -241,7 +241,7 @@ fn the_target_with_the_least_load_is_named() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn response_too_large_for_udp_is_truncated_and_served_over_tcp() {
     need!("dig");
     let targets =
@@ -255,7 +255,7 @@ fn response_too_large_for_udp_is_truncated_and_served_over_tcp() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn spoofed_query_flood_is_not_amplified() {
     need!("dig");
     let proxy = serve("responses_per_second = 1", TWO_TARGETS);

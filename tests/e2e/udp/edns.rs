@@ -14,7 +14,7 @@ const OUR_OPT: &[u8] = b"\0\0\x29\x04\xd0\0\0\0\0\0\0";
 
 /// The queries of RFC 8906 section 8, on which ISC's compliance tester is based, and further errors.
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn dig_gets_an_opt_record_exactly_if_it_sent_one() {
     need!("dig");
     let proxy = serve("responses_per_second = 0", TARGET);

@@ -132,7 +132,7 @@ fn shutdown_waits_for_a_slow_reply() {
 
 /// The default of 30 s cannot be shortened, so one wait serves all cases.
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_configured_idle_timeout_applies_from_the_first_datagram_even_behind_an_agent() {
     let target = socket_at("127.0.0.1");
     let at = target.local_addr().unwrap();

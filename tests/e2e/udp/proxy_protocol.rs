@@ -52,7 +52,7 @@ fn proxy_header_is_sent_once_and_cannot_be_spoofed_by_clients() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn datagrams_that_arrive_joined_each_get_their_header() {
     need!("python3");
     let server = EchoServer::start("a");

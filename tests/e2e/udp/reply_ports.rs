@@ -14,7 +14,7 @@ use crate::udp::helpers::{UdpClient, receive_from, socket_at, wait_ended};
 const READ_REQUEST: &[u8] = b"\0\x01file\0octet\0";
 
 #[test]
-#[ignore = "second tier: needs in.tftpd"]
+#[ignore = "needs in.tftpd"]
 fn tftp_clients_download_and_upload_through_the_default_configuration() {
     need!("ip", "in.tftpd", "tftp", "curl");
     let Ok(host) = Netns::new() else { skip!("no network namespaces") };

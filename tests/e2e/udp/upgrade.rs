@@ -56,7 +56,7 @@ fn assert_flows_continue(upgrades: impl FnOnce(&Evenkeel, &[Evenkeel]) -> NewPro
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn flows_behind_agents_continue_when_the_balancer_is_upgraded() {
     assert_flows_continue(|balancer, _| upgrade_twice(balancer));
 }

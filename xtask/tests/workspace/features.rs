@@ -16,7 +16,7 @@ fn tree(arguments: &[&str]) -> BTreeSet<String> {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn every_package_is_tested_with_the_features_of_the_workspace() {
     let workspace = tree(&["--workspace"]);
     let mut differences = Vec::new();

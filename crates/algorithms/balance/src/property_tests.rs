@@ -56,7 +56,7 @@ proptest! {
     #![proptest_config(cases(400))]
 
     #[test]
-    #[ignore = "second tier: takes long"]
+    #[ignore = "takes long"]
     fn picks_only_admitted_targets_of_the_lowest_priority(
         (candidates, fake_loads) in any_pool(),
         tickets in prop::collection::vec(any_ticket(), 1..8),
@@ -89,7 +89,7 @@ proptest! {
 
     /// Covers a target that goes down, drains or is removed.
     #[test]
-    #[ignore = "second tier: takes long"]
+    #[ignore = "takes long"]
     fn removing_a_target_moves_only_its_keys(
         weights in prop::collection::vec(1..=16u16, 2..12),
         leaving in any::<prop::sample::Index>(),
@@ -135,7 +135,7 @@ proptest! {
     }
 
     #[test]
-    #[ignore = "second tier: takes long"]
+    #[ignore = "takes long"]
     fn mapping_is_independent_of_candidate_order(
         candidates in prop::collection::vec(any_candidate(), 1..14),
         rotation in 0..14usize,

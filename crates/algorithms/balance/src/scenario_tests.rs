@@ -142,7 +142,7 @@ pub(crate) fn seeded(algorithm: Algorithm, weights: &[u16], seed: u64) -> Balanc
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn auto_is_as_good_as_the_best_algorithm_in_every_scenario() {
     let even = Scenario { load: 0.7, ..SCENARIOS[0] };
     let others = [

@@ -154,7 +154,7 @@ fn seeds() -> Vec<u64> {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn fifty_flapping_targets_keep_the_pool_alive_and_then_recover() {
     for seed in seeds() {
         let mut sim = Simulation::new(seed);

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "second tier: takes long"]
+    #[ignore = "takes long"]
     fn at_most_one_in_a_hundred_equal_versions_is_rolled_back() {
         let runs = test_size(25, 250);
         let mut rollbacks = 0;

@@ -15,7 +15,7 @@ use crate::requests::{expect, local};
 const API_SERVER: &str = "https://127.0.0.1:6443";
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn replicas_catch_up_after_faults_of_the_api() {
     with_cluster(|cluster| {
         cluster.kubectl("create namespace team");

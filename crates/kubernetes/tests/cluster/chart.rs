@@ -75,7 +75,7 @@ pub(crate) fn check_configuration(objects: &[Json]) -> Result<(), String> {
 }
 
 #[test]
-#[ignore = "second tier: needs helm"]
+#[ignore = "needs helm"]
 fn every_mode_has_a_valid_configuration() {
     need!("helm");
     let cluster = format!(
@@ -124,7 +124,7 @@ fn every_mode_has_a_valid_configuration() {
 }
 
 #[test]
-#[ignore = "second tier: needs helm"]
+#[ignore = "needs helm"]
 fn wrong_values_are_rejected() {
     need!("helm");
     for (values, named) in [
@@ -147,7 +147,7 @@ fn wrong_values_are_rejected() {
 }
 
 #[test]
-#[ignore = "second tier: needs helm"]
+#[ignore = "needs helm"]
 fn rendering_twice_gives_the_same_result() {
     need!("helm");
     assert_eq!(render(EXTRAS).unwrap(), render(EXTRAS).unwrap());
@@ -162,7 +162,7 @@ fn chart_has_the_version_of_the_program() {
 }
 
 #[test]
-#[ignore = "second tier: needs helm"]
+#[ignore = "needs helm"]
 fn a_parent_chart_can_switch_it_on_and_off() {
     need!("helm");
     let dir = TempDir::new();

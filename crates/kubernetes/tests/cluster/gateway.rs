@@ -81,7 +81,7 @@ pub(crate) fn condition(parent: &Json, kind: &str) -> String {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn every_kind_of_route_is_served() {
     with_cluster(|cluster| {
         install_definitions(cluster);

@@ -58,7 +58,7 @@ fn wait_programmed(cluster: &Cluster, name: &str, expected: &str) -> Json {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn each_gateway_has_its_own_address_and_routes() {
     with_cluster(|cluster| {
         install_definitions(cluster);

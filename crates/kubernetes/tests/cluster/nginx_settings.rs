@@ -80,7 +80,7 @@ fn the_settings_are_found_wherever_they_are_kept() {
 }
 
 #[test]
-#[ignore = "second tier: needs helm"]
+#[ignore = "needs helm"]
 fn the_printed_values_make_a_valid_installation() {
     need!("helm");
     let service = json!({

@@ -35,7 +35,7 @@ spec:
 ";
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn ingresses_are_served_through_updates_and_failures() {
     with_cluster(|cluster| {
         cluster.apply("{apiVersion: v1, kind: Node, metadata: {name: node, labels: {topology.kubernetes.io/zone: a}}}");

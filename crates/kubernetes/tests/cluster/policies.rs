@@ -43,7 +43,7 @@ fn wait_accepted(cluster: &Cluster, name: &str, expected: &str) {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn nothing_internal_becomes_public() {
     with_cluster(|cluster| {
         install_definitions(cluster);

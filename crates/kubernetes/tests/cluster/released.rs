@@ -42,7 +42,7 @@ fn command_lines_and_exit_codes_are_kept() {
 }
 
 #[test]
-#[ignore = "second tier: needs helm"]
+#[ignore = "needs helm"]
 fn chart_values_keep_their_defaults() {
     need!("helm");
     let render_without_random = |values: &str| {

@@ -26,7 +26,7 @@ fn wait_event(cluster: &Cluster, selector: &str) {
 }
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn the_status_changes_when_the_operator_says_so() {
     with_cluster(|cluster| {
         let wait_status = |addresses: &[&str]| {

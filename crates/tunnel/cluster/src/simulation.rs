@@ -158,7 +158,7 @@ fn states(failure_detector: &FailureDetector, port: u16) -> Vec<NodeState> {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 async fn a_change_reaches_all_within_a_second() {
     let mut world = SimulatedCluster::new().await;
     for count in [2_000, 1] {
@@ -178,7 +178,7 @@ async fn a_change_reaches_all_within_a_second() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 async fn a_dead_node_is_unreachable_and_then_forgotten() {
     let mut world = SimulatedCluster::new().await;
     world.nodes.remove(&2);
@@ -202,7 +202,7 @@ async fn a_dead_node_is_unreachable_and_then_forgotten() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 async fn process_suspended_for_70_seconds_does_not_revive_a_dead_node() {
     let mut world = SimulatedCluster::new().await;
     world.network.lock().unwrap().stopped = Some((3, Vec::new()));
@@ -223,7 +223,7 @@ async fn process_suspended_for_70_seconds_does_not_revive_a_dead_node() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 async fn a_partition_of_90_seconds_heals() {
     let mut world = SimulatedCluster::new().await;
     world.network.lock().unwrap().partitioned = [2, 3].into();

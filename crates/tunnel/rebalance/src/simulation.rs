@@ -245,7 +245,7 @@ impl SimulatedCluster {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn three_nodes_are_added_to_three() {
     for seed in 0..128 {
         // The second takes 140 seconds, unless chance puts a sound node on probation.

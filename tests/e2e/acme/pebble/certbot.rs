@@ -13,7 +13,7 @@ use crate::support::{run_in, start};
 const HOST: &str = "example.com";
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn a_reload_fails_until_automatic_certificates_replace_the_files() {
     if !is_privileged() {
         skip!("only root has privileges to drop");

@@ -41,7 +41,7 @@ fn status_at_ca(world: &World, proxy: &Evenkeel, der: &[u8]) -> Value {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn renew_and_revoke_return_once_a_new_certificate_is_served() {
     need!("openssl");
     with_pebble(&USUAL, |world| {
@@ -62,7 +62,7 @@ fn renew_and_revoke_return_once_a_new_certificate_is_served() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn a_failed_replacement_is_reported_and_continues_after_a_restart() {
     with_pebble(&USUAL, |world| {
         let proxy = start(world.site("'example.com'", ""));
@@ -93,7 +93,7 @@ fn a_failed_replacement_is_reported_and_continues_after_a_restart() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn export_writes_what_clients_get_and_follows_a_renewal() {
     need!("openssl");
     with_pebble(&USUAL, |world| {

@@ -29,7 +29,7 @@ const key = { key: Buffer.from(account.key, 'base64'), format: 'der', type: 'pkc
 })()";
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn a_second_issuer_with_dns_is_tried_when_the_ca_cannot_connect() {
     with_pebble(&USUAL, |world| {
         let second = format!(
@@ -42,7 +42,7 @@ fn a_second_issuer_with_dns_is_tried_when_the_ca_cannot_connect() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn new_eab_replaces_a_closed_account() {
     need!("node");
     with_pebble(&Options { requires_eab: true, ..USUAL }, |world| {
@@ -66,7 +66,7 @@ fn new_eab_replaces_a_closed_account() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn https_proxy_and_no_proxy_are_followed() {
     need!("tinyproxy");
     with_pebble(&USUAL, |world| {

@@ -16,7 +16,7 @@ fn rendered(world: &World, url: &str) -> String {
 }
 
 #[test]
-#[ignore = "second tier: needs certutil"]
+#[ignore = "needs certutil"]
 fn three_files_give_three_sites_and_a_fourth_joins_under_load() {
     need!("chromium", "certutil");
     with_pebble(&USUAL, |world| {

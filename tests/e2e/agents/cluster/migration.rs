@@ -20,7 +20,7 @@ use crate::support::{launch, start};
 use crate::udp::helpers::{EchoServer, UdpClient};
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn move_and_drain_preserve_open_streams() {
     let site = TestCluster::new();
     let [first, second, third] = site.nodes();

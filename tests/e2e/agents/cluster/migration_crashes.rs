@@ -22,7 +22,7 @@ use super::traffic::without_loss;
 use crate::support::start;
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn killing_the_source_in_any_migration_step_loses_nothing() {
     in_each_step(
         &[MigrationStep::Dial, MigrationStep::Check, MigrationStep::Retire, MigrationStep::Done],
@@ -38,7 +38,7 @@ fn killing_the_source_in_any_migration_step_loses_nothing() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn killing_the_destination_in_any_migration_step_loses_nothing() {
     in_each_step(
         &[
@@ -60,7 +60,7 @@ fn killing_the_destination_in_any_migration_step_loses_nothing() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn killing_the_ingress_in_any_migration_step_affects_only_its_own_clients() {
     in_each_step(
         &[MigrationStep::Reserve, MigrationStep::Dial, MigrationStep::Check],
@@ -78,7 +78,7 @@ fn killing_the_ingress_in_any_migration_step_affects_only_its_own_clients() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn killing_the_agent_in_any_migration_step_resets_only_its_own_streams() {
     let server = ScriptedServer::start(|mut call| {
         call.stream.set_read_timeout(None);

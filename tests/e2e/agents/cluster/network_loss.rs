@@ -118,7 +118,7 @@ fn lose_one_of_two(reach: Reach) {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_vanished_agent_costs_no_request_and_gets_the_verdicts_of_an_ordinary_target() {
     need!("nft");
     for reach in [Reach::Direct, Reach::Agent, Reach::OtherNode] {

@@ -8,7 +8,7 @@ use crate::agents::piko::spawn_piko;
 use crate::support::start;
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn piko_agents_are_reached_through_other_nodes_and_disconnected_by_a_drain() {
     need!("python3");
     let site = TestCluster::new();
@@ -23,7 +23,7 @@ fn piko_agents_are_reached_through_other_nodes_and_disconnected_by_a_drain() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn requests_are_held_while_the_only_piko_agent_moves() {
     need!("python3");
     let site = TestCluster::new();
@@ -52,7 +52,7 @@ fn requests_are_held_while_the_only_piko_agent_moves() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn piko_agents_are_rebalanced_behind_a_shared_address() {
     need!("python3");
     let site = TestCluster::new();

@@ -127,25 +127,25 @@ fn scale_out(connections: usize, last: LastNodeState) {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn new_nodes_get_their_share_and_nothing_is_lost() {
     scale_out(1, LastNodeState::Healthy);
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn new_nodes_get_their_share_of_agents_with_two_tunnels() {
     scale_out(2, LastNodeState::Healthy);
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_new_node_without_its_listener_gets_nothing() {
     scale_out(1, LastNodeState::WithoutListener);
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn new_node_that_agents_cannot_reach_gets_nothing_and_is_flagged() {
     scale_out(1, LastNodeState::Unreachable);
 }
@@ -196,7 +196,7 @@ fn first_move(node: &Evenkeel) -> Option<String> {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn cpu_starved_node_is_overloaded_and_sheds_tunnels_first() {
     need_linux!("scheduler statistics");
     need!("taskset");

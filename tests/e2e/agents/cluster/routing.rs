@@ -41,7 +41,7 @@ fn large_transfers_are_relayed_and_a_stalled_client_blocks_no_other() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn a_clients_token_limits_the_endpoints_at_other_nodes() {
     need!("python3");
     let site = TestCluster::new();

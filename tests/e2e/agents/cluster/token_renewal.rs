@@ -13,7 +13,7 @@ use crate::agents::tokens::{SECRET, connect_with_token, has_expired_tunnels, sig
 use crate::support::start;
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn relayed_stream_survives_token_expiry_and_a_move() {
     need!("python3");
     retry_if_late(renew_and_move);

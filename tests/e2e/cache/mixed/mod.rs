@@ -31,7 +31,7 @@ fn one_order() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn many_orders() {
     let seeds = std::env::var("EVENKEEL_MIXED_SEEDS").map_or(6, |count| count.parse().unwrap());
     (1..=seeds).for_each(run);

@@ -26,7 +26,7 @@ fn evict(site: &Site, name: &str) {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn files_of_every_size_arrive_whole_over_every_transport() {
     need!("curl");
     let site = Site::with(&[]);

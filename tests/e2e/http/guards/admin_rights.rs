@@ -34,7 +34,7 @@ fn config(bind: &str, keys: &str) -> Config {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn another_user_cannot_name_files_sockets_or_variables() {
     need!("curl");
     if !evenkeel_net::process::is_root() {
@@ -90,7 +90,7 @@ fn a_request_through_a_listener_is_not_taken_for_the_user_of_the_process() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn another_user_needs_the_token_to_export_or_revoke_a_certificate() {
     need!("curl");
     if !evenkeel_net::process::is_root() {

@@ -51,7 +51,7 @@ fn statuses(proxy: &Evenkeel, path: &str, random: &mut SplitMix64) -> Vec<u16> {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn requirements_only_narrow_and_forged_identities_have_no_effect() {
     let [origin, service] = [Origin::start("a"), auth_service()];
     let proxy = start(with_jwt(&origin, ""));

@@ -33,7 +33,7 @@ fn characters_that_clients_leave_unescaped_are_accepted() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn utf8_in_a_query_passes_over_http2() {
     need!("curl");
     let origin = Origin::start("a");

@@ -287,7 +287,7 @@ fn check_names_what_a_script_uses_and_evenkeel_lacks() {
 }
 
 #[test]
-#[ignore = "second tier: needs valgrind"]
+#[ignore = "needs valgrind"]
 fn the_cpu_time_of_a_script_is_limited_under_valgrind() {
     need!("valgrind");
     let folder = TempDir::new();

@@ -140,7 +140,7 @@ fn f50_stalled_upload_fails_alone_and_never_looks_complete() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn f05_slow_request_is_hedged_and_cancelled() {
     for_all_versions("timeouts.response = '1h'", async |pair| {
         pair.proxy

@@ -45,7 +45,7 @@ fn an_unread_upload_delays_no_other() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn parallel_uploads_finish_if_the_target_reads_one_at_a_time() {
     const SIZE: usize = 1_200_000;
     for_all_paths(async |pair| {
@@ -67,7 +67,7 @@ fn parallel_uploads_finish_if_the_target_reads_one_at_a_time() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn the_last_free_stream_can_be_used_again_and_again() {
     for_all_paths(async |pair| {
         let mut open = Vec::new();

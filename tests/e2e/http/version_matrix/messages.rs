@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn bodies_of_every_size_go_both_ways() {
     for_all_versions("", async |pair| {
         // The largest exceeds all windows. QUIC is slow without optimization.

@@ -31,7 +31,7 @@ fn real_program(before: &str) -> String {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn the_old_process_serves_again_if_the_new_one_dies_in_the_handover() {
     need!("python3");
     let config = config(echo_server()).add_listener("udp", "udp", "udp", "");

@@ -176,7 +176,7 @@ fn observed_effects(
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn plan_matches_the_observed_effects_of_100_edits() {
     let fixture = Fixture {
         origins: ["a", "b", "c"].map(Origin::start),

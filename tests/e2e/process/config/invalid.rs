@@ -317,7 +317,7 @@ fn ticks(proxy: &Evenkeel, name: &str) -> u64 {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn f25_a_reload_of_ten_thousand_routes_stalls_no_request() {
     let origin = Origin::start("a");
     let proxy = start(Config::http().target(&origin));

@@ -136,7 +136,7 @@ fn assert_none_closed(name: &str, plan_connections: usize, client: &ClientJourna
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn f21_reloads_under_load_lose_no_request_and_cut_no_websocket() {
     let reloads = test_size(40, 200);
     let origins = Origins::start();

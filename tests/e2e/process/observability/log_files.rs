@@ -58,7 +58,7 @@ fn logrotate(proxy: &Evenkeel, signal: &str) {
 }
 
 #[test]
-#[ignore = "second tier: needs logrotate"]
+#[ignore = "needs logrotate"]
 fn logrotate_loses_and_splits_no_line() {
     need!("logrotate");
     let origin = Origin::start("a");
@@ -213,7 +213,7 @@ fn each_log(origin: &Origin, path: &Path) -> [(&'static str, Config); 2] {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn unopenable_log_fails_startup_and_reload_with_its_path() {
     need!("python3");
     let origin = Origin::start("a");
@@ -254,7 +254,7 @@ fn unopenable_log_fails_startup_and_reload_with_its_path() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn failed_log_reopen_keeps_the_old_file() {
     need!("python3");
     let origin = Origin::start("a");

@@ -157,7 +157,7 @@ fn f40_full_disk_drops_lines_without_adding_latency() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn f40_stalled_reader_drops_lines_without_adding_latency() {
     let origin = Origin::start("a");
     let mut blocked = StalledPipe::new();

@@ -127,7 +127,7 @@ fn dashboard_and_alerts_use_only_existing_metrics() {
 }
 
 #[test]
-#[ignore = "second tier: needs promtool"]
+#[ignore = "needs promtool"]
 fn prometheus_accepts_the_alerts_and_dashboard_queries() {
     need!("promtool");
     let dir = TempDir::new();
@@ -146,7 +146,7 @@ fn prometheus_accepts_the_alerts_and_dashboard_queries() {
 }
 
 #[test]
-#[ignore = "second tier: needs promtool"]
+#[ignore = "needs promtool"]
 fn every_alert_has_a_case_in_which_it_fires_and_one_in_which_it_does_not() {
     let cases: Vec<&str> = ALERT_TESTS.split("alertname: ").skip(1).collect();
     for alert in ALERTS.split("- alert: ").skip(1).filter_map(|rule| rule.lines().next()) {

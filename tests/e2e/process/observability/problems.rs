@@ -162,7 +162,7 @@ pub(crate) fn assert_alerts(proxy: &Evenkeel, expected: &[&str]) {
 }
 
 #[test]
-#[ignore = "second tier: needs promtool"]
+#[ignore = "needs promtool"]
 fn an_empty_pool_and_a_rejected_reload_fire_alerts() {
     let proxy = start(Config::http().target("127.0.0.1:1"));
     proxy.admin.remove_target("app", "127.0.0.1:1");
@@ -176,7 +176,7 @@ fn an_empty_pool_and_a_rejected_reload_fire_alerts() {
 }
 
 #[test]
-#[ignore = "second tier: needs promtool"]
+#[ignore = "needs promtool"]
 fn healthy_pools_of_agents_and_of_udp_and_an_unused_empty_one_fire_no_alert() {
     let origin = Origin::start("a");
     let config = Config::http()

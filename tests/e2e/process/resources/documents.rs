@@ -50,7 +50,7 @@ fn a_list_of_wide_ranges_is_used() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_list_with_millions_of_columns_is_used() {
     assert_list_is_used(&serving(&format!("127.0.0.1,a{}", ",".repeat(6_000_000))));
 }

@@ -35,7 +35,7 @@ fn assert_returns(proxy: &Evenkeel, before: u64, peak: u64) {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn f36_memory_used_by_stalled_clients_is_released() {
     // The test needs two descriptors per client.
     evenkeel_net::raise_descriptor_limit().unwrap();

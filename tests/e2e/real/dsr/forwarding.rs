@@ -8,7 +8,7 @@ use super::lan::{
 use super::target::{V4, V6};
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn targets_see_client_addresses_and_reply_directly() {
     const RESPONSE_BYTES: u64 = 2_000_000;
     for (mode, shown) in [("native", "xdp"), ("auto", "xdpgeneric")] {

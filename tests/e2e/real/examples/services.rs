@@ -27,7 +27,7 @@ fn port(origin: &Origin) -> u16 {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn srv_records_name_the_targets_and_their_priorities() {
     need!("curl");
     let [mut main, spare] = ["main", "spare"].map(Origin::start);
@@ -75,7 +75,7 @@ fn registry(call: ServerConnection, [app, api, shop]: [u16; 3]) {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn discovered_targets_survive_a_registry_outage_and_a_restart() {
     need!("curl");
     let pools = ["app", "api", "shop"];
@@ -144,7 +144,7 @@ fn a_redis_that_loads_its_data_is_down() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn greeting_and_exec_checks_determine_health() {
     need!("curl");
     let scripts: [(&str, &'static [u8]); 4] = [

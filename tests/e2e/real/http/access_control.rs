@@ -27,7 +27,7 @@ fn limited(origin: &Origin, burst: u32) -> Config {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn rate_limit_throttles_only_the_client_that_exceeds_it() {
     need!("curl");
     let origin = Origin::start("a");
@@ -87,7 +87,7 @@ fn rate_limit_throttles_only_the_client_that_exceeds_it() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn rate_limit_can_be_keyed_by_header_or_cookie_and_omitting_it_is_no_bypass() {
     need!("curl");
     let origin = Origin::start("a");
@@ -114,7 +114,7 @@ fn rate_limit_can_be_keyed_by_header_or_cookie_and_omitting_it_is_no_bypass() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn a_limit_of_the_listener_counts_all_routes_and_clients_behind_a_proxy() {
     need!("curl");
     let origin = Origin::start("a");
@@ -133,7 +133,7 @@ fn a_limit_of_the_listener_counts_all_routes_and_clients_behind_a_proxy() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn a_route_admits_only_some_networks_and_sizes() {
     need!("curl");
     let origin = Origin::start("a");
@@ -171,7 +171,7 @@ fn a_route_admits_only_some_networks_and_sizes() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn route_at_its_concurrency_limit_rejects_until_a_request_ends() {
     need!("curl");
     let origin = Origin::start("a");
@@ -226,7 +226,7 @@ fn a_rule_for_an_alias_of_content_length_leaves_the_framing_alone() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn basic_auth_checks_passwords_and_passes_the_user_to_targets() {
     need!("curl");
     let origin = Origin::start("a");
@@ -272,7 +272,7 @@ fn basic_auth_checks_passwords_and_passes_the_user_to_targets() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn no_spelling_of_a_path_gets_past_an_access_rule() {
     need!("curl");
     let origin = Origin::start("a");

@@ -21,7 +21,7 @@ image.src = API + "/file";
 "#;
 
 #[test]
-#[ignore = "second tier: needs chromium"]
+#[ignore = "needs chromium"]
 fn a_page_reads_a_cached_file_a_route_by_header_and_a_grpc_web_rejection() {
     need!("chromium");
     let origin = Origin::start("a");
@@ -45,7 +45,7 @@ fn a_page_reads_a_cached_file_a_route_by_header_and_a_grpc_web_rejection() {
 }
 
 #[test]
-#[ignore = "second tier: needs chromium"]
+#[ignore = "needs chromium"]
 fn a_single_page_app_loads_and_reloads_on_a_deep_link() {
     need!("chromium");
     let origin = Origin::start("api");

@@ -77,7 +77,7 @@ fn browse(line: &EmulatedLine, site: &Site, config: Config, script: &str) -> Str
 
 /// The mean delay is measured in bytes of the download, of which a million arrive per second.
 #[test]
-#[ignore = "second tier: needs chromium"]
+#[ignore = "needs chromium"]
 fn a_download_does_not_delay_small_requests() {
     let script = "
         const headers = { priority: 'u=0, i' };
@@ -114,7 +114,7 @@ fn a_download_does_not_delay_small_requests() {
 }
 
 #[test]
-#[ignore = "second tier: needs chromium"]
+#[ignore = "needs chromium"]
 fn early_and_truncated_responses_are_seen_and_nothing_is_sent_twice() {
     let script = "
         await awaitProtocol('h3');
@@ -147,7 +147,7 @@ fn early_and_truncated_responses_are_seen_and_nothing_is_sent_twice() {
 }
 
 #[test]
-#[ignore = "second tier: needs certutil"]
+#[ignore = "needs certutil"]
 fn a_client_with_an_optional_certificate_keeps_its_identity() {
     need!("certutil", "pk12util");
     let install = r#"cd {dir} && mkdir -p .pki/nssdb profile/Default &&

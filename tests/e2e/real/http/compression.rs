@@ -19,7 +19,7 @@ fn server() -> ScriptedServer {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn responses_use_the_clients_preferred_encoding() {
     need!("curl");
     let target = server();

@@ -20,7 +20,7 @@ fn random_base64(bytes: &str) -> String {
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn a_wrapped_jwt_secret_verifies_tokens_with_or_without_its_line_break() {
     need!("openssl", "python3");
     let origin = Origin::start("a");
@@ -37,7 +37,7 @@ fn a_wrapped_jwt_secret_verifies_tokens_with_or_without_its_line_break() {
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn every_other_secret_may_be_wrapped() {
     need!("openssl");
     let origin = Origin::start("a");
@@ -77,7 +77,7 @@ fn every_other_secret_may_be_wrapped() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn thousands_of_users_comments_and_older_hashes_are_accepted() {
     need!("curl", "openssl");
     let origin = Origin::start("a");

@@ -68,7 +68,7 @@ pub(crate) fn start_with_h2c(config: Config) -> Evenkeel {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn headers_are_set_added_and_removed_in_requests_and_responses() {
     need!("curl");
     let origin = Origin::start("a");
@@ -116,7 +116,7 @@ fn headers_are_set_added_and_removed_in_requests_and_responses() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn urls_are_rewritten_for_targets_and_redirects_use_what_was_matched() {
     need!("curl");
     let origin = Origin::start("a");
@@ -146,7 +146,7 @@ fn urls_are_rewritten_for_targets_and_redirects_use_what_was_matched() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn routes_match_regexes_and_cookies_and_explicit_order_wins() {
     need!("curl");
     let origin = Origin::start("a");
@@ -181,7 +181,7 @@ fn routes_match_regexes_and_cookies_and_explicit_order_wins() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn split_distributes_requests_and_keeps_clients_sticky() {
     need!("curl");
     let [old, new] = ["old", "new"].map(Origin::start);
@@ -213,7 +213,7 @@ fn split_distributes_requests_and_keeps_clients_sticky() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn cors_headers_and_preflights_follow_the_policy() {
     need!("curl");
     let origin = Origin::start("a");
@@ -249,7 +249,7 @@ fn cors_headers_and_preflights_follow_the_policy() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn listener_policies_apply_to_all_responses_unless_a_route_overrides_them() {
     need!("curl");
     let origin = Origin::start("a");
@@ -332,7 +332,7 @@ fn policies_that_change_nothing_give_the_same_bytes_as_none() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn request_to_a_hanging_target_is_hedged() {
     need!("curl");
     let [a, b] = ["a", "b"].map(Origin::start);
@@ -352,7 +352,7 @@ fn request_to_a_hanging_target_is_hedged() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn underscores_in_header_names_do_not_bypass_rules() {
     need!("curl");
     let origin = Origin::start("a");
@@ -372,7 +372,7 @@ fn underscores_in_header_names_do_not_bypass_rules() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn listener_responds_to_preflights_that_match_no_route() {
     need!("curl");
     let origin = Origin::start("a");

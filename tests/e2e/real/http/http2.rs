@@ -41,7 +41,7 @@ fn bytes(count: u32) -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn curl_negotiates_the_requested_http_version() {
     need!("curl");
     const VERSION: [&str; 5] = ["-sSk", "-o", "/dev/null", "-w", "%{http_version} %{http_code}"];
@@ -56,7 +56,7 @@ fn curl_negotiates_the_requested_http_version() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn targets_receive_the_tls_version_and_server_name() {
     need!("curl");
     let origin = Origin::start("a");
@@ -78,7 +78,7 @@ fn targets_receive_the_tls_version_and_server_name() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn curl_sends_and_gets_megabytes() {
     need!("curl");
     let sent = bytes(5_000_000);
@@ -98,7 +98,7 @@ fn curl_sends_and_gets_megabytes() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn curl_gets_responses_that_precede_the_end_of_its_upload() {
     need!("curl");
     let files = TempDir::new();
@@ -131,7 +131,7 @@ fn cookies(count: usize) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "second tier: needs nghttp"]
+#[ignore = "needs nghttp"]
 fn cookie_crumbs_from_nghttp_are_one_field() {
     need!("nghttp");
     let (origin, _proxy, url) = plain();
@@ -146,7 +146,7 @@ fn cookie_crumbs_from_nghttp_are_one_field() {
 }
 
 #[test]
-#[ignore = "second tier: needs chromium"]
+#[ignore = "needs chromium"]
 fn chromium_is_served_with_many_cookies() {
     need!("chromium");
     let set: Vec<String> =
@@ -174,7 +174,7 @@ fn chromium_is_served_with_many_cookies() {
 }
 
 #[test]
-#[ignore = "second tier: needs nghttp"]
+#[ignore = "needs nghttp"]
 fn nghttp_multiplexes_many_requests() {
     need!("nghttp");
     for (origin, _proxy, url) in [plain(), secure()] {
@@ -192,7 +192,7 @@ fn nghttp_multiplexes_many_requests() {
 }
 
 #[test]
-#[ignore = "second tier: needs h2load"]
+#[ignore = "needs h2load"]
 fn h2load_counts_no_error() {
     need!("h2load");
     for (_origin, proxy, url) in [plain(), secure()] {

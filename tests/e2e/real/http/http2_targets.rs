@@ -79,7 +79,7 @@ fn exchange_bodies(proxy: &Evenkeel, origin: &Origin, scheme: &str) {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn any_mix_of_versions_and_tls_carries_bodies_of_every_size() {
     need!("nginx");
     need!("curl");
@@ -108,7 +108,7 @@ fn any_mix_of_versions_and_tls_carries_bodies_of_every_size() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn auto_speaks_http_1_to_targets_that_prefer_it() {
     need!("nginx");
     let certificates = Certificates::new();
@@ -131,7 +131,7 @@ fn auto_speaks_http_1_to_targets_that_prefer_it() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn nothing_is_lost_while_nginx_reloads_and_sends_goaway_repeatedly() {
     need!("nginx");
     // The last case is for rare races (grpc-go#1387, envoy#39876).
@@ -170,7 +170,7 @@ fn nothing_is_lost_while_nginx_reloads_and_sends_goaway_repeatedly() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn nothing_is_lost_while_the_protocol_changes_and_targets_drain() {
     need!("nginx");
     let certificates = Certificates::new();
@@ -235,7 +235,7 @@ fn path(path: &Path) -> &str {
 }
 
 #[test]
-#[ignore = "second tier: needs h2load"]
+#[ignore = "needs h2load"]
 fn requests_of_one_connection_are_spread_over_haproxies_and_survive_the_end_of_one() {
     need!("haproxy");
     need!("h2load");

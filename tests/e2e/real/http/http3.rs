@@ -9,7 +9,7 @@ use crate::real::helpers::{run_ok, run_with, stdout_of};
 use crate::support::start;
 
 #[test]
-#[ignore = "second tier: needs gtlsclient"]
+#[ignore = "needs gtlsclient"]
 fn ngtcp2_is_served_with_loss_key_updates_and_new_addresses() {
     need!("gtlsclient");
     let site = Site::new();
@@ -46,7 +46,7 @@ fn ngtcp2_is_served_with_loss_key_updates_and_new_addresses() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn aioquic_is_served() {
     let Some(python) = python_with("aioquic") else { skip!("no Python has aioquic") };
     let site = Site::new();
@@ -61,7 +61,7 @@ fn aioquic_is_served() {
 }
 
 #[test]
-#[ignore = "second tier: needs chromium"]
+#[ignore = "needs chromium"]
 fn chromium_arrives_through_alt_svc() {
     need!("chromium", "openssl");
     let site = Site::new();

@@ -120,7 +120,7 @@ pub(crate) fn status(proxy: &Evenkeel, token: &str) -> u16 {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn the_first_request_with_a_new_key_waits_for_it_and_is_charged_once() {
     need!("curl", "python3");
     retry_if_late(|| {
@@ -145,7 +145,7 @@ fn the_first_request_with_a_new_key_waits_for_it_and_is_charged_once() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn a_new_key_in_a_file_or_without_an_id_is_awaited_too() {
     need!("python3");
     retry_if_late(|| {
@@ -165,7 +165,7 @@ fn a_new_key_in_a_file_or_without_an_id_is_awaited_too() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn an_issuer_that_hangs_delays_only_unknown_keys_and_only_briefly() {
     need!("python3");
     let origin = Origin::start("a");

@@ -52,7 +52,7 @@ fn accepting(more: &str) -> String {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn only_valid_tokens_are_accepted_and_claims_reach_targets() {
     need!("curl");
     let origin = Origin::start("a");
@@ -125,7 +125,7 @@ fn only_valid_tokens_are_accepted_and_claims_reach_targets() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn a_route_takes_a_password_or_a_token_and_browsers_send_tokens_in_cookies() {
     need!("curl");
     let origin = Origin::start("a");
@@ -161,7 +161,7 @@ fn a_route_takes_a_password_or_a_token_and_browsers_send_tokens_in_cookies() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn rate_limit_applies_per_token_subject() {
     need!("curl");
     let origin = Origin::start("a");
@@ -184,7 +184,7 @@ fn rate_limit_applies_per_token_subject() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn jwks_is_fetched_over_tls_refreshed_for_unknown_key_ids_and_kept_on_failure() {
     need!("curl");
     let origin = Origin::start("a");
@@ -247,7 +247,7 @@ fn jwks_is_fetched_over_tls_refreshed_for_unknown_key_ids_and_kept_on_failure() 
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn a_file_with_keys_is_read_again_when_it_changes() {
     need!("curl");
     let origin = Origin::start("a");

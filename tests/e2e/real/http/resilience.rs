@@ -30,7 +30,7 @@ fn set_admin_state(proxy: &Evenkeel, origin: &Origin, admin_state: Duty) {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn upload_is_retried_unless_it_exceeds_the_replay_buffer() {
     need!("curl");
     let [a, b] = ["a", "b"].map(Origin::start);
@@ -46,7 +46,7 @@ fn upload_is_retried_unless_it_exceeds_the_replay_buffer() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn server_errors_eject_a_target() {
     need!("curl");
     let [a, b] = ["a", "b"].map(Origin::start);
@@ -62,7 +62,7 @@ fn server_errors_eject_a_target() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn a_target_that_comes_back_gets_a_tenth_of_its_share() {
     need!("curl");
     let [a, b] = ["a", "b"].map(Origin::start);
@@ -74,7 +74,7 @@ fn a_target_that_comes_back_gets_a_tenth_of_its_share() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn a_half_open_breaker_admits_only_its_trial_and_closes_after_it() {
     need!("curl");
     let a = Origin::start("a");
@@ -101,7 +101,7 @@ fn a_half_open_breaker_admits_only_its_trial_and_closes_after_it() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn requests_beyond_the_adaptive_limit_wait() {
     need!("curl");
     let a = Origin::start("a");
@@ -120,7 +120,7 @@ fn requests_beyond_the_adaptive_limit_wait() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn a_draining_target_keeps_its_clients_until_it_is_disabled() {
     need!("curl");
     let [a, b] = ["a", "b"].map(Origin::start);
@@ -140,7 +140,7 @@ fn a_draining_target_keeps_its_clients_until_it_is_disabled() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn a_server_that_is_far_slower_than_the_others_is_ejected() {
     need!("curl");
     let origins = ["a", "b", "c"].map(Origin::start);

@@ -10,7 +10,7 @@ use crate::real::http::filters::{curl_both_versions, start_with_h2c};
 use crate::support::{binary, start};
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn status_api_and_metrics_show_per_route_stats() {
     need!("curl");
     let origin = Origin::start("a");
@@ -60,7 +60,7 @@ fn status_api_and_metrics_show_per_route_stats() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn metrics_show_neither_idle_routes_nor_secrets_in_conditions() {
     need!("curl");
     let origin = Origin::start("a");
@@ -87,7 +87,7 @@ fn metrics_show_neither_idle_routes_nor_secrets_in_conditions() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn a_route_of_the_api_serves_and_is_logged_with_chosen_headers() {
     need!("curl");
     let origin = Origin::start("a");

@@ -7,7 +7,7 @@ use evenkeel_testkit::{
 use crate::real::http::filters::{curl_both_versions, start_with_h2c};
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn forward_auth_decides_access_and_passes_the_identity_to_targets() {
     need!("curl");
     let app = Origin::start("app");
@@ -73,7 +73,7 @@ fn forward_auth_decides_access_and_passes_the_identity_to_targets() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn mirror_pool_gets_copies_without_affecting_clients() {
     need!("curl");
     let app = Origin::start("app");
@@ -106,7 +106,7 @@ fn mirror_pool_gets_copies_without_affecting_clients() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn example_filter_checks_orders() {
     need!("curl");
     need!("python3");

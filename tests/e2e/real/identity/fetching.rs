@@ -34,7 +34,7 @@ fn the_media_type_of_key_sets_is_accepted() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn a_rotated_token_is_used_without_a_reload() {
     need!("python3");
     let origin = Origin::start("a");
@@ -74,7 +74,7 @@ fn the_token_stays_within_its_origin() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn openid_implies_the_issuer_and_follows_a_moved_key_set() {
     need!("python3");
     let origin = Origin::start("a");
@@ -97,7 +97,7 @@ fn openid_implies_the_issuer_and_follows_a_moved_key_set() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn routes_inherit_the_configured_issuer_of_a_provider() {
     need!("python3");
     let origin = Origin::start("a");

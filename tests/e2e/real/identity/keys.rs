@@ -8,7 +8,7 @@ use crate::real::http::jwks::status;
 use crate::support::{run_in, start};
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn every_configured_key_is_usable() {
     need!("openssl");
     let origin = Origin::start("a");

@@ -19,7 +19,7 @@ const FLAGS: &str = "--etcd-servers=http://127.0.0.1:2379 --bind-address=127.0.0
     --service-account-issuer=https://127.0.0.1:6443 --token-auth-file={dir}/users";
 
 #[test]
-#[ignore = "second tier: needs etcd"]
+#[ignore = "needs etcd"]
 fn service_account_tokens_are_verified() {
     need!("kube-apiserver", "etcd", "curl");
     let Ok(netns) = Netns::new() else { skip!("no network namespace") };

@@ -60,7 +60,7 @@ fn provider(callback: String) -> ScriptedServer {
 }
 
 #[test]
-#[ignore = "second tier: needs oauth2-proxy"]
+#[ignore = "needs oauth2-proxy"]
 fn a_browser_logs_in_and_returns_to_its_page() {
     need!("oauth2-proxy", "openssl", "curl");
     let app = serve(|head| {

@@ -33,7 +33,7 @@ fn beside_caddy(sites: &[impl AsRef<str>]) -> Balancers {
 }
 
 #[test]
-#[ignore = "second tier: needs caddy"]
+#[ignore = "needs caddy"]
 fn files_and_fallbacks_are_served_alike() {
     need!("caddy");
     for (lines, missing) in [
@@ -59,7 +59,7 @@ fn files_and_fallbacks_are_served_alike() {
 }
 
 #[test]
-#[ignore = "second tier: needs caddy"]
+#[ignore = "needs caddy"]
 fn a_hidden_file_is_no_index_page_or_candidate() {
     need!("caddy");
     beside_caddy(&["file_server {\nhide index.html\n}"])
@@ -69,7 +69,7 @@ fn a_hidden_file_is_no_index_page_or_candidate() {
 }
 
 #[test]
-#[ignore = "second tier: needs caddy"]
+#[ignore = "needs caddy"]
 fn scripts_run_alike() {
     need!("caddy", "php-fpm");
     let php = PhpFpm::start();
@@ -101,7 +101,7 @@ fn scripts_run_alike() {
 }
 
 #[test]
-#[ignore = "second tier: needs caddy"]
+#[ignore = "needs caddy"]
 fn passwords_stay_valid() {
     need!("caddy");
     let both = beside_caddy(&["basic_auth /admin/* USERS\nreverse_proxy {app}"]);
@@ -114,7 +114,7 @@ fn passwords_stay_valid() {
 }
 
 #[test]
-#[ignore = "second tier: needs caddy"]
+#[ignore = "needs caddy"]
 fn the_auth_service_gets_no_header_that_is_meant_for_the_target() {
     need!("caddy");
     let both = beside_caddy(&[
@@ -175,7 +175,7 @@ fn random_block(random: &mut SplitMix64, length: u64) -> String {
 }
 
 #[test]
-#[ignore = "second tier: needs caddy"]
+#[ignore = "needs caddy"]
 fn long_blocks_are_sorted_as_in_caddy() {
     need!("caddy");
     let random = &mut SplitMix64::new(1);
@@ -193,7 +193,7 @@ fn long_blocks_are_sorted_as_in_caddy() {
 }
 
 #[test]
-#[ignore = "second tier: needs caddy"]
+#[ignore = "needs caddy"]
 fn nothing_is_served_that_caddy_denies() {
     need!("caddy");
     let mut served = 0;

@@ -25,7 +25,7 @@ fn target(head: &'static str) -> ScriptedServer {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn redirects_and_cookies_under_a_prefix_are_mapped() {
     need!("nginx");
     let app = target("302 \r\nlocation: http://HOST/login\r\nset-cookie: a=1; Path=/x");
@@ -40,7 +40,7 @@ fn redirects_and_cookies_under_a_prefix_are_mapped() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn ranges_reach_a_target_that_nginx_slices() {
     need!("nginx");
     let app = target("200 ");
@@ -51,7 +51,7 @@ fn ranges_reach_a_target_that_nginx_slices() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn an_internal_location_serves_downloads() {
     need!("nginx");
     let app = target("200 \r\nx-accel-redirect: /protected/a.txt");
@@ -62,7 +62,7 @@ fn an_internal_location_serves_downloads() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn an_auth_service_names_the_login_page() {
     need!("nginx");
     let service = target("401 \r\nlocation: https://login.test/?next=a");
@@ -74,7 +74,7 @@ fn an_auth_service_names_the_login_page() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn errors_get_no_long_lifetime() {
     need!("nginx");
     let both = Balancers::start(&[
@@ -87,7 +87,7 @@ fn errors_get_no_long_lifetime() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn look_aheads_joined_variables_and_file_tests_decide_alike() {
     need!("nginx");
     let both = Balancers::start(&[r#"location ~ ^/admin/(?!sub/) { deny all; }
@@ -112,7 +112,7 @@ fn look_aheads_joined_variables_and_file_tests_decide_alike() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn scripts_run_alike() {
     need!("nginx", "php-fpm");
     let php = PhpFpm::start();
@@ -146,7 +146,7 @@ fn scripts_run_alike() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn referers_are_judged_alike() {
     need!("nginx");
     let lists = [
@@ -176,7 +176,7 @@ fn referers_are_judged_alike() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn a_page_for_missing_files_may_choose_its_status() {
     need!("nginx");
     let both = Balancers::start(&["error_page 404 = /app.html; location /admin/ { deny all; }"]);
@@ -184,7 +184,7 @@ fn a_page_for_missing_files_may_choose_its_status() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn the_variables_of_an_auth_service_reach_the_target_and_the_login_page() {
     need!("nginx");
     let [admitting, rejecting] = ["200 \r\nx-auth-request-user: bytes=1-2", "401 "].map(target);
@@ -203,7 +203,7 @@ fn the_variables_of_an_auth_service_reach_the_target_and_the_login_page() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn every_kind_of_location_finds_the_same_files_and_folders() {
     need!("nginx");
     let locations = [

@@ -31,7 +31,7 @@ fn ten_megabytes(dir: &TempDir) -> (String, Vec<u8>) {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn curl_speaks_http_1_1_and_1_0() {
     need!("curl");
     let (origin, _proxy, url) = setup();
@@ -56,7 +56,7 @@ fn curl_speaks_http_1_1_and_1_0() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn curl_sends_head_requests() {
     need!("curl");
     let (origin, _proxy, url) = setup();
@@ -67,7 +67,7 @@ fn curl_sends_head_requests() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn curl_uploads_ten_megabytes_after_100_continue() {
     need!("curl");
     let dir = TempDir::new();
@@ -95,7 +95,7 @@ fn curl_uploads_ten_megabytes_after_100_continue() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn curl_uploads_in_chunks() {
     need!("curl");
     let dir = TempDir::new();
@@ -124,7 +124,7 @@ fn curl_uploads_in_chunks() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn curl_reuses_its_connection() {
     need!("curl");
     let (origin, proxy, url) = setup();
@@ -139,7 +139,7 @@ fn curl_reuses_its_connection() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn curl_path_traversal_above_the_root_is_rejected() {
     need!("curl");
     let (origin, _proxy, url) = setup();
@@ -159,7 +159,7 @@ fn curl_path_traversal_above_the_root_is_rejected() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn curl_sees_origin_failures_as_errors() {
     need!("curl");
     let (mut origin, _proxy, url) = setup();

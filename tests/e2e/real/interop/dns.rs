@@ -64,7 +64,7 @@ fn response_for(query: &[u8], last: u8) -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn dig_resolves_over_tcp() {
     need!("dig");
     let dead = reserve_port();

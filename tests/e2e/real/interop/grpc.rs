@@ -72,7 +72,7 @@ fn between<T: Display>(targets: impl IntoIterator<Item = T>) -> Config {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn unary_and_streaming_calls_work() {
     let python = python!();
     let servers = Servers::start(&python, 1);
@@ -81,7 +81,7 @@ fn unary_and_streaming_calls_work() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn unary_and_streaming_calls_work_through_agents() {
     let python = python!();
     let servers = Servers::start(&python, 1);
@@ -101,7 +101,7 @@ fn unary_and_streaming_calls_work_through_agents() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn unary_and_streaming_calls_work_with_tls_on_both_sides() {
     let python = python!();
     let dir = TempDir::new();
@@ -119,7 +119,7 @@ fn unary_and_streaming_calls_work_with_tls_on_both_sides() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn calls_over_a_unix_socket_work() {
     let python = python!();
     let servers = Servers::start(&python, 1);
@@ -130,7 +130,7 @@ fn calls_over_a_unix_socket_work() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn calls_with_too_much_metadata_get_a_grpc_status() {
     let python = python!();
     let servers = Servers::start(&python, 1);
@@ -143,7 +143,7 @@ fn calls_with_too_much_metadata_get_a_grpc_status() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn cancelled_calls_are_cancelled_at_the_server() {
     let python = python!();
     let servers = Servers::start(&python, 1);
@@ -154,7 +154,7 @@ fn cancelled_calls_are_cancelled_at_the_server() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn quiet_streams_are_no_failure_and_a_deadline_extends_the_response_timeout() {
     let python = python!();
     let servers = Servers::start(&python, 2);
@@ -168,7 +168,7 @@ fn quiet_streams_are_no_failure_and_a_deadline_extends_the_response_timeout() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn deadlines_are_forwarded_and_enforced() {
     let python = python!();
     let servers = Servers::start(&python, 1);
@@ -185,7 +185,7 @@ fn deadlines_are_forwarded_and_enforced() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn calls_on_one_connection_are_balanced_and_none_fails_while_a_target_drains() {
     let python = python!();
     let servers = Servers::start(&python, 2);
@@ -220,7 +220,7 @@ fn calls_on_one_connection_are_balanced_and_none_fails_while_a_target_drains() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn new_targets_get_their_share_of_the_calls_on_an_existing_connection() {
     let python = python!();
     let servers = Servers::start(&python, 10);
@@ -251,7 +251,7 @@ fn new_targets_get_their_share_of_the_calls_on_an_existing_connection() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn a_target_whose_calls_fail_is_ejected() {
     let python = python!();
     let servers = Servers::start(&python, 2);
@@ -264,7 +264,7 @@ fn a_target_whose_calls_fail_is_ejected() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn local_rejection_has_a_grpc_status_and_message() {
     let python: PathBuf = python!();
     let closed_port = reserve_port();
@@ -274,7 +274,7 @@ fn local_rejection_has_a_grpc_status_and_message() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn a_server_that_reports_not_serving_is_down() {
     let servers = Servers::start(&python!(), 1);
     let health = |service: &str| {
@@ -300,7 +300,7 @@ fn a_server_that_reports_not_serving_is_down() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn the_example_serves_calls() {
     let python = python!();
     let servers = Servers::start(&python, 1);

@@ -44,7 +44,7 @@ impl OpenCall {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn a_server_that_dies_in_mid_stream_is_unavailable() {
     let Some(python) = python_with("grpc") else { skip!("no python3 here has the module grpc") };
     let call = OpenCall::start(&python, Duration::from_secs(3600));

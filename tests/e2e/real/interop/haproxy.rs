@@ -8,7 +8,7 @@ use evenkeel_testkit::{
 use crate::support::start;
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn nothing_is_lost_in_a_chain_with_haproxy_while_an_origin_dies_and_returns() {
     need!("haproxy");
     let a = Origin::start("a");

@@ -104,7 +104,7 @@ impl Server {
 }
 
 #[test]
-#[ignore = "second tier: needs mariadb"]
+#[ignore = "needs mariadb"]
 fn mariadb_probes_log_in_and_never_get_the_host_blocked() {
     need!("mariadbd", "mariadb", "mariadb-install-db");
     let server = Server::mariadb();
@@ -147,7 +147,7 @@ fn mariadb_probes_log_in_and_never_get_the_host_blocked() {
 }
 
 #[test]
-#[ignore = "second tier: needs mysqld"]
+#[ignore = "needs mysqld"]
 fn mysql_probes_log_in_and_pass_connection_control() {
     let Some(server) = Server::mysql() else { skip!("MySQL is not installed") };
     server.sql(

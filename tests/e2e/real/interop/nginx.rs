@@ -47,7 +47,7 @@ fn proxy_for(nginx: &ReservedPort) -> Evenkeel {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn nginx_serves_every_kind_of_response_over_one_connection() {
     need!("nginx");
     let port = reserve_port();
@@ -113,7 +113,7 @@ fn nginx_serves_every_kind_of_response_over_one_connection() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn nginx_serves_a_big_file_byte_by_byte() {
     need!("nginx");
     let port = reserve_port();
@@ -129,7 +129,7 @@ fn nginx_serves_a_big_file_byte_by_byte() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn nothing_is_lost_while_nginx_reloads_five_times() {
     need!("nginx");
     let port = reserve_port();
@@ -160,7 +160,7 @@ fn nothing_is_lost_while_nginx_reloads_five_times() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn nothing_is_lost_when_nginx_closes_idle_connections() {
     need!("nginx");
     let port = reserve_port();

@@ -59,7 +59,7 @@ fn outcome(proxy: SocketAddr, origin: &Origin, method: &str, url: &str, field: &
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn ordinary_requests_differ_only_as_documented() {
     need!("nginx");
     let origin = Origin::start("a");

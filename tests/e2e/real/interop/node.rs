@@ -56,7 +56,7 @@ impl Setup {
 }
 
 #[test]
-#[ignore = "second tier: needs node"]
+#[ignore = "needs node"]
 fn paused_download_fails_no_other_request() {
     need!("node");
     for path in ["/large-with-length", "/large"] {
@@ -74,7 +74,7 @@ fn paused_download_fails_no_other_request() {
 }
 
 #[test]
-#[ignore = "second tier: needs node"]
+#[ignore = "needs node"]
 fn target_may_compute_for_20_seconds() {
     need!("node");
     Setup::start().assert_post_works("/compute", 0);
@@ -82,7 +82,7 @@ fn target_may_compute_for_20_seconds() {
 
 /// A firewall may have dropped it, and no further PING is allowed.
 #[test]
-#[ignore = "second tier: needs node"]
+#[ignore = "needs node"]
 fn connection_that_is_silent_after_its_ping_gets_no_new_request() {
     need!("node");
     let setup = Setup::start();
@@ -94,14 +94,14 @@ fn connection_that_is_silent_after_its_ping_gets_no_new_request() {
 }
 
 #[test]
-#[ignore = "second tier: needs node"]
+#[ignore = "needs node"]
 fn refused_post_of_50_kb_is_repeated() {
     need!("node");
     Setup::start().assert_post_works("/refuse-once", 50_000);
 }
 
 #[test]
-#[ignore = "second tier: needs node"]
+#[ignore = "needs node"]
 fn websocket_falls_back_to_http_1() {
     need!("node");
     let setup = Setup::start();

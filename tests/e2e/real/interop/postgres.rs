@@ -113,7 +113,7 @@ fn psql<'a>(port: &'a str, more: &[&'a str]) -> Vec<&'a str> {
 }
 
 #[test]
-#[ignore = "second tier: needs initdb"]
+#[ignore = "needs initdb"]
 fn postgres_runs_queries_and_copies_ten_megabytes_each_way() {
     let (dir, before) = match cluster() {
         Ok(cluster) => cluster,
@@ -157,7 +157,7 @@ fn postgres_runs_queries_and_copies_ten_megabytes_each_way() {
 }
 
 #[test]
-#[ignore = "second tier: needs initdb"]
+#[ignore = "needs initdb"]
 fn postgres_connections_find_the_second_server_when_the_first_dies() {
     let (dir, before) = match cluster() {
         Ok(cluster) => cluster,
@@ -198,7 +198,7 @@ fn postgres_connections_find_the_second_server_when_the_first_dies() {
 }
 
 #[test]
-#[ignore = "second tier: needs initdb"]
+#[ignore = "needs initdb"]
 fn postgres_check_detects_the_primary() {
     let (dir, before) = match cluster() {
         Ok(cluster) => cluster,
@@ -249,7 +249,7 @@ fn postgres_check_detects_the_primary() {
 }
 
 #[test]
-#[ignore = "second tier: needs initdb"]
+#[ignore = "needs initdb"]
 fn of_two_primaries_only_one_gets_writes_and_a_warning_names_both() {
     let (dir, before) = match cluster() {
         Ok(cluster) => cluster,
@@ -319,7 +319,7 @@ fn with_rules(dir: &TempDir, before: &[&str], port: &ReservedPort, rules: &str) 
 }
 
 #[test]
-#[ignore = "second tier: needs initdb"]
+#[ignore = "needs initdb"]
 fn postgres_probes_use_tls_and_log_nothing() {
     let (dir, before) = match cluster() {
         Ok(cluster) => cluster,
@@ -359,7 +359,7 @@ fn postgres_probes_use_tls_and_log_nothing() {
 }
 
 #[test]
-#[ignore = "second tier: needs initdb"]
+#[ignore = "needs initdb"]
 fn pgbouncer_is_up_without_a_login_and_passes_on_the_role() {
     need!("pgbouncer");
     let (dir, before) = match cluster() {

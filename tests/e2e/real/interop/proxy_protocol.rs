@@ -40,7 +40,7 @@ fn nginx_behind(port: &ReservedPort) -> Nginx {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn proxy_protocol_works_from_haproxy_to_nginx() {
     need!("haproxy", "nginx");
     let dir = TempDir::new();
@@ -71,7 +71,7 @@ fn proxy_protocol_works_from_haproxy_to_nginx() {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn proxy_protocol_works_from_nginx_to_haproxy() {
     need!("haproxy", "nginx");
     let module = Path::new("/usr/lib/nginx/modules/ngx_stream_module.so");
@@ -130,7 +130,7 @@ fn header_with(tlvs: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "second tier: needs haproxy"]
+#[ignore = "needs haproxy"]
 fn tlvs_are_passed_on_with_a_checksum_that_haproxy_accepts() {
     need!("haproxy");
     let dir = TempDir::new();

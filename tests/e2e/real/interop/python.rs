@@ -57,7 +57,7 @@ fn status(proxy: &Evenkeel, words: &[&str]) -> String {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn one_line_balances_two_python_servers_and_survives_one() {
     need!("python3");
     let one = PythonServer::start("one");
@@ -121,7 +121,7 @@ fn one_line_balances_two_python_servers_and_survives_one() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn a_probed_python_server_is_shown_down_and_up_again() {
     need!("python3");
     let one = PythonServer::start("one");

@@ -121,7 +121,7 @@ fn proxied(redis: &Redis) -> (Evenkeel, SocketAddr) {
 }
 
 #[test]
-#[ignore = "second tier: needs redis-server"]
+#[ignore = "needs redis-server"]
 fn redis_sets_gets_and_runs_transactions() {
     need!("redis-server");
     let port = reserve_port();
@@ -151,7 +151,7 @@ fn redis_sets_gets_and_runs_transactions() {
 }
 
 #[test]
-#[ignore = "second tier: needs redis-server"]
+#[ignore = "needs redis-server"]
 fn redis_runs_ten_thousand_pipelined_commands_in_order() {
     need!("redis-server");
     let port = reserve_port();
@@ -175,7 +175,7 @@ fn redis_runs_ten_thousand_pipelined_commands_in_order() {
 }
 
 #[test]
-#[ignore = "second tier: needs redis-server"]
+#[ignore = "needs redis-server"]
 fn redis_publishes_to_its_subscribers_in_order() {
     need!("redis-server");
     let port = reserve_port();
@@ -199,7 +199,7 @@ fn redis_publishes_to_its_subscribers_in_order() {
 }
 
 #[test]
-#[ignore = "second tier: needs redis-server"]
+#[ignore = "needs redis-server"]
 fn redis_stores_and_returns_twenty_megabytes() {
     need!("redis-server");
     let dir = TempDir::new();
@@ -220,7 +220,7 @@ fn redis_stores_and_returns_twenty_megabytes() {
 }
 
 #[test]
-#[ignore = "second tier: needs redis-benchmark"]
+#[ignore = "needs redis-benchmark"]
 fn redis_cli_and_benchmark_work_through_the_proxy() {
     need!("redis-server", "redis-cli", "redis-benchmark");
     let port = reserve_port();
@@ -256,7 +256,7 @@ fn redis_cli_and_benchmark_work_through_the_proxy() {
 }
 
 #[test]
-#[ignore = "second tier: needs redis-server"]
+#[ignore = "needs redis-server"]
 fn redis_clients_find_the_other_server_when_one_dies_and_returns() {
     need!("redis-server");
     let ports = [reserve_port(), reserve_port()];
@@ -295,7 +295,7 @@ fn redis_clients_find_the_other_server_when_one_dies_and_returns() {
 }
 
 #[test]
-#[ignore = "second tier: needs redis-server"]
+#[ignore = "needs redis-server"]
 fn redis_check_verifies_role_and_password() {
     need!("redis-server");
     let ports = [reserve_port(), reserve_port()];
@@ -332,7 +332,7 @@ fn redis_check_verifies_role_and_password() {
 }
 
 #[test]
-#[ignore = "second tier: needs promtool"]
+#[ignore = "needs promtool"]
 fn a_healthy_replica_is_no_problem_until_it_dies() {
     need!("redis-server");
     let ports = [reserve_port(), reserve_port()];
@@ -359,7 +359,7 @@ fn a_healthy_replica_is_no_problem_until_it_dies() {
 }
 
 #[test]
-#[ignore = "second tier: needs redis-server"]
+#[ignore = "needs redis-server"]
 fn redis_clients_stay_with_one_master_and_leave_it_when_it_is_demoted() {
     need!("redis-server");
     let ports = [reserve_port(), reserve_port()];
@@ -387,7 +387,7 @@ fn redis_clients_stay_with_one_master_and_leave_it_when_it_is_demoted() {
 }
 
 #[test]
-#[ignore = "second tier: needs redis-server"]
+#[ignore = "needs redis-server"]
 fn redis_probes_use_their_own_tls_and_never_show_the_password() {
     need!("redis-server");
     let dir = TempDir::new();

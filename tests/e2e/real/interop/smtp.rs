@@ -83,7 +83,7 @@ print("sent")
 "#;
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn mail_is_delivered_through_the_tcp_proxy() {
     need!("python3");
     let dir = TempDir::new();

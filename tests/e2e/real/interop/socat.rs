@@ -10,7 +10,7 @@ use crate::support::start;
 const HALF_CLOSE_TIMEOUT_S: &str = "60";
 
 #[test]
-#[ignore = "second tier: needs socat"]
+#[ignore = "needs socat"]
 fn f10_socat_half_closes_and_gets_the_whole_response() {
     need!("socat", "sh", "sort");
     // `sort` prints nothing before its input has ended: without the half-close both would wait
@@ -43,7 +43,7 @@ fn f10_socat_half_closes_and_gets_the_whole_response() {
 }
 
 #[test]
-#[ignore = "second tier: needs socat"]
+#[ignore = "needs socat"]
 fn socat_connects_over_a_unix_socket() {
     need!("socat", "cat");
     let dir = TempDir::new();

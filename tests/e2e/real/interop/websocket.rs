@@ -66,7 +66,7 @@ print("306 messages")
 "#;
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn a_python_client_talks_through_an_upgrade() {
     need!("python3");
     let dir = TempDir::new();
@@ -78,7 +78,7 @@ fn a_python_client_talks_through_an_upgrade() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn nginx_between_us_and_the_origin_upgrades_too() {
     need!("nginx");
     let port = reserve_port();

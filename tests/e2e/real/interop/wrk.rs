@@ -6,7 +6,7 @@ use crate::real::helpers::run_ok;
 use crate::support::start;
 
 #[test]
-#[ignore = "second tier: needs wrk"]
+#[ignore = "needs wrk"]
 fn wrk_counts_no_error() {
     need!("wrk");
     // A machine that stalls may need the longer run for so many; no run may have an error.

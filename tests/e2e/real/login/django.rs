@@ -12,7 +12,7 @@ use crate::real::helpers::stdout_of;
 use crate::support::start;
 
 #[test]
-#[ignore = "second tier: needs django-oauth-toolkit"]
+#[ignore = "needs django-oauth-toolkit"]
 fn users_log_in_on_the_default_ports() {
     need!("curl");
     let Some(python) = python_with("oauth2_provider") else {

@@ -13,7 +13,7 @@ const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/real/login");
 const DASHBOARD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/control/admin/dashboard");
 
 #[test]
-#[ignore = "second tier: needs chromium and oidc-provider"]
+#[ignore = "needs chromium and oidc-provider"]
 fn users_log_in_at_a_real_provider() {
     need!("node", "chromium");
     for (folder, package) in [(FOLDER, "oidc-provider"), (DASHBOARD, "playwright-core")] {

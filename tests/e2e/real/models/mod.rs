@@ -10,7 +10,7 @@ use crate::support::binary;
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/real/models");
 
 #[test]
-#[ignore = "second tier: needs node and the SDKs"]
+#[ignore = "needs node and the SDKs"]
 fn the_official_clients_work_across_a_reload_and_a_deployment() {
     need!("node");
     if !Path::new(FOLDER).join("node_modules/openai").exists() {

@@ -79,7 +79,7 @@ const WORDPRESS: &str = "
     /.htaccess /.git/config → runs /index.php";
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn wordpress_runs_no_uploaded_script() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -87,7 +87,7 @@ fn wordpress_runs_no_uploaded_script() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn the_blogs_of_a_wordpress_network_share_its_files_and_its_rules() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -108,7 +108,7 @@ fn the_blogs_of_a_wordpress_network_share_its_files_and_its_rules() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn nextcloud_hides_its_data_and_runs_only_its_entry_points() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -147,7 +147,7 @@ fn nextcloud_hides_its_data_and_runs_only_its_entry_points() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn laravel_runs_only_its_front_script() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -164,7 +164,7 @@ fn laravel_runs_only_its_front_script() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn check_and_the_log_name_folders_that_only_an_htaccess_protects() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -192,7 +192,7 @@ fn check_and_the_log_name_folders_that_only_an_htaccess_protects() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn a_switched_release_link_runs_the_new_code() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -215,7 +215,7 @@ fn a_switched_release_link_runs_the_new_code() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn php_hides_source_only_in_its_own_folders() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -237,7 +237,7 @@ fn php_hides_source_only_in_its_own_folders() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn explain_names_php_only_for_scripts() {
     need!("php-fpm");
     let php = PhpFpm::start();

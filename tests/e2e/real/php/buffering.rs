@@ -5,7 +5,7 @@ use evenkeel_testkit::{Config, Origin, WAIT_TIMEOUT, need, wait_until};
 use super::*;
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn a_body_without_a_length_arrives_whole() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -22,7 +22,7 @@ fn a_body_without_a_length_arrives_whole() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn slow_clients_leave_the_only_worker_free() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -44,7 +44,7 @@ fn slow_clients_leave_the_only_worker_free() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn a_response_that_cannot_be_stored_waits_for_its_client() {
     need!("php-fpm");
     let php = PhpFpm::start();

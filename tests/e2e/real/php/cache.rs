@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn pages_are_stored_by_their_own_url_and_a_fetch_has_the_usual_parameters() {
     evenkeel_testkit::need!("php-fpm");
     let php = PhpFpm::start();

@@ -11,7 +11,7 @@ use crate::process::helpers::run_cli_on;
 use crate::stalls::retry_if_stalled;
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn deploy_runs_the_application() {
     need!("php-fpm");
     let (old, new) = (PhpFpm::start(), PhpFpm::start());
@@ -32,7 +32,7 @@ fn deploy_runs_the_application() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn deploy_rejects_a_broken_application() {
     need!("php-fpm");
     let (old, new) = (PhpFpm::start(), PhpFpm::start());
@@ -53,7 +53,7 @@ fn deploy_rejects_a_broken_application() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn probes_follow_the_root_of_the_site_that_they_name() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -74,7 +74,7 @@ fn probes_follow_the_root_of_the_site_that_they_name() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn targets_and_routes_are_saved_in_a_site() {
     need!("php-fpm");
     let (old, new) = (PhpFpm::start(), PhpFpm::start());
@@ -104,7 +104,7 @@ fn targets_and_routes_are_saved_in_a_site() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn saving_a_target_for_an_address_outside_of_sites_asks_for_a_pool() {
     need!("php-fpm");
     let php = PhpFpm::start();

@@ -21,7 +21,7 @@ fn downloads(php: &PhpFpm) -> Evenkeel {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn a_target_names_a_file_that_is_served_with_ranges() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -44,7 +44,7 @@ fn a_target_names_a_file_that_is_served_with_ranges() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn only_a_target_reaches_an_internal_route_and_only_that() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -79,7 +79,7 @@ fn only_a_target_reaches_an_internal_route_and_only_that() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn a_target_names_any_file_outside_of_its_own_code() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -118,7 +118,7 @@ fn a_target_names_any_file_outside_of_its_own_code() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn the_client_gets_exactly_the_file_that_was_named() {
     need!("php-fpm");
     let php = PhpFpm::start();

@@ -12,7 +12,7 @@ fn rejects_upload(proxy: &Evenkeel, status: u16, reason: &str) -> bool {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn a_reload_applies_every_key() {
     need!("php-fpm");
     let php = PhpFpm::start();

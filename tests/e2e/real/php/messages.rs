@@ -23,7 +23,7 @@ fn output_for(lines: &str, args: &[&str]) -> String {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn a_refused_link_is_logged_once_with_the_folder_to_allow() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -50,7 +50,7 @@ fn a_refused_link_is_logged_once_with_the_folder_to_allow() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn a_missing_socket_is_named_until_it_exists() {
     need!("php-fpm");
     let dir = TempDir::new();
@@ -72,7 +72,7 @@ fn a_missing_socket_is_named_until_it_exists() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn a_wrong_protocol_or_root_gets_advice() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -87,7 +87,7 @@ fn a_wrong_protocol_or_root_gets_advice() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn a_bad_internal_redirect_is_logged_with_its_cause() {
     need!("php-fpm");
     let php = PhpFpm::start();

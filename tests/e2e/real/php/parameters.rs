@@ -20,7 +20,7 @@ fn comparable(json: &[u8]) -> Value {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn a_script_gets_the_same_as_behind_nginx_in_every_version() {
     need!("php-fpm", "nginx", "curl");
     let php = PhpFpm::start();
@@ -87,7 +87,7 @@ fn a_script_gets_the_same_as_behind_nginx_in_every_version() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn only_a_trusted_proxy_says_who_the_client_is() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -107,7 +107,7 @@ fn only_a_trusted_proxy_says_who_the_client_is() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn a_field_poses_as_no_other_and_repeated_ones_are_joined() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -121,7 +121,7 @@ fn a_field_poses_as_no_other_and_repeated_ones_are_joined() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn an_application_under_a_prefix_knows_its_urls() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -136,7 +136,7 @@ fn an_application_under_a_prefix_knows_its_urls() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn the_front_script_and_the_index_scripts_can_be_chosen() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -157,7 +157,7 @@ fn the_front_script_and_the_index_scripts_can_be_chosen() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn a_variable_in_the_query_of_the_front_script_stays_one_value() {
     need!("php-fpm");
     let php = PhpFpm::start();

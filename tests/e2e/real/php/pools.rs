@@ -14,7 +14,7 @@ fn pool_for(php: &PhpFpm) -> Config {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn probes_ping_and_a_stopped_server_loses_no_request() {
     need!("php-fpm");
     let first = PhpFpm::start_at(
@@ -40,7 +40,7 @@ fn probes_ping_and_a_stopped_server_loses_no_request() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn a_crash_repeats_no_post_and_completes_no_response() {
     need!("php-fpm");
     let (php, other) = (PhpFpm::start(), PhpFpm::start());
@@ -61,7 +61,7 @@ fn a_crash_repeats_no_post_and_completes_no_response() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn output_streams_and_errors_are_logged() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -81,7 +81,7 @@ fn output_streams_and_errors_are_logged() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn idle_clients_occupy_no_worker_whatever_the_response() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -109,7 +109,7 @@ fn idle_clients_occupy_no_worker_whatever_the_response() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn a_server_behind_an_agent_runs_scripts() {
     need!("php-fpm");
     let php = PhpFpm::start();

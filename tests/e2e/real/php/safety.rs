@@ -5,7 +5,7 @@ use evenkeel_testkit::need;
 use super::*;
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn source_is_never_sent() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -34,7 +34,7 @@ fn source_is_never_sent() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn only_existing_scripts_run() {
     need!("php-fpm");
     let php = PhpFpm::start();
@@ -60,7 +60,7 @@ fn only_existing_scripts_run() {
 }
 
 #[test]
-#[ignore = "second tier: needs php-fpm"]
+#[ignore = "needs php-fpm"]
 fn a_guard_covers_every_url_of_its_script() {
     need!("php-fpm");
     let php = PhpFpm::start();

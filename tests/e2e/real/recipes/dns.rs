@@ -44,7 +44,7 @@ fn are_up(proxy: &Evenkeel) -> bool {
 }
 
 #[test]
-#[ignore = "second tier: needs dnsperf"]
+#[ignore = "needs dnsperf"]
 fn dnsperf_loses_nothing_once_a_killed_server_is_noticed() {
     let site = site!("unbound", "dnsperf");
     let [dies, _lives] = resolvers(&site, "");
@@ -66,7 +66,7 @@ fn dnsperf_loses_nothing_once_a_killed_server_is_noticed() {
 }
 
 #[test]
-#[ignore = "second tier: needs dnsperf"]
+#[ignore = "needs dnsperf"]
 fn f45_nothing_is_lost_but_what_the_network_loses() {
     let site = site!("unbound", "dnsperf", "nft");
     let _servers = resolvers(&site, "");
@@ -84,7 +84,7 @@ fn f45_nothing_is_lost_but_what_the_network_loses() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn unbound_learns_the_client_from_our_proxy_header() {
     let site = site!("unbound", "dig");
     let _servers = resolvers(&site, "proxy-protocol-port: 53\naccess-control: 10.0.0.66/32 refuse");
@@ -103,7 +103,7 @@ fn unbound_learns_the_client_from_our_proxy_header() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn a_resolver_finds_the_site_that_works() {
     let site = site!("unbound", "dig", "socat");
     site.net.ip(&["address", "add", "192.0.2.10/32", "dev", "lo"]).unwrap();

@@ -8,7 +8,7 @@ use evenkeel_testkit::{TestCa, WAIT_TIMEOUT, python_with, skip};
 use super::SERVERS;
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn http_pages_come_from_both_servers() {
     let site = site!("curl", "python3");
     let _servers = [8081, 8082].map(|port| {
@@ -25,7 +25,7 @@ fn http_pages_come_from_both_servers() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn tls_passthrough_routes_by_server_name() {
     let site = site!("curl", "openssl");
     let authority = TestCa::new("Test Authority");
@@ -51,7 +51,7 @@ fn tls_passthrough_routes_by_server_name() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn smtp_delivers_mail_while_a_server_is_missing() {
     let site = site!("curl");
     let Some(python) = python_with("aiosmtpd") else { skip!("Python's aiosmtpd is not installed") };
@@ -68,7 +68,7 @@ fn smtp_delivers_mail_while_a_server_is_missing() {
 }
 
 #[test]
-#[ignore = "second tier: needs ldapwhoami"]
+#[ignore = "needs ldapwhoami"]
 fn ldap_binds_whichever_server_is_left() {
     let site = site!("slapd", "ldapwhoami");
     site.dir.write("slapd.conf", "database config\nrootpw secret\n");
@@ -91,7 +91,7 @@ const DOVECOT: &str = "base_dir = {dir}/run\nstate_dir = {dir}/run\nlog_path = /
     service pop3-login {\ninet_listener pop3 {\nhaproxy = yes\n}\n}\n";
 
 #[test]
-#[ignore = "second tier: needs dovecot"]
+#[ignore = "needs dovecot"]
 fn pop3_fetches_mail_and_dovecot_knows_the_client() {
     let site = site!("dovecot", "curl");
     if !site.run("dovecot --version").starts_with("2.3.") {
@@ -111,7 +111,7 @@ fn pop3_fetches_mail_and_dovecot_knows_the_client() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn ftp_files_come_directly_from_the_chosen_server() {
     let site = site!("curl");
     let Some(python) = python_with("pyftpdlib") else {

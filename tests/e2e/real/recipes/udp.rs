@@ -8,7 +8,7 @@ use evenkeel_testkit::{WAIT_TIMEOUT, wait_until};
 use super::SERVERS;
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn udp_is_balanced_by_weight_or_by_flow_count() {
     let site = site!("python3");
     let socket = "from socket import *\ns = socket(type=SOCK_DGRAM)\n";
@@ -38,7 +38,7 @@ fn udp_is_balanced_by_weight_or_by_flow_count() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn datagram_with_an_unusable_source_is_rejected_with_a_reason() {
     let site = site!("python3");
     let proxy = site.balance("syslog", &[]);
@@ -63,7 +63,7 @@ const FREERADIUS: &str = "prefix = /usr\nlocalstatedir = {dir}\nlogdir = {dir}\n
     authorize {\nupdate {\n&control:Auth-Type := Accept\n&reply:Reply-Message := 'by HOST'\n}\n}\n}\n";
 
 #[test]
-#[ignore = "second tier: needs freeradius"]
+#[ignore = "needs freeradius"]
 fn radius_requests_of_an_access_point_stay_with_a_server_while_it_lives() {
     let site = site!("freeradius", "radclient");
     let [first, _second] = SERVERS.map(|host| {
@@ -83,7 +83,7 @@ fn radius_requests_of_an_access_point_stay_with_a_server_while_it_lives() {
 }
 
 #[test]
-#[ignore = "second tier: needs logger"]
+#[ignore = "needs logger"]
 fn syslog_lines_of_one_sender_are_shared_evenly() {
     let site = site!("rsyslogd", "logger");
     let hosts = ["10.0.0.14", "10.0.1.14"];
@@ -109,7 +109,7 @@ fn syslog_lines_of_one_sender_are_shared_evenly() {
 }
 
 #[test]
-#[ignore = "second tier: needs sipp"]
+#[ignore = "needs sipp"]
 fn no_sip_call_fails_through_a_drain() {
     let site = site!("sipp");
     let _servers = SERVERS
@@ -133,7 +133,7 @@ fn no_sip_call_fails_through_a_drain() {
 }
 
 #[test]
-#[ignore = "second tier: needs iperf3"]
+#[ignore = "needs iperf3"]
 fn a_media_stream_comes_from_the_server_of_its_control_connection() {
     let site = site!("iperf3");
     let _servers =

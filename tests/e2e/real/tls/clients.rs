@@ -44,7 +44,7 @@ fn curl(web: SocketAddr, host: &str, args: &[&str]) -> std::process::Output {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn curl_is_served_over_tls_and_the_origin_sees_the_scheme() {
     need!("curl");
     let origin = Origin::start("a");
@@ -88,7 +88,7 @@ fn curl_is_served_over_tls_and_the_origin_sees_the_scheme() {
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn each_host_gets_its_own_certificate_and_new_ones_come_with_a_reload() {
     need!("openssl");
     let origin = Origin::start("a");
@@ -135,7 +135,7 @@ fn each_host_gets_its_own_certificate_and_new_ones_come_with_a_reload() {
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn renewed_certificate_is_loaded_automatically() {
     need!("openssl");
     let origin = Origin::start("a");
@@ -159,7 +159,7 @@ fn renewed_certificate_is_loaded_automatically() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn plain_http_on_a_tls_port_gets_an_explanatory_error() {
     need!("curl");
     let origin = Origin::start("a");
@@ -175,7 +175,7 @@ fn plain_http_on_a_tls_port_gets_an_explanatory_error() {
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn session_ticket_resumes_on_any_worker() {
     need!("openssl");
     let origin = Origin::start("a");
@@ -201,7 +201,7 @@ fn session_ticket_resumes_on_any_worker() {
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn any_protocol_goes_over_tls_to_a_tcp_target() {
     need!("openssl");
     let origin = Origin::start("a");
@@ -221,7 +221,7 @@ fn any_protocol_goes_over_tls_to_a_tcp_target() {
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn certificate_is_chosen_by_the_clients_signature_algorithms() {
     need!("openssl");
     let origin = Origin::start("a");
@@ -248,7 +248,7 @@ fn certificate_is_chosen_by_the_clients_signature_algorithms() {
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn ocsp_response_beside_a_certificate_is_stapled() {
     need!("openssl");
     let origin = Origin::start("a");
@@ -269,7 +269,7 @@ const STAPLED: &str = concat!(
 );
 
 #[test]
-#[ignore = "second tier: needs gnutls-cli"]
+#[ignore = "needs gnutls-cli"]
 fn curl_and_gnutls_authenticate_with_client_certificates() {
     need!("curl");
     let origin = Origin::start("a");
@@ -330,7 +330,7 @@ fn curl_and_gnutls_authenticate_with_client_certificates() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn one_command_serves_https() {
     need!("curl");
     let origin = Origin::start("a");

@@ -22,7 +22,7 @@ pub(crate) fn example(name: &str, target: impl Display) -> String {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn every_tls_example_serves_curl() {
     need!("curl");
     let authority = TestCa::new("Known");

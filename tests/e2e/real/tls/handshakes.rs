@@ -21,7 +21,7 @@ fn visit(proxy: &Evenkeel, args: &str) -> String {
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn clients_with_only_a_large_curve_are_served() {
     need!("openssl");
     let dir = TempDir::new();
@@ -45,7 +45,7 @@ fn clients_with_only_a_large_curve_are_served() {
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn targets_with_only_a_large_curve_are_reached() {
     need!("openssl");
     let dir = TempDir::new();
@@ -69,7 +69,7 @@ fn targets_with_only_a_large_curve_are_reached() {
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn a_client_gets_a_certificate_that_it_can_use() {
     need!("openssl");
     let dir = TempDir::new();
@@ -101,7 +101,7 @@ fn a_client_gets_a_certificate_that_it_can_use() {
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn a_port_or_a_final_dot_in_the_server_name_is_ignored() {
     need!("openssl");
     let dir = TempDir::new();
@@ -136,7 +136,7 @@ fn a_port_or_a_final_dot_in_the_server_name_is_ignored() {
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn passthrough_ignores_a_port_in_the_server_name() {
     need!("openssl");
     let origin = Origin::start("b");

@@ -63,21 +63,21 @@ fn expect_expiry(meanwhile: impl Fn(&TempDir), fault: &str) {
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn stapling_ends_when_the_response_expires() {
     need!("openssl");
     expect_expiry(|_| {}, "out of date");
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn stapling_also_ends_for_a_certificate_whose_file_is_broken() {
     need!("openssl");
     expect_expiry(|dir| drop(dir.write("leaf.pem", "")), "no certificate");
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn a_response_of_another_issuer_or_an_expired_responder_is_ignored() {
     need!("openssl");
     let dir = chain();

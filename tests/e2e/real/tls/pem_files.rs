@@ -86,7 +86,7 @@ pub(super) fn check(dir: &TempDir, keys: &str) -> (bool, String) {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn a_chain_joined_without_line_breaks_keeps_its_intermediate_also_at_a_renewal() {
     need!("openssl", "curl");
     let dir = chain();
@@ -105,7 +105,7 @@ fn a_chain_joined_without_line_breaks_keeps_its_intermediate_also_at_a_renewal()
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn a_reversed_chain_is_served_and_expires_with_its_intermediate() {
     need!("openssl", "curl");
     let dir = chain();
@@ -125,7 +125,7 @@ fn a_reversed_chain_is_served_and_expires_with_its_intermediate() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn a_version_1_certificate_is_served_with_a_hint() {
     need!("openssl", "curl");
     let dir = TempDir::new();
@@ -146,7 +146,7 @@ fn a_version_1_certificate_is_served_with_a_hint() {
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn other_formats_are_named_at_the_key_that_names_the_file() {
     need!("openssl");
     let dir = chain();
@@ -231,7 +231,7 @@ fn a_folder_may_hold_what_acme_clients_store_beside_certificates() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn a_pinned_client_certificate_is_accepted_and_no_other() {
     need!("openssl", "curl");
     let dir = TempDir::new();
@@ -278,7 +278,7 @@ fn a_pinned_client_certificate_is_accepted_and_no_other() {
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn public_key_takes_a_certificate_and_pkcs1() {
     need!("openssl");
     let dir = TempDir::new();

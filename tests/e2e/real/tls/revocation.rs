@@ -121,7 +121,7 @@ impl Pki {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn the_newest_list_counts_in_any_order() {
     need!("openssl", "curl", "nginx");
     let pki = Pki::new();
@@ -146,7 +146,7 @@ fn the_newest_list_counts_in_any_order() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn a_newer_list_in_another_file_takes_effect_without_a_reload() {
     need!("openssl", "curl");
     let pki = Pki::new();
@@ -167,7 +167,7 @@ fn a_newer_list_in_another_file_takes_effect_without_a_reload() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn clients_of_a_revoked_authority_are_rejected() {
     need!("openssl", "curl", "nginx");
     let pki = Pki::new();
@@ -198,7 +198,7 @@ fn clients_of_a_revoked_authority_are_rejected() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn every_authority_of_a_chain_needs_a_list() {
     need!("openssl", "curl", "nginx");
     let pki = Pki::new();
@@ -209,7 +209,7 @@ fn every_authority_of_a_chain_needs_a_list() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn clients_of_an_expired_authority_are_rejected() {
     need!("openssl", "curl", "nginx");
     let pki = Pki::new();
@@ -222,7 +222,7 @@ fn clients_of_an_expired_authority_are_rejected() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn version_1_lists_work() {
     need!("openssl", "curl", "nginx");
     let pki = Pki::new();
@@ -235,7 +235,7 @@ fn version_1_lists_work() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn an_authority_with_two_keys_has_a_list_for_each() {
     need!("openssl", "curl", "nginx");
     let pki = Pki::new();
@@ -252,7 +252,7 @@ fn an_authority_with_two_keys_has_a_list_for_each() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn a_list_counts_only_within_its_scope() {
     need!("openssl", "curl", "nginx");
     let pki = Pki::new();
@@ -277,7 +277,7 @@ fn a_list_counts_only_within_its_scope() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn a_list_with_a_bad_signature_is_not_skipped() {
     need!("openssl", "curl", "nginx");
     let pki = Pki::new();
@@ -288,7 +288,7 @@ fn a_list_with_a_bad_signature_is_not_skipped() {
 }
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn an_unsupported_list_is_rejected_with_its_cause() {
     need!("openssl");
     let pki = Pki::new();

@@ -12,7 +12,7 @@ use crate::support::start;
 const LOCAL_HOSTS: &[&str] = &["127.0.0.1"];
 
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn openssl_target_works_in_every_version_and_is_rejected_below_the_minimum() {
     need!("openssl");
     let known = TestCa::new("Known");
@@ -48,7 +48,7 @@ fn openssl_target_works_in_every_version_and_is_rejected_below_the_minimum() {
 }
 
 #[test]
-#[ignore = "second tier: needs nginx"]
+#[ignore = "needs nginx"]
 fn nothing_is_lost_while_nginx_reloads_and_renews_its_certificate() {
     need!("nginx");
     let known = TestCa::new("Known");

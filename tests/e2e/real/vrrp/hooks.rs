@@ -38,7 +38,7 @@ fn failed_check_moves_the_address_and_the_hook_is_retried_until_it_succeeds() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn a_stalled_worker_moves_the_address() {
     need!("curl");
     if !cfg!(debug_assertions) {

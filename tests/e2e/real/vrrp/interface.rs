@@ -62,7 +62,7 @@ fn replace_interface(lan: &Lan) {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn the_address_moves_to_the_interface_that_gets_the_name() {
     need!("curl");
     let Ok(lan) = Lan::new(2) else { skip!("no network namespaces") };
@@ -158,7 +158,7 @@ fn ipv6_waits_for_a_usable_link_local_address() {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn the_interface_with_the_virtual_mac_address_is_restored() {
     need!("curl");
     let Ok(lan) = Lan::new(2) else { skip!("no network namespaces") };

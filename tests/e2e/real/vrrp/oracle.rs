@@ -14,7 +14,7 @@ macro_rules! with_both {
             }
 
             #[test]
-            #[ignore = "second tier: needs keepalived"]
+            #[ignore = "needs keepalived"]
             fn with_keepalived() {
                 need!("keepalived");
                 $scenario(Product::Keepalived);

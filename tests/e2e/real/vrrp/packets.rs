@@ -57,25 +57,25 @@ fn compare(address: &str, theirs: &str, ours: &str) {
 }
 
 #[test]
-#[ignore = "second tier: needs keepalived"]
+#[ignore = "needs keepalived"]
 fn version_3_advertisements_match_keepalived() {
     compare(VIRTUAL_IP, "version 3\n advert_int 0.3", "advertise_interval = '300ms'");
 }
 
 #[test]
-#[ignore = "second tier: needs keepalived"]
+#[ignore = "needs keepalived"]
 fn version_2_advertisements_match_keepalived() {
     compare(VIRTUAL_IP, "version 2\n advert_int 1", "version = 2");
 }
 
 #[test]
-#[ignore = "second tier: needs keepalived"]
+#[ignore = "needs keepalived"]
 fn ipv6_advertisements_match_keepalived() {
     compare("fe80::7:100", "version 3\n advert_int 0.3", "advertise_interval = '300ms'");
 }
 
 #[test]
-#[ignore = "second tier: needs keepalived"]
+#[ignore = "needs keepalived"]
 fn unicast_advertisements_match_keepalived() {
     let theirs =
         "version 3\n advert_int 0.3\n unicast_src_ip 10.9.0.2\n unicast_peer {\n 10.9.0.1\n }";
@@ -83,7 +83,7 @@ fn unicast_advertisements_match_keepalived() {
 }
 
 #[test]
-#[ignore = "second tier: needs tcpdump"]
+#[ignore = "needs tcpdump"]
 fn virtual_mac_fails_over_for_neighbours_with_static_entries() {
     need!("curl", "tcpdump");
     let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };
@@ -149,7 +149,7 @@ fn virtual_mac_fails_over_for_neighbours_with_static_entries() {
 }
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn malformed_advertisements_and_those_from_other_networks_move_nothing() {
     const SENDER: &str = "import socket, struct
 def send(kind=0x31, router=7, count=1, interval=100, error=0, ttl=255, length=12):
@@ -202,7 +202,7 @@ def send(kind=0x31, router=7, count=1, interval=100, error=0, ttl=255, length=12
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn f39_clients_are_served_while_the_syn_queue_is_full() {
     /// From an address that never responds.
     const FLOOD: &str = "import socket, struct

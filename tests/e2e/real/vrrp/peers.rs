@@ -111,7 +111,7 @@ fn routed_ipv6_peers_advertise_from_their_global_addresses() {
 }
 
 #[test]
-#[ignore = "second tier: needs keepalived"]
+#[ignore = "needs keepalived"]
 fn a_peer_with_authentication_is_counted_and_logged_once() {
     need!("keepalived");
     for kind in ["PASS", "AH"] {

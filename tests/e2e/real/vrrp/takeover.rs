@@ -88,25 +88,25 @@ fn take_over(what: &str, fail: impl FnOnce(&Lan, &Evenkeel)) {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn clients_keep_their_targets_if_the_process_is_killed() {
     take_over("SIGKILL", |_, active| active.signal(signal::SIGKILL));
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn clients_keep_their_targets_if_the_process_is_frozen() {
     take_over("SIGSTOP", |_, active| active.signal(signal::SIGSTOP));
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn clients_keep_their_targets_if_the_link_goes_down() {
     take_over("link down", |lan, _| lan.plug(0, "down"));
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn clients_keep_their_targets_if_the_machine_has_too_few() {
     take_over("unfit", |_, active| {
         active.admin.change("POST", "/api/v1/pools/app/targets/10.9.0.3:1/drain", "");
@@ -186,7 +186,7 @@ fn a_machine_that_has_given_up_does_not_take_the_address_back_after_a_fault_and_
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn winner_announces_the_address_after_a_partition_heals() {
     need!("curl");
     let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };

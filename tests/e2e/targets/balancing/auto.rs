@@ -34,7 +34,7 @@ fn open_requests<const N: usize>(
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_failure_is_no_fast_response_wherever_it_shows() {
     let call = "POST /a.B/C HTTP/1.1\r\nhost: a\r\ncontent-type: application/grpc\r\nte: trailers\r\ncontent-length: 0\r\n\r\n";
     for rest in [

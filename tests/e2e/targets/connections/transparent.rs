@@ -82,7 +82,7 @@ fn output_text(output: &Output) -> String {
 }
 
 #[test]
-#[ignore = "second tier: needs curl"]
+#[ignore = "needs curl"]
 fn targets_see_client_addresses_after_the_setup_from_doctor() {
     need!("ip", "curl");
     let hosts = match Hosts::new() {
@@ -161,7 +161,7 @@ s.send(b'who am I?')
 print(s.recv(99).decode(), end='')";
 
 #[test]
-#[ignore = "second tier: needs python3"]
+#[ignore = "needs python3"]
 fn udp_targets_see_their_clients_addresses() {
     need!("ip", "nft", "python3");
     let hosts = match Hosts::new() {

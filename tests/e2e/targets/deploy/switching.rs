@@ -11,7 +11,7 @@ fn starting(name: &str) -> Origin {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn repeated_deployments_lose_no_request_and_no_message() {
     let mut versions = vec![Origin::start("v0")];
     // A retry would hide a request that was sent to a stopped server.
@@ -114,7 +114,7 @@ fn tcp_connections_stay_until_the_drain_timeout() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn an_interrupted_or_overtaken_deployment_changes_nothing() {
     let old = Origin::start("old");
     let new = starting("new");

@@ -54,7 +54,7 @@ impl Consul {
 }
 
 #[test]
-#[ignore = "second tier: needs consul"]
+#[ignore = "needs consul"]
 fn dns_discovery_sees_all_instances_although_consul_trims_datagrams() {
     need!("consul");
     let Ok(netns) = Netns::new() else { skip!("no network namespace") };
@@ -77,7 +77,7 @@ fn dns_discovery_sees_all_instances_although_consul_trims_datagrams() {
 }
 
 #[test]
-#[ignore = "second tier: needs consul"]
+#[ignore = "needs consul"]
 fn deregistered_instance_is_removed_but_failing_and_unknown_ones_are_held() {
     need!("consul");
     let Ok(netns) = Netns::new() else { skip!("no network namespace") };

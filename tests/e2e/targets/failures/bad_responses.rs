@@ -120,7 +120,7 @@ fn a_tls_target_in_a_plain_pool_suggests_tls() {
 
 /// OpenSSL sends no alert to a client that speaks plain HTTP.
 #[test]
-#[ignore = "second tier: needs openssl"]
+#[ignore = "needs openssl"]
 fn openssl_in_a_plain_pool_suggests_tls() {
     need!("openssl");
     let dir = TempDir::new();

@@ -118,7 +118,7 @@ fn assert_rejected(text: &str, expected: &str) {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn garbage_is_rejected_in_bounded_time() {
     assert_rejected_in_time(&"x".repeat(limits::MAX_FILE_BYTES + 1), "the file is too large");
     assert_rejected_in_time(&"[".repeat(200_000), "this is not TOML");
@@ -137,7 +137,7 @@ fn garbage_is_rejected_in_bounded_time() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn only_so_many_problems_are_shown_and_the_others_counted() {
     let keys: String = (0..20_000).map(|i| format!("algorithmus{i} = 1\n")).collect();
     let text = format!(
@@ -169,7 +169,7 @@ fn only_so_many_problems_are_shown_and_the_others_counted() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn the_largest_configuration_loads_in_time_and_one_more_is_rejected() {
     let started = cpu_time();
     let targets = |count: usize| -> String {

@@ -33,7 +33,7 @@ fn mutated_gossip_never_ends_the_engine() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn steps_in_any_order_never_end_the_engine() {
     let mut random = SplitMix64::new(1);
     let mut step = || {

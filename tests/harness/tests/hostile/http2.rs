@@ -22,7 +22,7 @@ fn mutated_conversations() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn mutated_responses() {
     let all: [&[u8]; 3] = [
         // An interim head; a head in pieces, with a length; a padded body; trailers.

@@ -5,7 +5,7 @@ use evenkeel_test_support::mutations;
 use proptest::prelude::*;
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn mutated_conversations() {
     let all: [&[u8]; 4] = [
         // An agent's response to a request on stream 2, and its FIN.

@@ -86,7 +86,7 @@ fn client_hello_for(host: &str) -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn mutated_client_hellos() {
     let all: Vec<Vec<u8>> =
         ["a.test", "a.very.long.name.of.a.host.test"].map(client_hello_for).into();
@@ -95,7 +95,7 @@ fn mutated_client_hellos() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn mutated_proxy_headers() {
     let all: [&[u8]; 4] = [
         b"PROXY TCP4 192.168.0.1 192.168.0.11 56324 443\r\n",

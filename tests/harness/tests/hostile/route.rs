@@ -16,7 +16,7 @@ fn mutated_paths() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn mutated_patterns() {
     let all: [&[u8]; 3] = [
         b"A.example. /v1//x\na.example /v1/**\n*.example /*/x",

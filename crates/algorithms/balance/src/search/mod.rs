@@ -43,7 +43,7 @@ fn compare(seed: u64) -> Comparison {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 #[expect(clippy::disallowed_methods, reason = "only this test reads the environment")]
 fn auto_is_never_worse_than_least_connections() {
     let seeds = std::env::var("EVENKEEL_SCENARIOS").unwrap_or("0..100".to_owned());

@@ -160,7 +160,7 @@ impl Simulation {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn reply_reaches_the_right_client_or_is_dropped() {
     let mut delivered = 0;
     for seed in 0..SEEDS {

@@ -73,7 +73,7 @@ fn quota_change_preserves_used_budget() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn tracks_many_clients_and_reuses_expired_entries() {
     let table = BudgetTable::default();
     let pace = GcraClock::new(quota("1/h", 1), Duration::ZERO);

@@ -168,7 +168,7 @@ fn compare_with_spec(seed: u64, size: u64, requests: u64) -> u64 {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn table_and_definition_agree_at_every_size() {
     for (size, seeds, requests) in
         [(1, 200, 20), (99, 20, 100), (100, 20, 100), (101, 20, 100), (10_000, 1, 200)]
@@ -180,13 +180,13 @@ fn table_and_definition_agree_at_every_size() {
 
 proptest! {
     #[test]
-    #[ignore = "second tier: takes long"]
+    #[ignore = "takes long"]
     fn table_and_definition_agree(seed: u64, size in 0_u64..40) {
         compare_with_spec(seed, size, 40);
     }
 
     #[test]
-    #[ignore = "second tier: takes long"]
+    #[ignore = "takes long"]
     fn an_updated_table_agrees_with_a_new_one(seed: u64, size in 0_u64..30) {
         let mut draw = Generator(SplitMix64::new(seed));
         let mut routes: Vec<_> = (0..size).map(|_| draw.when(2)).collect();

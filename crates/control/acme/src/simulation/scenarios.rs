@@ -164,7 +164,7 @@ fn an_owner_that_pauses_at_any_step_gets_the_certificate_of_its_peer() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_transient_fault_at_any_step_costs_no_validation_no_order_and_no_long_wait() {
     for step in STEPS {
         for (fault, count) in TRANSIENT.into_iter().flat_map(|fault| [(fault, 1), (fault, 5)]) {

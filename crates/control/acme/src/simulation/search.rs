@@ -39,7 +39,7 @@ enum Event {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn no_host_loses_a_valid_certificate_and_no_limit_is_exceeded() {
     let seeds = std::env::var("EVENKEEL_ACME_SEEDS").unwrap_or_else(|_| "0..6".into());
     let (first, end) = seeds.split_once("..").unwrap();

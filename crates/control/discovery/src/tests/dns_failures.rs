@@ -65,7 +65,7 @@ fn failure_by_name(query: &Query) -> Vec<Vec<u8>> {
 }
 
 #[tokio::test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 async fn f42_bad_response_never_replaces_a_good_one() {
     // A negative response that came too late would count as a timeout, which is a different reason
     // and so a change.

@@ -121,7 +121,7 @@ async fn concurrent_lookups_are_bounded() {
 }
 
 #[tokio::test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 async fn missing_name_is_reported_and_dropped_if_configured() {
     for (settings, is_dropped) in
         [("", false), ("on_nxdomain = \"drop\"", true), ("max_stale = \"100ms\"", true)]

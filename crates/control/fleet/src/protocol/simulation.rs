@@ -193,7 +193,7 @@ fn bad_changes_are_withdrawn_good_ones_pass_and_all_nodes_converge() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn the_same_holds_for_many_seeds() {
     let seeds = std::env::var("EVENKEEL_FLEET_SEEDS")
         .unwrap_or_else(|_| test_size("20..40", "20..100").to_owned());

@@ -328,7 +328,7 @@ fn silent_targets_do_not_delay_another_pool() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn any_server_that_can_carry_its_probes_ends_up_available() {
     for seed in 0..test_size(5, 20) {
         let mut random = SplitMix64::new(seed);

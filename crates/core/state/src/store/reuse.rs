@@ -134,7 +134,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    #[ignore = "second tier: takes long"]
+    #[ignore = "takes long"]
     fn one_changed_route_among_ten_thousand_is_compiled_alone() {
         let before = config("", 0..10_000);
         let after = edited(&before, |routes| {

@@ -161,13 +161,13 @@ fn a_get_allocates_nothing() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_request_that_is_traced_but_not_reported_allocates_nothing() {
     Exchange { request: &[GET], response: &[SMALL] }.assert_no_allocations_with::<TracedProxy>();
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn rules_limits_and_rewriting_allocate_nothing() {
     let request =
         b"GET /some/where?q=1&r HTTP/1.1\r\nHost: www.example\r\nOrigin: https://app.example\r\n\r\n";
@@ -176,7 +176,7 @@ fn rules_limits_and_rewriting_allocate_nothing() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_post_of_one_kib_allocates_nothing() {
     let mut body = [b'x'; 1024];
     body[1020..].copy_from_slice(b"end.");
@@ -188,13 +188,13 @@ fn a_post_of_one_kib_allocates_nothing() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_chunked_response_allocates_nothing() {
     Exchange { request: &[GET], response: &CHUNKED }.assert_no_allocations();
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_large_response_allocates_nothing() {
     let mut body = [b'x'; 40_000];
     body[39_996..].copy_from_slice(b"end.");
@@ -205,7 +205,7 @@ fn a_large_response_allocates_nothing() {
 
 /// The only allocations are the two per batch, which has some hundred lines.
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_logged_get_allocates_two_per_batch() {
     let all = LogField::ALL.into_iter().collect::<LogFields>();
     for (format, fields) in [(LineFormat::Json, LogFields::default()), (LineFormat::Text, all)] {
@@ -275,7 +275,7 @@ fn over_http2(times: usize) -> RunCost {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_get_over_http_2_allocates_two_boxes_and_no_task() {
     let short = over_http2(WARM_UP);
     let long = over_http2(WARM_UP + MEASURED);
@@ -289,7 +289,7 @@ fn a_get_over_http_2_allocates_two_boxes_and_no_task() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_cache_hit_allocates_nothing() {
     let [short, long] = [WARM_UP, WARM_UP + MEASURED].map(|times| {
         steady_state::run::<CachingProxy>(LogBatch::new(None), |outside| {

@@ -9,7 +9,7 @@ use evenkeel_test_support::mutations::check_mutations;
 const ROUNDS: usize = 20_000;
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn any_conversation_ends_without_leaks() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../fuzz/seeds/conversation");
     let mut files: Vec<_> =

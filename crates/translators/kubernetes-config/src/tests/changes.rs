@@ -69,7 +69,7 @@ fn kind(id: &str) -> Kind {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn any_sequence_of_changes_has_the_result_of_a_new_translation() {
     for seed in 0..8 {
         let mut random = SplitMix64::new(seed);

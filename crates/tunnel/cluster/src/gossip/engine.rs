@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    #[ignore = "second tier: takes long"]
+    #[ignore = "takes long"]
     async fn accepts_a_valid_message_with_300_nodes_and_compressible_agents() {
         let endpoint = PoolName::endpoint(&"e".repeat(128)).unwrap();
         let alike = Registration { endpoint, name: None, weight: Weight::ONE, tunnels: 1 };
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    #[ignore = "second tier: takes long"]
+    #[ignore = "takes long"]
     async fn quota_fits_300_restarted_nodes_and_100_000_agents_on_one() {
         let mut test_node = TestNode::new(NodeAgents::new()).await;
         let all = names(0..600);
@@ -478,7 +478,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    #[ignore = "second tier: takes long"]
+    #[ignore = "takes long"]
     async fn flood_of_new_nodes_is_trimmed_and_gossip_continues() {
         let mut pair = NodePair::new().await;
         // Each learns of different nodes, and so has much to offer that exceeds the other's quota.
@@ -501,7 +501,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    #[ignore = "second tier: takes long"]
+    #[ignore = "takes long"]
     async fn flood_of_new_keys_is_trimmed_until_their_nodes_expire() {
         let mut pair = NodePair::new().await;
         let hostile_nodes = names(0..3);

@@ -12,7 +12,7 @@ use crate::support::launch;
 const GUIDE: &str = include_str!("../../../../../docs/guides/wildcard-certificates.md");
 
 #[test]
-#[ignore = "second tier: needs acme.sh"]
+#[ignore = "needs acme.sh"]
 fn the_hook_of_the_manual_gets_a_wildcard() {
     let Some(installed) = std::env::var_os("EVENKEEL_ACME_SH") else {
         skip!("EVENKEEL_ACME_SH does not name the folder of acme.sh")

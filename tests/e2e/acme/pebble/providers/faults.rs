@@ -28,7 +28,7 @@ fn with_each_provider(test: impl Fn(&World, &Mock) + Sync) {
 
 /// certbot/certbot#8994
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn a_record_whose_response_was_lost_is_neither_an_error_nor_added_twice() {
     with_each_provider(|world, mock| {
         let before = mock.records();
@@ -41,7 +41,7 @@ fn a_record_whose_response_was_lost_is_neither_an_error_nor_added_twice() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn no_request_is_sent_while_a_rate_limit_lasts() {
     with_each_provider(|world, mock| {
         let rejected = || mock.requests().iter().filter(|one| one["status"] == 429).count();
@@ -69,7 +69,7 @@ fn no_request_is_sent_while_a_rate_limit_lasts() {
 
 /// cert-manager/cert-manager#1655
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn an_outage_changes_no_record_and_its_error_page_shows_no_secret() {
     with_each_provider(|world, mock| {
         let before = mock.records();
@@ -84,7 +84,7 @@ fn an_outage_changes_no_record_and_its_error_page_shows_no_secret() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn the_record_of_a_crashed_process_is_removed_whether_or_not_its_order_goes_on() {
     with_each_provider(|world, mock| {
         let before = mock.records();
@@ -109,7 +109,7 @@ fn the_record_of_a_crashed_process_is_removed_whether_or_not_its_order_goes_on()
 
 /// acmesh-official/acme.sh#2037
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn a_record_that_could_not_be_removed_is_removed_later() {
     with_pebble(&USUAL, |world| {
         let mock = Mock::start("cloudflare");

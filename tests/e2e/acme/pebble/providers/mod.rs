@@ -63,38 +63,38 @@ fn assert_issues_and_keeps_other_records(provider: &'static str) {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn cloudflare() {
     assert_issues_and_keeps_other_records("cloudflare");
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn desec() {
     assert_issues_and_keeps_other_records("desec");
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn digitalocean() {
     assert_issues_and_keeps_other_records("digitalocean");
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn porkbun() {
     assert_issues_and_keeps_other_records("porkbun");
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn httpreq() {
     assert_issues_and_keeps_other_records("httpreq");
 }
 
 /// caddy-dns/duckdns#7, go-acme/lego#600
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn duckdns_gives_its_one_value_to_one_order_at_a_time_and_keeps_the_address() {
     with_pebble(&USUAL, |world| {
         let mock = Mock::start("duckdns");
@@ -108,7 +108,7 @@ fn duckdns_gives_its_one_value_to_one_order_at_a_time_and_keeps_the_address() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn the_longest_zone_gets_the_record() {
     with_pebble(&USUAL, |world| {
         for provider in ["cloudflare", "desec", "digitalocean"] {
@@ -134,7 +134,7 @@ fn the_longest_zone_gets_the_record() {
 
 /// go-acme/lego#831
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn cloudflare_shows_an_international_zone_in_unicode() {
     const ZONE: &str = "xn--bcher-kva.example.com";
 
@@ -150,7 +150,7 @@ fn cloudflare_shows_an_international_zone_in_unicode() {
 
 /// acmesh-official/acme.sh#2398
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn check_says_what_the_credentials_lack_and_orders_nothing() {
     const READ: &str = "read-token-2d41";
     const BLIND: &str = "blind-token-90aa";
@@ -203,7 +203,7 @@ fn check_says_what_the_credentials_lack_and_orders_nothing() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn a_corrected_token_takes_effect_with_a_reload_and_is_never_shown() {
     with_pebble(&USUAL, |world| {
         let mock = Mock::start("duckdns");
@@ -225,7 +225,7 @@ fn a_corrected_token_takes_effect_with_a_reload_and_is_never_shown() {
 }
 
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn twenty_sites_share_one_certificate() {
     with_pebble(&USUAL, |world| {
         let mock = Mock::start("cloudflare");

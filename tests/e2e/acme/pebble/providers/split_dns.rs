@@ -25,7 +25,7 @@ fn name_server(dir: &TempDir, address: &str, zones: &[(&str, &str)]) -> External
 
 /// home-assistant/addons#4439
 #[test]
-#[ignore = "second tier: needs dig"]
+#[ignore = "needs dig"]
 fn the_propagation_is_confirmed_by_the_public_servers() {
     with_pebble(&USUAL, |world| {
         let dirs = [TempDir::new(), TempDir::new()];

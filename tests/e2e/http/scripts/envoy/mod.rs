@@ -31,7 +31,7 @@ fn each_method_behaves_as_in_envoy() {
 
 /// A pair is recorded only by how it differs from the sum of its steps.
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn pairs_of_methods_behave_as_in_envoy() {
     let mut proxy = Proxy::start();
     let steps = proxy.lines("/steps");

@@ -92,7 +92,7 @@ fn a_slow_script_is_named_with_the_pool_that_it_chooses() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_script_that_computes_saturates_its_worker() {
     let server = Server::working(ok);
     let dir = TempDir::new();

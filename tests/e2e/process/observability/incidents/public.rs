@@ -7,7 +7,7 @@ use crate::process::helpers::run_cli_on;
 
 /// <https://github.com/traefik/traefik/issues/7050>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn reload_loses_host() {
     let server = Server::working(ok);
     let config = |hosts| {
@@ -27,7 +27,7 @@ fn reload_loses_host() {
 
 /// <https://github.com/benedict-armstrong/presio/pull/63>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn rate_limit_of_target() {
     let server = Server::broken(|_| response(429, ""));
     Incident::simple(server.config()).expect(&["the application's 429", "X-Forwarded-For"]);
@@ -35,7 +35,7 @@ fn rate_limit_of_target() {
 
 /// <https://github.com/haproxy/haproxy/issues/2330>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn probe_404() {
     let server =
         Server::broken(|head| response(if head.contains("/healthz") { 404 } else { 200 }, ""));
@@ -48,7 +48,7 @@ fn probe_404() {
 
 /// <https://github.com/laravel/framework/issues/11693>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn php_socket_missing() {
     let dir = TempDir::new();
     let socket = format!("unix:{}/php5.sock", dir.path().display());
@@ -61,7 +61,7 @@ fn php_socket_missing() {
 
 /// <https://github.com/NginxProxyManager/nginx-proxy-manager/issues/641>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn reload_wrong_port() {
     let server = Server::working(ok);
     let closed = reserve_port();
@@ -73,7 +73,7 @@ fn reload_wrong_port() {
 
 /// <https://github.com/caddyserver/caddy/issues/2883>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn tls_to_plain_target() {
     let server = Server::working(ok);
     Incident::simple(server.config().pool("tls.verify = false"))
@@ -82,7 +82,7 @@ fn tls_to_plain_target() {
 
 /// <https://github.com/traefik/traefik/issues/1112>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn prefix_not_stripped() {
     let server = Server::broken(|_| response(404, ""));
     let requests = [request("/wiki/", "")];
@@ -91,7 +91,7 @@ fn prefix_not_stripped() {
 
 /// <https://github.com/helm/charts/issues/20186>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn redis_probe_password() {
     let server = Server::broken(|_| "-NOAUTH Authentication required.\r\n".into());
     Incident::simple(Config::tcp().target(server.addr).pool("health.check = 'redis'"))
@@ -100,7 +100,7 @@ fn redis_probe_password() {
 
 /// <https://github.com/traefik/traefik/issues/5838>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn assets_outside_prefix() {
     let server = Server::working(ok);
     let config = server.config().without_default_pool().route("path = '/app/**'", "pool = 'app'");
@@ -110,7 +110,7 @@ fn assets_outside_prefix() {
 
 /// <https://github.com/akveo/ngx-admin/issues/5649>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn spa_deep_links() {
     let dir = TempDir::new();
     dir.write("index.html", "app");
@@ -122,7 +122,7 @@ fn spa_deep_links() {
 
 /// <https://github.com/kubernetes/ingress-nginx/issues/6156>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn one_slow_target() {
     let server = Server::working(ok);
     let slow = Server::broken(|_| ok_after(1_500));
@@ -132,7 +132,7 @@ fn one_slow_target() {
 
 /// <https://github.com/traefik/traefik/issues/3906>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn target_certificate_name() {
     let server = Server::working(ok);
     let authority = TestCa::new("targets");
@@ -146,7 +146,7 @@ fn target_certificate_name() {
 
 /// <https://github.com/certbot/certbot/issues/5905>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn https_redirect_behind_cdn() {
     let server = Server::working(ok);
     let config = server.config().route("path = '/**'", "redirect.to = 'https://{host}{path}'");
@@ -158,7 +158,7 @@ fn https_redirect_behind_cdn() {
 
 /// <https://github.com/markjaquith/cache-buddy/issues/10>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn response_head_large() {
     let server =
         Server::broken(|_| response(200, &format!("set-cookie: s={}\r\n", "x".repeat(70_000))));
@@ -168,7 +168,7 @@ fn response_head_large() {
 
 /// <https://github.com/traefik/traefik/issues/4547>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn allow_list_behind_proxy() {
     let server = Server::working(ok);
     let config = server.config().route("path = '/**'", "pool = 'app'\nallow = ['198.51.100.0/24']");
@@ -180,7 +180,7 @@ fn allow_list_behind_proxy() {
 
 /// <https://github.com/PicPeak/picpeak/issues/591>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn request_cookies_large() {
     let server = Server::working(ok);
     let cookie = format!("cookie: s={}\r\n", "x".repeat(20_000));
@@ -190,7 +190,7 @@ fn request_cookies_large() {
 
 /// <https://github.com/emissary-ingress/emissary/issues/1384>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn pool_overflow() {
     let server = Server::broken(|_| ok_after(700));
     Incident::simple(server.config().pool("limits = { connections = 1, pending = 1 }"))
@@ -199,7 +199,7 @@ fn pool_overflow() {
 
 /// <https://github.com/netdata/netdata/issues/11822>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn proxy_header_required() {
     let server = Server::working(ok);
     let config = server.config().listener("proxy_protocol = 'require'\ntrusted = ['127.0.0.1']");
@@ -211,7 +211,7 @@ fn proxy_header_required() {
 
 /// <https://github.com/istio/istio/issues/35378>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn http2_to_http1() {
     let server = Server::working(ok);
     let incident = Incident::start(server.config(), &[request("/", "")]).warm_up();
@@ -222,7 +222,7 @@ fn http2_to_http1() {
 
 /// <https://github.com/evertramos/nginx-proxy-automation/issues/81>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn upload_limit_of_target() {
     let server = Server::broken(|_| response(413, ""));
     Incident::simple(server.config())
@@ -231,7 +231,7 @@ fn upload_limit_of_target() {
 
 /// <https://github.com/caddyserver/caddy/issues/3338>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn deploy_wrong_host() {
     let server = Server::working(ok);
     let release = Server::broken(|_| response(404, ""));
@@ -243,7 +243,7 @@ fn deploy_wrong_host() {
 
 /// <https://github.com/kubernetes/ingress-nginx/issues/8685>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn plain_to_tls_target() {
     let server = Server::working(ok);
     let tls = TlsTerminator::start(server.addr, &TestCa::new("targets").issue(&["app.test"]));
@@ -252,7 +252,7 @@ fn plain_to_tls_target() {
 
 /// <https://github.com/nginx-proxy/nginx-proxy/issues/422>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn app_ignores_forwarded_proto() {
     let server = Server::broken(|_| response(301, "location: https://shop.test/\r\n"));
     let config = server.config().listener("http.trust_forwarded = ['127.0.0.1']");
@@ -262,7 +262,7 @@ fn app_ignores_forwarded_proto() {
 
 /// <https://github.com/helm/charts/issues/8355>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn login_loop_no_affinity() {
     let server = Server::broken(|head| {
         let to = if head.starts_with("GET /login") { "/account" } else { "/login" };
@@ -274,7 +274,7 @@ fn login_loop_no_affinity() {
 
 /// <https://github.com/openresty/lua-resty-upload/issues/27>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn upload_limit() {
     let server = Server::working(ok);
     let upload = request("/upload", "content-length: 100000\r\n").replace("GET", "POST");
@@ -285,7 +285,7 @@ fn upload_limit() {
 
 /// <https://github.com/akvo/akvo-provisioning/issues/195>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn report_timeout() {
     let server = Server::broken(|head| ok_after(if head.contains("/reports") { 5_000 } else { 0 }));
     let requests = [request("/", ""), request("/reports/1", "")];
@@ -298,7 +298,7 @@ fn report_timeout() {
 
 /// <https://github.com/haproxy/haproxy/issues/2677>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn deploy_double_chunked() {
     let server = Server::working(ok);
     let release = Server::working(|_| response(200, &"transfer-encoding: chunked\r\n".repeat(2)));
@@ -311,7 +311,7 @@ fn deploy_double_chunked() {
 
 /// <https://github.com/haproxy/haproxy/issues/830>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn one_target_404() {
     let [server, empty] = [Server::working(ok), Server::broken(|_| response(404, ""))];
     let config = server.config().target(empty.addr).pool("algorithm = 'round-robin'");
@@ -321,7 +321,7 @@ fn one_target_404() {
 
 /// <https://github.com/tiangolo/meinheld-gunicorn-flask-docker/issues/24>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn worker_killed() {
     let server =
         Server::broken(|head| if head.contains("/export") { String::new() } else { ok(head) });
@@ -331,7 +331,7 @@ fn worker_killed() {
 
 /// <https://github.com/thomseddon/traefik-forward-auth/issues/46>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn auth_service_hangs() {
     let [server, service] = [Server::working(ok), Server::broken(|_| ok_after(9_000))];
     let config = server.config().route("path = '/**'", "pool = 'app'\nforward_auth.pool = 'auth'");
@@ -344,7 +344,7 @@ fn auth_service_hangs() {
 
 /// <https://github.com/ZoeyVid/NPMplus/issues/1314>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn listener_full() {
     let server = Server::broken(|_| ok_after(3_000));
     Incident::simple(server.config().listener("max_connections = 2"))
@@ -353,7 +353,7 @@ fn listener_full() {
 
 /// <https://github.com/magento/magento-cloud-docker/issues/295>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn proxy_to_itself() {
     let server = Server::working(ok);
     let incident = Incident::simple(server.config()).warm_up();
@@ -364,7 +364,7 @@ fn proxy_to_itself() {
 
 /// <https://github.com/haproxy/haproxy/issues/2211>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn target_left_disabled() {
     let server = Server::working(ok);
     let incident = Incident::simple(server.config());
@@ -378,7 +378,7 @@ fn target_left_disabled() {
 /// <https://github.com/patroni/patroni/issues/820> and
 /// <https://github.com/kubernetes/ingress-nginx/issues/2917>
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn idle_connections_are_cut() {
     let origin = Origin::start("a");
     let upgrade = request("/", "upgrade: echo\r\n").replace("close", "upgrade");

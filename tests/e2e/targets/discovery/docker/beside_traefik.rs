@@ -217,7 +217,7 @@ impl Pair {
 }
 
 #[test]
-#[ignore = "second tier: needs traefik"]
+#[ignore = "needs traefik"]
 fn nothing_is_served_that_traefik_denies() {
     need!("traefik");
     let origin = path_echo();

@@ -138,7 +138,7 @@ fn all_callers_are_served(registry: &Registry) {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_freed_permit_is_never_missed() {
     in_any_order(
         "targets = [{ address = \"10.0.0.1:1\", max_connections = 1 }]",
@@ -151,7 +151,7 @@ fn a_freed_permit_is_never_missed() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_cancelled_waiter_does_not_consume_a_wakeup() {
     in_any_order("targets = [{ address = \"10.0.0.1:1\", max_connections = 1 }]", |registry| {
         scope(|scope| {
@@ -170,7 +170,7 @@ fn a_cancelled_waiter_does_not_consume_a_wakeup() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_wakeup_for_an_already_tried_target_is_passed_on() {
     let two = "targets = [{ address = \"10.0.0.1:1\", max_connections = 1 }, { address = \"10.0.0.1:2\", max_connections = 1 }]";
     in_any_order(two, |registry| {
@@ -190,7 +190,7 @@ fn a_wakeup_for_an_already_tried_target_is_passed_on() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn waiters_see_a_new_target() {
     in_any_order("targets = [{ address = \"10.0.0.1:1\", max_connections = 1 }]", |registry| {
         let held = take(registry, 0, &TriedTargets::default()).unwrap();
@@ -255,7 +255,7 @@ fn a_half_open_target_gets_no_more_requests_than_trials() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_full_queue_rejects_new_requests_and_keeps_its_waiters() {
     let one =
         "targets = [{ address = \"10.0.0.1:1\", max_connections = 1 }]\nlimits = { pending = 1 }";
@@ -278,7 +278,7 @@ fn a_full_queue_rejects_new_requests_and_keeps_its_waiters() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn a_rejected_request_never_holds_a_route_permit() {
     in_any_order("targets = [\"127.0.0.1:1\"]", |_| {
         let places = Arc::new(crate::access::limits::ConcurrencyLimit::default());
@@ -293,7 +293,7 @@ fn a_rejected_request_never_holds_a_route_permit() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn raising_an_adaptive_limit_wakes_waiters() {
     in_any_order(
         "targets = [\"127.0.0.1:1\"]\nlimits = { adaptive = true, pending = 2 }",

@@ -42,7 +42,7 @@ fn text(length: usize) -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn every_framing_can_be_compressed_for_every_client() {
     for coding in CODINGS {
         for size in [100, 5_000, 200_000] {

@@ -54,7 +54,7 @@ async fn send_request(client: &SendRequest<bytes::Bytes>, method: &str) -> Resul
 /// Here each one either gets a response, or is rejected before any target has seen it, in a way
 /// that lets the client retry.
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn no_request_is_lost_around_drains() {
     let mut random = SplitMix64::new(4);
     let all = Rc::new(Cell::new(0));

@@ -21,7 +21,7 @@ fn plans(mbit_per_second: u64, round_trip_ms: u64) -> impl Iterator<Item = Plan>
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn every_transfer_gets_its_share_and_a_small_one_goes_first() {
     for (mbit, count, max_gap_ms) in [(1, 16, 1500), (1, 200, 8000), (20, 5, 300), (20, 60, 800)] {
         for plan in plans(mbit, 40) {
@@ -59,7 +59,7 @@ fn a_flood_of_small_transfers_does_not_stop_a_large_one() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn pings_behind_a_long_queue_neither_time_out_nor_inflate_windows() {
     for plan in plans(1, 40) {
         // The proxy holds data for half a minute.
@@ -91,7 +91,7 @@ fn one_transfer_fills_a_distant_line() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn paused_transfers_do_not_slow_down_another() {
     // They pause at once, or after their windows have grown.
     for pause_at in [0, 2 * MIB] {
@@ -149,7 +149,7 @@ fn a_window_shrinks_when_its_reader_slows_down() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn slow_readers_give_up_memory_when_the_tunnel_has_too_much_unread() {
     let mut line = Line::new(plans(100, 40).next().unwrap());
     for _ in 0..100 {

@@ -211,7 +211,7 @@ fn run_exchange(seed: u64, streams: usize, max: u64, limits: MuxLimits) {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn every_byte_arrives_once_in_order_without_lost_wakeups() {
     let tight =
         MuxLimits { queued_bytes: 20_000, received_bytes: 50_000, streams: 20, ..ACCEPTING };

@@ -163,7 +163,7 @@ fn summary(response: &Response) -> String {
 }
 
 #[test]
-#[ignore = "second tier: needs traefik"]
+#[ignore = "needs traefik"]
 fn middlewares_have_the_same_effect() {
     need!("traefik");
     let app = target("app");
@@ -203,7 +203,7 @@ fn middlewares_have_the_same_effect() {
 }
 
 #[test]
-#[ignore = "second tier: needs traefik"]
+#[ignore = "needs traefik"]
 fn the_same_router_wins() {
     need!("traefik");
     let names = ["a", "b", "c", "d"];
@@ -257,7 +257,7 @@ fn the_same_router_wins() {
 }
 
 #[test]
-#[ignore = "second tier: needs traefik"]
+#[ignore = "needs traefik"]
 fn cookies_and_probes_select_the_same_targets() {
     need!("traefik");
     let names = ["a", "b", "c"];
@@ -294,7 +294,7 @@ fn cookies_and_probes_select_the_same_targets() {
 }
 
 #[test]
-#[ignore = "second tier: needs traefik"]
+#[ignore = "needs traefik"]
 fn limits_reject_the_same_requests() {
     need!("traefik");
     let app = Origin::start("app");

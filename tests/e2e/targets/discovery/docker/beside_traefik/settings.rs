@@ -32,7 +32,7 @@ pub(super) fn of_traefik(settings: &[(&str, &str)]) -> (String, String) {
 }
 
 #[test]
-#[ignore = "second tier: needs traefik"]
+#[ignore = "needs traefik"]
 fn files_defaults_and_entry_points_work_as_in_traefik() {
     need!("traefik");
     let [nas, app] = ["nas", "app"].map(Origin::start);

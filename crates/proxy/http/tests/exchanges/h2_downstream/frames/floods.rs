@@ -45,7 +45,7 @@ fn flood(name: &str, mut next: impl FnMut(u32) -> Vec<u8>) {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn each_flood_closes_with_its_reason_and_others_are_served() {
     let post = |number: u32| frame(HEADERS, END_HEADERS, 2 * number + 1, POST);
     flood("ping-flood", |_| frame(PING, 0, 0, [0; 8]));
@@ -69,7 +69,7 @@ fn each_flood_closes_with_its_reason_and_others_are_served() {
 
 /// Rapid reset, and ways to make the server reset streams ("MadeYouReset").
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn reset_floods_close_the_connection_with_their_reason() {
     let post = |number: u32| frame(HEADERS, END_HEADERS, 2 * number + 1, POST);
     let given_up = |number, second: Vec<u8>| [post(number), second].concat();
@@ -158,7 +158,7 @@ fn a_window_that_opens_byte_by_byte_is_no_progress() {
 }
 
 #[test]
-#[ignore = "second tier: takes long"]
+#[ignore = "takes long"]
 fn ten_thousand_idle_connections_time_out() {
     run_scenario(&format!("{ONE_TARGET}{H2C}"), async |world| {
         let mut idle = Vec::new();
