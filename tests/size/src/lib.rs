@@ -1,6 +1,6 @@
 //! Chooses how often a long test repeats its steps.
 //!
-//! Owns: the variable `EVENKEEL_FULL_SIZE`, which `.ci/run --full` sets.
+//! Owns: the variable `EVENKEEL_FULL_SIZE`, which `.ci/full` sets.
 //!
 //! Does not know: any other crate, so that the unit tests of every crate can use it.
 

@@ -23,11 +23,9 @@ const FORBIDDEN_WORDS: &[(&str, &str, &str)] = &[
 const MAX_FILE_LINES: usize = 800;
 /// The most Rust files in a folder. The aim is about 15.
 const MAX_FOLDER_FILES: usize = 20;
-/// The command that newcomers type, and the same with the second tier for continuous integration.
-const TEST_COMMANDS: [(&str, &str); 2] = [
-    ("README.md", "cargo test --workspace"),
-    (".ci/run", "cargo test --workspace -- --include-ignored"),
-];
+/// The command that newcomers type, which continuous integration must run too.
+const TEST_COMMANDS: [(&str, &str); 2] =
+    [("README.md", "cargo test"), (".ci/run", "cargo test --no-fail-fast")];
 /// What may stand before the name of an item or a variant.
 const ITEM_PREFIXES: &[&str] =
     &["fn", "struct", "enum", "trait", "mod", "type", "const", "static", "{", ",", ")"];
@@ -236,9 +234,9 @@ mod tests {
 
     #[test]
     fn readme_and_ci_use_the_same_test_command() {
-        let first_tier = "step \"tests\" cargo test --workspace";
+        let first_tier = "step \"tests\" cargo test";
         assert!(found("README.md", first_tier).is_empty());
-        assert!(found(".ci/run", &format!("{first_tier} -- --include-ignored")).is_empty());
+        assert!(found(".ci/run", &format!("{first_tier} --no-fail-fast")).is_empty());
         assert_eq!(found(".ci/run", first_tier), [".ci/run command"]);
         assert_eq!(found("README.md", "cargo test --workspace --all"), ["README.md command"]);
         assert!(found("docs/a.md", "").is_empty());
