@@ -141,7 +141,6 @@ fn damaged(random: &mut SplitMix64, label: &str) -> String {
 }
 
 #[test]
-#[ignore = "takes long"]
 #[allow(clippy::disallowed_methods, reason = "it sets only the length of the test")]
 fn damaging_one_label_of_a_guarded_route_admits_no_more() {
     let file = load(FILE, "test", &EmptySource).unwrap();
