@@ -71,12 +71,7 @@ impl RoutingState {
             list.insert(name.clone(), built);
         }
         let endpoints = endpoint_pools(&pools);
-        let endpoint_guards = match self.last.listeners.values().next() {
-            Some(view) if Arc::ptr_eq(&self.last.config, &self.config) => {
-                view.endpoint_guards.clone()
-            }
-            _ => self.config.endpoint_guards().map(Arc::new),
-        };
+        let endpoint_guards = self.endpoint_guards();
         let mut before = std::mem::take(&mut self.compiled);
         let mut listeners = HashMap::with_capacity(self.config.listeners.len());
         let mut certificates = self.certificates.listeners().iter().peekable();
@@ -119,6 +114,16 @@ impl RoutingState {
             logins: self.logins.clone(),
             certificates: self.certificates.clone(),
             in_service: std::sync::OnceLock::new(),
+        }
+    }
+
+    /// Agents come and go far more often than the configuration changes, so the last result is reused.
+    fn endpoint_guards(&self) -> Option<Arc<evenkeel_config::EndpointGuards>> {
+        match self.last.listeners.values().next() {
+            Some(view) if Arc::ptr_eq(&self.last.config, &self.config) => {
+                view.endpoint_guards.clone()
+            }
+            _ => self.config.endpoint_guards().map(Arc::new),
         }
     }
 }
