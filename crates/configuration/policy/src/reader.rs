@@ -6,6 +6,7 @@ use std::sync::Arc;
 use evenkeel_route::PathPattern;
 use evenkeel_types::{PoolName, Regex};
 
+use crate::Role;
 use crate::action;
 use crate::action::Action;
 use crate::conditions::WHEN;
@@ -21,7 +22,6 @@ use crate::route_keys::{Policies, ROUTE, RouteKeys};
 use crate::routes::Route;
 use crate::shadowing;
 use crate::site_members::{self, Inheritance, Sites};
-use crate::{Authentication, Role};
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::prelude::*;
 use evenkeel_schema::read::{TableCache, TableKey};
@@ -262,7 +262,7 @@ fn hint_at_late_limit_key(route: &Route, reader: &RouteReader<'_>, jwt: Option<&
     let effective = route.policies.effective(jwt);
 
     if (reader.has(ROUTE.rate_limit) || reader.has(ROUTE.scripts))
-        && effective.authentications().any(|kind| kind != Authentication::Custom)
+        && effective.checks_credentials()
         && !effective.is_credential(name)
         && !effective.identity_headers().any(|verified| verified == &**name)
         && route.policies.scripts.iter().any(|script| script.code.program.mentions(name))

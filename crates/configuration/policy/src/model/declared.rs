@@ -65,6 +65,11 @@ impl<'p> Effective<'p> {
         self.active().any(|policy| matches!(policy.role(), Role::Guard | Role::Privacy))
     }
 
+    /// Whether a guard verifies credentials or asks a service, so that a client could guess them.
+    pub fn checks_credentials(self) -> bool {
+        self.authentications().any(|kind| kind != Authentication::Custom)
+    }
+
     /// Whether a script, a filter or a service may set any header.
     pub fn has_custom_guard(self) -> bool {
         self.authentications().any(|kind| kind == Authentication::Custom)

@@ -1,7 +1,7 @@
 //! `rate_limit` of a listener and of a route. A limit is applied as soon as its key is verified, so
 //! limits have four places in the chain.
 
-use evenkeel_config::{Authentication, ClientKey, HeaderPatterns, HeaderUse, RateLimit};
+use evenkeel_config::{ClientKey, HeaderPatterns, HeaderUse, RateLimit};
 use evenkeel_http1::{FieldKind, FieldKinds, Head};
 use evenkeel_rate_limit::RateLimitKey;
 use evenkeel_state::{ExportedRateLimit, FilterScope, RateLimiter, uptime};
@@ -135,8 +135,7 @@ impl Limit {
     }
 
     fn with_limiter(scope: &'static str, limiter: RateLimiter, ctx: &CompileContext<'_>) -> Self {
-        let protects_credentials =
-            ctx.effective().authentications().any(|kind| kind != Authentication::Custom);
+        let protects_credentials = ctx.effective().checks_credentials();
         Self { stage: Stage::of(limiter.by(), ctx), protects_credentials, scope, limiter }
     }
 
@@ -153,8 +152,12 @@ impl Limit {
 
         // Without the header, a script may still name the user. So the budget of the address decides now
         // only where a client could guess credentials.
+        if !self.protects_credentials {
+            return Ok(());
+        }
+
         let address = budget::client_key(&self.limiter, ctx, head, state);
-        if self.protects_credentials && self.limiter.left(address, uptime()).is_err() {
+        if self.limiter.left(address, uptime()).is_err() {
             return self.charge(ctx, head, state);
         }
         Ok(())
