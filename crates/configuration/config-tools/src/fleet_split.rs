@@ -33,9 +33,7 @@ pub fn split_for_fleet(texts: &[&str]) -> Result<FleetSplit, EditError> {
     let parsed: Result<Vec<DocumentMut>, _> = texts.iter().map(|text| text.parse()).collect();
     let files = parsed.map_err(|error| EditError::Syntax(error.to_string()))?;
 
-    let snippets = files.iter().filter_map(|file| file.get(SNIPPET)?.as_table_like());
-    let local_snippets: Vec<&str> = snippets
-        .flat_map(TableLike::iter)
+    let local_snippets: Vec<&str> = snippets_in(&files)
         .filter_map(|(name, snippet)| runs_command(snippet, &[]).then_some(name))
         .collect();
 
@@ -93,8 +91,7 @@ impl Words {
             }
         }
 
-        let snippets = files.iter().filter_map(|file| file.get(SNIPPET)?.as_table_like());
-        for (name, snippet) in snippets.flat_map(TableLike::iter) {
+        for (name, snippet) in snippets_in(files) {
             if words.values.contains(name) {
                 words.visit_item(snippet);
             }
@@ -117,6 +114,10 @@ impl<'d> Visit<'d> for Words {
     fn visit_string(&mut self, text: &'d Formatted<String>) {
         self.values.insert(text.value().trim_start_matches("list:").to_owned());
     }
+}
+
+fn snippets_in(files: &[DocumentMut]) -> impl Iterator<Item = (&str, &Item)> {
+    files.iter().filter_map(|file| file.get(SNIPPET)?.as_table_like()).flat_map(TableLike::iter)
 }
 
 fn take_shared(file: &mut DocumentMut, kept: &Words, local_snippets: &[&str]) -> DocumentMut {
