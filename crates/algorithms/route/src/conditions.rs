@@ -22,8 +22,8 @@ pub struct RouteConditions {
     /// Among routes with the same host and path, the highest rank wins. `None`: the number of
     /// further conditions.
     pub rank: Option<u16>,
-    /// Its path `/**` wins over an earlier route that is equally specific. The routes of a site need
-    /// this, because the site itself comes first and matches any path.
+    /// The route's path `/**` wins over an earlier route that is equally specific. The routes of a
+    /// site need this, because the site itself comes first and matches any path.
     pub overrides_default: bool,
     /// The host; `None`: any.
     pub host: Option<HostPattern>,
@@ -283,7 +283,7 @@ impl RouteConditions {
     }
 
     /// The form that all spellings of these [expanded](Self::expanded) conditions have in common.
-    /// It has nothing that only decides their precedence.
+    /// The fields that only decide precedence are reset.
     #[must_use]
     pub fn normalized(&self) -> Self {
         let mut normal = Self { order: None, rank: None, overrides_default: false, ..self.clone() };

@@ -309,8 +309,8 @@ impl PathPattern {
         selected.any(is_wanted)
     }
 
-    /// Whether it matches everything in this folder, whose path ends with a slash. A regular expression
-    /// must do so evidently, by ending in `.*`.
+    /// Whether the pattern matches everything in this folder, whose path ends with a slash. A regular
+    /// expression must do so evidently, by ending in `.*`.
     pub fn matches_all_in(&self, folder: &str) -> bool {
         let has_open_end = match self.regex.as_ref().map(Regex::as_str) {
             Some(text) => {
@@ -322,7 +322,7 @@ impl PathPattern {
         self.list.is_empty() && has_open_end && self.matches(folder)
     }
 
-    /// Whether it matches a path that a server may read `path` as.
+    /// Whether the pattern matches a path that a server may read `path` as.
     pub fn matches_any_reading(&self, path: &str) -> bool {
         let Ok(path) = RequestPath::parse(path, true) else { return true };
         let Ok(variants) = path.variants() else { return true };

@@ -51,7 +51,7 @@ pub(crate) struct UsedConditions {
 /// The first route with certain normalized conditions.
 struct FirstUse {
     position: Position,
-    /// Its conditions, if they differ from the normalized ones.
+    /// The route's conditions, if they differ from the normalized ones.
     written: Option<Box<RouteConditions>>,
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct Ejection {
 struct ConsecutiveErrors {
     count: u64,
     since: Duration,
-    /// They are not due to one client or one page.
+    /// The errors are not due to one client or one page.
     is_confirmed: bool,
 }
 

@@ -16,9 +16,9 @@ use crate::short_forms::long_form;
 /// What happens to a table whose last key a patch removes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EmptiedTable {
-    /// It stays, with its defaults. The API does this for routes.
+    /// The table stays, with its defaults. The API does this for routes.
     Keep,
-    /// It is removed too. The API does this for sites.
+    /// The table is removed too. The API does this for sites.
     Remove,
 }
 

@@ -1,4 +1,4 @@
-//! Hints at guards whose effect depends on more than their own listener's routes.
+//! Hints at guarded responses that a header rule of a route or its listener lets a CDN share.
 
 use crate::Listener;
 use evenkeel_schema::prelude::*;

@@ -60,7 +60,7 @@ struct Place {
     is_in_list: bool,
     /// A hash of the names of the members on the way; `None` outside of all objects.
     path: Option<u64>,
-    /// That of the outermost member.
+    /// The role of the outermost member.
     role: Role,
     /// Whether the outermost object is one of a list.
     is_in_record: bool,

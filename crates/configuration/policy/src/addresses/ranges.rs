@@ -20,7 +20,7 @@ pub struct AddressRanges {
     entries: usize,
     skipped_lines: usize,
     first_skipped: Option<ListError>,
-    /// For each URL, that of its last copy with entries.
+    /// For each URL, the shape of its last copy with entries.
     shapes: Vec<Option<ListShape>>,
 }
 
@@ -53,7 +53,7 @@ pub enum ListError {
 /// What a file or a URL had at one time.
 #[derive(Debug, Default)]
 pub struct ListCopy {
-    /// Its addresses.
+    /// The addresses in the copy.
     pub ranges: AddressRanges,
     shape: ListShape,
 }

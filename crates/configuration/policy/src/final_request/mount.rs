@@ -144,7 +144,7 @@ impl Route {
 }
 
 impl PathEntry<'_> {
-    /// Whether it names no particular path, or matches every request that `site` sends to its
+    /// Whether the entry names no particular path, or matches every request that `site` sends to its
     /// destination, as `/app/**` does if the site adds `/app`.
     pub(super) fn closes_all_of(self, site: &Route) -> bool {
         let Some(pattern) = self.pattern else { return true };

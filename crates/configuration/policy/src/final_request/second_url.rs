@@ -9,7 +9,7 @@ use crate::{Action, Route};
 type HeaderRule = (Box<str>, Template);
 
 impl Route {
-    /// Whether it offers nothing beyond what `request` gets through `taken`.
+    /// Whether this route offers nothing beyond what `request` gets through `taken`.
     pub(super) fn offers_same_as(&self, taken: &Self, request: &dyn Request) -> bool {
         if self.adds_listing_to(taken) {
             return false;
