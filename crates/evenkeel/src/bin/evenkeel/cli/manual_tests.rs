@@ -1,5 +1,6 @@
 //! Tests of the manual: its commands parse, its links resolve, and it builds as a site.
 
+use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -71,7 +72,7 @@ fn pages() -> Vec<(PathBuf, Page)> {
 }
 
 /// The links for whose file and anchor `exists` does not hold, if the pages are in this folder.
-fn broken_links(top: &Path, exists: impl Fn(&Path, Option<&str>) -> bool) -> Vec<String> {
+fn broken_links(top: &Path, mut exists: impl FnMut(&Path, Option<&str>) -> bool) -> Vec<String> {
     let mut broken = Vec::new();
     for (path, page) in pages() {
         for link in page.links {
@@ -88,10 +89,15 @@ fn broken_links(top: &Path, exists: impl Fn(&Path, Option<&str>) -> bool) -> Vec
 
 #[test]
 fn every_link_leads_to_a_file_and_its_heading() {
+    let mut parsed = HashMap::new();
     let exists = |file: &Path, anchor: Option<&str>| {
-        file.is_file()
-            && anchor
-                .is_none_or(|anchor| Page::read(file).anchors.iter().any(|known| known == anchor))
+        if !file.is_file() {
+            return false;
+        }
+        let Some(anchor) = anchor else { return true };
+
+        let page = parsed.entry(file.canonicalize().unwrap()).or_insert_with(|| Page::read(file));
+        page.anchors.iter().any(|known| known == anchor)
     };
     assert_eq!(broken_links(Path::new(ROOT), exists), [""; 0]);
 }
