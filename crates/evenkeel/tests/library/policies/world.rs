@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use evenkeel::extend::{Decision, Extensions, Filter, Request};
 use evenkeel::prelude::*;
-use evenkeel_testkit::{Client, Response, ScriptedServer, TempDir};
+use evenkeel_testkit::{Client, Response, ScriptedServer, TempDir, TestCa};
 
 /// The ways in which a site can serve its pages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +47,8 @@ impl Content {
 impl World {
     pub(super) fn new() -> Self {
         let dir = TempDir::new();
+        // Without `ca`, each load would parse all authorities of the system for the login provider.
+        dir.write("ca.pem", &TestCa::new("Test").pem());
         dir.write("secret", &"0123456789abcdef".repeat(4));
         dir.write(
             "refusing.lua",
@@ -135,7 +137,7 @@ impl World {
             "admin.bind = 'off'
             workers.count = 2
             script.refusing.file = 'refusing.lua'
-            login.staff = {{ openid = 'http://{refusing}', client_id = 'a', secret.file = 'secret' }}
+            login.staff = {{ openid = 'http://{refusing}', ca = 'ca.pem', client_id = 'a', secret.file = 'secret' }}
             pool.app.targets = ['{http}']
             pool.refusing.targets = ['{refusing}']
             pool.php = {{ targets = ['{php}'], protocol = 'fastcgi' }}
