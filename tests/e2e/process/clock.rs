@@ -126,7 +126,7 @@ fn run_with_clock_jumps(dir: &TempDir, library: &str) {
     let logged = proxy.admin.events().len();
     let mut idle = Client::idle(web);
     let mut socket = WebSocket::connect(web, "/", Duration::from_secs(600)).unwrap();
-    let plan = LoadPlan { connections: 4, pause: Duration::from_millis(1), ..LoadPlan::default() };
+    let plan = LoadPlan { connections: 4, rate: 150, ..LoadPlan::default() };
     let load = Load::start(web, plan);
     for hours in [0_i64, 1, -1, 1, 0] {
         set.write_all_at(&(hours * 3600).to_ne_bytes(), 0).unwrap();

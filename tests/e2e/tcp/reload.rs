@@ -11,6 +11,9 @@ use evenkeel_testkit::{Config, ReadErrorKind, ScriptedServer, Stream, signal, wa
 use crate::support::start;
 use crate::tcp::helpers::{IO_TIMEOUT, connect, exchange_line, line, read_to_end, try_line};
 
+/// How long a client waits between two messages or connections. A reload takes longer.
+const PAUSE: Duration = Duration::from_millis(3);
+
 /// Connections with constant traffic, and a stream of new ones.
 #[derive(Default)]
 struct Traffic {
@@ -36,6 +39,7 @@ impl Traffic {
             if back != word {
                 return Err(format!("round {n} came back changed"));
             }
+            thread::sleep(PAUSE);
         }
         Ok(())
     }
@@ -50,6 +54,7 @@ impl Traffic {
             if try_line(&mut client).map_err(fail)?.is_empty() {
                 return Err(format!("connection {n} was closed"));
             }
+            thread::sleep(PAUSE);
         }
         Ok(())
     }

@@ -64,7 +64,8 @@ fn reloads_replace_a_script_without_losing_a_request() {
         |version| through(&origin, &table(version)).workers(16).add_pool("service", [&service], "");
 
     let proxy = start(config(0));
-    let load = Load::start(proxy.web(), LoadPlan { connections: 8, ..LoadPlan::default() });
+    let load =
+        Load::start(proxy.web(), LoadPlan { connections: 8, rate: 400, ..LoadPlan::default() });
     for version in 1..=5 {
         load.wait_responses(20);
         let plan = proxy.reload(config(version));

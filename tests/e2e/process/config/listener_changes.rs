@@ -182,7 +182,7 @@ fn f21_changing_the_backlog_loses_no_connection() {
         |backlog: usize| config(&origin).bind([&port]).listener(format!("backlog = {backlog}"));
     let proxy = start(with(1024));
     // Every request opens a connection: none may be lost between the old sockets and the new ones.
-    let plan = LoadPlan { connections: 8, keep_alive: false, ..LoadPlan::default() };
+    let plan = LoadPlan { connections: 8, rate: 500, keep_alive: false, ..LoadPlan::default() };
     let load = Load::start(port.addr(), plan);
     let mut kept = Client::idle(port.addr());
     for n in 0..30 {

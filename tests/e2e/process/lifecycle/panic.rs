@@ -22,7 +22,7 @@ fn f34_panic_fails_only_one_request() {
     let methods = vec!["GET", "POST"];
     let load = Load::start(
         web,
-        LoadPlan { connections: 4, methods, body_bytes: 99, ..LoadPlan::default() },
+        LoadPlan { connections: 4, rate: 500, methods, body_bytes: 99, ..LoadPlan::default() },
     );
     load.wait_responses(100);
     for n in 1..=PANICS {

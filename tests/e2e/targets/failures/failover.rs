@@ -29,7 +29,10 @@ fn a_target_that_dies_and_returns_is_found_by_its_probes() {
                 .pool("passive = false")
                 .pool("health = { check = 'tcp', interval = '100ms', timeout = '100ms' }"),
         );
-        let load = Load::start(proxy.web(), LoadPlan { connections: 8, ..LoadPlan::default() });
+        let load = Load::start(
+            proxy.web(),
+            LoadPlan { connections: 8, rate: 1000, ..LoadPlan::default() },
+        );
         load.wait_responses(300);
         for _ in 0..2 {
             a.kill();

@@ -175,6 +175,7 @@ fn f17_when_all_probes_fail_and_servers_work_fail_open_serves() {
     let proxy = start(config.target(&a).target(&b));
     let plan = LoadPlan {
         connections: 6,
+        rate: 400,
         methods: vec!["GET", "POST"],
         body_bytes: 50,
         ..LoadPlan::default()
