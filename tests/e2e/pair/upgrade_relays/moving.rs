@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use evenkeel_test_size::test_size;
 use evenkeel_testkit::{Evenkeel, NewProcess, WAIT_TIMEOUT, wait_until};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -63,7 +64,7 @@ async fn talk(stream: TcpStream, message_bytes: usize, traffic: Arc<Traffic>) ->
 }
 
 #[test]
-fn f22_ten_upgrades_under_a_thousand_busy_connections_lose_no_byte() {
+fn f22_upgrades_under_a_thousand_busy_connections_lose_no_byte() {
     const CONNECTIONS: u64 = 1000;
     evenkeel_net::raise_descriptor_limit().unwrap();
     let proxy = start(config(echo_server()).workers(2));
@@ -92,7 +93,7 @@ fn f22_ten_upgrades_under_a_thousand_busy_connections_lose_no_byte() {
         });
     };
     wait_for_messages();
-    let _serving = upgrade_until_gone(&proxy, 10, wait_for_messages);
+    let _serving = upgrade_until_gone(&proxy, test_size(3, 10), wait_for_messages);
     traffic.is_over.store(true, Relaxed);
     let _streams = clients.join().unwrap_or_else(|_| panic!("{}", proxy.stderr()));
 

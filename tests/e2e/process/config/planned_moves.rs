@@ -1,6 +1,7 @@
 //! What a plan says about requests agrees with `explain` and with clients, before and after.
 
 use evenkeel_admin_api::{Explanation, Plan};
+use evenkeel_test_size::test_size;
 use evenkeel_testkit::{Client, Config, Evenkeel};
 use evenkeel_types::SplitMix64;
 
@@ -80,7 +81,7 @@ fn a_plan_names_all_requests_that_move_and_no_others() {
     let proxy = start(config(&statuses));
     let mut before = actions(&proxy);
 
-    for round in 0..100 {
+    for round in 0..test_size(25, 100) {
         for _ in 0..=random.below(4) {
             statuses[random.below(4) as usize][random.below(4) as usize] =
                 Some(200 + random.below(9)).filter(|status| *status < 203);

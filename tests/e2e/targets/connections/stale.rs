@@ -1,5 +1,6 @@
 //! F08, F09: kept connections that the server has closed, or is closing at this moment.
 
+use evenkeel_test_size::test_size;
 use evenkeel_testkit::{
     ClientJournal, Config, Load, LoadPlan, Origin, OriginJournal, TempDir, reconcile,
 };
@@ -18,7 +19,7 @@ fn f08_idle_connections_that_were_reset_or_closed_are_replaced_silently() {
     let proxy = start(Config::http().workers(1).target(&a).target(&b));
     let web = proxy.web();
     let mut client = ClientJournal::default();
-    let rounds = 60;
+    let rounds = test_size(4 * METHODS.len(), 60);
     for round in 0..rounds {
         // All but the first two requests of a round use kept connections; the first ones of the
         // next round find theirs closed.

@@ -1,5 +1,6 @@
 use std::net::IpAddr;
 
+use evenkeel_test_size::test_size;
 use evenkeel_types::{Reason, SplitMix64};
 use proptest::prelude::*;
 
@@ -173,12 +174,15 @@ fn table_and_definition_agree_at_every_size() {
     for (size, seeds, requests) in
         [(1, 200, 20), (99, 20, 100), (100, 20, 100), (101, 20, 100), (10_000, 1, 200)]
     {
+        let seeds = test_size(u64::div_ceil(seeds, 4), seeds);
         let hits: u64 = (0..seeds).map(|seed| compare_with_spec(seed, size, requests)).sum();
         assert!(hits > 0, "size {size}: no request met a route, so nothing was compared");
     }
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(test_size(64, 256)))]
+
     #[test]
     #[ignore = "takes long"]
     fn table_and_definition_agree(seed: u64, size in 0_u64..40) {

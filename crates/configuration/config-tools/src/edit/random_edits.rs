@@ -2,6 +2,7 @@
 
 use evenkeel_config::edit::{RouteChange, RouteKeys, SavedRoute, WrittenSite, find_route};
 use evenkeel_config::{Config, EmptySource, load};
+use evenkeel_test_size::test_size;
 use evenkeel_types::{SplitMix64, Weight};
 use serde_json::{Value as Json, json};
 
@@ -246,7 +247,7 @@ fn replaced_part<'t>(before: &'t str, after: &str) -> &'t str {
 
 #[test]
 fn an_edit_changes_its_value_and_no_other_text() {
-    for seed in 0..380 {
+    for seed in 0..test_size(95, 380) {
         let mut model = json!({
             "listener": {"web": {"bind": ":80", "protocol": "http"}},
             "site": {"a.test": site("a"), SITE: site("b")},

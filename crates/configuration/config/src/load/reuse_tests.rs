@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::collections::BTreeSet;
 
+use evenkeel_test_size::test_size;
 use evenkeel_types::SplitMix64;
 
 use super::*;
@@ -134,7 +135,7 @@ fn random_changes_give_the_configuration_problems_and_hints_of_a_fresh_load() {
     let mut valid_texts = BTreeSet::new();
     let mut rejections = 0;
 
-    for seed in 0..10 {
+    for seed in 0..test_size(4, 10) {
         let mut random = SplitMix64::new(seed);
         let mut choose = |count: usize| random.next_u64() as usize % count;
         let mut applied: Vec<_> = PARTS.iter().map(|part| part[0]).collect();

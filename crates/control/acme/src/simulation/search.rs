@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_test_size::test_size;
+
 use super::faults::{Fault, Injection, REJECTIONS, STEPS, TRANSIENT, VALIDATION_ERRORS};
 use super::network::Call;
 use super::world::{
@@ -41,7 +43,8 @@ enum Event {
 #[test]
 #[ignore = "takes long"]
 fn no_host_loses_a_valid_certificate_and_no_limit_is_exceeded() {
-    let seeds = std::env::var("EVENKEEL_ACME_SEEDS").unwrap_or_else(|_| "0..6".into());
+    let seeds =
+        std::env::var("EVENKEEL_ACME_SEEDS").unwrap_or_else(|_| test_size("0..2", "0..6").into());
     let (first, end) = seeds.split_once("..").unwrap();
     for seed in first.parse().unwrap()..end.parse().unwrap() {
         run(seed);

@@ -1,6 +1,7 @@
 //! A translation that reuses the previous one has the result of a new one.
 
 use evenkeel_config::contribution::Contributions;
+use evenkeel_test_size::test_size;
 use evenkeel_types::SplitMix64;
 
 use super::Cluster;
@@ -71,7 +72,7 @@ fn kind(id: &str) -> Kind {
 #[test]
 #[ignore = "takes long"]
 fn any_sequence_of_changes_has_the_result_of_a_new_translation() {
-    for seed in 0..8 {
+    for seed in 0..test_size(2, 8) {
         let mut random = SplitMix64::new(seed);
         let mut cluster = Cluster::new();
         let fixed = cluster.all.len();
