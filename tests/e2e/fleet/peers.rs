@@ -164,3 +164,30 @@ fn a_node_has_the_same_name_in_its_cluster() {
     node.write(&(keys + "\nnode = 'south'"));
     assert!(node.admin.reload().hints.concat().contains("called both north and south"));
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn the_nodes_stay_connected_while_their_secret_is_replaced() {
+    need!("etcd");
+    let (etcd, ports) = (Etcd::start(), [reserve_port(), reserve_port()]);
+    let nodes = [0, 1].map(|own| Node::start(&format!("n{own}"), &keys(&etcd, &ports[own])));
+    let old = "secret.env = 'SECRET'";
+    let new = format!("secret.file = {:?}", etcd.dir.write("secret", &"x".repeat(32)));
+
+    for step in [format!("{old}\nother_{new}"), format!("{new}\nother_{old}"), new] {
+        for ((node, port), other) in nodes.iter().zip(&ports).zip(["n1", "n0"]) {
+            node.write(&keys(&etcd, port).replace(old, &step));
+            node.admin.reload();
+
+            node.wait_peers(1);
+            wait_until("a purge on both nodes", WAIT_TIMEOUT, || {
+                let purged = node.run(&["cache", "purge", "--all"]);
+                purged.code == Some(0) && purged.stdout.contains(other)
+            });
+        }
+    }
+
+    nodes[1].write(&keys(&etcd, &ports[1]));
+    nodes[1].admin.reload();
+    wait_problem(&nodes[0], "cannot connect to node n1");
+}

@@ -246,11 +246,12 @@ impl Changes {
             self.push("fleet.password changed");
         }
         let table = if new.sync.is_some() { "sync" } else { "fleet" };
-        if let (Some(old), Some(new)) = (old.peer_sync(), new.peer_sync())
-            && old.key != new.key
-            && old.secret_from == new.secret_from
-        {
+        let (Some(old), Some(new)) = (old.peer_sync(), new.peer_sync()) else { return };
+        if old.key != new.key && old.secret_from == new.secret_from {
             self.push(format!("{table}.secret changed"));
+        }
+        if old.other_key != new.other_key && old.other_secret_from == new.other_secret_from {
+            self.push(format!("{table}.other_secret changed"));
         }
     }
 

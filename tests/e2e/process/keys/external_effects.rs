@@ -39,6 +39,10 @@ impl Backends {
         let before = match key {
             "sync.bind" => table.replace("1:0", "2:0"),
             "sync.peers" => table.replace("1:1", "1:2"),
+            "sync.other_secret.env" => format!("{table}\nother_secret.env = 'COOKIE_SECRET'"),
+            "sync.other_secret.file" => {
+                format!("{table}\nother_secret.file = '{{dir}}/cookie-secret'")
+            }
             "sync.secret.env" | "sync.secret.file" => {
                 table.replace("env = 'COOKIE_SECRET'", "file = '{dir}/cookie-secret'")
             }

@@ -12,6 +12,7 @@
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
+use evenkeel_config::AffinitySyncConfig;
 use evenkeel_tls::{MessageCipher, TokenKey};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -38,11 +39,12 @@ pub(crate) struct SyncConnection {
 }
 
 impl SyncConnection {
-    /// Returns it with the identity of the other end, once that has proved to know the key.
+    /// Returns it with the identity of the other end, once that has proved to know one of the
+    /// secrets. Each end encrypts with its own `secret`.
     pub(crate) async fn open(
         mut stream: TcpStream,
         side: Side,
-        key: &TokenKey,
+        config: &AffinitySyncConfig,
         identity: &[u8],
     ) -> io::Result<(Self, Vec<u8>)> {
         stream.set_nodelay(true)?;
@@ -57,16 +59,21 @@ impl SyncConnection {
         }
         // The side is part of the key derivation, so our own messages cannot be reflected back to
         // us.
-        let seal = |is_sender: bool, from: &[u8], to: &[u8]| {
+        let seal = |key: &TokenKey, is_sender: bool, from: &[u8], to: &[u8]| {
             MessageCipher::new(key, &[&[u8::from(is_sender)], from, to].concat())
                 .ok_or(ErrorKind::OutOfMemory)
         };
-        let ours = seal(side == Side::Sender, &sent, &received)?;
-        let theirs = seal(side != Side::Sender, &received, &sent)?;
-        let mut connection = Self { stream, ours, theirs };
-        connection.send(identity.to_vec()).await?;
-        let other = connection.receive().await?;
-        Ok((connection, other))
+        let mut ours = seal(&config.key, side == Side::Sender, &sent, &received)?;
+        write_message(&mut stream, &mut ours, identity.to_vec()).await?;
+
+        let sealed = read_sealed(&mut stream).await?;
+        for key in std::iter::once(&config.key).chain(&config.other_key) {
+            let mut theirs = seal(key, side != Side::Sender, &received, &sent)?;
+            if let Some(other) = theirs.decrypt(sealed.clone()) {
+                return Ok((Self { stream, ours, theirs }, other));
+            }
+        }
+        Err(different_secret())
     }
 
     pub(crate) fn into_socket(self) -> TcpStream {
@@ -74,20 +81,35 @@ impl SyncConnection {
     }
 
     pub(crate) async fn send(&mut self, message: Vec<u8>) -> io::Result<()> {
-        let sealed = self.ours.encrypt(message).ok_or(ErrorKind::InvalidInput)?;
-        let len = u16::try_from(sealed.len()).map_err(io::Error::other)?;
-        with_timeout(self.stream.write_all(&[&len.to_be_bytes()[..], &sealed].concat())).await
+        write_message(&mut self.stream, &mut self.ours, message).await
     }
 
     pub(crate) async fn receive(&mut self) -> io::Result<Vec<u8>> {
-        let mut sealed = vec![0; with_timeout(self.stream.read_u16()).await?.into()];
-        with_timeout(self.stream.read_exact(&mut sealed)).await?;
-        self.theirs
-            .decrypt(sealed)
-            .ok_or_else(|| io::Error::other("the peer has a different `secret`"))
+        let sealed = read_sealed(&mut self.stream).await?;
+        self.theirs.decrypt(sealed).ok_or_else(different_secret)
     }
 }
 
 pub(crate) async fn with_timeout<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     tokio::time::timeout(IO_TIMEOUT, step).await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
+}
+
+async fn write_message(
+    stream: &mut TcpStream,
+    cipher: &mut MessageCipher,
+    message: Vec<u8>,
+) -> io::Result<()> {
+    let sealed = cipher.encrypt(message).ok_or(ErrorKind::InvalidInput)?;
+    let len = u16::try_from(sealed.len()).map_err(io::Error::other)?;
+    with_timeout(stream.write_all(&[&len.to_be_bytes()[..], &sealed].concat())).await
+}
+
+async fn read_sealed(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut sealed = vec![0; with_timeout(stream.read_u16()).await?.into()];
+    with_timeout(stream.read_exact(&mut sealed)).await?;
+    Ok(sealed)
+}
+
+fn different_secret() -> io::Error {
+    io::Error::other("the peer has a different `secret`")
 }

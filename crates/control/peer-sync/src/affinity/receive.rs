@@ -34,7 +34,7 @@ pub(crate) async fn accept(node: &Arc<LocalNode>, listener: &TcpListener) {
                     tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                     continue;
                 };
-                let key = node.config.key.clone();
+                let config = Arc::clone(&node.config);
                 let identity = node.identity();
                 // A peer may connect from another of its addresses, so unlisted addresses may
                 // authenticate too, but in a queue of their own.
@@ -43,7 +43,7 @@ pub(crate) async fn accept(node: &Arc<LocalNode>, listener: &TcpListener) {
                     node.registry.process_stats().unauthenticated_connections.add(1);
                     continue;
                 };
-                let proof = async move { SyncConnection::open(stream, Side::Receiver, &key, &identity).await };
+                let proof = async move { SyncConnection::open(stream, Side::Receiver, &config, &identity).await };
                 let latest = &mut latest[usize::from(is_listed)];
                 latest.push_back(opening.spawn(permit.authenticate(proof)));
                 if latest.len() > MAX_CONNECTIONS {

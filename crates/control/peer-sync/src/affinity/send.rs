@@ -64,7 +64,7 @@ impl PeerSender<'_> {
         let node = self.node;
         let stream = with_timeout(TcpStream::connect(self.address)).await?;
         let (mut connection, other) =
-            SyncConnection::open(stream, Side::Sender, &node.config.key, &node.identity()).await?;
+            SyncConnection::open(stream, Side::Sender, &node.config, &node.identity()).await?;
         match channel_id(&other) {
             Some(id) if id == node.channel.own().id => Ok(()),
             Some(id) => Err(self.follow_channel(connection, id).await),

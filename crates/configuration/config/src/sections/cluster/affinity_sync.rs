@@ -27,18 +27,23 @@ section! {
     /// The other machines. This one may be listed, too, so that all can have the same file.
     pub peers: Vec<SocketAddr> = one_or_list(&ValueKind::CustomSyntax { what: "an address such as \"10.0.0.2:9910\"" }, MAX_SYNC_PEERS).required(),
         read peers(reader);
-    let (key, from) = reader.required(SYNC.secret)
-        .and_then(|_| secret::read(reader, SYNC.secret, "EVENKEEL_SYNC_SECRET", key))
+    let (own, from) = reader.required(SYNC.secret)
+        .and_then(|_| secret::read(reader, SYNC.secret, "EVENKEEL_SYNC_SECRET", checked_secret))
         .unzip();
     /// The shared secret for authentication and encryption: at least 32 characters, the same on all
     /// machines.
     pub secret as secret_from?: SecretSource = one().required(), read from;
+    let (other, other_from) = secret::read(reader, SYNC.other_secret, "EVENKEEL_SYNC_SECRET", checked_secret).unzip();
+    /// A further secret that other machines may use, while `secret` is being
+    /// [replaced](../guides/fleet.md#replace-the-secret).
+    pub other_secret as other_secret_from: Option<SecretSource> = one(), read other_from;
 
-    let (key, channel_keys) = key.unzip();
     /// Derived from the secret.
-    pub key: TokenKey => key?;
-    /// Likewise, for the peer channel.
-    pub channel_keys: ClusterKeys => channel_keys?;
+    pub key: TokenKey => token_key(own.as_deref()?);
+    /// Derived from the other secret.
+    pub other_key: Option<TokenKey> => other.as_deref().map(token_key);
+    /// Derived from both, for the peer channel.
+    pub channel_keys: ClusterKeys => tls_keys(own.as_deref()?, other.as_deref())?;
 }
 
 fn reserve(item: &Item<'_>) -> Option<BindAddr> {
@@ -57,13 +62,21 @@ fn peers(reader: &Reader<'_, SyncKeys>) -> Vec<SocketAddr> {
     BTreeSet::from_iter(listed).into_iter().collect()
 }
 
-pub(super) fn key(item: &Item<'_>, secret: &str) -> Option<(TokenKey, ClusterKeys)> {
+pub(super) fn checked_secret(item: &Item<'_>, secret: &str) -> Option<String> {
     if secret.trim().len() < MIN_SECRET_BYTES {
         let message = format!("the secret has fewer than {MIN_SECRET_BYTES} characters");
         item.problem(message, Some("make one with `openssl rand -hex 32`".into()));
     }
-    let secret = secret.trim();
-    Some((TokenKey::of(secret.as_bytes()), ClusterKeys::new(&format!("sync\n{secret}"), None)?))
+    Some(secret.trim().to_owned())
+}
+
+pub(super) fn token_key(secret: &str) -> TokenKey {
+    TokenKey::of(secret.as_bytes())
+}
+
+pub(super) fn tls_keys(own: &str, other: Option<&str>) -> Option<ClusterKeys> {
+    let other = other.map(|other| format!("sync\n{other}"));
+    ClusterKeys::new(&format!("sync\n{own}"), other.as_deref())
 }
 
 pub(super) fn bind(text: &str) -> Result<BindAddr, ValueError> {

@@ -52,6 +52,10 @@ section! {
     /// limits, bans, purges and affinity. It takes the place of `[sync]`.
     pub secret as secret_from: Option<SecretSource> = one(),
         read peer_channel.as_ref().map(|channel| channel.secret_from.clone());
+    /// A further secret that other nodes may use, while `secret` is being
+    /// [replaced](../guides/fleet.md#replace-the-secret).
+    pub other_secret as other_secret_from: Option<SecretSource> = one(),
+        read peer_channel.as_ref().and_then(|channel| channel.other_secret_from.clone());
     /// With `secret`: where the other nodes connect, by TCP. Without this key, `":9910"`.
     bind: CustomSyntax = form("an address such as \":9910\""),
         print |fleet, out| fleet.peer_channel.iter().for_each(|channel| out.text(FLEET.bind, &channel.bind));
@@ -145,6 +149,10 @@ fn parse_name(text: &str) -> Result<String, ValueError> {
 
 fn peer_channel(reader: &Reader<'_, FleetKeys>) -> Option<Arc<AffinitySyncConfig>> {
     if !reader.has(FLEET.secret) {
+        if reader.has(FLEET.other_secret) {
+            let message = "`other_secret` is not used without `secret`";
+            reader.conflict(FLEET.other_secret, message, "rename it to `secret`");
+        }
         if reader.has(FLEET.bind) || reader.has(FLEET.advertise) {
             let message = "`bind` and `advertise` are not used without `secret`";
             reader.conflict(FLEET.bind, message, "add `secret.file`, or remove them");
@@ -162,9 +170,21 @@ fn peer_channel(reader: &Reader<'_, FleetKeys>) -> Option<Arc<AffinitySyncConfig
     };
     reader.cx.reserve(&bind, "[fleet]", Some(reader.key_position(FLEET.bind)));
 
-    let ((key, channel_keys), secret_from) =
-        secret::read(reader, FLEET.secret, "EVENKEEL_FLEET_SECRET", affinity_sync::key)?;
-    Some(Arc::new(AffinitySyncConfig { bind, peers: Vec::new(), secret_from, key, channel_keys }))
+    let [own, other] = [FLEET.secret, FLEET.other_secret].map(|key| {
+        secret::read(reader, key, "EVENKEEL_FLEET_SECRET", affinity_sync::checked_secret)
+    });
+    let (own, secret_from) = own?;
+    let (other, other_secret_from) = other.unzip();
+
+    Some(Arc::new(AffinitySyncConfig {
+        bind,
+        peers: Vec::new(),
+        secret_from,
+        other_secret_from,
+        key: affinity_sync::token_key(&own),
+        other_key: other.as_deref().map(affinity_sync::token_key),
+        channel_keys: affinity_sync::tls_keys(&own, other.as_deref())?,
+    }))
 }
 
 fn source(
