@@ -1,11 +1,12 @@
 //! Collects what a server reports about itself during a probe: `agent_check` and `drain_status`.
 
+use std::io::ErrorKind;
 use std::sync::atomic::Ordering::Relaxed;
 
 use evenkeel_health::ServerReport;
 use evenkeel_net::connect;
 use evenkeel_types::{Destination, Reason};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 use tracing::warn;
 
@@ -43,8 +44,16 @@ async fn read_line(destination: &Destination, request: &str) -> Option<String> {
     let mut socket = connect(destination).await.ok()?;
     socket.write_all(request.as_bytes()).await.ok()?;
 
+    let mut reader = BufReader::new(socket.take(MAX_LINE_BYTES));
     let mut line = Vec::new();
-    BufReader::new(socket.take(MAX_LINE_BYTES)).read_until(b'\n', &mut line).await.ok()?;
+    loop {
+        match reader.read_u8().await {
+            Ok(b'\r' | b'\n') => break,
+            Ok(byte) => line.push(byte),
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => break,
+            Err(_) => return None,
+        }
+    }
     Some(String::from_utf8_lossy(&line).trim().to_owned())
 }
 

@@ -301,3 +301,23 @@ fn a_server_reports_its_weight_and_state_to_the_agent_check() {
     proxy.reload(config());
     wait_share(50);
 }
+
+/// The agent sends `line` after `delay`, and leaves its connection open.
+fn assert_agent_drains(line: &'static str, delay: std::time::Duration) {
+    let origin = Origin::start("a");
+    let port = reserve_port();
+    let _agent = ScriptedServer::start_on(&port.addr().into(), move |mut connection| {
+        std::thread::sleep(delay);
+        let _ = connection.stream.write_all(line.as_bytes());
+        let _ = connection.stream.read_exact(&mut [0]);
+    });
+
+    let health = format!("health = {{ check = 'tcp', agent_check.port = {} }}", port.addr().port());
+    let proxy = start(Config::http().target(&origin).pool(&health));
+    wait_state(&proxy, &origin, &TargetState::Draining);
+}
+
+#[test]
+fn the_line_of_an_agent_check_may_end_in_a_carriage_return() {
+    assert_agent_drains("drain\r", std::time::Duration::ZERO);
+}
