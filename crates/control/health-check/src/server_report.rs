@@ -1,7 +1,9 @@
 //! Collects what a server reports about itself during a probe: `agent_check` and `drain_status`.
 
 use std::io::ErrorKind;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use evenkeel_health::ServerReport;
 use evenkeel_net::connect;
@@ -14,13 +16,46 @@ use crate::error::ProbeError;
 use crate::spec::TargetProbeSpec;
 
 const MAX_LINE_BYTES: u64 = 1024;
+/// An agent has at least as long as with HAProxy's defaults. Many measure their load for a second.
+const MIN_AGENT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The line from the server's agent; `None` if there is no agent check, or if it fails. As in
-/// HAProxy, such a failure changes nothing, because the server itself may well work.
+/// Asks the server's agent, if there is one. As in HAProxy, a failure changes nothing, because the
+/// server itself may well work.
+///
+/// A probe on demand gets the line. For a scheduled probe, a task records the line whenever it
+/// arrives, so that a slow agent does not delay the probes.
 pub(crate) async fn ask_agent(spec: &TargetProbeSpec) -> Option<String> {
+    spec.health.agent_check.as_ref()?;
+    let max_time = spec.health.timeout.max(MIN_AGENT_TIMEOUT);
+    if spec.transcript.is_some() {
+        return valid_line(spec, max_time).await;
+    }
+
+    let mut running = spec.agent_task.lock().await;
+    running.try_join_next();
+    if running.is_empty() {
+        // The task must not own itself, since it ends when the target's checks are dropped.
+        let detached = TargetProbeSpec { agent_task: Arc::default(), ..spec.clone() };
+        running.spawn(record_line(detached, max_time.max(spec.health.interval)));
+
+        // A silent agent must not look like a probe that has timed out.
+        let _ = timeout(spec.health.timeout / 2, running.join_next()).await;
+    }
+    None
+}
+
+async fn record_line(spec: TargetProbeSpec, max_time: Duration) {
+    let Some(line) = valid_line(&spec, max_time).await else { return };
+
+    for live in spec.lives() {
+        let mut report = live.report();
+        report.update(&line);
+        live.set_report(report);
+    }
+}
+
+async fn valid_line(spec: &TargetProbeSpec, max_time: Duration) -> Option<String> {
     let check = spec.health.agent_check.as_ref()?;
-    // A silent agent must not look like a probe that has timed out.
-    let max_time = spec.health.timeout / 2;
     let destination = spec.destinations.first()?.destination.for_probe(Some(check.port), max_time);
 
     let reading = read_line(&destination, check.send.as_deref().unwrap_or_default());

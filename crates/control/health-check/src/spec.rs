@@ -13,6 +13,7 @@ use evenkeel_state::{ErrorDetail, Pool, Target, TargetLive, TargetStatus};
 use evenkeel_tls::TlsConnector;
 use evenkeel_types::{AgentId, Destination, DialAddr, PoolName, Reason, TargetId};
 use parking_lot::Mutex;
+use tokio::task::JoinSet;
 
 use crate::checks::starttls::StartTls;
 use crate::error::ProbeError;
@@ -37,6 +38,8 @@ pub(crate) struct TargetProbeSpec {
     /// Where to describe an HTTP response that fails the probe, if that is wanted.
     pub(crate) transcript: Option<Transcript>,
     pub(crate) report_flags: Arc<ReportFlags>,
+    /// The running agent check, which may outlast the probe that has begun it.
+    pub(crate) agent_task: Arc<tokio::sync::Mutex<JoinSet<()>>>,
     /// The destination of each check in `health`.
     pub(crate) destinations: Vec<CheckDestination>,
 }
@@ -170,6 +173,7 @@ impl TargetProbeSpec {
             },
             transcript: None,
             report_flags: Arc::default(),
+            agent_task: Arc::default(),
             destinations: health.probes.iter().map(call).collect(),
         })
     }
@@ -204,6 +208,7 @@ impl TargetProbeSpec {
             followers: _,
             transcript: _,
             report_flags: _,
+            agent_task: _,
         } = self;
         let dialled = destinations.iter().map(|call| &call.destination);
 

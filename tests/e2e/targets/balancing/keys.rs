@@ -321,3 +321,8 @@ fn assert_agent_drains(line: &'static str, delay: std::time::Duration) {
 fn the_line_of_an_agent_check_may_end_in_a_carriage_return() {
     assert_agent_drains("drain\r", std::time::Duration::ZERO);
 }
+
+#[test]
+fn an_agent_check_may_take_longer_than_its_probe() {
+    assert_agent_drains("drain\n", std::time::Duration::from_millis(1100));
+}
