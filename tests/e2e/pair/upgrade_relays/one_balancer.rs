@@ -215,3 +215,23 @@ fn the_last_requests_of_an_old_process_follow_changes_of_targets() {
         assert_eq!(client.response("GET").origin(), "b", "{change}");
     }
 }
+
+#[test]
+fn clients_in_the_queue_of_a_listener_keep_waiting_for_its_limit() {
+    let target = evenkeel_testkit::ScriptedServer::echo("a");
+    let limit = "max_connections = 4\nqueue_timeout = '1m'";
+    let proxy = start(Config::tcp().target(target.addr()).listener(limit));
+    let mut clients: Vec<_> = (0..16).map(|_| Client::connect(proxy.web())).collect();
+    wait_until("the queue", WAIT_TIMEOUT, || proxy.admin.listener("web").accepted == 16);
+
+    let _serving = upgrade(&proxy);
+    for admitted in 4..=16 {
+        wait_until("four served clients", WAIT_TIMEOUT, || {
+            clients.iter().filter(|client| client.is_readable()).count() >= 4
+        });
+        assert_eq!(target.accepted(), admitted);
+
+        let served = clients.iter().position(Client::is_readable).unwrap();
+        clients.remove(served);
+    }
+}

@@ -101,7 +101,7 @@ impl QueuedConnection {
     pub fn try_accept(&self) -> Option<AcceptedConnection> {
         let mut view = self.view.clone();
         self.worker.refresh(&mut view);
-        if !view.live.try_acquire(view.config.max_connections) {
+        if !view.live.try_acquire_queued(view.config.max_connections) {
             return None;
         }
 

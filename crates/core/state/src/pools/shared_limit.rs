@@ -1,4 +1,4 @@
-//! A limit of a target or a pool that several processes share after an upgrade.
+//! A limit of a target, a pool or a listener that several processes share after an upgrade.
 //!
 //! The serving process enforces it. It reserves the permits that old processes hold or wait for, and
 //! an old process takes another one only when the serving one grants it.

@@ -327,6 +327,11 @@ impl ListenerLive {
         false
     }
 
+    /// Like [`ListenerLive::try_acquire`], for a connection that can wait for other processes.
+    pub(crate) fn try_acquire_queued(&self, max: u32) -> bool {
+        self.queue.shared.take(&self.open, max)
+    }
+
     pub(crate) fn client_counts(&self) -> &ClientCounts {
         self.client_counts.get_or_init(Box::default)
     }

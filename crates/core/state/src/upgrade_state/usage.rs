@@ -19,6 +19,8 @@ use crate::store::{ChangeOrigin, Command};
 const LEASES: &str = "leases";
 /// Followed by a listener, or by that and a route, and by its connections or requests.
 const OPEN: &str = "open";
+/// Followed by a listener, and by how many connections wait in its queue, or may leave it.
+const QUEUED: &str = "queued";
 /// Followed by the number of all connections.
 const CONNECTIONS: &str = "connections";
 
@@ -42,6 +44,7 @@ pub struct Usage {
     pub connections: usize,
     pools: HashMap<PoolName, PoolUsage>,
     open: HashMap<String, u32>,
+    queued: HashMap<String, u32>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -70,7 +73,7 @@ impl Usage {
 
     /// Whether requests are queued there.
     pub fn is_waiting(&self) -> bool {
-        self.pools.values().any(|pool| pool.total.wanted > 0)
+        !self.queued.is_empty() || self.pools.values().any(|pool| pool.total.wanted > 0)
     }
 
     fn add(&mut self, record: &str) -> Option<()> {
@@ -89,6 +92,9 @@ impl Usage {
                 }
             }
             [OPEN, name, count, ..] => _ = self.open.insert(name.to_owned(), count.parse().ok()?),
+            [QUEUED, name, count, ..] => {
+                _ = self.queued.insert(name.to_owned(), count.parse().ok()?)
+            }
             [CONNECTIONS, count, ..] => self.connections = count.parse().ok()?,
             _ => {}
         }
@@ -110,6 +116,14 @@ impl Registry {
                 pool.live.wake(u32::MAX);
             }
         }
+        self.require_listener_grants(is_required);
+    }
+
+    /// The part of [`Registry::require_grants`] for the queues of listeners.
+    pub fn require_listener_grants(&self, is_required: bool) {
+        for view in self.snapshot().listeners.values() {
+            view.live.queue.shared.set_grants(is_required.then_some(0));
+        }
     }
 
     /// Records of what this process itself has in flight, and waits for.
@@ -119,6 +133,9 @@ impl Registry {
         snapshot.listed_pools().for_each(|pool| export_pool(pool, &mut records));
         // Both processes count the same flows of direct server return.
         for view in snapshot.listeners.values().filter(|view| view.config.dsr().is_none()) {
+            let queued = view.live.queue.length.load(SeqCst);
+            records.extend(queue_record(view, queued));
+
             let routes = route_limits(view).map(|(name, limit)| (name, limit.in_use_here()));
             for (name, count) in
                 routes.chain([(view.config.name.to_string(), view.live.open_here())])
@@ -145,13 +162,26 @@ impl Registry {
             view.live.set_elsewhere(open(view.config.name.as_str()));
             route_limits(view).for_each(|(name, limit)| limit.set_elsewhere(open(&name)));
         }
+        for view in snapshot.listeners.values() {
+            share_queue(view, stage, reports, &mut grants);
+        }
         if stage == SharingStage::Starting { Vec::new() } else { grants }
     }
 
     /// Applies the grants of the serving process.
     pub fn apply_grants(&self, grants: &[String]) {
         let snapshot = self.snapshot();
-        for (name, usage) in Usage::parse(grants).pools {
+        let grants = Usage::parse(grants);
+        for (name, count) in grants.queued {
+            if let Some(view) = snapshot.listeners.get(name.as_str())
+                && view.live.queue.shared.is_restricted()
+            {
+                view.live.queue.shared.set_grants(Some(count));
+                view.live.queue.notify_release();
+            }
+        }
+
+        for (name, usage) in grants.pools {
             let Some(pool) = snapshot.pools.get(&name) else { continue };
             let targets = pool.targets.iter().filter_map(|target| {
                 Some((&target.live.shared, usage.targets.get(&target.address)?))
@@ -230,6 +260,35 @@ fn share_pool(pool: &Pool, is_removed: bool, reports: &[Usage], grants: &mut [Ve
         }
     }
     pool.live.wake(freed);
+}
+
+fn queue_record(view: &ListenerView, count: u32) -> Option<String> {
+    (count > 0).then(|| format!("{QUEUED}\n{}\n{count}", view.config.name))
+}
+
+/// Gives the free permits of a listener to the connections that wait in old processes.
+fn share_queue(
+    view: &ListenerView,
+    stage: SharingStage,
+    reports: &[Usage],
+    grants: &mut [Vec<String>],
+) {
+    let name = view.config.name.as_str();
+    let wanted = reports.iter().filter_map(|usage| usage.queued.get(name)).sum();
+    // From `Serving` on, the listener's own count includes the connections of old processes.
+    let held = match stage {
+        SharingStage::Serving => 0,
+        _ => reports.iter().filter_map(|usage| usage.open.get(name)).sum(),
+    };
+    view.live.queue.shared.reserve(held, wanted);
+
+    let mut free =
+        view.config.max_connections.saturating_sub(view.live.open()).saturating_sub(held);
+    for (usage, grants) in reports.iter().zip(grants) {
+        let granted = usage.queued.get(name).map_or(0, |queued| free.min(*queued));
+        free -= granted;
+        grants.extend(queue_record(view, granted));
+    }
 }
 
 /// The targets that only old processes have, sorted.

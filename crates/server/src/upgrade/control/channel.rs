@@ -11,6 +11,8 @@ use evenkeel_net::FdChannel;
 
 /// Revokes unused grants, and asks for what is in flight.
 pub(super) const USAGE: &str = "usage";
+/// A record of that request: its sender also grants the permits of listeners, unlike version 0.6.
+pub(super) const LISTENER_GRANTS: &str = "listener-grants";
 /// In the response to that: followed by a record of what counters have gained.
 pub(super) const GAINED: &str = "gained\n";
 /// The further records are grants.

@@ -22,8 +22,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::channel::{
-    AGENTS, BANS, Batch, CLOSE, CONFIG, CONNECT, EXIT, GAINED, GRANT, LIST, LOG_FILTER, MIRROR,
-    REOPEN_LOGS, REPLACED, REVOKE, USAGE,
+    AGENTS, BANS, Batch, CLOSE, CONFIG, CONNECT, EXIT, GAINED, GRANT, LIST, LISTENER_GRANTS,
+    LOG_FILTER, MIRROR, REOPEN_LOGS, REPLACED, REVOKE, USAGE,
 };
 use super::config_changes::has_other_routes;
 use super::counters::InheritedCounters;
@@ -257,7 +257,7 @@ impl OldProcesses {
             if stage == SharingStage::Serving {
                 let _ = peer.send_changes(&self.registry).await;
             }
-            let response = peer.request(USAGE, Vec::new()).await;
+            let response = peer.request(USAGE, vec![LISTENER_GRANTS.to_owned()]).await;
             if let Ok(records) = &response {
                 lock(&peer.known).usage = Usage::parse(records);
                 self.add_gains(records);

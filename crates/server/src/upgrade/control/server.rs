@@ -11,8 +11,8 @@ use evenkeel_telemetry::log::ProcessLog;
 use tokio::runtime::Handle;
 
 use super::channel::{
-    AGENTS, BANS, Batch, CLOSE, CONFIG, CONNECT, EXIT, GAINED, GRANT, LIST, LOG_FILTER, MIRROR,
-    REOPEN_LOGS, REPLACED, REVOKE, USAGE,
+    AGENTS, BANS, Batch, CLOSE, CONFIG, CONNECT, EXIT, GAINED, GRANT, LIST, LISTENER_GRANTS,
+    LOG_FILTER, MIRROR, REOPEN_LOGS, REPLACED, REVOKE, USAGE,
 };
 use super::routes;
 use crate::balancer::Balancer;
@@ -46,6 +46,9 @@ async fn respond(balancer: Arc<Balancer>, request: Batch) -> Vec<String> {
         [USAGE, ..] => {
             if upgrade.is_handing_over.load(Relaxed) {
                 registry.require_grants(true);
+                if !records.iter().any(|record| record == LISTENER_GRANTS) {
+                    registry.require_listener_grants(false);
+                }
             }
             let mut usage = registry.export_usage();
             let gains = new_process.into_iter().flat_map(|new_process| new_process.take_gains());
