@@ -10,6 +10,7 @@ mod interface;
 mod packets;
 mod peers;
 mod takeover;
+mod targets;
 
 use evenkeel_admin_api::VirtualRouter;
 use evenkeel_testkit::{

@@ -108,7 +108,10 @@ impl<'d> Visit<'d> for Words {
         {
             self.values.extend(shares.iter().map(|(pool, _)| pool.to_owned()));
         }
-        visit_table_like_kv(self, key, item);
+        // `vrrp.NAME.track` may name what is shared.
+        if key != "track" || item.is_table_like() {
+            visit_table_like_kv(self, key, item);
+        }
     }
 
     fn visit_string(&mut self, text: &'d Formatted<String>) {
@@ -227,6 +230,7 @@ mod tests {
     fn what_belongs_to_the_machine_stays_with_all_that_it_names() {
         let main = "watch = true
             vrrp.v.pools = 'watched'
+            vrrp.v.track = ['app', 'shop']
             pool.watched.targets = ['a:1']
             pool.probed.health.command = 'true'
             pool.app = { targets = ['a:2'] }

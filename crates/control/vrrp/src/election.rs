@@ -73,14 +73,47 @@ pub(crate) struct Election {
     is_fit: bool,
     /// Gave up the addresses on request, so it does not take them back from a working node.
     has_given_up: bool,
+    has_targets: bool,
+    preemption: Preemption,
+    challenge: Option<Challenge>,
+    /// When an active node without targets offers the addresses to peers that never preempt.
+    offer_at: Option<Duration>,
+}
+
+/// The conditions under which a backup takes the addresses from a running node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Preemption {
+    /// The backup does not know yet whether it reaches its targets.
+    pub(crate) is_blocked: bool,
+    /// How long the active node must have been unfit. Within this time, all nodes notice that the
+    /// targets themselves have failed or recovered.
+    pub(crate) delay: Duration,
+}
+
+/// A backup hears an active node that it may preempt.
+#[derive(Debug, Clone, Copy)]
+struct Challenge {
+    since: Duration,
+    /// When it would take over without the conditions of [`Preemption`].
+    due: Duration,
 }
 
 impl Election {
     pub(crate) fn new(election_config: ElectionConfig, is_fit: bool, now: Duration) -> Self {
         let active_interval = election_config.interval;
         let role = ElectionRole::Backup;
-        let mut new =
-            Self { election_config, role, due: now, active_interval, is_fit, has_given_up: false };
+        let mut new = Self {
+            election_config,
+            role,
+            due: now,
+            active_interval,
+            is_fit,
+            has_given_up: false,
+            has_targets: true,
+            preemption: Preemption::default(),
+            challenge: None,
+            offer_at: None,
+        };
         if election_config.priority != PRIORITY_OWNER {
             new.reset_down_timer(now);
         }
@@ -103,7 +136,7 @@ impl Election {
 
     /// The advertised priority.
     pub(crate) fn priority(&self) -> u8 {
-        if self.is_fit { self.election_config.priority } else { PRIORITY_UNFIT }
+        if self.is_fit && self.has_targets { self.election_config.priority } else { PRIORITY_UNFIT }
     }
 
     /// Lets time pass.
@@ -111,6 +144,13 @@ impl Election {
         if now < self.due {
             return ElectionAction::default();
         }
+        if self.offer_at.take_if(|at| *at <= now).is_some() {
+            // A fit backup takes over before the next advertisement, and an unfit one does not.
+            self.due = now + self.election_config.interval * 9 / 10;
+            return ElectionAction { advertise: Some(PRIORITY_RESIGN), change: None };
+        }
+
+        self.challenge = None;
         self.due = now + self.election_config.interval;
         let change = (self.role == ElectionRole::Backup)
             .then_some((ElectionRole::Active, Reason::PeerSilent));
@@ -129,12 +169,32 @@ impl Election {
             ElectionRole::Backup => {
                 if advertisement.priority == PRIORITY_RESIGN {
                     self.due = now + self.skew();
-                } else if !self.preempts(advertisement.priority) {
+                    if !self.has_targets {
+                        // The sender keeps the addresses if it has only offered them.
+                        self.due += self.active_interval / 2;
+                    }
+                } else if self.preempts(advertisement.priority) {
+                    self.handle_lower_priority(advertisement, now);
+                } else {
+                    self.challenge = None;
                     self.active_interval = advertisement.interval;
                     self.reset_down_timer(now);
                 }
                 ElectionAction::default()
             }
+        }
+    }
+
+    fn handle_lower_priority(&mut self, advertisement: PeerAdvertisement, now: Duration) {
+        let challenge = *self.challenge.get_or_insert(Challenge { since: now, due: self.due });
+        let is_early = advertisement.priority == PRIORITY_UNFIT
+            && now < challenge.since + self.preemption.delay;
+
+        if is_early || self.preemption.is_blocked {
+            self.active_interval = advertisement.interval;
+            self.reset_down_timer(now);
+        } else {
+            self.due = self.due.min(challenge.due.max(now + self.skew()));
         }
     }
 
@@ -148,7 +208,8 @@ impl Election {
             || (advertisement.priority == own && advertisement.is_higher)
         {
             self.active_interval = advertisement.interval;
-            return self.resign(Reason::PeerPreferred, None, now);
+            let why = if self.has_targets { Reason::PeerPreferred } else { Reason::Unfit };
+            return self.resign(why, None, now);
         }
         // The other one must learn that it is not alone.
         self.due = now + self.election_config.interval;
@@ -187,6 +248,30 @@ impl Election {
         ElectionAction::default()
     }
 
+    /// Sets whether this node has its targets. Without them, an active node only lowers its priority:
+    /// the other nodes may have none either, and then the addresses should stay.
+    pub(crate) fn set_targets(&mut self, has_targets: bool, preemption: Preemption, now: Duration) {
+        self.preemption = preemption;
+        if std::mem::replace(&mut self.has_targets, has_targets) == has_targets {
+            return;
+        }
+
+        if self.role == ElectionRole::Active {
+            // Backups that preempt have decided by then.
+            let wait =
+                preemption.delay * 2 + self.election_config.interval * MAX_MISSED_ADVERTISEMENTS;
+            self.offer_at = (!has_targets).then_some(now + wait);
+            self.due = now;
+        } else if self.challenge.take().is_some() {
+            self.reset_down_timer(now);
+        }
+    }
+
+    /// Whether this is a backup that may preempt the active node.
+    pub(crate) fn is_challenging(&self) -> bool {
+        self.challenge.is_some()
+    }
+
     /// Leaves the addresses to another node, and takes them back only if there is none.
     pub(crate) fn give_up(&mut self, now: Duration) -> ElectionAction {
         self.has_given_up = true;
@@ -202,6 +287,7 @@ impl Election {
             self.active_interval = self.active_interval.max(self.election_config.interval);
         }
         self.role = ElectionRole::Backup;
+        self.offer_at = None;
         self.reset_down_timer(now);
         ElectionAction { advertise, change: Some((ElectionRole::Backup, why)) }
     }

@@ -1,21 +1,53 @@
 //! Whether this machine can serve the clients of a virtual router. Its listeners need no check: a
 //! configuration is applied only once all of them are bound.
 
-use evenkeel_config::VirtualRouter;
-use evenkeel_state::{Pool, Registry, TargetStatus};
+use std::sync::Arc;
 
-/// What is wrong with the workers, the configuration or the pools, if anything.
-pub(crate) fn unfit_reason(router: &VirtualRouter, registry: &Registry) -> Option<String> {
+use evenkeel_config::VirtualRouter;
+use evenkeel_state::{Pool, Registry, Snapshot, TargetStatus, pools_of_site};
+use evenkeel_types::PoolName;
+
+/// In `track`: all pools together.
+pub(crate) const ALL_POOLS: &str = "*";
+
+/// What is wrong with the workers or the configuration, if anything.
+pub(crate) fn unfit_reason(registry: &Registry) -> Option<String> {
     if *registry.process_stats().stalled.borrow() > 0 {
         return Some("a worker is stalled".to_owned());
     }
-    if let Some(source) = registry.sources().awaited_source() {
-        return Some(format!("it has no configuration from {source:?} yet"));
+
+    let source = registry.sources().awaited_source()?;
+    Some(format!("it has no configuration from {source:?} yet"))
+}
+
+/// What is wrong with the pools and sites that the router names, if anything.
+pub(crate) fn pool_shortage(router: &VirtualRouter, snapshot: &Snapshot) -> Option<String> {
+    names(router).find_map(|name| match resolve(name, snapshot) {
+        Some(pools) => pools.iter().find_map(|pool| shortage(pool, router.min_available_percent)),
+        None => Some(format!("`track` names {name:?}, which is neither a pool nor a site")),
+    })
+}
+
+/// The pools that the router names, directly or by their sites.
+pub(crate) fn named_pools<'s>(
+    router: &VirtualRouter,
+    snapshot: &'s Snapshot,
+) -> Vec<&'s Arc<Pool>> {
+    names(router).filter_map(|name| resolve(name, snapshot)).flatten().collect()
+}
+
+fn names(router: &VirtualRouter) -> impl Iterator<Item = &str> {
+    let tracked = router.track.iter().map(String::as_str).filter(|name| *name != ALL_POOLS);
+    router.pools.iter().map(PoolName::as_str).chain(tracked)
+}
+
+fn resolve<'s>(name: &str, snapshot: &'s Snapshot) -> Option<Vec<&'s Arc<Pool>>> {
+    if let Some(pool) = snapshot.pools.get(name) {
+        return Some(vec![pool]);
     }
 
-    let snapshot = registry.snapshot();
-    let mut pools = router.pools.iter().filter_map(|name| snapshot.pools.get(name));
-    pools.find_map(|pool| shortage(pool, router.min_available_percent))
+    let names = pools_of_site(&snapshot.config, name)?;
+    Some(names.into_iter().filter_map(|name| snapshot.pools.get(name)).collect())
 }
 
 fn shortage(pool: &Pool, min_percent: u8) -> Option<String> {

@@ -3,8 +3,8 @@
 //!
 //! Owns: the messages between the machines (`advertisement`), the election of the active one
 //! (`election`, `rivals`), holding an address (`addresses`) and announcing where it is (`announce`,
-//! `virtual_mac`), whether this machine should have it (`fitness`), and following the interface
-//! (`network`) and the configuration.
+//! `virtual_mac`), whether this machine should have it (`fitness`, `reachability`), and following
+//! the interface (`network`) and the configuration.
 //!
 //! Does not know: what the addresses are used for, listeners, or connections.
 
@@ -19,6 +19,7 @@ mod hooks;
 mod network;
 mod node;
 mod own_address;
+mod reachability;
 mod rivals;
 mod thread;
 mod virtual_mac;

@@ -22,6 +22,7 @@ use crate::error::VrrpError;
 use crate::fitness;
 use crate::hooks::HookRunner;
 use crate::network::{MAX_MESSAGE_BYTES, ReceivedAdvertisement, RouterNetwork};
+use crate::reachability::{self, Reachability};
 use crate::rivals::Rivals;
 use crate::warnings::Warnings;
 
@@ -42,6 +43,9 @@ pub(crate) struct RouterNode {
     warnings: Warnings,
     /// Why `check` fails.
     check_error: watch::Sender<Option<String>>,
+    reachability: watch::Sender<Reachability>,
+    /// See [`Election::is_challenging`].
+    is_challenging: watch::Sender<bool>,
     /// For `on_change`.
     roles: watch::Sender<RouterRole>,
     /// Notified if `on_change` may have claimed the addresses after another machine took them.
@@ -99,6 +103,8 @@ impl RouterNode {
             router,
             live,
             check_error: watch::Sender::new(None),
+            reachability: watch::Sender::default(),
+            is_challenging: watch::Sender::default(),
             roles: watch::Sender::new(RouterRole::Backup),
             outdated_hook: Arc::default(),
         }
@@ -115,7 +121,14 @@ impl RouterNode {
             self.check_error.send_replace(Some("check: no result yet".to_owned()));
         }
         let outdated = Arc::clone(&self.outdated_hook);
+        let monitor = reachability::monitor(
+            Arc::clone(&self.registry),
+            self.configs.clone(),
+            self.is_challenging.subscribe(),
+            self.reachability.clone(),
+        );
         tokio::select! {
+            _ = monitor => {}
             _ = programs.check(self.configs.clone(), self.check_error.clone()) => {}
             () = programs.run_on_change(self.configs.clone(), self.roles.subscribe(), &outdated) => {}
             () = self.stay_attached(is_active) => {}
@@ -170,6 +183,7 @@ impl RouterNode {
             self.set_role(RouterRole::Backup, Reason::Recovered, None);
         }
         let mut election = Election::new(self.election_config(), self.is_fit(), uptime());
+        self.update_targets(&mut election);
         if self.live.has_given_up.load(Relaxed) {
             // As a backup, it has nothing to carry out.
             election.give_up(uptime());
@@ -195,6 +209,7 @@ impl RouterNode {
         let mut changes = self.registry.subscribe();
         let mut stalled = self.registry.process_stats().stalled.subscribe();
         let mut check_error = self.check_error.subscribe();
+        let mut reachability = self.reachability.subscribe();
         let mut renewal = interval(ADDRESS_RENEW_INTERVAL);
         renewal.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut buffer = vec![0; MAX_MESSAGE_BYTES];
@@ -207,6 +222,7 @@ impl RouterNode {
                 _ = changes.changed() => Input::Fitness,
                 _ = stalled.changed() => Input::Fitness,
                 _ = check_error.changed() => Input::Fitness,
+                _ = reachability.changed() => Input::Fitness,
                 () = self.live.give_up.notified() => Input::GiveUp,
                 changed = self.configs.changed() => {
                     changed.map_err(|_| DetachReason::Removed)?;
@@ -235,6 +251,10 @@ impl RouterNode {
     ) -> Result<ElectionAction, DetachReason> {
         let now = uptime();
         let is_active = attachment.election.role() == ElectionRole::Active;
+        if matches!(input, Input::Fitness | Input::Renewal) {
+            self.update_targets(&mut attachment.election);
+        }
+
         match input {
             Input::Advertisement(received) => {
                 return Ok(self.handle_advertisement(attachment, &received));
@@ -298,6 +318,7 @@ impl RouterNode {
     ) -> Result<(), VrrpError> {
         let Attachment { network, election, rivals, announcements } = attachment;
         self.live.update(|status| status.priority = election.priority());
+        self.is_challenging.send_replace(election.is_challenging());
         // Store this for the next network connection and the next process, before anything here can
         // fail.
         self.live.has_given_up.store(election.has_given_up(), Relaxed);
@@ -320,7 +341,7 @@ impl RouterNode {
             }
             Some((ElectionRole::Backup, why)) => {
                 network.release_addresses();
-                if why == Reason::PeerPreferred {
+                if step.advertise.is_none() {
                     // After a split, the winner may not have heard of us, and must announce the
                     // addresses again.
                     network.notify_active(election.priority());
@@ -403,6 +424,7 @@ impl RouterNode {
         if network_settings(&old) != network_settings(&new) {
             return Err(DetachReason::Reconfigured);
         }
+        self.update_targets(&mut attachment.election);
         self.reconcile(attachment, Renewal::Due)?;
         Ok(attachment.election.apply(self.election_config(), self.is_fit(), uptime()))
     }
@@ -429,15 +451,28 @@ impl RouterNode {
 
     /// Why this machine should not have the addresses.
     fn unfit_reason(&self) -> Option<String> {
-        fitness::unfit_reason(&self.router, &self.registry)
-            .or_else(|| self.check_error.borrow().clone())
+        self.own_fault().or_else(|| self.target_fault())
     }
 
-    /// Whether this machine is fit to serve. If not, the status shows why.
+    fn own_fault(&self) -> Option<String> {
+        fitness::unfit_reason(&self.registry).or_else(|| self.check_error.borrow().clone())
+    }
+
+    fn target_fault(&self) -> Option<String> {
+        fitness::pool_shortage(&self.router, &self.registry.snapshot())
+            .or_else(|| self.reachability.borrow().error.clone())
+    }
+
+    /// Whether this machine is fit to serve, apart from its targets. The status shows either fault.
     fn is_fit(&self) -> bool {
         let unfit_reason = self.unfit_reason();
-        self.live.update(|status| status.error.clone_from(&unfit_reason));
-        unfit_reason.is_none()
+        self.live.update(|status| status.error = unfit_reason);
+        self.own_fault().is_none()
+    }
+
+    fn update_targets(&self, election: &mut Election) {
+        let preemption = self.reachability.borrow().preemption;
+        election.set_targets(self.target_fault().is_none(), preemption, uptime());
     }
 
     fn set_role(&self, role: RouterRole, why: Reason, error: Option<String>) {

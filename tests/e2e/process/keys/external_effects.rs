@@ -24,6 +24,7 @@ impl Backends {
             "min_available_percent" => {
                 ("pools = 'app'", "pools = 'app'\nmin_available_percent = 9")
             }
+            "track" => ("", "track = '*'"),
             "check" => ("", "check = 'true'"),
             "check_interval" => ("", "check_interval = '9s'"),
             "on_change" => ("", "on_change = 'true'"),

@@ -258,3 +258,56 @@ fn whatever_happens_the_best_node_is_soon_the_only_active_one() {
         network.assert_settled(&format!("seed {seed}, at the end"));
     }
 }
+
+const CAREFUL: Preemption = Preemption { is_blocked: false, delay: Duration::from_secs(5) };
+
+#[test]
+fn the_addresses_stay_if_all_nodes_lose_and_regain_their_targets_within_the_delay() {
+    for seed in 0..64 {
+        let mut network = Network::new(seed);
+        network.nodes.iter_mut().for_each(|node| node.set_targets(true, CAREFUL, Duration::ZERO));
+        network.run(SECOND * 10);
+        let active = network.active();
+        let assert_stays = |network: &mut Network, tenths| {
+            for _ in 0..tenths {
+                network.run(SECOND / 10);
+                assert_eq!(network.active(), active, "seed {seed}");
+            }
+        };
+
+        for has_targets in [false, true] {
+            for node in 0..network.nodes.len() {
+                network.nodes[node].set_targets(has_targets, CAREFUL, network.now);
+                assert_stays(&mut network, 15);
+            }
+            assert_stays(&mut network, 300);
+        }
+
+        network.nodes[active[0]].set_targets(false, CAREFUL, network.now);
+        network.run(SECOND * 8);
+        network.assert_settled(&format!("seed {seed}"));
+    }
+}
+
+#[test]
+fn a_backup_that_knows_nothing_of_its_targets_replaces_only_a_silent_node() {
+    let mut node = Election::new(CONFIG, true, Duration::ZERO);
+    node.set_targets(true, Preemption { is_blocked: true, ..CAREFUL }, Duration::ZERO);
+    for tick in 0..20 {
+        assert_eq!(node.poll(SECOND * tick), ElectionAction::default());
+        node.handle_advertisement(advertisement(PRIORITY_UNFIT), SECOND * tick);
+    }
+
+    assert!(node.is_challenging());
+    assert_eq!(node.due().as_millis(), 22_609);
+}
+
+#[test]
+fn a_node_without_targets_offers_the_addresses_once() {
+    let (mut node, now) = active();
+    node.set_targets(false, CAREFUL, now);
+
+    let sent: Vec<_> = (0..60).filter_map(|_| node.poll(node.due()).advertise).collect();
+    assert_eq!(sent.iter().filter(|priority| **priority == PRIORITY_RESIGN).count(), 1);
+    assert_eq!(node.role(), ElectionRole::Active);
+}

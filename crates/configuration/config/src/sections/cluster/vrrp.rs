@@ -55,9 +55,14 @@ section! {
     /// seconds.
     /// Why this default: Version 2 is obsolete, lacks IPv6, and needs at least 3 s to fail over.
     pub version: u8 = count(2, 3).or(3);
-    /// Leave the addresses to another machine while one of these pools has no available target.
+    /// Leave the addresses to another machine while one of these pools has no available target, or
+    /// none that this machine [can reach](../reference/vrrp.md#targets).
     pub pools: Vec<PoolName> = one_or_list(&ValueKind::Text { what: "the name of a pool", max: 64 }, MAX_ENTRIES);
-    /// Also leave them while less than this share of the targets of one of `pools` is available.
+    /// Like `pools`, for sites and pools that need not be in this file, such as those of a fleet.
+    /// With `"*"`, the addresses are left while no target on another machine can be reached.
+    pub track: Vec<String> = one_or_list(&ValueKind::Text { what: "a site, a pool or \"*\"", max: 300 }, MAX_ENTRIES);
+    /// Also leave them while less than this share of the targets of a pool is available, if `pools`
+    /// or `track` names the pool or its site.
     /// Why this default: Both machines usually see the same targets, and a move ends open
     /// connections.
     pub min_available_percent: u8 = count(0, 100).or(0);
@@ -121,7 +126,7 @@ fn check_dependent_keys(reader: &Reader<'_, VrrpKeys>, virtual_mac: bool, min_pe
         let advice = "remove either `virtual_mac` or `unicast_peers`";
         reader.conflict(VRRP.virtual_mac, message, advice);
     }
-    if min_percent > 0 && !reader.has(VRRP.pools) {
+    if min_percent > 0 && !reader.has(VRRP.pools) && !reader.has(VRRP.track) {
         let message = "`min_available_percent` has no effect without `pools`";
         reader.conflict(VRRP.min_available_percent, message, "list the pools in `pools`");
     }

@@ -1,0 +1,85 @@
+//! Machines that cannot reach the targets of a pool without `health`.
+
+use evenkeel_testkit::Origin;
+
+use super::*;
+
+const TARGET: &str = "10.9.0.50";
+
+/// Starts a machine whose site has its target on the last host.
+fn machine(lan: &Lan, host: usize, keys: &str) -> Evenkeel {
+    let tables = format!(
+        "[site.'http://shop.test:81']\npool = 'app'\n[pool.app]\ntargets = ['{TARGET}:80']"
+    );
+    lan.start_advertising(SLOW_INTERVAL, host, "any", &format!("{keys}\n{tables}"))
+}
+
+fn start_target(lan: &Lan) -> Origin {
+    lan.hosts[2].enter(|| Origin::start_on("a", format!("{TARGET}:80").parse().unwrap(), 128))
+}
+
+fn is_served(lan: &Lan) -> bool {
+    let mut curl = lan.hosts[2].command("curl");
+    curl.args(["-fs", "-m", "10", "-H", "host: shop.test", &format!("{VIRTUAL_IP}:81")]);
+    curl.output().unwrap().status.success()
+}
+
+fn assert_follows_targets(key: &str, fault: &str) {
+    need!("curl");
+    let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };
+    lan.ip(2, &format!("address add {TARGET}/24 dev eth0"));
+    let a = machine(&lan, 0, &format!("priority = 255\n{key}"));
+    wait_role(&a, "active", "peer-silent");
+    let b = machine(&lan, 1, key);
+    let wait_priorities = |expected: [u8; 2]| {
+        wait_until("the priorities", WAIT_TIMEOUT, || {
+            [&a, &b].map(|one| router(one).priority) == expected
+        });
+    };
+
+    // The target is down for both machines, and then starts.
+    assert!(!is_served(&lan));
+    wait_priorities([1, 1]);
+    assert_eq!(router(&b).fault.unwrap(), fault);
+    let _target = start_target(&lan);
+    wait_priorities([255, 100]);
+    assert_eq!((router(&a).takeovers, router(&b).takeovers), (1, 0));
+
+    lan.ip(0, &format!("route add unreachable {TARGET}"));
+    assert!(!is_served(&lan));
+    wait_role(&a, "backup", "unfit");
+    assert!(is_served(&lan));
+
+    // The machine notices the repair without any traffic.
+    lan.ip(0, &format!("route delete unreachable {TARGET}"));
+    wait_role(&b, "backup", "peer-preferred");
+    assert!(is_served(&lan));
+    assert_eq!((router(&a).takeovers, router(&b).takeovers), (2, 1));
+}
+
+#[test]
+#[ignore = "needs curl"]
+fn the_address_follows_the_targets_of_a_pool() {
+    assert_follows_targets("pools = 'app'", "it cannot reach any target of pool app");
+}
+
+#[test]
+#[ignore = "needs curl"]
+fn the_address_follows_the_targets_of_a_site() {
+    assert_follows_targets("track = 'shop.test'", "it cannot reach any target of pool app");
+}
+
+#[test]
+#[ignore = "needs curl"]
+fn the_address_follows_the_targets_of_all_pools() {
+    assert_follows_targets("track = '*'", "it cannot reach any target on another machine");
+}
+
+#[test]
+fn an_unknown_name_in_track_is_a_fault() {
+    let Ok(lan) = Lan::new(1) else { skip!("no network namespaces") };
+    let a = lan.start(0, "a", "track = 'typo'");
+
+    wait_role(&a, "active", "peer-silent");
+    assert!(router(&a).fault.unwrap().contains("neither a pool nor a site"));
+}
