@@ -205,6 +205,7 @@ impl WorkerContext {
             Ok(admitted) => admitted,
             Err(reason) => return self.reject(listener, client, stream, reason),
         };
+        admitted.set_local_addr(&|| stream.local_addr());
         admitted.tls_info = tls_info;
         let secure = match listener.tls_acceptor(&admitted.view, &self.tickets) {
             Ok(None) => return self.serve(admitted, stream, listener.connections.signal()),

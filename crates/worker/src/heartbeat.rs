@@ -13,6 +13,7 @@ use evenkeel_types::BindAddr;
 use parking_lot::Mutex;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
+const LOCK_TIMEOUT: Duration = Duration::from_millis(10);
 /// A long turn is reported for a minute, so that any usual scrape interval sees it.
 const REPORTED_BEATS: usize = 240;
 
@@ -57,10 +58,10 @@ impl Heartbeat {
         sockets.push((at, socket));
     }
 
-    /// A copy of each such socket.
-    pub(crate) fn sockets(&self) -> Vec<(BindAddr, OwnedFd)> {
+    /// A copy of each socket that the worker accepts from.
+    pub fn sockets(&self) -> Vec<(BindAddr, OwnedFd)> {
         // The worker may have stalled while holding the lock.
-        let Some(sockets) = self.sockets.try_lock() else { return Vec::new() };
+        let Some(sockets) = self.sockets.try_lock_for(LOCK_TIMEOUT) else { return Vec::new() };
         sockets
             .iter()
             .filter_map(|(at, socket)| Some((at.clone(), socket.upgrade()?.try_clone().ok()?)))

@@ -5,6 +5,7 @@
 mod oracle;
 
 mod addresses;
+mod departure;
 mod hooks;
 mod interface;
 mod packets;

@@ -13,6 +13,8 @@ pub(crate) const PRIORITY_OWNER: u8 = 255;
 /// An unfit node takes the addresses only if no other node does: an error response is better than
 /// none.
 const PRIORITY_UNFIT: u8 = 1;
+/// Bounds the delay of a stop if there is no backup.
+const MAX_SUCCESSOR_WAIT: Duration = Duration::from_secs(1);
 /// Silence for this many intervals means that the active node is gone.
 pub(crate) const MAX_MISSED_ADVERTISEMENTS: u32 = 3;
 
@@ -73,6 +75,8 @@ pub(crate) struct Election {
     is_fit: bool,
     /// Gave up the addresses on request, so it does not take them back from a working node.
     has_given_up: bool,
+    /// Has resigned, but keeps the addresses until a backup advertises or is overdue.
+    awaits_successor: bool,
     has_targets: bool,
     preemption: Preemption,
     challenge: Option<Challenge>,
@@ -109,6 +113,7 @@ impl Election {
             active_interval,
             is_fit,
             has_given_up: false,
+            awaits_successor: false,
             has_targets: true,
             preemption: Preemption::default(),
             challenge: None,
@@ -143,6 +148,9 @@ impl Election {
     pub(crate) fn poll(&mut self, now: Duration) -> ElectionAction {
         if now < self.due {
             return ElectionAction::default();
+        }
+        if self.awaits_successor {
+            return self.resign(Reason::GivenUp, None, now);
         }
         if self.offer_at.take_if(|at| *at <= now).is_some() {
             // A fit backup takes over before the next advertisement, and an unfit one does not.
@@ -203,6 +211,11 @@ impl Election {
         advertisement: PeerAdvertisement,
         now: Duration,
     ) -> ElectionAction {
+        if self.awaits_successor {
+            self.active_interval = advertisement.interval;
+            return self.resign(Reason::GivenUp, None, now);
+        }
+
         let own = self.priority();
         if advertisement.priority > own
             || (advertisement.priority == own && advertisement.is_higher)
@@ -281,6 +294,15 @@ impl Election {
         }
     }
 
+    /// Like [`Election::give_up`] for the active node, which stays active until a backup takes over.
+    pub(crate) fn hand_over(&mut self, now: Duration) -> ElectionAction {
+        self.has_given_up = true;
+        self.awaits_successor = true;
+        self.active_interval = self.active_interval.max(self.election_config.interval);
+        self.due = now + self.election_config.interval.min(MAX_SUCCESSOR_WAIT);
+        ElectionAction { advertise: Some(PRIORITY_RESIGN), change: None }
+    }
+
     fn resign(&mut self, why: Reason, advertise: Option<u8>, now: Duration) -> ElectionAction {
         if advertise.is_some() {
             // The other nodes time out according to the interval that this node has advertised.
@@ -288,6 +310,7 @@ impl Election {
         }
         self.role = ElectionRole::Backup;
         self.offer_at = None;
+        self.awaits_successor = false;
         self.reset_down_timer(now);
         ElectionAction { advertise, change: Some((ElectionRole::Backup, why)) }
     }

@@ -4,14 +4,16 @@
 //! Owns: the messages between the machines (`advertisement`), the election of the active one
 //! (`election`, `rivals`), holding an address (`addresses`) and announcing where it is (`announce`,
 //! `virtual_mac`), whether this machine should have it (`fitness`, `reachability`), and following
-//! the interface (`network`) and the configuration.
+//! the interface (`network`) and the configuration. It ends the connections to an address before that
+//! address moves (`departure`).
 //!
-//! Does not know: what the addresses are used for, listeners, or connections.
+//! Does not know: what the addresses are used for, or the protocols of their connections.
 
 mod addresses;
 mod advertisement;
 mod announce;
 mod checksum;
+mod departure;
 mod election;
 mod error;
 mod fitness;
@@ -27,9 +29,11 @@ mod warnings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use evenkeel_config::VirtualRouter;
-use evenkeel_state::{InheritedRole, Registry};
+use evenkeel_state::{InheritedRole, Registry, RouterRole};
 use evenkeel_types::RouterName;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -40,7 +44,11 @@ pub use crate::announce::announcement;
 use crate::node::RouterNode;
 use crate::thread::ElectionThread;
 
+pub use departure::AcceptGate;
 pub use hooks::HookRunner;
+
+/// Exceeds the longest departure that a configuration allows.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Takes part in the elections of all configured virtual routers until dropped; then the addresses
 /// are released to other machines at once. `before` holds their states in the process that this one
@@ -48,6 +56,7 @@ pub use hooks::HookRunner;
 pub async fn run(
     registry: Arc<Registry>,
     programs: HookRunner,
+    gate: Arc<AcceptGate>,
     mut before: BTreeMap<RouterName, InheritedRole>,
 ) {
     let mut changes = registry.subscribe();
@@ -62,7 +71,7 @@ pub async fn run(
         for router in &config.routers {
             let Some(sender) = running.get(&router.name) else {
                 let (sender, receiver) = watch::channel(Arc::clone(router));
-                let node = RouterNode::new(Arc::clone(&registry), receiver);
+                let node = RouterNode::new(Arc::clone(&registry), Arc::clone(&gate), receiver);
                 thread = thread.or_else(start_thread);
                 let runtime =
                     thread.as_ref().map_or_else(Handle::current, |own| own.runtime.clone());
@@ -84,6 +93,21 @@ pub async fn run(
             Some(_) = tasks.join_next() => {}
         }
     }
+}
+
+/// Ends the connections to this machine's addresses, and leaves the addresses to other machines.
+/// After an upgrade, it returns at once.
+pub async fn stop(registry: &Registry) {
+    for (_, live) in registry.routers().list() {
+        live.request_stop();
+    }
+
+    departure::wait_while(STOP_TIMEOUT, || {
+        registry.routers().list().iter().any(|(_, live)| {
+            live.status().role == RouterRole::Active && !live.is_handed_over.load(Relaxed)
+        })
+    })
+    .await;
 }
 
 fn start_thread() -> Option<ElectionThread> {

@@ -17,6 +17,7 @@ use tracing::debug;
 
 use crate::addresses::{self, Renewal};
 use crate::advertisement::{PRIORITY_RESIGN, Version};
+use crate::departure::{self, AcceptGate, Departure};
 use crate::election::{Election, ElectionAction, ElectionConfig, ElectionRole, PeerAdvertisement};
 use crate::error::VrrpError;
 use crate::fitness;
@@ -36,6 +37,7 @@ const ANNOUNCEMENT_COUNT: u32 = 5;
 
 pub(crate) struct RouterNode {
     registry: Arc<Registry>,
+    gate: Arc<AcceptGate>,
     name: RouterName,
     configs: watch::Receiver<Arc<VirtualRouter>>,
     router: Arc<VirtualRouter>,
@@ -59,6 +61,7 @@ struct Attachment {
     rivals: Rivals,
     /// How many announcements are still to be sent, one per renewal.
     announcements: u32,
+    departure: Option<Departure>,
 }
 
 /// What an attached node reacts to.
@@ -67,6 +70,7 @@ enum Input {
     Timer,
     Fitness,
     GiveUp,
+    Drained,
     Config,
     Interface,
     Renewal,
@@ -75,7 +79,7 @@ enum Input {
 
 /// Why a node detaches from the network.
 enum DetachReason {
-    /// The virtual router is no longer configured, or left to another process.
+    /// The virtual router is no longer configured or left to another process, or the process stops.
     Removed,
     /// Its new settings need new sockets.
     Reconfigured,
@@ -91,12 +95,14 @@ impl From<VrrpError> for DetachReason {
 impl RouterNode {
     pub(crate) fn new(
         registry: Arc<Registry>,
+        gate: Arc<AcceptGate>,
         mut configs: watch::Receiver<Arc<VirtualRouter>>,
     ) -> Self {
         let router = Arc::clone(&configs.borrow_and_update());
         let live = registry.routers().add(&router.name, router.priority);
         Self {
             registry,
+            gate,
             name: router.name.clone(),
             configs,
             warnings: Warnings::new(router.name.clone(), Arc::clone(&live)),
@@ -188,8 +194,13 @@ impl RouterNode {
             // As a backup, it has nothing to carry out.
             election.give_up(uptime());
         }
-        let mut attachment =
-            Attachment { network, election, rivals: Rivals::default(), announcements: 0 };
+        let mut attachment = Attachment {
+            network,
+            election,
+            rivals: Rivals::default(),
+            announcements: 0,
+            departure: None,
+        };
         if is_active {
             // Before any other input, since a backup would remove the addresses.
             attachment.election.expire_timer(uptime());
@@ -216,7 +227,12 @@ impl RouterNode {
         loop {
             let wait = attachment.election.due().saturating_sub(uptime());
             let network = &attachment.network;
+            let drained = async {
+                attachment.departure.as_mut()?.drained().await;
+                Some(Input::Drained)
+            };
             let input = tokio::select! {
+                Some(input) = drained => input,
                 received = network.receive(&mut buffer) => Input::Advertisement(received?),
                 () = sleep(wait) => Input::Timer,
                 _ = changes.changed() => Input::Fitness,
@@ -240,6 +256,18 @@ impl RouterNode {
                 return Err(DetachReason::Removed);
             }
             let step = self.handle_input(input, attachment)?;
+            if step.change.is_some_and(|(role, _)| role == ElectionRole::Backup) {
+                departure::close_connections(&self.router, self.registry.connections()).await;
+            }
+            if self.live.is_stopping.load(Relaxed)
+                && attachment.election.role() == ElectionRole::Backup
+            {
+                // Dropping the network resigns if it still holds the addresses.
+                if step.advertise.is_none() {
+                    attachment.network.release_addresses();
+                }
+                return Err(DetachReason::Removed);
+            }
             self.apply_action(&step, attachment)?;
         }
     }
@@ -267,6 +295,13 @@ impl RouterNode {
                 return Ok(attachment.election.poll(now));
             }
             Input::Fitness => return Ok(attachment.election.set_fitness(self.is_fit(), now)),
+            Input::GiveUp if is_active && !self.router.drain_timeout.is_zero() => {
+                attachment.departure.get_or_insert_with(|| {
+                    let connections = Arc::clone(self.registry.connections());
+                    Departure::begin(&self.router, connections, Arc::clone(&self.gate))
+                });
+            }
+            Input::Drained => return Ok(attachment.election.hand_over(now)),
             Input::GiveUp => return Ok(attachment.election.give_up(now)),
             Input::Config => return self.apply_config(attachment),
             Input::Interface => self.reconcile(attachment, Renewal::NotDue)?,
@@ -316,13 +351,14 @@ impl RouterNode {
         step: &ElectionAction,
         attachment: &mut Attachment,
     ) -> Result<(), VrrpError> {
-        let Attachment { network, election, rivals, announcements } = attachment;
+        let Attachment { network, election, rivals, announcements, departure } = attachment;
         self.live.update(|status| status.priority = election.priority());
         self.is_challenging.send_replace(election.is_challenging());
         // Store this for the next network connection and the next process, before anything here can
         // fail.
-        self.live.has_given_up.store(election.has_given_up(), Relaxed);
+        self.live.has_given_up.store(election.has_given_up() || departure.is_some(), Relaxed);
         if step.change.is_some_and(|(role, _)| role == ElectionRole::Active) {
+            self.gate.refresh();
             // Add the addresses first, since other nodes stop waiting once they get our
             // advertisement.
             network.hold_addresses(Renewal::Due)?;
@@ -341,7 +377,11 @@ impl RouterNode {
             }
             Some((ElectionRole::Backup, why)) => {
                 network.release_addresses();
-                if step.advertise.is_none() {
+                if departure.take().is_some() {
+                    // Another cause may have ended the role before the drain did.
+                    election.give_up(uptime());
+                }
+                if step.advertise.is_none() && why != Reason::GivenUp {
                     // After a split, the winner may not have heard of us, and must announce the
                     // addresses again.
                     network.notify_active(election.priority());
@@ -359,7 +399,7 @@ impl RouterNode {
         attachment: &mut Attachment,
         received: &ReceivedAdvertisement,
     ) -> ElectionAction {
-        let Attachment { network, election, rivals, announcements } = attachment;
+        let Attachment { network, election, rivals, announcements, .. } = attachment;
         let from = received.from;
         if let Some(cause) = received.problem {
             self.warnings.dropped(from, cause);

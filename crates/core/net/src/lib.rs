@@ -59,6 +59,8 @@ pub use socket::listen::{
 };
 pub use socket::preauth::{PreAuthLimiter, PreAuthPermit};
 pub use socket::proxy_protocol::{encode_proxy_header, receive_proxy_header};
+#[cfg(target_os = "linux")]
+pub use socket::syn_filter::ignore_new_connections;
 pub use stream::byte_stream::{DetachedStream, Stream};
 pub use stream::duplex::{DuplexStream, RejectHandle};
 pub use stream::transport::{ByteSink, VirtualStream};

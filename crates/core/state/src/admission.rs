@@ -6,6 +6,7 @@
 mod handover;
 pub(crate) mod queue;
 
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -364,6 +365,8 @@ impl AcceptedConnection {
 
 impl Drop for AdmittedConnection {
     fn drop(&mut self) {
+        self.set_close_reason(self.reason());
+
         if let Accounting::Connection(permit) = &self.accounting
             && permit.is_client_counted
             && let Some(ip) = self.live.client.ip()
@@ -387,11 +390,22 @@ impl Drop for AdmittedConnection {
 }
 
 impl AdmittedConnection {
-    /// Whether it has reached `http.max_connection_requests` or `http.max_connection_age`.
+    /// Records the address that the client has connected to, if a failover can move it.
+    pub fn set_local_addr(&self, local_addr: &dyn Fn() -> Option<SocketAddr>) {
+        if let Some(address) = self.worker.virtual_address(local_addr) {
+            self.live.set_virtual_address(address);
+        }
+    }
+
+    /// Whether it has reached `http.max_connection_requests` or `http.max_connection_age`, or its
+    /// address is about to move.
     #[inline]
     pub fn is_used_up(&self) -> bool {
         let http = &self.view.http.settings;
-        http.max_connection_requests.is_some_and(|max| self.live.requests.read() >= max.into())
+        self.live.is_leaving()
+            || http
+                .max_connection_requests
+                .is_some_and(|max| self.live.requests.read() >= max.into())
             || http
                 .max_connection_age
                 .is_some_and(|max| self.live.is_older_than(max, &self.worker.connections))
@@ -430,9 +444,14 @@ impl AdmittedConnection {
     /// The close reason. Unless [`AdmittedConnection::set_close_reason`] was called, it is a close
     /// by an operator or a panic.
     pub fn reason(&self) -> Reason {
-        match &self.accounting {
+        let reason = match &self.accounting {
             Accounting::Connection(permit) => permit.reason(),
             Accounting::Stream(_) | Accounting::Detached => Reason::ClosedByAdmin,
+        };
+        if reason == Reason::ClosedByAdmin && self.live.is_leaving() {
+            Reason::Draining
+        } else {
+            reason
         }
     }
 

@@ -5,11 +5,12 @@
 mod flows;
 pub(crate) mod proxy_header;
 mod streams;
+mod virtual_addresses;
 
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use crossbeam_utils::CachePadded;
@@ -65,9 +66,8 @@ pub struct ConnectionState {
     pub(crate) meter: ByteMeter,
     /// The target that serves it, or served it last; see [`IDLE`].
     target: AtomicU32,
-    /// Set when an operator closes it, possibly before its task has registered a callback. Swapping
-    /// `close` orders the accesses.
-    is_closed: AtomicBool,
+    /// See [`IS_CLOSED`] and the following constants.
+    flags: AtomicU8,
     /// Set if this is no connection of a client, but a fetch that runs without one.
     fetch: Option<FetchKind>,
     /// Boxed again, since only a single word can be swapped without a lock.
@@ -150,7 +150,7 @@ impl ConnectionState {
     /// another task takes over.
     pub fn on_close(&self, close: impl FnOnce() + Send + 'static) {
         drop(self.close.swap(Some(Box::new(CloseFn(Box::new(close))))));
-        if self.is_closed.load(Relaxed) {
+        if self.has(IS_CLOSED) {
             self.end_task();
         }
     }
@@ -161,6 +161,17 @@ impl ConnectionState {
         let thousandths =
             evenkeel_types::SplitMix64::new(self.since_ns.cast_unsigned()).below(100) as u32;
         self.since(all.begun).elapsed() >= max_age - max_age / 1_000 * thousandths
+    }
+
+    /// Whether it was made to a virtual address that is leaving this machine.
+    #[inline]
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.has(IS_LEAVING)
+    }
+
+    #[inline]
+    fn has(&self, flag: u8) -> bool {
+        self.flags.load(Relaxed) & flag != 0
     }
 
     fn since(&self, begun: Instant) -> Instant {
@@ -178,6 +189,14 @@ impl ConnectionState {
 /// How many IDs are left to the old process of an upgrade, which accepts clients until the new one
 /// does.
 const UPGRADE_ID_GAP: u64 = 1_000_000;
+
+/// Another thread has closed the connection, possibly before its task has registered a callback.
+/// Swapping `close` orders the accesses.
+const IS_CLOSED: u8 = 1;
+/// The connection was made to a virtual address, and is listed with it.
+const IS_VIRTUAL: u8 = 2;
+/// That address is leaving this machine.
+const IS_LEAVING: u8 = 4;
 
 /// Flag: the target no longer serves the connection. Target ids never get this large.
 const IDLE: u32 = 1 << 31;
@@ -219,6 +238,7 @@ type StreamTable = Mutex<IdMap<u64, Vec<streams::StreamEntry>>>;
 pub struct Connections {
     workers: Box<[CachePadded<ConnectionTable>]>,
     streams: Box<[CachePadded<StreamTable>]>,
+    by_address: Box<[CachePadded<Mutex<virtual_addresses::AddressTable>>]>,
     count: AtomicU64,
     /// How many entries are fetches.
     fetches: AtomicUsize,
@@ -232,6 +252,7 @@ impl Connections {
         Self {
             workers: (0..workers).map(|_| CachePadded::default()).collect(),
             streams: (0..workers).map(|_| CachePadded::default()).collect(),
+            by_address: (0..workers).map(|_| CachePadded::default()).collect(),
             count: AtomicU64::new(0),
             fetches: AtomicUsize::new(0),
             begun: Instant::now(),
@@ -317,7 +338,7 @@ impl Connections {
             requests: Counter::default(),
             meter: ByteMeter::default(),
             target: AtomicU32::new(0),
-            is_closed: AtomicBool::new(false),
+            flags: AtomicU8::new(0),
             fetch: None,
             close: AtomicCell::new(None),
         }
@@ -344,7 +365,7 @@ impl Connections {
     pub fn close(&self, id: ConnectionId) -> bool {
         let Some(table) = self.workers.get(usize::from(id.worker)) else { return false };
         let Some(state) = lock(table).get(&id.count).cloned() else { return false };
-        state.is_closed.store(true, Relaxed);
+        state.flags.fetch_or(IS_CLOSED, Relaxed);
         state.end_task();
         true
     }
@@ -405,6 +426,9 @@ impl Drop for ConnectionGuard {
         let Some(all) = &self.all else { return };
         let id = self.state.id();
         lock(&all.workers[usize::from(id.worker)]).remove(&id.count);
+        if self.state.has(IS_VIRTUAL) {
+            lock(&all.by_address[usize::from(id.worker)]).remove(id.count);
+        }
         if self.state.fetch.is_some() {
             all.fetches.fetch_sub(1, Relaxed);
         }

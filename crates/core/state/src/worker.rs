@@ -6,7 +6,7 @@ mod sampler;
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -309,6 +309,21 @@ impl Worker {
     /// The configuration in force.
     pub fn config(&self) -> Arc<Config> {
         Arc::clone(&self.published.load().config)
+    }
+
+    /// The result of `local_addr`, if it is a virtual address. Without VRRP, nothing is called.
+    pub(crate) fn virtual_address(
+        &self,
+        local_addr: &dyn Fn() -> Option<SocketAddr>,
+    ) -> Option<IpAddr> {
+        let snapshot = self.published.peek();
+        let routers = &snapshot.config.routers;
+        if routers.is_empty() {
+            return None;
+        }
+
+        let ip = local_addr()?.ip().to_canonical();
+        routers.iter().any(|router| router.has_address(ip)).then_some(ip)
     }
 
     /// The number of the newest snapshot.

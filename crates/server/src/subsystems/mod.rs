@@ -115,7 +115,7 @@ pub(crate) async fn create(
         Box::new(discovery),
         // Drains before the listeners, so that new clients go to another machine.
         #[cfg(not(portable))]
-        Box::new(vrrp::Vrrp::new(registry(), takeover.routers())),
+        Box::new(vrrp::Vrrp::new(registry(), workers.clone(), takeover.routers())),
         Box::new(ConfigWatch(own())),
         finite_task("certificate files", certificates::watch_files(own())),
         task("certificate expiry", certificates::warn_of_expiry(own())),

@@ -254,7 +254,8 @@ impl NewProcess {
 
     fn send_roles(&self) {
         for (name, live) in self.registry.routers().list() {
-            if live.status().role == RouterRole::Active {
+            // A machine that has given up is still active while it drains.
+            if live.status().role == RouterRole::Active && !live.has_given_up.load(Relaxed) {
                 self.send(format!("{ROUTER}\n{name}"), None);
             } else if live.has_given_up.load(Relaxed) {
                 self.send(format!("{GIVEN_UP}\n{name}"), None);

@@ -223,6 +223,7 @@ impl WorkerContext {
                 return admitted.set_close_reason(reason);
             }
         }
+        admitted.set_local_addr(&|| Some(connection.local_addr()));
         let state = admitted.live.state();
         let abort = self.track(self.http.serve_http3(admitted, connection, drains));
         state.on_close(move || abort.abort());

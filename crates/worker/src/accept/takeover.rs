@@ -29,6 +29,7 @@ impl WorkerContext {
             None => ClientAddr::Unix,
         };
         let admitted = self.worker.accept(&listener.name).ok()?.identify(client).ok()?;
+        admitted.set_local_addr(&|| stream.local_addr());
         let cell = admitted.live.state();
         let abort = self.track(self.http.resume(admitted, stream, listener.connections.signal()));
         cell.on_close(move || abort.abort());
@@ -43,6 +44,7 @@ impl WorkerContext {
     ) -> Option<()> {
         let resumed = paused.resume().ok()?;
         let admitted = self.worker.resume(&listener.name, &resumed.record)?;
+        admitted.set_local_addr(&|| resumed.client.local_addr());
         let cell = admitted.live.state();
         let drain = listener.connections.signal();
         let abort = match resumed.record.text("protocol") {

@@ -25,6 +25,7 @@ impl Backends {
                 ("pools = 'app'", "pools = 'app'\nmin_available_percent = 9")
             }
             "track" => ("", "track = '*'"),
+            "drain_timeout" => ("", "drain_timeout = '1s'"),
             "check" => ("", "check = 'true'"),
             "check_interval" => ("", "check_interval = '9s'"),
             "on_change" => ("", "on_change = 'true'"),

@@ -10,3 +10,5 @@ pub(crate) mod listen;
 mod overlap;
 pub(crate) mod preauth;
 pub(crate) mod proxy_protocol;
+#[cfg(target_os = "linux")]
+pub(crate) mod syn_filter;

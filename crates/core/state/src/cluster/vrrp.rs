@@ -148,6 +148,8 @@ pub struct RouterLive {
     pub has_given_up: AtomicBool,
     /// Another process on this machine has taken over the addresses.
     pub is_handed_over: AtomicBool,
+    /// The process is stopping, so the router ends once it has given the addresses up.
+    pub is_stopping: AtomicBool,
 }
 
 impl RouterLive {
@@ -160,6 +162,12 @@ impl RouterLive {
     pub fn request_give_up(&self) {
         // A faulty one is notified only when it recovers, and an upgrade may come first.
         self.has_given_up.store(true, Relaxed);
+        self.give_up.notify_one();
+    }
+
+    /// Makes this machine give the addresses up, and leave the election.
+    pub fn request_stop(&self) {
+        self.is_stopping.store(true, Relaxed);
         self.give_up.notify_one();
     }
 
@@ -200,6 +208,7 @@ impl VirtualRouters {
             give_up: Notify::new(),
             has_given_up: AtomicBool::new(false),
             is_handed_over: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
         });
         self.lock().insert(name.clone(), Arc::clone(&live));
         live

@@ -455,4 +455,9 @@ impl SnapshotHolder {
     pub fn load(&self) -> Arc<Snapshot> {
         self.current.load_full()
     }
+
+    /// The current snapshot for a moment, without a change of its shared reference count.
+    pub(crate) fn peek(&self) -> arc_swap::Guard<Arc<Snapshot>> {
+        self.current.load()
+    }
 }

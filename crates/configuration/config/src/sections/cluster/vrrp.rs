@@ -66,6 +66,11 @@ section! {
     /// Why this default: Both machines usually see the same targets, and a move ends open
     /// connections.
     pub min_available_percent: u8 = count(0, 100).or(0);
+    /// How long running requests may take before this machine [leaves the
+    /// addresses](../reference/vrrp.md#planned-failover) for a stop or a `give-up`. With `"0s"`, it
+    /// leaves them at once, and closes no connections.
+    /// Why this default: Most requests end within it, and new clients are served meanwhile.
+    pub drain_timeout: Duration = time(Duration::ZERO, seconds(10), seconds(2));
     /// A program with its arguments. The addresses are left to another machine once it has failed
     /// twice in a row, until it has succeeded twice.
     pub check: Vec<String> = one_or_list(&WORD, MAX_ENTRIES).privileged();
