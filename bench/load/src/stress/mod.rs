@@ -6,6 +6,7 @@ mod checks;
 mod churn;
 mod deployment;
 mod faults;
+mod game_day;
 mod report;
 
 use std::mem::take;
@@ -60,6 +61,9 @@ pub(crate) struct Options {
     #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "300")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=5000), conflicts_with_all = ["minutes", "write"])]
     churn: Option<u32>,
+    /// Instead, measure the outages of three nodes beside keepalived with HAProxy; needs root
+    #[arg(long, conflicts_with_all = ["minutes", "write", "churn"])]
+    game_day: bool,
     /// This program instead of one built now
     #[arg(long = "peer", value_name = "evenkeel=PATH", value_parser = named_path)]
     extra: Vec<(String, PathBuf)>,
@@ -80,6 +84,9 @@ fn minutes(word: &str) -> Result<f64, &'static str> {
 pub(crate) fn run(options: &Options) -> Result<()> {
     let peer = &peers::find(&["evenkeel".to_owned()], &options.extra)?[0];
     println!("{}: {}", peer.version, machine::description()?);
+    if options.game_day {
+        return game_day::run(&peer.program);
+    }
     if let Some(rounds) = options.churn {
         return churn::run(&peer.program, rounds);
     }
