@@ -1,11 +1,17 @@
 //! Helpers that observe the proxy from outside.
 
+use evenkeel_testkit::TestCa;
+
 use super::*;
 
 impl Fixture {
     pub(super) fn start() -> Self {
         let backends = Backends::start();
+        // Many reloads parse the authorities of the system, and the real list is long.
+        let authorities = backends.tls.files.write("system.crt", &TestCa::new("System").pem());
+
         let launched = launch(backends.base())
+            .env("SSL_CERT_FILE", authorities.to_str().unwrap())
             .env("MAC_KEY", "c2VjcmV0")
             .env("TOKEN", "sesame")
             .env("HEADERS", "a=b")
