@@ -38,6 +38,9 @@ const MIN_BASELINE_REQUESTS: u64 = 10;
 pub enum Verdict {
     /// Clients fare clearly worse.
     Worse(Regression),
+    /// Clients seem to fare worse, but further requests may show otherwise. Only
+    /// [`Period::compare_sites`](crate::Period::compare_sites) gives this verdict.
+    Doubtful(Regression),
     /// Enough requests have succeeded, and nothing looks worse.
     NotWorse,
     /// More requests are needed.
@@ -69,6 +72,8 @@ pub enum Symptom {
     SlowerThan(u64),
     /// See [`OutcomeClass::Cancelled`].
     Cancelled,
+    /// Requests have failed, still wait, or were given up by their clients.
+    Unserved,
 }
 
 /// A symptom with its old and new share.
@@ -87,7 +92,7 @@ pub fn compare(new: &Outcomes, old: &Outcomes, timing: Timing) -> Verdict {
     let mut is_suspicious = false;
 
     for (symptom, margin) in criteria(old, timing) {
-        let regression = Regression { symptom, new: symptom.share(new), old: symptom.share(old) };
+        let regression = symptom.between(new, old);
         if regression.is_added_traffic([new, old].map(|record| symptom.spared(record)), timing) {
             continue;
         }
@@ -138,10 +143,20 @@ impl Symptom {
             Self::Rejected => record.count(OutcomeClass::Rejected),
             Self::SlowerThan(us) => record.latencies.longer_than(us),
             Self::Cancelled => record.count(OutcomeClass::Cancelled),
+            Self::Unserved => {
+                let ended =
+                    record.count(OutcomeClass::Failed) + record.count(OutcomeClass::Cancelled);
+                ended + record.waiting.without_client()
+            }
         };
 
         let total = record.requests();
         BadShare { bad: bad.min(total), total }
+    }
+
+    /// The shares of this symptom in two records.
+    pub(crate) fn between(self, new: &Outcomes, old: &Outcomes) -> Regression {
+        Regression { symptom: self, new: self.share(new), old: self.share(old) }
     }
 
     /// How many requests of a record have succeeded without this symptom.
@@ -194,6 +209,7 @@ impl fmt::Display for Symptom {
             Self::Rejected => f.write_str("got a 4xx response"),
             Self::SlowerThan(us) => write!(f, "took longer than {} ms", us / 1_000),
             Self::Cancelled => f.write_str("got no response"),
+            Self::Unserved => f.write_str("failed or got no response"),
         }
     }
 }

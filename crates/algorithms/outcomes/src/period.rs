@@ -1,5 +1,7 @@
 //! The records of all routes and pools for one span of time.
 
+mod doubts;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,7 +89,10 @@ impl Period {
     /// The clients of a site with a mistyped host end up without a route, or at a catch-all route. So
     /// a site that has lost requests is also compared together with the sites of its listener that
     /// have no successes.
-    pub fn compare_sites(&self, before: &Self) -> BTreeMap<SiteKey, Verdict> {
+    ///
+    /// `judged` is the number of sites of which any one can reject a change. The more they are, the
+    /// clearer a regression must be.
+    pub fn compare_sites(&self, before: &Self, judged: usize) -> BTreeMap<SiteKey, Verdict> {
         let timing = Timing::Successive { new: self.length, old: before.length };
         let mut sites = BTreeMap::<_, Pair>::new();
         for (site, outcomes) in self.by_site() {
@@ -102,22 +107,21 @@ impl Period {
             fallbacks.entry(&site.listener).or_default().add(pair);
         }
 
-        let ratio = self.length.div_duration_f64(before.length);
+        let ratio = self.length.div_duration_f64(before.length.max(Duration::from_secs(1)));
         let mut verdicts = BTreeMap::new();
-        for (site, mut pair) in sites {
-            let mut verdict = compare(&pair.new, &pair.old, timing);
+        for (site, pair) in sites {
+            let fallback = fallbacks.get(&site.listener);
+            let mut verdict = pair.compare(fallback, timing, ratio);
 
-            let lost = -pair.growth(ratio);
-            if lost > 0.0
-                && !matches!(verdict, Verdict::Worse(_))
-                && !pair.never_succeeds()
-                && let Some(fallback) = fallbacks.get(&site.listener)
-                && fallback.growth(ratio) >= lost / 2.0
+            if let Verdict::Worse(regression) = verdict
+                && !doubts::holds_among(regression, judged)
             {
-                pair.add(fallback);
-                if let worse @ Verdict::Worse(_) = compare(&pair.new, &pair.old, timing) {
-                    verdict = worse;
-                }
+                verdict = Verdict::TooLittleEvidence;
+            }
+            if !matches!(verdict, Verdict::Worse(_))
+                && let Some(regression) = pair.doubt(verdict, fallback, ratio)
+            {
+                verdict = Verdict::Doubtful(regression);
             }
             verdicts.insert(site.clone(), verdict);
         }
@@ -126,13 +130,32 @@ impl Period {
 }
 
 /// The records of the same requests in two periods.
-#[derive(Default)]
+#[derive(Default, Clone)]
 struct Pair {
     new: Outcomes,
     old: Outcomes,
 }
 
 impl Pair {
+    fn compare(&self, fallback: Option<&Self>, timing: Timing, ratio: f64) -> Verdict {
+        let verdict = compare(&self.new, &self.old, timing);
+
+        let lost = -self.growth(ratio);
+        if lost > 0.0
+            && !matches!(verdict, Verdict::Worse(_))
+            && !self.never_succeeds()
+            && let Some(fallback) = fallback
+            && fallback.growth(ratio) >= lost / 2.0
+        {
+            let mut both = self.clone();
+            both.add(fallback);
+            if let worse @ Verdict::Worse(_) = compare(&both.new, &both.old, timing) {
+                return worse;
+            }
+        }
+        verdict
+    }
+
     fn add(&mut self, other: &Self) {
         self.new.add(&other.new);
         self.old.add(&other.old);
@@ -173,11 +196,11 @@ pub(crate) mod tests {
     fn a_small_site_with_a_mistyped_host_is_worse_but_a_renamed_one_is_not() {
         let before = period(&[("large", 200, 10_000), ("small", 200, 50), ("", 404, 5)]);
 
-        let mistyped = period(&[("large", 200, 10_000), ("", 404, 55)]).compare_sites(&before);
+        let mistyped = period(&[("large", 200, 10_000), ("", 404, 55)]).compare_sites(&before, 1);
         assert!(matches!(mistyped[&scope("small").site], Verdict::Worse(_)));
         assert_eq!(mistyped[&scope("large").site], Verdict::NotWorse);
 
-        let renamed = period(&[("other", 200, 50), ("", 404, 5)]).compare_sites(&before);
+        let renamed = period(&[("other", 200, 50), ("", 404, 5)]).compare_sites(&before, 1);
         assert_eq!(renamed[&scope("small").site], Verdict::TooLittleEvidence);
     }
 }

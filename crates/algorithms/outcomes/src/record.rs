@@ -48,6 +48,16 @@ impl Outcomes {
     pub fn count(&self, class: OutcomeClass) -> u64 {
         self.ended.count(|outcome| outcome.class() == class)
     }
+
+    /// Returns true if the successes of the `old` record have all but stopped in this one. `ratio`
+    /// is the length of this record's period, divided by that of the old one.
+    pub fn has_stopped_serving(&self, old: &Self, ratio: f64) -> bool {
+        /// If fewer successes are expected, their absence may be chance.
+        const MIN_EXPECTED: f64 = 10.0;
+
+        let expected = old.count(OutcomeClass::Succeeded) as f64 * ratio;
+        expected >= MIN_EXPECTED && (self.count(OutcomeClass::Succeeded) as f64) < expected / 20.0
+    }
 }
 
 impl<'r> std::iter::Sum<&'r Self> for Outcomes {

@@ -100,7 +100,7 @@ impl ChangeWatch {
                 change.early = Some(after.clone());
             }
 
-            for (site, verdict) in after.compare_sites(&change.baseline) {
+            for (site, verdict) in after.compare_sites(&change.baseline, 1) {
                 if let Verdict::Worse(regression) = verdict
                     && let Some(scope) = change.harmed_scope(&site, regression, &after)
                     && !is_due_to_scan(&site, regression, &after, samples, now)
@@ -347,7 +347,7 @@ fn wording(symptom: Symptom) -> String {
 
 fn kind_of(symptom: Symptom) -> ProblemKind {
     match symptom {
-        Symptom::Failed => ProblemKind::RequestsFailing,
+        Symptom::Failed | Symptom::Unserved => ProblemKind::RequestsFailing,
         Symptom::Rejected => ProblemKind::RequestsRejected,
         Symptom::SlowerThan(_) | Symptom::Cancelled => ProblemKind::RequestsSlow,
     }

@@ -17,24 +17,15 @@ use std::time::Duration;
 use evenkeel_config::{MAX_FLEET_TRIAL, duration_text};
 use evenkeel_health::BadShare;
 use evenkeel_outcomes::OutcomeClass::{Failed, Rejected, Succeeded};
-use evenkeel_outcomes::{Outcomes, Period, Regression, SiteKey, Symptom, Timing, Verdict, compare};
+use evenkeel_outcomes::{Outcomes, Period, SiteKey, Verdict};
 use evenkeel_types::ListenerName;
 
 /// With too little evidence, a trial lasts up to this many times its time.
 const EXTENSION_FACTOR: u32 = 6;
 /// A change that fails every seventh request shows no failure in this many in one of 2,000 trials.
 const WANTED_SUCCESSES: u64 = 50;
-/// With this many successes, the comparison can tell added long polls from requests that hang.
-const CONCLUSIVE_SUCCESSES: u64 = 500;
-/// By how much the share of requests without service may rise while the evidence is not conclusive.
-const UNSERVED_MARGIN: f64 = 0.15;
-/// Fewer requests without service may be chance, unless none has succeeded.
-const MIN_UNSERVED: u64 = 5;
-/// If fewer successes are expected, their absence may be chance.
-const MIN_EXPECTED_SUCCESSES: f64 = 10.0;
 /// By how much the removal of sites may raise the share of a node's requests that do not succeed.
 const REMOVAL_MARGIN: f64 = 0.2;
-const NEARLY_ALL: f64 = 0.9;
 const MAX_NAMED_SITES: usize = 5;
 const REMOVAL_ADVICE: &str = "; if you mean to remove it, use `fleet apply --trial 0`";
 
@@ -124,14 +115,13 @@ impl Trial {
 
         let listeners: BTreeSet<_> = self.touched.iter().map(|site| &site.listener).collect();
         let compared = sites.keys().filter(|site| self.touched.contains(site)).count();
-        let dead_ends = dead_ends(&sites);
         let ratio =
             served.length.div_duration_f64(self.baseline.length.max(Duration::from_secs(1)));
 
         let accepts_removal = !self.adds_site && !has_lost_many_clients(&sites, ratio);
 
         let mut findings = Vec::new();
-        for (site, verdict) in served.compare_sites(&self.baseline) {
+        for (site, verdict) in served.compare_sites(&self.baseline, compared) {
             let Some(records) = sites.get(&site) else { continue };
             let is_touched = self.touched.contains(&site);
             // A changed route can take the requests of a site that is unchanged itself.
@@ -139,9 +129,7 @@ impl Trial {
 
             let finding = match verdict {
                 _ if accepts_removal && self.removed.contains(&site) => continue,
-                Verdict::Worse(regression)
-                    if (is_touched || is_displaced) && holds_among(regression, compared) =>
-                {
+                Verdict::Worse(regression) if is_touched || is_displaced => {
                     Finding::Worse(regression.to_string())
                 }
                 _ if !is_touched => continue,
@@ -154,10 +142,8 @@ impl Trial {
                         Finding::Doubtful(why)
                     }
                 }
-                _ => match records.diversion(dead_ends.get(&site.listener), ratio) {
-                    Some(regression) => Finding::Doubtful(regression.to_string()),
-                    None => records.finding(verdict),
-                },
+                Verdict::Doubtful(regression) => Finding::Doubtful(regression.to_string()),
+                _ => records.finding(verdict),
             };
             findings.push((site, finding));
         }
@@ -194,35 +180,13 @@ impl Trial {
 }
 
 impl Records {
-    /// For a site that is not clearly worse.
+    /// For a site that does not look worse.
     fn finding(&self, verdict: Verdict) -> Finding {
         let is_checked = verdict == Verdict::NotWorse;
         let successes = self.new.count(Succeeded);
-        if is_checked && successes >= CONCLUSIVE_SUCCESSES {
-            return Finding::Cleared;
-        }
-
-        // Clients that wait for a response send nothing further, so their requests can be very few.
-        let [new, old] = [&self.new, &self.old].map(unserved);
-        let has_stalled = successes == 0 && self.old.count(Succeeded) >= MIN_UNSERVED;
-        if new.rate() > old.rate() + UNSERVED_MARGIN && (new.bad >= MIN_UNSERVED || has_stalled) {
-            return Finding::Doubtful(format!(
-                "{} of {} requests failed or got no response, against {} of {} before",
-                new.bad, new.total, old.bad, old.total
-            ));
-        }
-
-        // A short baseline cannot show that the slow requests have replaced the fast ones.
-        let without_rates = Timing::Successive { new: Duration::ZERO, old: Duration::ZERO };
-        if let Verdict::Worse(regression) = compare(&self.new, &self.old, without_rates)
-            && matches!(regression.symptom, Symptom::SlowerThan(_))
-            && regression.new.rate() > NEARLY_ALL
-        {
-            return Finding::Doubtful(regression.to_string());
-        }
 
         // A site that has never worked, or that only rejects, will have no successes.
-        let evidence = if self.old.count(Succeeded) == 0 { new.total } else { successes };
+        let evidence = if self.old.count(Succeeded) == 0 { self.new.requests() } else { successes };
         if is_checked && evidence >= WANTED_SUCCESSES {
             Finding::Cleared
         } else {
@@ -232,24 +196,7 @@ impl Records {
 
     /// `ratio` is the length of the trial so far, divided by that of the baseline.
     fn has_lost_successes(&self, ratio: f64) -> bool {
-        let expected = self.old.count(Succeeded) as f64 * ratio;
-        expected >= MIN_EXPECTED_SUCCESSES && (self.new.count(Succeeded) as f64) < expected / 20.0
-    }
-
-    /// A short baseline does not prove a rate, so the comparison of periods takes rejections for added
-    /// traffic. If the successes have stopped too, the shares are compared without regard to rates.
-    fn diversion(&self, dead_end: Option<&Self>, ratio: f64) -> Option<Regression> {
-        if !self.has_lost_successes(ratio) {
-            return None;
-        }
-
-        let mut both = dead_end.cloned().unwrap_or_default();
-        both.add(self);
-        let has_clients = both.new.requests() as f64 >= both.old.requests() as f64 * ratio / 4.0;
-        match compare(&both.new, &both.old, Timing::Concurrent) {
-            Verdict::Worse(regression) if has_clients => Some(regression),
-            _ => None,
-        }
+        self.new.has_stopped_serving(&self.old, ratio)
     }
 
     fn add(&mut self, other: &Self) {
@@ -279,35 +226,4 @@ fn has_lost_many_clients(sites: &Sites<'_>, ratio: f64) -> bool {
     });
     let has_only_errors = new.bad > 0 && new.bad == new.total;
     has_only_errors || new.is_worse_than(old, REMOVAL_MARGIN) || sum.has_lost_successes(ratio)
-}
-
-/// For each listener, the sum of the sites that have no successes, such as requests without a route.
-fn dead_ends<'p>(sites: &Sites<'p>) -> BTreeMap<&'p ListenerName, Records> {
-    let mut sums = BTreeMap::<_, Records>::new();
-    for (site, records) in sites {
-        if records.new.count(Succeeded) == 0 && records.old.count(Succeeded) == 0 {
-            sums.entry(&site.listener).or_default().add(records);
-        }
-    }
-    sums
-}
-
-/// The requests that have failed, still wait, or were given up by their clients.
-fn unserved(record: &Outcomes) -> BadShare {
-    let total = record.requests();
-    BadShare { bad: total - record.count(Succeeded) - record.count(Rejected), total }
-}
-
-/// Among many sites, one looks worse by chance. So a regression must also show in a part of its
-/// requests, which amounts to the Bonferroni correction of the comparison's threshold.
-fn holds_among(regression: Regression, sites: usize) -> bool {
-    const THRESHOLD: f64 = 6.5;
-
-    let part = THRESHOLD / (THRESHOLD + (sites.max(1) as f64).ln());
-    let [new, old] = [regression.new, regression.old].map(|share| BadShare {
-        bad: (share.bad as f64 * part).round() as u64,
-        total: (share.total as f64 * part).round() as u64,
-    });
-    new.is_worse_than(old, 0.0)
-        || (sites <= 1 || regression.new.bad >= MIN_UNSERVED) && new.rate() > 0.5
 }

@@ -54,7 +54,11 @@ fn a_trial_lasts_until_each_touched_site_with_traffic_has_enough_successes() {
 fn a_single_client_that_hangs_fails_the_trial_at_its_limit() {
     let trial = trial(&["shop"], &[("shop", 200, 60)]);
     assert_eq!(trial.poll(&period(59, &[("shop", 0, 1)])), None);
-    assert_ends(&trial, &period(60, &[("shop", 0, 1)]), "Withdraw(\"shop: 1 of 1 requests");
+    assert_ends(
+        &trial,
+        &period(60, &[("shop", 0, 1)]),
+        "Withdraw(\"shop: 1 of 1 (100.0%) requests",
+    );
 }
 
 #[test]
