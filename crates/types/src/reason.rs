@@ -68,6 +68,7 @@ reasons! {
     ClientClosed "client-closed" [500] "The client closed the connection first.";
     ClientReset "client-reset" [500] "The client reset the connection, or disappeared.";
     TargetClosed "target-closed" [500] "The target closed the connection first.";
+    NoReply "no-reply" [500] "The TCP or UDP target sent nothing within a second, which is normal in a one-way protocol. This appears only among the outcomes of a listener.";
     TargetReset "target-reset" [502] "The target reset the connection.";
     IdleTimeout "idle-timeout" [500] "There was no data for the whole idle timeout.";
     Draining "draining" [503, api = 503] "The listener, target or process is draining.";
@@ -376,6 +377,7 @@ impl Reason {
                 | Self::ClientClosed
                 | Self::ClientReset
                 | Self::TargetClosed
+                | Self::NoReply
                 | Self::IdleTimeout
                 | Self::Draining
                 | Self::HandedOver

@@ -1,5 +1,9 @@
 //! A trial needs evidence from each site that the change touches.
 
+use std::fmt::Display;
+use std::net::{TcpListener, UdpSocket};
+use std::time::Duration;
+
 use evenkeel_testkit::{HangPoint, reserve_port};
 
 use super::*;
@@ -120,4 +124,68 @@ fn a_site_with_traffic_can_be_removed() {
     let _loads = [load_at(node.web(), "shop.test", 100), load_at(node.web(), "blog.test", 10)];
 
     node.apply(&kept, &["--trial", "3s"]).expect_success();
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn a_redirect_loop_is_withdrawn() {
+    need!("etcd");
+    let (etcd, [good, looping]) = (Etcd::start(), ["good", "looping"].map(Origin::start));
+    looping.set(|origin| origin.status = 302);
+    looping.set(|origin| origin.headers = vec![("location".into(), "/".into())]);
+    let [node] = start_fleet(&etcd, &site("shop.test", &good));
+    let _load = load_at(node.web(), "shop.test", 20);
+
+    assert_withdrawn(&node, &site("shop.test", &looping), "were redirected in a loop");
+}
+
+fn relay(protocol: &str, bind: impl Display, target: impl Display) -> String {
+    let listener = format!("[listener.db]\nbind = '{bind}'\nprotocol = '{protocol}'\npool = 'app'");
+    format!("pool.app.targets = ['{target}']\n{listener}\n")
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn a_tcp_server_that_is_silent_is_withdrawn() {
+    need!("etcd");
+    let (etcd, origin, port) = (Etcd::start(), Origin::start("a"), reserve_port());
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let [node] = start_fleet(&etcd, &relay("tcp", &port, &origin));
+
+    let requests_per_connection = Some(1);
+    let plan =
+        LoadPlan { connections: 8, rate: 20, requests_per_connection, ..LoadPlan::default() };
+    let load = Load::start(port.addr(), plan);
+    load.wait_responses(40);
+
+    assert_withdrawn(&node, &relay("tcp", &port, silent.local_addr().unwrap()), "got no reply");
+    drop(silent);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn a_udp_server_that_is_silent_is_withdrawn() {
+    need!("etcd");
+    let (etcd, port) = (Etcd::start(), reserve_port());
+    let socket = || UdpSocket::bind("127.0.0.1:0").unwrap();
+    let (echo, silent) = (socket(), socket());
+    let config = |server: &UdpSocket| relay("udp", &port, server.local_addr().unwrap());
+    let [node] = start_fleet(&etcd, &config(&echo));
+
+    echo.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
+    let exchange = || {
+        let client = socket();
+        client.send_to(b"ping", port.addr()).unwrap();
+        while let Ok((_, from)) = echo.recv_from(&mut [0; 4]) {
+            echo.send_to(b"pong", from).unwrap();
+        }
+    };
+    (0..40).for_each(|_| exchange());
+
+    std::thread::scope(|scope| {
+        let trial = scope.spawn(|| assert_withdrawn(&node, &config(&silent), "got no reply"));
+        while !trial.is_finished() {
+            exchange();
+        }
+    });
 }

@@ -11,14 +11,17 @@ use std::fmt;
 use std::time::Duration;
 
 use evenkeel_health::BadShare;
+use evenkeel_types::Reason;
 
-use crate::outcome::OutcomeClass;
+use crate::outcome::{Outcome, OutcomeClass};
 use crate::record::Outcomes;
 
 /// By how much the share of failures may exceed the old one.
 const FAILURE_MARGIN: f64 = 0.001;
 /// Clients cause most rejections and cancellations, so only a large rise counts.
 const CLIENT_MARGIN: f64 = 0.2;
+/// A new redirect before every page makes half of all requests redirects, and does no harm.
+pub(crate) const REDIRECT_MARGIN: f64 = 0.6;
 /// The old percentiles that latency is judged by, each with the share of further requests that may
 /// be slow by that standard.
 const LATENCY_MARGINS: [(u8, f64); 2] = [(50, 0.25), (95, 0.05)];
@@ -74,6 +77,12 @@ pub enum Symptom {
     Cancelled,
     /// Requests have failed, still wait, or were given up by their clients.
     Unserved,
+    /// A TCP or UDP target has sent nothing.
+    NoReply,
+    /// A target has responded with a redirect.
+    Redirected,
+    /// Redirects lead back to where they began.
+    Looping,
 }
 
 /// A symptom with its old and new share.
@@ -93,6 +102,10 @@ pub fn compare(new: &Outcomes, old: &Outcomes, timing: Timing) -> Verdict {
 
     for (symptom, margin) in criteria(old, timing) {
         let regression = symptom.between(new, old);
+        // Without a reply before, the protocol may have none.
+        if symptom == Symptom::NoReply && old.count(OutcomeClass::Succeeded) == 0 {
+            continue;
+        }
         if regression.is_added_traffic([new, old].map(|record| symptom.spared(record)), timing) {
             continue;
         }
@@ -104,20 +117,30 @@ pub fn compare(new: &Outcomes, old: &Outcomes, timing: Timing) -> Verdict {
         is_suspicious |= rise > margin.max(SUSPICIOUS_RISE);
     }
 
-    // Where nothing succeeded before, a change cannot be required to bring successes.
-    let never_worked =
-        old.requests() >= MIN_BASELINE_REQUESTS && old.count(OutcomeClass::Succeeded) == 0;
-    let evidence = if never_worked { new.requests() } else { new.count(OutcomeClass::Succeeded) };
-
-    if is_suspicious || evidence < MIN_SUCCESSES {
+    if is_suspicious || evidence(new, old) < MIN_SUCCESSES {
         Verdict::TooLittleEvidence
     } else {
         Verdict::NotWorse
     }
 }
 
+/// How many requests of the new record speak for it. A change cannot be required to bring successes
+/// where there were none, so unknown outcomes count as far as they were usual before.
+pub fn evidence(new: &Outcomes, old: &Outcomes) -> u64 {
+    if old.requests() >= MIN_BASELINE_REQUESTS && old.without_error() == 0 {
+        return new.requests();
+    }
+    if old.count(OutcomeClass::Succeeded) == 0 {
+        return new.without_error();
+    }
+
+    let usual_share = old.count(OutcomeClass::Unknown) as f64 / old.without_error() as f64;
+    let usual = (new.without_error() as f64 * usual_share) as u64;
+    new.count(OutcomeClass::Succeeded) + new.count(OutcomeClass::Unknown).min(usual)
+}
+
 /// The symptoms to look for, each with its margin.
-fn criteria(old: &Outcomes, timing: Timing) -> [(Symptom, f64); 5] {
+fn criteria(old: &Outcomes, timing: Timing) -> Vec<(Symptom, f64)> {
     let slack_us = match timing {
         Timing::Concurrent => CONCURRENT_SLACK_US,
         Timing::Successive { .. } => SUCCESSIVE_SLACK_US,
@@ -126,13 +149,21 @@ fn criteria(old: &Outcomes, timing: Timing) -> [(Symptom, f64); 5] {
         (Symptom::SlowerThan(2 * old.latencies.percentile_us(percent) + slack_us), margin)
     });
 
-    [
+    let mut criteria = vec![
         (Symptom::Failed, FAILURE_MARGIN),
         (Symptom::Rejected, CLIENT_MARGIN),
+        (Symptom::Looping, CLIENT_MARGIN),
+        (Symptom::NoReply, CLIENT_MARGIN),
         median,
         tail,
         (Symptom::Cancelled, CLIENT_MARGIN),
-    ]
+    ];
+
+    // A loop that passes through the old targets ends there, so a canary shows only the redirects.
+    if timing == Timing::Concurrent {
+        criteria.push((Symptom::Redirected, REDIRECT_MARGIN));
+    }
+    criteria
 }
 
 impl Symptom {
@@ -143,6 +174,11 @@ impl Symptom {
             Self::Rejected => record.count(OutcomeClass::Rejected),
             Self::SlowerThan(us) => record.latencies.longer_than(us),
             Self::Cancelled => record.count(OutcomeClass::Cancelled),
+            Self::NoReply => record.ended.count(|one| one.reason == Reason::NoReply),
+            Self::Redirected => {
+                record.ended.count(|one| one.is_redirect() && one.reason == Reason::Finished)
+            }
+            Self::Looping => record.looping.min(record.ended.count(Outcome::is_redirect)),
             Self::Unserved => {
                 let ended =
                     record.count(OutcomeClass::Failed) + record.count(OutcomeClass::Cancelled);
@@ -159,13 +195,16 @@ impl Symptom {
         Regression { symptom: self, new: self.share(new), old: self.share(old) }
     }
 
-    /// How many requests of a record have succeeded without this symptom.
+    /// How many requests of a record have neither an error nor this symptom.
     fn spared(self, record: &Outcomes) -> u64 {
-        let succeeded = record.count(OutcomeClass::Succeeded);
-        let Self::SlowerThan(us) = self else { return succeeded };
-
-        let slow = record.latencies.longer_than(us).saturating_sub(record.waiting.without_client());
-        succeeded.saturating_sub(slow)
+        let affected = match self {
+            Self::Failed | Self::Rejected | Self::Cancelled | Self::Unserved => 0,
+            Self::NoReply | Self::Redirected | Self::Looping => record.count(OutcomeClass::Unknown),
+            Self::SlowerThan(us) => {
+                record.latencies.longer_than(us).saturating_sub(record.waiting.without_client())
+            }
+        };
+        record.without_error().saturating_sub(affected)
     }
 }
 
@@ -209,6 +248,9 @@ impl fmt::Display for Symptom {
             Self::Rejected => f.write_str("got a 4xx response"),
             Self::SlowerThan(us) => write!(f, "took longer than {} ms", us / 1_000),
             Self::Cancelled => f.write_str("got no response"),
+            Self::NoReply => f.write_str("got no reply from their target"),
+            Self::Redirected => f.write_str("were redirected"),
+            Self::Looping => f.write_str("were redirected in a loop"),
             Self::Unserved => f.write_str("failed or got no response"),
         }
     }

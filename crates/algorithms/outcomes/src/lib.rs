@@ -11,12 +11,14 @@ mod latencies;
 mod outcome;
 mod period;
 mod record;
+mod redirects;
 mod tally;
 
-pub use comparison::{Regression, Symptom, Timing, Verdict, compare};
+pub use comparison::{Regression, Symptom, Timing, Verdict, compare, evidence};
 pub use history::{HISTORY_SECONDS, History, Slot};
 pub use latencies::{Latencies, LatencyBucket};
 pub use outcome::{ByPhase, Outcome, OutcomeClass, Phase};
 pub use period::{Period, Scope, SiteKey};
 pub use record::{MIN_WAIT, Outcomes};
+pub use redirects::RedirectGraph;
 pub use tally::Tally;

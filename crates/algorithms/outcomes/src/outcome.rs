@@ -1,4 +1,15 @@
 //! How one request ends, and what it can wait for.
+//!
+//! This is the one definition of whether a client was served:
+//!
+//! | Protocol | Served | Unknown | Failed |
+//! |---|---|---|---|
+//! | HTTP | 101, 2xx and 304 | A redirect | 5xx, or no complete response |
+//! | TCP | The target has sent a byte | It has sent none | No connection, or a reset |
+//! | UDP | The target has replied | It has not | An error, or an expected reply is missing |
+//!
+//! An unknown outcome is never a success. It counts against a target or a change only if other
+//! targets, or the time before the change, show that such clients are usually served.
 
 use std::ops::{Index, IndexMut};
 
@@ -18,6 +29,8 @@ pub struct Outcome {
 pub enum OutcomeClass {
     /// The client was served.
     Succeeded,
+    /// Nothing went wrong, but nothing shows that the client was served.
+    Unknown,
     /// The client got a 4xx response, or its connection was not accepted because of what it sent.
     Rejected,
     /// A target or the balancer failed.
@@ -37,6 +50,12 @@ impl Outcome {
         Self { status: 0, reason }
     }
 
+    /// Returns true if the client was sent to another URL.
+    #[inline]
+    pub const fn is_redirect(self) -> bool {
+        matches!(self.status, 301..=303 | 307 | 308)
+    }
+
     /// The reason decides before the status, because a response can fail after its head, and gRPC
     /// reports errors with status 200.
     pub fn class(self) -> OutcomeClass {
@@ -49,6 +68,8 @@ impl Outcome {
             (reason, _) if reason.is_error() => OutcomeClass::Rejected,
             (_, 500..) => OutcomeClass::Failed,
             (_, 400..) => OutcomeClass::Rejected,
+            (Reason::NoReply, _) => OutcomeClass::Unknown,
+            _ if self.is_redirect() => OutcomeClass::Unknown,
             (_, 1..) | (Reason::Finished, 0) => OutcomeClass::Succeeded,
             (_, 0) => OutcomeClass::Cancelled,
         }
@@ -144,7 +165,7 @@ impl IndexMut<Phase> for ByPhase {
 
 #[cfg(test)]
 mod tests {
-    use super::OutcomeClass::{Cancelled, Failed, Rejected, Succeeded};
+    use super::OutcomeClass::{Cancelled, Failed, Rejected, Succeeded, Unknown};
     use super::*;
 
     #[test]
@@ -153,6 +174,9 @@ mod tests {
             (200, Reason::ClientReset, Succeeded),
             (200, Reason::WriteTimeout, Succeeded),
             (0, Reason::Finished, Succeeded),
+            (304, Reason::Finished, Succeeded),
+            (302, Reason::Finished, Unknown),
+            (0, Reason::NoReply, Unknown),
             (0, Reason::ClientReset, Cancelled),
             (0, Reason::TlsFailed, Rejected),
             (505, Reason::BadVersion, Rejected),

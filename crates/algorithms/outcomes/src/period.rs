@@ -9,7 +9,6 @@ use std::time::Duration;
 use evenkeel_types::{ListenerName, PoolName};
 
 use crate::comparison::{Timing, Verdict, compare};
-use crate::outcome::OutcomeClass;
 use crate::record::Outcomes;
 
 /// A site, or what stands for one.
@@ -168,7 +167,7 @@ impl Pair {
     }
 
     fn never_succeeds(&self) -> bool {
-        [&self.new, &self.old].iter().all(|record| record.count(OutcomeClass::Succeeded) == 0)
+        [&self.new, &self.old].iter().all(|record| record.without_error() == 0)
     }
 }
 

@@ -22,6 +22,8 @@ pub struct Outcomes {
     pub time_us: ByPhase,
     /// The requests that have waited for at least [`MIN_WAIT`], by their present phase.
     pub waiting: ByPhase,
+    /// About how many redirects were part of a loop, as far as samples show.
+    pub looping: u64,
 }
 
 impl Outcomes {
@@ -37,6 +39,7 @@ impl Outcomes {
         self.latencies.add_all(&other.latencies);
         self.time_us.add(&other.time_us);
         self.waiting.add(&other.waiting);
+        self.looping = self.looping.saturating_add(other.looping);
     }
 
     /// The number of requests, including those that wait for anything but their client.
@@ -49,14 +52,19 @@ impl Outcomes {
         self.ended.count(|outcome| outcome.class() == class)
     }
 
-    /// Returns true if the successes of the `old` record have all but stopped in this one. `ratio`
-    /// is the length of this record's period, divided by that of the old one.
+    /// The number of requests that have succeeded, or whose outcome is unknown.
+    pub fn without_error(&self) -> u64 {
+        self.count(OutcomeClass::Succeeded) + self.count(OutcomeClass::Unknown)
+    }
+
+    /// Returns true if the requests without an error in the `old` record have all but stopped.
+    /// `ratio` is the length of this record's period, divided by that of the old one.
     pub fn has_stopped_serving(&self, old: &Self, ratio: f64) -> bool {
-        /// If fewer successes are expected, their absence may be chance.
+        /// If fewer requests are expected, their absence may be chance.
         const MIN_EXPECTED: f64 = 10.0;
 
-        let expected = old.count(OutcomeClass::Succeeded) as f64 * ratio;
-        expected >= MIN_EXPECTED && (self.count(OutcomeClass::Succeeded) as f64) < expected / 20.0
+        let expected = old.without_error() as f64 * ratio;
+        expected >= MIN_EXPECTED && (self.without_error() as f64) < expected / 20.0
     }
 }
 

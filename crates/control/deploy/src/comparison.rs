@@ -30,8 +30,18 @@ pub struct Traffic {
     pub errors: u64,
     /// The attempts that got a 4xx response.
     pub client_errors: u64,
+    /// The attempts that got a redirect. Version 0.6 does not report them.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub redirects: u64,
+    /// The TCP connections on which the target has sent nothing. Version 0.6 does not report them.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub unreplied: u64,
     /// The number of responses for each latency, which is rounded down and in microseconds.
     pub latencies_us: BTreeMap<u64, u64>,
+}
+
+fn is_zero<T: Default + PartialEq>(count: &T) -> bool {
+    *count == T::default()
 }
 
 impl Comparison {
@@ -52,7 +62,7 @@ impl Comparison {
         };
 
         let reason = match symptom {
-            Symptom::SlowerThan(_) if self.is_warming_up => return None,
+            Symptom::SlowerThan(_) | Symptom::NoReply if self.is_warming_up => return None,
             Symptom::SlowerThan(_) => Reason::CanarySlow,
             _ => Reason::CanaryErrors,
         };
@@ -71,6 +81,8 @@ impl Traffic {
         self.requests = self.requests.saturating_add(other.requests);
         self.errors = self.errors.saturating_add(other.errors);
         self.client_errors = self.client_errors.saturating_add(other.client_errors);
+        self.redirects = self.redirects.saturating_add(other.redirects);
+        self.unreplied = self.unreplied.saturating_add(other.unreplied);
 
         for (us, count) in &other.latencies_us {
             let sum = self.latencies_us.entry(*us).or_default();
@@ -80,10 +92,14 @@ impl Traffic {
 
     fn outcomes(&self) -> Outcomes {
         let mut record = Outcomes::default();
-        let others = self.requests.saturating_sub(self.errors).saturating_sub(self.client_errors);
-        for (status, count) in [(500, self.errors), (400, self.client_errors), (200, others)] {
-            record.ended.add(Outcome::of_status(status), count);
-        }
+        record.ended.add(Outcome::of_status(500), self.errors);
+        record.ended.add(Outcome::of_status(400), self.client_errors);
+        record.ended.add(Outcome::of_status(302), self.redirects);
+        record.ended.add(Outcome::of_reason(Reason::NoReply), self.unreplied);
+
+        let others = self.requests.saturating_sub(record.ended.total());
+        record.ended.add(Outcome::of_status(200), others);
+
         for (us, count) in &self.latencies_us {
             record.latencies.add(LatencyBucket::of(*us), *count);
         }
@@ -111,6 +127,8 @@ impl Measurement {
         self.counts.requests += now.started.saturating_sub(before.started);
         self.counts.errors += errors(now).saturating_sub(errors(before));
         self.counts.client_errors += now.responses[3].saturating_sub(before.responses[3]);
+        self.counts.redirects += now.redirects.saturating_sub(before.redirects);
+        self.counts.unreplied += now.unreplied.saturating_sub(before.unreplied);
         self.latencies.add(&now.distribution.since(&before.distribution));
     }
 
@@ -239,6 +257,26 @@ mod tests {
             println!("{errors} in 1,000 are normal: {caught} of 200 caught");
             assert!(caught >= least);
         }
+    }
+
+    #[test]
+    fn redirects_and_silence_count_unless_the_old_targets_have_them_too() {
+        let serving =
+            Traffic { requests: 100, latencies_us: [(1_000, 100)].into(), ..Traffic::default() };
+        let why = |new: &Traffic, old: &Traffic| {
+            let comparison =
+                Comparison { new: new.clone(), old: old.clone(), is_warming_up: false };
+            comparison.regression().map(|(_, why)| why)
+        };
+
+        for (unknown, symptom) in [
+            (Traffic { redirects: 100, ..serving.clone() }, "were redirected"),
+            (Traffic { unreplied: 100, ..serving.clone() }, "got no reply"),
+        ] {
+            assert!(why(&unknown, &serving).unwrap().contains(symptom));
+            assert_eq!(why(&unknown, &unknown), None);
+        }
+        assert_eq!(why(&Traffic { redirects: 50, ..serving.clone() }, &serving), None);
     }
 
     #[test]

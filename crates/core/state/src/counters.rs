@@ -152,6 +152,12 @@ pub struct TargetCounters {
     pub replies_expected: Counter,
     /// Expected replies that arrived.
     pub replies: Counter,
+    /// Responses that were redirects.
+    pub(crate) redirects: Counter,
+    /// TCP connections that were relayed to the target.
+    pub(crate) relays: Counter,
+    /// Those of them on which the target has sent something.
+    pub(crate) replied_relays: Counter,
     /// Responses whose latency counts towards the target's health.
     pub(crate) timed: Counter,
     /// How many of them were too slow.
@@ -183,6 +189,10 @@ pub struct TargetTotals {
     pub failures: u64,
     /// gRPC calls that failed.
     pub failed_calls: u64,
+    /// Responses that were redirects, in this process.
+    pub redirects: u64,
+    /// TCP connections on which the target has sent nothing, in this process.
+    pub unreplied: u64,
     /// Bytes sent to the target.
     pub bytes_to: u64,
     /// Bytes received from it.
@@ -216,6 +226,8 @@ impl TargetTotals {
             }
             sum.failures += counters.failures.read();
             sum.failed_calls += counters.failed_calls.read();
+            sum.redirects += counters.redirects.read();
+            sum.unreplied += in_flight(&counters.relays, &counters.replied_relays);
             sum.bytes_to += counters.bytes_to.read();
             sum.bytes_from += counters.bytes_from.read();
             counters.latency.add_to(&mut sum);

@@ -15,7 +15,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
 use evenkeel_config::Change;
-use evenkeel_outcomes::{ByPhase, History, Period, Scope, SiteKey};
+use evenkeel_outcomes::{ByPhase, History, Period, RedirectGraph, Scope, SiteKey};
 use evenkeel_types::ListenerName;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -87,6 +87,7 @@ struct WatchKey {
 struct Collected {
     receiver: Receiver<WorkerReport>,
     history: History,
+    redirects: RedirectGraph,
     workers: Vec<WorkerState>,
     listeners: HashMap<ListenerName, ListenerReading>,
     samples: Vec<RequestSample>,
@@ -109,6 +110,7 @@ impl OutcomeLog {
         let collected = Collected {
             receiver,
             history: History::default(),
+            redirects: RedirectGraph::default(),
             workers: (0..workers).map(|_| WorkerState::default()).collect(),
             listeners: HashMap::new(),
             samples: Vec::new(),
@@ -231,6 +233,9 @@ impl Collected {
         state.waiting_samples = samples.extract_if(.., |one| is_waiting(one.progress)).collect();
         state.loads.push_back((at, load));
 
+        for sample in &samples {
+            self.follow_redirect(sample, at);
+        }
         samples.truncate(MAX_PENDING_SAMPLES - self.samples.len());
         self.samples.append(&mut samples);
 
@@ -239,6 +244,18 @@ impl Collected {
                 group.charge_delay_to_worker(load.delay);
             }
             self.add_group(&group, at);
+        }
+    }
+
+    fn follow_redirect(&mut self, sample: &RequestSample, at: Duration) {
+        let Some(redirect) = sample.facts.redirect else { return };
+        if !self.redirects.handle_redirect(redirect.from, redirect.to, at) {
+            return;
+        }
+
+        self.history.record_mut(sample.scope.clone(), at.as_secs()).looping += sample.weight;
+        for period in self.watches.values_mut() {
+            period.scopes.entry(sample.scope.clone()).or_default().looping += sample.weight;
         }
     }
 

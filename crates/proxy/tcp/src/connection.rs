@@ -134,7 +134,7 @@ struct ClientConnection {
 impl Drop for ClientConnection {
     fn drop(&mut self) {
         let reason = self.admitted.reason();
-        let outcome = if reason.is_failure() { reason } else { Reason::Finished };
+        let outcome = if reason.is_failure() { reason } else { Reason::NoReply };
         self.stats.outcome.end(&self.admitted, self.stats.queued, outcome);
 
         if reason == Reason::HandedOver {
@@ -275,6 +275,7 @@ impl ClientConnection {
         let Self { admitted, client, .. } = self;
         let target = relay.target();
         admitted.live.set_target(lease.map(Lease::id));
+        let is_resumed = self.stats.inherited.is_some();
         let mut has_responded = false;
         let mut count = || {
             admitted.count_bytes(client.received(), client.sent());
@@ -284,6 +285,9 @@ impl ClientConnection {
                 has_responded = true;
                 self.stats.outcome.end(admitted, self.stats.queued, Reason::Finished);
                 lease.set_protocol_error(None);
+                if !is_resumed {
+                    lease.record_reply(admitted.live.client.ip());
+                }
             }
         };
         let describe = || {

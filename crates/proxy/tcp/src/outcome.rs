@@ -1,6 +1,7 @@
 //! Reports whether a client has reached a target.
 //!
-//! A connection has succeeded once the target sends something, or has kept it open for a second.
+//! A connection has succeeded once the target sends something. Its outcome is unknown if it ends
+//! before that without an error, or if the target is silent for a second.
 
 use std::cell::RefCell;
 use std::rc::Rc;

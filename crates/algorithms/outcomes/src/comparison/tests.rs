@@ -67,3 +67,32 @@ fn equal_traffic_is_seldom_worse() {
     }
     assert!(worse <= 2, "{worse} of 1,000");
 }
+
+#[test]
+fn silence_is_worse_only_where_it_replaces_replies() {
+    let connections = |replied, silent| {
+        let mut record = record(&[(0, replied)], 0);
+        record.record(Outcome::of_reason(Reason::NoReply), 500, silent);
+        record
+    };
+
+    let usual = connections(600, 0);
+    assert_eq!(verdict(&connections(0, 100), &usual), "got no reply from their target");
+    assert_eq!(verdict(&connections(100, 900), &usual), "NotWorse", "port checks");
+    assert_eq!(verdict(&connections(0, 100), &connections(0, 600)), "NotWorse", "syslog");
+    assert_eq!(verdict(&connections(0, 100), &connections(0, 0)), "NotWorse", "a new listener");
+}
+
+#[test]
+fn a_redirect_is_no_success_unless_the_site_only_redirects() {
+    let serving = record(&[(200, 600)], 0);
+    let redirects = record(&[(301, 100)], 0);
+    assert_eq!(verdict(&redirects, &serving), "TooLittleEvidence");
+
+    let looping = Outcomes { looping: 90, ..redirects.clone() };
+    assert_eq!(verdict(&looping, &serving), "were redirected in a loop");
+
+    let only_redirects = record(&[(301, 600)], 0);
+    assert_eq!(verdict(&redirects, &only_redirects), "NotWorse");
+    assert_eq!(verdict(&record(&[(404, 100)], 0), &only_redirects), "got a 4xx response");
+}

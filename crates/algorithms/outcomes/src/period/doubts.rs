@@ -5,8 +5,7 @@ use std::time::Duration;
 use evenkeel_health::BadShare;
 
 use super::Pair;
-use crate::comparison::{Regression, Symptom, Timing, Verdict, compare};
-use crate::outcome::OutcomeClass::Succeeded;
+use crate::comparison::{REDIRECT_MARGIN, Regression, Symptom, Timing, Verdict, compare, evidence};
 
 /// With this many successes, the comparison can tell added long polls from requests that hang.
 const CONCLUSIVE_SUCCESSES: u64 = 500;
@@ -30,7 +29,7 @@ impl Pair {
         if let Some(regression) = self.diverted(fallback, ratio) {
             return Some(regression);
         }
-        if verdict == Verdict::NotWorse && self.new.count(Succeeded) >= CONCLUSIVE_SUCCESSES {
+        if verdict == Verdict::NotWorse && evidence(&self.new, &self.old) >= CONCLUSIVE_SUCCESSES {
             return None;
         }
 
@@ -57,20 +56,25 @@ impl Pair {
         let regression = Symptom::Unserved.between(&self.new, &self.old);
         let Regression { new, old, .. } = regression;
 
-        let has_stalled =
-            self.new.count(Succeeded) == 0 && self.old.count(Succeeded) >= MIN_UNSERVED;
+        let has_stalled = self.new.without_error() == 0 && self.old.without_error() >= MIN_UNSERVED;
         let has_risen = new.rate() > old.rate() + UNSERVED_MARGIN;
         (has_risen && (new.bad >= MIN_UNSERVED || has_stalled)).then_some(regression)
     }
 
-    /// Slow requests can pass for added traffic, but not if hardly any others are left.
+    /// Slow requests and unknown outcomes can pass for added traffic, but not if hardly any others
+    /// are left.
     fn replaced(&self) -> Option<Regression> {
-        let Verdict::Worse(regression) = compare(&self.new, &self.old, WITHOUT_RATES) else {
-            return None;
+        let redirected = Symptom::Redirected.between(&self.new, &self.old);
+        let regression = match compare(&self.new, &self.old, WITHOUT_RATES) {
+            Verdict::Worse(regression) => regression,
+            // Samples do not show every loop, for example behind a rewrite.
+            _ if redirected.new.is_worse_than(redirected.old, REDIRECT_MARGIN) => redirected,
+            _ => return None,
         };
 
-        let is_slow = matches!(regression.symptom, Symptom::SlowerThan(_));
-        (is_slow && regression.new.rate() > NEARLY_ALL).then_some(regression)
+        let has_own_rule =
+            matches!(regression.symptom, Symptom::Failed | Symptom::Rejected | Symptom::Cancelled);
+        (!has_own_rule && regression.new.rate() > NEARLY_ALL).then_some(regression)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use evenkeel_admin_api::{ProblemKind, Severity};
-use evenkeel_outcomes::OutcomeClass::{Rejected, Succeeded};
+use evenkeel_outcomes::OutcomeClass::{Rejected, Succeeded, Unknown};
 use evenkeel_outcomes::{History, Period, Phase, Regression, Scope, SiteKey, Symptom, Verdict};
 use evenkeel_state::{ChangedParts, Reload};
 use evenkeel_types::{PoolName, Reason};
@@ -102,6 +102,7 @@ impl ChangeWatch {
 
             for (site, verdict) in after.compare_sites(&change.baseline, 1) {
                 if let Verdict::Worse(regression) = verdict
+                    && regression.symptom != Symptom::Looping
                     && let Some(scope) = change.harmed_scope(&site, regression, &after)
                     && !is_due_to_scan(&site, regression, &after, samples, now)
                     && !change.has_worked_at_first(&site, regression, &after)
@@ -175,7 +176,7 @@ impl Change {
         let Some(early) = self.early.as_ref().map(|period| period.sum_of_site(site)) else {
             return false;
         };
-        let has_worked = early.count(Succeeded) >= MIN_SUCCESSES
+        let has_worked = early.without_error() >= MIN_SUCCESSES
             && early.waiting.without_client() == 0
             && regression.symptom.share(&early).rate() * 5.0 < regression.new.rate();
 
@@ -228,8 +229,8 @@ impl Change {
         }
     }
 
-    /// To the comparison, a redirect is a success. A loop is due to this change if its site had few
-    /// redirects before.
+    /// Loops have a rule of their own, which also finds those of a single page. A loop is due to this
+    /// change if its site had few redirects before.
     fn report_loops(&mut self, findings: &mut [Finding], now: u64) {
         for finding in findings.iter_mut().filter(|one| one.key.kind == ProblemKind::RedirectLoop) {
             let Some(scope) = finding.scopes.first() else { continue };
@@ -284,7 +285,7 @@ fn is_due_to_scan(
     samples: &Samples,
     now: u64,
 ) -> bool {
-    if regression.symptom != Symptom::Rejected || after.sum_of_site(site).count(Succeeded) == 0 {
+    if regression.symptom != Symptom::Rejected || after.sum_of_site(site).without_error() == 0 {
         return false;
     }
 
@@ -332,7 +333,8 @@ fn finding_of(
     finding.affected = new.bad;
 
     if matches!(symptom, Symptom::Failed | Symptom::Rejected)
-        && let Some((outcome, _)) = present.ended.most_frequent(|one| one.class() != Succeeded)
+        && let Some((outcome, _)) =
+            present.ended.most_frequent(|one| !matches!(one.class(), Succeeded | Unknown))
     {
         finding.add_evidence(&format!("Most of them end {}", describe_outcome(outcome)));
         finding.set_reason(outcome.reason);
@@ -347,7 +349,8 @@ fn wording(symptom: Symptom) -> String {
 
 fn kind_of(symptom: Symptom) -> ProblemKind {
     match symptom {
-        Symptom::Failed | Symptom::Unserved => ProblemKind::RequestsFailing,
+        Symptom::Failed | Symptom::Unserved | Symptom::NoReply => ProblemKind::RequestsFailing,
+        Symptom::Redirected | Symptom::Looping => ProblemKind::RedirectLoop,
         Symptom::Rejected => ProblemKind::RequestsRejected,
         Symptom::SlowerThan(_) | Symptom::Cancelled => ProblemKind::RequestsSlow,
     }

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use evenkeel_config::{MAX_FLEET_TRIAL, duration_text};
 use evenkeel_health::BadShare;
-use evenkeel_outcomes::OutcomeClass::{Failed, Rejected, Succeeded};
-use evenkeel_outcomes::{Outcomes, Period, SiteKey, Verdict};
+use evenkeel_outcomes::OutcomeClass::{Failed, Rejected, Succeeded, Unknown};
+use evenkeel_outcomes::{Outcomes, Period, SiteKey, Verdict, evidence};
 use evenkeel_types::ListenerName;
 
 /// With too little evidence, a trial lasts up to this many times its time.
@@ -155,7 +155,7 @@ impl Trial {
         let sum: Outcomes = touched.map(|(_, outcomes)| outcomes).sum();
         let time = duration_text(self.time.max(Duration::from_secs(served.length.as_secs())));
 
-        let figures = match sum.requests() {
+        let mut figures = match sum.requests() {
             0 => format!("it had no requests in {time}, so nothing was compared"),
             all => format!(
                 "{} of {all} requests succeeded and {} failed in {time}",
@@ -163,6 +163,9 @@ impl Trial {
                 sum.count(Failed)
             ),
         };
+        if let unknown @ 1.. = sum.count(Unknown) {
+            figures = format!("{figures}; {unknown} were redirected or had no reply");
+        }
 
         let names = unchecked.iter().take(MAX_NAMED_SITES).map(|site| site_name(site));
         let names = Vec::from_iter(names).join(", ");
@@ -183,10 +186,10 @@ impl Records {
     /// For a site that does not look worse.
     fn finding(&self, verdict: Verdict) -> Finding {
         let is_checked = verdict == Verdict::NotWorse;
-        let successes = self.new.count(Succeeded);
+        let successes = evidence(&self.new, &self.old);
 
         // A site that has never worked, or that only rejects, will have no successes.
-        let evidence = if self.old.count(Succeeded) == 0 { self.new.requests() } else { successes };
+        let evidence = if self.old.without_error() == 0 { self.new.requests() } else { successes };
         if is_checked && evidence >= WANTED_SUCCESSES {
             Finding::Cleared
         } else {

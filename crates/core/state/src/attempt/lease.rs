@@ -422,6 +422,9 @@ impl Lease {
         let counters = self.counters();
         let class = usize::from((status / 100).clamp(1, 5) - 1);
         counters.responses[class].add(1);
+        if evenkeel_outcomes::Outcome::of_status(status).is_redirect() {
+            counters.redirects.add(1);
+        }
         self.record_latency(latency_us, Some(status));
     }
 
@@ -527,7 +530,13 @@ impl Lease {
     /// The connection was established after this time (TCP).
     pub fn connected(&self, latency_us: u64) {
         self.counters().connects.add(1);
+        self.counters().relays.add(1);
         self.record_latency(latency_us, None);
+    }
+
+    /// The target has sent its first byte to a TCP client.
+    pub fn record_reply(&self, _client: Option<IpAddr>) {
+        self.counters().replied_relays.add(1);
     }
 
     /// `status` is that of an HTTP response.

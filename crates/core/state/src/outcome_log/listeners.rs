@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use evenkeel_config::Protocol;
-use evenkeel_outcomes::{Outcome, Tally};
+use evenkeel_outcomes::{MIN_WAIT, Outcome, Tally};
 use evenkeel_types::Reason;
 
 use crate::snapshot::view::{ListenerLive, ListenerView};
@@ -20,6 +20,15 @@ pub(super) struct ListenerReading {
     errors: Tally<Reason>,
     datagrams: u64,
     replies: Option<ReplyReading>,
+    unreplied: UnrepliedDatagrams,
+}
+
+/// The latest datagrams of a listener that does not know how many replies to expect.
+#[derive(Debug, Default)]
+struct UnrepliedDatagrams {
+    count: u64,
+    since: Duration,
+    reply_bytes: u64,
 }
 
 /// How much of the counters for the replies of a pool has been read.
@@ -41,6 +50,7 @@ impl ListenerReading {
             errors: Tally::default(),
             datagrams: 0,
             replies: None,
+            unreplied: UnrepliedDatagrams::default(),
         }
     }
 
@@ -77,8 +87,14 @@ impl ListenerReading {
         } else if has_datagrams(protocol) {
             let datagrams: u64 = used.iter().map(|set| set.requests.read()).sum();
             let forwarded = datagrams.saturating_sub(self.datagrams + outcomes.total());
-            outcomes.add(Outcome::of_reason(Reason::Finished), forwarded);
             self.datagrams = datagrams;
+
+            if protocol == Protocol::Udp {
+                let reply_bytes = used.iter().map(|set| set.bytes_out.read()).sum();
+                self.unreplied.advance(&mut outcomes, forwarded, reply_bytes, now);
+            } else {
+                outcomes.add(Outcome::of_reason(Reason::Finished), forwarded);
+            }
         }
         outcomes
     }
@@ -111,6 +127,31 @@ impl ListenerReading {
             reading.overdue = reading.outstanding;
             reading.checked = now;
         }
+    }
+}
+
+impl UnrepliedDatagrams {
+    /// Replies cannot be matched to datagrams, so any reply counts for all that wait.
+    fn advance(
+        &mut self,
+        outcomes: &mut Tally<Outcome>,
+        more: u64,
+        reply_bytes: u64,
+        now: Duration,
+    ) {
+        let has_reply = std::mem::replace(&mut self.reply_bytes, reply_bytes) != reply_bytes;
+        if has_reply {
+            outcomes.add(Outcome::of_reason(Reason::Finished), self.count + more);
+            self.count = 0;
+            return;
+        }
+
+        if self.count == 0 || self.since + MIN_WAIT <= now {
+            outcomes.add(Outcome::of_reason(Reason::NoReply), self.count);
+            self.count = 0;
+            self.since = now;
+        }
+        self.count += more;
     }
 }
 

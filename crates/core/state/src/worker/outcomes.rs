@@ -296,7 +296,9 @@ impl OutcomeRecorder {
         let pool = request.pool();
         let phase = request.phase();
         if let Some((status, latency_us)) = request.response.get() {
-            let progress = Progress::Ended(Outcome::of_status(status));
+            // A TCP connection, which has no status, would have ended here with its first reply.
+            let reason = if status == 0 { Reason::NoReply } else { Reason::Finished };
+            let progress = Progress::Ended(Outcome { status, reason });
             let key = SumKey::new(start, pool.as_ref(), progress, latency_us);
             self.count(key, start, pool.as_ref(), |sum| sum[phase] += latency_us);
             return request.is_counted.set(true);

@@ -90,7 +90,7 @@ fn work_elsewhere(route: &RouteTraffic<'_>, rejected: &[&Sample]) -> bool {
 
 fn serves_nobody(route: &RouteTraffic<'_>, rejected: &[&Sample]) -> bool {
     // A client that fails before its request has no path that could have worked.
-    let has_worked = route.during(0..u64::MAX).count(OutcomeClass::Succeeded) > 0;
+    let has_worked = route.during(0..u64::MAX).without_error() > 0;
     if has_worked && rejected.iter().any(|sample| sample.path.is_some()) {
         return false;
     }

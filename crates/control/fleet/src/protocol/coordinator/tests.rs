@@ -107,7 +107,7 @@ fn is_rolled_back(seed: u64, odds: u64) -> bool {
     let mut random = SplitMix64::new(seed);
     let mut draw = |requests: u64, odds| {
         let errors = (0..requests).filter(|_| random.below(odds) == 0).count() as u64;
-        Traffic { requests, errors, client_errors: 0, latencies_us: [(2_048, requests)].into() }
+        Traffic { requests, errors, latencies_us: [(2_048, requests)].into(), ..Traffic::default() }
     };
 
     let mut members = nodes(&[Passed; 5]);

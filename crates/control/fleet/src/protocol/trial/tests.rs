@@ -120,3 +120,14 @@ fn a_removed_site_may_lose_its_clients_unless_that_looks_like_a_mistake() {
     assert_ends(&closing, &period(10, &[("shop", 200, 1_000)]), "Pass");
     assert_ends(&closing, &period(10, &[]), "closes their address");
 }
+
+#[test]
+fn a_site_may_move_by_a_route_but_its_target_must_not_begin_to_redirect_everything() {
+    let trial = trial(&["shop"], &[("shop", 200, 600)]);
+    assert_ends(&trial, &period(60, &[("shop", 301, 600)]), "were redirected, against 0");
+
+    let mut moved = period(60, &[]);
+    let redirect = Outcome { status: 301, reason: evenkeel_types::Reason::RouteResponse };
+    moved.scopes.entry(scope("shop")).or_default().record(redirect, 0, 600);
+    assert_ends(&trial, &moved, "Pass(\"0 of 600 requests succeeded");
+}
