@@ -189,3 +189,15 @@ fn a_udp_server_that_is_silent_is_withdrawn() {
         }
     });
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn a_closed_port_is_withdrawn_although_all_connections_last() {
+    need!("etcd");
+    let (etcd, origin) = (Etcd::start(), Origin::start("a"));
+    let (port, closed) = (reserve_port(), reserve_port());
+    let [node] = start_fleet(&etcd, &relay("tcp", &port, &origin));
+    let _load = load_at(port.addr(), "db.test", 20);
+
+    assert_withdrawn(&node, &relay("tcp", &port, &closed), "tcp check");
+}

@@ -1,11 +1,13 @@
 //! Tries the health checks of the pools that a change of the configuration has touched.
 //!
 //! A target that is up keeps its traffic until several scheduled probes have failed. Clients notice a
-//! wrong check only then, which may be long after a trial has ended.
+//! wrong check only then, which may be long after a trial has ended. Likewise, clients with lasting
+//! connections notice a closed port only when they connect again.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_config::{Check, HealthCheck};
 use evenkeel_health::HealthState;
 use evenkeel_health_check::{ProbeFailure, probe_now};
 use evenkeel_state::{Pool, Snapshot, TargetOrigin};
@@ -14,12 +16,14 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::checks::forwarded_pools;
 use crate::context::Context;
 
 /// A wrong check fails on every target, so a few of them suffice.
 const MAX_TARGETS: usize = 4;
 const MAX_CONCURRENT_POOLS: usize = 16;
 const ATTEMPTS: usize = 3;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A health check that would take working targets out of their pool.
@@ -34,6 +38,12 @@ pub struct FailingCheck {
     failure: ProbeFailure,
 }
 
+struct ChangedPool {
+    name: PoolName,
+    old: Arc<Pool>,
+    health: HealthCheck,
+}
+
 pub(crate) async fn probe_all(
     context: &Arc<Context>,
     before: &Snapshot,
@@ -41,18 +51,23 @@ pub(crate) async fn probe_all(
     let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_POOLS));
     let mut tasks = JoinSet::new();
 
-    for (name, new) in &context.registry.snapshot().pools {
-        // The first probe alone decides about the targets of a new pool.
-        let Some(old) = before.pools.get(name).cloned() else { continue };
-        if new.config.health.is_none() || new.config == old.config || old.available() == 0 {
+    let after = context.registry.snapshot();
+    for (name, new) in &after.pools {
+        // The first probe alone decides about the targets of a pool that replaces none.
+        let Some(old) = predecessor(name, before, &after).cloned() else { continue };
+        if new.config == old.config || old.available() == 0 {
             continue;
         }
+
+        let check = new.config.health.clone().or_else(|| connect_check(new, &old, &after));
+        let Some(health) = check else { continue };
+        let changed = ChangedPool { name: name.clone(), old, health };
 
         let context = Arc::clone(context);
         let permits = Arc::clone(&permits);
         tasks.spawn(async move {
             let _permit = permits.acquire().await;
-            probe_repeatedly(&context, &old).await
+            probe_repeatedly(&context, &changed).await
         });
     }
 
@@ -62,20 +77,48 @@ pub(crate) async fn probe_all(
     Ok(())
 }
 
-async fn probe_repeatedly(context: &Context, old: &Pool) -> Result<(), Box<FailingCheck>> {
+/// The pool that had this name, or that the pool's listener used before.
+fn predecessor<'s>(
+    name: &PoolName,
+    before: &'s Snapshot,
+    after: &Snapshot,
+) -> Option<&'s Arc<Pool>> {
+    before.pools.get(name).or_else(|| {
+        let listener = after.config.listeners.iter().find(|one| one.pool() == Some(name))?;
+        before.listeners.get(&listener.name)?.default_pool()
+    })
+}
+
+/// The check for a pool without probes whose targets change while it has open connections.
+fn connect_check(new: &Pool, old: &Pool, after: &Snapshot) -> Option<HealthCheck> {
+    if old.live.in_flight() == 0 || new.config.targets == old.config.targets || new.config.keep_port
+    {
+        return None;
+    }
+
+    let connects = after.config.listeners.iter().any(|listener| {
+        listener.udp().is_none() && forwarded_pools(listener).contains(&new.name())
+    });
+    connects.then(|| HealthCheck::single(Check::Tcp, CONNECT_TIMEOUT))
+}
+
+async fn probe_repeatedly(
+    context: &Context,
+    changed: &ChangedPool,
+) -> Result<(), Box<FailingCheck>> {
     for _ in 1..ATTEMPTS {
-        if probe_pool(context, old).await.is_ok() {
+        if probe_pool(context, changed).await.is_ok() {
             return Ok(());
         }
         sleep(RETRY_DELAY).await;
     }
-    probe_pool(context, old).await
+    probe_pool(context, changed).await
 }
 
 /// Fails if a target that has passed the old check fails the new one, or if all targets do.
-async fn probe_pool(context: &Context, old: &Pool) -> Result<(), Box<FailingCheck>> {
-    let Ok(pool) = context.pool(old.name().as_str()) else { return Ok(()) };
-    let Some(health) = &pool.config.health else { return Ok(()) };
+async fn probe_pool(context: &Context, changed: &ChangedPool) -> Result<(), Box<FailingCheck>> {
+    let ChangedPool { name, old, health } = changed;
+    let Ok(pool) = context.pool(name.as_str()) else { return Ok(()) };
     let is_new_check = old.config.health.as_ref().is_some_and(|before| before != health);
 
     let mut targets = Vec::from_iter(pool.targets.iter());
