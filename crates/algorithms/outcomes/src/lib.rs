@@ -12,6 +12,7 @@ mod outcome;
 mod period;
 mod record;
 mod redirects;
+mod replies;
 mod tally;
 
 pub use comparison::{Regression, Symptom, Timing, Verdict, compare, evidence};
@@ -21,4 +22,5 @@ pub use outcome::{ByPhase, Outcome, OutcomeClass, Phase};
 pub use period::{Period, Scope, SiteKey};
 pub use record::{MIN_WAIT, Outcomes};
 pub use redirects::RedirectGraph;
+pub use replies::UnrepliedStreak;
 pub use tally::Tally;

@@ -310,6 +310,10 @@ impl ClientConnection {
             // The early data may have been all that the client sent.
             lease.count_bytes(meter, target.received(), target.sent());
         }
+        if target.received() == 0 && !is_resumed {
+            self.handle_no_reply(lease, reason);
+        }
+
         // A TLS 1.3 server reports what is wrong with our certificate only after we consider the
         // handshake complete.
         match target.tls_error() {
@@ -318,6 +322,23 @@ impl ClientConnection {
                 Reason::TlsBroken
             }
             None => reason,
+        }
+    }
+
+    /// Reports a connection that has ended for this reason, without a byte from the target.
+    fn handle_no_reply(&self, lease: &Lease, reason: Reason) {
+        let failure = match reason {
+            Reason::TargetReset => reason,
+            Reason::TargetClosed => Reason::TargetClosedEarly,
+            // A client that leaves without sending anything has only checked the port.
+            _ if self.client.received() == 0 => return,
+            Reason::ClientClosed => Reason::TargetClosedEarly,
+            Reason::ClientReset | Reason::IdleTimeout => Reason::RequestTimeout,
+            _ => return,
+        };
+
+        if lease.record_no_reply(self.admitted.live.client.ip(), failure) {
+            self.stats.outcome.end(&self.admitted, self.stats.queued, failure);
         }
     }
 }

@@ -3,6 +3,7 @@
 mod error_streak;
 mod flags;
 mod history;
+mod replies;
 
 use std::cell::{Cell, OnceCell};
 use std::future::{Future, poll_fn};
@@ -35,7 +36,7 @@ use crate::worker::{PoolRef, Worker};
 /// The released name that log filters select, which differs from this module's path.
 const LOG_MODULE: &str = "evenkeel_state::select::lease";
 
-/// With how many other targets a timeout is compared, which bounds its cost in a large pool.
+/// With how many other targets a failure is compared, which bounds its cost in a large pool.
 const MAX_COMPARED_TARGETS: usize = 64;
 
 /// The right to use a target once. It counts as in flight until dropped, and reports the outcome.
@@ -532,11 +533,6 @@ impl Lease {
         self.counters().connects.add(1);
         self.counters().relays.add(1);
         self.record_latency(latency_us, None);
-    }
-
-    /// The target has sent its first byte to a TCP client.
-    pub fn record_reply(&self, _client: Option<IpAddr>) {
-        self.counters().replied_relays.add(1);
     }
 
     /// `status` is that of an HTTP response.

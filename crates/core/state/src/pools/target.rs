@@ -1,5 +1,7 @@
 //! A target as the proxies see it.
 
+mod replies;
+
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
@@ -12,6 +14,7 @@ use evenkeel_health::{Activity, HealthState, ServerReport};
 use evenkeel_tls::TlsConnector;
 use evenkeel_types::{Destination, Reason, TargetAddr, TargetId, TargetName, Weight, WorkerId};
 
+use self::replies::ReplyHistory;
 use super::activity_flag::ActivityFlag;
 use crate::atomic::AtomicU32;
 use crate::counters::{Counter, PerWorker, TargetCounters, TargetTotals, in_flight};
@@ -357,6 +360,7 @@ pub struct TargetLive {
     /// Consecutive responses that failed after their heads.
     pub(crate) broken_in_a_row: AtomicU32,
     pub(crate) error_streak: ErrorStreak,
+    pub(crate) reply_history: ReplyHistory,
     /// Its recent timeouts.
     pub(crate) timeouts: TimeoutHistory,
     /// Why the last attempt failed, as an index into [`Reason::ALL`].
@@ -393,6 +397,7 @@ impl TargetLive {
             failures_in_a_row: AtomicU32::new(0),
             broken_in_a_row: AtomicU32::new(0),
             error_streak: ErrorStreak::default(),
+            reply_history: ReplyHistory::default(),
             timeouts: TimeoutHistory::default(),
             last_failure: AtomicU32::new(Reason::ConnectErrors as u32),
             last_available: AtomicU64::new(0),
@@ -614,5 +619,6 @@ impl TargetLive {
     pub(crate) fn reset_failures(&self) {
         self.failures_in_a_row.store(0, Relaxed);
         self.broken_in_a_row.store(0, Relaxed);
+        self.reply_history.clear();
     }
 }

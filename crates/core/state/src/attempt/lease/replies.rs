@@ -1,0 +1,55 @@
+//! What the first reply on a TCP connection, or its absence, says about the target.
+
+use std::net::IpAddr;
+use std::sync::atomic::Ordering::Relaxed;
+
+use evenkeel_outcomes::OutcomeClass;
+use evenkeel_types::Reason;
+
+use super::{Lease, MAX_COMPARED_TARGETS, reset_streak};
+use crate::clock::uptime;
+
+impl Lease {
+    /// The target has sent its first byte to a TCP client.
+    pub fn record_reply(&self, client: Option<IpAddr>) {
+        self.counters().replied_relays.add(1);
+
+        let live = self.live();
+        reset_streak(&live.broken_in_a_row);
+        if self.can_compare_replies() {
+            live.reply_history.record_reply(client, uptime());
+        }
+    }
+
+    /// A TCP connection has ended without a byte from the target. Returns true if the other targets
+    /// show that this is a failure, which is then counted with this reason.
+    pub fn record_no_reply(&self, client: Option<IpAddr>, reason: Reason) -> bool {
+        if !self.can_compare_replies() {
+            return false;
+        }
+
+        let live = self.live();
+        let others = self.pool.available_slots().filter(|slot| *slot != self.slot);
+        let mut siblings = others
+            .take(MAX_COMPARED_TARGETS)
+            .map(|slot| &self.pool.target_slots[slot.0 as usize].live.reply_history);
+
+        let streak = live.reply_history.record_no_reply(client, &mut siblings, uptime());
+        if streak.class() != OutcomeClass::Failed {
+            return false;
+        }
+
+        // The earlier connections of the streak have failed too.
+        let earlier = streak.length.saturating_sub(1);
+        let counted = live.broken_in_a_row.fetch_max(earlier, Relaxed);
+        self.counters().failures.add(earlier.saturating_sub(counted).into());
+
+        self.body_failed(reason);
+        true
+    }
+
+    /// With `keep_port`, the client chooses the service, and so whether there is a reply.
+    fn can_compare_replies(&self) -> bool {
+        self.pool.target_slots.len() > 1 && !self.pool.config.keep_port
+    }
+}

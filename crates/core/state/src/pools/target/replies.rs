@@ -1,0 +1,83 @@
+//! On which of its latest TCP connections a target has replied.
+//!
+//! Workers race without a lock, which can lose the result of one connection.
+
+use std::net::IpAddr;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::time::Duration;
+
+use evenkeel_balance::hash_ip;
+use evenkeel_outcomes::UnrepliedStreak;
+
+#[derive(Debug, Default)]
+pub(crate) struct ReplyHistory {
+    /// One bit for each connection, set if it had no reply. The lowest bit is the latest.
+    unreplied: AtomicU64,
+    /// How many of those bits are in use.
+    connections: AtomicU32,
+    /// One bit for each client of the current streak, chosen by its hash.
+    streak_clients: AtomicU64,
+    streak_begun_us: AtomicU64,
+    replied_us: AtomicU64,
+    replied_client: AtomicU64,
+}
+
+impl ReplyHistory {
+    /// How many of the latest connections had no reply, up to 64.
+    pub(crate) fn streak(&self) -> u32 {
+        self.unreplied.load(Relaxed).trailing_ones()
+    }
+
+    /// Returns true if the target has replied on its last connection.
+    pub(crate) fn is_replying(&self) -> bool {
+        self.connections.load(Relaxed) > 0 && self.streak() == 0
+    }
+
+    pub(crate) fn record_reply(&self, client: Option<IpAddr>, now: Duration) {
+        self.push(false);
+        self.replied_us.store(now.as_micros() as u64, Relaxed);
+        self.replied_client.store(client.map_or(0, hash_ip), Relaxed);
+    }
+
+    /// Records a connection without a reply, and compares the streak with the other targets.
+    pub(crate) fn record_no_reply(
+        &self,
+        client: Option<IpAddr>,
+        siblings: &mut dyn Iterator<Item = &Self>,
+        now: Duration,
+    ) -> UnrepliedStreak {
+        if self.streak() == 0 {
+            self.streak_clients.store(0, Relaxed);
+            self.streak_begun_us.store(now.as_micros() as u64, Relaxed);
+        }
+        self.push(true);
+
+        let client = client.map_or(0, hash_ip);
+        let own_bit = 1 << (client % 64);
+        let clients = (self.streak_clients.fetch_or(own_bit, Relaxed) | own_bit).count_ones();
+        let mut streak = UnrepliedStreak { length: self.streak(), clients, ..Default::default() };
+
+        let begun_us = self.streak_begun_us.load(Relaxed);
+        for sibling in siblings {
+            streak.usual.bad += u64::from(sibling.unreplied.load(Relaxed).count_ones());
+            streak.usual.total += u64::from(sibling.connections.load(Relaxed));
+
+            if sibling.is_replying() && sibling.replied_us.load(Relaxed) > begun_us {
+                streak.has_working_sibling = true;
+                streak.is_client_served_elsewhere |= sibling.replied_client.load(Relaxed) == client;
+            }
+        }
+        streak
+    }
+
+    pub(crate) fn clear(&self) {
+        self.unreplied.store(0, Relaxed);
+        self.connections.store(0, Relaxed);
+    }
+
+    fn push(&self, is_unreplied: bool) {
+        self.unreplied.store(self.unreplied.load(Relaxed) << 1 | u64::from(is_unreplied), Relaxed);
+        self.connections.store(u64::BITS.min(self.connections.load(Relaxed) + 1), Relaxed);
+    }
+}
