@@ -6,5 +6,6 @@ pub(crate) mod failover;
 pub(crate) mod hanging;
 pub(crate) mod killed;
 pub(crate) mod one_client;
+pub(crate) mod refusals;
 pub(crate) mod retry;
 pub(crate) mod unreachable;

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::time::Duration;
 
 use evenkeel_types::Reason;
 
 use crate::attempt::lease::Lease;
 use crate::pools::pool::{Pool, TargetSlot};
 use crate::pools::target::Target;
+use crate::pools::target::refusals::MIN_TEST_INTERVAL;
 use crate::select::selection::{
     SelectError, Selection, SelectionCause, SelectionContext, TriedTargets,
 };
@@ -59,9 +61,24 @@ impl PoolRef {
         let before = self.live.waiting.fetch_add(1, SeqCst);
         let entry = QueueEntry { pool: self.clone() };
         if before >= self.config.limits.pending && !self.needs_grants() {
-            return Err(Reason::QueueFull);
+            return self.last_resort(context, tried).map(LeaseGrant::Now).ok_or(Reason::QueueFull);
         }
         Ok(LeaseGrant::Wait(entry))
+    }
+
+    /// A lease for a client that cannot wait, if the queue avoids a target that has room.
+    #[cold]
+    pub(super) fn last_resort(
+        &self,
+        context: &SelectionContext,
+        tried: &TriedTargets,
+    ) -> Option<Lease> {
+        if !self.target_slots.iter().any(|slot| slot.live.refusals.is_refusing()) {
+            return None;
+        }
+
+        let choice = self.choose(context, &tried.as_last_resort()).ok()?;
+        Some(Lease::begin(self.clone(), choice, context.worker))
     }
 }
 
@@ -117,6 +134,15 @@ impl Pool {
 }
 
 impl QueueEntry {
+    /// Wakes the queue if an avoided target may be due for a test, since no lease need end by then.
+    pub(super) fn wake_for_test(&self, now: Duration) {
+        let live = &self.pool.live;
+        let held_back = Duration::from_micros(live.held_back_us.load(Relaxed));
+        if held_back + MIN_TEST_INTERVAL <= now && live.held_back_us.swap(0, Relaxed) != 0 {
+            live.wake(1);
+        }
+    }
+
     /// Waits for a lease. First come, first served, with two exceptions: a new request may take a
     /// freed permit first, and a permit of a target that this request has already tried is left to
     /// the next waiter, which is notified. Each waiter passes on a freed permit only once.

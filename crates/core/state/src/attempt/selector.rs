@@ -17,6 +17,7 @@ use crate::attempt::retry::{AttemptFailure, RetryDecision, SendState, decide_ret
 use crate::clock::uptime;
 use crate::pools::pool::AGENT_RECONNECT_TIMEOUT;
 use crate::pools::restart::hold_timeout;
+use crate::pools::target::refusals::MIN_TEST_INTERVAL;
 use crate::pools::target::{Target, TargetLive, TargetStatus};
 use crate::select::selection::{AffinityKey, SelectionContext, TriedTargets};
 use crate::worker::{PoolRef, Worker};
@@ -394,7 +395,8 @@ impl TargetSelector {
 
         let timeout = limit.saturating_sub(self.queued);
         let mut next = pin!(entry.next(&context, &self.tried));
-        let mut sleep = pin!(sleep(timeout));
+        let mut deadline = pin!(sleep(timeout));
+        let mut test_timer = pin!(sleep(MIN_TEST_INTERVAL));
         let waited = poll_fn(|cx| {
             if let Poll::Ready(next) = next.as_mut().poll(cx) {
                 return Poll::Ready(
@@ -404,7 +406,17 @@ impl TargetSelector {
             if gone(cx).is_ready() {
                 return Poll::Ready(Ok(WaitOutcome::ClientGone));
             }
-            sleep.as_mut().poll(cx).map(|()| Err(if_late))
+            if deadline.as_mut().poll(cx).is_ready() {
+                let lease = self.pool.last_resort(&context, &self.tried);
+                return Poll::Ready(lease.map(WaitOutcome::Lease).ok_or(if_late));
+            }
+
+            if test_timer.as_mut().poll(cx).is_ready() {
+                entry.wake_for_test(uptime());
+                test_timer.set(sleep(MIN_TEST_INTERVAL));
+                cx.waker().wake_by_ref();
+            }
+            Poll::Pending
         })
         .await;
         self.queued += begun.elapsed();

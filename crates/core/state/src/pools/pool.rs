@@ -425,6 +425,9 @@ pub struct PoolLive {
     /// The slot of the last target whose errors one client or one page may have caused, or `u32::MAX`.
     /// Successes are compared with the errors of only this target, which bounds their cost.
     pub(crate) suspect: AtomicU32,
+    /// The uptime at which a client was last kept from a target that turns its clients away; 0 if
+    /// the queue has been woken since.
+    pub(crate) held_back_us: std::sync::atomic::AtomicU64,
     /// Only workers take this lock.
     budget: Mutex<RetryBudget>,
     /// The budget's percentage, which the control plane sets.
@@ -452,6 +455,7 @@ impl PoolLive {
             exempt: CachePadded::default(),
             request_errors: RequestErrors::default(),
             suspect: AtomicU32::new(u32::MAX),
+            held_back_us: 0.into(),
             restart: RestartWindow::default(),
             waiting: CachePadded::default(),
             freed: Notify::new(),

@@ -1,5 +1,6 @@
 //! A target as the proxies see it.
 
+pub(crate) mod refusals;
 mod replies;
 
 use std::net::SocketAddr;
@@ -14,6 +15,7 @@ use evenkeel_health::{Activity, HealthState, ServerReport};
 use evenkeel_tls::TlsConnector;
 use evenkeel_types::{Destination, Reason, TargetAddr, TargetId, TargetName, Weight, WorkerId};
 
+use self::refusals::RefusalStreak;
 use self::replies::ReplyHistory;
 use super::activity_flag::ActivityFlag;
 use crate::atomic::AtomicU32;
@@ -360,6 +362,7 @@ pub struct TargetLive {
     /// Consecutive responses that failed after their heads.
     pub(crate) broken_in_a_row: AtomicU32,
     pub(crate) error_streak: ErrorStreak,
+    pub(crate) refusals: RefusalStreak,
     pub(crate) reply_history: ReplyHistory,
     /// Its recent timeouts.
     pub(crate) timeouts: TimeoutHistory,
@@ -397,6 +400,7 @@ impl TargetLive {
             failures_in_a_row: AtomicU32::new(0),
             broken_in_a_row: AtomicU32::new(0),
             error_streak: ErrorStreak::default(),
+            refusals: RefusalStreak::default(),
             reply_history: ReplyHistory::default(),
             timeouts: TimeoutHistory::default(),
             last_failure: AtomicU32::new(Reason::ConnectErrors as u32),
@@ -620,5 +624,6 @@ impl TargetLive {
         self.failures_in_a_row.store(0, Relaxed);
         self.broken_in_a_row.store(0, Relaxed);
         self.reply_history.clear();
+        self.refusals.end();
     }
 }

@@ -1,5 +1,7 @@
 //! Selects a target for a request: by affinity first, then by the algorithm, tier by tier.
 
+mod refusing;
+
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
@@ -68,6 +70,8 @@ pub struct TriedTargets {
     len: u8,
     /// All of them may be tried again.
     again: bool,
+    /// The client cannot wait, so a target that turns its clients away is better than none.
+    accepts_refusing: bool,
 }
 
 impl TriedTargets {
@@ -83,6 +87,11 @@ impl TriedTargets {
     /// Starts a new round after every target has been tried, so that each may be tried again.
     pub(crate) fn begin_again(&mut self) {
         (self.len, self.again) = (0, true);
+    }
+
+    /// The same targets, for a client that cannot wait.
+    pub(crate) fn as_last_resort(&self) -> Self {
+        Self { accepts_refusing: true, ..*self }
     }
 
     /// The same targets, in another version of their pool.
@@ -462,7 +471,15 @@ impl Pool {
             // Another worker may take the last permit between our pick and our reservation, so
             // retry a few times.
             for _ in 0..4 {
-                match pick(tier, &loads, pick_context) {
+                let mut picked = pick(tier, &loads, pick_context);
+                if TAKES
+                    && let Some(slot) = picked
+                    && self.is_refusing(slot)
+                {
+                    picked = self.instead_of_refusing(slot, tier, &loads, pick_context);
+                }
+
+                match picked {
                     Some(slot) if self.try_reserve::<TAKES>(slot) => return Ok(slot),
                     Some(_) => {}
                     None => break,

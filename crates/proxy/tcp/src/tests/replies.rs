@@ -61,3 +61,41 @@ fn one_way_protocols_and_clients_that_send_nonsense_are_no_failures() {
         }
     }
 }
+
+#[test]
+fn a_target_that_closes_does_not_get_all_clients_for_looking_idle() {
+    for algorithm in ["auto", "least-connections", "p2c"] {
+        run_scenario(&format!("{TARGETS}\nalgorithm = '{algorithm}'"), async |world| {
+            let mut open = Vec::new();
+            for _ in 0..100 {
+                open.extend(attempt(world, |port| port != 2).await);
+            }
+
+            assert!(open.len() > 60, "{algorithm}: {}", open.len());
+            assert!(matches!(failures(world)[..], [0, (5..), 0]), "{algorithm}");
+        });
+    }
+}
+
+#[test]
+fn a_client_waits_for_a_working_target_but_is_not_rejected_while_another_has_room() {
+    let targets = "targets = [{ address = '10.0.0.1:1', max_connections = 1 }, '10.0.0.1:2']";
+    run_scenario(&format!("{targets}\nalgorithm = 'first'"), async |world| {
+        let open = attempt(world, |_| true).await;
+        for _ in 0..8 {
+            attempt(world, |_| false).await;
+        }
+
+        let _client = world.connect();
+        settle().await;
+        assert_eq!(world.waiting(), 1);
+
+        drop(open);
+        assert_eq!(world.network.accept().await.0, 1);
+
+        let begun = world.now();
+        let _late = world.connect();
+        assert_eq!(world.network.accept().await.0, 2);
+        assert!(world.now() > begun);
+    });
+}

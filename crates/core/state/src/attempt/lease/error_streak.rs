@@ -3,9 +3,11 @@
 use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 
+use evenkeel_balance::AttemptOutcome;
 use evenkeel_http1::{GrpcStatus, Head};
 
 use super::Lease;
+use crate::clock::uptime;
 use crate::pools::error_streak::RequestKey;
 use crate::select::selection::AffinityKey;
 
@@ -20,6 +22,11 @@ impl Lease {
         affinity_key: Option<&AffinityKey>,
         client: impl FnOnce() -> Option<IpAddr>,
     ) {
+        match AttemptOutcome::of_status(status, 0) {
+            AttemptOutcome::Failure => self.slot_state().live.refusals.extend(uptime()),
+            _ => self.slot_state().live.refusals.end(),
+        }
+
         if status >= 500 || grpc_status.is_some_and(|status| self.is_grpc_failure(status)) {
             return self.extend_streak(self.request_key(request, affinity_key, client()));
         }

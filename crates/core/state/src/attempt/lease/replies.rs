@@ -15,6 +15,7 @@ impl Lease {
         self.counters().replied_relays.add(1);
 
         let live = self.live();
+        live.refusals.end();
         reset_streak(&live.broken_in_a_row);
         if self.can_compare_replies() {
             live.reply_history.record_reply(client, uptime());
@@ -29,6 +30,8 @@ impl Lease {
         }
 
         let live = self.live();
+        live.refusals.extend(uptime());
+
         let others = self.pool.available_slots().filter(|slot| *slot != self.slot);
         let mut siblings = others
             .take(MAX_COMPARED_TARGETS)

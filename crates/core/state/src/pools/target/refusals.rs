@@ -1,0 +1,69 @@
+//! Whether a target has been turning its clients away, and when it is next tested.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::time::Duration;
+
+/// After this many refusals in a row, the next client is likely to be refused too.
+const MIN_STREAK: u32 = 3;
+/// The time until the first test. It doubles with each further refusal.
+pub(crate) const MIN_TEST_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_DOUBLINGS: u32 = 3;
+
+/// Consecutive responses with 429 or 5xx, or TCP connections without a reply.
+#[derive(Debug, Default)]
+pub(crate) struct RefusalStreak {
+    length: AtomicU32,
+    /// The uptime at the last refusal or test.
+    last_us: AtomicU64,
+}
+
+impl RefusalStreak {
+    #[inline]
+    pub(crate) fn is_refusing(&self) -> bool {
+        self.length.load(Relaxed) >= MIN_STREAK
+    }
+
+    #[inline]
+    pub(crate) fn end(&self) {
+        // Read first, so that the cache line stays shared between workers.
+        if self.length.load(Relaxed) != 0 {
+            self.length.store(0, Relaxed);
+        }
+    }
+
+    pub(crate) fn extend(&self, now: Duration) {
+        self.length.store(self.length.load(Relaxed).saturating_add(1), Relaxed);
+        self.last_us.store(now.as_micros() as u64, Relaxed);
+    }
+
+    /// Returns true for one caller in each interval.
+    pub(crate) fn take_test(&self, now: Duration) -> bool {
+        let doublings = self.length.load(Relaxed).saturating_sub(MIN_STREAK).min(MAX_DOUBLINGS);
+        let last_us = self.last_us.load(Relaxed);
+        let due = Duration::from_micros(last_us) + MIN_TEST_INTERVAL * (1 << doublings);
+
+        let now_us = now.as_micros() as u64;
+        due <= now && self.last_us.compare_exchange(last_us, now_us, Relaxed, Relaxed).is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_tests_become_rarer_up_to_a_limit() {
+        let streak = RefusalStreak::default();
+        (0..MIN_STREAK).for_each(|_| streak.extend(Duration::ZERO));
+
+        let mut tests_ms = Vec::new();
+        for now in (0..6_000).map(Duration::from_millis) {
+            if streak.take_test(now) {
+                streak.extend(now);
+                tests_ms.push(now.as_millis());
+            }
+        }
+        assert_eq!(tests_ms, [250, 750, 1_750, 3_750, 5_750]);
+    }
+}
