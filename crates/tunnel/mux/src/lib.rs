@@ -11,7 +11,6 @@
 //! agents of Piko use it, and this crate.
 
 mod buffer_pool;
-mod burst_size;
 mod byte_queue;
 mod frame;
 mod keepalive;
@@ -27,7 +26,6 @@ mod stream;
 mod tests;
 mod window_budget;
 
-pub use burst_size::BurstSize;
 pub use limits::{MuxLimits, Role};
 pub use mux::{GoAwayCode, Mux, ReadOutcome, StreamEvent, StreamId};
 pub use resume::ResumeState;

@@ -1,23 +1,16 @@
 //! How much the peer may send ahead of a stream's reader.
-//!
-//! The window follows the bandwidth-delay product, like a TCP receive buffer: it is a multiple of
-//! what the reader has taken per round trip. A slow reader therefore never earns a large window.
 
 use std::time::Duration;
 
 use evenkeel_types::Reason;
+use evenkeel_types::line::WindowEstimate;
 
 use crate::limits::MuxLimits;
 use crate::window_budget::{Reservation, WindowBudget};
 
-/// The window, in bandwidth-delay products. One is in flight. The others cover queues on the path,
-/// the wait for a retransmission, and a sender that is speeding up.
-const WINDOW_GAIN: u128 = 4;
 /// A window grows only after the reader has taken this much. The socket buffers of a client that
 /// reads nothing take a little less.
 pub(crate) const GROWTH_THRESHOLD_BYTES: u32 = 2 * MuxLimits::WINDOW;
-/// The shortest time over which the reader's rate is measured. Shorter ones only show bursts.
-const MIN_SAMPLE_TIME: Duration = Duration::from_millis(5);
 /// A stream holds memory if its buffer has not been empty for this long.
 const MAX_BACKLOG_TIME: Duration = Duration::from_millis(250);
 
@@ -49,11 +42,9 @@ pub(crate) struct ReceiveWindow {
     /// Granted but not read: the credit, and what is arriving or buffered.
     granted: u32,
     /// The window that the reader's rate calls for.
-    estimate: u32,
+    estimate: WindowEstimate,
     /// Bytes read so far; saturates.
     read_bytes: u32,
-    sample_start: Duration,
-    sample_bytes: u32,
     /// When the buffer last ceased to be empty.
     backlog_start: Duration,
     /// How much the reader must take without delay until the stream does not count as holding
@@ -70,10 +61,8 @@ impl ReceiveWindow {
         Self {
             credit: MuxLimits::WINDOW,
             granted: MuxLimits::WINDOW,
-            estimate: 0,
+            estimate: WindowEstimate::default(),
             read_bytes: 0,
-            sample_start: Duration::ZERO,
-            sample_bytes: 0,
             backlog_start: Duration::ZERO,
             catch_up_bytes: 0,
             is_shrunk: false,
@@ -109,8 +98,8 @@ impl ReceiveWindow {
             self.catch_up_bytes > 0 && (self.is_shrunk || context.pressure != MemoryPressure::None);
         let wanted = match context.pressure {
             MemoryPressure::Process => MuxLimits::MIN_WINDOW,
-            _ if self.is_shrunk => self.estimate.max(MuxLimits::MIN_WINDOW),
-            _ => self.estimate.max(MuxLimits::WINDOW),
+            _ if self.is_shrunk => self.estimate.bytes().max(MuxLimits::MIN_WINDOW),
+            _ => self.estimate.bytes().max(MuxLimits::WINDOW),
         };
         let size = if context.is_buffered {
             wanted.min(self.reservation.resize(wanted.max(self.granted) as usize) as u32)
@@ -125,32 +114,18 @@ impl ReceiveWindow {
         })
     }
 
-    /// Updates the estimate once per round trip. It falls by a quarter at most, so that a short
-    /// pause costs no throughput.
     fn measure(&mut self, read: u32, context: WindowContext) {
         let WindowContext { now, round_trip, is_buffered, .. } = context;
         let is_late = is_buffered && now.saturating_sub(self.backlog_start) > MAX_BACKLOG_TIME;
         self.catch_up_bytes =
             if is_late { MuxLimits::WINDOW } else { self.catch_up_bytes.saturating_sub(read) };
-        if self.read_bytes == 0 {
-            self.sample_start = now;
-        }
         self.read_bytes = self.read_bytes.saturating_add(read);
-        self.sample_bytes = self.sample_bytes.saturating_add(read);
-        let elapsed = now.saturating_sub(self.sample_start);
-        let Some(round_trip) = round_trip else { return };
-        if elapsed < round_trip.max(MIN_SAMPLE_TIME) {
-            return;
-        }
-        let product = u128::from(self.sample_bytes) * round_trip.as_micros() / elapsed.as_micros();
+
         let max = if self.read_bytes < GROWTH_THRESHOLD_BYTES {
             MuxLimits::WINDOW
         } else {
             MuxLimits::MAX_WINDOW
         };
-        let measured = (WINDOW_GAIN * product).min(max.into()) as u32;
-        self.estimate = measured.max(self.estimate / 4 * 3);
-        self.sample_start = now;
-        self.sample_bytes = 0;
+        self.estimate.handle_read(read, max, round_trip, now);
     }
 }

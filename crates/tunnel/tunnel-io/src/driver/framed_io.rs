@@ -5,10 +5,11 @@ use std::io::{self, IoSlice};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use evenkeel_mux::{BurstSize, Mux, SharedPayloads};
+use evenkeel_mux::{Mux, SharedPayloads};
 use evenkeel_net::budget;
 use evenkeel_net::{Buffer, BufferPool, Pooled, Socket, Stream};
 use evenkeel_types::Reason;
+use evenkeel_types::line::BurstSize;
 
 use crate::framing::Framing;
 

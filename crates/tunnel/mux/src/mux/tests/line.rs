@@ -3,7 +3,8 @@
 use evenkeel_types::SplitMix64;
 
 use super::*;
-use crate::{BurstSize, ResumeState};
+use crate::ResumeState;
+use evenkeel_types::line::BurstSize;
 
 pub(super) const SERVER: usize = 0;
 pub(super) const CLIENT: usize = 1;

@@ -1,4 +1,4 @@
-//! How much a tunnel passes to its connection at once.
+//! How much a multiplexer passes to its connection at once.
 //!
 //! Bytes in the connection's buffers cannot be overtaken, so every request, window update and ping
 //! waits behind them. They should last for some milliseconds: a few KiB on a slow line, and much
@@ -44,7 +44,7 @@ impl Default for BurstSize {
 }
 
 impl BurstSize {
-    /// How many bytes to [flush](crate::Mux::flush) at once.
+    /// How many bytes to write at once.
     pub fn bytes(&self) -> usize {
         self.bytes.min(MAX_WRITE_BYTES)
     }
@@ -54,7 +54,7 @@ impl BurstSize {
         2 * self.bytes
     }
 
-    /// The [quantum](crate::Mux::set_quantum) that suits the line.
+    /// How many bytes a stream may send before the next one has its turn.
     pub fn quantum(&self) -> usize {
         self.bytes / 2
     }
