@@ -26,6 +26,7 @@ pub mod rt;
 pub mod socket;
 pub mod stream;
 mod sys;
+mod tcp_stats;
 mod tls;
 mod work_limiter;
 
@@ -74,11 +75,13 @@ pub use sys::process::{
 #[cfg(feature = "mimalloc")]
 pub use sys::release_heap;
 pub use sys::{cpu_count, ignore_signals, interface_index, register_fd, thread_cpu_time};
+pub use tcp_stats::TcpStats;
 pub use tls::client::{TlsSocket, connect_tls, dial_with_tls};
 pub use tls::cluster::{
     GOSSIP_PREFACE, LINK_PREFACE, RPC_PREFACE, link_handshake, stream_from_std,
 };
 pub use tls::handshake_limiter::HandshakeLimiter;
+pub use tls::record_size::YOUNG_CONNECTION_BYTES;
 pub use tls::server::{
     ACME_TLS_PROTOCOL, CertificateChoice, HelloChoice, TlsAcceptError, TlsServer, TlsServerConfig,
     accept_tls,

@@ -16,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use crate::budget;
 use crate::buffer::io_buffer::Buffer;
 use crate::sys::{self, NO_SIGNAL, pipe::Pipe};
+use crate::tcp_stats::TcpStats;
 
 /// A connected socket. It makes system calls directly, not through the C library, whose wrappers
 /// are thread cancellation points, which we never need.
@@ -231,6 +232,11 @@ impl Socket {
     pub(crate) fn bytes_acked(&self) -> Option<u64> {
         let acked = sys::socket::tcp_bytes_acked(self.fd.get_ref().as_fd()).ok()?;
         Some(acked.saturating_sub(self.uncounted.1.get().into()))
+    }
+
+    /// What the kernel knows about the connection, if it tells (TCP). Makes a system call.
+    pub fn tcp_stats(&self) -> Option<TcpStats> {
+        sys::socket::tcp_stats(self.fd.as_fd()).ok()
     }
 
     /// Lets the kernel accept writes only while it has fewer unsent bytes than this (TCP). For a

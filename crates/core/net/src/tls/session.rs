@@ -13,9 +13,14 @@ use std::task::{Context, Poll, Waker, ready};
 use evenkeel_tls::{HelloRetry, RetryInput, describe_server_error, sni_host};
 use rustls::{Connection, HandshakeKind, Reader};
 
+use super::record_size::{
+    MAX_RECORD_BYTES, MAX_UNSIZED_WRITE_BYTES, YOUNG_CONNECTION_BYTES, record_bytes,
+};
 use crate::budget::{self, Work};
 use crate::buffer::io_buffer::Buffer;
+use crate::socket::connected::Socket;
 use crate::stream::transport::StreamTransport;
+use crate::tcp_stats::TcpStats;
 
 /// How much output to collect before some of it must be sent: four records of the maximum size.
 const MAX_BUFFERED_OUTPUT_BYTES: usize = 64 * 1024;
@@ -39,6 +44,10 @@ struct SessionState {
     /// A lot of input has arrived since memory was last released.
     needs_shrink: bool,
     resets: bool,
+    /// This is a server whose client is not known to be near.
+    sizes_records: bool,
+    /// See [`YOUNG_CONNECTION_BYTES`].
+    is_young: bool,
 }
 
 /// An idle session without its transport and its worker's buffer.
@@ -76,8 +85,19 @@ pub struct NegotiatedTls {
 impl TlsSession {
     /// A session before its handshake. `incoming` holds what was received already.
     pub(crate) fn new(transport: StreamTransport, mut tls: Connection, incoming: Buffer) -> Self {
-        tls.set_buffer_limit(Some(MAX_BUFFERED_OUTPUT_BYTES));
-        let state = SessionState { tls, incoming, sent: 0, needs_shrink: false, resets: false };
+        let is_server = matches!(tls, Connection::Server(_)) && transport.socket().is_some();
+        let limit = if is_server { MAX_RECORD_BYTES } else { MAX_BUFFERED_OUTPUT_BYTES };
+        tls.set_buffer_limit(Some(limit));
+
+        let state = SessionState {
+            tls,
+            incoming,
+            sent: 0,
+            needs_shrink: false,
+            resets: false,
+            sizes_records: is_server,
+            is_young: is_server,
+        };
         Self { transport, state: RefCell::new(state) }
     }
 
@@ -186,7 +206,12 @@ impl TlsSession {
     ) -> Poll<io::Result<usize>> {
         let state = &mut *self.state.borrow_mut();
         loop {
-            let taken = state.tls.writer().write_vectored(bytes)?;
+            let is_large = bytes.iter().any(|slice| slice.len() > MAX_UNSIZED_WRITE_BYTES);
+            let taken = if is_large && (state.sizes_records || state.is_young) {
+                state.write_large(bytes, &self.transport)?
+            } else {
+                state.tls.writer().write_vectored(bytes)?
+            };
             if taken > 0 {
                 budget::spend(Work::Encryption(taken));
                 return Poll::Ready(Ok(taken));
@@ -333,6 +358,43 @@ fn server_name(tls: &Connection) -> Option<String> {
 }
 
 impl SessionState {
+    /// Encrypts as much as there is room for, in records that suit the connection.
+    #[inline(never)]
+    fn write_large(
+        &mut self,
+        bytes: &[IoSlice<'_>],
+        transport: &StreamTransport,
+    ) -> io::Result<usize> {
+        if self.is_young && self.sent >= YOUNG_CONNECTION_BYTES {
+            self.is_young = false;
+            self.tls.set_buffer_limit(Some(MAX_BUFFERED_OUTPUT_BYTES));
+        }
+
+        let socket = transport.socket().filter(|_| self.sizes_records);
+        let Some(stats) = socket.and_then(Socket::tcp_stats).filter(TcpStats::is_distant) else {
+            self.sizes_records = false;
+            return self.tls.writer().write_vectored(bytes);
+        };
+        if record_bytes(&stats, 0) == MAX_RECORD_BYTES {
+            return self.tls.writer().write_vectored(bytes);
+        }
+
+        let mut written = 0;
+        for slice in bytes {
+            let mut rest: &[u8] = slice;
+            while !rest.is_empty() {
+                let record = &rest[..rest.len().min(record_bytes(&stats, written))];
+                let taken = self.tls.writer().write(record)?;
+                written += taken;
+                if taken < record.len() {
+                    return Ok(written);
+                }
+                rest = &rest[taken..];
+            }
+        }
+        Ok(written)
+    }
+
     /// Gives rustls the next input, reading more first if there is none. `false` if no more will
     /// come.
     fn poll_read_tls(

@@ -3,11 +3,13 @@
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::time::Duration;
 
 use rustix::net::SocketFlags;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use crate::sys::option::set_option;
+use crate::tcp_stats::TcpStats;
 
 /// Whether the kernel distributes clients among the sockets that share a port.
 pub(crate) const BALANCES_SHARED_PORTS: bool = true;
@@ -104,9 +106,40 @@ fn tcp_bytes_received(socket: BorrowedFd<'_>) -> io::Result<u64> {
     tcp_info(socket, 128)
 }
 
-/// A field of `struct tcp_info` (uapi/linux/tcp.h): 8 one-byte fields, 24 u32, then u64
-/// pacing_rate, max_pacing_rate, bytes_acked, bytes_received.
+/// What the kernel knows about this TCP connection.
+pub(crate) fn tcp_stats(socket: BorrowedFd<'_>) -> io::Result<TcpStats> {
+    const RTO: usize = 8;
+    const SND_MSS: usize = 16;
+    const LAST_DATA_SENT: usize = 44;
+    const SND_CWND: usize = 80;
+    const NOTSENT_BYTES: usize = 144;
+    const MIN_RTT: usize = 148;
+
+    let info = read_tcp_info(socket, MIN_RTT + 4)?;
+    let field = |offset: usize| {
+        let [a, b, c, d, e, f, g, h] = info[offset / 8].to_ne_bytes();
+        u32::from_ne_bytes(if offset.is_multiple_of(8) { [a, b, c, d] } else { [e, f, g, h] })
+    };
+
+    // Without a measurement, as after a SYN cookie, the minimum is the largest number.
+    let min_rtt_us = Some(field(MIN_RTT)).filter(|us| *us != u32::MAX);
+    Ok(TcpStats {
+        min_round_trip: min_rtt_us.map(|us| Duration::from_micros(us.into())),
+        retransmission_timeout: Duration::from_micros(field(RTO).into()),
+        since_sent: Duration::from_millis(field(LAST_DATA_SENT).into()),
+        congestion_window: field(SND_CWND).saturating_mul(field(SND_MSS)),
+        unsent_bytes: field(NOTSENT_BYTES),
+    })
+}
+
+/// The 64-bit field of `struct tcp_info` at this offset.
 fn tcp_info(socket: BorrowedFd<'_>, offset: usize) -> io::Result<u64> {
+    Ok(read_tcp_info(socket, offset + 8)?[offset / 8])
+}
+
+/// At least `needed` bytes of `struct tcp_info` (uapi/linux/tcp.h): 8 one-byte fields, 24 u32, then
+/// u64 pacing_rate, max_pacing_rate, bytes_acked, bytes_received.
+fn read_tcp_info(socket: BorrowedFd<'_>, needed: usize) -> io::Result<[u64; 64]> {
     // Zeroed, because older kernels fill in fewer fields.
     let mut info = [0u64; 64];
     let mut len = size_of_val(&info) as libc::socklen_t;
@@ -123,10 +156,10 @@ fn tcp_info(socket: BorrowedFd<'_>, offset: usize) -> io::Result<u64> {
     if done != 0 {
         return Err(io::Error::last_os_error());
     }
-    if (len as usize) < offset + 8 {
+    if (len as usize) < needed {
         return Err(io::Error::from(io::ErrorKind::Unsupported));
     }
-    Ok(info[offset / 8])
+    Ok(info)
 }
 
 #[cfg(test)]

@@ -7,6 +7,8 @@ use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
+use crate::tcp_stats::TcpStats;
+
 /// With the `SO_REUSEPORT` of BSD, one of the sockets gets all clients.
 pub(crate) const BALANCES_SHARED_PORTS: bool = false;
 
@@ -56,6 +58,10 @@ pub(crate) fn defer_accept(_: BorrowedFd<'_>, _on: bool) -> io::Result<()> {
 }
 
 pub(crate) fn tcp_bytes_acked(_: BorrowedFd<'_>) -> io::Result<u64> {
+    Err(Unsupported.into())
+}
+
+pub(crate) fn tcp_stats(_: BorrowedFd<'_>) -> io::Result<TcpStats> {
     Err(Unsupported.into())
 }
 
