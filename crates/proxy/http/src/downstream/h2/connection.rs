@@ -359,6 +359,11 @@ impl<F: Future<Output = ()> + Unpin> ConnectionDriver<F> {
 
     /// Adapts the flow-control windows to the request bodies in progress.
     fn update_windows(&mut self, cx: &Context<'_>) {
+        if self.window.needs_measuring() {
+            let socket = self.transport.stream.transport_socket();
+            self.window.measure(|| socket?.tcp_stats()?.min_round_trip, self.begun.elapsed());
+        }
+
         self.window.resize_streams(|size| self.transport.codec().resize_streams(size));
         if let Some(size) = self.window.try_grow(cx.waker()) {
             self.transport.codec().grow_window(size);

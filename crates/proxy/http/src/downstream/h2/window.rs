@@ -7,26 +7,32 @@
 //! of the budget without having uploads then get a GOAWAY.
 //!
 //! A client can send one stream window per round trip, which is slow at high latency. Stream
-//! windows therefore grow once enough upload data has been forwarded, as long as there are few
-//! uploads.
+//! windows therefore follow the rate at which uploads are forwarded, within a limit for all uploads
+//! of the connection.
 
 use std::cell::Cell;
 use std::rc::Rc;
 use std::task::Waker;
+use std::time::Duration;
 
 use evenkeel_http2::DEFAULT_WINDOW_SIZE;
+use evenkeel_types::line::WindowEstimate;
 
 use crate::downstream::window_budget::{Reservation, WindowBudget};
 
 /// The initial window of each stream.
 pub(super) const INITIAL_STREAM_WINDOW: u32 = 64 * 1024;
-/// The window of each stream once uploads are known to be fast: 20 MB/s with a round trip of 50 ms.
+/// The least window once uploads are known to be fast. The round trip may be longer than we know,
+/// for example behind a TCP proxy.
 const LARGE_STREAM_WINDOW: u32 = 1 << 20;
-/// How many body bytes must have been forwarded before stream windows grow.
+/// 440 Mbit/s with a round trip of 150 ms.
+const MAX_STREAM_WINDOW: u32 = 8 << 20;
+/// How many body bytes must have been forwarded before uploads count as fast.
 const GROWTH_THRESHOLD_BYTES: u64 = 4 * INITIAL_STREAM_WINDOW as u64;
-/// With more uploads than this, windows shrink again: together they would exceed 100 small
-/// windows.
-const MAX_LARGE_WINDOWS: u32 = 100 * INITIAL_STREAM_WINDOW / LARGE_STREAM_WINDOW;
+/// The first bytes of a connection's uploads fit into any window, and are not measured.
+const MIN_MEASURED_BYTES: u64 = 8 * 1024;
+/// The limit for the grown windows of all uploads, unless the line needs more.
+const SHARED_WINDOW_BYTES: u32 = 100 * INITIAL_STREAM_WINDOW;
 
 /// The windows of one connection. The connection window never shrinks, since the client may already
 /// be using it.
@@ -37,15 +43,23 @@ pub(super) struct RecvWindows {
     uploads: Rc<UploadStats>,
     /// What was reserved when the stream windows were reduced. Earlier uploads may have filled it.
     reserved_before_reduction: u32,
-    window_mode: WindowMode,
+    /// The size that the client has been told.
+    stream_window: u32,
+    /// Boxed, because most connections forward no large body.
+    line: Option<Box<UploadLine>>,
 }
 
-/// `Initial` ──forwarded enough──▶ `Large` ──too many bodies──▶ `Reduced`
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum WindowMode {
-    Initial,
-    Large,
-    Reduced,
+/// What the uploads so far have shown about the client's line.
+#[derive(Debug, Default)]
+struct UploadLine {
+    round_trip: Option<Duration>,
+    estimate: WindowEstimate,
+    /// The largest estimate so far. A later upload begins with it.
+    peak: u32,
+    /// The forwarded bytes that the estimate has seen.
+    measured: u64,
+    /// After a reduction, windows grow again only once this much has been forwarded.
+    regrowth_at: u64,
 }
 
 /// The request bodies of one connection.
@@ -66,7 +80,8 @@ impl RecvWindows {
             max_streams,
             uploads: Rc::default(),
             reserved_before_reduction: 0,
-            window_mode: WindowMode::Initial,
+            stream_window: INITIAL_STREAM_WINDOW,
+            line: None,
         }
     }
 
@@ -76,40 +91,59 @@ impl RecvWindows {
         UploadGuard(Rc::clone(&self.uploads))
     }
 
+    /// Whether bytes have been forwarded that [`Self::measure`] has not seen.
+    #[inline]
+    pub(super) fn needs_measuring(&self) -> bool {
+        let measured = self.line.as_ref().map_or(MIN_MEASURED_BYTES, |line| line.measured);
+        self.uploads.forwarded.get() > measured
+    }
+
+    /// Updates the estimate of the line. `round_trip` is called only the first time.
+    pub(super) fn measure(&mut self, round_trip: impl FnOnce() -> Option<Duration>, now: Duration) {
+        let line = self.line.get_or_insert_with(|| {
+            Box::new(UploadLine { round_trip: round_trip(), ..UploadLine::default() })
+        });
+
+        let forwarded = self.uploads.forwarded.get();
+        let read = u32::try_from(forwarded - line.measured).unwrap_or(u32::MAX);
+        line.measured = forwarded;
+
+        line.estimate.handle_read(read, MAX_STREAM_WINDOW, line.round_trip, now);
+        line.peak = line.peak.max(line.estimate.bytes().next_power_of_two());
+    }
+
     /// Resizes the stream windows if necessary. `set` announces the new size to the client; if it
     /// fails, the next call retries.
     pub(super) fn resize_streams(&mut self, set: impl FnOnce(u32) -> bool) {
+        let Some(line) = &mut self.line else { return };
         let count = self.uploads.count.get();
-        let is_fast = self.uploads.forwarded.get() >= GROWTH_THRESHOLD_BYTES
-            && (1..=MAX_LARGE_WINDOWS).contains(&count);
-        let (next, size) = match self.window_mode {
-            WindowMode::Initial if is_fast && self.reservation.budget.is_half_free() => {
-                (WindowMode::Large, LARGE_STREAM_WINDOW)
-            }
-            WindowMode::Large if count > MAX_LARGE_WINDOWS => {
-                (WindowMode::Reduced, INITIAL_STREAM_WINDOW)
-            }
-            _ => return,
-        };
-        if !set(size) {
-            return;
+        if count == 0 {
+            self.reserved_before_reduction = 0;
         }
 
-        self.window_mode = next;
-        if next == WindowMode::Reduced {
-            self.reserved_before_reduction = self.reservation.bytes();
+        let size = line.stream_window(count);
+        if size < self.stream_window && set(size) {
+            self.stream_window = size;
+            self.reserved_before_reduction = self.reservation.bytes().min(line.shared_window());
+            line.regrowth_at = line.measured + GROWTH_THRESHOLD_BYTES;
+        }
+
+        let is_due = count == 0 || line.measured >= line.regrowth_at;
+        let is_reserved = count.max(1) * size <= self.reservation.bytes();
+        let has_memory = is_reserved || self.reservation.budget.is_half_free();
+        if size > self.stream_window && is_due && has_memory && set(size) {
+            self.stream_window = size;
         }
     }
 
     /// The new size of the connection window, if it must grow and the worker's limit allows it.
     /// Otherwise `waker` is woken when another attempt is worthwhile.
     pub(super) fn try_grow(&mut self, waker: &Waker) -> Option<u32> {
-        let count = self.uploads.count.get();
-        let wanted = if self.window_mode == WindowMode::Large {
-            count.min(MAX_LARGE_WINDOWS) * LARGE_STREAM_WINDOW
-        } else {
-            self.reserved_before_reduction + count.min(self.max_streams) * INITIAL_STREAM_WINDOW
-        };
+        let count = self.uploads.count.get().min(self.max_streams);
+        // A reduction may have to wait until the client has acknowledged the previous size.
+        let fitting = self.line.as_ref().map_or(u32::MAX, |line| line.stream_window(count));
+
+        let wanted = self.reserved_before_reduction + count * self.stream_window.min(fitting);
         self.reservation.grow_to(wanted, waker).map(|reserved| DEFAULT_WINDOW_SIZE + reserved)
     }
 
@@ -117,6 +151,19 @@ impl RecvWindows {
     /// the budget. `waker` is woken when that changes.
     pub(super) fn is_reclaimed(&mut self, waker: &Waker) -> bool {
         self.reservation.is_reclaimed(self.uploads.count.get() > 0, waker)
+    }
+}
+
+impl UploadLine {
+    fn shared_window(&self) -> u32 {
+        SHARED_WINDOW_BYTES.max(self.peak)
+    }
+
+    /// The window for each of `count` uploads. It is a power of two, like the size of its buffer.
+    fn stream_window(&self, count: u32) -> u32 {
+        let least = if self.measured >= GROWTH_THRESHOLD_BYTES { LARGE_STREAM_WINDOW } else { 0 };
+        let size = self.peak.max(least).min(self.shared_window() / count.max(1));
+        1 << size.max(INITIAL_STREAM_WINDOW).ilog2()
     }
 }
 
@@ -232,6 +279,7 @@ mod tests {
         let mut window = RecvWindows::new(&budget, MAX_STREAMS);
         let resized = |window: &mut RecvWindows, works: bool| {
             let size = Cell::new(None);
+            window.measure(|| None, Duration::ZERO);
             window.resize_streams(|new| {
                 size.set(Some(new));
                 works
@@ -252,14 +300,39 @@ mod tests {
             (resized(&mut window, true), window.try_grow(Waker::noop())),
             (None, Some(DEFAULT_WINDOW_SIZE + LARGE_STREAM_WINDOW))
         );
-        uploads.extend((0..MAX_LARGE_WINDOWS).map(|_| window.register_upload()));
+        uploads.extend((0..59).map(|_| window.register_upload()));
         assert_eq!(resized(&mut window, true), Some(INITIAL_STREAM_WINDOW));
         assert_eq!(
             window.try_grow(Waker::noop()),
-            Some(DEFAULT_WINDOW_SIZE + LARGE_STREAM_WINDOW + 7 * INITIAL_STREAM_WINDOW),
+            Some(DEFAULT_WINDOW_SIZE + LARGE_STREAM_WINDOW + 60 * INITIAL_STREAM_WINDOW),
             "the first upload may have filled its large window"
         );
         uploads.truncate(1);
-        assert_eq!(resized(&mut window, true), None, "once is enough");
+        assert_eq!(resized(&mut window, true), None, "the next burst may follow at once");
+        uploads.clear();
+        assert_eq!(resized(&mut window, true), Some(LARGE_STREAM_WINDOW), "for later uploads");
+    }
+
+    #[test]
+    fn windows_keep_up_with_slow_start_and_fill_a_distant_line() {
+        let round_trip = Duration::from_millis(150);
+        for (count, product) in [(1, 1_875_000), (8, 1_875_000), (1, 7_000_000), (3, 40_000)] {
+            let mut window = RecvWindows::new(&WindowBudget::default(), MAX_STREAMS);
+            let uploads: Vec<_> = (0..count).map(|_| window.register_upload()).collect();
+
+            for round in 0..16 {
+                let flight: u32 = product.min(14_600 << round);
+                assert!(count * window.stream_window >= flight, "{count} uploads, round {round}");
+
+                for packet in 0..10 {
+                    uploads[0].forwarded(flight as usize / 10);
+                    let now = round_trip * round + Duration::from_millis(packet);
+                    window.measure(|| Some(round_trip), now);
+                    window.resize_streams(|_| true);
+                    window.try_grow(Waker::noop());
+                }
+                assert!(window.reservation.bytes() <= MAX_STREAM_WINDOW);
+            }
+        }
     }
 }
