@@ -150,6 +150,8 @@ struct StreamState {
     /// What is missing of the response's body, if its length was declared.
     remaining_length: Option<u64>,
     recv_window: RecvWindow,
+    /// The size of that window.
+    window: u32,
     /// What the server has added to the stream's send window, less what we have sent.
     send_window_delta: i64,
     /// The part of the request's body that waits for flow control or for room in the output.
@@ -316,8 +318,24 @@ impl ClientCodec {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         if stream.response != ResponseState::Ended
             && !stream.is_reset
-            && let Some(more) = stream.recv_window.release(bytes, self.settings.stream_window)
+            && let Some(more) = stream.recv_window.release(bytes, stream.window)
         {
+            self.output.frame(WINDOW_UPDATE, 0, stream.id, &more.to_be_bytes());
+        }
+    }
+
+    /// The size of a response's window.
+    #[inline]
+    pub fn stream_window(&self, handle: RequestHandle) -> u32 {
+        self.streams[handle.index()].window
+    }
+
+    /// Adds `more` bytes to the window of one response.
+    #[inline]
+    pub fn grow_stream_window(&mut self, handle: RequestHandle, more: u32) {
+        let stream = &mut self.streams[handle.index()];
+        stream.window += more;
+        if more > 0 && stream.response != ResponseState::Ended && !stream.is_reset {
             self.output.frame(WINDOW_UPDATE, 0, stream.id, &more.to_be_bytes());
         }
     }

@@ -38,6 +38,7 @@ mod transport;
 mod type_map;
 mod upgraded_relay;
 mod upstream;
+mod window_budget;
 mod worker_context;
 
 pub use filters::{RouteRequirement, SCRIPT_CLOCK, ScriptSamples, compile_filters};

@@ -9,12 +9,12 @@ use evenkeel_http2::{FieldList, OUTPUT_CAPACITY};
 use evenkeel_net::rt::Deadline;
 use evenkeel_net::{BufferPool, Dial, Drain, ObjectPool};
 
-use crate::downstream::window_budget::WindowBudget;
 use crate::type_map::WorkerState;
 use crate::upstream::h2::H2Pool;
 use crate::upstream::idle_pool::{IdlePool, IdleTunnelStreams};
 use crate::upstream::private_pool::PerClientPool;
 use crate::upstream::server_names::ServerNames;
+use crate::window_budget::WindowBudget;
 
 /// How many free deadlines a worker keeps, at about 150 bytes each.
 const MAX_POOLED_DEADLINES: usize = 1024;
@@ -59,8 +59,9 @@ pub(crate) struct WorkerContext {
 impl WorkerContext {
     /// For a worker that connects to targets with `dial`.
     pub(crate) fn new(buffers: BufferPool, dial: Rc<dyn Dial>) -> Self {
+        let window_budget = WindowBudget::default();
         Self {
-            h2_pool: H2Pool::new(Rc::clone(&dial), buffers.clone()),
+            h2_pool: H2Pool::new(Rc::clone(&dial), buffers.clone(), window_budget.clone()),
             buffers,
             dial,
             tunnel_streams: IdleTunnelStreams::default(),
@@ -74,7 +75,7 @@ impl WorkerContext {
             }),
             clock: DateCache::default(),
             deadlines: ObjectPool::new(MAX_POOLED_DEADLINES, |_| true),
-            window_budget: WindowBudget::default(),
+            window_budget,
             this: Weak::new(),
             open_websockets: Rc::default(),
             stop: Drain::default(),

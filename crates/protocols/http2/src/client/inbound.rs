@@ -145,7 +145,7 @@ impl ClientCodec {
         let stream = &mut self.streams[handle.index()];
         if stream.response == ResponseState::Head {
             self.reject(handle, "the body begins before the response head");
-        } else if !stream.recv_window.consume(length, self.settings.stream_window) {
+        } else if !stream.recv_window.consume(length, stream.window) {
             let error = StreamError::Malformed("the body exceeds the flow-control window");
             self.reset(handle, ErrorCode::FlowControl, error);
         } else if let Err(what) = stream.receive(data.len(), head.has(END_STREAM)) {

@@ -69,6 +69,7 @@ impl ClientCodec {
             error: None,
             remaining_length: None,
             recv_window: RecvWindow::default(),
+            window: self.settings.stream_window,
             send_window_delta: 0,
             unsent: VecDeque::new(),
             is_queued: false,

@@ -279,3 +279,23 @@ fn streams_are_isolated_and_respect_flow_control() {
         assert!(!server.codec.has_open_streams());
     }
 }
+
+#[test]
+fn a_response_may_fill_its_grown_window_and_no_more() {
+    let mut server = Server::new();
+    let handle = server.request("GET", true).unwrap();
+    server.send(HEADERS, END_HEADERS, 1, &[0x88]).unwrap();
+    server.frames();
+
+    server.codec.grow_stream_window(handle, WINDOW);
+    let (head, increment) = server.frames().remove(0);
+    assert_eq!(
+        (head.kind, head.stream, increment),
+        (WINDOW_UPDATE, 1, WINDOW.to_be_bytes().to_vec())
+    );
+
+    (0..8).for_each(|_| server.send(DATA, 0, 1, &[0; 16_384]).unwrap());
+    assert_eq!(server.codec.error(handle), None);
+    server.send(DATA, 0, 1, &[0]).unwrap();
+    assert!(server.codec.error(handle).is_some());
+}

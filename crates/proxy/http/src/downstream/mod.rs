@@ -11,4 +11,3 @@ pub(crate) mod request_slot;
 mod stream_tasks;
 pub(crate) mod task;
 mod unix_host;
-pub(crate) mod window_budget;

@@ -18,7 +18,7 @@ use std::time::Duration;
 use evenkeel_http2::DEFAULT_WINDOW_SIZE;
 use evenkeel_types::line::WindowEstimate;
 
-use crate::downstream::window_budget::{Reservation, WindowBudget};
+use crate::window_budget::{Reservation, WindowBudget};
 
 /// The initial window of each stream.
 pub(super) const INITIAL_STREAM_WINDOW: u32 = 64 * 1024;
@@ -114,7 +114,7 @@ impl RecvWindows {
 
     /// Resizes the stream windows if necessary. `set` announces the new size to the client; if it
     /// fails, the next call retries.
-    pub(super) fn resize_streams(&mut self, set: impl FnOnce(u32) -> bool) {
+    pub(super) fn resize_streams(&mut self, set: impl Fn(u32) -> bool) {
         let Some(line) = &mut self.line else { return };
         let count = self.uploads.count.get();
         if count == 0 {

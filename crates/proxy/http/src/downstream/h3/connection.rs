@@ -34,7 +34,7 @@ use crate::downstream::connection::Connection;
 use crate::downstream::request_head::{IncomingRequest, advertised_head_bytes};
 use crate::downstream::request_slot::{ClientConnection, SlotPool};
 use crate::downstream::stream_tasks::StreamTasks;
-use crate::downstream::window_budget::Reservation;
+use crate::window_budget::Reservation;
 use crate::worker_context::WorkerContext;
 
 /// The highest ID of a request stream.

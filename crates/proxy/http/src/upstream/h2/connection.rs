@@ -13,13 +13,16 @@ use evenkeel_http2::{ClientSettings, ErrorCode, FieldList};
 use evenkeel_net::rt::{self, Instant};
 use evenkeel_net::{BufferPool, DialError, Stream};
 use evenkeel_state::{Lease, Target};
+use evenkeel_types::line::MIN_DISTANT_ROUND_TRIP;
 use evenkeel_types::{Reason, TargetAddr};
 
 use super::liveness::{Liveness, LivenessAction, ResetBudget};
 use super::needs::StreamNeeds;
 use super::transport::H2Transport;
+use super::window::ResponseWindow;
+use crate::window_budget::WindowBudget;
 
-/// Flow-control windows of one response. A slow client fills only its own.
+/// The initial flow-control windows of one response. A slow client fills only its own.
 pub(super) const LARGE_WINDOW: u32 = 256 * 1024;
 pub(super) const SMALL_WINDOW: u32 = 64 * 1024;
 /// More than any pool allows. The pool's own limit is checked where all responses are parsed.
@@ -35,6 +38,7 @@ const SETTINGS_FRAME: u8 = 4;
 /// State that all HTTP/2 upstream connections of a worker share.
 pub(super) struct H2WorkerState {
     pub(super) buffers: BufferPool,
+    pub(super) window_budget: WindowBudget,
     /// Scratch memory for the fields of one head at a time.
     pub(super) fields: RefCell<FieldList>,
 }
@@ -75,6 +79,8 @@ pub(super) struct H2Connection {
     /// later.
     peer: Option<SocketAddr>,
     opened_at: Instant,
+    /// Set if the target is distant.
+    round_trip: Option<Duration>,
     /// It takes no more requests.
     is_retired: Cell<bool>,
     /// Requests in flight.
@@ -130,6 +136,7 @@ impl H2Connection {
         let settings =
             ClientSettings { stream_window: terms.window, head_bytes: MAX_HEADER_LIST_BYTES };
         let transport = H2Transport::new(stream, settings, common.buffers.buffer());
+        let begun = Instant::now();
         let has_settings = poll_fn(|cx| {
             let is_over = transport.poll_turn(cx, &mut common.fields.borrow_mut()).is_ready();
             let is_other = transport.first_frame_type().is_some_and(|kind| kind != SETTINGS_FRAME);
@@ -145,6 +152,11 @@ impl H2Connection {
             return Err(handshake_error(&transport));
         }
         let now = Instant::now();
+        // A stream in a tunnel has no socket, but its settings have taken a round trip.
+        let round_trip = match transport.stream.transport_socket() {
+            Some(socket) => socket.tcp_stats().and_then(|stats| stats.min_round_trip),
+            None => Some(now - begun),
+        };
         let activity = Activity {
             served: 0,
             used_at: now,
@@ -158,6 +170,7 @@ impl H2Connection {
             terms: target.destination.settings_hash(),
             peer,
             opened_at: now,
+            round_trip: round_trip.filter(|time| *time >= MIN_DISTANT_ROUND_TRIP),
             is_retired: Cell::new(false),
             streams: Cell::new(0),
             window_shares: Cell::new(0),
@@ -174,6 +187,15 @@ impl H2Connection {
     /// The underlying transport.
     pub(super) fn stream(&self) -> &Stream {
         &self.transport.stream
+    }
+
+    /// A client has taken `read` bytes of a response. Returns by how much its window grows.
+    #[inline]
+    pub(super) fn grow_window(&self, window: &mut ResponseWindow, size: u32, read: usize) -> u32 {
+        let Some(round_trip) = self.round_trip else { return 0 };
+
+        window.handle_read(read as u32, round_trip, self.opened_at.elapsed());
+        window.grow(size, &self.common.window_budget)
     }
 
     /// Requests in flight.

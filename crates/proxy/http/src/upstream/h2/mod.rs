@@ -12,6 +12,7 @@ mod recv;
 mod request_head;
 mod stream;
 mod transport;
+mod window;
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -35,6 +36,7 @@ use self::connection::{
 pub(crate) use self::needs::StreamNeeds;
 pub(crate) use self::stream::H2Stream;
 use crate::upstream::server_names::MAX_SERVER_NAMES;
+use crate::window_budget::WindowBudget;
 
 /// The maximum number of connections per target and worker. Thousands of requests can wait for a
 /// target, as with HTTP/1.
@@ -113,8 +115,12 @@ struct DialOutcome(RefCell<Option<DialError>>);
 
 impl H2Pool {
     /// `dial` connects to targets.
-    pub(crate) fn new(dial: Rc<dyn Dial>, buffers: BufferPool) -> Self {
-        let common = H2WorkerState { buffers, fields: RefCell::default() };
+    pub(crate) fn new(
+        dial: Rc<dyn Dial>,
+        buffers: BufferPool,
+        window_budget: WindowBudget,
+    ) -> Self {
+        let common = H2WorkerState { buffers, window_budget, fields: RefCell::default() };
         Self {
             dial,
             common: Rc::new(common),

@@ -7,6 +7,7 @@ use evenkeel_tunnel_transport::websocket::AcceptKey;
 use http::StatusCode;
 
 use super::request_head::WEBSOCKET;
+use super::window::ResponseWindow;
 use crate::h2_io::RecvBuffer;
 
 /// How many bytes of interim responses may wait for a slow client. Flow control does not cover them.
@@ -31,6 +32,7 @@ pub(super) struct ResponseReceiver {
     pub(super) heads: Pooled<Vec<u8>>,
     pub(super) body_kind: BodyKind,
     pub(super) body: RecvBuffer,
+    pub(super) window: ResponseWindow,
 }
 
 impl ResponseReceiver {
@@ -41,7 +43,14 @@ impl ResponseReceiver {
         heads: Pooled<Vec<u8>>,
     ) -> Self {
         let body = RecvBuffer::default();
-        Self { method, websocket_accept, heads, body_kind: BodyKind::Absent, body }
+        Self {
+            method,
+            websocket_accept,
+            heads,
+            body_kind: BodyKind::Absent,
+            body,
+            window: ResponseWindow::default(),
+        }
     }
 
     /// Whether so many heads are unread that no other may be added.

@@ -184,6 +184,11 @@ impl FrameSource for H2Stream {
                 _ if !body.data.is_empty() => {
                     let read = body.read(space);
                     codec.consume_body(handle, read);
+
+                    let size = codec.stream_window(handle);
+                    let more = self.connection.grow_window(&mut receiver.window, size, read);
+                    codec.grow_stream_window(handle, more);
+
                     self.counts.add_received(read);
                     Ok(Frame::Data(&space[..read]))
                 }

@@ -1,4 +1,4 @@
-//! A worker's budget for the receive windows of HTTP/2 and HTTP/3, which clients can fill with data
+//! A worker's budget for the receive windows of HTTP/2 and HTTP/3, which peers can fill with data
 //! that we must buffer.
 //!
 //! A connection window cannot be shrunk. When the budget is exhausted, it is therefore reclaimed
