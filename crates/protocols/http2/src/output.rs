@@ -16,6 +16,8 @@ pub const OUTPUT_CAPACITY: usize = MAX_DATA_OUTPUT_BYTES + 8 * 1024;
 pub(crate) struct OutputBuffer {
     bytes: Vec<u8>,
     sent: usize,
+    /// How much of [`MAX_DATA_OUTPUT_BYTES`] bodies may not use.
+    withheld: usize,
     /// The last frame with its position, if it is DATA that can still be extended.
     open_data_frame: Option<(usize, FrameHeader)>,
 }
@@ -40,7 +42,11 @@ impl OutputBuffer {
 
     /// How many bytes of bodies may be added.
     pub(crate) fn room(&self) -> usize {
-        MAX_DATA_OUTPUT_BYTES.saturating_sub(self.bytes.len())
+        MAX_DATA_OUTPUT_BYTES.saturating_sub(self.bytes.len() + self.withheld)
+    }
+
+    pub(crate) fn limit_data(&mut self, bytes: usize) {
+        self.withheld = MAX_DATA_OUTPUT_BYTES.saturating_sub(bytes);
     }
 
     pub(crate) fn is_output_full(&self) -> bool {

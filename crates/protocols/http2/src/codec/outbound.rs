@@ -43,6 +43,13 @@ impl Codec {
         share.min(self.connection_capacity()).min(self.stream_capacity(handle))
     }
 
+    /// Makes bodies wait in the scheduler once the [output](Self::output) has this many bytes, if
+    /// that is less than usual.
+    #[inline]
+    pub fn limit_data_output(&mut self, bytes: usize) {
+        self.output.limit_data(bytes);
+    }
+
     /// Whether the [output](Self::output) must be sent before this many body bytes fit.
     pub fn needs_flush_for(&self, bytes: usize) -> bool {
         self.output.room() < bytes

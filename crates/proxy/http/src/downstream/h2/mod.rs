@@ -6,6 +6,7 @@
 //! protocol itself is in `evenkeel-http2`. [`crate::upstream::h2`] does the same for targets.
 
 pub(crate) mod connection;
+mod send_limit;
 mod shutdown;
 pub(crate) mod stream;
 mod transport;

@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use evenkeel_http2::{Codec, ErrorCode, OUTPUT_CAPACITY, Settings, StreamHandle};
 use evenkeel_net::Stream;
 
+use super::send_limit::{INITIAL_OUTPUT_BYTES, SendLimit};
 use crate::h2_io::{RecvBuffer, poll_send_output};
 use crate::h2_log::H2Log;
 use crate::worker_context::WorkerContext;
@@ -23,16 +24,22 @@ pub(super) struct H2Transport {
     recv_buffers: RefCell<Vec<RecvBuffer>>,
     /// Some of what was written may still be buffered on our side.
     is_unflushed: Cell<bool>,
+    send_limit: RefCell<SendLimit>,
 }
 
 impl H2Transport {
     pub(super) fn new(shared: Rc<WorkerContext>, stream: Stream, settings: Settings) -> Self {
-        let codec = RefCell::new(Codec::new(settings));
+        let mut codec = Codec::new(settings);
+        if stream.transport_socket().is_some() {
+            codec.limit_data_output(INITIAL_OUTPUT_BYTES);
+        }
+
         Self {
             shared,
             stream,
             log: H2Log::new("client"),
-            codec,
+            codec: RefCell::new(codec),
+            send_limit: RefCell::default(),
             recv_buffers: RefCell::default(),
             is_unflushed: Cell::new(false),
         }
@@ -75,7 +82,23 @@ impl H2Transport {
     /// Sends the codec's output.
     #[inline]
     pub(super) fn poll_send(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        poll_send_output(cx, &mut *self.codec(), &self.stream, &self.is_unflushed, &self.log)
+        let Self { stream, is_unflushed, log, .. } = self;
+        let codec = &mut *self.codec();
+        if codec.output().is_empty() && !is_unflushed.get() {
+            return Poll::Ready(Ok(()));
+        }
+        let Some(socket) = stream.transport_socket() else {
+            return poll_send_output(cx, codec, stream, is_unflushed, log);
+        };
+
+        let limit = &mut *self.send_limit.borrow_mut();
+        let before = stream.mark();
+        limit.before_write(socket, before + codec.output().len() as u64);
+
+        let polled = poll_send_output(cx, codec, stream, is_unflushed, log);
+        let total = stream.mark();
+        codec.limit_data_output(limit.after_write(total - before, total, polled.is_pending()));
+        polled
     }
 
     /// Gives the codec a pooled output buffer. Usually all connections of a worker use the same
