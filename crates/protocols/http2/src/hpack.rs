@@ -14,5 +14,5 @@ mod tests;
 pub(crate) use decoder::Decoder;
 pub use decoder::{MAX_FIELDS, decode_integer};
 pub(crate) use encoder::Encoder;
-pub use encoder::encode_integer;
+pub use encoder::{encode_integer, encode_value};
 pub use field_list::{FieldIter, FieldList};

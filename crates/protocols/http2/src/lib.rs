@@ -40,6 +40,6 @@ pub use scheduler::SendScheduler;
 /// and our flood limits.
 pub mod shared {
     pub use crate::flood_limits::{FloodLimits, FrameClass};
-    pub use crate::hpack::{MAX_FIELDS, decode_integer, encode_integer, huffman};
+    pub use crate::hpack::{MAX_FIELDS, decode_integer, encode_integer, encode_value, huffman};
     pub use crate::message::is_valid_field;
 }

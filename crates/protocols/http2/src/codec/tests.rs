@@ -306,7 +306,7 @@ fn small_writes_share_a_frame_and_large_heads_are_split() {
     client.codec.send_fields(
         handle,
         Some(200),
-        [(&b"link"[..], &[b'x'; 40_000][..])].into_iter(),
+        [(&b"link"[..], &[b'~'; 40_000][..])].into_iter(),
         false,
     );
     (0..20).for_each(|_| assert_eq!(client.codec.send_data(handle, &[0; 1000], false), 1000));

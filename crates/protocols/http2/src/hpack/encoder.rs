@@ -1,15 +1,18 @@
 //! Compresses header fields (RFC 7541 §6).
 //!
-//! A field that repeats between messages takes one byte. The rest is sent as literals: Huffman
-//! coding would save a fifth of that, for several times the work.
+//! A field that repeats between messages takes one byte. The rest is sent as literals. Huffman
+//! coding saves a quarter of those for several times the work, so only the long values of responses
+//! get it.
 
+use super::huffman;
 use super::table::{
     DEFAULT_TABLE_SIZE, DynamicTable, ENTRY_OVERHEAD, STATIC_TABLE, find_static_name,
 };
 
-/// How many bytes of the peer's table we use. Enough for a content security policy beside the
-/// usual fields, and quick to search.
+/// How many bytes of the peer's table we use at first, which are quick to search. We use all of it
+/// once a head has large fields, such as a content security policy.
 const TABLE_SIZE: usize = DEFAULT_TABLE_SIZE / 2;
+const MIN_HUFFMAN_BYTES: usize = 256;
 /// The index of the first `:status` in the static table, and the values there.
 const FIRST_STATUS_INDEX: usize = 8;
 const STATUSES: [u16; 7] = [200, 204, 206, 304, 400, 404, 500];
@@ -22,6 +25,8 @@ pub(crate) struct Encoder {
     peer_table_size: usize,
     /// That size has changed, which the next block must say (§4.2).
     is_resized: bool,
+    /// The size of the current block's fields that are new to the table.
+    added_bytes: usize,
 }
 
 impl Default for Encoder {
@@ -30,6 +35,7 @@ impl Default for Encoder {
             table: DynamicTable::new(TABLE_SIZE),
             peer_table_size: DEFAULT_TABLE_SIZE,
             is_resized: false,
+            added_bytes: 0,
         }
     }
 }
@@ -69,10 +75,21 @@ impl Encoder {
                 }
             }
         }
-        fields.for_each(|(name, value)| self.field(name, value, out));
+
+        self.added_bytes = 0;
+        fields.for_each(|(name, value)| self.field(name, value, status.is_some(), out));
     }
 
-    fn field(&mut self, name: &[u8], value: &[u8], out: &mut Vec<u8>) {
+    /// Whether a new field of this size belongs into the table, which grows if necessary.
+    fn admits(&mut self, size: usize) -> bool {
+        self.added_bytes += size;
+        if self.added_bytes > TABLE_SIZE / 2 {
+            self.table.resize(self.peer_table_size);
+        }
+        size <= self.table.max_size() * 3 / 4
+    }
+
+    fn field(&mut self, name: &[u8], value: &[u8], is_response: bool, out: &mut Vec<u8>) {
         if let Some(index) = self.table.find(name, value) {
             return encode_integer(out, 0x80, 7, index);
         }
@@ -90,7 +107,7 @@ impl Encoder {
             ) => {
                 encode_integer(out, 0, 4, index);
             }
-            _ if name.len() + value.len() + ENTRY_OVERHEAD > self.table.max_size() * 3 / 4 => {
+            _ if !self.admits(name.len() + value.len() + ENTRY_OVERHEAD) => {
                 encode_integer(out, 0, 4, index);
             }
             _ => {
@@ -102,9 +119,27 @@ impl Encoder {
             encode_integer(out, 0, 7, name.len());
             out.extend(name.iter().map(u8::to_ascii_lowercase));
         }
+        if is_response {
+            return encode_value(out, value);
+        }
         encode_integer(out, 0, 7, value.len());
         out.extend_from_slice(value);
     }
+}
+
+/// Appends a string literal (§5.2), in the Huffman code if that is worthwhile.
+#[inline]
+pub fn encode_value(out: &mut Vec<u8>, value: &[u8]) {
+    if value.len() >= MIN_HUFFMAN_BYTES {
+        let length = huffman::encoded_len(value);
+        if length < value.len() {
+            encode_integer(out, 0x80, 7, length);
+            return huffman::encode(value, out);
+        }
+    }
+
+    encode_integer(out, 0, 7, value.len());
+    out.extend_from_slice(value);
 }
 
 /// Appends an integer that begins in the last `bits` of a byte whose others are `first` (§5.1).

@@ -1,4 +1,4 @@
-//! Decodes the Huffman code of RFC 7541 Appendix B.
+//! The Huffman code of RFC 7541 Appendix B.
 //!
 //! The code is canonical: if the symbols are sorted by the length of their codes, the codes are
 //! consecutive numbers. So all tables follow from the lengths.
@@ -29,6 +29,8 @@ const MAX_CODE_BITS: usize = 30;
 const FAST_LOOKUP_BITS: usize = 8;
 
 struct Tables {
+    /// By their symbols.
+    codes: [u32; 257],
     /// By their codes.
     symbols: [u16; 257],
     /// For each length: its first code, how many there are, and where their symbols begin.
@@ -38,6 +40,30 @@ struct Tables {
 }
 
 static TABLES: Tables = tables();
+
+/// How many bytes [`encode`] appends for this text.
+pub fn encoded_len(text: &[u8]) -> usize {
+    let bits: usize = text.iter().map(|byte| usize::from(LENGTHS[usize::from(*byte)])).sum();
+    bits.div_ceil(8)
+}
+
+/// Appends the code of a text, padded with the first bits of EOS.
+pub fn encode(text: &[u8], out: &mut Vec<u8>) {
+    // The lowest `count` bits have not been appended yet.
+    let mut bits = 0_u64;
+    let mut count = 0_u32;
+    for symbol in text.iter().copied().map(usize::from) {
+        bits = bits << LENGTHS[symbol] | u64::from(TABLES.codes[symbol]);
+        count += u32::from(LENGTHS[symbol]);
+        if count >= 32 {
+            count -= 32;
+            out.extend_from_slice(&((bits >> count) as u32).to_be_bytes());
+        }
+    }
+
+    let padded = (bits << (32 - count)) as u32 | u32::MAX >> count;
+    out.extend_from_slice(&padded.to_be_bytes()[..count.div_ceil(8) as usize]);
+}
 
 /// Appends the decoded text. `None` if it contains EOS, or is not padded with the first bits of EOS
 /// (§5.2).
@@ -95,6 +121,7 @@ fn decode_long_code(next: u32) -> Option<(u16, u32)> {
 
 const fn tables() -> Tables {
     let mut tables = Tables {
+        codes: [0; 257],
         symbols: [0; 257],
         lengths: [(0, 0, 0); MAX_CODE_BITS + 1],
         short: [(0, 0); 1 << FAST_LOOKUP_BITS],
@@ -108,6 +135,7 @@ const fn tables() -> Tables {
         let mut symbol = 0;
         while symbol < LENGTHS.len() {
             if LENGTHS[symbol] as usize == length {
+                tables.codes[symbol] = code;
                 tables.symbols[at] = symbol as u16;
                 tables.lengths[length].1 += 1;
                 let mut rest = 0;

@@ -144,3 +144,38 @@ fn static_names_are_found_in_any_case() {
     }
     assert_eq!((find_static_name(b""), find_static_name(&[b'a'; 100])), (None, None));
 }
+
+#[test]
+fn the_huffman_code_is_that_of_the_rfc_for_all_bytes() {
+    let mut coded = Vec::new();
+    super::huffman::encode(b"www.example.com", &mut coded);
+    assert_eq!(coded, hex("f1e3c2e5f23a6ba0ab90f4ff"));
+
+    for last in 0..=u8::MAX {
+        let text = Vec::from_iter(0..=last);
+        let (mut coded, mut decoded) = (Vec::new(), Vec::new());
+        super::huffman::encode(&text, &mut coded);
+        super::huffman::decode(&coded, &mut decoded).unwrap();
+        assert_eq!((coded.len(), &decoded), (super::huffman::encoded_len(&text), &text));
+    }
+}
+
+#[test]
+fn a_long_security_policy_is_seldom_repeated() {
+    let policy = "script-src https://static.cdn.example.com; ".repeat(33);
+    let names: Vec<_> = (0..12).map(|index| format!("x-security-option-{index}")).collect();
+    let mut encoder = Encoder::default();
+    let mut decoder = Decoder::default();
+
+    let mut bytes = 0;
+    for request in 0..100 {
+        let id = format!("{request:016}");
+        let mut fields = vec![("content-security-policy", &*policy), ("x-request-id", &id)];
+        fields.extend(names.iter().map(|name| (&**name, "same-origin")));
+
+        let block = encoded(&mut encoder, 200, &fields);
+        assert!(decoded(&mut decoder, &block).unwrap().contains(&policy));
+        bytes += block.len();
+    }
+    assert!(bytes / 100 < 130, "{}", bytes / 100);
+}
