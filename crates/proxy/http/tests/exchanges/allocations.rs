@@ -1,6 +1,5 @@
 //! In the steady state, a request on a keep-alive connection costs no allocation and no task.
 
-use evenkeel_test_size::test_size;
 use evenkeel_test_support::steady_state;
 use std::future::Future;
 use std::io::{Read, Write};
@@ -16,6 +15,7 @@ use evenkeel_telemetry::access_log::{LogBatch, LogLines, LogWriter};
 use evenkeel_test_support::steady_state::{ProxyUnderTest, RunCost, WorkerPeers};
 
 const WARM_UP: usize = 1_000;
+const MEASURED: usize = 10_000;
 /// By how many allocations two runs may differ by chance, however many requests they serve.
 const NOISE_ALLOCATIONS: u64 = 10;
 /// If a tick finds the target's connection in use, it drops the empty list of idle ones, and the
@@ -111,7 +111,7 @@ impl Exchange<'_> {
     #[track_caller]
     fn extra<P: ProxyUnderTest>(&self, log: impl Fn() -> LogBatch) -> (u64, u64) {
         let short = self.run::<P>(WARM_UP, log());
-        let long = self.run::<P>(WARM_UP + measured_requests(), log());
+        let long = self.run::<P>(WARM_UP + MEASURED, log());
         long.assert_no_further_task();
         (long.extra_allocations_over(&short), long.ticks)
     }
@@ -124,18 +124,12 @@ impl Exchange<'_> {
     #[track_caller]
     fn assert_no_allocations_with<P: ProxyUnderTest>(&self) {
         let (extra, ticks) = self.extra::<P>(|| LogBatch::new(None));
-        println!("{extra} allocations, {ticks} ticks, {} requests", measured_requests());
+        println!("{extra} allocations, {ticks} ticks, {MEASURED} requests");
         assert!(
             extra <= NOISE_ALLOCATIONS + ALLOCATIONS_PER_TICK * ticks,
-            "{extra} allocations for {} requests",
-            measured_requests()
+            "{extra} allocations for {MEASURED} requests"
         );
     }
-}
-
-/// How many more requests the long run has than the short one.
-fn measured_requests() -> usize {
-    test_size(2_000, 10_000)
 }
 
 /// Reads until the bytes end like the last of `pieces`: with a last chunk, a blank line, or the
@@ -229,16 +223,15 @@ fn a_logged_get_allocates_two_per_batch() {
         let batches: Vec<_> = batches.try_iter().collect();
         let lines = |batch: &LogLines| batch.bytes().iter().filter(|b| **b == b'\n').count();
         let lines: usize = batches.iter().map(lines).sum();
-        assert_eq!(lines, 2 * WARM_UP + measured_requests(), "every request has its line");
+        assert_eq!(lines, 2 * WARM_UP + MEASURED, "every request has its line");
         println!(
-            "{extra} allocations, {ticks} ticks, {} requests, {} batches",
-            measured_requests(),
+            "{extra} allocations, {ticks} ticks, {MEASURED} requests, {} batches",
             batches.len()
         );
         let max = NOISE_ALLOCATIONS
             + ALLOCATIONS_PER_TICK * ticks
             + ALLOCATIONS_PER_BATCH * batches.len() as u64;
-        assert!(extra <= max, "{extra} allocations for {} requests", measured_requests());
+        assert!(extra <= max, "{extra} allocations for {MEASURED} requests");
     }
 }
 
@@ -285,21 +278,20 @@ fn over_http2(times: usize) -> RunCost {
 #[ignore = "takes long"]
 fn a_get_over_http_2_allocates_two_boxes_and_no_task() {
     let short = over_http2(WARM_UP);
-    let long = over_http2(WARM_UP + measured_requests());
+    let long = over_http2(WARM_UP + MEASURED);
     long.assert_no_further_task();
     let extra = long.extra_allocations_over(&short);
-    println!("{extra} allocations, {} requests", measured_requests());
+    println!("{extra} allocations, {MEASURED} requests");
     assert!(
-        extra / measured_requests() as u64 <= ALLOCATIONS_PER_STREAM,
-        "{extra} allocations for {} requests",
-        measured_requests()
+        extra / MEASURED as u64 <= ALLOCATIONS_PER_STREAM,
+        "{extra} allocations for {MEASURED} requests"
     );
 }
 
 #[test]
 #[ignore = "takes long"]
 fn a_cache_hit_allocates_nothing() {
-    let [short, long] = [WARM_UP, WARM_UP + measured_requests()].map(|times| {
+    let [short, long] = [WARM_UP, WARM_UP + MEASURED].map(|times| {
         steady_state::run::<CachingProxy>(LogBatch::new(None), |outside| {
             let mut space = vec![0; 4096];
             for number in 0..times {
@@ -315,5 +307,5 @@ fn a_cache_hit_allocates_nothing() {
     });
 
     let extra = long.extra_allocations_over(&short);
-    assert!(extra <= NOISE_ALLOCATIONS, "{extra} allocations for {} hits", measured_requests());
+    assert!(extra <= NOISE_ALLOCATIONS, "{extra} allocations for {MEASURED} hits");
 }
