@@ -29,14 +29,21 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 /// clients repeat the SYN, which then reaches the next machine.
 pub struct AcceptGate {
     sockets: Box<dyn Fn() -> Vec<OwnedFd> + Send + Sync>,
+    filter: Mutex<Filter>,
+}
+
+#[derive(Default)]
+struct Filter {
     /// The addresses of all virtual routers, since a socket has only one filter.
-    ignored: Mutex<Vec<IpAddr>>,
+    ignored: Vec<IpAddr>,
+    /// Kept while they have the filter, so that removing it needs no free descriptors.
+    sockets: Vec<OwnedFd>,
 }
 
 impl AcceptGate {
     /// `sockets` returns the listening TCP sockets.
     pub fn new(sockets: impl Fn() -> Vec<OwnedFd> + Send + Sync + 'static) -> Arc<Self> {
-        Arc::new(Self { sockets: Box::new(sockets), ignored: Mutex::default() })
+        Arc::new(Self { sockets: Box::new(sockets), filter: Mutex::default() })
     }
 
     /// Removes filters that an earlier process has left on inherited sockets.
@@ -45,13 +52,20 @@ impl AcceptGate {
     }
 
     fn update(&self, change: impl FnOnce(&mut Vec<IpAddr>)) {
-        let mut ignored = self.ignored.lock();
-        change(&mut ignored);
+        let Filter { ignored, sockets } = &mut *self.filter.lock();
+        change(ignored);
+        if sockets.is_empty() {
+            *sockets = (self.sockets)();
+        }
 
         let mut result = Ok(());
-        for socket in (self.sockets)() {
-            result = result.and(ignore_new_connections(socket.as_fd(), &ignored));
+        for socket in &*sockets {
+            result = result.and(ignore_new_connections(socket.as_fd(), ignored));
         }
+        if ignored.is_empty() {
+            sockets.clear();
+        }
+
         if let Err(error) = result {
             warn!("vrrp: cannot set the filter for new connections during a failover: {error}");
         }
