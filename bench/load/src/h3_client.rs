@@ -16,13 +16,13 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// The type of the control stream, and an empty SETTINGS frame (RFC 9114 §6.2.1).
-const CONTROL: &[u8] = b"\0\x04\0";
+pub(crate) const CONTROL: &[u8] = b"\0\x04\0";
 /// A HEADERS frame for `GET https://localhost/`, from QPACK's static table (RFC 9204 §4.5).
 const REQUEST: &[u8] = b"\x01\x10\0\0\xd1\xd7\xc1\x50\x09localhost";
 /// The beginning of a field section with `:status: 200`.
-const STATUS_200: &[u8] = b"\0\0\xd9";
-const DATA: u64 = 0;
-const HEADERS: u64 = 1;
+pub(crate) const STATUS_200: &[u8] = b"\0\0\xd9";
+pub(crate) const DATA: u64 = 0;
+pub(crate) const HEADERS: u64 = 1;
 
 /// Runs clients on the current thread.
 pub(crate) fn block_on<T>(clients: impl Future<Output = Result<T>>) -> Result<T> {

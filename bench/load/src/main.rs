@@ -12,6 +12,7 @@ mod compare;
 mod environment;
 mod generator;
 mod h3_client;
+mod lines;
 mod load;
 mod machine;
 mod options;
@@ -53,6 +54,7 @@ fn main() -> ExitCode {
     let outcome = match &options.part {
         Some(BenchCommand::Stress(options)) => stress::run(options),
         Some(BenchCommand::Compare(options)) => compare::run(options),
+        Some(BenchCommand::Lines(options)) => lines::run(options),
         None if options.list => rows::all().map(|rows| {
             rows.iter().for_each(|row| println!("{:<12} {}", row.name, row.title));
         }),

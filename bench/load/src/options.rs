@@ -6,7 +6,7 @@ use clap::builder::PossibleValuesParser;
 use clap::{Parser, Subcommand, value_parser};
 
 use crate::peers::named_path;
-use crate::{compare, rows, stress};
+use crate::{compare, lines, rows, stress};
 
 const REQUIREMENTS_HELP: &str = "\
 Needs two cores, and taskset and setpriv (util-linux), nginx (origin) and wrk; for single rows
@@ -73,6 +73,8 @@ pub(crate) enum BenchCommand {
     /// Report where clients and servers fare worse than with the last release or HAProxy
     #[command(override_usage = "cargo xtask compare [OPTIONS]")]
     Compare(compare::Options),
+    /// Measure how long visitors wait on emulated lines; needs root, python3, chrt and Chromium
+    Lines(lines::Options),
 }
 
 #[cfg(test)]

@@ -114,6 +114,10 @@ impl Peer {
         Ok(Self { name: name.to_owned(), kind, version, program, stream_module, has_quic })
     }
 
+    pub(crate) fn has_http3(&self) -> bool {
+        self.has_quic || matches!(self.kind, "caddy" | "evenkeel" | "traefik")
+    }
+
     pub(crate) fn is_ours(&self) -> bool {
         self.kind == "evenkeel" && !self.is_other_algorithm()
     }

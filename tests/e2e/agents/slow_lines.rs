@@ -17,10 +17,8 @@ use crate::agents::helpers::agent_count;
 use crate::support::{launch, need_linux, start};
 
 const LONG_TIMEOUT: Duration = Duration::from_secs(90);
-const SLOW: LinePlan =
-    LinePlan { mbit_per_second: 1, round_trip: Duration::from_millis(20), loss: 0.005 };
-const DISTANT: LinePlan =
-    LinePlan { mbit_per_second: 60, round_trip: Duration::from_millis(200), loss: 0.0 };
+const SLOW: LinePlan = LinePlan { loss: 0.005, ..LinePlan::new(1, Duration::from_millis(20)) };
+const DISTANT: LinePlan = LinePlan::new(60, Duration::from_millis(200));
 /// Twice what a window of 256 KiB allows in a second on the distant line.
 const FAST_BYTES_PER_SECOND: u64 = 3 << 20;
 
@@ -267,7 +265,7 @@ fn the_windows_of_a_resumable_upload_grow_on_a_distant_link() {
 #[test]
 #[ignore = "needs python3"]
 fn paused_downloads_do_not_shrink_the_window_of_another() {
-    let plan = LinePlan { mbit_per_second: 200, round_trip: Duration::from_millis(40), loss: 0.0 };
+    let plan = LinePlan::new(200, Duration::from_millis(40));
     let mut site = site!(plan, Path::Tunnel);
     // In groups, so that the first ones have filled their whole windows.
     let mut paused = 0;

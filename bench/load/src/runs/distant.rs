@@ -21,7 +21,7 @@ const PAUSED_BYTES: u64 = 256 * 1024;
 
 pub(super) fn measure(setup: &RunSetup<'_>) -> Result<Sample> {
     let round_trip = Duration::from_millis(setup.work.round_trip_ms);
-    let plan = LinePlan { mbit_per_second: MBIT_PER_SECOND, round_trip, loss: 0.0 };
+    let plan = LinePlan::new(MBIT_PER_SECOND, round_trip);
     let line = EmulatedLine::new(plan).map_err(Error::msg)?;
     let near = EmulatedLine::NEAR;
     let far = EmulatedLine::FAR;

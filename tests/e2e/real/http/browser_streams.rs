@@ -12,8 +12,7 @@ use crate::http::http3::Site;
 use crate::real::helpers::run_ok;
 use crate::support::start;
 
-const LINE: LinePlan =
-    LinePlan { mbit_per_second: 8, round_trip: Duration::from_millis(30), loss: 0.0 };
+const LINE: LinePlan = LinePlan::new(8, Duration::from_millis(30));
 
 /// Runs `BODY`, and sends its result to the target.
 const PAGE: &str = "<!doctype html><script>

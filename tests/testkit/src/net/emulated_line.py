@@ -1,6 +1,7 @@
 """A line with a rate, a delay and losses between two TUN devices, for kernels without netem.
 
-Arguments: two device names, bit/s, round trip in seconds, share of lost packets, queue in bytes.
+Arguments: two device names, and the settings for the packets from each. Settings are separated by
+commas: bit/s, round trip and queue in seconds, share of lost packets, mean losses in a row, seed.
 """
 
 import fcntl
@@ -29,16 +30,25 @@ def open_device(name: str) -> int:
 class Direction:
     """A tail-drop queue in front of a wire."""
 
-    def __init__(self, source: int, sink: int, settings: list[float]) -> None:
-        bits_per_second, round_trip, self.loss, queue_bytes = settings
+    def __init__(self, source: int, sink: int, settings: str) -> None:
+        bits_per_second, round_trip, queue, loss, burst, seed = map(float, settings.split(","))
         self.source = source
         self.sink = sink
         self.seconds_per_byte = 8 / bits_per_second
         self.delay = round_trip / 2
-        self.max_wait = queue_bytes * self.seconds_per_byte
-        self.random = random.Random(source)
+        self.max_wait = queue
+        self.random = random.Random(source + 1000 * int(seed))
+        # Gilbert's model: the chance of a loss depends on whether the previous packet was lost.
+        self.loss_after_loss = max(loss, 1 - 1 / burst)
+        self.loss_after_delivery = loss * (1 - self.loss_after_loss) / (1 - loss)
+        self.was_lost = False
         self.busy_until = 0.0
         self.packets: deque[tuple[float, bytes]] = deque()
+
+    def draw_loss(self) -> bool:
+        chance = self.loss_after_loss if self.was_lost else self.loss_after_delivery
+        self.was_lost = self.random.random() < chance
+        return self.was_lost
 
     def receive(self, now: float) -> None:
         while True:
@@ -46,7 +56,7 @@ class Direction:
                 packet = os.read(self.source, MAX_PACKET_BYTES)
             except BlockingIOError:
                 return
-            if self.busy_until - now <= self.max_wait and self.random.random() >= self.loss:
+            if self.busy_until - now <= self.max_wait and not self.draw_loss():
                 self.busy_until = max(self.busy_until, now) + len(packet) * self.seconds_per_byte
                 self.packets.append((self.busy_until + self.delay, packet))
 
@@ -60,8 +70,7 @@ class Direction:
 
 def main() -> None:
     near, far = (open_device(name) for name in sys.argv[1:3])
-    settings = [float(word) for word in sys.argv[3:]]
-    directions = [Direction(near, far, settings), Direction(far, near, settings)]
+    directions = [Direction(near, far, sys.argv[3]), Direction(far, near, sys.argv[4])]
     print("ready", flush=True)
     while True:
         due = [direction.packets[0][0] for direction in directions if direction.packets]
