@@ -113,6 +113,9 @@ impl Client {
     /// If connecting or a handshake fails.
     pub async fn connect(&self, tunnel: Option<&Tunnel>) -> Result<Connection, Error> {
         let mut socket = connect(&self.destination).await.map_err(Error::Dial)?;
+        // A watch is quiet for minutes, during which its server may vanish or a NAT may forget it.
+        socket.set_probing(evenkeel_net::Probing::Regular);
+
         if let Some(tunnel) = tunnel {
             tunnel.open(&mut socket).await?;
         }

@@ -14,6 +14,7 @@ mod buffer;
 pub mod datagram;
 mod drain;
 mod fd_reserve;
+mod liveness;
 #[cfg(target_os = "linux")]
 pub mod netlink;
 pub mod pause;
@@ -37,6 +38,7 @@ pub use fd_reserve::{
     DescriptorWait, allow as allow_descriptor, descriptor_limit, idle_descriptor_share,
     mark_worker_thread, reserve_descriptors, take_wanted_descriptor, wait_for_descriptor_shortage,
 };
+pub use liveness::Probing;
 #[cfg(target_os = "linux")]
 pub use netlink::interface::InterfaceAddress;
 #[cfg(target_os = "linux")]

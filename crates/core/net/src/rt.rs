@@ -232,6 +232,18 @@ impl Deadline {
         }
     }
 
+    /// Brings the deadline forward to `at`, unless it is earlier. Returns the time that it had, if so.
+    #[inline]
+    pub fn bring_forward(&mut self, at: Instant) -> Option<Instant> {
+        if self.due <= at {
+            return None;
+        }
+        if at < self.sleep.deadline() {
+            self.sleep.as_mut().reset(at);
+        }
+        Some(std::mem::replace(&mut self.due, at))
+    }
+
     /// Ready once the deadline has passed.
     #[inline]
     pub fn poll_expired(&mut self, cx: &mut Context<'_>) -> Poll<()> {

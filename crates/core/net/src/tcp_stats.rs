@@ -12,6 +12,12 @@ pub struct TcpStats {
     pub(crate) retransmission_timeout: Duration,
     /// The time since data was last sent.
     pub(crate) since_sent: Duration,
+    /// The time since data or an acknowledgement last arrived.
+    pub(crate) since_received: Duration,
+    /// How often in a row the retransmission timer has expired.
+    pub(crate) retransmissions: u8,
+    /// The unanswered probes in a row, of a quiet connection or of a closed window.
+    pub(crate) probes: u8,
     /// In bytes.
     pub(crate) congestion_window: u32,
     pub(crate) unsent_bytes: u32,

@@ -9,12 +9,13 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, Shutdown};
+use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, Shutdown, sockopt};
 use tokio::io::unix::{AsyncFd, AsyncFdReadyGuard};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 
 use crate::budget;
 use crate::buffer::io_buffer::Buffer;
+use crate::liveness::{MAX_PROBES, Probing};
 use crate::sys::{self, NO_SIGNAL, pipe::Pipe};
 use crate::tcp_stats::TcpStats;
 
@@ -24,14 +25,23 @@ use crate::tcp_stats::TcpStats;
 pub struct Socket {
     fd: AsyncFd<OwnedFd>,
     resets: Cell<bool>,
-    /// A write has failed, and may have consumed the error by which the kernel reports a reset,
-    /// which it does only once.
-    write_failed: Cell<bool>,
+    last_write: Cell<LastWrite>,
     /// Leading bytes, received and sent, that the stream's counters exclude: PROXY headers.
     uncounted: (Cell<u16>, Cell<u16>),
     write_mode: Cell<WriteMode>,
-    /// The last write was complete, so the kernel probably has room for a small one.
-    has_room: Cell<bool>,
+    /// The quiet time before a keep-alive probe; 0 while the system's default applies.
+    probe_after_s: Cell<u8>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+enum LastWrite {
+    #[default]
+    Incomplete,
+    /// The kernel probably has room for a small write.
+    Complete,
+    /// The write may have consumed the error by which the kernel reports a reset, which it does only
+    /// once.
+    Failed,
 }
 
 /// How writes become packets.
@@ -56,9 +66,9 @@ const READ_WRITE: Interest = Interest::READABLE.add(Interest::WRITABLE);
 impl Socket {
     /// A non-blocking socket that is connected, or about to be.
     pub(crate) fn new(socket: OwnedFd) -> io::Result<Self> {
-        let (resets, write_failed, uncounted, write_mode, has_room) = Default::default();
+        let (resets, last_write, uncounted, write_mode, probe_after_s) = Default::default();
         let fd = sys::register_fd(socket, READ_WRITE)?;
-        Ok(Self { fd, resets, write_failed, uncounted, write_mode, has_room })
+        Ok(Self { fd, resets, last_write, uncounted, write_mode, probe_after_s })
     }
 
     /// Moves a socket of another worker to the runtime of this thread.
@@ -75,7 +85,7 @@ impl Socket {
     /// Whether its state is complete without this process's memory. It is not after a failed
     /// write, which may have consumed the report of a reset.
     pub(crate) fn is_movable(&self) -> bool {
-        !self.write_failed.get()
+        self.last_write.get() != LastWrite::Failed
     }
 
     /// How many received bytes no stream has counted.
@@ -113,12 +123,12 @@ impl Socket {
             WriteMode::BeforeEnd => NO_SIGNAL | sys::socket::BEFORE_END,
         };
 
-        if self.has_room.replace(false)
+        if self.last_write.get() == LastWrite::Complete
             && let [one] = bytes
             && one.len() <= MAX_EAGER_WRITE_BYTES
         {
             match rustix::net::send(&self.fd, one, flags) {
-                Err(Errno::AGAIN | Errno::INTR) => {}
+                Err(Errno::AGAIN | Errno::INTR) => self.last_write.set(LastWrite::Incomplete),
                 sent => return Poll::Ready(self.record_write(sent.map_err(Into::into), one.len())),
             }
         }
@@ -146,8 +156,11 @@ impl Socket {
 
     #[inline]
     fn record_write(&self, sent: io::Result<usize>, wanted: usize) -> io::Result<usize> {
-        self.write_failed.set(sent.is_err());
-        self.has_room.set(matches!(sent, Ok(sent) if sent == wanted));
+        self.last_write.set(match sent {
+            Ok(sent) if sent == wanted => LastWrite::Complete,
+            Ok(_) => LastWrite::Incomplete,
+            Err(_) => LastWrite::Failed,
+        });
         sent
     }
 
@@ -188,7 +201,7 @@ impl Socket {
     pub(crate) async fn connected(self) -> io::Result<Self> {
         // A failure is reported as a close.
         if self.fd.writable().await?.ready().is_write_closed() {
-            rustix::net::sockopt::socket_error(&self.fd)??;
+            sockopt::socket_error(&self.fd)??;
         }
         Ok(self)
     }
@@ -237,6 +250,20 @@ impl Socket {
     /// What the kernel knows about the connection, if it tells (TCP). Makes a system call.
     pub fn tcp_stats(&self) -> Option<TcpStats> {
         sys::socket::tcp_stats(self.fd.as_fd()).ok()
+    }
+
+    /// Sets how often a quiet connection is probed (TCP). Only a change makes system calls.
+    pub fn set_probing(&self, probing: Probing) {
+        let (idle, interval) = probing.times();
+        let seconds = idle.as_secs() as u8;
+        if self.probe_after_s.replace(seconds) == seconds {
+            return;
+        }
+
+        // A unix socket has no probes, and needs none.
+        let _ = sockopt::set_tcp_keepcnt(&self.fd, MAX_PROBES)
+            .and_then(|()| sockopt::set_tcp_keepintvl(&self.fd, interval))
+            .and_then(|()| sockopt::set_tcp_keepidle(&self.fd, idle));
     }
 
     /// Lets the kernel accept writes only while it has fewer unsent bytes than this (TCP). For a
@@ -310,7 +337,7 @@ impl Socket {
     /// Whether an EOF after `received` bytes is really a reset, whose error a failed write has
     /// consumed.
     pub(crate) fn is_truncated(&self, received: u64) -> bool {
-        self.write_failed.get()
+        self.last_write.get() == LastWrite::Failed
             && sys::socket::was_reset(self.fd.as_fd(), received + u64::from(self.uncounted.0.get()))
     }
 
@@ -363,8 +390,7 @@ impl Socket {
             let mut readiness = ready!(self.fd.poll_write_ready(cx))?;
             let moved = pipe.drain_into(readiness.get_inner().as_fd(), len);
             if let Some(moved) = finish_io(&mut readiness, moved) {
-                self.write_failed.set(moved.is_err());
-                return Poll::Ready(moved);
+                return Poll::Ready(self.record_write(moved, len));
             }
         }
     }
@@ -374,7 +400,7 @@ impl Drop for Socket {
     fn drop(&mut self) {
         if self.resets.get() {
             // If this fails, the connection is closed normally.
-            let _ = rustix::net::sockopt::set_socket_linger(&self.fd, Some(Duration::ZERO));
+            let _ = sockopt::set_socket_linger(&self.fd, Some(Duration::ZERO));
         }
     }
 }

@@ -111,6 +111,8 @@ pub(crate) fn tcp_stats(socket: BorrowedFd<'_>) -> io::Result<TcpStats> {
     const RTO: usize = 8;
     const SND_MSS: usize = 16;
     const LAST_DATA_SENT: usize = 44;
+    const LAST_DATA_RECV: usize = 52;
+    const LAST_ACK_RECV: usize = 56;
     const SND_CWND: usize = 80;
     const NOTSENT_BYTES: usize = 144;
     const MIN_RTT: usize = 148;
@@ -123,7 +125,13 @@ pub(crate) fn tcp_stats(socket: BorrowedFd<'_>) -> io::Result<TcpStats> {
 
     // Without a measurement, as after a SYN cookie, the minimum is the largest number.
     let min_rtt_us = Some(field(MIN_RTT)).filter(|us| *us != u32::MAX);
+    let since_received_ms = field(LAST_DATA_RECV).min(field(LAST_ACK_RECV));
+    let [_state, _congestion_state, retransmissions, probes, ..] = info[0].to_ne_bytes();
+
     Ok(TcpStats {
+        retransmissions,
+        probes,
+        since_received: Duration::from_millis(since_received_ms.into()),
         min_round_trip: min_rtt_us.map(|us| Duration::from_micros(us.into())),
         retransmission_timeout: Duration::from_micros(field(RTO).into()),
         since_sent: Duration::from_millis(field(LAST_DATA_SENT).into()),

@@ -1,0 +1,90 @@
+//! Tells a dead peer from a slow one, by what TCP knows.
+//!
+//! A peer is silent if it leaves our data or our probes unacknowledged. One that acknowledges is
+//! alive, however long its application takes, and even if its window is closed. `TCP_USER_TIMEOUT`
+//! would end such a connection too, so callers ask for the silence and decide themselves.
+//!
+//! Probes also keep a NAT or firewall from forgetting a quiet connection. They are turned on only for
+//! a connection that has had to wait, so that a short one needs no further system call.
+
+use std::time::Duration;
+
+use crate::tcp_stats::TcpStats;
+
+/// After this many unanswered probes, the kernel ends a connection by itself.
+pub(crate) const MAX_PROBES: u32 = 24;
+/// Some NATs forget a connection after 30 s. Go sends its probes at the same interval.
+const IDLE_TIME: Duration = Duration::from_secs(15);
+/// The range that Linux accepts.
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_INTERVAL: Duration = Duration::from_secs(32_767);
+
+/// How often a quiet connection sends keep-alive probes (RFC 9293 §3.8.4).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Probing {
+    /// To a server. The connection fails after 135 s without a sign of it.
+    Regular,
+    /// To a server whose response is late, so that its death shows within seconds.
+    Frequent,
+    /// To a client that counts as gone after this time.
+    Within(Duration),
+}
+
+impl Probing {
+    /// The quiet time before the first probe, and the time between unanswered ones.
+    pub(crate) fn times(self) -> (Duration, Duration) {
+        match self {
+            Self::Regular => (IDLE_TIME, IDLE_TIME / 3),
+            Self::Frequent => (MIN_INTERVAL, MIN_INTERVAL),
+            Self::Within(timeout) => {
+                let interval = (timeout / 8).clamp(MIN_INTERVAL, MAX_INTERVAL);
+                (interval.min(IDLE_TIME), interval)
+            }
+        }
+    }
+}
+
+impl TcpStats {
+    /// For how long the peer has sent nothing, if it has left several packets in a row unanswered.
+    /// The last one may still be on its way, and one more may have been lost by chance.
+    pub fn silence(&self) -> Option<Duration> {
+        (self.retransmissions >= 2 || self.probes >= 3).then_some(self.since_received)
+    }
+
+    /// Returns true if a packet has gone unanswered, and a peer that is probed would have sent
+    /// something by now.
+    pub fn is_interrupted(&self) -> bool {
+        let is_unanswered = self.retransmissions > 0 || self.probes > 0;
+        is_unanswered && self.since_received > IDLE_TIME + 2 * MIN_INTERVAL
+    }
+
+    /// How long it takes at least until the peer has been silent for `timeout`; `None` if it has.
+    pub fn time_until_gone(&self, timeout: Duration) -> Option<Duration> {
+        if self.silence().is_some_and(|silence| silence >= timeout) {
+            return None;
+        }
+        Some(timeout.saturating_sub(self.since_received).max(MIN_INTERVAL))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_peer_that_leaves_several_packets_unanswered_is_gone() {
+        let timeout = Duration::from_secs(120);
+        let quiet = TcpStats { since_received: timeout, ..TcpStats::default() };
+
+        // Probes of a closed window are up to two minutes apart, and each is answered.
+        for alive in
+            [quiet, TcpStats { probes: 1, ..quiet }, TcpStats { retransmissions: 1, ..quiet }]
+        {
+            assert_eq!(alive.time_until_gone(timeout), Some(MIN_INTERVAL));
+        }
+        for gone in [TcpStats { probes: 3, ..quiet }, TcpStats { retransmissions: 2, ..quiet }] {
+            assert_eq!(gone.time_until_gone(timeout), None);
+            assert_eq!(gone.time_until_gone(3 * timeout), Some(2 * timeout));
+        }
+    }
+}
