@@ -67,6 +67,7 @@ reasons! {
     Finished "finished" [500] "Both sides finished normally.";
     ClientClosed "client-closed" [500] "The client closed the connection first.";
     ClientReset "client-reset" [500] "The client reset the connection, or disappeared.";
+    ClientVanished "client-vanished" [500] "The client acknowledged nothing for `timeouts.client_ack`: it has lost its network or its power.";
     TargetClosed "target-closed" [500] "The target closed the connection first.";
     NoReply "no-reply" [500] "The TCP or UDP target sent nothing within a second, which is normal in a one-way protocol. This appears only among the outcomes of a listener.";
     TargetReset "target-reset" [502] "The target reset the connection.";
@@ -376,6 +377,7 @@ impl Reason {
             Self::Finished
                 | Self::ClientClosed
                 | Self::ClientReset
+                | Self::ClientVanished
                 | Self::TargetClosed
                 | Self::NoReply
                 | Self::IdleTimeout

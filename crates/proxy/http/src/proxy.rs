@@ -16,6 +16,7 @@ use crate::downstream::h3::connection::H3Connection;
 use crate::downstream::request_slot::{ClientConnection, SlotPool, new_pool};
 use crate::downstream::task::ConnectionTask;
 use crate::upgraded_relay;
+use crate::upstream::peer_checks::FIRST_CHECK_DELAY;
 use crate::worker_context::WorkerContext;
 
 /// The HTTP proxy of one worker.
@@ -107,6 +108,7 @@ impl HttpProxy {
     /// frees memory that has not been needed lately; called a few times a second.
     pub fn tick(&self, may_keep: &dyn Fn(evenkeel_types::TargetId, bool) -> bool) {
         let now = rt::Instant::now();
+        self.shared.next_check.set(now + FIRST_CHECK_DELAY);
         self.shared.idle.reap(now, may_keep);
         self.shared.per_client.reap(now, may_keep);
         self.shared.h2_pool.tick(now, may_keep);

@@ -3,17 +3,19 @@
 
 use std::any::Any;
 use std::future::pending;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_net::rt::{self, Instant};
-use evenkeel_net::{DrainSignal, Relay, ResumedRelay, Stream};
+use evenkeel_net::{DrainSignal, Relay, ResumedRelay, Socket, Stream};
 use evenkeel_state::{AdmittedConnection, ByteMeter, Lease, ListenerView};
 use evenkeel_types::{HandoverRecord, Reason};
 
 use crate::filters::FilterChain;
 use crate::telemetry::log_line::LogLine;
 use crate::telemetry::tail;
+use crate::upstream::peer_checks::client_vanished;
 use crate::worker_context::WorkerContext;
 
 const OFFSET_IN: &str = "request.offset_in";
@@ -30,6 +32,7 @@ pub(crate) struct UpgradedRelay<'a> {
     pub(crate) drain: &'a DrainSignal,
     /// It is one stream of an HTTP/2 connection.
     pub(crate) is_stream: bool,
+    pub(crate) client_socket: Option<&'a Socket>,
 }
 
 impl UpgradedRelay<'_> {
@@ -59,7 +62,9 @@ impl UpgradedRelay<'_> {
         let relaying = relay.run_until_moved(self.drain, &count, describe);
         let reason = match rt::either(relaying, self.must_end(is_websocket)).await {
             rt::Either::Left(Reason::IdleTimeout) => Reason::IdleTimeout,
-            rt::Either::Left(reason) => return reason,
+            rt::Either::Left(reason) | rt::Either::Right(reason @ Reason::ClientVanished) => {
+                return reason;
+            }
             rt::Either::Right(reason) => reason,
         };
         relay.close_websocket(count).await;
@@ -83,8 +88,12 @@ impl UpgradedRelay<'_> {
                 rt::Either::Right(()) => Reason::Draining,
             }
         };
-        match rt::either(closed, Lease::went_down(self.lease)).await {
-            rt::Either::Left(reason) | rt::Either::Right(reason) => reason,
+        let timeout = self.admitted.view.http.settings.client_ack_timeout;
+        let vanished = pin!(client_vanished(self.client_socket, timeout));
+
+        match rt::either(closed, rt::either(Lease::went_down(self.lease), vanished)).await {
+            rt::Either::Left(reason) | rt::Either::Right(rt::Either::Left(reason)) => reason,
+            rt::Either::Right(rt::Either::Right(())) => Reason::ClientVanished,
         }
     }
 }
@@ -129,8 +138,14 @@ pub(crate) async fn resume(
         record
     };
     let admitted = &request.admitted;
-    let upgraded =
-        UpgradedRelay { shared: &shared, admitted, lease, drain: &drain, is_stream: false };
+    let upgraded = UpgradedRelay {
+        shared: &shared,
+        admitted,
+        lease,
+        drain: &drain,
+        is_stream: false,
+        client_socket: request.client.transport_socket(),
+    };
     let reason = upgraded.run(relay, count, describe).await;
     request.admitted.set_close_reason(reason);
 }

@@ -6,12 +6,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use evenkeel_http1::{Head, HeaderScratch};
 use evenkeel_http2::{FieldList, OUTPUT_CAPACITY};
-use evenkeel_net::rt::Deadline;
+use evenkeel_net::rt::{Deadline, Instant};
 use evenkeel_net::{BufferPool, Dial, Drain, ObjectPool};
 
 use crate::type_map::WorkerState;
 use crate::upstream::h2::H2Pool;
 use crate::upstream::idle_pool::{IdlePool, IdleTunnelStreams};
+use crate::upstream::peer_checks::FIRST_CHECK_DELAY;
 use crate::upstream::private_pool::PerClientPool;
 use crate::upstream::server_names::ServerNames;
 use crate::window_budget::WindowBudget;
@@ -44,6 +45,8 @@ pub(crate) struct WorkerContext {
     /// Deadlines of HTTP/2 requests that have ended. Reusing one is cheaper than setting up another
     /// timer.
     pub(crate) deadlines: ObjectPool<Deadline>,
+    /// See [`Self::first_check`].
+    pub(crate) next_check: Cell<Instant>,
     /// The limit on HTTP/2 flow-control windows.
     pub(crate) window_budget: WindowBudget,
     /// For tasks that outlive the request that they are for.
@@ -76,11 +79,20 @@ impl WorkerContext {
             clock: DateCache::default(),
             deadlines: ObjectPool::new(MAX_POOLED_DEADLINES, |_| true),
             window_budget,
+            next_check: Cell::new(Instant::now()),
             this: Weak::new(),
             open_websockets: Rc::default(),
             stop: Drain::default(),
             state: WorkerState::default(),
         }
+    }
+
+    /// When to check the connections of a request that waits from `now` on. All requests of one tick
+    /// get the same time, so that their timers wake the worker only once.
+    #[inline]
+    pub(crate) fn first_check(&self, now: Instant) -> Instant {
+        let shared = self.next_check.get();
+        if shared > now { shared } else { now + FIRST_CHECK_DELAY }
     }
 }
 

@@ -8,4 +8,5 @@ pub(crate) mod killed;
 pub(crate) mod one_client;
 pub(crate) mod refusals;
 pub(crate) mod retry;
+pub(crate) mod silent_peers;
 pub(crate) mod unreachable;

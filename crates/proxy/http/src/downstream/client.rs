@@ -8,7 +8,7 @@ use std::time::Duration;
 use evenkeel_http1::Head;
 use evenkeel_net::budget;
 use evenkeel_net::rt::{self, Deadline, Instant};
-use evenkeel_net::{Buffer, BufferPool, Stream};
+use evenkeel_net::{Buffer, BufferPool, Socket, Stream};
 use evenkeel_types::Reason;
 
 use crate::body::endpoints::{BodyInput, BodySource, FrameSource, Message};
@@ -92,6 +92,14 @@ impl Downstream {
         match &self.transport {
             Transport::Http1(stream) => stream.local_addr(),
             Transport::Frames(stream) => stream.local_addr(),
+        }
+    }
+
+    /// The socket of the client's connection, unless that is QUIC or leads through a tunnel.
+    pub(crate) fn socket(&self) -> Option<&Socket> {
+        match &self.transport {
+            Transport::Http1(stream) => stream.transport_socket(),
+            Transport::Frames(stream) => stream.socket(),
         }
     }
 

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use evenkeel_http1::Head;
 use evenkeel_http2::ErrorCode;
 use evenkeel_http3 as h3;
-use evenkeel_net::Buffer;
+use evenkeel_net::{Buffer, Socket};
 use evenkeel_types::Reason;
 
 use crate::body::endpoints::{FrameSink, FrameSource};
@@ -59,6 +59,13 @@ impl ClientStream {
         match self {
             Self::Http2(stream) => stream.connection().local_addr(),
             Self::Http3(stream) => Some(stream.local_addr()),
+        }
+    }
+
+    pub(crate) fn socket(&self) -> Option<&Socket> {
+        match self {
+            Self::Http2(stream) => stream.connection().transport_socket(),
+            Self::Http3(_) => None,
         }
     }
 

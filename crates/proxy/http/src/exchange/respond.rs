@@ -18,6 +18,7 @@ use crate::sources::delivery::{Delivery, DeliveryError, ResponseBody};
 use crate::sources::local::{self, ErrorFormat, LocalResponse, ResponseOptions};
 use crate::transport::Transport;
 use crate::upstream::bad_response::record_body_error;
+use crate::upstream::peer_checks::PeerChecks;
 use crate::upstream::wait_clock::WaitClock;
 
 impl Exchange<'_> {
@@ -88,6 +89,7 @@ impl Exchange<'_> {
             response: message,
             download: &mut download,
             clock: WaitClock::new(begun, None),
+            checks: PeerChecks::new(self.shared.first_check(begun)),
             has_length: matches!(response.framing, Framing::Length(_)),
             is_grpc: self.request.grpc.is_some(),
         };

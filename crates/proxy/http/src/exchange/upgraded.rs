@@ -42,6 +42,7 @@ impl Exchange<'_> {
             lease: Some(lease),
             drain: self.drain,
             is_stream: self.client.is_stream(),
+            client_socket: self.client.socket(),
         };
         let describe = || {
             let mut record = HandoverRecord::default();

@@ -73,7 +73,7 @@ pub(crate) fn write_remaining_timeout(head: &mut Head, left: Duration) {
 /// gone. After a reset instead, the client would report `INTERNAL`, which it does not retry.
 pub(crate) fn error_trailers(reason: Reason) -> Option<Head> {
     let status = match reason {
-        Reason::ClientReset | Reason::WriteTimeout => return None,
+        Reason::ClientReset | Reason::ClientVanished | Reason::WriteTimeout => return None,
         Reason::DeadlineExceeded => GrpcStatus::DeadlineExceeded,
         Reason::Internal => GrpcStatus::Internal,
         _ => GrpcStatus::Unavailable,

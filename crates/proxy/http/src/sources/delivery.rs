@@ -5,6 +5,7 @@ use std::task::{Context, Poll, ready};
 use evenkeel_config::RequestTimeouts;
 use evenkeel_http1::{Framing, HeadLimits, MAX_HEADERS};
 use evenkeel_net::Buffer;
+use evenkeel_net::rt::Instant;
 use evenkeel_types::Reason;
 
 use crate::body::endpoints::{BodyInput, BodySource, FrameSource, Message};
@@ -14,6 +15,7 @@ use crate::body::transfer::{BlockedOn, Transfer};
 use crate::downstream::client::Downstream;
 use crate::message::event_stream::is_stream_type;
 use crate::sources::pool::PoolSource;
+use crate::upstream::peer_checks::{PeerChecks, check_client};
 use crate::upstream::wait_clock::{WaitClock, WaitPhase};
 
 /// The limits on the trailers of a local source.
@@ -86,6 +88,7 @@ pub(crate) struct Delivery<'d, 's> {
     pub(crate) download: &'d mut Transfer,
     pub(crate) timeouts: RequestTimeouts<'d>,
     pub(crate) clock: WaitClock,
+    pub(crate) checks: PeerChecks,
     /// The head has declared the length of the body.
     pub(crate) has_length: bool,
     pub(crate) is_grpc: bool,
@@ -145,13 +148,30 @@ impl Delivery<'_, '_> {
             let timeout =
                 of_stream.unwrap_or_else(|| self.clock.timeout(waiting, &self.timeouts, now));
             self.client.set_deadline(now, timeout);
+            self.checks.enter_phase(&mut self.client.deadline);
             if let ResponseBody::Pool(pool) = self.source {
                 pool.lease.set_awaits_head(false);
                 pool.lease.record_partial_response();
             }
         }
-        ready!(self.client.deadline.poll_expired(cx));
-        Poll::Ready(Err(self.timed_out(waiting)))
+
+        loop {
+            ready!(self.client.deadline.poll_expired(cx));
+            if !self.checks.take_due(&mut self.client.deadline) {
+                return Poll::Ready(Err(self.timed_out(waiting)));
+            }
+            self.check_peers()?;
+        }
+    }
+
+    #[cold]
+    fn check_peers(&mut self) -> Result<(), DeliveryError> {
+        let now = Instant::now();
+        let delay = check_client(self.client.socket(), self.timeouts.listener.client_ack_timeout)
+            .ok_or(DeliveryError::Client(Reason::ClientVanished))?;
+
+        self.checks.schedule(now + delay, &mut self.client.deadline);
+        Ok(())
     }
 
     fn is_event_stream(&self) -> bool {

@@ -123,6 +123,7 @@ fn error_type(status: u16, reason: Reason) -> Option<String> {
         reason,
         Reason::ClientClosed
             | Reason::ClientReset
+            | Reason::ClientVanished
             | Reason::BodyTimeout
             | Reason::WriteTimeout
             | Reason::IdleTimeout

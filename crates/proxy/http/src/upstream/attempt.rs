@@ -1,5 +1,7 @@
 //! One attempt: sends the request to one target and receives the head of the response.
 
+mod liveness;
+
 use std::task::{Context, Poll, ready};
 
 use evenkeel_config::RequestTimeouts;
@@ -16,6 +18,7 @@ use crate::downstream::client::Downstream;
 use crate::message::event_stream::accepts_stream;
 use crate::message::response::{Response, ResponseContext};
 use crate::upstream::connection::Upstream;
+use crate::upstream::peer_checks::PeerChecks;
 use crate::upstream::read_failure::ReadFailure;
 use crate::upstream::requester::Requester;
 use crate::upstream::wait_clock::{WaitClock, WaitPhase};
@@ -62,6 +65,7 @@ pub(crate) struct Attempt<'a> {
     /// Bytes received from the target before this request.
     received_before: u64,
     clock: WaitClock,
+    checks: PeerChecks,
     progress: ParseProgress,
     /// The client may be waiting for `100 (Continue)`, so a missing body is not its error.
     expects_continue: bool,
@@ -104,6 +108,7 @@ impl<'a> Attempt<'a> {
             recv_buffer,
             sent_before,
             received_before,
+            checks: PeerChecks::new(shared.first_check(clock.phase_since())),
             clock,
             progress: ParseProgress::new(),
             expects_continue,
@@ -200,7 +205,7 @@ impl<'a> Attempt<'a> {
             return Poll::Ready(Err(AttemptError::ClientGone(Reason::ClientReset)));
         }
         let waiting = self.wait_phase(response_ctx);
-        ready!(self.poll_deadline(cx, waiting));
+        ready!(self.poll_deadline(cx, waiting))?;
         self.poll_event_head_deadline(cx, response_ctx).map(|()| Err(self.timed_out(waiting)))
     }
 
@@ -232,7 +237,8 @@ impl<'a> Attempt<'a> {
             return Poll::Ready(Ok(()));
         }
         let waiting = self.wait_phase(response_ctx);
-        self.poll_deadline(cx, waiting).map(|()| Err(self.timed_out(waiting)))
+        ready!(self.poll_deadline(cx, waiting))?;
+        Poll::Ready(Err(self.timed_out(waiting)))
     }
 
     /// Sends more of the request. Only client errors end the attempt here.
@@ -315,12 +321,25 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    fn poll_deadline(&mut self, cx: &mut Context<'_>, waiting: WaitPhase) -> Poll<()> {
+    /// Ready when the phase has timed out, or with the error that a check of the connections has found.
+    fn poll_deadline(
+        &mut self,
+        cx: &mut Context<'_>,
+        waiting: WaitPhase,
+    ) -> Poll<Result<(), AttemptError>> {
         if let Some(now) = self.clock.enter(waiting) {
             self.requester.set_deadline(now, self.clock.timeout(waiting, &self.timeouts, now));
             self.lease.set_awaits_head(waiting.is_for_target());
+            self.checks.enter_phase(self.requester.deadline());
         }
-        self.requester.poll_deadline(cx)
+
+        loop {
+            ready!(self.requester.poll_deadline(cx));
+            if !self.checks.take_due(self.requester.deadline()) {
+                return Poll::Ready(Ok(()));
+            }
+            self.check_peers()?;
+        }
     }
 
     /// The error for a timeout before the response head. Records it if the time was the target's.

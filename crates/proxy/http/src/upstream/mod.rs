@@ -8,6 +8,7 @@ pub(crate) mod fastcgi;
 pub(crate) mod h2;
 pub(crate) mod idle_pool;
 pub(crate) mod leased_response;
+pub(crate) mod peer_checks;
 pub(crate) mod private_pool;
 pub(crate) mod read_failure;
 pub(crate) mod receive;

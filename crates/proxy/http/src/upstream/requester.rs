@@ -134,9 +134,14 @@ impl Requester<'_> {
 
     #[inline]
     pub(crate) fn poll_deadline(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.deadline().poll_expired(cx)
+    }
+
+    #[inline]
+    pub(crate) fn deadline(&mut self) -> &mut Deadline {
         match self {
-            Self::Client(client) => client.deadline.poll_expired(cx),
-            Self::Proxy(own) => own.deadline.poll_expired(cx),
+            Self::Client(client) => &mut client.deadline,
+            Self::Proxy(own) => &mut own.deadline,
         }
     }
 

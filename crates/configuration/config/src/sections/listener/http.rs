@@ -112,6 +112,8 @@ section! {
     pub send_timeout: Option<Duration> => timeouts.get(TIMEOUTS.send);
     /// How long a keep-alive connection may be idle between requests.
     pub keep_alive_timeout: Duration => timeouts.get(TIMEOUTS.keep_alive);
+    /// How long the client of a request may acknowledge nothing; zero: as long as the system allows.
+    pub client_ack_timeout: Duration => timeouts.get(TIMEOUTS.client_ack);
 }
 
 table! {
@@ -157,6 +159,10 @@ table! {
     /// Why this default: As in nginx, it exceeds the 60 s of common clients and load balancers.
     /// They close first, and so do not send a request on a closing connection.
     keep_alive: Duration = keep(seconds(75));
+    /// While the client of a request or a WebSocket acknowledges neither data nor TCP keep-alive
+    /// probes (`client-vanished`). A client that only stops reading still acknowledges.
+    /// Why this default: It outlasts a tunnel or a change of network, and is about what Go uses.
+    client_ack: Duration = wait(seconds(120)).zero_is("the system's settings apply");
 }
 
 keyword_enum! {
@@ -221,6 +227,7 @@ impl HttpSettings {
         }
         out.put(TIMEOUTS.send, &self.send_timeout);
         out.put(TIMEOUTS.keep_alive, &self.keep_alive_timeout);
+        out.put(TIMEOUTS.client_ack, &self.client_ack_timeout);
     }
 }
 

@@ -1,0 +1,80 @@
+//! Clients and targets that stop sending packets, without a FIN or a reset.
+
+use std::io::Write;
+use std::thread::sleep;
+use std::time::Duration;
+
+use evenkeel_testkit::{
+    Addr, Client, Config, Evenkeel, HangPoint, Netns, Origin, ScriptedServer, WAIT_TIMEOUT, get,
+    need, skip, wait_until,
+};
+
+use crate::support::start;
+
+/// Runs a test on the loopback device of a new namespace. `test` gets a function that drops the
+/// packets that match an expression of nftables, in place of those that were dropped before.
+fn in_namespace(test: impl FnOnce(&dyn Fn(&str)) + Send) {
+    need!("ip", "nft");
+    let netns = match Netns::new() {
+        Ok(netns) => netns,
+        Err(error) => skip!("no network namespace can be made: {error}"),
+    };
+
+    let drop_packets = |matching: &str| {
+        let chain =
+            format!("chain input {{ type filter hook input priority 0; {matching} drop; }}");
+        let rules = format!("flush ruleset; table ip line {{ {chain}; }}");
+        assert!(netns.command("nft").arg(&rules).status().unwrap().success(), "{rules}");
+    };
+    netns.enter(|| test(&drop_packets));
+}
+
+/// The reasons of the first `count` requests that end.
+fn ends(proxy: &Evenkeel, count: usize) -> Vec<String> {
+    wait_until("the log", 2 * WAIT_TIMEOUT, || proxy.access_log().len() >= count);
+    proxy.access_log().iter().map(|line| line["end"].as_str().unwrap().to_owned()).collect()
+}
+
+#[test]
+#[ignore = "needs nft"]
+fn a_vanished_client_frees_its_target_but_one_that_does_not_read_stays() {
+    in_namespace(|drop_packets| {
+        // The first stream is quiet, the second has heartbeats, and the third fills every buffer.
+        let streams = ScriptedServer::start(|mut connection| {
+            let event = vec![b'\n'; [0, 1, 1 << 20][connection.number as usize]];
+            let head = "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\r\n";
+            connection.stream.is_readable_within(WAIT_TIMEOUT);
+            connection.stream.write_all(head.as_bytes()).unwrap();
+            if event.is_empty() {
+                let _ = std::io::copy(&mut connection.stream, &mut std::io::sink());
+            }
+            while !event.is_empty() && connection.stream.write_all(&event).is_ok() {
+                sleep(Duration::from_millis(100));
+            }
+        });
+        let upgrading = Origin::start("chat");
+        upgrading.set(|origin| origin.upgrade = true);
+
+        let config = Config::http().target(&streams).access_log();
+        let config = config.route("path = '/chat'", format!("targets = ['{upgrading}']"));
+        let proxy = start(config.listener("timeouts.client_ack = '3s'"));
+
+        let upgrade =
+            "GET /chat HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: chat\r\n\r\n";
+        let _clients = [(2, get("/")), (2, get("/")), (3, get("/")), (2, upgrade.to_owned())].map(
+            |(host, request)| {
+                let mut client = Client::connect_from([127, 0, 0, host].into(), proxy.web());
+                client.send(request);
+                wait_until("the head", WAIT_TIMEOUT, || client.is_readable());
+                client
+            },
+        );
+
+        sleep(Duration::from_secs(4));
+        assert!(proxy.access_log().is_empty());
+
+        drop_packets("ip daddr 127.0.0.2");
+        assert_eq!(ends(&proxy, 3), ["client-vanished"; 3]);
+        assert_eq!(proxy.admin.target("app", &streams).in_flight, 1);
+    });
+}
