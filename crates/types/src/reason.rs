@@ -208,6 +208,7 @@ reasons! {
     TlsHandshakeFailed "tls-handshake-failed" [502] "The target does not support TLS as the pool is configured for it, or rejects the pool's certificate.";
     TlsBroken "tls-broken" [502] "The target ended TLS with an alert, for example because it requires a client certificate, or its data was corrupted.";
     ProtocolMismatch "protocol-mismatch" [502] "The target does not support HTTP/2, although its pool is configured for it.";
+    TargetVanished "target-vanished" [502] "The connection to the target acknowledged nothing for `retry.ack_timeout`.";
     TargetBusy "target-busy" [503] "The target asked for fewer HTTP/2 requests (ENHANCE_YOUR_CALM).";
     AgentGone "agent-gone" [503] "The agent has lost its connection to the balancer.";
     LinkFailed "link-failed" [503] "This node cannot reach another node, although that one is running. It does not count against the agents there.";

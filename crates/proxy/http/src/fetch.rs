@@ -15,6 +15,7 @@ mod cgi_params;
 mod connect;
 mod hedging;
 mod retry;
+mod silent_target;
 mod split;
 mod subrequest;
 mod target_errors;
@@ -39,6 +40,7 @@ use evenkeel_types::{ClientAddr, Reason, TargetId};
 pub(crate) use self::connect::PinnedUpstream;
 use self::hedging::{Hedge, RaceOutcome};
 use self::retry::Retry;
+use self::silent_target::continue_attempt;
 pub(crate) use self::subrequest::Subrequests;
 use crate::body::framing::{BodyDecoder, FramingMode};
 use crate::body::transfer::Transfer;
@@ -359,6 +361,7 @@ impl Fetch<'_> {
         self.stats.enter(if self.request.framing == Framing::None { Target } else { Client });
 
         let admitted = self.admitted;
+        let is_repeatable = self.is_repeatable(lease);
         let mut attempt = Attempt::new(
             self.attempt_context(lease),
             target,
@@ -380,7 +383,17 @@ impl Fetch<'_> {
                 }
             }
         } else {
-            attempt.receive_response(&response_ctx, byte_counter(admitted, lease)).await
+            attempt.reports_silence = true;
+            let mut result =
+                attempt.receive_response(&response_ctx, byte_counter(admitted, lease)).await;
+            if matches!(result, Err(AttemptError::VANISHED)) {
+                drop(result);
+                let worker = &admitted.worker;
+                let rest =
+                    continue_attempt(&mut attempt, selector, worker, &response_ctx, is_repeatable);
+                result = Box::pin(rest).await;
+            }
+            result
         };
 
         let clock = *attempt.clock();

@@ -112,6 +112,7 @@ impl HttpProxy {
         self.shared.idle.reap(now, may_keep);
         self.shared.per_client.reap(now, may_keep);
         self.shared.h2_pool.tick(now, may_keep);
+        self.shared.reachability.tick(now);
         self.shared.deadlines.tick();
         self.shared.outputs.tick();
         self.shared.state.tick();

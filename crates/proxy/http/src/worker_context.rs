@@ -14,6 +14,7 @@ use crate::upstream::h2::H2Pool;
 use crate::upstream::idle_pool::{IdlePool, IdleTunnelStreams};
 use crate::upstream::peer_checks::FIRST_CHECK_DELAY;
 use crate::upstream::private_pool::PerClientPool;
+use crate::upstream::reachability::Reachability;
 use crate::upstream::server_names::ServerNames;
 use crate::window_budget::WindowBudget;
 
@@ -33,6 +34,7 @@ pub(crate) struct WorkerContext {
     /// Idle connections that serve only one client.
     pub(crate) per_client: PerClientPool,
     pub(crate) server_names: ServerNames,
+    pub(crate) reachability: Reachability,
     /// HTTP/2 connections to targets.
     pub(crate) h2_pool: H2Pool,
     /// Scratch memory for the headers of one head at a time.
@@ -71,6 +73,7 @@ impl WorkerContext {
             idle: IdlePool::default(),
             per_client: PerClientPool::default(),
             server_names: ServerNames::default(),
+            reachability: Reachability::default(),
             scratch: RefCell::new(HeaderScratch::new()),
             fields: RefCell::default(),
             outputs: ObjectPool::new(MAX_POOLED_OUTPUTS, |output| {

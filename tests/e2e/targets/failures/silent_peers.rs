@@ -78,3 +78,98 @@ fn a_vanished_client_frees_its_target_but_one_that_does_not_read_stays() {
         assert_eq!(proxy.admin.target("app", &streams).in_flight, 1);
     });
 }
+
+const NOTHING: &str = "tcp dport 1";
+
+/// A balancer that prefers the first of two targets, and has a connection to it.
+struct TwoTargets {
+    proxy: Evenkeel,
+    /// The targets, which speak both versions of HTTP and forward to `origins`.
+    targets: [Evenkeel; 2],
+    origins: [Origin; 2],
+}
+
+impl TwoTargets {
+    fn start(protocol: &str) -> Self {
+        let origins = ["a", "b"].map(Origin::start);
+        let targets = origins.each_ref().map(|origin| {
+            start(Config::http().workers(1).target(origin).listener("http.h2c = true").access_log())
+        });
+
+        let config = Config::http().workers(1).targets(targets.iter().map(Evenkeel::web));
+        let config = config.pool(format!("algorithm = 'first'\nprotocol = '{protocol}'"));
+        let proxy = start(config.listener("timeouts.response = '1h'"));
+
+        assert_eq!(Client::connect(proxy.web()).get("/").status, 200);
+        Self { proxy, targets, origins }
+    }
+
+    fn send(&self, method: &str) -> Client {
+        let mut client = Client::connect(self.proxy.web()).with_timeout(2 * WAIT_TIMEOUT);
+        client.send_request(method, method, b"");
+        client
+    }
+
+    fn requests(&self) -> [usize; 2] {
+        self.origins.each_ref().map(|origin| origin.journal().len())
+    }
+}
+
+#[test]
+#[ignore = "needs nft"]
+fn gets_leave_a_target_without_power_but_a_post_is_not_repeated() {
+    for protocol in ["http1", "http2"] {
+        in_namespace(|drop_packets| {
+            let pool = TwoTargets::start(protocol);
+            pool.origins[0].set(|origin| origin.hang = Some(HangPoint::Respond));
+
+            // These are more than the retry budget allows.
+            let mut gets: Vec<_> = (0..40).map(|_| pool.send("GET")).collect();
+            let mut post = pool.send("POST");
+            pool.origins[0].wait_requests(42);
+
+            drop_packets(&format!("tcp dport {}", pool.targets[0].web().port()));
+            gets.push(pool.send("GET"));
+            for client in &mut gets {
+                assert_eq!(client.response("GET").status, 200, "{protocol}");
+            }
+
+            post.assert_silent(Duration::from_millis(500));
+            assert_eq!(pool.requests(), [42, 41]);
+            pool.origins[0].close_connections();
+        });
+    }
+}
+
+#[test]
+#[ignore = "needs nft"]
+fn a_forgotten_connection_is_replaced_without_blaming_its_target() {
+    for protocol in ["http1", "http2"] {
+        in_namespace(|drop_packets| {
+            let pool = TwoTargets::start(protocol);
+            ends(&pool.targets[0], 1);
+            let line = &pool.targets[0].access_log()[0];
+            let (_, port) = line["client"].as_str().unwrap().rsplit_once(':').unwrap();
+
+            drop_packets(&format!("tcp sport {port}"));
+            assert_eq!(pool.send("GET").response("GET").status, 200, "{protocol}");
+            assert_eq!(pool.requests(), [2, 0]);
+            assert_eq!(pool.proxy.admin.target("app", pool.targets[0].web()).failures, 0);
+        });
+    }
+}
+
+#[test]
+#[ignore = "needs nft"]
+fn a_request_waits_while_no_target_can_be_reached() {
+    in_namespace(|drop_packets| {
+        let pool = TwoTargets::start("http1");
+        let [a, b] = pool.targets.each_ref().map(|target| target.web().port());
+        drop_packets(&format!("tcp dport {{ {a}, {b} }}"));
+
+        let mut client = pool.send("GET");
+        client.assert_silent(Duration::from_secs(6));
+        drop_packets(NOTHING);
+        assert_eq!(client.response("GET").status, 200);
+    });
+}

@@ -87,6 +87,7 @@ fn defaults_match_the_specification() {
         (Some(seconds(600)), Protocol::Http)
     );
     let http = HttpSettings {
+        client_ack_timeout: Duration::from_secs(120),
         max_head_bytes: 16384,
         max_headers: 100,
         max_target_bytes: 8192,
@@ -142,6 +143,7 @@ fn assert_pool_defaults(pool: &crate::Pool) {
     };
     assert_eq!((&pool.passive, PassiveHealth::default()), (&Some(passive.clone()), passive));
     let retry = Retry {
+        ack_timeout: Duration::from_secs(2),
         attempts: 2,
         on_connect: true,
         on_stale: true,

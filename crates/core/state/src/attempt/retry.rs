@@ -28,6 +28,8 @@ pub enum AttemptFailure {
     /// The target was silent for too long. The caller records that with
     /// [`Lease::timed_out`](crate::Lease::timed_out), if the time was the target's.
     Timeout,
+    /// The target has stopped acknowledging, and accepts no new connection.
+    Vanished,
     /// The response was malformed.
     Invalid,
     /// The target responded with this status, which can still be passed on.
@@ -73,6 +75,8 @@ pub fn decide_retry(
         AttemptFailure::Stale | AttemptFailure::Broken | AttemptFailure::SlowClient => {
             retry.on_failure && may_resend && others() && budget()
         }
+        // As after a failed dial, the pool does the work only once, so no budget is needed.
+        AttemptFailure::Vanished => retry.on_failure && may_resend && others(),
         AttemptFailure::Timeout => retry.on_timeout && may_resend && others() && budget(),
         AttemptFailure::Invalid => false,
     };

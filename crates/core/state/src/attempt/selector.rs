@@ -174,6 +174,21 @@ impl TargetSelector {
         self.pool.available_slots().any(|slot| !tried.contains(slot))
     }
 
+    /// The targets that a retry could go to if the attempt with this lease failed.
+    pub fn alternatives(
+        &mut self,
+        worker: &Worker,
+        lease: &Lease,
+    ) -> impl Iterator<Item = &Arc<Target>> {
+        self.refresh_pool(worker);
+        let Self { pool, tried, failed, .. } = &*self;
+
+        let has_attempt = *failed < pool.config.retry.attempts;
+        let untried =
+            pool.available_slots().filter(move |slot| has_attempt && !tried.contains(*slot));
+        untried.map(|slot| &pool.targets[slot.0 as usize]).filter(|target| target.id != lease.id())
+    }
+
     /// What the next lease would be. Takes nothing.
     pub fn preview(&self, worker: &Worker, now: Instant) -> Availability {
         self.pool.preview(&self.selection_context(worker, now))

@@ -1,6 +1,6 @@
 //! The rest of an exchange whose target has switched protocols.
 
-use evenkeel_net::{Relay, RelayDirection, RelayTimeouts};
+use evenkeel_net::{Probing, Relay, RelayDirection, RelayTimeouts};
 use evenkeel_types::{HandoverRecord, Reason};
 
 use super::{ConnectionNext, Exchange};
@@ -27,6 +27,7 @@ impl Exchange<'_> {
         let up = RelayDirection::new(buffers, self.client.buffer.take(), None, true);
         let down = RelayDirection::new(buffers, source.recv_buffer.take(), None, true);
         let target = &*source.target;
+        target.probe(lease, Probing::Regular);
         let idle = timeouts.upgraded_idle(self.view.http.idle_timeout);
         let timeout = RelayTimeouts { idle, abort_on_close: false };
         let [mut client_stream, mut target_stream] = [None, None];

@@ -79,6 +79,13 @@ impl Fetch<'_> {
         }
     }
 
+    /// Whether the request may be sent again after its target may have read it.
+    #[inline]
+    pub(super) fn is_repeatable(&self, lease: &Lease) -> bool {
+        let is_harmless = self.is_idempotent() || lease.pool().config.retry.non_idempotent;
+        is_harmless && self.purpose != Purpose::Mirror
+    }
+
     fn is_idempotent(&self) -> bool {
         self.purpose == Purpose::Subrequest || self.request.method.is_idempotent()
     }

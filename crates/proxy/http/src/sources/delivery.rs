@@ -4,8 +4,8 @@ use std::task::{Context, Poll, ready};
 
 use evenkeel_config::RequestTimeouts;
 use evenkeel_http1::{Framing, HeadLimits, MAX_HEADERS};
-use evenkeel_net::Buffer;
 use evenkeel_net::rt::Instant;
+use evenkeel_net::{Buffer, Probing};
 use evenkeel_types::Reason;
 
 use crate::body::endpoints::{BodyInput, BodySource, FrameSource, Message};
@@ -166,6 +166,10 @@ impl Delivery<'_, '_> {
 
     #[cold]
     fn check_peers(&mut self) -> Result<(), DeliveryError> {
+        if let ResponseBody::Pool(pool) = self.source {
+            pool.target.probe(pool.lease, Probing::Regular);
+        }
+
         let now = Instant::now();
         let delay = check_client(self.client.socket(), self.timeouts.listener.client_ack_timeout)
             .ok_or(DeliveryError::Client(Reason::ClientVanished))?;

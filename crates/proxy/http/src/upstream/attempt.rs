@@ -47,6 +47,15 @@ pub(crate) enum AttemptError {
     ClientGone(Reason),
 }
 
+impl AttemptError {
+    /// A missing acknowledgement does not prove that the request has not arrived.
+    pub(crate) const VANISHED: Self = Self::Target {
+        reason: Reason::TargetVanished,
+        failure: AttemptFailure::Vanished,
+        is_unread: false,
+    };
+}
+
 /// One attempt. It borrows its state, so that nothing large is moved between futures.
 #[derive(Debug)]
 pub(crate) struct Attempt<'a> {
@@ -66,6 +75,9 @@ pub(crate) struct Attempt<'a> {
     received_before: u64,
     clock: WaitClock,
     checks: PeerChecks,
+    /// The first silence of the target interrupts [`Self::receive_response`] with
+    /// [`AttemptError::VANISHED`]. The caller may call it again.
+    pub(crate) reports_silence: bool,
     progress: ParseProgress,
     /// The client may be waiting for `100 (Continue)`, so a missing body is not its error.
     expects_continue: bool,
@@ -109,6 +121,7 @@ impl<'a> Attempt<'a> {
             sent_before,
             received_before,
             checks: PeerChecks::new(shared.first_check(clock.phase_since())),
+            reports_silence: false,
             clock,
             progress: ParseProgress::new(),
             expects_continue,
@@ -151,6 +164,7 @@ impl<'a> Attempt<'a> {
             }
             if response.upgrade {
                 // The new protocol begins after the request body (RFC 9110 §7.8).
+                self.reports_silence = false;
                 self.expects_continue = false;
                 std::future::poll_fn(|cx| self.poll_rest_of_upload(cx, response_ctx)).await?;
             }
@@ -332,14 +346,7 @@ impl<'a> Attempt<'a> {
             self.lease.set_awaits_head(waiting.is_for_target());
             self.checks.enter_phase(self.requester.deadline());
         }
-
-        loop {
-            ready!(self.requester.poll_deadline(cx));
-            if !self.checks.take_due(self.requester.deadline()) {
-                return Poll::Ready(Ok(()));
-            }
-            self.check_peers()?;
-        }
+        self.poll_checks(cx)
     }
 
     /// The error for a timeout before the response head. Records it if the time was the target's.

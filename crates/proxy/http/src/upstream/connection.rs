@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use evenkeel_http1::ResponseDefect;
 use evenkeel_net::rt::Instant;
-use evenkeel_net::{BufferPool, DetachedStream, Stream};
+use evenkeel_net::{BufferPool, DetachedStream, Probing, Socket, Stream};
 use evenkeel_state::{ByteMeter, Lease, ServerName};
 use evenkeel_types::TargetAddr;
 
@@ -28,6 +28,8 @@ pub(crate) struct Upstream {
     pub(crate) reused: bool,
     /// Its request is complete, and it can serve another one.
     pub(crate) reusable: bool,
+    /// It gets keep-alive probes while it is idle.
+    is_probed: bool,
     /// Why its response was rejected, if the unparsed bytes do not show that.
     pub(crate) defect: Option<ResponseDefect>,
     /// See [`Destination::settings_hash`](evenkeel_types::Destination::settings_hash).
@@ -44,6 +46,7 @@ pub(crate) struct Upstream {
 /// An idle [`Upstream`] on its way to another worker.
 pub(super) struct DetachedUpstream {
     stream: DetachedStream,
+    is_probed: bool,
     meter: ByteMeter,
     terms: u64,
     server_name: Option<ServerName>,
@@ -54,18 +57,28 @@ pub(super) struct DetachedUpstream {
 impl DetachedUpstream {
     /// Closes a connection that cannot move.
     pub(super) fn new(upstream: Upstream) -> Option<Self> {
-        let Upstream { transport, meter, terms, server_name, peer, reuse_until, .. } = upstream;
+        let Upstream { transport, is_probed, meter, terms, server_name, peer, reuse_until, .. } =
+            upstream;
         let Transport::Http1(stream) = transport else { return None };
-        Some(Self { stream: stream.detach()?, meter, terms, server_name, peer, reuse_until })
+        Some(Self {
+            stream: stream.detach()?,
+            is_probed,
+            meter,
+            terms,
+            server_name,
+            peer,
+            reuse_until,
+        })
     }
 
     pub(super) fn attach(self, buffers: &BufferPool) -> Option<Upstream> {
-        let Self { stream, meter, terms, server_name, peer, reuse_until } = self;
+        let Self { stream, is_probed, meter, terms, server_name, peer, reuse_until } = self;
         Some(Upstream {
             transport: Transport::Http1(stream.attach(buffers).ok()?),
             meter,
             reused: true,
             reusable: true,
+            is_probed,
             defect: None,
             terms,
             server_name,
@@ -104,6 +117,7 @@ impl Upstream {
             transport: Transport::Http1(stream),
             meter: ByteMeter::default(),
             reused: false,
+            is_probed: is_probed(lease),
             reusable: false,
             defect: None,
             terms,
@@ -119,6 +133,7 @@ impl Upstream {
             transport: Transport::Frames(Rc::new(stream)),
             meter: ByteMeter::default(),
             reused,
+            is_probed: false,
             reusable: false,
             defect: None,
             terms: 0,
@@ -143,6 +158,22 @@ impl Upstream {
     #[inline]
     pub(crate) fn mark_response_complete(&self) {
         self.transport.reset_on_drop(false);
+    }
+
+    /// Keeps a NAT or firewall from forgetting the idle connection.
+    pub(crate) fn probe_while_idle(&self) {
+        if self.is_probed
+            && let Some(socket) = self.transport.connection().transport_socket()
+        {
+            socket.set_probing(Probing::Regular);
+        }
+    }
+
+    /// Probes the connection of a request if the pool allows that, and then returns its socket.
+    pub(crate) fn probe(&self, lease: &Lease, probing: Probing) -> Option<&Socket> {
+        let socket = self.transport.connection().transport_socket().filter(|_| is_probed(lease))?;
+        socket.set_probing(probing);
+        Some(socket)
     }
 
     /// Whether the target has closed the idle connection, or has sent something on it.
@@ -189,4 +220,9 @@ impl Upstream {
             && self.has_server_name_of(lease)
             && !self.is_stale(check_socket)
     }
+}
+
+/// Whether the connections of a lease's pool get keep-alive probes.
+pub(crate) fn is_probed(lease: &Lease) -> bool {
+    !lease.pool().config.retry.ack_timeout.is_zero()
 }

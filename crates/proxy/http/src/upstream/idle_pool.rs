@@ -115,6 +115,7 @@ impl IdlePool {
         let mut by_target = self.by_target.borrow_mut();
         for (target, idle) in by_target.iter_mut() {
             idle.retain(|idle| idle.is_alive(now) && may_keep(*target, idle.permit.is_some()));
+            idle.iter().for_each(|idle| idle.upstream.probe_while_idle());
         }
         by_target.retain(|_, idle| !idle.is_empty());
     }

@@ -116,6 +116,7 @@ impl PerClientPool {
         };
         self.by_client.borrow_mut().retain(|_, idle| {
             idle.retain(is_reusable);
+            idle.iter().for_each(|idle| idle.connection.upstream.probe_while_idle());
             !idle.is_empty()
         });
     }

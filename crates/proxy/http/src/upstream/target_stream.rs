@@ -24,4 +24,7 @@ pub(crate) trait TargetStream: FrameStream {
 
     /// Whether the target has reported that it did not process the request, so that a retry is safe.
     fn is_unprocessed(&self) -> bool;
+
+    /// Keeps further requests off its connection, if that is shared.
+    fn retire_connection(&self) {}
 }

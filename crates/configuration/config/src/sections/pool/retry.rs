@@ -48,6 +48,11 @@ section! {
     /// Why this default: It adds about 5 % more requests, and helps only if individual responses
     /// are slow at random.
     pub hedge: bool = flag(false);
+    /// HTTP: if a connection [acknowledges nothing](liveness.md#a-target-vanishes) for this long, its
+    /// requests are repeated as after `stale` or `failure`, as soon as a target accepts a new connection.
+    /// Why this default: A working machine acknowledges within a round trip, however busy its
+    /// application is. It equals the default of `connect_timeout`.
+    pub ack_timeout: Duration = wait(seconds(2)).zero_is("connections are neither probed nor given up");
     /// Retries for `failure`, `timeout` and statuses, and hedged attempts, may add at most this
     /// share to the pool's requests.
     /// Why this default: Retries add load when servers are weakest, and a fifth more is tolerable.

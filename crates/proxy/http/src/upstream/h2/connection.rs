@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use evenkeel_http2::{ClientSettings, ErrorCode, FieldList};
 use evenkeel_net::rt::{self, Instant};
-use evenkeel_net::{BufferPool, DialError, Stream};
+use evenkeel_net::{BufferPool, DialError, Probing, Stream};
 use evenkeel_state::{Lease, Target};
 use evenkeel_types::line::MIN_DISTANT_ROUND_TRIP;
 use evenkeel_types::{Reason, TargetAddr};
@@ -81,6 +81,8 @@ pub(super) struct H2Connection {
     opened_at: Instant,
     /// Set if the target is distant.
     round_trip: Option<Duration>,
+    /// It gets keep-alive probes while it is idle.
+    pub(super) is_probed: Cell<bool>,
     /// It takes no more requests.
     is_retired: Cell<bool>,
     /// Requests in flight.
@@ -171,6 +173,7 @@ impl H2Connection {
             peer,
             opened_at: now,
             round_trip: round_trip.filter(|time| *time >= MIN_DISTANT_ROUND_TRIP),
+            is_probed: Cell::new(false),
             is_retired: Cell::new(false),
             streams: Cell::new(0),
             window_shares: Cell::new(0),
@@ -313,6 +316,13 @@ impl H2Connection {
         if now - activity.used_at >= self.keep_alive.get() {
             self.retire();
         }
+        if self.is_probed.get()
+            && self.streams.get() == 0
+            && let Some(socket) = self.stream().transport_socket()
+        {
+            socket.set_probing(Probing::Regular);
+        }
+
         let received = self.stream().received();
         let action = self.transport.update(|state| {
             state.refresh_backlog();

@@ -35,6 +35,7 @@ use self::connection::{
 };
 pub(crate) use self::needs::StreamNeeds;
 pub(crate) use self::stream::H2Stream;
+use crate::upstream::connection::is_probed;
 use crate::upstream::server_names::MAX_SERVER_NAMES;
 use crate::window_budget::WindowBudget;
 
@@ -260,6 +261,10 @@ impl TargetConnections {
             self.dial(all, lease);
         }
         let is_new = connection.is_new();
+        if is_new {
+            connection.is_probed.set(is_probed(lease));
+        }
+
         let stream = H2Stream::new(connection, lease.pool().config.keep_alive_timeout, needs);
         lease.counters().reused.add(u64::from(!is_new));
         Some(H2Grant::Stream(stream, !is_new))

@@ -166,6 +166,10 @@ impl TargetStream for H2Stream {
     fn is_unprocessed(&self) -> bool {
         self.is_unprocessed.get()
     }
+
+    fn retire_connection(&self) {
+        self.connection.retire();
+    }
 }
 
 impl FrameSource for H2Stream {
