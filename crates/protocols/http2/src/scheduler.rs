@@ -32,6 +32,8 @@ pub struct SendScheduler {
     /// Increases whenever a stream opens or sends.
     sequence: u64,
     bytes_since_short_turn: usize,
+    /// What has been sent in turns.
+    turn_bytes: u64,
     /// A PRIORITY_UPDATE frame can arrive before its request (§7).
     early_updates: VecDeque<(u64, Priority)>,
 }
@@ -118,6 +120,7 @@ impl SendScheduler {
         self.streams[handle].waiting_since = self.sequence;
 
         if let Some(turn) = &mut self.turn {
+            self.turn_bytes += bytes as u64;
             turn.bytes_left = turn.bytes_left.saturating_sub(bytes);
             self.bytes_since_short_turn =
                 if turn.is_short { 0 } else { self.bytes_since_short_turn.saturating_add(bytes) };
@@ -135,6 +138,11 @@ impl SendScheduler {
     #[inline]
     pub fn has_queue(&self) -> bool {
         !self.queue.is_empty()
+    }
+
+    /// How much all responses have sent in their turns, if this one waits for its own.
+    pub fn progress_while_queued(&self, handle: usize) -> Option<u64> {
+        self.streams[handle].is_queued.then_some(self.turn_bytes)
     }
 
     /// Begins the next turn, which lasts until [`Self::end_turn`], and returns whose it is.

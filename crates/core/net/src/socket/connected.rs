@@ -266,6 +266,11 @@ impl Socket {
             .and_then(|()| sockopt::set_tcp_keepidle(&self.fd, idle));
     }
 
+    /// Whether [`Socket::set_probing`] has been called.
+    pub fn is_probed(&self) -> bool {
+        self.probe_after_s.get() != 0
+    }
+
     /// Lets the kernel accept writes only while it has fewer unsent bytes than this (TCP). For a
     /// small limit, each write ends its segment (`MSG_EOR`), or the limit would have no effect.
     pub fn limit_unsent(&self, bytes: usize) {

@@ -89,6 +89,11 @@ impl Codec {
         self.scheduler.has_queue() && self.connection_capacity() > 0
     }
 
+    /// See [`SendScheduler::progress_while_queued`](crate::SendScheduler::progress_while_queued).
+    pub fn progress_while_queued(&self, handle: StreamHandle) -> Option<u64> {
+        self.scheduler.progress_while_queued(handle.index())
+    }
+
     /// Gives the next request its turn, if there is room. The turn lasts until
     /// [`Self::end_turn`].
     pub fn next_turn(&mut self) -> Option<StreamHandle> {

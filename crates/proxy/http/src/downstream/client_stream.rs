@@ -69,6 +69,16 @@ impl ClientStream {
         }
     }
 
+    /// How much has been read of all uploads of its connection.
+    pub(crate) fn upload_progress(&self) -> u64 {
+        either!(self.upload_progress())
+    }
+
+    /// How much its connection has sent; `None` if the stream does not wait for the connection.
+    pub(crate) fn download_progress(&self) -> Option<u64> {
+        either!(self.download_progress())
+    }
+
     /// Resets it as unprocessed, so that the client may repeat any request (RFC 9113 §8.7).
     pub(crate) fn refuse(&self) {
         match self {

@@ -15,7 +15,7 @@ use crate::body::transfer::{BlockedOn, Transfer};
 use crate::downstream::client::Downstream;
 use crate::message::event_stream::is_stream_type;
 use crate::sources::pool::PoolSource;
-use crate::upstream::peer_checks::{PeerChecks, check_client};
+use crate::upstream::peer_checks::{CHECK_INTERVAL, PeerChecks, check_client};
 use crate::upstream::wait_clock::{WaitClock, WaitPhase};
 
 /// The limits on the trailers of a local source.
@@ -148,6 +148,9 @@ impl Delivery<'_, '_> {
             let timeout =
                 of_stream.unwrap_or_else(|| self.clock.timeout(waiting, &self.timeouts, now));
             self.client.set_deadline(now, timeout);
+            if blocked == BlockedOn::Write {
+                self.checks.check_soon(now);
+            }
             self.checks.enter_phase(&mut self.client.deadline);
             if let ResponseBody::Pool(pool) = self.source {
                 pool.lease.set_awaits_head(false);
@@ -171,8 +174,16 @@ impl Delivery<'_, '_> {
         }
 
         let now = Instant::now();
-        let delay = check_client(self.client.socket(), self.timeouts.listener.client_ack_timeout)
-            .ok_or(DeliveryError::Client(Reason::ClientVanished))?;
+        let mut delay =
+            check_client(self.client.socket(), self.timeouts.listener.client_ack_timeout)
+                .ok_or(DeliveryError::Client(Reason::ClientVanished))?;
+
+        if self.download.blocked() == BlockedOn::Write && self.timeouts.is_download_default() {
+            delay = delay.min(CHECK_INTERVAL);
+            if self.checks.is_download_delayed(self.client) {
+                self.client.set_deadline(now, self.timeouts.download());
+            }
+        }
 
         self.checks.schedule(now + delay, &mut self.client.deadline);
         Ok(())

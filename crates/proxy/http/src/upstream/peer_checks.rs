@@ -9,12 +9,17 @@ use std::time::Duration;
 use evenkeel_net::rt::{Deadline, Instant, sleep};
 use evenkeel_net::{Probing, Socket};
 
+use crate::downstream::client::Downstream;
+use crate::transport::Transport;
+
 /// Requests that take less are never checked.
 pub(crate) const FIRST_CHECK_DELAY: Duration = Duration::from_secs(1);
 /// The time between checks while the request waits for its client, or for a late response.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The time until the next check if there is nothing to find out.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
+/// A connection that moves less within a timeout is stalled, and not on a slow line.
+const MIN_PROGRESS_BYTES: u64 = 8 * 1024;
 
 /// When the connections of a request are next checked.
 #[derive(Debug)]
@@ -22,18 +27,55 @@ pub(crate) struct PeerChecks {
     next: Instant,
     /// The deadline of the phase, while the check comes first.
     phase_end: Option<Instant>,
+    /// What the client's connection had moved when this phase was first checked, or last extended.
+    progress: Option<u64>,
 }
 
 impl PeerChecks {
     #[inline]
     pub(crate) fn new(first: Instant) -> Self {
-        Self { next: first, phase_end: None }
+        Self { next: first, phase_end: None, progress: None }
     }
 
     /// Call this after setting the deadline for a new phase.
     #[inline]
     pub(crate) fn enter_phase(&mut self, deadline: &mut Deadline) {
         self.phase_end = deadline.bring_forward(self.next);
+        self.progress = None;
+    }
+
+    /// Makes the next check come soon, as a wait for the client needs it.
+    #[inline]
+    pub(crate) fn check_soon(&mut self, now: Instant) {
+        self.next = self.next.min(now + CHECK_INTERVAL);
+    }
+
+    /// Returns true if an upload waits only because its line is interrupted, or busy with other uploads.
+    pub(crate) fn is_upload_delayed(&mut self, client: &Downstream) -> bool {
+        let progress = match &client.transport {
+            Transport::Http1(_) => None,
+            Transport::Frames(stream) => Some(stream.upload_progress()),
+        };
+        self.has_advanced(progress) || is_interrupted(client)
+    }
+
+    /// Returns true if a response waits only because its line is interrupted, or busy with earlier data.
+    pub(crate) fn is_download_delayed(&mut self, client: &Downstream) -> bool {
+        let progress = match &client.transport {
+            Transport::Http1(stream) => Some(stream.delivered()),
+            Transport::Frames(stream) => stream.download_progress(),
+        };
+        self.has_advanced(progress) || is_interrupted(client)
+    }
+
+    fn has_advanced(&mut self, progress: Option<u64>) -> bool {
+        let Some(progress) = progress else { return false };
+
+        let has_advanced = progress >= *self.progress.get_or_insert(progress) + MIN_PROGRESS_BYTES;
+        if has_advanced {
+            self.progress = Some(progress);
+        }
+        has_advanced
     }
 
     /// Call this when the deadline has expired. Returns true if only a check is due.
@@ -69,4 +111,10 @@ pub(crate) async fn client_vanished(socket: Option<&Socket>, timeout: Duration) 
     while let Some(delay) = check_client(socket, timeout) {
         sleep(delay).await;
     }
+}
+
+/// Only a client that is probed has a limit on its silence.
+fn is_interrupted(client: &Downstream) -> bool {
+    let socket = client.socket().filter(|socket| socket.is_probed());
+    socket.and_then(Socket::tcp_stats).is_some_and(|stats| stats.is_interrupted())
 }

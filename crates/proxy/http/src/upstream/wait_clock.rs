@@ -129,6 +129,11 @@ impl WaitClock {
         (matches!(self.phase, Some(WaitPhase::Response(_))) && !left.is_zero()).then_some(left)
     }
 
+    /// What the attempt waits for; `None` before its first wait.
+    pub(crate) fn phase(&self) -> Option<WaitPhase> {
+        self.phase
+    }
+
     /// When the present wait began.
     pub(crate) fn phase_since(&self) -> Instant {
         self.since

@@ -7,7 +7,7 @@ use evenkeel_policy::addresses::group::{AddressGroup, PROXIES, read_proxies};
 use super::forwarded::ForwardedTrust;
 use evenkeel_schema::prelude::*;
 
-/// The default of `timeouts.response` and `timeouts.write`.
+/// The default of `timeouts.body`, `timeouts.response` and `timeouts.write`.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const DEFAULT_EVENT_IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
 const DEFAULT_DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -127,7 +127,7 @@ table! {
     header: Duration = wait(seconds(10));
     /// Between two reads of a request body (`body-timeout`, 408).
     /// Why this default: An upload may take hours, but must not stall.
-    body: Duration = wait(seconds(30));
+    body: Duration = wait(DEFAULT_TIMEOUT);
     /// From the end of the request to the response head, for each attempt (`request-timeout`, 504).
     /// Why this default: Most users have left by then, and a 504 shows where the request got stuck.
     /// nginx waits 60 s.
@@ -180,6 +180,16 @@ impl HttpSettings {
     #[inline]
     pub fn client_write_timeout(&self) -> Duration {
         self.download_timeout.unwrap_or(self.write_timeout)
+    }
+
+    /// Whether the wait for a request body has its default length.
+    pub(crate) fn has_default_body_timeout(&self) -> bool {
+        self.body_timeout == DEFAULT_TIMEOUT
+    }
+
+    /// Whether the wait for a client that accepts nothing has its default length.
+    pub(crate) fn has_default_download_timeout(&self) -> bool {
+        self.download_timeout == Some(DEFAULT_DOWNLOAD_TIMEOUT)
     }
 
     /// How far `event_idle` may extend the wait for the head of a stream.

@@ -36,6 +36,18 @@ impl RequestTimeouts<'_> {
         of_route.unwrap_or_else(|| self.listener.client_write_timeout())
     }
 
+    /// Whether [`Self::body`] is the default, which does not count delays of the client's line.
+    pub fn is_body_default(&self) -> bool {
+        self.route.is_none_or(|route| route.body.is_none())
+            && self.listener.has_default_body_timeout()
+    }
+
+    /// The same for [`Self::download`].
+    pub fn is_download_default(&self) -> bool {
+        self.route.is_none_or(|route| route.write.is_none())
+            && self.listener.has_default_download_timeout()
+    }
+
     /// How long a target may accept no bytes of the request.
     pub fn send(&self) -> Duration {
         let of_route = self.route.and_then(|route| route.send);

@@ -101,6 +101,14 @@ impl H2ServerStream {
         &self.transport.stream
     }
 
+    pub(crate) fn upload_progress(&self) -> u64 {
+        self.reservation.borrow().as_ref().map_or(0, UploadGuard::forwarded_in_all)
+    }
+
+    pub(crate) fn download_progress(&self) -> Option<u64> {
+        self.transport.codec().progress_while_queued(self.handle)
+    }
+
     /// Resets the stream instead of responding.
     pub(crate) fn reset(&self, code: ErrorCode) {
         self.transport.codec().reset(self.handle, code);

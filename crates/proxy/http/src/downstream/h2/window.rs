@@ -168,6 +168,11 @@ impl UploadLine {
 }
 
 impl UploadGuard {
+    /// How much of all bodies of the connection has been forwarded.
+    pub(super) fn forwarded_in_all(&self) -> u64 {
+        self.0.forwarded.get()
+    }
+
     /// Records that this many bytes of the body have been forwarded.
     pub(super) fn forwarded(&self, bytes: usize) {
         self.0.forwarded.set(self.0.forwarded.get() + bytes as u64);

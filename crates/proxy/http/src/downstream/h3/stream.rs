@@ -102,6 +102,14 @@ impl H3Stream {
         }
     }
 
+    pub(crate) fn upload_progress(&self) -> u64 {
+        self.transport.quic.bytes_read()
+    }
+
+    pub(crate) fn download_progress(&self) -> Option<u64> {
+        self.transport.scheduler().progress_while_queued(self.handle)
+    }
+
     pub(crate) fn local_addr(&self) -> SocketAddr {
         self.transport.quic.local_addr()
     }

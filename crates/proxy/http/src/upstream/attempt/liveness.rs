@@ -9,8 +9,10 @@ use evenkeel_net::rt::Instant;
 use evenkeel_types::Reason;
 
 use super::{Attempt, AttemptError};
+use crate::body::transfer::BlockedOn;
 use crate::transport::Transport;
 use crate::upstream::peer_checks::{CHECK_INTERVAL, check_client};
+use crate::upstream::wait_clock::WaitPhase;
 
 /// A request that waits for longer is probably a long poll, of which there may be very many.
 const FREQUENT_PROBING_TIME: Duration = Duration::from_secs(10);
@@ -35,6 +37,14 @@ impl Attempt<'_> {
         if let Some(client) = self.requester.client() {
             check_client(client.socket(), self.timeouts.listener.client_ack_timeout)
                 .ok_or(AttemptError::ClientGone(Reason::ClientVanished))?;
+
+            if matches!(self.clock.phase(), Some(WaitPhase::RequestBody(_)))
+                && self.upload.blocked() == BlockedOn::Read
+                && self.timeouts.is_body_default()
+                && self.checks.is_upload_delayed(client)
+            {
+                self.requester.set_deadline(now, self.timeouts.body());
+            }
         }
 
         let is_recent = now - self.clock.phase_since() < FREQUENT_PROBING_TIME;

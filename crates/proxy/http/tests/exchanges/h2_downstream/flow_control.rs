@@ -206,3 +206,58 @@ fn budget_is_reclaimed_from_connections_without_uploads() {
         assert_eq!(ended(), 3);
     });
 }
+
+#[test]
+fn an_upload_may_pause_while_another_one_uses_the_line() {
+    for (bytes_per_second, timed_out_after) in [(8_000, 120..130), (100, 0..91)] {
+        run_scenario(&h2c(ONE_TARGET), async |world| {
+            let mut client = connect(world).await;
+            let (waiting, _stream) = client.begin(request("POST", "/"));
+            let _first = accept(world).await;
+            let (_response, mut stream) = client.begin(request("POST", "/"));
+            let second = accept(world).await;
+
+            for _ in 0..90 {
+                rt::sleep(secs(1)).await;
+                send(&mut stream, &vec![b'x'; bytes_per_second], false).await.unwrap();
+                second.end.take();
+            }
+            assert_eq!(waiting.await.unwrap().status(), 408);
+            assert!(timed_out_after.contains(&world.now().as_secs()), "{:?}", world.now());
+        });
+    }
+}
+
+/// The client's connection window stands for a line of 64 kbit/s.
+#[test]
+fn forty_downloads_share_a_slow_line() {
+    const BYTES: usize = 100_000;
+    run_scenario(&h2c(ONE_TARGET), async |world| {
+        let mut client = connect(world).await;
+        let response = &format!(
+            "HTTP/1.1 200 OK\r\ncontent-length: {BYTES}\r\npriority: i=?0\r\n\r\n{}",
+            "x".repeat(BYTES)
+        );
+        let mut exchanges = Vec::new();
+        for _ in 0..40 {
+            exchanges.push((client.send_request("GET", "/"), accept(world).await));
+        }
+
+        let line = &tokio::sync::Mutex::new(());
+        let downloads = exchanges.into_iter().map(|(head, mut target)| async move {
+            target.read_request().await;
+            let receiving = async {
+                let mut body = head.await.unwrap().into_body();
+                while let Some(piece) = body.data().await {
+                    let length = piece.unwrap().len();
+                    let _busy = line.lock().await;
+                    rt::sleep(secs(length as u64) / 8_000).await;
+                    body.flow_control().release_capacity(length).unwrap();
+                }
+            };
+            tokio::join!(target.send(response), receiving);
+        });
+        join_all(downloads).await;
+        assert!(world.now() >= secs(500));
+    });
+}
