@@ -46,6 +46,11 @@ const DEADLINE_TOLERANCE: Duration = Duration::from_millis(250);
 /// that our response arrives before a reset does (RFC 9112 §9.6).
 pub(crate) const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_LINGER_BYTES: u64 = 64 << 20;
+/// Browsers read the response only after their upload, and repeat the request after a reset. So the
+/// wait is extended while this much arrives in each period, for about as long as in nginx.
+const MIN_UPLOAD_BYTES: u64 = 4 << 10;
+const LINGER_EXTENSION: Duration = Duration::from_secs(5);
+const MAX_LINGER_EXTENSIONS: u8 = 6;
 
 impl Downstream {
     /// `deadline` is when the client must have sent something. `abort_on_close` makes a half-close
@@ -286,9 +291,24 @@ impl Downstream {
     /// Half-closes an HTTP/1 connection, and for a while reads and drops what the client still
     /// sends. For a stream, the HTTP/2 codec does the like.
     pub(crate) async fn linger(&mut self) {
-        if let Transport::Http1(stream) = &self.transport {
-            self.deadline.set(LINGER_TIMEOUT);
-            linger(stream, &mut self.buffer, &mut self.deadline, MAX_LINGER_BYTES).await;
+        let Transport::Http1(stream) = &self.transport else { return };
+        let max_received = stream.received() + MAX_LINGER_BYTES;
+
+        // What arrives in the first half may only have been waiting in buffers.
+        self.deadline.set(LINGER_TIMEOUT / 2);
+        if linger(stream, &mut self.buffer, &mut self.deadline, MAX_LINGER_BYTES).await {
+            return;
+        }
+
+        for period in 0..=MAX_LINGER_EXTENSIONS {
+            let before = stream.received();
+            self.deadline.set(if period == 0 { LINGER_TIMEOUT / 2 } else { LINGER_EXTENSION });
+
+            let max = max_received - before;
+            let is_over = linger(stream, &mut self.buffer, &mut self.deadline, max).await;
+            if is_over || stream.received() < before + MIN_UPLOAD_BYTES {
+                return;
+            }
         }
     }
 }

@@ -252,6 +252,21 @@ fn lingers_two_seconds_after_a_rejection() {
 }
 
 #[test]
+fn an_upload_that_goes_on_extends_the_linger_up_to_a_limit() {
+    run_scenario(ONE_TARGET, async |world| {
+        let mut client = connect(world);
+        client.send("POST / HTTP/1.1\r\ncontent-length: 4000000\r\n\r\n").await;
+        assert_eq!(client.read_response().await.status(), 400);
+        for _ in 0..62 {
+            sleep(secs(1) / 2).await;
+            client.send(&"x".repeat(8_000)).await;
+        }
+        world.wait_all_closed().await;
+        assert_eq!(world.now(), secs(32));
+    });
+}
+
+#[test]
 fn sending_more_does_not_extend_the_linger() {
     run_scenario(ONE_TARGET, async |world| {
         let mut client = connect(world);
