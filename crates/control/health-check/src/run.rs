@@ -10,7 +10,7 @@ use evenkeel_health::Outcome;
 use evenkeel_http1::ResponseDefect;
 use evenkeel_net::{DialError, RelayedStream, Socket, WorkerDialer, connect, connect_tls};
 use evenkeel_state::{ErrorDetail, TargetLive};
-use evenkeel_types::Reason;
+use evenkeel_types::{Destination, Reason};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -37,6 +37,9 @@ const MAX_STALL_RETRIES: u32 = 3;
 /// After this long without a response, or a quarter of its timeout, a probe may be waiting for a thread
 /// that one of our own connections occupies.
 const MAX_PROMPT_RESPONSE_TIME: Duration = Duration::from_millis(100);
+
+/// The least time before a second connection attempt (RFC 8305 §5).
+const MIN_RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 /// Probes a target, again if we were stalled meanwhile. `None` if nothing can be said about the
 /// target.
@@ -106,6 +109,21 @@ async fn making_room(
 
     let _waiting: Vec<_> = spec.lives().filter_map(TargetLive::add_waiting_probe).collect();
     checks.await
+}
+
+/// The kernel repeats a lost SYN only after a second, which is the usual timeout of a whole probe. So
+/// a second connection attempt begins earlier.
+async fn connect_despite_loss(to: &Destination) -> Result<Socket, DialError> {
+    let second = async {
+        tokio::time::sleep((to.timeout() / 3).max(MIN_RECONNECT_DELAY)).await;
+        connect(to).await
+    };
+
+    tokio::select! {
+        biased;
+        result = connect(to) => result,
+        Ok(socket) = Box::pin(second) => Ok(socket),
+    }
 }
 
 /// Opens one stream per check for an agent, and none for other targets.
@@ -349,12 +367,14 @@ async fn check(
 
 async fn dial(call: &CheckDestination) -> Result<Socket, ProbeError> {
     let socket =
-        connect(&call.destination).await.map_err(|error| match classify_dial_error(&error) {
-            ProbeError::Target { reason, .. } => {
-                ProbeError::Target { reason, detail: error.target_detail(&call.destination) }
-            }
-            ProbeError::Local => ProbeError::Local,
-        })?;
+        connect_despite_loss(&call.destination).await.map_err(
+            |error| match classify_dial_error(&error) {
+                ProbeError::Target { reason, .. } => {
+                    ProbeError::Target { reason, detail: error.target_detail(&call.destination) }
+                }
+                ProbeError::Local => ProbeError::Local,
+            },
+        )?;
     if is_self_connection(call, &socket) {
         return Err(Reason::ProbeRefused.into());
     }

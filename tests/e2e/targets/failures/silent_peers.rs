@@ -4,6 +4,7 @@ use std::io::Write;
 use std::thread::sleep;
 use std::time::Duration;
 
+use evenkeel_admin_api::TargetState;
 use evenkeel_testkit::{
     Addr, Client, Config, Evenkeel, HangPoint, Netns, Origin, ScriptedServer, WAIT_TIMEOUT, get,
     need, skip, wait_until,
@@ -56,7 +57,8 @@ fn a_vanished_client_frees_its_target_but_one_that_does_not_read_stays() {
         upgrading.set(|origin| origin.upgrade = true);
 
         let config = Config::http().target(&streams).access_log();
-        let config = config.route("path = '/chat'", format!("targets = ['{upgrading}']"));
+        let config = config.route("path = '/chat'", "pool = 'chat'");
+        let config = config.append(format!("[pool.chat]\ntargets = ['{upgrading}']"));
         let proxy = start(config.listener("timeouts.client_ack = '3s'"));
 
         let upgrade =
@@ -154,7 +156,7 @@ fn a_forgotten_connection_is_replaced_without_blaming_its_target() {
             drop_packets(&format!("tcp sport {port}"));
             assert_eq!(pool.send("GET").response("GET").status, 200, "{protocol}");
             assert_eq!(pool.requests(), [2, 0]);
-            assert_eq!(pool.proxy.admin.target("app", pool.targets[0].web()).failures, 0);
+            assert_eq!(pool.proxy.admin.target("app", &pool.targets[0].web()).failures, 0);
         });
     }
 }
@@ -171,5 +173,21 @@ fn a_request_waits_while_no_target_can_be_reached() {
         client.assert_silent(Duration::from_secs(6));
         drop_packets(NOTHING);
         assert_eq!(client.response("GET").status, 200);
+    });
+}
+
+#[test]
+#[ignore = "needs nft"]
+fn a_target_starts_as_up_although_the_first_connection_attempt_is_lost() {
+    in_namespace(|drop_packets| {
+        let origin = Origin::start("a");
+        let Addr::Tcp(address) = origin.addr() else { unreachable!() };
+        drop_packets(&format!("tcp dport {} numgen inc mod 1000 0", address.port()));
+
+        let health = "health = { check = 'tcp', timeout = '950ms', interval = '1h' }";
+        let proxy = start(Config::http().target(&origin).pool(health));
+        let state = || proxy.admin.target("app", &origin).state;
+        wait_until("the first probe", WAIT_TIMEOUT, || state() != TargetState::Unknown);
+        assert_eq!(state(), TargetState::Up);
     });
 }
