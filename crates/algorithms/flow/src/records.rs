@@ -19,6 +19,8 @@ pub struct AffinityEntry {
     /// How often it came: 1 for a new client, plus 1 each time it was found. Saturates at
     /// `u32::MAX`.
     pub uses: u32,
+    /// `first` has issued the client's session, so it is no guess of ours.
+    pub is_issued: bool,
 }
 
 /// No record; marks both ends of the order. For this reason, there can be at most `u32::MAX`
@@ -27,6 +29,9 @@ pub(crate) const NONE: u32 = u32::MAX;
 
 /// Below this capacity, growing and shrinking are not worthwhile.
 const MIN_CAPACITY: usize = 64;
+
+/// See [`AffinityEntry::is_issued`]. A field of its own would take eight bytes.
+const ISSUED: u32 = 1;
 
 /// One client, in 48 bytes.
 #[derive(Debug, Clone)]
@@ -37,7 +42,7 @@ pub(crate) struct ClientRecord {
     pub(crate) first: TargetId,
     uses: u32,
     /// 0 if the client was last seen here. Otherwise the entry was learned from another table, this
-    /// long after that table saw the client.
+    /// long after that table saw the client. The lowest bit is [`ISSUED`].
     lag_ms: u32,
     /// The record used next after this one.
     newer: u32,
@@ -52,6 +57,7 @@ impl ClientRecord {
             first: self.first,
             last_seen: Duration::from_nanos(self.last_seen_ns),
             uses: self.uses,
+            is_issued: self.is_issued(),
         }
     }
 
@@ -61,23 +67,35 @@ impl ClientRecord {
 
     pub(crate) fn mark_seen(&mut self, now_ns: u64) {
         self.last_seen_ns = now_ns;
-        self.lag_ms = 0;
+        self.lag_ms &= ISSUED;
     }
 
     /// Another table has seen the client, `age` ago.
     pub(crate) fn mark_learned(&mut self, age: Duration, now_ns: u64) {
         self.last_seen_ns = now_ns;
-        self.lag_ms = u32::try_from(age.as_millis()).unwrap_or(u32::MAX).max(1);
+        let lag_ms = u32::try_from(age.as_millis()).unwrap_or(u32::MAX).max(ISSUED + 1);
+        self.lag_ms = (lag_ms & !ISSUED) | (self.lag_ms & ISSUED);
     }
 
     pub(crate) fn is_learned(&self) -> bool {
-        self.lag_ms > 0
+        self.lag_ms > ISSUED
+    }
+
+    pub(crate) fn is_issued(&self) -> bool {
+        self.lag_ms & ISSUED != 0
+    }
+
+    pub(crate) fn mark_issued(&mut self, issuer: TargetId) {
+        self.first = issuer;
+        self.lag_ms |= ISSUED;
     }
 
     /// How long ago any table last saw the client. That may be longer than this process has been
     /// running.
     pub(crate) fn age_ns(&self, now_ns: u64) -> u64 {
-        now_ns.saturating_sub(self.last_seen_ns).saturating_add(u64::from(self.lag_ms) * 1_000_000)
+        now_ns
+            .saturating_sub(self.last_seen_ns)
+            .saturating_add(u64::from(self.lag_ms & !ISSUED) * 1_000_000)
     }
 
     pub(crate) fn count_use(&mut self) {

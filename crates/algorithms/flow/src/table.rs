@@ -1,5 +1,6 @@
 //! The affinity table.
 
+mod issued;
 mod sync;
 
 use std::fmt;
@@ -37,6 +38,8 @@ pub struct AffinityTable {
     /// How many clients were removed before they expired, to make room or because the capacity was
     /// reduced.
     evictions: u64,
+    /// A target has issued a session.
+    has_issued: bool,
 }
 
 impl AffinityTable {
@@ -56,6 +59,7 @@ impl AffinityTable {
             ttl_ns: ttl_ns(ttl),
             latest_ns: 0,
             evictions: 0,
+            has_issued: false,
         }
     }
 
@@ -87,6 +91,12 @@ impl AffinityTable {
     /// Sends the client to `target` from now on. A new or expired client starts with 1 use and this
     /// as its first target; a known one keeps `first` and `uses`.
     pub fn remember(&mut self, key: ClientKey, target: TargetId, now: Duration) {
+        if !self.has_issued || self.make_room_for_guess(key, now) {
+            self.put(key, target, now);
+        }
+    }
+
+    fn put(&mut self, key: ClientKey, target: TargetId, now: Duration) {
         let now_ns = self.advance(now);
         if let Some(cell) = self.find(key) {
             let record = self.index.record(cell);
@@ -123,13 +133,16 @@ impl AffinityTable {
     }
 
     /// Forgets all clients that are sent to this target, and returns how many there were. Others no
-    /// longer have it as their first. Takes time for each entry of the table.
+    /// longer have it as their first. Issued sessions stay, since the target may return. Takes time for
+    /// each entry of the table.
     pub fn remove_target(&mut self, target: TargetId) -> usize {
         let before = self.len();
         let mut record = 0;
         while (record as usize) < self.len() {
             let seen = self.records.at_mut(record);
-            if seen.target == target {
+            if seen.is_issued() {
+                record += 1;
+            } else if seen.target == target {
                 // Another record now has this number, so examine it again.
                 self.remove_slot(record);
             } else {

@@ -15,6 +15,8 @@ mod peer_list;
 mod receive;
 mod rounds;
 mod send;
+#[cfg(test)]
+mod simulation;
 mod tables;
 
 use std::sync::Arc;

@@ -59,7 +59,10 @@ impl Model {
             return;
         }
         self.evict(self.capacity - 1, now);
-        self.entries.insert(key, AffinityEntry { target, first: target, last_seen: now, uses: 1 });
+        self.entries.insert(
+            key,
+            AffinityEntry { target, first: target, last_seen: now, uses: 1, is_issued: false },
+        );
         self.order.push_front(key);
     }
 

@@ -7,6 +7,7 @@ use evenkeel_types::TargetId;
 
 use super::{AffinityTable, nanos};
 use crate::key::ClientKey;
+use crate::records::ClientRecord;
 
 /// An entry as one table sends it to another. It has an age instead of a timestamp, so that clocks
 /// need not agree.
@@ -20,6 +21,8 @@ pub struct AffinityUpdate {
     pub first: TargetId,
     /// How long ago it was seen.
     pub age: Duration,
+    /// `first` has issued the session.
+    pub is_issued: bool,
 }
 
 impl AffinityTable {
@@ -27,39 +30,75 @@ impl AffinityTable {
     /// one: all, including those that were learned. Takes time for each client that was seen or
     /// learned since.
     pub fn updates(&mut self, since: Option<Duration>, now: Duration) -> Vec<AffinityUpdate> {
+        self.collect_updates(since.unwrap_or_default(), now, |record| {
+            since.is_none() || !record.is_learned()
+        })
+    }
+
+    /// Like [`Self::updates`], for the issued sessions. With `includes_learned`, also for those that
+    /// only another table has seen.
+    pub fn issued_updates(
+        &mut self,
+        since: Duration,
+        includes_learned: bool,
+        now: Duration,
+    ) -> Vec<AffinityUpdate> {
+        self.collect_updates(since, now, |record| {
+            record.is_issued() && (includes_learned || !record.is_learned())
+        })
+    }
+
+    fn collect_updates(
+        &mut self,
+        since: Duration,
+        now: Duration,
+        is_wanted: impl Fn(&ClientRecord) -> bool,
+    ) -> Vec<AffinityUpdate> {
         let now_ns = self.advance(now);
-        let since_ns = since.map_or(0, nanos);
+        let since_ns = nanos(since);
         let recent =
             self.records.by_recency().take_while(|record| record.last_seen_ns() >= since_ns);
-        let changed =
-            recent.filter(|record| since.is_none() || !record.is_learned()).map(|record| {
-                AffinityUpdate {
-                    client: record.key,
-                    target: record.target,
-                    first: record.first,
-                    age: Duration::from_nanos(record.age_ns(now_ns)),
-                }
-            });
+        let changed = recent.filter(|record| is_wanted(record)).map(|record| AffinityUpdate {
+            client: record.key,
+            target: record.target,
+            first: record.first,
+            age: Duration::from_nanos(record.age_ns(now_ns)),
+            is_issued: record.is_issued(),
+        });
+
         let mut changed: Vec<_> = changed.collect();
         changed.reverse();
         changed
     }
 
-    /// Applies an entry from another table, unless that would replace a newer one.
+    /// Applies an entry from another table. An issued session outranks a guess, and otherwise the
+    /// newer entry wins.
     pub fn learn(&mut self, update: AffinityUpdate, now: Duration) {
-        let AffinityUpdate { client, target, first, age } = update;
+        let AffinityUpdate { client, target, first, age, is_issued } = update;
         let now_ns = self.advance(now);
+        if self.ttl_ns.is_some_and(|ttl_ns| nanos(age) > ttl_ns) {
+            return;
+        }
+
         let known = self.find(client).map(|cell| self.index.record(cell));
         let replaced = known
             .or_else(|| self.records.oldest().filter(|_| self.len() >= self.capacity as usize));
-        if self.ttl_ns.is_some_and(|ttl_ns| nanos(age) > ttl_ns)
-            || replaced.is_some_and(|record| self.records.at(record).age_ns(now_ns) < nanos(age))
+        if let Some(replaced) = replaced.map(|record| self.records.at(record))
+            && replaced.age_ns(now_ns) < nanos(age)
+            && (replaced.is_issued() || !is_issued)
         {
             return;
         }
+
+        if is_issued {
+            self.issue(client, first, now);
+        }
         self.remember(client, target, now);
-        if let Some(cell) = self.find(client) {
-            let record = self.records.at_mut(self.index.record(cell));
+
+        // A guess about an issued session counts as a use here, so the next update corrects its sender.
+        let Some(cell) = self.find(client) else { return };
+        let record = self.records.at_mut(self.index.record(cell));
+        if record.is_issued() == is_issued {
             record.first = first;
             record.mark_learned(age, now_ns);
         }
@@ -90,6 +129,7 @@ mod tests {
             target: TargetId(target),
             first: TargetId(target),
             age: at(age),
+            is_issued: false,
         }
     }
 

@@ -26,7 +26,7 @@ fn a_client_comes_back_to_its_target() {
     assert_eq!(table.lookup(client(1), at(0)), None);
     table.remember(client(1), A, at(0));
     table.remember(client(2), B, at(0));
-    let found = AffinityEntry { target: A, first: A, last_seen: at(5), uses: 2 };
+    let found = AffinityEntry { target: A, first: A, last_seen: at(5), uses: 2, is_issued: false };
     assert_eq!(table.lookup(client(1), at(5)), Some(found));
     assert_eq!(table.lookup(client(2), at(5)).map(|e| e.target), Some(B));
     assert_eq!(table.lookup(client(3), at(5)), None);
@@ -38,7 +38,7 @@ fn failing_over_keeps_the_first_target_and_the_count() {
     table.remember(client(1), A, at(0));
     table.lookup(client(1), at(1));
     table.remember(client(1), B, at(1));
-    let found = AffinityEntry { target: B, first: A, last_seen: at(2), uses: 3 };
+    let found = AffinityEntry { target: B, first: A, last_seen: at(2), uses: 3, is_issued: false };
     assert_eq!(table.lookup(client(1), at(2)), Some(found));
     table.remember(client(1), A, at(3));
     assert_eq!(table.lookup(client(1), at(3)).map(|e| (e.target, e.first)), Some((A, A)));
@@ -73,7 +73,7 @@ fn an_expired_client_is_a_new_one() {
     table.remember(client(1), A, at(0));
     table.lookup(client(1), at(1));
     table.remember(client(1), B, at(12));
-    let fresh = AffinityEntry { target: B, first: B, last_seen: at(12), uses: 1 };
+    let fresh = AffinityEntry { target: B, first: B, last_seen: at(12), uses: 1, is_issued: false };
     assert_eq!(table.recent(9).collect::<Vec<_>>(), [(client(1), fresh)]);
     assert_eq!(table.evictions, 0);
 }

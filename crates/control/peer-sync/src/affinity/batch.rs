@@ -4,6 +4,9 @@
 //! batch = length of name (2) · name of the table · entry …
 //! entry = client (16) · target (8) · first target (8) · age in milliseconds (4)
 //! ```
+//!
+//! If the first target has issued the session, its hash is inverted. Version 0.6 knows no such target,
+//! and takes the entry as one without a first target.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;

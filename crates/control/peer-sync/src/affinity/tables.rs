@@ -109,14 +109,26 @@ impl SyncTable {
     }
 
     fn entry(&self, sighting: AffinityUpdate) -> Option<SyncEntry> {
-        let target = *self.hashes.get(&sighting.target)?;
-        let first = self.hashes.get(&sighting.first).copied().unwrap_or(target);
+        let first = self.hashes.get(&sighting.first).copied();
+        let issuer = first.filter(|_| sighting.is_issued);
+        let target = self.hashes.get(&sighting.target).copied().or(issuer)?;
+
+        let first = issuer.map(|hash| !hash).or(first).unwrap_or(target);
         Some(SyncEntry { client: sighting.client.into(), target, first, age: sighting.age })
     }
 
     fn sighting(&self, entry: &SyncEntry) -> Option<AffinityUpdate> {
-        let target = *self.targets.get(&entry.target)?;
-        let first = self.targets.get(&entry.first).copied().unwrap_or(target);
-        Some(AffinityUpdate { client: entry.client.into(), target, first, age: entry.age })
+        let issuer = self.targets.get(&!entry.first).copied();
+        let target = self.targets.get(&entry.target).copied().or(issuer)?;
+
+        let first = issuer.or(self.targets.get(&entry.first).copied()).unwrap_or(target);
+        let is_issued = issuer.is_some();
+        Some(AffinityUpdate {
+            client: entry.client.into(),
+            target,
+            first,
+            age: entry.age,
+            is_issued,
+        })
     }
 }

@@ -481,7 +481,11 @@ impl TargetSelector {
         }
         if next == RetryDecision::OtherTarget {
             self.failed = failed;
-            self.tried.add(self.pool.slot_of(lease.id(), lease.slot()));
+            if self.retries_at_issuer(lease, failure) {
+                self.tried.repeat();
+            } else {
+                self.tried.add(self.pool.slot_of(lease.id(), lease.slot()));
+            }
             // A target that responded may be retried a little later, if no other target is left. So
             // may one that closed the connection without reading the request, as servers do while
             // they reload.
@@ -491,6 +495,18 @@ impl TargetSelector {
             self.repeats = Some(Arc::clone(lease.live()));
         }
         next
+    }
+
+    /// A target that has dropped one request still has the sessions that it has issued, which any
+    /// other target would reject. Without `affinity.wait`, the last attempt goes elsewhere.
+    fn retries_at_issuer(&self, lease: &Lease, failure: AttemptFailure) -> bool {
+        use AttemptFailure::{Broken, SlowClient, Stale};
+
+        let config = &self.pool.config;
+        let waits = config.affinity.as_ref().is_some_and(|affinity| affinity.wait);
+        matches!(failure, Broken | SlowClient | Stale)
+            && (waits || self.failed < config.retry.attempts)
+            && self.affinity_addr.and_then(|key| self.pool.issuer(key)) == Some(lease.id())
     }
 }
 

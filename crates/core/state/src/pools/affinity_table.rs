@@ -3,14 +3,18 @@
 //! A client's connections may land on any worker, so the table is shared. With 64 shards, two
 //! workers rarely meet; the lock is held for one look-up, never across an await.
 
+use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use evenkeel_config::limits::MIN_AFFINITY_CLIENTS;
 use evenkeel_flow::{AffinityEntry, AffinityTable, AffinityUpdate, ClientKey};
-use evenkeel_types::{SplitMix64, TargetId};
+use evenkeel_types::{SplitMix64, TargetAddr, TargetId};
 use parking_lot::{Mutex, MutexGuard};
 
+/// How many removed targets get their sessions back if they return.
+const MAX_REMOVED_TARGETS: usize = 1024;
 const SHARDS: usize = 64;
 const _: () = assert!(SHARDS as u64 <= MIN_AFFINITY_CLIENTS, "every shard needs room for a client");
 
@@ -27,13 +31,21 @@ pub struct ClientAffinity {
 #[derive(Debug)]
 pub struct AffinityTables {
     shards: Box<[Mutex<AffinityTable>]>,
+    /// A target has issued a session, here or in another process.
+    has_issued: AtomicBool,
+    /// The last targets that have left the pool, with their former IDs. Only for the control plane.
+    removed: Mutex<VecDeque<(TargetAddr, TargetId)>>,
 }
 
 impl AffinityTables {
     pub(crate) fn new(capacity: u32, ttl: Duration, seed: u64) -> Self {
         let mut random = SplitMix64::new(seed);
         let shard = |share| Mutex::new(AffinityTable::new(share, ttl, random.next_u64()));
-        Self { shards: shard_capacities(capacity).map(shard).collect() }
+        Self {
+            shards: shard_capacities(capacity).map(shard).collect(),
+            has_issued: false.into(),
+            removed: Mutex::default(),
+        }
     }
 
     pub(crate) fn set_limits(&self, capacity: u32, ttl: Duration) {
@@ -62,6 +74,28 @@ impl AffinityTables {
         self.shard(ip).remember(ClientKey::from(ip), target, now);
     }
 
+    /// Binds a session to the target that has issued it.
+    pub(crate) fn issue(&self, ip: IpAddr, issuer: TargetId, now: Duration) {
+        self.has_issued.store(true, Relaxed);
+        self.shard(ip).issue(ClientKey::from(ip), issuer, now);
+    }
+
+    /// Whether a target has ever issued a session.
+    pub fn has_issued(&self) -> bool {
+        self.has_issued.load(Relaxed)
+    }
+
+    /// See [`AffinityTable::issued_updates`].
+    pub fn issued_sightings(
+        &self,
+        since: Duration,
+        includes_learned: bool,
+        now: Duration,
+    ) -> Vec<AffinityUpdate> {
+        let of_shard = |shard| lock(shard).issued_updates(since, includes_learned, now);
+        self.shards.iter().flat_map(of_shard).collect()
+    }
+
     /// See [`AffinityTable::updates`]. Iterates lazily, one shard at a time.
     pub fn sightings(
         &self,
@@ -71,8 +105,9 @@ impl AffinityTables {
         self.shards.iter().map(move |shard| lock(shard).updates(since, now))
     }
 
-    /// Merges an entry from another process, unless ours is newer.
+    /// See [`AffinityTable::learn`].
     pub fn learn(&self, sighting: AffinityUpdate, now: Duration) {
+        self.has_issued.fetch_or(sighting.is_issued, Relaxed);
         self.shard(sighting.client.into()).learn(sighting, now);
     }
 
@@ -81,9 +116,26 @@ impl AffinityTables {
         self.shard(ip).learned(ClientKey::from(ip), now)
     }
 
-    pub(crate) fn remove_target(&self, target: TargetId) {
+    pub(crate) fn remove_target(&self, address: &TargetAddr, target: TargetId) {
         for shard in &self.shards {
             lock(shard).remove_target(target);
+        }
+
+        if self.has_issued() {
+            let mut removed = self.removed.lock();
+            removed.truncate(MAX_REMOVED_TARGETS - 1);
+            removed.push_front((address.clone(), target));
+        }
+    }
+
+    /// Gives a new target the sessions that its address has issued before, as after a rollback.
+    pub(crate) fn add_target(&self, address: &TargetAddr, target: TargetId) {
+        let mut removed = self.removed.lock();
+        let index = removed.iter().position(|(known, _)| known == address);
+        let Some((_, old)) = index.and_then(|index| removed.remove(index)) else { return };
+
+        for shard in &self.shards {
+            lock(shard).restore_target(old, target);
         }
     }
 

@@ -1,7 +1,10 @@
 //! Binds a session to the target that has issued its ID, as HAProxy's `stick store-response` does.
 
+use std::net::IpAddr;
+
 use evenkeel_config::AffinitySource;
 use evenkeel_http1::{Head, set_cookie_value};
+use evenkeel_types::TargetId;
 
 use super::selection::AffinityKey;
 use crate::clock::uptime;
@@ -11,15 +14,18 @@ use crate::pools::target::Target;
 impl Pool {
     /// Binds the value of the affinity header or cookie in a target's `response` to that target, if
     /// the pool has `affinity.learn`.
-    ///
-    /// A known value keeps its target. Servers may repeat it in every response, also to requests
-    /// that were balanced without the header.
-    pub fn learn_affinity(&self, response: &Head, target: &Target) {
+    /// `sent` is the key in the request. Returns true if the binding is new.
+    pub fn learn_affinity(
+        &self,
+        sent: Option<AffinityKey>,
+        response: &Head,
+        target: &Target,
+    ) -> bool {
         let (Some(affinity), Some(clients)) = (&self.config.affinity, &self.clients) else {
-            return;
+            return false;
         };
-        if !affinity.learns() {
-            return;
+        if !affinity.learns() || target.emergency {
+            return false;
         }
 
         let value = match &affinity.by {
@@ -29,11 +35,32 @@ impl Pool {
         };
 
         let value = value.filter(|value| !value.is_empty());
-        let Some(AffinityKey::Client(key)) = value.map(AffinityKey::of_value) else { return };
+        let Some(AffinityKey::Client(key)) = value.map(AffinityKey::of_value) else { return false };
 
         let now = uptime();
-        if !target.emergency && clients.peek(key, now).is_none() {
-            clients.remember(key, target.id, now);
+        let entry = clients.peek(key, now);
+        let issuer = entry.filter(|entry| entry.is_issued).map(|entry| entry.first);
+        let is_new = if issuer == Some(target.id) {
+            false
+        } else if sent == Some(AffinityKey::Client(key)) {
+            // Servers repeat a header even for a session that they reject. One that sets the cookie
+            // again has taken the session over.
+            let is_cookie = matches!(affinity.by, AffinitySource::ApplicationCookie(_));
+            is_cookie && response.status() < 400
+        } else {
+            // Servers may also send a known value to requests that were balanced without it.
+            issuer.and_then(|id| self.serving_slot(id)).is_none()
+        };
+
+        if is_new {
+            clients.issue(key, target.id, now);
         }
+        is_new
+    }
+
+    /// The target that has issued the session with this key, if one has.
+    pub(crate) fn issuer(&self, key: IpAddr) -> Option<TargetId> {
+        let entry = self.clients.as_ref()?.peek(key, uptime())?;
+        entry.is_issued.then_some(entry.first)
     }
 }

@@ -89,6 +89,11 @@ impl TriedTargets {
         (self.len, self.again) = (0, true);
     }
 
+    /// Records an attempt whose target is tried again.
+    pub(crate) fn repeat(&mut self) {
+        self.again = true;
+    }
+
     /// The same targets, for a client that cannot wait.
     pub(crate) fn as_last_resort(&self) -> Self {
         Self { accepts_refusing: true, ..*self }
@@ -338,7 +343,7 @@ impl Pool {
             if TAKES { clients.lookup(ip, context.now) } else { clients.peek(ip, context.now) };
         let Some(entry) = entry else { return by_number() };
         let fail_back = self.config.affinity.as_ref().is_some_and(|affinity| affinity.fail_back);
-        if fail_back
+        if (fail_back || entry.is_issued)
             && entry.first != entry.target
             && let Some(slot) = self.select_previous::<TAKES>(entry.first, tried)
         {
@@ -349,6 +354,16 @@ impl Pool {
                 returning: Some(ip),
             });
         }
+
+        // The session exists only at its issuer, so an earlier substitute is no way around a limit.
+        let has_substitute = entry.is_issued && entry.first != entry.target;
+        if has_substitute
+            && self.serving_slot(entry.first).is_some()
+            && self.waits_for_own_target(context, tried)
+        {
+            return None;
+        }
+
         self.select_previous::<TAKES>(entry.target, tried)
             .map(plain(SelectionCause::AffinityTable))
             .or_else(|| if self.waits_for_own_target(context, tried) { None } else { by_number() })
@@ -374,9 +389,18 @@ impl Pool {
 
     /// The target that a client is bound to or remembered with, if that keeps its clients.
     fn own_slot(&self, context: &SelectionContext) -> Option<TargetIndex> {
-        let remembered =
-            || Some(self.clients.as_ref()?.peek(context.affinity_addr?, context.now)?.target);
-        let slot = *self.slots.get(&context.bound_target.or_else(remembered)?)?;
+        if let Some(bound) = context.bound_target {
+            return self.serving_slot(bound);
+        }
+
+        let entry = self.clients.as_ref()?.peek(context.affinity_addr?, context.now)?;
+        let issuer = self.serving_slot(entry.first).filter(|_| entry.is_issued);
+        issuer.or_else(|| self.serving_slot(entry.target))
+    }
+
+    /// The slot of a target that keeps its clients.
+    pub(super) fn serving_slot(&self, id: TargetId) -> Option<TargetIndex> {
+        let slot = *self.slots.get(&id)?;
         self.keeps_clients(&self.targets[slot.0 as usize]).then_some(slot)
     }
 

@@ -165,17 +165,20 @@ impl RoutingState {
                     state.slow_start.begin(member.id, now);
                 }
                 state.lives.insert(member.id, Arc::clone(&member.live));
+                if let Some(clients) = &state.clients {
+                    clients.add_target(&target.address, member.id);
+                }
                 member
             });
             state.members.insert(target.address.clone(), member);
         }
         state.discovered = found;
-        for gone in old.values() {
+        for (address, gone) in &old {
             state.health.remove(gone.id);
             state.slow_start.forget(gone.id);
             state.lives.remove(&gone.id);
             if let Some(clients) = &state.clients {
-                clients.remove_target(gone.id);
+                clients.remove_target(address, gone.id);
             }
         }
         let kept = state
