@@ -81,6 +81,7 @@ pub use cluster::nodes::{
     RemoteAgent,
 };
 pub use cluster::old_agents::OldAgents;
+pub use cluster::session_sharing::SessionSharing;
 pub use cluster::tunnels::{
     LinkLive, ResumeCounters, RetiredStreams, TunnelCommand, TunnelCommandError, TunnelLive,
     TunnelRegistry,

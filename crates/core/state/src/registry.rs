@@ -34,6 +34,7 @@ use crate::access::sharing::Sharing;
 use crate::certificates::automatic::AutomaticCertificates;
 use crate::clock::{unix_time, uptime};
 use crate::cluster::nodes::ClusterState;
+use crate::cluster::session_sharing::SessionSharing;
 use crate::cluster::tunnels::TunnelRegistry;
 use crate::cluster::vrrp::VirtualRouters;
 use crate::command_queue::CommandQueue;
@@ -77,6 +78,7 @@ pub struct Registry {
     automatic_certificates: Arc<AutomaticCertificates>,
     bans: Arc<Bans>,
     script_stats: Arc<ScriptStats>,
+    sessions: Arc<SessionSharing>,
     cache: Arc<ResponseCache>,
     purges: Arc<CommandQueue<Purge, usize>>,
     lookups: CommandQueue<Arc<str>, ()>,
@@ -131,6 +133,7 @@ impl Registry {
             automatic_certificates: Arc::default(),
             bans: Arc::new(Bans::new(RandomState::new().hash_one(()), Clock { uptime, unix_time })),
             script_stats: Arc::default(),
+            sessions: Arc::default(),
             cache,
             purges: Arc::default(),
             lookups: CommandQueue::default(),
@@ -168,6 +171,11 @@ impl Registry {
     /// The counters of scripts.
     pub fn script_stats(&self) -> &Arc<ScriptStats> {
         &self.script_stats
+    }
+
+    /// Whether other processes serve the same sessions.
+    pub fn sessions(&self) -> &Arc<SessionSharing> {
+        &self.sessions
     }
 
     /// Who is banned.

@@ -25,6 +25,7 @@ use crate::access::limits::RateLimiter;
 use crate::access::sharing::Sharing;
 use crate::certificates::automatic::AutomaticCertificates;
 use crate::clock::{uptime, uptime_at};
+use crate::cluster::session_sharing::SessionSharing;
 use crate::command_queue::CommandQueue;
 use crate::connections::Connections;
 use crate::counters::ListenerCounters;
@@ -112,6 +113,8 @@ pub struct Worker {
     pub bans: Arc<Bans>,
     /// The counters of scripts.
     pub script_stats: Arc<ScriptStats>,
+    /// See [`Registry::sessions`].
+    pub sessions: Arc<SessionSharing>,
     /// The stored responses.
     pub cache: Arc<ResponseCache>,
     /// See [`Registry::purges`].
@@ -174,6 +177,7 @@ impl Worker {
             automatic_certificates: Arc::clone(registry.automatic_certificates()),
             bans: Arc::clone(registry.bans()),
             script_stats: Arc::clone(registry.script_stats()),
+            sessions: Arc::clone(registry.sessions()),
             cache: Arc::clone(registry.cache()),
             purges: Arc::clone(registry.purges()),
             sharing: Arc::clone(registry.sharing()),

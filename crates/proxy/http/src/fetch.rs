@@ -165,8 +165,13 @@ impl Fetch<'_> {
 
         if let Some(LeasedResponse { lease, response, .. }) = &output.response
             && lease.pool().reads_requests
+            && lease.pool().learn_affinity(
+                self.request.affinity_key,
+                &response.head,
+                lease.target(),
+            )
         {
-            lease.pool().learn_affinity(self.request.affinity_key, &response.head, lease.target());
+            self.admitted.worker.sessions.note_issued();
         }
         Ok(())
     }

@@ -88,13 +88,30 @@ assert.ok(readFileSync("../../../../docs/guides/model-servers.md", "utf8").inclu
 for (const [address, network, name] of config.matchAll(/10\.0\.(\d)\.(\d):8000/g)) {
   config = config.replace(address, await (network === "0" ? modelServer : mcpServer)(name));
 }
-config = `state_dir = "${folder}/state"\nadmin.bind = "${api}"\nworkers.count = 4\n${config.replace(":8080", "127.0.0.1:0")}`;
+
+const peers = await times(2, async () => {
+  const server = createServer();
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const address = `127.0.0.1:${server.address().port}`;
+  server.close();
+  return address;
+});
+const sync = (own) => `sync = { bind = "${peers[own]}", peers = ${JSON.stringify(peers)}, secret.env = "SECRET" }\n`;
+process.env.SECRET = randomUUID();
+
+const secondApi = `unix:${join(folder, "second.sock")}`;
+const secondFile = join(folder, "second.toml");
+writeFileSync(secondFile, `${sync(1)}state_dir = "${folder}/second"\nadmin.bind = "${secondApi}"\n${config.replace(":8080", "127.0.0.1:0")}`);
+const second = spawn(program, ["run", "--config", secondFile], { stdio: "inherit" });
+
+config = `${sync(0)}state_dir = "${folder}/state"\nadmin.bind = "${api}"\nworkers.count = 4\n${config.replace(":8080", "127.0.0.1:0")}`;
 const file = join(folder, "evenkeel.toml");
 writeFileSync(file, config);
 
 const balancer = spawn(program, ["run", "--config", file], { stdio: "inherit" });
 process.on("exit", () => {
   balancer.kill("SIGKILL");
+  second.kill("SIGKILL");
   rmSync(folder, { recursive: true, force: true });
 });
 let web;
@@ -153,6 +170,18 @@ async function connect() {
   return client;
 }
 const call = async (client) => (await client.callTool({ name: "who" })).content[0].text;
+
+console.log("MCP sessions work if their requests alternate between two nodes.");
+const listeners = await promisify(execFile)(program, ["status", "listeners", "--json", "--api", secondApi]);
+const nodes = [web, listeners.stdout.match(/127\.0\.0\.1:[1-9]\d*/)[0]];
+for (let count = 0; count < 21; count++) {
+  let requests = count;
+  const alternate = (_, options) => fetch(`http://${nodes[requests++ % 2]}/mcp`, options);
+  const client = new Client({ name: "test", version: "1" });
+  await client.connect(new StreamableHTTPClientTransport(new URL(`http://${web}/mcp`), { fetch: alternate }));
+  for (const _ of nodes) assert.equal(await call(client), client.getServerVersion().name);
+  await client.close();
+}
 
 console.log("MCP sessions keep their servers across a reload.");
 const clients = await times(21, connect);

@@ -112,3 +112,34 @@ fn a_value_in_a_response_is_bound_only_with_learn() {
         assert_eq!(follows_issuer, learns, "{name} {keys}");
     }
 }
+
+#[test]
+fn both_processes_of_an_upgrade_know_each_others_new_sessions() {
+    let origins = ["a", "b", "c"].map(Origin::start);
+    let proxy = start(Config::http().targets(&origins).pool("affinity.by = 'header:session'"));
+
+    // A connection with half a head stays in the old process.
+    let mut old: Vec<_> = (0..21).map(|_| Client::idle(proxy.web())).collect();
+    for client in &mut old {
+        client.send("GET / HTTP/1.1\r\nhost: a\r\n");
+    }
+    let mut get_from_old = |header: &str| {
+        let mut client = old.pop().unwrap();
+        client.send(format!("{header}\r\n\r\n"));
+        client.response("GET")
+    };
+
+    let before = proxy.admin.status().pid;
+    assert_eq!(run_cli_on(&proxy, &["upgrade"]).code, Some(0));
+    let _new = NewProcess::wait(&proxy.admin, before);
+
+    for number in 0..10 {
+        issue(&origins, &[("session", &format!("old{number}"))]);
+        let issued = get_from_old("x: 1");
+        assert_eq!(get(&proxy, &format!("session: old{number}")).origin(), issued.origin());
+
+        issue(&origins, &[("session", &format!("new{number}"))]);
+        let issued = get(&proxy, "x: 1");
+        assert_eq!(get_from_old(&format!("session: new{number}")).origin(), issued.origin());
+    }
+}

@@ -10,7 +10,7 @@ use evenkeel_peer_channel::PeerStream;
 use evenkeel_state::{Registry, uptime};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::affinity::connection::{WANT_ALL, WANT_UPDATES};
 use crate::affinity::node::LocalNode;
@@ -19,6 +19,9 @@ use crate::affinity::tables::SyncTables;
 /// The pause between two rounds, and between two attempts to connect. It is shorter than a machine
 /// that has just started waits before it takes an address.
 pub(crate) const SYNC_INTERVAL: Duration = Duration::from_millis(250);
+/// A new session starts a round early, after this many times the duration of the last one.
+const MIN_PAUSE_FACTOR: u32 = 4;
+const MIN_PAUSE: Duration = Duration::from_millis(2);
 const BATCH: u8 = 0;
 const ACKNOWLEDGEMENT: u8 = 1;
 
@@ -38,6 +41,7 @@ pub(crate) async fn send_rounds(
     let mut tables = SyncTables::default();
     let mut since = None;
     loop {
+        let issued = registry.sessions().next_issued();
         let now = uptime();
         tables.refresh(&registry.snapshot());
         for batch in tables.batches(since, now) {
@@ -46,9 +50,14 @@ pub(crate) async fn send_rounds(
             tokio::task::yield_now().await;
         }
         sink.send(Vec::new()).await?;
+        let effort = uptime() - now;
         since = (sink.acknowledgement().await? != WANT_ALL).then_some(now);
         on_confirmed();
-        sleep(SYNC_INTERVAL).await;
+
+        // However many sessions begin, rounds must leave time for other work.
+        let pause = (effort * MIN_PAUSE_FACTOR).clamp(MIN_PAUSE, SYNC_INTERVAL);
+        sleep(pause).await;
+        let _ = timeout(SYNC_INTERVAL - pause, issued).await;
     }
 }
 
@@ -73,6 +82,7 @@ impl RoundReceiver {
             self.wants_all |= std::mem::take(&mut self.has_missed);
         }
         if batch.is_empty() {
+            registry.sessions().note_exchange();
             return Ok(Some(if std::mem::take(&mut self.wants_all) {
                 WANT_ALL
             } else {

@@ -76,6 +76,35 @@ impl SyncTables {
         }))
     }
 
+    /// Like [`Self::batches`], for the sessions that targets have issued. With `includes_learned`,
+    /// also for those that only other processes have seen.
+    pub fn session_batches(
+        &self,
+        since: Duration,
+        includes_learned: bool,
+        now: Duration,
+    ) -> Vec<Vec<u8>> {
+        let mut batches = Vec::new();
+        for (name, table) in self.by_name.iter().filter(|(_, table)| table.clients().has_issued()) {
+            let sightings = table.clients().issued_sightings(since, includes_learned, now);
+            for part in sightings.chunks(MAX_ENTRIES) {
+                batches.push(batch::encode(name, part.iter().filter_map(|one| table.entry(*one))));
+            }
+        }
+        batches
+    }
+
+    /// Merges a batch as if its clients had been seen here, so that they are passed on to the peers.
+    pub fn adopt(&self, batch: &[u8], now: Duration) {
+        let Some((name, entries)) = batch::decode(batch) else { return };
+        let Some(table) = self.by_name.get(name) else { return };
+
+        for sighting in entries.iter().filter_map(|entry| table.sighting(entry)) {
+            table.clients().learn(sighting, now);
+            table.clients().lookup(sighting.client.into(), now);
+        }
+    }
+
     /// Merges a batch from another process. Returns how many entries it had, and for how many of
     /// them there is no table or target here; `None` if the batch is malformed.
     pub fn merge(&self, batch: &[u8], now: Duration) -> Option<(u64, u64)> {

@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use evenkeel_balance::TargetIndex;
+use evenkeel_config::Affinity;
 use evenkeel_health::retry_delay;
 use evenkeel_types::{ClientAddr, Reason, TargetId};
 
@@ -27,6 +28,8 @@ const MAX_LOOKUP_WAIT: Duration = Duration::from_secs(1);
 const LOOKUP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// No event tells when a container begins to listen, so held requests try again.
 const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Together they last 400 ms, which is longer than version 0.6 takes to send a session.
+const SESSION_POLL_DELAYS_MS: [u64; 9] = [2, 3, 5, 10, 20, 60, 100, 100, 100];
 
 /// The state of target selection: which targets were tried, with what result, and how long the
 /// request was queued.
@@ -232,6 +235,13 @@ impl TargetSelector {
         {
             return Ok(None);
         }
+        if self.pool.reads_requests
+            && self.awaits_session(worker)
+            && Box::pin(self.wait_for_session(worker, &sleep, &mut gone)).await
+        {
+            return Ok(None);
+        }
+
         self.refresh_pool(worker);
         loop {
             let context = self.selection_context(worker, now);
@@ -264,6 +274,43 @@ impl TargetSelector {
             self.pool = worker.pool(self.pool.name()).ok_or(Reason::NoTarget)?;
             self.reset_attempts();
         }
+    }
+
+    /// Whether the request has a session that is unknown here, but that another process may know.
+    fn awaits_session(&self, worker: &Worker) -> bool {
+        let (Some(key), Some(clients)) = (self.affinity_addr, &self.pool.clients) else {
+            return false;
+        };
+
+        worker.sessions.is_active()
+            && self.tried.is_empty()
+            && Some(key) != self.client.ip()
+            && self.pool.config.affinity.as_ref().is_some_and(Affinity::learns)
+            && clients.expects_sessions()
+            && clients.peek(key, uptime()).is_none()
+    }
+
+    /// Returns whether the client has disconnected meanwhile. The wait takes no place in any queue, so
+    /// made-up values delay only their own requests.
+    async fn wait_for_session<S: Future<Output = ()>>(
+        &self,
+        worker: &Worker,
+        sleep: impl Fn(Duration) -> S,
+        gone: &mut impl FnMut(&mut Context<'_>) -> Poll<()>,
+    ) -> bool {
+        for delay_ms in SESSION_POLL_DELAYS_MS {
+            if is_gone_during(sleep(Duration::from_millis(delay_ms)), gone).await {
+                return true;
+            }
+            if !self.awaits_session(worker) {
+                return false;
+            }
+        }
+
+        if let Some(clients) = &self.pool.clients {
+            clients.count_vain_wait();
+        }
+        false
     }
 
     /// Whether an agent was gone, and the pool knows that by now: it may have come back as another

@@ -2,5 +2,6 @@
 
 pub(crate) mod nodes;
 pub(crate) mod old_agents;
+pub(crate) mod session_sharing;
 pub(crate) mod tunnels;
 pub(crate) mod vrrp;

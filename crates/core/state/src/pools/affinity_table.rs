@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use evenkeel_config::limits::MIN_AFFINITY_CLIENTS;
@@ -15,6 +15,8 @@ use parking_lot::{Mutex, MutexGuard};
 
 /// How many removed targets get their sessions back if they return.
 const MAX_REMOVED_TARGETS: usize = 1024;
+/// While no target has issued a session, only this many requests wait for one.
+const MAX_VAIN_WAITS: u64 = 8;
 const SHARDS: usize = 64;
 const _: () = assert!(SHARDS as u64 <= MIN_AFFINITY_CLIENTS, "every shard needs room for a client");
 
@@ -33,6 +35,8 @@ pub struct AffinityTables {
     shards: Box<[Mutex<AffinityTable>]>,
     /// A target has issued a session, here or in another process.
     has_issued: AtomicBool,
+    /// How many requests have waited in vain for their session.
+    vain_waits: AtomicU64,
     /// The last targets that have left the pool, with their former IDs. Only for the control plane.
     removed: Mutex<VecDeque<(TargetAddr, TargetId)>>,
 }
@@ -44,6 +48,7 @@ impl AffinityTables {
         Self {
             shards: shard_capacities(capacity).map(shard).collect(),
             has_issued: false.into(),
+            vain_waits: 0.into(),
             removed: Mutex::default(),
         }
     }
@@ -83,6 +88,15 @@ impl AffinityTables {
     /// Whether a target has ever issued a session.
     pub fn has_issued(&self) -> bool {
         self.has_issued.load(Relaxed)
+    }
+
+    /// Whether it is worth waiting for an unknown session. In some pools, only clients make up values.
+    pub(crate) fn expects_sessions(&self) -> bool {
+        self.has_issued() || self.vain_waits.load(Relaxed) < MAX_VAIN_WAITS
+    }
+
+    pub(crate) fn count_vain_wait(&self) {
+        self.vain_waits.fetch_add(1, Relaxed);
     }
 
     /// See [`AffinityTable::issued_updates`].

@@ -23,6 +23,8 @@ pub(super) const MIRROR: &str = "mirror";
 pub(super) const CONFIG: &str = "config";
 /// The further records are changed entries of the ban table.
 pub(super) const BANS: &str = "bans";
+/// The further records and the response are those of [`super::sessions`].
+pub(super) const SESSIONS: &str = "sessions-1";
 /// Followed by the most connections to list.
 pub(super) const LIST: &str = "list";
 /// Followed by an ID, a listener, a pool and a target; empty ones match any connection. The

@@ -23,10 +23,11 @@ use tokio::time::{sleep, timeout};
 
 use super::channel::{
     AGENTS, BANS, Batch, CLOSE, CONFIG, CONNECT, EXIT, GAINED, GRANT, LIST, LISTENER_GRANTS,
-    LOG_FILTER, MIRROR, REOPEN_LOGS, REPLACED, REVOKE, USAGE,
+    LOG_FILTER, MIRROR, REOPEN_LOGS, REPLACED, REVOKE, SESSIONS, USAGE,
 };
 use super::config_changes::has_other_routes;
 use super::counters::InheritedCounters;
+use super::sessions::SessionCursor;
 
 /// Shorter than the command line's wait for the admin API.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -74,6 +75,7 @@ struct Known {
     generation: u64,
     config: Option<Arc<Config>>,
     bans: ChangeCursor,
+    sessions: SessionCursor,
     log_filter: Option<String>,
 }
 
@@ -257,6 +259,7 @@ impl OldProcesses {
             if stage == SharingStage::Serving {
                 let _ = peer.send_changes(&self.registry).await;
             }
+            let _ = peer.exchange_sessions(&self.registry).await;
             let response = peer.request(USAGE, vec![LISTENER_GRANTS.to_owned()]).await;
             if let Ok(records) = &response {
                 lock(&peer.known).usage = Usage::parse(records);
@@ -369,6 +372,15 @@ impl Peer {
         }
 
         lock(&self.known).bans = cursor;
+        Ok(())
+    }
+
+    async fn exchange_sessions(&self, registry: &Registry) -> Result<(), Unresponsive> {
+        let mut cursor = lock(&self.known).sessions.clone();
+        let Some(records) = cursor.request(registry) else { return Ok(()) };
+        cursor.handle_response(registry, &self.request(SESSIONS, records).await?);
+
+        lock(&self.known).sessions = cursor;
         Ok(())
     }
 

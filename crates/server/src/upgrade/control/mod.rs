@@ -10,3 +10,4 @@ mod config_changes;
 pub(crate) mod counters;
 mod routes;
 pub(crate) mod server;
+mod sessions;

@@ -12,9 +12,9 @@ use tokio::runtime::Handle;
 
 use super::channel::{
     AGENTS, BANS, Batch, CLOSE, CONFIG, CONNECT, EXIT, GAINED, GRANT, LIST, LISTENER_GRANTS,
-    LOG_FILTER, MIRROR, REOPEN_LOGS, REPLACED, REVOKE, USAGE,
+    LOG_FILTER, MIRROR, REOPEN_LOGS, REPLACED, REVOKE, SESSIONS, USAGE,
 };
-use super::routes;
+use super::{routes, sessions};
 use crate::balancer::Balancer;
 
 /// Responds to requests until the channel is closed, or the control plane has ended.
@@ -62,6 +62,7 @@ async fn respond(balancer: Arc<Balancer>, request: Batch) -> Vec<String> {
             registry.bans().merge(records.iter().filter_map(|line| line.parse().ok()));
             registry.bans().publish();
         }
+        [SESSIONS, ..] => return sessions::respond(registry, records),
         [LIST, limit, ..] => return list(registry, limit.parse().unwrap_or(0)),
         [CLOSE, id, listener, pool, target, ..] => {
             return vec![close(registry, [id, listener, pool, target]).to_string()];

@@ -1,0 +1,91 @@
+//! Exchanges the sessions that targets issue while an old process still serves requests.
+//!
+//! The first record of a response is the old process's uptime in microseconds, which the next request
+//! repeats as its first record. The other records are batches of affinity entries, in hexadecimal.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use evenkeel_peer_sync::affinity::SyncTables;
+use evenkeel_state::{Registry, uptime};
+
+/// How far back the first exchange goes. Earlier sessions were part of the hand-over.
+const FIRST_PERIOD: Duration = Duration::from_secs(10);
+
+/// Up to when each side has sent its sessions, by its own clock.
+#[derive(Debug, Clone, Default)]
+pub(super) struct SessionCursor {
+    own: Option<Duration>,
+    theirs: Option<String>,
+}
+
+impl SessionCursor {
+    /// The records of the serving process's next request; `None` if no pool has sessions.
+    pub(super) fn request(&mut self, registry: &Registry) -> Option<Vec<String>> {
+        let tables = tables(registry)?;
+        let now = uptime();
+        let since = self.own.replace(now).unwrap_or(now);
+
+        // The channel carries no empty record.
+        let mut records = vec![self.theirs.as_deref().unwrap_or("-").to_owned()];
+        records.extend(tables.session_batches(since, true, now).iter().map(|batch| to_hex(batch)));
+        Some(records)
+    }
+
+    /// Version 0.6 responds with no records.
+    pub(super) fn handle_response(&mut self, registry: &Registry, records: &[String]) {
+        let Some((time, batches)) = records.split_first() else { return };
+        self.theirs = Some(time.clone());
+        registry.sessions().note_exchange();
+
+        if !batches.is_empty()
+            && let Some(tables) = tables(registry)
+        {
+            for batch in batches.iter().filter_map(|text| from_hex(text)) {
+                tables.adopt(&batch, uptime());
+            }
+            registry.sessions().note_issued();
+        }
+    }
+}
+
+/// The old process's response to a request.
+pub(super) fn respond(registry: &Registry, request: &[String]) -> Vec<String> {
+    let (Some((time, batches)), Some(tables)) = (request.split_first(), tables(registry)) else {
+        return Vec::new();
+    };
+    registry.sessions().note_exchange();
+
+    let now = uptime();
+    let since = time.parse().map_or(now.saturating_sub(FIRST_PERIOD), Duration::from_micros);
+    let mut records = vec![now.as_micros().to_string()];
+    records.extend(tables.session_batches(since, false, now).iter().map(|batch| to_hex(batch)));
+
+    for batch in batches.iter().filter_map(|text| from_hex(text)) {
+        tables.merge(&batch, now);
+    }
+    records
+}
+
+fn tables(registry: &Registry) -> Option<SyncTables> {
+    let snapshot = registry.snapshot();
+    let mut affinities = snapshot.pools.values().filter_map(|pool| pool.config.affinity.as_ref());
+    affinities.find(|affinity| affinity.learns())?;
+
+    let mut tables = SyncTables::default();
+    tables.refresh(&snapshot);
+    Some(tables)
+}
+
+fn to_hex(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(2 * bytes.len());
+    for byte in bytes {
+        let _ = write!(text, "{byte:02x}");
+    }
+    text
+}
+
+fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let byte_at = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
+    (0..text.len()).step_by(2).map(byte_at).collect()
+}
