@@ -143,3 +143,26 @@ fn both_processes_of_an_upgrade_know_each_others_new_sessions() {
         assert_eq!(get_from_old(&format!("session: new{number}")).origin(), issued.origin());
     }
 }
+
+#[test]
+fn the_clients_of_a_stuck_target_do_not_block_the_others() {
+    let origins = ["a", "b"].map(Origin::start);
+    let config = Config::http().target_with(&origins[0], "max_connections = 1").target(&origins[1]);
+    let config = config.pool("algorithm = 'first'\nlimits = { pending = 4, queue_timeout = '1h' }");
+    let proxy = start(config.pool("affinity = { by = 'header:session', wait = true }"));
+
+    issue(&origins, &[("session", "stuck")]);
+    assert_eq!(get(&proxy, "x: 1").origin(), "a");
+    proxy.admin.assert_idle();
+    origins[0].set(|it| it.hang = Some(HangPoint::Respond));
+    let mut stuck = vec![send(&proxy, "session: stuck")];
+    origins[0].wait_requests(2);
+    stuck.extend((0..4).map(|_| send(&proxy, "session: stuck")));
+    wait_until("a full queue", WAIT_TIMEOUT, || proxy.admin.pool("app").waiting == 4);
+
+    issue(&origins, &[("session", "other")]);
+    assert_eq!(get(&proxy, "x: 1").origin(), "b");
+    assert_eq!(get(&proxy, "session: other").origin(), "b");
+    assert_eq!(get(&proxy, "session: stuck").status, 503);
+    stuck.into_iter().for_each(Client::reset);
+}

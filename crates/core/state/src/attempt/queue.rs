@@ -8,8 +8,8 @@ use evenkeel_types::Reason;
 
 use crate::attempt::lease::Lease;
 use crate::pools::pool::{Pool, TargetSlot};
-use crate::pools::target::Target;
 use crate::pools::target::refusals::MIN_TEST_INTERVAL;
+use crate::pools::target::{Target, TargetLive};
 use crate::select::selection::{
     SelectError, Selection, SelectionCause, SelectionContext, TriedTargets,
 };
@@ -28,11 +28,16 @@ pub enum LeaseGrant {
 #[derive(Debug)]
 pub struct QueueEntry {
     pool: PoolRef,
+    /// The one target that the client waits for, with `affinity.wait`.
+    own_target: Option<Arc<TargetLive>>,
 }
 
 impl Drop for QueueEntry {
     fn drop(&mut self) {
         self.pool.live.waiting.fetch_sub(1, SeqCst);
+        if let Some(target) = &self.own_target {
+            target.waiting.fetch_sub(1, Relaxed);
+        }
     }
 }
 
@@ -40,7 +45,7 @@ impl PoolRef {
     /// A place in the queue for a request that waits for a container instead of a permit.
     pub(super) fn hold(&self) -> QueueEntry {
         self.live.waiting.fetch_add(1, SeqCst);
-        QueueEntry { pool: self.clone() }
+        QueueEntry { pool: self.clone(), own_target: None }
     }
 
     /// A lease or a place in the queue.
@@ -59,11 +64,20 @@ impl PoolRef {
             }
         }
         let before = self.live.waiting.fetch_add(1, SeqCst);
-        let entry = QueueEntry { pool: self.clone() };
-        if before >= self.config.limits.pending && !self.needs_grants() {
+        let entry = QueueEntry { pool: self.clone(), own_target: self.join_own_target(context) };
+        if before >= self.config.limits.pending && !self.needs_grants() && !entry.has_own_share() {
             return self.last_resort(context, tried).map(LeaseGrant::Now).ok_or(Reason::QueueFull);
         }
         Ok(LeaseGrant::Wait(entry))
+    }
+
+    /// Counts a client that waits only for its own target, and returns that.
+    fn join_own_target(&self, context: &SelectionContext) -> Option<Arc<TargetLive>> {
+        self.config.affinity.as_ref().filter(|affinity| affinity.wait)?;
+
+        let live = &self.target_slots[self.own_slot(context)?.0 as usize].live;
+        live.waiting.fetch_add(1, Relaxed);
+        Some(Arc::clone(live))
     }
 
     /// A lease for a client that cannot wait, if the queue avoids a target that has room.
@@ -134,6 +148,25 @@ impl Pool {
 }
 
 impl QueueEntry {
+    /// With `affinity.wait`, the clients of one stuck target can fill the queue. So the clients of each
+    /// target have a share of it even then, and so do those without a target.
+    #[cold]
+    fn has_own_share(&self) -> bool {
+        let Pool { config, target_slots, live, .. } = &*self.pool;
+        if target_slots.len() < 2 || !config.affinity.as_ref().is_some_and(|affinity| affinity.wait)
+        {
+            return false;
+        }
+
+        let alike = if let Some(target) = &self.own_target {
+            target.waiting.load(Relaxed)
+        } else {
+            let bound = target_slots.iter().map(|slot| slot.live.waiting.load(Relaxed)).sum();
+            live.waiting().saturating_sub(bound)
+        };
+        alike <= config.limits.pending.div_ceil(target_slots.len() as u32)
+    }
+
     /// Wakes the queue if an avoided target may be due for a test, since no lease need end by then.
     pub(super) fn wake_for_test(&self, now: Duration) {
         let live = &self.pool.live;

@@ -372,6 +372,8 @@ pub struct TargetLive {
     pub(crate) last_available: AtomicU64,
     /// Kept only for algorithms that choose by latency.
     pub history: ResponseHistory,
+    /// The clients in its pool's queue that wait for no other target.
+    pub(crate) waiting: std::sync::atomic::AtomicU32,
     /// Its upgraded connections, if the pool chooses by latency.
     pub(crate) upgraded: std::sync::atomic::AtomicU32,
     /// See [`UNPROVED`].
@@ -407,6 +409,7 @@ impl TargetLive {
             last_available: AtomicU64::new(0),
             history: ResponseHistory::default(),
             upgraded: 0.into(),
+            waiting: 0.into(),
             proof: AtomicU8::new(UNPROVED),
             error: ArcSwapOption::empty(),
             report: ArcSwapOption::empty(),

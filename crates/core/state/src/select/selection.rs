@@ -388,7 +388,7 @@ impl Pool {
     }
 
     /// The target that a client is bound to or remembered with, if that keeps its clients.
-    fn own_slot(&self, context: &SelectionContext) -> Option<TargetIndex> {
+    pub(crate) fn own_slot(&self, context: &SelectionContext) -> Option<TargetIndex> {
         if let Some(bound) = context.bound_target {
             return self.serving_slot(bound);
         }
