@@ -14,6 +14,8 @@ import { Client } from "@modelcontextprotocol/sdk/client/index.js";
 import { StreamableHTTPClientTransport } from "@modelcontextprotocol/sdk/client/streamableHttp.js";
 import { McpServer } from "@modelcontextprotocol/sdk/server/mcp.js";
 import { StreamableHTTPServerTransport } from "@modelcontextprotocol/sdk/server/streamableHttp.js";
+import { SSEClientTransport } from "@modelcontextprotocol/sdk/client/sse.js";
+import { SSEServerTransport } from "@modelcontextprotocol/sdk/server/sse.js";
 import OpenAI from "openai";
 
 const program = process.argv[2];
@@ -67,7 +69,11 @@ function mcpServer(name) {
     const id = request.headers["mcp-session-id"];
     if (id) return sessions.get(id)?.handleRequest(request, response) ?? response.writeHead(404).end();
 
-    const transport = new StreamableHTTPServerTransport({
+    const oldId = new URL(request.url, "http://server").searchParams.get("sessionId");
+    if (oldId) return sessions.get(oldId)?.handlePostMessage(request, response) ?? response.writeHead(404).end();
+
+    const isOld = request.url === "/sse";
+    const transport = isOld ? new SSEServerTransport("/messages", response) : new StreamableHTTPServerTransport({
       sessionIdGenerator: randomUUID,
       onsessioninitialized: (id) => sessions.set(id, transport),
     });
@@ -78,8 +84,9 @@ function mcpServer(name) {
       working--;
       return { content: [{ type: "text", text: name }] };
     });
+    if (isOld) sessions.set(transport.sessionId, transport);
     await server.connect(transport);
-    await transport.handleRequest(request, response);
+    if (!isOld) await transport.handleRequest(request, response);
   });
 }
 
@@ -182,6 +189,15 @@ for (let count = 0; count < 21; count++) {
   for (const _ of nodes) assert.equal(await call(client), client.getServerVersion().name);
   await client.close();
 }
+
+console.log("So do clients of the older SSE transport.");
+await times(6, async (_, requests) => {
+  const alternate = (url, options) => fetch(String(url).replace(web, nodes[requests++ % 2]), options);
+  const client = new Client({ name: "test", version: "1" });
+  await client.connect(new SSEClientTransport(new URL(`http://${web}/sse`), { fetch: alternate }));
+  assert.equal(await call(client), client.getServerVersion().name);
+  await client.close();
+});
 
 console.log("MCP sessions keep their servers across a reload.");
 const clients = await times(21, connect);
