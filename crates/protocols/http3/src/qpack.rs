@@ -1,7 +1,7 @@
 //! QPACK with only its static table (RFC 9204). Our settings allow no dynamic one, so no stream ever
 //! waits for another.
 
-use evenkeel_http2::shared::{MAX_FIELDS, decode_integer, encode_integer, huffman};
+use evenkeel_http2::shared::{MAX_FIELDS, decode_integer, encode_integer, encode_value, huffman};
 use evenkeel_http2::{FieldIter, FieldList};
 
 use crate::{Code, Error};
@@ -97,8 +97,7 @@ fn encode_field(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
         encode_integer(out, 0b0010_0000, 3, name.len());
         out.extend(name.iter().map(u8::to_ascii_lowercase));
     }
-    encode_integer(out, 0, 7, value.len());
-    out.extend_from_slice(value);
+    encode_value(out, value);
 }
 
 /// RFC 9204, Appendix A.

@@ -300,3 +300,21 @@ fn damaged_streams_give_one_result_however_they_are_divided() {
         assert_eq!(read_request(&bytes, seed), read_request(&bytes, !seed), "{bytes:x?}");
     }
 }
+
+#[test]
+fn long_values_are_huffman_coded() {
+    let policy = "script-src https://static.example.com; ".repeat(36);
+    let mut out = Vec::new();
+    write_fields(
+        &mut out,
+        None,
+        [(&b"content-security-policy"[..], policy.as_bytes())].into_iter(),
+    );
+    assert!(out.len() < policy.len() * 4 / 5, "{}", out.len());
+
+    let mut list = FieldList::default();
+    let mut section = &out[1..];
+    take_varint(&mut section).unwrap();
+    let mut decoded = decode_fields(section, &mut list, 10_000).unwrap().unwrap();
+    assert_eq!(decoded.next().unwrap().1, policy.as_bytes());
+}
