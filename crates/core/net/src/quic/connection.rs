@@ -359,6 +359,17 @@ impl QuicConnection {
         }
     }
 
+    /// Streams with a higher priority are sent first; the default is 0. If the stream has unsent
+    /// data, the change applies after its next packet.
+    pub fn set_priority(&self, id: u64, priority: i32) {
+        let _ = self.state.quic.borrow_mut().send_stream(stream_id(id)).set_priority(priority);
+    }
+
+    /// Keeps up to this much data until it is acknowledged.
+    pub fn set_send_window(&self, bytes: u32) {
+        self.state.quic.borrow_mut().set_send_window(bytes.into());
+    }
+
     /// How many bytes may be in flight.
     pub fn congestion_window(&self) -> usize {
         let window = self.state.quic.borrow().congestion_state().window();
@@ -410,6 +421,11 @@ impl QuicConnection {
     /// The estimated round-trip time.
     pub fn rtt(&self) -> Duration {
         self.state.quic.borrow().rtt()
+    }
+
+    /// The round-trip time without queues.
+    pub fn min_rtt(&self) -> Duration {
+        self.state.quic.borrow().stats().path.min_rtt
     }
 
     /// The bytes of all datagrams that were received and sent.

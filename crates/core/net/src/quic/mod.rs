@@ -4,6 +4,7 @@
 //! connection ID, so a connection stays with its worker when the client's address changes, and with
 //! its process during an upgrade.
 
+mod congestion;
 mod connection;
 mod credit;
 mod endpoint;
@@ -17,7 +18,8 @@ mod unacked;
 pub use connection::{QuicConnection, QuicEvent, StreamEnd};
 pub use endpoint::{QuicEndpoint, QuicIncoming};
 pub use settings::{
-    CertificateOverride, INITIAL_RECEIVE_WINDOW, QuicSettings, STREAM_RECEIVE_WINDOW,
+    CertificateOverride, INITIAL_RECEIVE_WINDOW, INITIAL_SEND_WINDOW, QuicSettings,
+    STREAM_RECEIVE_WINDOW,
 };
 pub use sockets::{QuicShare, QuicSockets};
 pub use unacked::UnackedBytes;

@@ -12,14 +12,15 @@ use rustls::crypto::aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
+use super::congestion::HyStartFactory;
 use crate::TlsServer;
 
 /// What a client may send on all streams together, until the window is raised.
 pub const INITIAL_RECEIVE_WINDOW: u32 = 256 << 10;
 /// What a client may send on one stream before it is read. It cannot change during a connection.
 pub const STREAM_RECEIVE_WINDOW: u32 = 1 << 20;
-/// The most data that is kept until it is acknowledged. Large bodies stop earlier.
-const SEND_WINDOW: u64 = 2_560 << 10;
+/// The most data that is kept until it is acknowledged, unless the window is raised.
+pub const INITIAL_SEND_WINDOW: u32 = 2_560 << 10;
 /// HTTP/3 needs three, and clients add some of reserved types.
 const MAX_UNIDIRECTIONAL_STREAMS: u32 = 16;
 /// Attempts that wait for a decision, and the further packets that are kept for one and for all.
@@ -72,7 +73,8 @@ impl QuicSettings<'_> {
             .max_idle_timeout(self.idle_timeout.try_into().ok())
             .receive_window(INITIAL_RECEIVE_WINDOW.into())
             .stream_receive_window(STREAM_RECEIVE_WINDOW.into())
-            .send_window(SEND_WINDOW)
+            .send_window(INITIAL_SEND_WINDOW.into())
+            .congestion_controller_factory(Arc::new(HyStartFactory))
             .crypto_buffer_size(MAX_HANDSHAKE_BYTES)
             .datagram_receive_buffer_size(None);
         config
