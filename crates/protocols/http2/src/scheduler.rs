@@ -99,6 +99,11 @@ impl SendScheduler {
         }
     }
 
+    /// The urgency of a response, from 0, which goes first, to 7.
+    pub fn urgency(&self, handle: usize) -> u8 {
+        self.streams[handle].priority.urgency
+    }
+
     /// How many bytes a response may send now, if the connection has capacity for them.
     #[inline]
     pub fn allowance(&self, handle: usize) -> usize {

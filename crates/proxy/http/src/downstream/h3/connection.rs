@@ -26,6 +26,7 @@ use evenkeel_state::AdmittedConnection;
 use evenkeel_types::Reason;
 
 use super::lifetime::{Action, Activity, Lifetime};
+use super::send_window::SendWindow;
 use super::stream::{H3Stream, Receiver};
 use super::transport::H3Transport;
 use super::window::WindowUsage;
@@ -103,6 +104,8 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
             begun,
             reservation: Reservation::new(&shared.window_budget),
             transport: Rc::new(H3Transport {
+                send_window: RefCell::new(SendWindow::new(&shared.window_budget)),
+                send_order: RefCell::default(),
                 shared,
                 quic,
                 session: RefCell::new(session),
@@ -164,6 +167,7 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
         self.poll_requests();
         self.transport.error.get().map_or(Ok(()), Err)?;
         let closing_due = self.poll_closing_streams(now);
+        self.transport.update_send_window(now - self.begun);
         if self.transport.has_turn() {
             self.tasks.request_turn();
         }

@@ -7,6 +7,8 @@
 mod closing;
 pub(crate) mod connection;
 mod lifetime;
+mod send_order;
+mod send_window;
 pub(crate) mod stream;
 mod transport;
 mod window;

@@ -16,7 +16,8 @@ use evenkeel_net::{Buffer, Pooled};
 use evenkeel_types::Reason;
 
 use super::closing::{ClosingStream, DiscardedUpload, TruncatedResponse};
-use super::transport::{H3Transport, MAX_FRAME_BYTES};
+use super::send_order::Writer;
+use super::transport::H3Transport;
 use super::window::upload_share;
 use crate::body::endpoints::{FrameSink, FrameSource};
 use crate::body::filter::Frame;
@@ -25,8 +26,6 @@ use crate::transport::{ByteCounts, FrameStream};
 
 /// A response up to this size, with its head, is sent without waiting for a turn.
 const MAX_UNSCHEDULED_BYTES: usize = 4 << 10;
-/// A DATA frame has at least this much payload if that is available, however little capacity is left.
-const MIN_FRAME_BYTES: usize = 2 << 10;
 /// The type of a DATA frame, and its length.
 const MAX_DATA_HEADER_BYTES: usize = 5;
 
@@ -184,16 +183,26 @@ impl H3Stream {
 
         let transport = &self.transport;
         let capacity = ready!(self.poll_capacity());
-        let length = data.len().min(capacity.clamp(MIN_FRAME_BYTES, MAX_FRAME_BYTES));
+        let length = data.len().min(transport.frame_bytes(capacity));
         let mut frame = Vec::with_capacity(MAX_DATA_HEADER_BYTES + length);
         write_data_frame(&mut frame, &data[..length]);
 
         let frame_bytes = frame.len();
+        self.set_priority(frame_bytes);
         let rest = transport.quic.write_counted(self.id, frame, &transport.unacked);
         let rest = rest.ok_or(ErrorKind::ConnectionReset)?;
         self.record_sent(frame_bytes - rest.len());
         self.unsent.replace(rest);
         Poll::Ready(Ok(length))
+    }
+
+    /// Tells QUIC when to send the next `bytes`.
+    fn set_priority(&self, bytes: usize) {
+        let urgency = self.transport.scheduler().urgency(self.handle);
+        let writer = Writer { id: self.id, urgency, sent_bytes: self.sent.get() };
+
+        let priority = self.transport.send_order.borrow_mut().handle_write(writer, bytes);
+        self.transport.quic.set_priority(self.id, priority);
     }
 
     /// How many bytes it may send now. If none, it waits for a turn.
@@ -371,6 +380,7 @@ impl Drop for H3Stream {
             transport.closing.borrow_mut().push(closing);
         }
         self.release_upload_share();
+        transport.send_order.borrow_mut().remove(self.id);
         transport.scheduler().close(self.handle);
     }
 }

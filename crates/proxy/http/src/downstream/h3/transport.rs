@@ -2,18 +2,23 @@
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::rc::Rc;
+use std::time::Duration;
 
 use evenkeel_http2::SendScheduler;
 use evenkeel_http3::{Code, Error, Input, Session, StreamInput};
 use evenkeel_net::quic::{QuicConnection, StreamEnd, UnackedBytes};
 
 use super::closing::ClosingStream;
+use super::send_order::SendOrder;
+use super::send_window::SendWindow;
 use crate::worker_context::WorkerContext;
 
 /// The most payload in one DATA frame. A frame counts as unacknowledged until its last byte is.
-pub(super) const MAX_FRAME_BYTES: usize = 32 << 10;
-/// Less than QUIC's send window, so that heads and small bodies still fit.
-const MAX_UNACKED_BYTES: usize = 2 << 20;
+const MAX_FRAME_BYTES: usize = 32 << 10;
+/// A DATA frame has at least this much payload if that is available, however little capacity is left.
+const MIN_FRAME_BYTES: usize = 2 << 10;
+/// Capacity returns frame by frame, so an urgent response waits for this fraction of a round trip.
+const FRAMES_PER_WINDOW: usize = 8;
 
 #[derive(Debug)]
 pub(super) struct H3Transport {
@@ -26,6 +31,8 @@ pub(super) struct H3Transport {
     pub(super) upload_shares: Cell<u64>,
     /// The scheduled DATA frames that QUIC holds.
     pub(super) unacked: UnackedBytes,
+    pub(super) send_order: RefCell<SendOrder>,
+    pub(super) send_window: RefCell<SendWindow>,
     pub(super) closing: RefCell<Vec<ClosingStream>>,
 }
 
@@ -36,12 +43,29 @@ impl H3Transport {
 
     /// How many more bytes of bodies QUIC should hold.
     ///
-    /// Data that it has can no longer be reordered, so it gets only one congestion window beyond the
+    /// Data that it has has left the scheduler, so it gets only one congestion window beyond the
     /// one in flight. That keeps the link busy in slow start, and while a loss delays acknowledgements.
     pub(super) fn send_capacity(&self) -> usize {
         let windows = self.quic.congestion_window().saturating_mul(2);
-        let limit = windows.saturating_add(MAX_FRAME_BYTES).min(MAX_UNACKED_BYTES);
+        let limit = windows.saturating_add(MAX_FRAME_BYTES).min(self.send_window.borrow().limit());
         limit.saturating_sub(self.unacked.get())
+    }
+
+    /// The most payload in the next DATA frame of a response that may send `capacity` bytes.
+    pub(super) fn frame_bytes(&self, capacity: usize) -> usize {
+        let fraction = self.quic.congestion_window() / FRAMES_PER_WINDOW;
+        capacity.min(fraction).clamp(MIN_FRAME_BYTES, MAX_FRAME_BYTES)
+    }
+
+    /// Adapts the send window to what the client has acknowledged.
+    pub(super) fn update_send_window(&self, now: Duration) {
+        let written = self.send_order.borrow().written();
+        let mut window = self.send_window.borrow_mut();
+
+        if let Some(size) = window.update(written, self.unacked.get(), || self.quic.min_rtt(), now)
+        {
+            self.quic.set_send_window(size);
+        }
     }
 
     /// Whether a response waits for its turn, and could send.
