@@ -17,6 +17,7 @@ mod load;
 mod machine;
 mod options;
 mod origin;
+mod panics;
 mod peers;
 #[allow(dead_code, reason = "shared with the command line, which uses all of it")]
 mod progress;
@@ -30,10 +31,9 @@ mod stress;
 mod syscalls;
 mod template;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 use clap::Parser;
 use evenkeel_testkit::{ReservedPort, reserve_port};
 
@@ -41,6 +41,7 @@ use environment::BenchEnv;
 use machine::CorePlacement;
 use options::{BenchCommand, Options};
 use origin::Origin;
+use panics::catch_panic;
 use peers::Peer;
 use progress::Progress;
 use report::page::{self, Page};
@@ -120,11 +121,6 @@ fn measure_rows(
     }
     ensure!(failed.is_empty(), "rows with failures or errors: {}", failed.join(", "));
     Ok(())
-}
-
-/// Turns a panic into an error: the helpers of the test kit panic when a wait times out.
-fn catch_panic<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
-    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| Err(anyhow!("the run panicked")))
 }
 
 /// Runs the peers in turn, and starts each round with another one.

@@ -16,6 +16,7 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum, value_parser};
 
+use crate::panics::catch_panic;
 use crate::peers::{self, Peer, named_path};
 use crate::report::table;
 use crate::stats::usage::{cpu_us, median};
@@ -142,7 +143,7 @@ fn run_trials(trials: &mut [Trial<'_>], jobs: u32) {
         for _ in 0..jobs {
             threads.spawn(|| {
                 while let Some(trial) = next() {
-                    if let Err(error) = crate::catch_panic(|| trial.run()) {
+                    if let Err(error) = catch_panic(|| trial.run()) {
                         println!(
                             "FAILED: {}, {}: {error:#}",
                             trial.peer.name,
