@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::AgentId;
+use crate::{AgentId, CongestionControl};
 
 /// Everything needed to dial a target. Rebuilt only when the configuration or a name's addresses
 /// change, and shared by proxies and probes.
@@ -20,6 +20,7 @@ pub struct Destination {
     is_transparent: bool,
     proxy_header: Option<ProxyVersion>,
     original_client: Option<Arc<OriginalClient>>,
+    congestion_control: CongestionControl,
 }
 
 /// A version of the PROXY protocol.
@@ -82,6 +83,7 @@ impl Destination {
             is_transparent,
             proxy_header,
             original_client,
+            congestion_control: CongestionControl::System,
         }
     }
 
@@ -136,6 +138,19 @@ impl Destination {
         let mut hasher = DefaultHasher::new();
         (self.settings_hash, settings_hash).hash(&mut hasher);
         Self { settings_hash: hasher.finish(), ..self }
+    }
+
+    /// Returns this destination with another congestion control for its TCP connections.
+    #[must_use]
+    pub fn with_congestion_control(self, congestion_control: CongestionControl) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (self.settings_hash, &congestion_control).hash(&mut hasher);
+        Self { settings_hash: hasher.finish(), congestion_control, ..self }
+    }
+
+    /// The congestion control of its TCP connections.
+    pub fn congestion_control(&self) -> &CongestionControl {
+        &self.congestion_control
     }
 
     /// The address to dial.

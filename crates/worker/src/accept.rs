@@ -15,6 +15,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use evenkeel_config::{Cipher, ClientAuth, Handshake, LogField, Protocol, Tls};
 use evenkeel_net::rt::{self, mpsc};
+use evenkeel_net::socket::congestion;
 use evenkeel_net::{
     BufferPool, Drain, DrainSignal, HandshakeLimiter, HelloChoice, NegotiatedTls, SessionTickets,
     Stream, TlsAcceptError, accept_tls,
@@ -207,6 +208,12 @@ impl WorkerContext {
         };
         admitted.set_local_addr(&|| stream.local_addr());
         admitted.tls_info = tls_info;
+        if let Some(algorithm) = &admitted.view.config.congestion_control
+            && let Some(socket) = stream.transport_socket()
+        {
+            congestion::apply(socket, algorithm);
+        }
+
         let secure = match listener.tls_acceptor(&admitted.view, &self.tickets) {
             Ok(None) => return self.serve(admitted, stream, listener.connections.signal()),
             Ok(Some(secure)) => secure,

@@ -7,6 +7,7 @@
 
 mod acme;
 mod capabilities;
+mod congestion;
 mod dsr;
 mod http3;
 mod lists;
@@ -27,6 +28,7 @@ use evenkeel_types::PoolName;
 use tracing::warn;
 
 pub use self::acme::{doctor_of_issuers, try_dns_providers};
+pub use self::congestion::advice_for_congestion;
 pub use self::dsr::advice_for_targets;
 pub use self::lists::try_address_lists;
 pub use self::login::try_login_providers;

@@ -3,6 +3,7 @@
 mod cache_size;
 pub(crate) mod capabilities;
 pub(crate) mod cgroup;
+pub(crate) mod congestion;
 pub(crate) mod fd_limits;
 pub(crate) mod health_socket;
 pub(crate) mod memory_pressure;

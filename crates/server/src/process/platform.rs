@@ -1,13 +1,15 @@
-//! The settings that work only on Linux.
+//! The settings that work only on Linux, or only with some kernels.
 
 use evenkeel_config::{Config, SourceAddr};
 use evenkeel_types::Capability;
 
-use crate::process::privileges;
+use crate::process::{congestion, privileges};
 
 /// The settings that this build cannot apply, each as its configuration key and the error.
 pub(crate) fn unsupported(config: &Config) -> Vec<(String, String)> {
-    if cfg!(portable) { linux_only(config) } else { Vec::new() }
+    let mut found = if cfg!(portable) { linux_only(config) } else { Vec::new() };
+    found.extend(congestion::unavailable(config));
+    found
 }
 
 /// Fails with all that is [`unsupported`], in one line.

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use evenkeel_http_filters::{Compression, Cors};
 use evenkeel_policy::policies::guard::tables::script::SCRIPT_NAME;
-use evenkeel_types::{BindAddr, ListenerName, PoolName};
+use evenkeel_types::{BindAddr, CongestionControl, ListenerName, PoolName};
 
 use self::access::TrustedProxies;
 use self::added_routes::AddedRoutes;
@@ -143,6 +143,9 @@ section! {
     /// Why this default: If the server speaks first (SMTP, MySQL), every client would wait for a
     /// second.
     pub defer_accept: bool = flag(false);
+    /// The TCP [congestion control](../operations/tuning.md#congestion-control) for what new
+    /// connections send to clients. Without this key, the system's choice.
+    pub congestion_control: Option<CongestionControl> = form("an algorithm such as \"bbr\" or \"cubic\", or \"system\"");
     /// A TCP connection, or an upgraded HTTP connection, is closed after this time (plus up to an
     /// eighth) without data in either direction. A UDP flow ends after this time without a
     /// datagram. Unless this key is set, that takes only 30 seconds if the flow's client has sent

@@ -77,6 +77,10 @@ impl Socket {
         Ok(())
     }
 
+    pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
+        self.fd.as_fd()
+    }
+
     /// A second descriptor, for another process.
     pub(crate) fn share(&self) -> io::Result<OwnedFd> {
         self.fd.get_ref().try_clone()

@@ -13,6 +13,7 @@ use evenkeel_types::{Destination, DialAddr, Reason};
 use socket2::{Domain, Protocol, SockAddr, Socket as RawSocket, Type};
 
 use crate::rt::{Instant, sleep, timeout};
+use crate::socket::congestion;
 use crate::socket::connected::Socket;
 use crate::socket::failed_addrs::{self, DialAttempt};
 use crate::socket::proxy_protocol::send_proxy_header;
@@ -201,7 +202,10 @@ async fn connect_ip(address: SocketAddr, to: &Destination) -> Result<Socket, Dia
     socket.set_tcp_nodelay(true)?;
     socket.set_keepalive(true)?;
     start_connect(&socket, &address.into()).map_err(|error| route_error(error, address))?;
-    Ok(Socket::new(socket.into())?.connected().await?)
+
+    let socket = Socket::new(socket.into())?.connected().await?;
+    congestion::apply(&socket, to.congestion_control());
+    Ok(socket)
 }
 
 /// `EADDRNOTAVAIL` means either that all ports are in use, or that this machine has no source

@@ -2,6 +2,7 @@
 
 pub(crate) mod activation;
 pub(crate) mod bind_options;
+pub mod congestion;
 pub(crate) mod connected;
 pub(crate) mod dial;
 pub mod failed_addrs;

@@ -406,6 +406,9 @@ fn build_target(
         destination =
             destination.with_client_forwarding(is_transparent, pool.config.send_proxy_protocol);
     }
+    if let Some(algorithm) = &pool.config.congestion_control {
+        destination = destination.with_congestion_control(algorithm.clone());
+    }
     if let Some(peer) = &member.peer {
         destination = destination.with_settings_hash(peer.config_id());
     }

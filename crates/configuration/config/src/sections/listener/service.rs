@@ -203,6 +203,7 @@ fn udp(named: &NamedListener<'_>) -> Option<UdpService> {
         LISTENER.max_connections_per_client.untyped(),
         LISTENER.queue_timeout.untyped(),
         LISTENER.defer_accept.untyped(),
+        LISTENER.congestion_control.untyped(),
         LISTENER.abort_on_close.untyped(),
         LISTENER.tunnel.untyped(),
     ];

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use evenkeel_balance::{Algorithm, HashKey};
 use evenkeel_tls::Certificate;
-use evenkeel_types::{PoolName, ProxyVersion, TargetAddr};
+use evenkeel_types::{CongestionControl, PoolName, ProxyVersion, TargetAddr};
 
 use super::affinity::Affinity;
 use super::breaker::Breaker;
@@ -92,6 +92,9 @@ section! {
     /// that neither counts against it nor is retried, since the client has chosen the port.
     /// Why this default: Targets usually listen on another port than the balancer.
     pub keep_port: bool = flag(false);
+    /// The TCP [congestion control](../operations/tuning.md#congestion-control) for what is sent to
+    /// targets. For clients, set the listener's key. Without this key, the system's choice.
+    pub congestion_control: Option<CongestionControl> = form("an algorithm such as \"bbr\" or \"cubic\", or \"system\"");
     /// The longest time to connect to a target, including any TLS handshake.
     /// Why this default: It allows one retransmission of a lost SYN, after 1 s. A longer timeout
     /// slows every failover.
@@ -425,6 +428,10 @@ fn check_agents(reader: &PoolReader<'_>, health: Option<&HealthCheck>) {
                 advice,
             );
         }
+    }
+    if reader.has(POOL.congestion_control) {
+        let message = "a pool's `congestion_control` has no effect on agents";
+        reader.conflict(POOL.congestion_control, message, "move it to the tunnel listener");
     }
     if reader.has(POOL.source) {
         reader.conflict(

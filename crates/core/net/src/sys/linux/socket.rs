@@ -38,6 +38,11 @@ pub(crate) fn limit_unsent(socket: BorrowedFd<'_>, bytes: u32) -> bool {
     SockRef::from(&socket).set_tcp_notsent_lowat(bytes).is_ok()
 }
 
+/// Chooses the congestion control of a TCP socket.
+pub(crate) fn set_congestion_control(socket: BorrowedFd<'_>, name: &str) -> io::Result<()> {
+    SockRef::from(&socket).set_tcp_congestion(name.as_bytes())
+}
+
 /// Acknowledges what has arrived without the usual delay.
 pub(crate) fn quick_ack(socket: BorrowedFd<'_>) {
     // Unix sockets have no acknowledgements, and return an error.

@@ -45,6 +45,10 @@ pub(crate) fn limit_unsent(_: BorrowedFd<'_>, _bytes: u32) -> bool {
     false
 }
 
+pub(crate) fn set_congestion_control(_: BorrowedFd<'_>, _name: &str) -> io::Result<()> {
+    Err(Unsupported.into())
+}
+
 pub(crate) fn quick_ack(_: BorrowedFd<'_>) {}
 
 pub(crate) const BEFORE_END: rustix::net::SendFlags = rustix::net::SendFlags::empty();

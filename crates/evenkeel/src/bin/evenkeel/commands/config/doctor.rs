@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 
 use evenkeel_server::{
-    Service, advice_for_targets, check, doctor, doctor_of_issuers, doctor_of_service, needs_doctor,
+    Service, advice_for_congestion, advice_for_targets, check, doctor, doctor_of_issuers,
+    doctor_of_service, needs_doctor,
 };
 
 use crate::cli::Run;
@@ -20,6 +21,7 @@ pub(crate) fn run(of: Run) -> Result<Exit, CliError> {
     let missing =
         [doctor(&config), doctor_of_service(&config, &file), doctor_of_issuers(&config, &file)]
             .concat();
+    let advice = advice_for_targets(&config) + &advice_for_congestion(&config);
     if missing.is_empty() {
         let why = if Service::of_file(&file).is_some()
             || needs_doctor(&config)
@@ -30,13 +32,9 @@ pub(crate) fn run(of: Run) -> Result<Exit, CliError> {
         } else {
             "no pool has source = \"client\""
         };
-        return output::print(&format!(
-            "# {}: ok, {why}\n{}",
-            file.display(),
-            advice_for_targets(&config)
-        ));
+        return output::print(&format!("# {}: ok, {why}\n{advice}", file.display()));
     }
     let script: String = missing.iter().map(ToString::to_string).collect();
-    output::print(&(script + &advice_for_targets(&config)))?;
+    output::print(&(script + &advice))?;
     Ok(Exit::Failed)
 }

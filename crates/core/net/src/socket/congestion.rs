@@ -1,0 +1,34 @@
+//! Chooses the congestion control of TCP connections.
+//!
+//! The option is set on established connections, because a route's `congctl` overrides that of a
+//! listening socket.
+
+use std::io;
+use std::os::fd::AsFd;
+
+use evenkeel_types::CongestionControl;
+use socket2::{Domain, Type};
+
+use crate::socket::connected::Socket;
+use crate::sys;
+
+/// The algorithm that keeps its rate on a line with random loss.
+pub const BBR: &str = "bbr";
+
+/// Tests whether this process can use an algorithm.
+///
+/// # Errors
+/// `NotFound` if the kernel lacks it, `PermissionDenied` if it needs privileges, and `Unsupported`
+/// if the system offers no choice.
+pub fn check(name: &str) -> io::Result<()> {
+    let socket = sys::socket::open(Domain::IPV4, Type::STREAM, None)?;
+    sys::socket::set_congestion_control(socket.as_fd(), name)
+}
+
+/// Makes a connection use an algorithm that has passed [`check`].
+pub fn apply(socket: &Socket, algorithm: &CongestionControl) {
+    if let Some(name) = algorithm.name() {
+        // Unix sockets have no congestion control, and return an error.
+        let _ = sys::socket::set_congestion_control(socket.descriptor(), name);
+    }
+}
