@@ -122,6 +122,7 @@ impl Client {
             tenant: self.tenant.clone(),
             name: None,
             weight: 1,
+            congestion_control: None,
         })
     }
 

@@ -49,6 +49,7 @@ pub fn remote(agent: &Agent) -> RemoteEndpoint {
         tenant: agent.tenant.clone(),
         name: agent.name.clone(),
         weight: agent.weight,
+        congestion_control: agent.congestion_control.clone(),
     }
 }
 

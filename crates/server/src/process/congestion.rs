@@ -34,11 +34,21 @@ fn choices(config: &Config) -> Vec<(String, &CongestionControl)> {
         if let Some(algorithm) = &listener.congestion_control {
             all.push((format!("listener.{}", listener.name), algorithm));
         }
+        if let Some(agent) = &listener.agent
+            && let Some(algorithm) = &agent.congestion_control
+        {
+            all.push((format!("listener.{}.agent", listener.name), algorithm));
+        }
     }
     for pool in &config.pools {
         if let Some(algorithm) = &pool.congestion_control {
             all.push((format!("pool.{}", pool.name), algorithm));
         }
+    }
+    if let Some(cluster) = &config.cluster
+        && let Some(algorithm) = &cluster.congestion_control
+    {
+        all.push(("cluster".to_owned(), algorithm));
     }
     all
 }

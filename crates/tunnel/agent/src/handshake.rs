@@ -9,6 +9,7 @@ use evenkeel_http1::{
     HeaderScratch, Method, ParseProgress, ParseStatus, RequestInfo, ResponseHead, end_head,
     parse_response, write_field, write_request_line,
 };
+use evenkeel_net::socket::congestion;
 use evenkeel_net::stream::preamble::send;
 use evenkeel_net::{
     Buffer, BufferPool, Dial, DialError, DialFuture, DirectDialer, Stream, dial_with_tls, rt,
@@ -130,6 +131,7 @@ impl Handshake<'_> {
     ) -> Result<UpgradedConnection, UpgradeError> {
         let connection = self.connect().await.map_err(UpgradeError::Fatal)?;
         on_connect();
+        congestion::apply_to_tunnel(&connection, self.remote.congestion_control.as_ref());
         let mut received = self.buffers.buffer();
         connection.reset_on_drop(true);
         let is_right = |head: &ResponseHead<'_>| match key {

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use evenkeel_tls::TlsConnector;
-use evenkeel_types::{PoolName, TargetAddr, TargetName};
+use evenkeel_types::{CongestionControl, PoolName, TargetAddr, TargetName};
 
 use crate::token::AgentToken;
 
@@ -27,6 +27,8 @@ pub struct RemoteEndpoint {
     pub name: Option<TargetName>,
     /// An agent's weight as a target, from 1 to 1000.
     pub weight: u16,
+    /// `None`: BBR if the kernel has it.
+    pub congestion_control: Option<CongestionControl>,
 }
 
 /// An HTTP proxy that allows CONNECT.

@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use evenkeel_mux::{MuxLimits, Role};
+use evenkeel_net::socket::congestion;
 use evenkeel_net::stream::preamble::{receive, send};
 use evenkeel_net::{
     Dial, DirectDialer, LINK_PREFACE, Stream, link_handshake, relay_unlimited, rt, stream_from_std,
@@ -170,6 +171,10 @@ async fn tls_handshake(
     connection: Stream,
     role: Role,
 ) -> Option<TlsConnection> {
+    if let Some(cluster) = &local_agents.registry().snapshot().config.cluster {
+        congestion::apply_to_tunnel(&connection, cluster.congestion_control.as_ref());
+    }
+
     let keys = keys(local_agents)?;
     Some(TlsConnection {
         stream: link_handshake(connection, role, &keys, local_agents.buffers()).await.ok()?,

@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use evenkeel_mux::GoAwayCode;
+use evenkeel_net::socket::congestion;
 use evenkeel_net::stream::preamble::send;
 use evenkeel_net::{DrainSignal, Stream, rt};
 use evenkeel_state::{AdmittedConnection, ClientInfo, Pool};
@@ -68,6 +69,7 @@ pub(crate) async fn serve(
     drain: DrainSignal,
 ) -> Option<ForwardedClient> {
     agent.reset_on_drop(true);
+    congestion::apply_to_tunnel(&agent, open.view.config.congestion_control.as_ref());
     let started = rt::Instant::now();
     let mut received = local_agents.buffers().buffer();
     // Boxed, since an agent that is connected has no use for its memory.

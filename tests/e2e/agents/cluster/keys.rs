@@ -14,6 +14,7 @@ const RELOADABLE_KEYS: &[(&str, &str)] = &[
     ("cluster.other_key.file", "other_key.file = '{dir}/key'"),
     ("cluster.join", "join = '127.0.0.1:1'"),
     ("cluster.prefer_near", "prefer_near = false"),
+    ("cluster.congestion_control", "congestion_control = 'reno'"),
     ("cluster.weight", "weight = 2"),
     ("cluster.bandwidth", "bandwidth = 9"),
     ("cluster.rebalance", "rebalance = false"),

@@ -1,6 +1,7 @@
 //! Relaying bytes: half-closes, resets, faulty links, socket options, TLS and unix sockets.
 
 pub(crate) mod acknowledgements;
+pub(crate) mod congestion;
 pub(crate) mod half_close;
 pub(crate) mod link_faults;
 pub(crate) mod relay;

@@ -144,7 +144,8 @@ section! {
     /// second.
     pub defer_accept: bool = flag(false);
     /// The TCP [congestion control](../operations/tuning.md#congestion-control) for what new
-    /// connections send to clients. Without this key, the system's choice.
+    /// connections send to clients. Without this key, the system's choice, except that tunnels use
+    /// BBR if the kernel has it.
     pub congestion_control: Option<CongestionControl> = form("an algorithm such as \"bbr\" or \"cubic\", or \"system\"");
     /// A TCP connection, or an upgraded HTTP connection, is closed after this time (plus up to an
     /// eighth) without data in either direction. A UDP flow ends after this time without a

@@ -10,6 +10,7 @@ use evenkeel_types::CongestionControl;
 use socket2::{Domain, Type};
 
 use crate::socket::connected::Socket;
+use crate::stream::byte_stream::Stream;
 use crate::sys;
 
 /// The algorithm that keeps its rate on a line with random loss.
@@ -30,5 +31,20 @@ pub fn apply(socket: &Socket, algorithm: &CongestionControl) {
     if let Some(name) = algorithm.name() {
         // Unix sockets have no congestion control, and return an error.
         let _ = sys::socket::set_congestion_control(socket.descriptor(), name);
+    }
+}
+
+/// Like [`apply`], for a tunnel or a link, which uses BBR by default. All its streams share one
+/// congestion window, so with CUBIC, each lost packet would slow down all of them.
+pub fn apply_to_tunnel(connection: &Stream, configured: Option<&CongestionControl>) {
+    let Some(socket) = connection.transport_socket() else { return };
+    if let Some(algorithm) = configured {
+        return apply(socket, algorithm);
+    }
+
+    // Loopback loses nothing, so pacing would only cost CPU time.
+    if socket.peer_addr().is_some_and(|peer| !peer.ip().to_canonical().is_loopback()) {
+        // Without BBR, the system's choice stays.
+        let _ = sys::socket::set_congestion_control(socket.descriptor(), BBR);
     }
 }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use evenkeel_tls::{Certificate, ClusterKeys};
-use evenkeel_types::{BindAddr, NodeName, TargetAddr};
+use evenkeel_types::{BindAddr, CongestionControl, NodeName, TargetAddr};
 
 use crate::sections::pool::tls_files::certificate;
 use crate::{CertificateFiles, Listener, Percentage};
@@ -83,6 +83,9 @@ section! {
     /// How many megabits per second the tunnels of this node can carry, in both directions
     /// together. Without this key, the network does not count towards `overload`.
     pub bandwidth as bandwidth_mbit: Option<u32> = count(1, 10_000_000);
+    /// The TCP congestion control of new links to other nodes. Without this key, BBR if the kernel
+    /// has it.
+    pub congestion_control: Option<CongestionControl> = form("an algorithm such as \"bbr\" or \"cubic\", or \"system\"");
     tls: SubTable<ClusterTlsKeys> = one();
     pub rebalance: Option<Rebalance> = switch(true);
 

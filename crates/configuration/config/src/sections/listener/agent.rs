@@ -1,7 +1,7 @@
 //! `[listener.NAME.agent]`: the balancer that this process serves as an agent.
 
 use evenkeel_tls::{ClientTlsConfig, TlsClient};
-use evenkeel_types::{PoolName, TargetName};
+use evenkeel_types::{CongestionControl, PoolName, TargetName};
 
 use super::tunnel::tenant_name;
 use super::{LISTENER, ListenerKeys, Protocol};
@@ -69,6 +69,8 @@ section! {
     /// them can fail.
     /// Why this default: If one connection or its node fails, the other continues to serve.
     pub connections: u16 = count(1, MAX_AGENT_CONNECTIONS).or(2);
+    /// The TCP congestion control of those connections. Without this key, BBR if the kernel has it.
+    pub congestion_control: Option<CongestionControl> = form("an algorithm such as \"bbr\" or \"cubic\", or \"system\"");
 
     /// The other balancer.
     pub to: ServiceUrl => to;
