@@ -5,6 +5,7 @@ mod hand_off;
 mod queue;
 mod quic;
 mod route_handshake;
+mod shared_port;
 mod takeover;
 
 use std::cell::Cell;
@@ -26,7 +27,7 @@ use evenkeel_state::{
 };
 use evenkeel_tls::{ClientIdentity, client_cert, sha256};
 use evenkeel_tls::{Ja4, ja4};
-use evenkeel_tunnel_server::ForwardedClient;
+use evenkeel_tunnel_server::{Arrival, ForwardedClient};
 use evenkeel_types::{ClientAddr, Reason};
 use tracing::debug;
 
@@ -241,7 +242,10 @@ impl WorkerContext {
                 self.track(evenkeel_dns::serve(admitted, stream, self.buffers.buffer(), drain))
             }
             Protocol::Http => self.track(self.http.serve(admitted, stream, drain)),
-            Protocol::Tunnel => self.track(Rc::clone(self).serve_tunnel(admitted, stream, drain)),
+            Protocol::Tunnel => {
+                let arrival = Arrival { stream, received: self.buffers.buffer(), via: None };
+                self.track(Rc::clone(self).serve_tunnel(admitted, arrival, drain))
+            }
             // A reload has just switched the listener to this protocol, so clients accepted for the
             // old one are dropped.
             Protocol::Udp | Protocol::Dsr => {
@@ -256,11 +260,11 @@ impl WorkerContext {
     async fn serve_tunnel(
         self: Rc<Self>,
         admitted: AdmittedConnection,
-        stream: Stream,
+        arrival: Arrival,
         drain: DrainSignal,
     ) {
         if let Some(ForwardedClient { admitted, client, pool }) =
-            self.tunnel.serve(admitted, stream, drain.clone()).await
+            self.tunnel.serve(admitted, arrival, drain.clone()).await
         {
             self.tcp.serve_with_pool(pool, self.buffers.buffer(), admitted, client, drain).await;
         }

@@ -223,6 +223,7 @@ pub fn start(
                 let transferring = rt::spawn_local(tunnel.clone().serve_handoffs(agents.transfers));
                 let context = WorkerContext::new(worker, trimmer, tickets, tunnel, buffers, loads);
                 let shared = Rc::new(context);
+                shared.http.set_tunnel_acceptor(Rc::<WorkerContext>::downgrade(&shared));
                 let working =
                     work(shared, commands, Arc::clone(&heartbeat), agents.identity, agents.workers);
                 rt::either(heartbeat.beat(), working).await;

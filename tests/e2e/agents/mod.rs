@@ -14,6 +14,7 @@ mod piko;
 mod protocol_violations;
 mod rejections;
 mod sdk;
+mod shared_port;
 mod slow_lines;
 mod tokens;
 mod transparency;

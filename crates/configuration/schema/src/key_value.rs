@@ -4,7 +4,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use evenkeel_types::{BindAddr, CongestionControl, NodeName, PoolName, TargetAddr, TargetName};
+use evenkeel_types::{
+    BindAddr, CongestionControl, ListenerName, NodeName, PoolName, TargetAddr, TargetName,
+};
 
 use crate::definition::{DefaultValue, KeyDefinition, ValueKind};
 use crate::entries::Value;
@@ -70,6 +72,7 @@ macro_rules! text_value {
 text_value!(IpAddr);
 text_value!(SocketAddr);
 text_value!(CongestionControl);
+text_value!(ListenerName);
 text_value!(NodeName);
 text_value!(Percentage);
 text_value!(TargetName);

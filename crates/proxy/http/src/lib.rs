@@ -35,6 +35,7 @@ mod proxy;
 mod sources;
 mod telemetry;
 mod transport;
+mod tunnel_acceptor;
 mod type_map;
 mod upgraded_relay;
 mod upstream;
@@ -45,3 +46,4 @@ pub use filters::{RouteRequirement, SCRIPT_CLOCK, ScriptSamples, compile_filters
 pub use message::request::explain::{ExplainRequest, ExplainedAction, RequestExplanation, explain};
 pub use proxy::HttpProxy;
 pub use sources::local::ErrorFormat;
+pub use tunnel_acceptor::{TunnelAcceptor, TunnelConnection};

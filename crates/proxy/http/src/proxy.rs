@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, LazyCell};
 use std::future::Future;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use evenkeel_net::quic::QuicConnection;
 use evenkeel_net::{
@@ -15,6 +15,7 @@ use crate::downstream::connection::{self, Connection};
 use crate::downstream::h3::connection::H3Connection;
 use crate::downstream::request_slot::{ClientConnection, SlotPool, new_pool};
 use crate::downstream::task::ConnectionTask;
+use crate::tunnel_acceptor::TunnelAcceptor;
 use crate::upgraded_relay;
 use crate::upstream::peer_checks::FIRST_CHECK_DELAY;
 use crate::worker_context::WorkerContext;
@@ -34,6 +35,11 @@ impl HttpProxy {
             shared: Rc::new_cyclic(|this| WorkerContext { this: this.clone(), ..shared }),
             slots: new_pool(),
         }
+    }
+
+    /// Sets the receiver of connections that ask for a tunnel. Only the first call has an effect.
+    pub fn set_tunnel_acceptor(&self, acceptor: Weak<dyn TunnelAcceptor>) {
+        self.shared.tunnel_acceptor.get_or_init(|| acceptor);
     }
 
     /// Serves one client from its first request to its last.

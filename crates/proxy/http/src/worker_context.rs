@@ -1,6 +1,6 @@
 //! What all connections of one worker share.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,6 +9,7 @@ use evenkeel_http2::{FieldList, OUTPUT_CAPACITY};
 use evenkeel_net::rt::{Deadline, Instant};
 use evenkeel_net::{BufferPool, Dial, Drain, ObjectPool};
 
+use crate::tunnel_acceptor::TunnelAcceptor;
 use crate::type_map::WorkerState;
 use crate::upstream::h2::H2Pool;
 use crate::upstream::idle_pool::{IdlePool, IdleTunnelStreams};
@@ -29,6 +30,7 @@ pub(crate) struct WorkerContext {
     pub(crate) buffers: BufferPool,
     /// Connects to targets.
     pub(crate) dial: Rc<dyn Dial>,
+    pub(crate) tunnel_acceptor: OnceCell<Weak<dyn TunnelAcceptor>>,
     pub(crate) idle: IdlePool,
     pub(crate) tunnel_streams: IdleTunnelStreams,
     /// Idle connections that serve only one client.
@@ -70,6 +72,7 @@ impl WorkerContext {
             buffers,
             dial,
             tunnel_streams: IdleTunnelStreams::default(),
+            tunnel_acceptor: OnceCell::new(),
             idle: IdlePool::default(),
             per_client: PerClientPool::default(),
             server_names: ServerNames::default(),

@@ -83,6 +83,7 @@ impl Subsystem for ClusterNode {
 fn agents_listener(balancer: &Balancer) -> Option<BindAddr> {
     let snapshot = balancer.registry.snapshot();
     let listener = snapshot.config.listeners.iter().find(|listener| listener.accepts_agents())?;
-    let (_, addresses) = balancer.bound().into_iter().find(|(name, _)| *name == listener.name)?;
+    let owner = listener.via().unwrap_or(&listener.name);
+    let (_, addresses) = balancer.bound().into_iter().find(|(name, _)| name == owner)?;
     addresses.into_iter().find(|address| !matches!(address, BindAddr::Unix(_)))
 }

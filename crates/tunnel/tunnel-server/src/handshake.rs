@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_config::TunnelService;
 use evenkeel_http1::{
     HeaderScratch, Method, ParseProgress, ParseStatus, RequestHead, end_head, parse_request,
     write_field, write_status_line,
@@ -87,6 +88,13 @@ impl AcceptedHandshake {
             .map_or_else(Framing::none, |_| Framing::server())
             .with_half_close(self.half_closes)
     }
+}
+
+/// Whether a request that begins with these bytes has a path that the listener serves.
+pub fn is_handshake_for(service: &TunnelService, received: &[u8]) -> bool {
+    let Some(path) = received.strip_prefix(b"GET ") else { return false };
+    (service.accepts_agents && path.starts_with(AGENT_PATH.as_bytes()))
+        || (service.forwards && path.starts_with(FORWARD_PATH.as_bytes()))
 }
 
 /// Reads the handshake. What follows it stays in `received`.

@@ -37,9 +37,9 @@ mod token_renewal;
 mod worker_router;
 
 pub use dial::TunnelDialer;
-pub use handshake::agent_ids;
+pub use handshake::{agent_ids, is_handshake_for};
 pub use old_agents::OldAgentChecker;
 pub use registration::{AgentRegistry, publish_registrations};
-pub use serve::ForwardedClient;
+pub use serve::{Arrival, ForwardedClient};
 pub use server::TunnelServer;
 pub use worker_router::{HandoffReceiver, WorkerRouter};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use evenkeel_state::{AdmittedConnection, CachedView, KeyRefresh, Worker};
-use evenkeel_types::Reason;
+use evenkeel_types::{ListenerName, Reason};
 
 use crate::authorize::{Credentials, Permission, authorize, refresh_keys};
 use crate::handshake::AcceptedHandshake;
@@ -11,6 +11,8 @@ use crate::handshake::AcceptedHandshake;
 /// The state with which an agent was last authorized.
 pub(crate) struct Reauthorizer {
     view: CachedView,
+    /// The HTTP listener through which it has connected.
+    via: Option<ListenerName>,
     permission: Permission,
     /// Renewed credentials, which replace those of the handshake.
     renewed: Option<Credentials>,
@@ -22,10 +24,15 @@ pub(crate) struct Reauthorizer {
 
 impl Reauthorizer {
     /// Starts from the state of the handshake.
-    pub(crate) fn new(open: &AdmittedConnection, handshake: &AcceptedHandshake) -> Self {
+    pub(crate) fn new(
+        open: &AdmittedConnection,
+        handshake: &AcceptedHandshake,
+        via: Option<ListenerName>,
+    ) -> Self {
         Self {
             view: open.view.clone(),
             permission: handshake.permission.clone(),
+            via,
             renewed: None,
             is_deferred: false,
             rejected_renewal: None,
@@ -85,10 +92,19 @@ impl Reauthorizer {
     /// Whether anything that affects authorization has changed since the last call. This is cheap.
     pub(crate) fn is_due(&mut self, worker: &Worker) -> bool {
         let before = self.view.clone();
-        worker.refresh(&mut self.view);
+        let has_changed = worker.refresh(&mut self.view);
         self.is_deferred
+            || (has_changed && self.has_lost_port(worker))
             || !Arc::ptr_eq(&before.config, &self.view.config)
             || self.permission.keys_changed()
+    }
+
+    /// Whether the agent uses a port that its listener no longer shares. No closing socket ends such a
+    /// tunnel, and the view of a removed listener stays as it was.
+    fn has_lost_port(&self, worker: &Worker) -> bool {
+        let Some(via) = &self.via else { return false };
+        let config = worker.config();
+        config.listener(self.view.config.name.as_str()).is_none_or(|own| own.via() != Some(via))
     }
 
     /// Returns why the agent may no longer serve, or `None` if it may. This can involve a signature
@@ -100,6 +116,9 @@ impl Reauthorizer {
     ) -> Option<Reason> {
         // The configuration may have changed while this call was queued.
         open.worker.refresh(&mut self.view);
+        if self.has_lost_port(&open.worker) {
+            return Some(Reason::NoRoute);
+        }
         if !self.view.config.access.admits(open.live.client.ip()) {
             return Some(Reason::AddressDenied);
         }

@@ -17,10 +17,10 @@ use std::time::Duration;
 use evenkeel_mux::GoAwayCode;
 use evenkeel_net::socket::congestion;
 use evenkeel_net::stream::preamble::send;
-use evenkeel_net::{DrainSignal, Stream, rt};
+use evenkeel_net::{Buffer, DrainSignal, Stream, rt};
 use evenkeel_state::{AdmittedConnection, ClientInfo, Pool};
 use evenkeel_tunnel_io::upgraded_stream;
-use evenkeel_types::{AgentId, PoolName, Reason};
+use evenkeel_types::{AgentId, ListenerName, PoolName, Reason};
 use tracing::debug;
 
 use crate::admission::TunnelPermit;
@@ -49,6 +49,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// silent agent first.
 const MAX_STALLED_POLLS: u32 = 60;
 
+/// A connection to a tunnel listener, before its handshake.
+#[derive(Debug)]
+pub struct Arrival {
+    /// The connection, after any TLS handshake.
+    pub stream: Stream,
+    /// What has already been read from it.
+    pub received: Buffer,
+    /// The HTTP listener that has accepted it, if the two share a port.
+    pub via: Option<ListenerName>,
+}
+
 /// A client that wants a connection to an endpoint, after its handshake. From here on it is like
 /// any TCP client.
 #[derive(Debug)]
@@ -65,13 +76,13 @@ pub struct ForwardedClient {
 pub(crate) async fn serve(
     local_agents: LocalAgents,
     open: AdmittedConnection,
-    agent: Stream,
+    arrival: Arrival,
     drain: DrainSignal,
 ) -> Option<ForwardedClient> {
+    let Arrival { stream: agent, mut received, via } = arrival;
     agent.reset_on_drop(true);
     congestion::apply_to_tunnel(&agent, open.view.config.congestion_control.as_ref());
     let started = rt::Instant::now();
-    let mut received = local_agents.buffers().buffer();
     // Boxed, since an agent that is connected has no use for its memory.
     let handshake = Box::pin(read_handshake(&agent, &mut received, &open, &local_agents));
     let handshake_result = match rt::timeout(HANDSHAKE_TIMEOUT, handshake).await {
@@ -84,7 +95,7 @@ pub(crate) async fn serve(
         }
         Some(handshake_result) => handshake_result,
     };
-    let mut served = AgentSession { open, agent, endpoint: None, started };
+    let mut served = AgentSession { open, agent, via, endpoint: None, started };
     let reason = match handshake_result
         .and_then(|greeting| Ok((served.admit(&local_agents, &greeting, &drain)?, greeting)))
     {
@@ -101,6 +112,7 @@ pub(crate) async fn serve(
 struct AgentSession {
     open: AdmittedConnection,
     agent: Stream,
+    via: Option<ListenerName>,
     endpoint: Option<(PoolName, AgentId)>,
     started: rt::Instant,
 }
@@ -154,7 +166,7 @@ impl AgentSession {
         local_agents: &LocalAgents,
         handshake: &AcceptedHandshake,
         agent: AgentId,
-        received: evenkeel_net::Buffer,
+        received: Buffer,
         drain: DrainSignal,
     ) -> Reason {
         let (connection, commands) =
@@ -178,7 +190,7 @@ impl AgentSession {
         }
         debug!(connection = %self.open.live.id(), %agent, endpoint = %handshake.endpoint, "agent connected");
         let renewals = TokenRenewals::default();
-        let reauthorizer = RefCell::new(Reauthorizer::new(&self.open, handshake));
+        let reauthorizer = RefCell::new(Reauthorizer::new(&self.open, handshake, self.via.clone()));
         let accept = |stream| renewals.accept(stream);
         let driving = connection.tunnel.drive(
             &self.agent,

@@ -34,10 +34,10 @@ impl TunnelServer {
     pub fn serve(
         &self,
         admitted: AdmittedConnection,
-        agent: Stream,
+        arrival: serve::Arrival,
         drain: DrainSignal,
     ) -> impl Future<Output = Option<serve::ForwardedClient>> + use<> {
-        serve::serve(self.0.clone(), admitted, agent, drain)
+        serve::serve(self.0.clone(), admitted, arrival, drain)
     }
 
     /// Rejects an agent that was not admitted.

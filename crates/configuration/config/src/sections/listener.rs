@@ -73,7 +73,7 @@ section! {
     /// The addresses to listen on. `:PORT` means all IPv4 and IPv6 addresses; for port 0 the kernel
     /// chooses a free port. `:5000-5100` is a range, with up to 1,024 ports for a listener. A TCP
     /// connection goes to a listener with its specific address before one with a wildcard.
-    /// Required unless there is an `agent`. With `protocol = "dsr"`: addresses
+    /// Required unless there is an `agent` or `tunnel.via`. With `protocol = "dsr"`: addresses
     /// that the targets have, too, with a port, a range (`10.0.0.9:5000-5999`) or all ports
     /// (`10.0.0.9:*`).
     pub bind: Vec<BindAddr> = one_or_list(
@@ -355,6 +355,11 @@ impl Listener {
         self.tunnel().is_some_and(|tunnel| tunnel.accepts_agents)
     }
 
+    /// The HTTP listener whose ports this tunnel listener shares.
+    pub fn via(&self) -> Option<&ListenerName> {
+        self.tunnel()?.via.as_ref()
+    }
+
     /// The tenants, which sign tokens for their own agents.
     pub fn tenants(&self) -> &[Tenant] {
         self.tunnel().map_or(&[], |tunnel| &tunnel.tenants)
@@ -487,7 +492,7 @@ fn proxies(
 /// Reads `bind`, and records its addresses for the check across the whole configuration.
 fn addresses(named: &NamedListener<'_>, protocol: Option<Protocol>) -> Vec<BindAddr> {
     let reader = &named.reader;
-    if reader.has(LISTENER.agent) && !reader.has(LISTENER.bind) {
+    if (reader.has(LISTENER.agent) || tunnel::has_via(reader)) && !reader.has(LISTENER.bind) {
         return Vec::new();
     }
     if let Some(item) =

@@ -10,7 +10,7 @@ use evenkeel_http2::PREFACE;
 use evenkeel_net::rt::{Deadline, Instant};
 use evenkeel_net::{DrainSignal, DrainWatch, Stream};
 use evenkeel_state::{AdmittedConnection, ClientInfo, RequestFacts};
-use evenkeel_types::{ClientAddr, Reason};
+use evenkeel_types::{ClientAddr, ListenerName, Reason};
 
 use crate::body::transfer::Transfer;
 use crate::downstream::client::Downstream;
@@ -27,6 +27,7 @@ use crate::sources::local::{self, LocalResponse, ResponseOptions};
 use crate::telemetry::request_stats::RequestStats;
 use crate::telemetry::{access_log, tail};
 use crate::transport::Transport;
+use crate::tunnel_acceptor::{TunnelAcceptor, TunnelConnection, may_be_handshake};
 use crate::worker_context::WorkerContext;
 
 /// One client connection. Most connections are idle most of the time, so this holds only what an
@@ -137,6 +138,31 @@ impl Connection {
     #[inline]
     pub(crate) fn take_http2_preface(&mut self) -> bool {
         std::mem::take(&mut self.may_be_http2) && self.client.buffer.filled().starts_with(PREFACE)
+    }
+
+    /// The tunnel listener that the next request is for, if any.
+    #[inline]
+    pub(crate) fn tunnel_listener(&self) -> Option<ListenerName> {
+        let received = self.client.buffer.filled();
+        if !may_be_handshake(received) || self.is_stream() || self.pending_rejection.is_some() {
+            return None;
+        }
+        self.tunnel_acceptor()?.listener_for(&self.admitted.view.config.name, received)
+    }
+
+    /// Gives the connection to that listener.
+    #[cold]
+    pub(crate) fn pass_to_tunnel(self, listener: &ListenerName) {
+        let Some(acceptor) = self.tunnel_acceptor() else { return };
+        let Self { admitted, client, drain, .. } = self;
+        let (Transport::Http1(stream), received, _) = client.into_parts() else { return };
+
+        let drain = DrainSignal::clone(&drain);
+        acceptor.accept_tunnel(listener, TunnelConnection { admitted, stream, received, drain });
+    }
+
+    fn tunnel_acceptor(&self) -> Option<Rc<dyn TunnelAcceptor>> {
+        self.shared.tunnel_acceptor.get()?.upgrade()
     }
 
     pub(crate) fn into_parts(self) -> ConnectionParts {

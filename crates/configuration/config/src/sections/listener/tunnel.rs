@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use evenkeel_tls::sha256;
-use evenkeel_types::{NameError, PoolName};
+use evenkeel_types::{ListenerName, NameError, PoolName};
 
 use super::tls::TLS;
 use super::{LISTENER, ListenerReader};
@@ -45,6 +45,9 @@ section! {
     /// Why this default: Certificates issued for other purposes do not name endpoints.
     pub certificate_names: Option<Vec<String>> = one_or_list(&ValueKind::CustomSyntax { what: "a name such as \"{endpoint}.agents.example.com\"" }, MAX_ENTRIES),
         read certificate_names(listener, reader);
+    /// Also accept agents on the ports of this HTTP listener, with its TLS. Sites are on the listener
+    /// `https` unless you define another. `bind` is then optional, and tokens are required.
+    pub via: Option<ListenerName> = text("the name of a listener", 64);
     /// Accept agents.
     /// Why this default: It is the listener's main purpose.
     pub agents as accepts_agents: bool = flag(true);
@@ -125,6 +128,14 @@ section! {
 }
 
 impl TunnelService {
+    /// Whether every agent needs a token.
+    pub(crate) fn has_tokens(&self) -> bool {
+        self.token.is_some()
+            || self.tokens.is_some()
+            || self.jwt.is_some()
+            || !self.tenants.is_empty()
+    }
+
     /// Whether a client certificate with these names, as in [`evenkeel_tls::ClientIdentity`],
     /// is valid for the endpoint. Without `certificate_names`, this is always true, even without a
     /// certificate.
@@ -175,6 +186,12 @@ pub(super) fn read(listener: &ListenerReader<'_>) -> Option<TunnelService> {
         reader.conflict(TUNNEL.require_endpoints, message, "add `jwt` to the listener");
     }
     Some(service)
+}
+
+/// Whether a listener has `tunnel.via`, before that table is read.
+pub(super) fn has_via(listener: &ListenerReader<'_>) -> bool {
+    let tunnel = listener.item(LISTENER.tunnel).and_then(|tunnel| tunnel.value.as_table());
+    tunnel.is_some_and(|tunnel| tunnel.contains_key(TUNNEL.via.name()))
 }
 
 fn static_tokens(tunnel: &Reader<'_, TunnelKeys>) -> Option<Vec<StaticToken>> {
@@ -363,7 +380,19 @@ pub(crate) fn require_tunnel_auth(reader: &ListenerReader<'_>, listener: &Listen
     let tunnel = reader.table_or_defaults(LISTENER.tunnel);
     let is_written =
         tunnel.has(TUNNEL.token) || tunnel.has(TUNNEL.tokens) || reader.has(LISTENER.jwt);
-    if is_open && !is_written {
+    if tunnel.has(TUNNEL.via) {
+        if !is_written && !tunnel.has(TUNNEL.tenant) {
+            let message = "with `via`, any client of that listener could connect without a token";
+            tunnel.conflict(TUNNEL.via, message, "add tunnel.token = { file = \"token\" }");
+        }
+        if clients.is_some() {
+            let message = "with `via`, agents would avoid `tls.client_ca`";
+            tunnel.conflict(TUNNEL.via, message, "remove one of them");
+        } else if listener.tls.is_some() && !reader.has(LISTENER.bind) {
+            let advice = "remove it; the listener in `via` has its own";
+            reader.conflict(LISTENER.tls, "`tls` has no effect without `bind`", advice);
+        }
+    } else if is_open && !is_written {
         let danger = if listener.accepts_agents() {
             "serve your clients as an agent"
         } else {
@@ -382,6 +411,8 @@ pub(crate) fn check(
     pools: &[NamedSection<'_, Arc<Pool>>],
     listeners: &[NamedSection<'_, Listener>],
 ) {
+    check_via(cx, listeners);
+
     let pools = || pools.iter().filter_map(|pool| pool.value.as_ref());
     for (position, listener) in
         listeners.iter().filter_map(|one| Some((&one.position, one.value.as_ref()?)))
@@ -400,6 +431,36 @@ pub(crate) fn check(
                 check_endpoint_pool(cx, position, &route.label, pool);
             }
         }
+    }
+}
+
+/// Checks that each `via` names an HTTP listener, and that each handshake there has one receiver.
+fn check_via(cx: &ReadContext<'_>, listeners: &[NamedSection<'_, Listener>]) {
+    let mut earlier: Vec<&TunnelService> = Vec::new();
+    for listener in listeners {
+        let Some(tunnel) = listener.value.as_ref().and_then(Listener::tunnel) else { continue };
+        let Some(via) = &tunnel.via else { continue };
+
+        // A listener without a value has problems of its own.
+        let is_http = listeners.iter().any(|other| {
+            other.name == via.as_str() && other.value.iter().all(|other| other.http().is_some())
+        });
+        if !is_http && !cx.is_incomplete.get() {
+            let message =
+                format!("`tunnel.via` names {:?}, which is no HTTP listener", via.as_str());
+            let advice = "name a listener with protocol = \"http\"; that of sites is \"https\"";
+            cx.problem(&listener.position, message, Some(advice.into()));
+        }
+
+        let is_taken = earlier.iter().filter(|other| other.via == tunnel.via).any(|other| {
+            (other.accepts_agents && tunnel.accepts_agents) || (other.forwards && tunnel.forwards)
+        });
+        if is_taken {
+            let message = format!("another listener has tunnel.via = {:?}", via.as_str());
+            let advice = "use one listener for agents, and at most one more for `forward`";
+            cx.problem(&listener.position, message, Some(advice.into()));
+        }
+        earlier.push(tunnel);
     }
 }
 
@@ -433,6 +494,7 @@ mod tests {
             token_from: None,
             tokens: None,
             certificate_names: Some(templates.map(str::to_owned).to_vec()),
+            via: None,
             accepts_agents: true,
             forwards: false,
             requires_endpoints: false,

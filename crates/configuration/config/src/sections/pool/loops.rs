@@ -70,6 +70,9 @@ fn check_one(
         let own = agents.iter().copied().filter(|listener| is_agent_of(listener, pool));
         steps.extend(own.map(|listener| Hop { pool, target: None, listener }));
     }
+    for step in &steps {
+        hint_at_open_tunnel(cx, step);
+    }
     for step in steps.iter().take(MAX_EXAMINED_HOPS).filter(|step| leads_back(step, &steps)) {
         let Hop { pool, target, listener } = step;
         let (via, advice) = match target {
@@ -89,6 +92,27 @@ fn check_one(
         );
         cx.hint(&pool.position, message, advice);
     }
+}
+
+/// A tunnel listener on loopback, or with `allow`, needs no token. A pool that leads to it undoes
+/// that protection, since the listener then sees only our own address.
+fn hint_at_open_tunnel(cx: &ReadContext<'_>, hop: &Hop<'_>) {
+    let Hop { pool, listener, .. } = hop;
+    let Some(tunnel) = listener.tunnel() else { return };
+    let asks_certificate = listener.tls.as_ref().is_some_and(|tls| tls.clients.is_some());
+    let needs_certificate = asks_certificate && !listener.has_optional_client_certificates();
+    let checks_address = listener.proxies.is_some() && listener.access.allow.is_some();
+    if tunnel.has_tokens() || needs_certificate || checks_address {
+        return;
+    }
+
+    let message = format!(
+        "every client of the pool {:?} can use the tunnel listener {:?} without a token",
+        pool.name,
+        listener.name.as_str()
+    );
+    let advice = "give that listener `tunnel.token`; to share a port with sites, use `tunnel.via`";
+    cx.hint(&pool.position, message, advice);
 }
 
 fn leads_back(first: &Hop<'_>, steps: &[Hop<'_>]) -> bool {
