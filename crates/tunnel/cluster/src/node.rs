@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use evenkeel_config::Cluster;
-use evenkeel_rebalance::{ClusterLoad, Headroom, SpillTracker};
+use evenkeel_rebalance::{Headroom, SpillTracker, ZoneLoads};
 use evenkeel_state::{
     EventKind, MEMORY_FULL_PERCENT, MoveRequest, NodeAgents, NodeState, Registration, Registry,
     TunnelLive, uptime,
@@ -177,11 +177,16 @@ impl<M: Membership> LocalNode<M> {
             })
         };
         let own = self.own.report.load(state);
-        let survey = ClusterLoad::of(
-            others().map(|(entry, state)| entry.member.report.load(state)).chain([own]).collect(),
-        );
-        let others = others().map(|(entry, state)| {
-            let mut other = node(&entry.member, state, entry.since, entry.last_heard, &survey);
+        let has_zones = settings.rebalance.as_ref().is_none_or(|rebalance| !rebalance.across_zones);
+        let reports = others().map(|(entry, state)| (&entry.member.report, state));
+        let zones =
+            ZoneLoads::of(reports.chain([(&self.own.report, state)]).map(|(report, state)| {
+                (report.zone.as_deref().filter(|_| has_zones), report.load(state))
+            }));
+        let own_index = others().count();
+        let others = others().enumerate().map(|(index, (entry, state))| {
+            let mut other =
+                node(&entry.member, state, entry.since, entry.last_heard, zones.around(index));
             // The reason that it last reported no longer applies.
             if state == NodeState::Unreachable {
                 other.reason = Some(entry.unreachable_reason());
@@ -194,12 +199,12 @@ impl<M: Membership> LocalNode<M> {
             AgentPreference::None
         };
         let directory = self.directory_builder.build(
-            node(&self.own, state, self.since, now, &survey),
+            node(&self.own, state, self.since, now, zones.around(own_index)),
             others.collect(),
             preference,
         );
         self.registry.nodes().publish(Arc::clone(&directory));
-        ClusterView { directory, survey, own, pressure: self.headroom.pressure() }
+        ClusterView { directory, zones, own, pressure: self.headroom.pressure() }
     }
 
     /// Finds out which of the nodes that are alive this one cannot connect to.

@@ -136,6 +136,23 @@ impl ClusterLoad {
         Self { level, near_level, mean, underloaded, below_share, loads }
     }
 
+    /// The same nodes, of which only those of one zone share their tunnels, and take any.
+    #[must_use]
+    pub fn within(&self, is_member: impl Fn(usize) -> bool) -> Self {
+        let loads = self.loads.iter().enumerate();
+        Self::of(
+            loads
+                .map(|(node, load)| if is_member(node) { *load } else { NodeLoad::default() })
+                .collect(),
+        )
+    }
+
+    /// Whether a node is overloaded, and no other has spare capacity.
+    pub fn is_overloaded(&self) -> bool {
+        self.loads.iter().any(|load| load.intake == AcceptMode::Overloaded)
+            && !self.loads.iter().any(|load| load.intake == AcceptMode::Open && load.can_bear(0.0))
+    }
+
     /// How many tunnels a node should have; `None` if it takes no part in rebalancing.
     pub fn share(&self, load: &NodeLoad) -> Option<f64> {
         load.has_share().then(|| self.level * load.capacity())

@@ -18,9 +18,11 @@ mod reservations;
 #[cfg(test)]
 mod simulation;
 mod spill;
+mod zones;
 
 pub use cluster_load::{AcceptMode, ClusterLoad, NodeLoad, Placement};
 pub use headroom::Headroom;
 pub use plan::{MOVE_COOLDOWN, RebalancePlanner, RebalancePolicy};
 pub use reservations::Reservations;
 pub use spill::SpillTracker;
+pub use zones::ZoneLoads;

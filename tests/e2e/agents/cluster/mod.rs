@@ -15,3 +15,4 @@ mod rebalancing;
 mod routing;
 mod token_renewal;
 mod traffic;
+mod zones;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use evenkeel_config::Rebalance;
 use evenkeel_rebalance::{
     AcceptMode, ClusterLoad, MOVE_COOLDOWN, NodeLoad, RebalancePlanner, RebalancePolicy,
-    Reservations,
+    Reservations, ZoneLoads,
 };
 use evenkeel_state::{
     ErrorDetail, EventKind, MoveRequest, Node, NodeDirectory, Registry, RetiredStreams, TunnelLive,
@@ -88,15 +88,22 @@ impl MoveCause {
     }
 }
 
-/// What decisions are based on. The survey has the other nodes in the order of the directory, and
+/// What decisions are based on. `zones` has the other nodes in the order of the directory, and
 /// then this one.
 #[derive(Debug)]
 pub(crate) struct ClusterView {
     pub(crate) directory: Arc<NodeDirectory>,
-    pub(crate) survey: ClusterLoad,
+    pub(crate) zones: ZoneLoads,
     pub(crate) own: NodeLoad,
     /// This node's average usage of its scarcest resource.
     pub(crate) pressure: f64,
+}
+
+impl ClusterView {
+    /// The nodes with which this one shares its tunnels.
+    fn survey(&self) -> &ClusterLoad {
+        self.zones.around(self.directory.others.len())
+    }
 }
 
 type MoveResultSender = oneshot::Sender<Result<(NodeName, RetiredStreams), ErrorDetail>>;
@@ -161,8 +168,11 @@ impl MigrationScheduler {
                 let cost = cost.map(|cost| cost.max(0.0));
                 let is_wanted =
                     cost.is_none() || !view.directory.own.agents.contains_key(&AgentId(agent));
+                let mut grant =
+                    |survey| self.grants.grant(AgentId(agent), cost, survey, &view.own, uptime());
                 let is_granted = is_wanted
-                    && self.grants.grant(AgentId(agent), cost, &view.survey, &view.own, uptime());
+                    && (grant(view.survey())
+                        || (view.zones.has_overloaded_zone() && grant(view.zones.all())));
                 view.own.tunnels += u32::from(is_granted);
                 self.registry.nodes().grants[usize::from(is_granted)].fetch_add(1, Relaxed);
                 self.send(from, &MoveMessage::Response { agent, is_granted });
@@ -232,8 +242,7 @@ impl MigrationScheduler {
                 })?
             }
             None => {
-                let found =
-                    self.choose_destination(tunnel, MoveCause::Operator, &candidates, &view.survey);
+                let found = self.choose_destination(tunnel, MoveCause::Operator, &candidates, view);
                 found.ok_or_else(|| {
                     (Reason::LandingRefused, "no other node accepts agents now".to_owned())
                 })?
@@ -258,7 +267,7 @@ impl MigrationScheduler {
         self.stuck.retain(|_, since| now < *since + pause);
         let tunnels = self.registry.tunnels().list();
         let excess = rebalance
-            .map_or(0, |settings| self.planner.plan(&view.survey, &view.own, &policy(settings)));
+            .map_or(0, |settings| self.planner.plan(view.survey(), &view.own, &policy(settings)));
         let required =
             ((tunnels.len() as f64 * REQUIRED_MOVE_RATE.0) as usize).max(REQUIRED_MOVE_RATE.1);
         let mut budgets = [excess as usize, required].map(|count| count.min(MAX_MOVES_PER_SECOND));
@@ -295,14 +304,13 @@ impl MigrationScheduler {
             };
             let budget = &mut budgets[usize::from(cause.cost().is_none())];
             if *budget > 0
-                && let Some(destination) =
-                    self.choose_destination(tunnel, cause, &candidates, &view.survey)
+                && let Some(destination) = self.choose_destination(tunnel, cause, &candidates, view)
             {
                 *budget -= 1;
                 if !tunnel.agent.is_movable() {
                     busy.insert(tunnel.endpoint.clone());
                 }
-                view.survey.assign(destination);
+                view.zones.assign(destination);
                 candidates.assign(destination, &tunnel.endpoint);
                 self.start_move(tunnel, candidates.nodes[destination], cause, None);
             }
@@ -323,7 +331,8 @@ impl MigrationScheduler {
         let Some((streams @ 1.., agent)) = heaviest else { return };
         let is_due =
             self.heavy_reported_at.is_none_or(|reported_at| now >= reported_at + MOVE_COOLDOWN);
-        if is_due && view.survey.is_too_heavy(view.own.cost(view.pressure, streams, all_streams)) {
+        if is_due && view.survey().is_too_heavy(view.own.cost(view.pressure, streams, all_streams))
+        {
             self.heavy_reported_at = Some(now);
             let node = view.directory.own.name.to_string();
             let agent = AgentId(agent);
@@ -343,7 +352,7 @@ impl MigrationScheduler {
         tunnel: &TunnelLive,
         cause: MoveCause,
         candidates: &CandidateNodes<'_>,
-        survey: &ClusterLoad,
+        view: &ClusterView,
     ) -> Option<usize> {
         let agent = tunnel.agent;
         let nodes = &candidates.nodes;
@@ -354,14 +363,19 @@ impl MigrationScheduler {
                 .is_some_and(|node| !self.avoided.contains_key(&(agent, node.name.clone())))
         };
         let is_new = |at: usize| works(at) && !nodes[at].agents.contains_key(&agent);
+        let survey = view.survey();
+        // A required move leaves the zone only if no node there fits.
+        let mut nearest = |fits: &dyn Fn(usize) -> bool| {
+            [survey, view.zones.all()]
+                .into_iter()
+                .find_map(|among| among.any_destination(fits, site, &mut self.random))
+        };
         match cause {
             MoveCause::Balance(cost) => {
                 self.planner.choose_destination(survey, cost, is_new, site, &mut self.random)
             }
-            MoveCause::Redundancy => survey.any_destination(is_new, site, &mut self.random),
-            MoveCause::Drain | MoveCause::Operator => survey
-                .any_destination(is_new, site, &mut self.random)
-                .or_else(|| survey.any_destination(works, site, &mut self.random)),
+            MoveCause::Redundancy => nearest(&is_new),
+            MoveCause::Drain | MoveCause::Operator => nearest(&is_new).or_else(|| nearest(&works)),
         }
     }
 

@@ -122,6 +122,10 @@ section! {
     /// moves interrupt nothing. Without this key, that is done if `min_tunnels` has its default.
     pub even_out: bool = inherited_flag(),
         read reader.try_get(REBALANCE.even_out).unwrap_or(min_tunnels == DEFAULT_MIN_TUNNELS);
+    /// Even out all nodes, whatever their `zone`. Otherwise each zone is balanced by itself, and
+    /// sheds tunnels to others only while it is overloaded.
+    /// Why this default: A tunnel in a distant zone adds that distance to every request.
+    pub across_zones: bool = flag(false);
     /// A node gets its share only after it has run for this time, so that one in a crash loop
     /// attracts no agents.
     /// Why this default: A node that crashes at startup has usually done so by then.
