@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use evenkeel_testkit::{
-    ChildProcess, Client, Config, Origin, TempDir, WAIT_TIMEOUT, command, need, reserve_port,
-    wait_until,
+    ChildProcess, Client, Config, IssuedCert, Origin, TempDir, TlsTerminator, WAIT_TIMEOUT,
+    command, need, reserve_port, wait_until,
 };
 
 use crate::agents::helpers::{agent_count, listener, port, spawn};
@@ -88,4 +88,30 @@ fn agent_prints_its_requests_on_a_terminal() {
 
     assert_eq!(Client::connect(reserved.addr()).get("/cart?key=secret").status, 200);
     wait_for("/cart  from 127.0.0.1");
+}
+
+#[test]
+fn agent_reaches_a_self_signed_server_under_its_own_name() {
+    let origin = Origin::start("a");
+    let server =
+        TlsTerminator::start(origin.addr().clone(), &IssuedCert::self_signed(&["dev.test"]));
+    let balancer = start(Config::http().pool("discover.agents = 'shop'").append(listener("")));
+    let flags = "--insecure-server --host-header localhost:3000";
+    let _agent = spawn(&format!("agent http shop {server} {flags} --connect {}", port(&balancer)));
+    wait_until("the agent", WAIT_TIMEOUT, || agent_count(&balancer, "app") == 1);
+
+    assert_eq!(Client::connect(balancer.web()).get("/").status, 200);
+    assert_eq!(origin.journal().last().unwrap().header("host"), Some("localhost:3000"));
+}
+
+#[test]
+fn agent_that_cannot_connect_names_an_unused_proxy_variable() {
+    let closed = reserve_port();
+    let mut line = std::process::Command::new(binary());
+    line.args(["agent", "http", "shop", "1", "--connect", &format!("http://{closed}")]);
+    line.env("HTTPS_PROXY", format!("http://user:password@{closed}"));
+
+    let agent = ChildProcess::spawn(line).unwrap();
+    assert!(agent.wait_stderr("HTTPS_PROXY is set", WAIT_TIMEOUT).is_some(), "{}", agent.stderr());
+    assert!(!agent.stderr().contains("password"));
 }

@@ -129,7 +129,10 @@ impl Handshake<'_> {
         key: Option<&[u8]>,
         on_connect: impl Fn(),
     ) -> Result<UpgradedConnection, UpgradeError> {
-        let connection = self.connect().await.map_err(UpgradeError::Fatal)?;
+        let connection = self
+            .connect()
+            .await
+            .map_err(|cause| UpgradeError::Fatal(cause + &self.proxy_hint().unwrap_or_default()))?;
         on_connect();
         congestion::apply_to_tunnel(&connection, self.remote.congestion_control.as_ref());
         let mut received = self.buffers.buffer();
@@ -178,6 +181,17 @@ impl Handshake<'_> {
         let is_clustered = named.is_some();
         let node = named.and_then(Result::ok);
         Ok(UpgradedConnection { connection, framing, received, is_clustered, node, renews, urls })
+    }
+
+    /// Names a proxy variable that is set but unused. Its value may contain a password.
+    fn proxy_hint(&self) -> Option<String> {
+        if self.remote.proxy.is_some() {
+            return None;
+        }
+
+        let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+        let name = ["HTTPS_PROXY", "https_proxy"].into_iter().find(is_set)?;
+        Some(format!(" ({name} is set, but only --proxy or agent.proxy selects a proxy)"))
     }
 
     fn request(&self, prefix: &str, key: Option<&[u8]>) -> Vec<u8> {

@@ -99,6 +99,12 @@ pub(crate) struct AgentArgs {
     /// Take the token from this file instead of EVENKEEL_AGENT_TOKEN, and follow its changes
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     pub(crate) token_file: Option<String>,
+    /// HTTP: send this Host to the server, such as localhost:3000 [default: the client's]
+    #[arg(long, value_name = "HOST")]
+    pub(crate) host_header: Option<String>,
+    /// Use TLS to the server, and accept any certificate from it, such as a self-signed one
+    #[arg(long)]
+    pub(crate) insecure_server: bool,
     /// HTTP: wait this long for the server's response [default: as long as the balancer waits]
     #[arg(long, value_name = "TIME", value_parser = values::duration)]
     pub(crate) timeout: Option<Duration>,

@@ -111,14 +111,16 @@ fn serve_line(protocol: Protocol, line: &AgentArgs) -> Result<Exit, CliError> {
 
 /// Further keys for the listener and for its pool.
 #[derive(Debug, Default)]
-pub(super) struct LimitKeys {
+pub(super) struct ExtraKeys {
     listener: Table,
     pool: Table,
+    /// For every request.
+    route: Table,
 }
 
 /// Leaves timeouts and size limits to the balancer, unless an option sets them.
-fn limits(protocol: Protocol, line: &AgentArgs) -> Result<LimitKeys, CliError> {
-    let mut keys = LimitKeys::default();
+fn limits(protocol: Protocol, line: &AgentArgs) -> Result<ExtraKeys, CliError> {
+    let mut keys = ExtraKeys::default();
     if protocol == Protocol::Http {
         keys = highest_http_limits();
         keys.listener.set("timeouts.response", line.timeout.unwrap_or(LONGEST_TIMEOUT));
@@ -136,12 +138,35 @@ fn limits(protocol: Protocol, line: &AgentArgs) -> Result<LimitKeys, CliError> {
     if let Some(timeout) = line.connect_timeout {
         keys.pool.set("connect_timeout", timeout);
     }
+    add_server_keys(&mut keys, protocol, line)?;
     Ok(keys)
+}
+
+/// Adds the keys for how the server wants to be addressed.
+fn add_server_keys(
+    keys: &mut ExtraKeys,
+    protocol: Protocol,
+    line: &AgentArgs,
+) -> Result<(), CliError> {
+    if let Some(host) = &line.host_header {
+        if protocol != Protocol::Http {
+            return Err(CliError::usage("--host-header applies only to HTTP"));
+        }
+        keys.route.set("rewrite.host", host.as_str());
+    }
+
+    if line.insecure_server {
+        if protocol == Protocol::Udp {
+            return Err(CliError::usage("--insecure-server does not apply to UDP"));
+        }
+        keys.pool.set("tls.verify", false);
+    }
+    Ok(())
 }
 
 /// The most that an HTTP listener and its pool can allow. The balancer has already applied its own
 /// limits to each request, and resets the stream when it gives up.
-fn highest_http_limits() -> LimitKeys {
+fn highest_http_limits() -> ExtraKeys {
     let head = Table::new().with("max_head_bytes", "1MiB").with("max_headers", 256);
     let http = head.clone().with("max_target_bytes", "64KiB").with("path", "as-received");
     let timeouts = Table::from_iter([
@@ -152,7 +177,11 @@ fn highest_http_limits() -> LimitKeys {
         ("total", Duration::ZERO),
         ("keep_alive", 30 * LONGEST_TIMEOUT),
     ]);
-    LimitKeys { listener: Table::new().with("timeouts", timeouts).with("http", http), pool: head }
+    ExtraKeys {
+        listener: Table::new().with("timeouts", timeouts).with("http", http),
+        pool: head,
+        route: Table::new(),
+    }
 }
 
 /// Completes `PORT` or `:PORT` to a URL on this machine.
@@ -179,7 +208,7 @@ pub(super) fn config(
     to: &ConnectArgs,
     token_file: Option<&str>,
     name: Option<&TargetName>,
-    limits: LimitKeys,
+    limits: ExtraKeys,
 ) -> Result<Config, CliError> {
     // Checked here, because the advice for a list in a file does not fit a command line.
     for target in targets.iter().filter(|target| target.contains(',')) {
@@ -215,8 +244,14 @@ pub(super) fn config(
     let pool = limits.pool.with("targets", targets);
     let mut pools = Table::new().with("main", pool.clone());
     if protocol == Protocol::Http {
-        let route = Table::new().with("when.header.content-type", GRPC_TYPES).with("pool", "grpc");
-        keys.set("route", [route]);
+        let grpc =
+            limits.route.clone().with("when.header.content-type", GRPC_TYPES).with("pool", "grpc");
+        let mut routes = vec![grpc];
+        if !limits.route.members().is_empty() {
+            routes.push(limits.route.with("when.path", "/**").with("pool", "main"));
+            routes[0].set("when.path", "/**");
+        }
+        keys.set("route", routes);
         pools.set("grpc", pool.with("protocol", "http2"));
     }
 

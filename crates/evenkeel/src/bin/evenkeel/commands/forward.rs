@@ -16,7 +16,7 @@ const QUEUE: AcceptQueue = AcceptQueue { backlog: 1024, defer: false };
 /// Runs until a signal ends the process.
 pub(crate) fn run(args: &ForwardArgs) -> Result<Exit, CliError> {
     let ForwardArgs { protocol, local, endpoint, balancer } = args;
-    let limits = super::agent::LimitKeys::default();
+    let limits = super::agent::ExtraKeys::default();
     let config = super::agent::config(Protocol::Tcp, endpoint, &[], balancer, None, None, limits)?;
     let agent = config.listeners.iter().find_map(|listener| listener.agent.as_deref());
     let transport = if protocol == "udp" { Transport::Datagram } else { Transport::Stream };
