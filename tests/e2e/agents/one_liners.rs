@@ -115,3 +115,26 @@ fn agent_that_cannot_connect_names_an_unused_proxy_variable() {
     assert!(agent.wait_stderr("HTTPS_PROXY is set", WAIT_TIMEOUT).is_some(), "{}", agent.stderr());
     assert!(!agent.stderr().contains("password"));
 }
+
+#[test]
+fn endpoint_with_capital_letters_is_found_in_lower_case_and_keeps_its_guards() {
+    let origin = Origin::start("a");
+    let config = || Config::http().pool("discover.agents = '*'").append(listener(""));
+    let balancer = start(config());
+    let _agent = spawn(&format!("agent http MyApp {origin} --connect {}", port(&balancer)));
+    wait_until("the agent", WAIT_TIMEOUT, || agent_count(&balancer, "app:MyApp") == 1);
+    let statuses = || {
+        ["myapp.example.com", "MyApp.example.com", "a.test\r\nx-piko-endpoint: MyApp"].map(|host| {
+            let mut client = Client::connect(balancer.web());
+            client.send(format!("GET / HTTP/1.1\r\nhost: {host}\r\n\r\n"));
+            client.response("GET").status
+        })
+    };
+    assert_eq!(statuses(), [200; 3]);
+
+    for (host, endpoint) in [("myapp.internal", ""), ("other.internal", "endpoint = 'MyApp'")] {
+        let guarded = format!("pool = 'app'\nallow = '10.0.0.1'\n{endpoint}");
+        balancer.reload(config().route(format!("host = '{host}'"), guarded));
+        assert_eq!(statuses(), [403; 3], "{host}");
+    }
+}

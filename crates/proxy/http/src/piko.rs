@@ -33,10 +33,10 @@ pub(crate) fn endpoint_of(request: &RequestHead<'_>, endpoints: &EndpointPools) 
         return EndpointPools::UNNAMED;
     }
     match host.split_once('.') {
-        Some((label, _)) => endpoints.find(label.as_bytes()).unwrap_or(0),
+        Some((label, _)) => endpoints.find_label(label.as_bytes()).unwrap_or(0),
         // Such as `localhost`. For Piko it never names an endpoint; for us it does if there is one
         // of that name.
-        None => endpoints.find(host.as_bytes()).unwrap_or(EndpointPools::UNNAMED),
+        None => endpoints.find_label(host.as_bytes()).unwrap_or(EndpointPools::UNNAMED),
     }
 }
 
@@ -45,10 +45,10 @@ pub(crate) fn endpoint_of(request: &RequestHead<'_>, endpoints: &EndpointPools) 
 pub(crate) fn avoids_guard(input: &RouteInput<'_>, route_match: RouteMatch) -> bool {
     let RouteInput { view, request, target, .. } = *input;
     let Some(guards) = &view.endpoint_guards else { return false };
-    if !matches!(route_match.plan(view).map(|plan| &plan.action), Ok(RouteAction::EndpointPools(_)))
-    {
+    let Ok(RouteAction::EndpointPools(pools)) = route_match.plan(view).map(|plan| &plan.action)
+    else {
         return false;
-    }
+    };
 
     let endpoint = requested_endpoint(request).and_then(|name| str::from_utf8(name).ok());
     let taken = WildcardRoute {
@@ -56,7 +56,9 @@ pub(crate) fn avoids_guard(input: &RouteInput<'_>, route_match: RouteMatch) -> b
         routes: view.config.route_set(),
         route: route_match.route(view),
     };
-    endpoint.is_some_and(|name| guards.rejects(taken, name, input, target.path.forwarded()))
+    let mut names =
+        endpoint.into_iter().chain(endpoint.and_then(|name| pools.other_spelling(name)));
+    names.any(|name| guards.rejects(taken, name, input, target.path.forwarded()))
 }
 
 /// The endpoint that a request names in a header, or else in its host.

@@ -1,5 +1,6 @@
 //! What a listener does with the requests of a route, compiled with the snapshot.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use evenkeel_config::RedirectLocation;
@@ -54,6 +55,9 @@ pub struct EndpointPools {
     any: Arc<Pool>,
     /// Sorted by name.
     pools: Arc<[Arc<Pool>]>,
+    /// The index of each endpoint with capital letters, by its name in lower case; `None` if several
+    /// endpoints have that name.
+    lower_case: Arc<BTreeMap<Vec<u8>, Option<usize>>>,
 }
 
 impl EndpointPools {
@@ -63,7 +67,37 @@ impl EndpointPools {
     /// `pools`: those of the endpoints of `any`.
     pub(crate) fn new(any: Arc<Pool>, mut pools: Vec<Arc<Pool>>) -> Self {
         pools.sort_by(|one, other| one.name().cmp(other.name()));
-        Self { any, pools: pools.into() }
+
+        let begin = any.name().as_str().len() + 1;
+        let mut lower_case = BTreeMap::new();
+        for (at, pool) in pools.iter().enumerate() {
+            let name = &pool.name().as_str().as_bytes()[begin..];
+            if name.iter().any(u8::is_ascii_uppercase) {
+                let entry = lower_case.entry(name.to_ascii_lowercase());
+                entry.and_modify(|index| *index = None).or_insert(Some(at + 1));
+            }
+        }
+        Self { any, pools: pools.into(), lower_case: Arc::new(lower_case) }
+    }
+
+    /// Like [`EndpointPools::find`], for the label of a host, which browsers send in lower case.
+    pub fn find_label(&self, label: &[u8]) -> Option<usize> {
+        self.find(label).or_else(|| *self.lower_case.get(label)?)
+    }
+
+    /// The other name that leads to the same endpoint: `MyApp` for `myapp`, and the reverse.
+    pub fn other_spelling(&self, name: &str) -> Option<&str> {
+        if self.lower_case.is_empty() {
+            return None;
+        }
+
+        let (label, index) = self.lower_case.get_key_value(name.to_ascii_lowercase().as_bytes())?;
+        if self.find(label).is_some() {
+            return None;
+        }
+
+        let (_, endpoint) = self.pool((*index)?)?.name().as_str().split_once(':')?;
+        if name == endpoint { str::from_utf8(label).ok() } else { Some(endpoint) }
     }
 
     /// The index of an endpoint's pool, if an agent has registered the endpoint. The wildcard pool
