@@ -138,3 +138,24 @@ fn endpoint_with_capital_letters_is_found_in_lower_case_and_keeps_its_guards() {
         assert_eq!(statuses(), [403; 3], "{host}");
     }
 }
+
+#[test]
+fn balancer_shows_whose_token_an_agent_has() {
+    let dir = TempDir::new();
+    let file = dir.write("token", "secret").display().to_string();
+    let config = |name: &str| {
+        let tokens = format!("tunnel.tokens = [{{ {name} file = '{file}' }}]");
+        Config::http().pool("discover.agents = 'shop'").append(listener(&tokens))
+    };
+    let balancer = start(config(""));
+    let _agent =
+        spawn(&format!("agent http shop 1 --token-file {file} --connect {}", port(&balancer)));
+
+    for (name, owner) in [("", "#1"), ("name = 'alice',", "alice")] {
+        balancer.reload(config(name));
+        wait_until(owner, WAIT_TIMEOUT, || {
+            let agents: Vec<evenkeel_admin_api::Agent> = balancer.admin.read("/api/v1/agents");
+            agents.iter().any(|agent| agent.token_owner.as_deref() == Some(owner))
+        });
+    }
+}

@@ -130,6 +130,10 @@ pub struct Agent {
     pub streams: u32,
     /// The remote address of one of those connections.
     pub client: Option<String>,
+    /// Whose token one of those connections has: the `name` or position of an entry in
+    /// `tunnel.tokens`, `shared` for `tunnel.token`, or the tenant and subject of a signed token.
+    #[serde(default)]
+    pub token_owner: Option<String>,
     /// The age of the oldest of those connections.
     pub age_s: Option<u64>,
 }

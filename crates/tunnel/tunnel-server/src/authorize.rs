@@ -9,9 +9,12 @@ use evenkeel_net::{Stream, rt};
 use evenkeel_state::{KeyFetch, KeyRefresh, ListenerView, TokenVerifier, Worker};
 use evenkeel_tls::{ClientIdentity, is_same_hash, sha256};
 use evenkeel_tunnel_transport::TENANT_HEADER;
-use evenkeel_types::Reason;
+use evenkeel_types::{Reason, is_unsafe_char};
 
 use crate::rejection::Rejection;
+
+/// How much of the owner of a signed token is shown.
+const MAX_OWNER_CHARS: usize = 128;
 
 /// The credentials presented in a handshake. An agent's are kept, since they may have to be checked
 /// against new keys later.
@@ -73,9 +76,15 @@ pub(crate) struct Permission {
     until: Duration,
     /// `None` if no signature was needed.
     inputs: Option<VerificationInputs>,
+    /// Whose token it was given for, if that is known.
+    pub(crate) owner: Option<Arc<str>>,
 }
 
 impl Permission {
+    fn unlimited(owner: Option<&str>) -> Self {
+        Self { until: Duration::MAX, inputs: None, owner: owner.map(Arc::from) }
+    }
+
     /// The remaining validity.
     pub(crate) fn valid_for(&self) -> Duration {
         self.until.saturating_sub(UNIX_EPOCH.elapsed().unwrap_or_default())
@@ -127,13 +136,15 @@ pub(crate) fn authorize(
         let keys = tokens.keys().version();
         let requires_endpoints = service.requires_endpoints;
         let inputs = VerificationInputs { tokens: Arc::clone(tokens), keys, requires_endpoints };
-        let until = match before {
-            Some(Permission { until, inputs: Some(previous) }) if previous.is_same_as(&inputs) => {
-                *until
+        let verified = match before {
+            Some(same @ Permission { inputs: Some(previous), .. })
+                if previous.is_same_as(&inputs) =>
+            {
+                same.clone()
             }
-            _ => verify(credentials.token()?, worker, &inputs, endpoint)?,
+            _ => verify(credentials, worker, &inputs, endpoint)?,
         };
-        Ok(Permission { until, inputs: Some(inputs) })
+        Ok(Permission { inputs: Some(inputs), ..verified })
     };
     if let Some(id) = credentials.tenant.as_deref() {
         let mut tenants = service.tenants.iter().zip(&*view.tenants);
@@ -146,11 +157,11 @@ pub(crate) fn authorize(
     let result =
         if has_static { check_static_token(credentials.token()?, service, endpoint) } else { None };
     match (result, &view.tokens) {
-        (Some(false), _) => Err(not_permitted()),
+        (Some(result), _) => result,
         (None, Some(tokens)) => signed(tokens),
         (None, None) if has_static => Err(Rejection::new(Reason::AgentRefused, "invalid token")),
         (None, None) if !service.tenants.is_empty() => Err(unknown()),
-        (Some(true), _) | (None, None) => Ok(Permission { until: Duration::MAX, inputs: None }),
+        (None, None) => Ok(Permission::unlimited(None)),
     }
 }
 
@@ -203,28 +214,39 @@ pub(crate) async fn with_latest_keys<T, F: Future<Output = Result<T, Rejection>>
 
 /// Whether a static token is valid for the endpoint; `None` if the listener does not have this
 /// token. A token that is listed twice is valid for the endpoints of both entries.
-fn check_static_token(token: &[u8], service: &TunnelService, endpoint: &str) -> Option<bool> {
+fn check_static_token(
+    token: &[u8],
+    service: &TunnelService,
+    endpoint: &str,
+) -> Option<Result<Permission, Rejection>> {
     let hash = sha256(token);
     if service.token.as_ref().is_some_and(|own| is_same_hash(&hash, &sha256(own.0.as_bytes()))) {
-        return Some(true);
+        return Some(Ok(Permission::unlimited(Some("shared"))));
     }
-    let entries =
-        service.tokens.iter().flatten().filter(|entry| is_same_hash(&hash, &entry.sha256.0));
-    entries.map(|entry| entry.permits(endpoint)).max()
+
+    let entries = service.tokens.iter().flatten().enumerate();
+    let matching = entries.filter(|(_, entry)| is_same_hash(&hash, &entry.sha256.0));
+    let (index, entry) = matching.max_by_key(|(_, entry)| entry.permits(endpoint))?;
+    if !entry.permits(endpoint) {
+        return Some(Err(not_permitted()));
+    }
+
+    let owner = entry.name.as_ref().map_or_else(|| format!("#{}", index + 1), ToString::to_string);
+    Some(Ok(Permission::unlimited(Some(&owner))))
 }
 
 fn not_permitted() -> Rejection {
     Rejection::new(Reason::EndpointDenied, "endpoint not permitted")
 }
 
-/// Verifies a signed token for the endpoint, and returns its expiry.
+/// Verifies a signed token for the endpoint.
 fn verify(
-    token: &[u8],
+    credentials: &Credentials,
     worker: Option<&Worker>,
     inputs: &VerificationInputs,
     endpoint: &str,
-) -> Result<Duration, Rejection> {
-    let token = String::from_utf8_lossy(token);
+) -> Result<Permission, Rejection> {
+    let token = String::from_utf8_lossy(credentials.token()?);
     let verified = match worker {
         Some(worker) => worker.verify(&inputs.tokens, &token),
         None => inputs.tokens.verify_uncached(&token),
@@ -242,7 +264,20 @@ fn verify(
         return Err(not_permitted());
     }
     let leeway = inputs.tokens.config.rules.leeway;
-    Ok(bearer.claims.expires().map_or(Duration::MAX, |end| end.saturating_add(leeway)))
+    let until = bearer.claims.expires().map_or(Duration::MAX, |end| end.saturating_add(leeway));
+    Ok(Permission {
+        until,
+        inputs: None,
+        owner: signed_owner(credentials, bearer.claims.subject()),
+    })
+}
+
+/// `TENANT/SUBJECT`, or the one of them that exists, safe to print.
+fn signed_owner(credentials: &Credentials, subject: Option<&str>) -> Option<Arc<str>> {
+    let tenant = credentials.tenant.as_deref().and_then(|id| str::from_utf8(id).ok());
+    let parts: Vec<_> = tenant.into_iter().chain(subject).collect();
+    let owner = parts.join("/").replace(is_unsafe_char, " ");
+    (!owner.is_empty()).then(|| format!("{owner:.MAX_OWNER_CHARS$}").into())
 }
 
 /// The token in Piko's own header, or else in the standard one.

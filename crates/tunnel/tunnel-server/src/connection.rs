@@ -78,6 +78,7 @@ impl AgentConnection {
             endpoint: handshake.endpoint.clone(),
             name: handshake.name.clone(),
             weight: handshake.weight,
+            token_owner: handshake.permission.owner.clone().into(),
             client,
             since: Instant::now(),
             streams,

@@ -44,6 +44,11 @@ impl Reauthorizer {
         self.renewed.as_ref().unwrap_or(&handshake.credentials)
     }
 
+    /// Whose token is in force.
+    pub(crate) fn token_owner(&self) -> Option<Arc<str>> {
+        self.permission.owner.clone()
+    }
+
     /// Whether the last token that was accepted has run out.
     pub(crate) fn has_expired(&self) -> bool {
         self.permission.valid_for().is_zero()

@@ -291,6 +291,7 @@ impl AgentSession {
                     "its new token is invalid, so the previous one still applies",
                 );
             }
+            *connection.live.token_owner.lock() = reauthorizer.borrow().token_owner();
             let is_due = reauthorizer.borrow_mut().is_due(&self.open.worker);
             let rejection = if reauthorizer.borrow().has_expired() {
                 Some(Reason::TokenExpired)

@@ -105,7 +105,7 @@ fn agent_table_lists_all_agents_with_details_for_local_ones() {
         assert_eq!(code, 0, "{table}");
         let mut rows: Vec<_> =
             table.lines().map(|row| row.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
-        assert_eq!(rows.remove(0), "AGENT ENDPOINT DRAINED NODES HERE STREAMS AGE FROM NAME");
+        assert_eq!(rows.remove(0), "AGENT ENDPOINT DRAINED NODES HERE STREAMS AGE FROM NAME TOKEN");
         assert_eq!(rows.len(), 2, "{table}");
         rows
     };
@@ -114,10 +114,10 @@ fn agent_table_lists_all_agents_with_details_for_local_ones() {
     let known = agents(&second);
     for endpoint in ["echo", "shop"] {
         let agent = known.iter().find(|agent| agent.endpoint == endpoint).unwrap();
-        assert!(far.contains(&format!("{} {endpoint} no n1 0 0 - - box", agent.id)), "{far:?}");
+        assert!(far.contains(&format!("{} {endpoint} no n1 0 0 - - box -", agent.id)), "{far:?}");
         // The age is between these, and depends on the machine.
         let before = format!("{} {endpoint} no n1 1 0 ", agent.id);
-        let after = format!(" {} box", agent.client.as_ref().unwrap());
+        let after = format!(" {} box -", agent.client.as_ref().unwrap());
         let age = near.iter().find_map(|row| row.strip_prefix(&before)?.strip_suffix(&after));
         assert!(age.is_some_and(|age| age.starts_with(|c: char| c.is_ascii_digit())), "{near:?}");
     }

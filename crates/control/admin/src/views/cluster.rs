@@ -50,6 +50,7 @@ pub(crate) fn agents(registry: &Registry) -> Vec<Agent> {
         let agent = all.entry((&tunnel.endpoint, tunnel.agent)).or_default();
         agent.nodes = directory.iter().map(|directory| directory.own.name.to_string()).collect();
         agent.name = tunnel.name.as_ref().map(ToString::to_string);
+        agent.token_owner = tunnel.token_owner.lock().as_deref().map(str::to_owned);
         agent.tunnels += 1;
         agent.streams += tunnel.streams.load(Relaxed);
         agent.client = Some(tunnel.client.to_string());

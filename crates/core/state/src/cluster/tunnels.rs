@@ -28,6 +28,8 @@ pub struct TunnelLive {
     pub name: Option<TargetName>,
     /// Its weight as a target.
     pub weight: Weight,
+    /// Whose token it has. The lock is held only for a copy.
+    pub token_owner: Mutex<Option<Arc<str>>>,
     /// Where it comes from.
     pub client: ClientAddr,
     /// When it was made.
@@ -257,6 +259,7 @@ mod tests {
                 endpoint: PoolName::new("app").unwrap(),
                 name: None,
                 weight: Weight::ONE,
+                token_owner: Mutex::default(),
                 client: ClientAddr::Unix,
                 since: Instant::now(),
                 streams: AtomicU32::new(0),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use evenkeel_tls::sha256;
-use evenkeel_types::{ListenerName, NameError, PoolName};
+use evenkeel_types::{ListenerName, NameError, PoolName, TargetName};
 
 use super::tls::TLS;
 use super::{LISTENER, ListenerReader};
@@ -98,6 +98,8 @@ section! {
     env: Text = text("the name of an environment variable", 256).privileged();
     /// The file that contains it; surrounding white space is ignored.
     file: Text = text("a file name", MAX_PATH_BYTES).privileged();
+    /// Whose token it is, for `evenkeel status agents`. Without this key, its position in the list.
+    pub name: Option<TargetName> = form("a name such as \"alice\"");
     /// The endpoints that the token is valid for. A trailing `*` matches any suffix. Without this
     /// key, all.
     pub endpoints: Option<Vec<String>> = one_or_list(&ValueKind::CustomSyntax { what: "a name such as \"shop\" or \"acme-*\"" }, MAX_ENTRIES),

@@ -52,6 +52,9 @@ pub(crate) fn agents(agents: &[Agent], table_style: TableStyle) -> String {
         (number("AGE").drop_order(2).kept_when_piped(), |agent| or_dash(agent.age_s.map(age))),
         (text("FROM").drop_order(1).kept_when_piped(), |agent| or_dash(agent.client.as_deref())),
         (text("NAME").drop_order(4).kept_when_piped(), |agent| or_dash(agent.name.as_deref())),
+        (text("TOKEN").drop_order(5).kept_when_piped(), |agent| {
+            or_dash(agent.token_owner.as_deref())
+        }),
     ];
     render(table_style, columns, agents, |agent| if agent.drained { WARNING } else { PLAIN })
 }
