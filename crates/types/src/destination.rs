@@ -21,6 +21,7 @@ pub struct Destination {
     proxy_header: Option<ProxyVersion>,
     original_client: Option<Arc<OriginalClient>>,
     congestion_control: CongestionControl,
+    is_long_lived: bool,
 }
 
 /// A version of the PROXY protocol.
@@ -84,6 +85,7 @@ impl Destination {
             proxy_header,
             original_client,
             congestion_control: CongestionControl::System,
+            is_long_lived: false,
         }
     }
 
@@ -151,6 +153,17 @@ impl Destination {
     /// The congestion control of its TCP connections.
     pub fn congestion_control(&self) -> &CongestionControl {
         &self.congestion_control
+    }
+
+    /// Returns this destination for a connection that may last for hours, such as a WebSocket.
+    #[must_use]
+    pub fn long_lived(&self) -> Self {
+        Self { is_long_lived: true, ..self.clone() }
+    }
+
+    /// Whether it is from [`Destination::long_lived`].
+    pub fn is_long_lived(&self) -> bool {
+        self.is_long_lived
     }
 
     /// The address to dial.

@@ -105,7 +105,7 @@ impl WorkerContext {
                 buffers.clone(),
             ),
             worker,
-            tcp: evenkeel_tcp::TcpProxy::new(buffers.clone(), reach.clone(), sockets.clone()),
+            tcp: evenkeel_tcp::TcpProxy::new(buffers.clone(), reach.long_lived(), sockets.clone()),
             http: evenkeel_http::HttpProxy::new(buffers.clone(), reach),
             tunnel,
             sockets,

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::Arc;
 
 use evenkeel_net::{BufferPool, Stream, rt};
@@ -23,7 +22,7 @@ pub struct ResumeTable(Arc<Mutex<HashMap<(AgentId, u128), ResumableStream>>>);
 
 impl ResumeTable {
     /// Runs a stream on a transport stream until that ends. `serve` gets the stream if it is new.
-    /// Once `stopping` is ready, no further transport stream is awaited.
+    /// Once `given_up` is ready, no further transport stream is awaited.
     pub(crate) async fn attach(
         &self,
         agent: AgentId,
@@ -31,7 +30,7 @@ impl ResumeTable {
         transport: Stream,
         buffers: &BufferPool,
         serve: impl FnOnce(Stream),
-        stopping: impl AsyncFnOnce(),
+        given_up: impl AsyncFnOnce(),
     ) {
         let key = (agent, header.key);
         let attempt = header.attempt;
@@ -57,7 +56,7 @@ impl ResumeTable {
         drop(transport);
         if !is_settled {
             // Boxed: it is rare, and every request has this future.
-            Box::pin(await_transport(&end, attempt, stopping())).await;
+            Box::pin(await_transport(&end, attempt, given_up())).await;
         }
         if end.abandon(attempt) {
             self.lock().remove(&key);
@@ -79,14 +78,13 @@ impl ResumeTable {
     }
 }
 
-/// Keeps a stream whose transport stream was lost. If the agent stops meanwhile, the stream fails
-/// at once.
-async fn await_transport(end: &ResumableStream, attempt: u32, stopping: impl Future<Output = ()>) {
-    let mut remembered = pin!(rt::sleep(RETENTION_TIMEOUT));
-    if let rt::Either::Right(()) = rt::either(&mut remembered, stopping).await {
-        end.abandon(attempt);
-        remembered.await;
-    }
+/// Keeps a stream whose transport stream was lost until `given_up` is ready. Its key is remembered
+/// for at least [`RETENTION_TIMEOUT`].
+async fn await_transport(end: &ResumableStream, attempt: u32, given_up: impl Future<Output = ()>) {
+    let lost_at = rt::Instant::now();
+    given_up.await;
+    end.abandon(attempt);
+    rt::sleep(RETENTION_TIMEOUT.saturating_sub(lost_at.elapsed())).await;
 }
 
 /// A node closes a transport stream cleanly only if it is done with the stream.

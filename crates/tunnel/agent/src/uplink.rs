@@ -10,7 +10,7 @@ use evenkeel_mux::GoAwayCode;
 use evenkeel_net::rt::{self, Either, mpsc};
 use evenkeel_net::stream::preamble::{receive, receive_line, send};
 use evenkeel_net::{BufferPool, Stream};
-use evenkeel_tunnel_io::resumable::{STREAM_TAG, StreamHeader};
+use evenkeel_tunnel_io::resumable::{OUTAGE_TIMEOUT, RETENTION_TIMEOUT, STREAM_TAG, StreamHeader};
 use evenkeel_tunnel_io::{Liveness, Tunnel};
 use evenkeel_tunnel_transport::{Command, EndpointUrl};
 use evenkeel_types::{AgentId, NodeName, Reason, TargetAddr};
@@ -31,6 +31,12 @@ const MIN_TUNNEL_LIFETIME: Duration = Duration::from_secs(1);
 /// replacement has opened. The new token may be rejected, and other nodes need a moment to learn of
 /// the replacement.
 const TOKEN_CHANGE_OVERLAP: Duration = Duration::from_secs(2);
+/// How long a stream of a single balancer is kept after its tunnel has gone silent. The balancer
+/// gives up first.
+const OUTAGE_RETENTION: Duration = OUTAGE_TIMEOUT.saturating_add(RESET_RETENTION);
+/// The same after a reset, which mostly means that the balancer has ended. If a NAT has sent it, the
+/// balancer notices the silence within this time.
+const RESET_RETENTION: Duration = Duration::from_secs(15);
 
 /// What an [`TunnelSupervisor`] needs of the worker that it runs on.
 pub trait AgentRuntime: 'static {
@@ -256,6 +262,9 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
         let outdated = Rc::clone(&retire);
         self.route.follow(registered.connection());
         let is_clustered = registered.is_clustered();
+        if !is_clustered {
+            self.accept_resumable(&tunnel, &liveness);
+        }
         self.runtime.track(async move {
             let accept = |stream| match is_clustered {
                 true => drop(rt::spawn_local(
@@ -308,6 +317,29 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
         reason
     }
 
+    /// Serves the resumable streams of a single balancer.
+    fn accept_resumable(self: &Rc<Self>, tunnel: &Tunnel, liveness: &Liveness) {
+        let supervisor = Rc::clone(self);
+        let liveness = liveness.clone();
+        tunnel.accept_resumable(move |stream| {
+            rt::spawn_local(Rc::clone(&supervisor).attach(stream, liveness.clone()));
+        });
+    }
+
+    async fn attach(self: Rc<Self>, stream: Stream, liveness: Liveness) -> Option<()> {
+        let buffers = self.runtime.buffers();
+        let [STREAM_TAG] = receive(&stream, &mut buffers.buffer()).await? else { return None };
+        let header = StreamHeader::read(receive(&stream, &mut buffers.buffer()).await?);
+
+        let serve = |client| self.runtime.serve(client);
+        let given_up = async || {
+            let timeout = if liveness.is_overdue() { OUTAGE_RETENTION } else { RESET_RETENTION };
+            rt::timeout(timeout, self.runtime.stopping()).await;
+        };
+        self.resume_table.attach(self.connector.id, header, stream, buffers, serve, given_up).await;
+        Some(())
+    }
+
     /// Dispatches a stream from a cluster node by its first byte.
     async fn accept(
         self: Rc<Self>,
@@ -320,8 +352,8 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
             let header = StreamHeader::read(receive(&stream, &mut buffers.buffer()).await?);
             let serve = |client| self.runtime.serve(client);
             self.resume_table
-                .attach(self.connector.id, header, stream, buffers, serve, || {
-                    self.runtime.stopping()
+                .attach(self.connector.id, header, stream, buffers, serve, async || {
+                    rt::timeout(RETENTION_TIMEOUT, self.runtime.stopping()).await;
                 })
                 .await;
         } else if kind == Command::STREAM_TAG {

@@ -25,6 +25,8 @@ pub(crate) const ACK: u16 = 2;
 pub(crate) const FIN: u16 = 4;
 /// Ends the stream at once, in both directions.
 pub(crate) const RST: u16 = 8;
+/// With [`SYN`]: the stream carries a resumable stream. Only for peers that have offered this.
+pub(crate) const RESUMABLE: u16 = 0x100;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Frame {

@@ -186,6 +186,18 @@ impl Mux {
         Ok(StreamId(id))
     }
 
+    /// Tells the peer that a stream which was just opened carries a resumable stream.
+    pub fn mark_resumable(&mut self, id: StreamId) {
+        if let Some(stream) = self.streams.get_mut(&id.0) {
+            stream.is_resumable = true;
+        }
+    }
+
+    /// Whether the side that has opened a stream has [marked](Self::mark_resumable) it.
+    pub fn is_resumable(&self, id: StreamId) -> bool {
+        self.streams.get(&id.0).is_some_and(|stream| stream.is_resumable)
+    }
+
     /// The next stream that the peer has opened. Call it after each [`feed`](Self::feed). A stream
     /// is acknowledged on its first read or write; until then, a reset shows the peer that it may
     /// safely retry elsewhere.

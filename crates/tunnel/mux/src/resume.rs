@@ -180,6 +180,11 @@ impl ResumeState {
         self.peer_closed.get_or_insert(CloseKind::Reset);
     }
 
+    /// Gives up a stream of which the peer has seen nothing, so that it [is unread](Self::is_unread).
+    pub fn reject(&mut self) {
+        self.peer_closed.get_or_insert(CloseKind::Untouched);
+    }
+
     /// Continues on a new transport stream. No more bytes from the old one may be fed.
     pub fn attach(&mut self) {
         self.transport = TransportState::default();

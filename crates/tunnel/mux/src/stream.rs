@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use evenkeel_types::Reason;
 
-use crate::frame::{ACK, FIN, Frame, FrameType, SYN};
+use crate::frame::{ACK, FIN, Frame, FrameType, RESUMABLE, SYN};
 use crate::limits::MuxLimits;
 use crate::receive_window::{ReceiveWindow, WindowContext};
 use crate::scheduler::Share;
@@ -51,6 +51,8 @@ pub(crate) struct StreamState {
     /// How much more may be written.
     pub(crate) send_window: u32,
     pub(crate) open_state: OpenState,
+    /// See [`RESUMABLE`].
+    pub(crate) is_resumable: bool,
     pub(crate) send_state: HalfState,
     pub(crate) recv_state: HalfState,
     /// The user has released the stream; it only has to send its remaining data.
@@ -79,6 +81,7 @@ impl StreamState {
             open_state,
             send_state: HalfState::None,
             recv_state: HalfState::None,
+            is_resumable: false,
             is_released: false,
             resets_after_data: false,
             is_scheduled: false,
@@ -194,6 +197,7 @@ impl StreamState {
     /// Writes the header of its next frame, and returns the payload of at most `max` bytes.
     pub(crate) fn begin_frame(&mut self, id: u32, max: usize, out: &mut Vec<u8>) -> Payload {
         let opens = match self.open_state {
+            OpenState::Unsent if self.is_resumable => SYN | RESUMABLE,
             OpenState::Unsent => SYN,
             OpenState::Accepted => ACK,
             OpenState::Sent | OpenState::Arrived | OpenState::Untouched | OpenState::Done => 0,

@@ -38,6 +38,10 @@ struct TunnelInner {
     wakers: RefCell<IdMap<u32, [Option<Waker>; 3]>>,
     /// Sinks that receive a stream's bytes as they arrive.
     sinks: RefCell<IdMap<u32, Weak<dyn ByteSink>>>,
+    /// Our streams from [`Tunnel::open_resumable`] that have not been detached.
+    resumable: RefCell<IdMap<u32, ()>>,
+    /// See [`Tunnel::accept_resumable`].
+    accept_resumable: RefCell<Option<AcceptFn>>,
     /// The task that drives the connection.
     driver: RefCell<Option<Waker>>,
     started_at: Instant,
@@ -46,6 +50,8 @@ struct TunnelInner {
     /// Notified when the peer wants no new streams.
     go_away_received: Notify,
 }
+
+type AcceptFn = Box<dyn Fn(Stream)>;
 
 const READER: usize = 0;
 const WRITER: usize = 1;
@@ -58,6 +64,8 @@ impl Tunnel {
             mux: RefCell::new(Mux::new(role, limits, Duration::ZERO).with_budget(&WINDOW_BUDGET)),
             wakers: RefCell::default(),
             sinks: RefCell::default(),
+            resumable: RefCell::default(),
+            accept_resumable: RefCell::default(),
             driver: RefCell::default(),
             started_at: Instant::now(),
             opens_after_go_away: Cell::new(false),
@@ -70,11 +78,37 @@ impl Tunnel {
     /// # Errors
     /// If the tunnel accepts no more streams.
     pub fn open(&self) -> Result<Stream, Reason> {
-        let mut mux = self.0.mux.borrow_mut();
-        let id =
-            if self.0.opens_after_go_away.get() { mux.open_after_go_away() } else { mux.open() }?;
-        drop(mux);
-        Ok(self.0.stream(id))
+        Ok(self.0.stream(self.0.open()?, false))
+    }
+
+    /// Opens the transport stream of a resumable stream, in a tunnel that also has plain streams.
+    ///
+    /// # Errors
+    /// If the tunnel accepts no more streams.
+    pub fn open_resumable(&self) -> Result<Stream, Reason> {
+        let id = self.0.open()?;
+        self.0.mux.borrow_mut().mark_resumable(id);
+        self.0.resumable.borrow_mut().insert(id.0, ());
+        Ok(self.0.stream(id, true))
+    }
+
+    /// Whether such a stream is open.
+    pub fn has_resumable(&self) -> bool {
+        !self.0.resumable.borrow().is_empty()
+    }
+
+    /// Fails the reads of those streams, so that they resume elsewhere. Plain streams stay, since
+    /// their only chance is that the tunnel recovers.
+    pub fn detach_resumable(&self) {
+        let mut wakers = self.0.wakers.borrow_mut();
+        for id in self.0.resumable.take().into_keys() {
+            wakers.remove(&id).into_iter().flatten().flatten().for_each(Waker::wake);
+        }
+    }
+
+    /// Sets the receiver of the streams that the peer opens with [`Tunnel::open_resumable`].
+    pub fn accept_resumable(&self, accept: impl Fn(Stream) + 'static) {
+        *self.0.accept_resumable.borrow_mut() = Some(Box::new(accept));
     }
 
     /// Allows opening streams after the peer's GoAway: the peer accepts them until we send ours.
@@ -199,10 +233,16 @@ impl Tunnel {
 }
 
 impl TunnelInner {
-    fn stream(self: &Rc<Self>, id: StreamId) -> Stream {
+    fn open(&self) -> Result<StreamId, Reason> {
+        let mut mux = self.mux.borrow_mut();
+        if self.opens_after_go_away.get() { mux.open_after_go_away() } else { mux.open() }
+    }
+
+    fn stream(self: &Rc<Self>, id: StreamId, is_detachable: bool) -> Stream {
         Stream::from_virtual(Box::new(TunnelStream {
             tunnel: Rc::clone(self),
             id,
+            is_detachable,
             resets: Cell::new(false),
         }))
     }
@@ -255,7 +295,11 @@ impl TunnelInner {
         }
         loop {
             let Some(id) = self.mux.borrow_mut().accept() else { break };
-            accept(self.stream(id));
+            let stream = self.stream(id, false);
+            match &*self.accept_resumable.borrow() {
+                Some(accept) if self.mux.borrow().is_resumable(id) => accept(stream),
+                _ => accept(stream),
+            }
         }
     }
 
@@ -307,10 +351,16 @@ impl Drop for FailOnDrop {
 struct TunnelStream {
     tunnel: Rc<TunnelInner>,
     id: StreamId,
+    is_detachable: bool,
     resets: Cell<bool>,
 }
 
 impl TunnelStream {
+    /// See [`Tunnel::detach_resumable`].
+    fn is_detached(&self) -> bool {
+        self.is_detachable && !self.tunnel.resumable.borrow().contains_key(&self.id.0)
+    }
+
     /// Wakes the driver if there is output to send.
     fn wake_driver_for_output(&self) {
         if self.tunnel.mux.borrow().has_output() {
@@ -321,6 +371,10 @@ impl TunnelStream {
 
 impl VirtualStream for TunnelStream {
     fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+        if self.is_detached() {
+            return Poll::Ready(Err(ErrorKind::ConnectionReset.into()));
+        }
+
         let mut mux = self.tunnel.mux.borrow_mut();
         mux.set_time(self.tunnel.started_at.elapsed());
         let read = mux.read(self.id, space);
@@ -380,7 +434,7 @@ impl VirtualStream for TunnelStream {
     }
 
     fn poll_broken(&self, cx: &mut Context<'_>) -> Poll<()> {
-        let is_broken = self.tunnel.mux.borrow().is_broken(self.id);
+        let is_broken = self.is_detached() || self.tunnel.mux.borrow().is_broken(self.id);
         if is_broken { Poll::Ready(()) } else { self.tunnel.wait(self.id, WATCHER, cx) }
     }
 
@@ -397,7 +451,7 @@ impl VirtualStream for TunnelStream {
     }
 
     fn is_rejected(&self) -> bool {
-        self.tunnel.mux.borrow().is_unread(self.id)
+        !self.is_detached() && self.tunnel.mux.borrow().is_unread(self.id)
     }
 
     fn delivered(&self) -> Option<u64> {
@@ -416,6 +470,9 @@ impl Drop for TunnelStream {
         drop(mux);
         self.tunnel.wakers.borrow_mut().remove(&self.id.0);
         self.tunnel.sinks.borrow_mut().remove(&self.id.0);
+        if self.is_detachable {
+            self.tunnel.resumable.borrow_mut().remove(&self.id.0);
+        }
         self.wake_driver_for_output();
     }
 }

@@ -28,6 +28,10 @@ pub const OFFER_TIMEOUT: Duration = Duration::from_secs(20);
 /// so that it never serves a stream twice.
 pub const RETENTION_TIMEOUT: Duration = Duration::from_secs(40);
 
+/// How long a single balancer keeps a stream whose tunnel has gone silent: for an outage of a
+/// minute, and the agent's next attempt to connect.
+pub const OUTAGE_TIMEOUT: Duration = Duration::from_secs(90);
+
 /// The header that follows [`STREAM_TAG`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StreamHeader {
@@ -151,6 +155,13 @@ impl ResumableStream {
             state.wake(READER..=WATCHER);
         }
         is_last
+    }
+
+    /// Ends a stream whose first transport stream was rejected, so that its user may retry elsewhere.
+    pub fn reject(&self) {
+        let mut state = self.lock();
+        state.resume.reject();
+        state.wake(READER..=WATCHER);
     }
 
     /// Moves frames between the stream and a transport stream, sending `header` first.

@@ -22,6 +22,7 @@ use evenkeel_types::{AgentId, ClientAddr, Reason};
 use crate::admission::EventDetail;
 use crate::handshake::AcceptedHandshake;
 use crate::local_agents::{ConnectionGuard, CrossWorkerStreams, LocalAgents, LocalTunnel};
+use crate::outage::resumable_id;
 use crate::registration::Registration;
 use crate::token_renewal::MAX_RENEWAL_STREAMS;
 
@@ -44,7 +45,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Requests reach a tunnel for as long as these guards exist.
 pub(crate) struct RegistrationGuards {
-    connected: ConnectionGuard,
+    connected: Vec<ConnectionGuard>,
     registration: Registration,
 }
 
@@ -54,6 +55,7 @@ pub(crate) struct AgentConnection {
     pub(crate) liveness: Liveness,
     pub(crate) cross_worker: CrossWorkerStreams,
     pub(crate) live: Arc<TunnelLive>,
+    resumes: bool,
 }
 
 impl AgentConnection {
@@ -94,6 +96,7 @@ impl AgentConnection {
                 liveness: Liveness::default(),
                 cross_worker: CrossWorkerStreams::default(),
                 live,
+                resumes: handshake.resumes,
             },
             received,
         )
@@ -101,15 +104,24 @@ impl AgentConnection {
 
     /// Makes the tunnel available for requests; `None` if the control plane is too busy.
     pub(crate) async fn register(&self) -> Option<RegistrationGuards> {
+        let mut connected = vec![self.connect(self.live.agent, false)];
+        if self.resumes {
+            connected.push(self.connect(resumable_id(self.live.agent), true));
+        }
+
+        let registration = self.local_agents.agent_registry().register(&self.live).await?;
+        Some(RegistrationGuards { connected, registration })
+    }
+
+    fn connect(&self, agent: AgentId, is_for_resumable: bool) -> ConnectionGuard {
         let tunnel = LocalTunnel {
             id: self.local_agents.next_id(),
             tunnel: self.tunnel.clone(),
             liveness: self.liveness.clone(),
             cross_worker: self.cross_worker.clone(),
+            is_for_resumable,
         };
-        let connected = self.local_agents.connect(self.live.agent, tunnel, self.live.client.ip());
-        let registration = self.local_agents.agent_registry().register(&self.live).await?;
-        Some(RegistrationGuards { connected, registration })
+        self.local_agents.connect(agent, tunnel, self.live.client.ip())
     }
 
     /// Serves until `ending` is ready, a command retires the tunnel or the agent sends GoAway, and

@@ -1,5 +1,6 @@
 //! Connects to targets, whether they are agents or not.
 
+use std::hash::{BuildHasher, RandomState};
 use std::io::IoSlice;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Waker};
@@ -15,6 +16,7 @@ use evenkeel_tunnel_io::{Liveness, retry_until};
 use evenkeel_types::{AgentId, Destination, DialAddr, Reason};
 
 use crate::local_agents::{LocalAgents, recently, relay_to_agent};
+use crate::outage::resumable_id;
 use crate::path_finder::{POOL_UPDATE_DELAY, PathFinder, PathSearch};
 
 /// How long a new stream waits for an agent that has lost its node to appear at another one, unless
@@ -37,13 +39,18 @@ pub struct TunnelDialer {
     /// Set when dialling for the control plane. A stopping worker does not wait for such streams:
     /// probes continue meanwhile, so there might never be a moment without one.
     is_control_plane: bool,
+    /// All its streams count as [long-lived](Destination::long_lived).
+    is_long_lived: bool,
+    /// Takes the place of the node's ID in the keys of streams. An agent may still know the streams of
+    /// our previous process.
+    key_prefix: u64,
 }
 
 impl Dial for TunnelDialer {
     fn dial<'d>(&'d self, to: &'d Destination) -> DialFuture<'d> {
         match to.addr() {
             DialAddr::Agent(agent) => Box::pin(async {
-                self.open(*agent, to.timeout())
+                self.open(self.id_for(*agent, to), to.timeout())
                     .await
                     .and_then(|stream| send_proxy_header(stream, to))
                     .map_err(DialError::from)
@@ -54,7 +61,7 @@ impl Dial for TunnelDialer {
 
     fn dial_early<'d>(&'d self, to: &'d Destination) -> DialFuture<'d> {
         let stream = match to.addr() {
-            DialAddr::Agent(agent) => self.open_early(*agent, to.timeout()),
+            DialAddr::Agent(agent) => self.open_early(self.id_for(*agent, to), to.timeout()),
             DialAddr::Addresses(_) | DialAddr::Unix(_) => None,
         };
         match stream {
@@ -66,7 +73,34 @@ impl Dial for TunnelDialer {
 
 impl TunnelDialer {
     pub(crate) fn new(local_agents: LocalAgents) -> Self {
-        Self { paths: PathFinder::new(local_agents.clone()), local_agents, is_control_plane: false }
+        Self {
+            paths: PathFinder::new(local_agents.clone()),
+            local_agents,
+            is_control_plane: false,
+            is_long_lived: false,
+            key_prefix: RandomState::new().hash_one(()),
+        }
+    }
+
+    /// A dialer for connections that may last for hours, and so should outlive their tunnel.
+    #[must_use]
+    pub fn long_lived(&self) -> Self {
+        Self { is_long_lived: true, ..self.clone() }
+    }
+
+    /// The ID that selects the format of a new stream; see [`crate::outage`].
+    fn id_for(&self, agent: AgentId, to: &Destination) -> AgentId {
+        let resumable = resumable_id(agent);
+        let is_wanted = (self.is_long_lived || to.is_long_lived()) && !agent.is_movable();
+        if is_wanted && self.local_agents.is_overdue(resumable).is_some() {
+            resumable
+        } else {
+            agent
+        }
+    }
+
+    fn is_clustered(&self) -> bool {
+        self.local_agents.directory().is_some()
     }
 
     /// Dials for the control plane over the same paths as for clients, and relays until the
@@ -148,10 +182,12 @@ impl TunnelDialer {
         // A client moves on to another agent if a tunnel is full, but a probe would count that as a
         // failure.
         let checks_room = self.is_control_plane;
+        let reconnect_timeout =
+            if self.is_clustered() { RECONNECT_TIMEOUT } else { Duration::ZERO };
         PathSearch {
             agent,
             timeout,
-            reconnect_timeout: timeout.min(RECONNECT_TIMEOUT),
+            reconnect_timeout: timeout.min(reconnect_timeout),
             checks_room,
         }
     }
@@ -186,7 +222,12 @@ impl TunnelDialer {
             let search = PathSearch { reconnect_timeout: timeout, ..self.search(agent, timeout) };
             self.paths.find(search).await.ok()
         };
-        retry_until(due, search).await
+        loop {
+            if let Some(transport) = retry_until(due, search).await {
+                return Some(transport);
+            }
+            *due = self.local_agents.outages().deadline(agent)?;
+        }
     }
 
     /// Runs a resumable stream until it ends. Once the client is gone, the agent cannot delay that
@@ -204,7 +245,7 @@ impl TunnelDialer {
     async fn run_resumable(&self, agent: AgentId, end: &ResumableStream, mut transport: Stream) {
         let local_agents = &self.local_agents;
         let started_at = rt::Instant::now();
-        let node = local_agents.directory().map_or(0, |directory| directory.own.id.0);
+        let node = local_agents.directory().map_or(self.key_prefix, |directory| directory.own.id.0);
         let key = u128::from(node) << 64
             | u128::from(local_agents.worker().0) << 48
             | u128::from(local_agents.next_id());
@@ -232,10 +273,19 @@ impl TunnelDialer {
                 DetachReason::Lost => {}
                 DetachReason::Done | DetachReason::Replaced => return,
                 DetachReason::Violated(reason) => {
-                    return local_agents.registry().tunnels().expel(agent, reason);
+                    let target = AgentId::new(agent.0, self.is_clustered());
+                    return local_agents.registry().tunnels().expel(target, reason);
                 }
             }
             let has_response = transport.received() > before;
+            if header.attempt == 0
+                && !has_response
+                && transport.is_rejected()
+                && !self.is_clustered()
+            {
+                // The tunnel is full or has just ended, so another agent should get the client.
+                return end.reject();
+            }
             drop(transport);
             if has_response || attached.elapsed() > RECONNECT_TIMEOUT {
                 due = rt::Instant::now() + RESUME_TIMEOUT;

@@ -16,7 +16,7 @@ use evenkeel_tunnel_transport::websocket;
 use evenkeel_tunnel_transport::{
     AGENT_HEADER, AGENT_PATH, CLUSTER_FEATURE, EndpointUrl, FEATURES_HEADER, FORWARD_PATH,
     HALF_CLOSE_FEATURE, HANDSHAKE_LIMITS, NAME_HEADER, NODE_HEADER, RAW_UPGRADE_PROTOCOL,
-    RENEW_FEATURE, WEIGHT_HEADER, has_feature,
+    RENEW_FEATURE, RESUME_FEATURE, WEIGHT_HEADER, has_feature,
 };
 use evenkeel_types::{AgentId, NodeName, PoolName, Reason, TargetName, Weight};
 
@@ -44,6 +44,8 @@ pub(crate) struct AcceptedHandshake {
     node: Option<NodeName>,
     /// The agent may send new tokens later.
     pub(crate) renews: bool,
+    /// Outside a cluster: long-lived streams to the agent are resumable.
+    pub(crate) resumes: bool,
     /// The client half-closes with a message.
     half_closes: bool,
     /// Where clients reach the endpoint.
@@ -154,7 +156,6 @@ fn check_request(
     local_agents: &LocalAgents,
 ) -> Result<AcceptedHandshake, Rejection> {
     let bad = |message: &str| Rejection::new(Reason::BadInput, message);
-    let no_route = |message: &str| Rejection::new(Reason::NoRoute, message);
     let service =
         open.view.config.tunnel().ok_or_else(|| no_route("this port has another protocol now"))?;
     let path = request
@@ -210,6 +211,7 @@ fn check_request(
         .ok_or_else(|| bad("the weight must be 1 to 1000"))?;
     let claimed = request.fields.find(AGENT_HEADER).filter(|_| is_agent);
     let features = claimed.and(request.fields.find(FEATURES_HEADER));
+    let resumes = service.resumes && node.is_none() && has_feature(features, RESUME_FEATURE);
     let node = node.filter(|_| has_feature(features, CLUSTER_FEATURE));
     let renews = has_feature(features, RENEW_FEATURE.as_bytes());
     let agent = claimed.map(|claimed| derive_agent_id(claimed, &endpoint, node.is_some()));
@@ -226,11 +228,16 @@ fn check_request(
         weight,
         node,
         renews,
+        resumes,
         half_closes: !is_agent && accept.is_some() && offers_half_close(request),
         credentials,
         permission,
         accept,
     })
+}
+
+fn no_route(message: &str) -> Rejection {
+    Rejection::new(Reason::NoRoute, message)
 }
 
 fn offers_half_close(request: &RequestHead<'_>) -> bool {

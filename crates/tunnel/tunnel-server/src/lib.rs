@@ -25,6 +25,7 @@ mod handshake;
 mod link;
 mod local_agents;
 mod old_agents;
+mod outage;
 mod path_finder;
 mod reauthorize;
 mod registration;
@@ -32,7 +33,6 @@ mod rejection;
 mod rejection_log;
 mod serve;
 mod server;
-mod stall_detector;
 mod token_renewal;
 mod worker_router;
 

@@ -18,6 +18,7 @@ use evenkeel_tunnel_io::{Liveness, Tunnel};
 use evenkeel_types::{AgentId, Reason, WorkerId};
 
 use crate::admission::TunnelAdmission;
+use crate::outage::Outages;
 use crate::registration::AgentRegistry;
 use crate::rejection_log::RejectionLimiter;
 use crate::worker_router::{RouteGuard, TunnelRoute, WorkerRouter};
@@ -43,6 +44,9 @@ pub(crate) struct LocalTunnel {
     pub(crate) tunnel: Tunnel,
     pub(crate) liveness: Liveness,
     pub(crate) cross_worker: CrossWorkerStreams,
+    /// This is the tunnel's second entry, for the [resumable streams](crate::outage) of a single
+    /// balancer.
+    pub(crate) is_for_resumable: bool,
 }
 
 #[derive(Debug)]
@@ -179,6 +183,10 @@ impl LocalAgents {
         &self.0.router.admission
     }
 
+    pub(crate) fn outages(&self) -> &Outages {
+        &self.0.router.outages
+    }
+
     /// Limits token verification, since thousands of agents may connect at once.
     pub(crate) fn signature_limiter(&self) -> &WorkLimiter {
         &self.0.signature_limiter
@@ -283,7 +291,12 @@ impl LocalAgents {
         for _ in 0..tunnels.len() {
             tunnels.rotate_left(1);
             let Some(next) = tunnels.last().filter(|next| is_suitable(next)) else { continue };
-            match next.tunnel.open() {
+            let opened = if next.is_for_resumable {
+                next.tunnel.open_resumable()
+            } else {
+                next.tunnel.open()
+            };
+            match opened {
                 Ok(stream) => return Ok((stream, count(&next.cross_worker))),
                 Err(reason) => last_error = reason,
             }
@@ -298,7 +311,9 @@ impl LocalAgents {
         tunnel: LocalTunnel,
         client: Option<IpAddr>,
     ) -> ConnectionGuard {
-        self.close_replaced(agent, client);
+        if !tunnel.is_for_resumable {
+            self.close_replaced(agent, client);
+        }
         let number = tunnel.id;
         let liveness = tunnel.liveness.clone();
         let route = TunnelRoute { worker: self.0.worker, id: number, client, liveness };

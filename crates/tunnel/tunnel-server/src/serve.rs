@@ -9,6 +9,8 @@
 //! We always reset such a connection instead of closing it: Piko 0.9 agents would exit instead of
 //! reconnecting.
 
+mod stall_detector;
+
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -23,6 +25,7 @@ use evenkeel_tunnel_io::upgraded_stream;
 use evenkeel_types::{AgentId, ListenerName, PoolName, Reason};
 use tracing::debug;
 
+use self::stall_detector::StallDetector;
 use crate::admission::TunnelPermit;
 use crate::connection::AgentConnection;
 use crate::handshake::{AcceptedHandshake, read_handshake};
@@ -31,7 +34,6 @@ use crate::old_agents::OldAgentListing;
 use crate::reauthorize::Reauthorizer;
 use crate::rejection::Rejection;
 use crate::rejection_log::describe_agent;
-use crate::stall_detector::StallDetector;
 use crate::token_renewal::TokenRenewals;
 
 /// From the connection to the end of the handshake.
@@ -284,6 +286,11 @@ impl AgentSession {
             }
             if revoked.is_some() {
                 continue;
+            }
+            // The streams of a tunnel that drains may have no other tunnel to go to.
+            if !drain.is_draining() && !connection.live.is_leaving.load(Relaxed) {
+                let AgentConnection { live, tunnel, liveness, .. } = connection;
+                local_agents.outages().check(live.agent, tunnel, liveness);
             }
             if let Some(reason) = reauthorizer.borrow_mut().rejected_renewal.take() {
                 log_rejection(

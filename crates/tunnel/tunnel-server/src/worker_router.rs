@@ -12,6 +12,7 @@ use evenkeel_types::{AgentId, Reason, WorkerId};
 use parking_lot::Mutex;
 
 use crate::admission::TunnelAdmission;
+use crate::outage::Outages;
 
 /// How many handoffs may be queued for a worker. They wait only until it is next scheduled.
 const MAX_PENDING_HANDOFFS: usize = 4096;
@@ -52,6 +53,7 @@ pub struct WorkerRouter {
     /// Round-robin counter for links and dial requests.
     next_worker: Arc<AtomicUsize>,
     pub(crate) admission: TunnelAdmission,
+    pub(crate) outages: Outages,
 }
 
 impl WorkerRouter {
@@ -66,6 +68,7 @@ impl WorkerRouter {
                 agents: Arc::default(),
                 next_worker: Arc::default(),
                 admission: TunnelAdmission::default(),
+                outages: Outages::default(),
             },
             handoffs,
         )

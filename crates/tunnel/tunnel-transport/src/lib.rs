@@ -46,6 +46,8 @@ pub const RENEW_FEATURE: &str = "renew";
 /// The feature with which both ends of a forwarded WebSocket half-close by sending an empty message.
 /// Proxies such as nginx close both directions when they see a TCP FIN.
 pub const HALF_CLOSE_FEATURE: &[u8] = b"half-close";
+/// The feature with which an agent accepts resumable streams beside plain ones, outside a cluster.
+pub const RESUME_FEATURE: &[u8] = b"resume";
 /// A handshake has a few lines and a token.
 pub const HANDSHAKE_LIMITS: HeadLimits =
     HeadLimits { head_bytes: 16 * 1024, headers: 64, target_bytes: 1024 };

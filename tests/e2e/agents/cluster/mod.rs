@@ -9,6 +9,7 @@ mod migration;
 mod migration_crashes;
 mod names;
 mod network_loss;
+mod outages;
 mod partitions;
 mod piko;
 mod rebalancing;

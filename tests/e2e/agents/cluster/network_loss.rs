@@ -34,7 +34,7 @@ enum Reach {
 const TRAFFIC: [(&str, &str, &str); 3] =
     [("get", "http", "GET"), ("post", "http", "POST"), ("raw", "tcp", "POST")];
 
-fn drop_port(port: u16) {
+pub(super) fn drop_port(port: u16) {
     nft(&format!("add rule ip cuts out tcp dport {port} meta mark set 1"));
     nft(&format!("add rule ip cuts out tcp sport {port} meta mark set 1"));
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use evenkeel_types::Reason;
 
-use crate::frame::{ACK, FIN, Frame, FrameType, RST, SYN};
+use crate::frame::{ACK, FIN, Frame, FrameType, RESUMABLE, RST, SYN};
 use crate::limits::MuxLimits;
 use crate::receive_window::WindowContext;
 use crate::stream::{HalfState, OpenState, StreamState};
@@ -99,6 +99,7 @@ impl Mux {
         if stream.open_state == OpenState::Unsent {
             return Err(Reason::BadStream);
         }
+        stream.is_resumable |= frame.has(SYN) && frame.has(RESUMABLE);
         // Any frame from the peer acknowledges the stream, except a reset without ACK.
         if stream.open_state == OpenState::Sent && (frame.has(ACK) || !frame.has(RST)) {
             stream.open_state = OpenState::Done;

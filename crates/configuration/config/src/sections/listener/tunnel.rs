@@ -60,6 +60,10 @@ section! {
     /// would be valid for all.
     /// Why this default: Piko accepts such tokens, too.
     pub require_endpoints as requires_endpoints: bool = flag(false);
+    /// Let TCP connections and WebSockets [continue in another tunnel](../reference/agents.md#outages)
+    /// if theirs is lost. A change applies to new tunnels. A cluster always resumes streams.
+    /// Why this default: Otherwise a new address or a short outage resets every shell.
+    pub resume as resumes: bool = flag(true);
     /// The most tunnels of agents from one IP address; further ones get 429. Without this key there
     /// is no limit, since all agents behind a NAT or another balancer have the same. Clients of
     /// `forward` count only towards the listener's limits.
@@ -499,6 +503,7 @@ mod tests {
             via: None,
             accepts_agents: true,
             forwards: false,
+            resumes: true,
             requires_endpoints: false,
             max_per_address: None,
             tenants: Vec::new(),

@@ -2,7 +2,7 @@
 
 use evenkeel_net::{DialError, Stream, dial_with_tls};
 use evenkeel_state::{ErrorDetail, Lease};
-use evenkeel_types::{Destination, Reason};
+use evenkeel_types::{Destination, DialAddr, Reason};
 
 use super::{ConnectOptions, Connector};
 use crate::upstream::connection::Upstream;
@@ -13,7 +13,7 @@ pub(super) fn try_get(connector: &Connector<'_>) -> Option<Upstream> {
     let ConnectOptions { fresh, reuse_check, .. } = options;
 
     match client {
-        _ if fresh => None,
+        _ if fresh || is_long_lived_stream(connector) => None,
         Some(client) => shared.per_client.take(client, lease, connector.checks_socket()),
         None => shared
             .idle
@@ -25,6 +25,9 @@ pub(super) fn try_get(connector: &Connector<'_>) -> Option<Upstream> {
 pub(super) async fn open(connector: &Connector<'_>, to: &Destination) -> Result<Upstream, Reason> {
     let Connector { shared, lease, .. } = *connector;
     let tls = lease.tls_connector();
+
+    let long_lived = is_long_lived_stream(connector).then(|| Box::new(to.long_lived()));
+    let to = long_lived.as_deref().unwrap_or(to);
 
     let dialled = if tls.is_none() && may_send_early(connector) {
         shared.dial.dial_early(to).await
@@ -53,6 +56,12 @@ pub(super) fn record_dial(
             Err(reason)
         }
     }
+}
+
+/// An upgraded or pinned connection to an agent needs a new stream, which can outlive its tunnel.
+#[inline]
+fn is_long_lived_stream(connector: &Connector<'_>) -> bool {
+    connector.options.http1 && matches!(connector.lease.destination().addr(), DialAddr::Agent(_))
 }
 
 /// A request may be sent before its connection is confirmed only if it would be repeated.

@@ -1,0 +1,97 @@
+//! Connections through a single balancer that outlive their tunnel.
+
+use std::io::Read;
+use std::thread;
+use std::time::Duration;
+
+use evenkeel_testkit::{
+    Client, Config, Evenkeel, Link, LinkPlan, Netns, Origin, WAIT_TIMEOUT, need, skip, wait_until,
+};
+
+use super::helpers::LONG_TIMEOUT;
+use super::network_loss::drop_port;
+use super::partitions::{heal, prepare_firewall};
+use crate::agents::helpers::{agent, agent_count, listener};
+use crate::support::start;
+
+/// A TCP connection and an upgraded one, through an agent behind `line`.
+struct OpenConnections {
+    tcp: Client,
+    upgraded: Client,
+    agent: Evenkeel,
+    line: Link,
+    _balancer: Evenkeel,
+    origin: Origin,
+}
+
+impl OpenConnections {
+    fn start(keys: &str) -> Self {
+        let origin = Origin::start("a");
+        let config = Config::http().workers(2).pool("discover.agents = 'shop'");
+        let balancer = start(config.add_listener("raw", "tcp", "app", "").append(listener(keys)));
+        let line = Link::start(balancer.listener_addr("agents"), LinkPlan::default());
+        let agent = start(agent(line.addr().port(), "tcp", &origin));
+        wait_until("the agent", WAIT_TIMEOUT, || agent_count(&balancer, "app") == 1);
+
+        let mut tcp = Client::connect(balancer.listener_addr("raw")).with_timeout(LONG_TIMEOUT);
+        assert_eq!(tcp.get("/").status, 200);
+
+        // The first request leaves an idle plain stream, which the upgrade must not use.
+        let mut upgraded = Client::connect(balancer.web()).with_timeout(LONG_TIMEOUT);
+        assert_eq!(upgraded.get("/").status, 200);
+        upgraded.send("GET / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: echo\r\n\r\n");
+        assert_eq!(upgraded.response("GET").status, 101);
+        Self { tcp, upgraded, agent, line, _balancer: balancer, origin }
+    }
+
+    /// Sends on both connections, and expects the responses after `meanwhile`.
+    fn exchange(&mut self, id: &str, meanwhile: impl FnOnce()) {
+        assert!(self.tcp.send_request("POST", id, &[7; 30_000]));
+        assert!(self.upgraded.send(id));
+        meanwhile();
+
+        assert_eq!(self.tcp.response("POST").status, 200);
+        assert_eq!(self.origin.journal().entries_with_id(id).len(), 1);
+        let mut echo = vec![0; id.len()];
+        self.upgraded.reader().stream().read_exact(&mut echo).unwrap();
+        assert_eq!(echo, id.as_bytes());
+    }
+}
+
+#[test]
+fn connections_survive_the_reset_of_their_tunnel_but_not_the_end_of_their_agent() {
+    let mut open = OpenConnections::start("");
+    for id in ["first", "second"] {
+        open.line.cut(true);
+        open.exchange(id, || {});
+    }
+
+    open.agent.signal(libc::SIGKILL);
+    open.tcp.assert_closed();
+    open.upgraded.assert_closed();
+}
+
+#[test]
+fn connections_end_with_their_tunnel_if_resuming_is_off() {
+    let mut open = OpenConnections::start("tunnel.resume = false");
+    open.line.cut(true);
+    open.tcp.assert_closed();
+    open.upgraded.assert_closed();
+}
+
+#[test]
+#[ignore = "takes long"]
+fn connections_survive_a_minute_without_a_line() {
+    need!("nft");
+    let Ok(netns) = Netns::new() else { skip!("network namespaces need root") };
+    netns.enter(|| {
+        prepare_firewall();
+        let mut open = OpenConnections::start("");
+        drop_port(open.line.addr().port());
+        open.exchange("during", || {
+            thread::sleep(Duration::from_secs(60));
+            heal();
+        });
+        open.exchange("after", || {});
+    });
+}
