@@ -335,7 +335,7 @@ impl Registry {
     }
 
     /// Lets requests for these endpoints wait for agents, and publishes all pending changes.
-    pub(crate) fn expect_agents(&self, endpoints: &[PoolName]) {
+    pub fn expect_agents(&self, endpoints: &[PoolName]) {
         let _ = self.change(Command::ExpectAgents(endpoints), ChangeOrigin::Operator);
     }
 

@@ -37,12 +37,19 @@ pub(crate) fn fleet_copy(config: &Config, file: Option<&Path>) -> Option<PathBuf
     Some(deployments_file(config, file)?.with_extension(format!("fleet-{name}.json")))
 }
 
+/// The file for the endpoints that have agents.
+pub(crate) fn endpoints_file(config: &Config, file: Option<&Path>) -> Option<PathBuf> {
+    Some(deployments_file(config, file)?.with_extension("endpoints"))
+}
+
 /// Gives the folder of deployments to the user that the process is about to become. If this fails, the
 /// first deployment reports it.
 pub(crate) fn prepare_deployments_for(user: u32, config: &Config, file: Option<&Path>) {
     let path = deployments_file(config, file);
     if let Some(folder) = path.as_deref().and_then(Path::parent)
-        && (config.admin.is_some() || config.fleet.is_some())
+        && (config.admin.is_some()
+            || config.fleet.is_some()
+            || config.listeners.iter().any(|one| one.accepts_agents()))
         && std::fs::create_dir_all(folder).is_ok()
     {
         let _ = transfer_storage(folder, user);

@@ -10,6 +10,7 @@ mod docker;
 mod drift;
 #[cfg(not(portable))]
 mod dsr;
+mod endpoints;
 mod fleet;
 mod listeners;
 mod logs;
@@ -90,6 +91,7 @@ pub(crate) async fn create(
     // These three learn the targets, so that the first client finds them.
     let discovery = discovery::Discovery::start(balancer, with.preserved).await;
     let cluster = cluster::join(balancer, router, handover.is_some(), with.shutdown).await?;
+    let endpoints = endpoints::StoredEndpoints::restore(balancer, handover.is_some());
     let takeover = takeover::begin(balancer, handover, workers.clone(), with.features).await?;
     fleet.share_pool_states().await?;
     let admin = admin::Admin::new(own(), Arc::clone(&deployer), fleet.node(), with.admin);
@@ -125,6 +127,7 @@ pub(crate) async fn create(
         // After the takeover, so that challenges reach this process.
         Box::new(acme),
         finite_task("stored deployments", deployer.store_changes()),
+        task("stored endpoints", endpoints.store_changes()),
         Box::new(fleet),
         task("watchdog", watchdog::watch(own(), workers, manager, options.signals)),
         Box::new(admin),

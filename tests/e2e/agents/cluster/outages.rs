@@ -5,7 +5,8 @@ use std::thread;
 use std::time::Duration;
 
 use evenkeel_testkit::{
-    Client, Config, Evenkeel, Link, LinkPlan, Netns, Origin, WAIT_TIMEOUT, need, skip, wait_until,
+    Client, Config, Evenkeel, Link, LinkPlan, Netns, Origin, TempDir, WAIT_TIMEOUT, need,
+    reserve_port, signal, skip, wait_until,
 };
 
 use super::helpers::LONG_TIMEOUT;
@@ -66,7 +67,7 @@ fn connections_survive_the_reset_of_their_tunnel_but_not_the_end_of_their_agent(
         open.exchange(id, || {});
     }
 
-    open.agent.signal(libc::SIGKILL);
+    open.agent.signal(signal::SIGKILL);
     open.tcp.assert_closed();
     open.upgraded.assert_closed();
 }
@@ -94,4 +95,30 @@ fn connections_survive_a_minute_without_a_line() {
         });
         open.exchange("after", || {});
     });
+}
+
+#[test]
+fn requests_wait_for_a_known_agent_after_a_restart() {
+    let dir = TempDir::new();
+    let tunnels = reserve_port();
+    let config = Config::http()
+        .top_level(dir.expand("state_dir = '{dir}'"))
+        .pool("discover.agents = 'shop'")
+        .append(listener("").replace("127.0.0.1:0", &tunnels.to_string()));
+    let origin = Origin::start("a");
+    let first = start(&config);
+    let agent = start(agent(tunnels.addr().port(), "http", &origin));
+    wait_until("the file", WAIT_TIMEOUT, || {
+        dir.path().join("deployments/pools.endpoints").exists()
+    });
+
+    agent.signal(signal::SIGSTOP);
+    drop(first);
+    let second = start(&config);
+    let mut client = Client::connect(second.web());
+    assert!(client.send_request("POST", "1", b""));
+    client.assert_silent(Duration::from_millis(200));
+
+    agent.signal(signal::SIGCONT);
+    assert_eq!(client.response("POST").status, 200);
 }
