@@ -56,6 +56,7 @@ fn main() -> ExitCode {
         Some(BenchCommand::Stress(options)) => stress::run(options),
         Some(BenchCommand::Compare(options)) => compare::run(options),
         Some(BenchCommand::Lines(options)) => lines::run(options),
+        Some(BenchCommand::Tunnels(options)) => lines::tunnels::run(options),
         None if options.list => rows::all().map(|rows| {
             rows.iter().for_each(|row| println!("{:<12} {}", row.name, row.title));
         }),

@@ -75,6 +75,8 @@ pub(crate) enum BenchCommand {
     Compare(compare::Options),
     /// Measure how long visitors wait on emulated lines; needs root, python3, chrt and Chromium
     Lines(lines::Options),
+    /// Compare an agent with a listed target on emulated lines; needs root, python3 and chrt
+    Tunnels(lines::tunnels::Options),
 }
 
 #[cfg(test)]

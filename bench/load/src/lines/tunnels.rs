@@ -1,0 +1,223 @@
+//! `cargo xtask bench tunnels`: a server beyond a line, as a listed target and behind an agent.
+//!
+//! The server is at the near end, so that responses get the line's higher rate. The balancer and
+//! its clients are at the far end.
+
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::path::PathBuf;
+use std::process::Command;
+use std::thread::{self, sleep};
+use std::time::{Duration, Instant};
+
+use anyhow::{Error, Result, ensure};
+use clap::{Args, value_parser};
+use evenkeel_testkit::{Client, EmulatedLine, ExternalProcess, LinePlan, ReadyCheck, TempDir};
+use minijinja::context;
+
+use super::line::Line;
+use super::origin::Origin;
+use crate::peers::{self, Peer, named_path};
+use crate::report::table;
+use crate::stats::usage::median;
+use crate::template::render;
+
+const FIGURES: [&str; 5] = [
+    "quiet POST, ms",
+    "page of 30 files, ms",
+    "eight downloads, Mbit/s",
+    "late or lost datagrams, %",
+    "connection survives 30 s, %",
+];
+/// For HTTP and for UDP.
+const BALANCER: SocketAddr = SocketAddr::new(IpAddr::V4(EmulatedLine::FAR), 80);
+const TCP_RELAY: SocketAddr = SocketAddr::new(IpAddr::V4(EmulatedLine::FAR), 81);
+const TIMEOUT: Duration = Duration::from_secs(60);
+const OUTAGE: Duration = Duration::from_secs(30);
+const DATAGRAMS: u32 = 300;
+const DATAGRAM_INTERVAL: Duration = Duration::from_millis(16);
+/// A reply that takes this much longer than the round trip is of no use to a game.
+const MAX_DATAGRAM_DELAY: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// The lines to emulate
+    #[arg(long, value_delimiter = ',', default_value = "far,mobile,bursty")]
+    lines: Vec<Line>,
+    /// Add or replace a build, such as the last release: evenkeel-previous=PATH; may be repeated
+    #[arg(long, value_name = "NAME=PATH", value_parser = named_path)]
+    peer: Vec<(String, PathBuf)>,
+    /// The runs of each column, each with another seed for the losses
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = value_parser!(u64).range(1..))]
+    runs: u64,
+    /// End each run with 30 seconds without a line
+    #[arg(long)]
+    outage: bool,
+}
+
+/// Prints a table for each line.
+///
+/// # Errors
+/// If a run has failed.
+pub(crate) fn run(options: &Options) -> Result<()> {
+    let mut peers = peers::find(&[], &options.peer)?;
+    peers.retain(|peer| peer.kind == "evenkeel");
+    ensure!(!peers.is_empty(), "there is no build of Evenkeel");
+    println!("Medians of {} runs.", options.runs);
+
+    for &line in &options.lines {
+        let mut columns = vec![Column { peer: &peers[0], has_agent: false, runs: Vec::new() }];
+        columns.extend(peers.iter().map(|peer| Column { peer, has_agent: true, runs: Vec::new() }));
+        for seed in 0..options.runs {
+            for column in &mut columns {
+                let figures = column.measure(line, seed, options.outage)?;
+                column.runs.push(figures);
+            }
+        }
+
+        let mut rows = Vec::new();
+        for (index, figure) in FIGURES.iter().enumerate().take(columns[0].runs[0].len()) {
+            let mut cells = vec![("figure", (*figure).to_owned())];
+            cells.extend(columns.iter().map(|column| column.cell(index)));
+            rows.push(cells);
+        }
+        println!("\n{}\n{}", super::name(&line), table::text(&table::with_heads(rows)));
+    }
+    Ok(())
+}
+
+/// One way to reach the server.
+struct Column<'c> {
+    peer: &'c Peer,
+    has_agent: bool,
+    /// The [`FIGURES`] of each run.
+    runs: Vec<Vec<f64>>,
+}
+
+impl Column<'_> {
+    fn cell(&self, index: usize) -> (&str, String) {
+        let figures: Vec<_> = self.runs.iter().map(|run| run[index]).collect();
+        (
+            if self.has_agent { &self.peer.name } else { "listed target" },
+            format!("{:.1}", median(figures)),
+        )
+    }
+
+    fn measure(&self, kind: Line, seed: u64, has_outage: bool) -> Result<Vec<f64>> {
+        let plan = kind.plan(seed);
+        let line = EmulatedLine::new(plan).map_err(Error::msg)?;
+        line.set_congestion_control("cubic").map_err(Error::msg)?;
+        line.raise_priority().map_err(Error::msg)?;
+
+        let dir = TempDir::new();
+        let origin = line.near.enter(|| Origin::start(String::new()));
+        let game = line.near.enter(|| UdpSocket::bind((EmulatedLine::NEAR, 80)))?;
+        let values = context! {
+            dir => dir.expand("{dir}"),
+            balancer => EmulatedLine::FAR.to_string(),
+            server => EmulatedLine::NEAR.to_string(),
+            origin => origin.server.to_string(),
+            agent => self.has_agent,
+        };
+        let start = |name: &str, address: SocketAddr| {
+            let config = render(&format!("lines/tunnel-{name}.conf"), &values)?;
+            let mut command = Command::new(&self.peer.program);
+            command.args(["run", "--config"]).arg(dir.write(name, &config));
+            Ok::<_, Error>(ExternalProcess::spawn(command, &ReadyCheck::Accepts(address.into())))
+        };
+        let _balancer = line.far.enter(|| start("balancer", BALANCER))?;
+        let _server = line.near.enter(|| start("server", (EmulatedLine::NEAR, 80).into()))?;
+        // Enough for every tunnel, even if its SYN is lost.
+        sleep(Duration::from_secs(2));
+
+        line.far.enter(|| {
+            let post = quiet_post()?;
+            // The first page opens the connections to a listed target.
+            download(30, 20_000);
+            let page = download(30, 20_000);
+            let bytes = kind.bulk_bytes().max(4_000_000);
+            let mbit = bytes as f64 * 8e-6 / download(8, bytes / 8);
+
+            let mut figures = vec![post * 1e3, page * 1e3, mbit, late_datagrams(&game, &plan)?];
+            if has_outage {
+                figures.push(if survives_outage(&line)? { 100.0 } else { 0.0 });
+            }
+            Ok(figures)
+        })
+    }
+}
+
+/// The median seconds of a small POST after a pause.
+fn quiet_post() -> Result<f64> {
+    let mut client = Client::connect(BALANCER).with_timeout(TIMEOUT);
+    let mut times = Vec::new();
+    for _ in 0..5 {
+        sleep(Duration::from_millis(300));
+        let begun = Instant::now();
+        client.send("POST /1/form HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nx");
+        ensure!(client.response("POST").status == 200, "a POST has failed");
+        times.push(begun.elapsed().as_secs_f64());
+    }
+    Ok(median(times))
+}
+
+/// The seconds until all these concurrent downloads are complete.
+fn download(count: usize, bytes: usize) -> f64 {
+    let begun = Instant::now();
+    thread::scope(|threads| {
+        for _ in 0..count {
+            threads.spawn(|| {
+                let mut client = Client::connect(BALANCER).with_timeout(TIMEOUT);
+                assert_eq!(client.get(&format!("/{bytes}/file")).body.len(), bytes);
+            });
+        }
+    });
+    begun.elapsed().as_secs_f64()
+}
+
+/// The percentage of a game's datagrams that get no reply in time. Each carries its time of sending.
+fn late_datagrams(server: &UdpSocket, plan: &LinePlan) -> Result<f64> {
+    let client = UdpSocket::bind((EmulatedLine::FAR, 0))?;
+    client.connect(BALANCER)?;
+    for socket in [&client, server] {
+        socket.set_read_timeout(Some(Duration::from_secs(2)))?;
+    }
+
+    let begun = Instant::now();
+    let max_us = (plan.round_trip + MAX_DATAGRAM_DELAY).as_micros();
+    let mut in_time = 0;
+    thread::scope(|threads| {
+        threads.spawn(|| {
+            let mut state = [0; 1000];
+            while let Ok((_, from)) = server.recv_from(&mut state) {
+                let _ = server.send_to(&state, from);
+            }
+        });
+        threads.spawn(|| {
+            for _ in 0..DATAGRAMS {
+                let _ = client.send(&begun.elapsed().as_micros().to_be_bytes());
+                sleep(DATAGRAM_INTERVAL);
+            }
+        });
+
+        let mut sent_us = [0; 16];
+        while client.recv(&mut sent_us).is_ok() {
+            in_time +=
+                u32::from(begun.elapsed().as_micros() - u128::from_be_bytes(sent_us) <= max_us);
+        }
+    });
+    Ok(100.0 * f64::from(DATAGRAMS - in_time) / f64::from(DATAGRAMS))
+}
+
+fn survives_outage(line: &EmulatedLine) -> Result<bool> {
+    let mut client = Client::connect(TCP_RELAY).with_timeout(TIMEOUT);
+    client.get("/1/before");
+
+    // Without its address, the balancer's machine drops what arrives, and can send nothing.
+    let address = format!("{}/24", EmulatedLine::FAR);
+    line.far.ip(&["address", "del", &address, "dev", "far"]).map_err(Error::msg)?;
+    sleep(OUTAGE);
+    line.far.ip(&["address", "add", &address, "dev", "far"]).map_err(Error::msg)?;
+
+    client.send("GET /1/after HTTP/1.1\r\nhost: a\r\n\r\n");
+    Ok(client.try_response("GET").is_ok())
+}
