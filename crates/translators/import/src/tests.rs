@@ -8,6 +8,7 @@ mod completeness;
 mod notes;
 mod set_ups;
 mod settings;
+mod switching;
 mod validity;
 
 use evenkeel_config::{Config, EmptySource, ServedFolder};

@@ -57,9 +57,13 @@ pub(crate) fn duration(ms: u64) -> Value {
     duration_text(Duration::from_millis(ms)).into()
 }
 
-/// Reads `5s` or `1h30m`; a number without a unit counts `bare_ms`.
+/// Reads `5s`, `1h30m` or `1w 2d`; a number without a unit counts `bare_ms`.
 pub(crate) fn milliseconds(word: &str, bare_ms: u64) -> Option<u64> {
-    syntax::milliseconds(word, &[("d", 86_400_000), ("", bare_ms)])
+    const DAY: u64 = 86_400_000;
+    let units = [("d", DAY), ("w", 7 * DAY), ("M", 30 * DAY), ("y", 365 * DAY), ("", bare_ms)];
+
+    let mut parts = word.split(' ').map(|part| syntax::milliseconds(part, &units));
+    parts.try_fold(0_u64, |sum, part| sum.checked_add(part?))
 }
 
 /// Reads a whole number.

@@ -233,7 +233,9 @@ fn words_of(line: &Line, call: Option<&Line>) -> Result<Vec<String>, Error> {
 /// `{args[1:]}`.
 fn argument_range<'a>(word: &str, arguments: &'a [&'a str]) -> Option<&'a [&'a str]> {
     let (start, end) = word.strip_prefix("{args[")?.strip_suffix("]}")?.split_once(':')?;
-    arguments.get(start.parse().unwrap_or(0)..end.parse().unwrap_or(arguments.len()))
+    let start = if start.is_empty() { 0 } else { start.parse().ok()? };
+    let end = if end.is_empty() { arguments.len() } else { end.parse().ok()? };
+    arguments.get(start..end)
 }
 
 /// Replaces `{args[0]}` and the older `{args.0}`.

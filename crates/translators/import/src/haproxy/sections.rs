@@ -268,7 +268,7 @@ impl Proxy {
         let ms =
             milliseconds(line.word(2), 1).map(|ms| if ms == 0 { MAX_TIMEOUT_MS + 1 } else { ms });
         if ms.is_none() {
-            line.note(Missing, "this time cannot be expressed; the default applies");
+            line.note(Required, "this time cannot be expressed; the default applies");
         }
         Some((ms?, line.clone()))
     }

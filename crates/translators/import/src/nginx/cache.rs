@@ -121,7 +121,7 @@ impl<'l> Directives<'_, 'l> {
 
     /// A route has one `ttl`: that of status 200. Statuses with a shorter one are not stored.
     fn lifetime(&self, cache: &mut Table) {
-        let rules: Vec<_> = self.all("cache_valid").into_iter().map(ValidRule::of).collect();
+        let rules: Vec<_> = self.all("cache_valid").into_iter().filter_map(ValidRule::of).collect();
         let time_of = |status: u64| {
             rules.iter().find(|rule| rule.statuses.contains(&status)).map(|rule| rule.ms)
         };
@@ -209,10 +209,12 @@ struct ValidRule<'l> {
 }
 
 impl<'l> ValidRule<'l> {
-    fn of(line: &'l Line) -> Self {
+    fn of(line: &'l Line) -> Option<Self> {
         let mut words = line.rest(1);
-        let ms =
-            words.pop().and_then(|time| milliseconds(time, 1000)).unwrap_or(0).min(MAX_LIFETIME_MS);
+        let Some(ms) = words.pop().and_then(|time| milliseconds(time, 1000)) else {
+            line.note(Status::Required, "this time cannot be read; set `cache.ttl`");
+            return None;
+        };
 
         let statuses = if words.is_empty() {
             DEFAULT_STATUSES.into()
@@ -226,6 +228,6 @@ impl<'l> ValidRule<'l> {
                 .filter(|status| (200..600).contains(status))
                 .collect()
         };
-        Self { line, statuses, ms }
+        Some(Self { line, statuses, ms: ms.min(MAX_LIFETIME_MS) })
     }
 }

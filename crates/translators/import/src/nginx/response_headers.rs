@@ -10,7 +10,7 @@ use super::upstream::Destination;
 use super::variables::Variables;
 use crate::statement::{Line, Status};
 use crate::table::{HeaderChange, Side, Table};
-use crate::values::{milliseconds, number, verbatim};
+use crate::values::{milliseconds, verbatim};
 
 const MAX_AGE_SECONDS: u64 = 315_360_000;
 
@@ -60,12 +60,7 @@ pub(super) fn add(scope: &Scope<'_>, variables: &mut Variables<'_, '_>, route: &
 }
 
 fn expires(line: &Line, side: Side, variables: &mut Variables<'_, '_>, route: &mut Table) {
-    let seconds = |time: &str| {
-        let days = [('w', 7), ('M', 30), ('y', 365)]
-            .into_iter()
-            .find_map(|(unit, days)| Some(number(time.strip_suffix(unit)?)? * days));
-        days.map(|days| days * 86_400).or_else(|| Some(milliseconds(time, 1_000)? / 1_000))
-    };
+    let seconds = |time: &str| milliseconds(time, 1_000).map(|ms| ms / 1_000);
     let value = match variables.expand(line.word(1)).as_deref() {
         Some("off") => return route.cite(line),
         Some("max") => format!("max-age={MAX_AGE_SECONDS}"),

@@ -201,7 +201,10 @@ impl<'l> Scope<'l> {
         let line = self.last(name)?;
         let ms = milliseconds(line.word(1), 1_000).filter(|ms| *ms > 0);
         if ms.is_none() {
-            line.note(Status::Missing, "this time cannot be expressed; the default applies");
+            // No request fails because its connection stays open.
+            let status =
+                if name == "keepalive_timeout" { Status::Missing } else { Status::Required };
+            line.note(status, "this time cannot be expressed; the default applies");
         }
         Some((ms?, line.clone()))
     }

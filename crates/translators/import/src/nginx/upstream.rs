@@ -121,7 +121,7 @@ pub(super) fn pool(scope: &Scope<'_>, to: &Destination<'_>) -> Pool {
             pool.lookups.extend(lookup(&address(line.word(1), 80), resolver, line));
         } else if setting(line, &mut pool.table).is_none() {
             line.note(
-                if line.is("keepalive*, resolver*, proxy_next_*, proxy_connect_*") {
+                if line.is("keepalive*, resolver*, proxy_next_*") {
                     Status::Missing
                 } else {
                     Status::Required

@@ -218,6 +218,15 @@ impl Process<'_> {
         else {
             return Ok(None);
         };
+        for name in ["max", "hard", "weight", "prio"] {
+            if let Some((word, line)) = server.get(name)
+                && !word.is_empty()
+                && number(word).is_none()
+            {
+                line.note(Status::Required, &format!("the server's `{name}` is not a number"));
+            }
+        }
+
         let value = |name| server.get(name).and_then(|(value, _)| number(value)).unwrap_or(0);
         let mut target = Table::default();
         server.values().for_each(|(_, line)| target.cite(line));
