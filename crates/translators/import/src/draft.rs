@@ -1,6 +1,7 @@
 //! The configuration under construction, and its TOML text.
 
 mod cookies;
+pub(crate) mod defaults;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

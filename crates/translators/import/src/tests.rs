@@ -21,6 +21,7 @@ struct Files;
 impl Source for Files {
     fn files(&self, pattern: &str) -> Result<Vec<(String, String)>, Box<dyn std::error::Error>> {
         let text = match pattern {
+            "compose.yaml" => "services: { proxy: { image: traefik } }",
             "itself" => "include itself;",
             "plain.list" => "# default\na.pem [alpn h2,http/1.1]\nb.pem [] b.test",
             "mutual.list" => "a.pem [alpn h2 verify required ca-file ca.pem] a.test",

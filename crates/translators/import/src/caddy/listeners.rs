@@ -16,8 +16,7 @@ use crate::draft::{DraftConfig, Listener, Protocol};
 use crate::routes::{RequestCase, Route, explore};
 use crate::site::{self, Site};
 use crate::statement::{Error, Line, Source, Statement, Status, flattened};
-use crate::table::{MAX_TIMEOUT_MS, Table};
-use crate::values::duration;
+use crate::table::Table;
 
 /// The location of the redirects that Caddy adds.
 const AUTOMATIC_REDIRECT: &str = "automatic HTTPS";
@@ -250,8 +249,6 @@ impl Server<'_> {
         // Targets get the canonical path. Caddy reads `/a/.` as `/a`, where routes see `/a/`, so the
         // original path could pass a guard.
         let mut table = Table::default();
-        table.set(key!("timeouts.response"), duration(MAX_TIMEOUT_MS), &origin);
-        table.set(key!("idle_timeout"), duration(MAX_TIMEOUT_MS), &origin);
         if address.is_tls {
             table.set(key!("http3"), true, &origin);
         }

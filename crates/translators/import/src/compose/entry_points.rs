@@ -303,7 +303,10 @@ fn translate(setting: &Setting, settings: &Settings<'_>, listener: &mut Listener
             line.note(Required, "there is no such setting");
         }
         ["transport", ..] => {
-            line.note(Changed, "Evenkeel's timeouts apply; see docs/guides/timeouts.md");
+            line.note(
+                Changed,
+                "a head may take a minute, and any other pause a day; see docs/guides/timeouts.md",
+            );
         }
         ["http", "encodedcharacters", option] if escape_of(option).is_some() => drop(line.cite()),
         ["http", "sanitizepath"]

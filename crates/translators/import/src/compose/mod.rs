@@ -74,6 +74,7 @@ impl ComposeImport {
         let mut streams = Streams::new(&settings, &containers);
         let mut draft = translation::draft(&settings, &routers, &mut streams);
         let with_listeners = streams.finish();
+        draft.add_defaults_of("traefik");
 
         // Both texts are loaded, so each must be valid.
         let main_file = files.first().unwrap_or(&"");

@@ -184,6 +184,8 @@ fn limits(sections: &Sections<'_>, proxy: &Proxy, table: &mut Table) {
             table.set_head_limit(bytes, line);
         }
         for (name, key) in [
+            // `timeout http-request` overrides this.
+            ("client", key!("timeouts.header")),
             ("http-request", key!("timeouts.header")),
             ("client", key!("timeouts.body")),
             ("client", key!("timeouts.write")),

@@ -241,6 +241,8 @@ impl<'l> Socket<'l> {
         }
         if let Some(line) = default.last("client_header_buffer_size")
             && let Some(bytes) = size(line.word(1))
+// A head that exceeds this buffer moves to the large ones, which hold 32 KiB by default.
+&& bytes > 32 << 10
         {
             table.set_head_limit(bytes, line);
         }

@@ -84,6 +84,10 @@ impl Table {
             self.set(key!("http.max_head_bytes"), bytes.min(1 << 20), line);
             // The target must leave room for the rest of the head.
             self.set(key!("http.max_target_bytes"), (bytes - 1_024).min(64 << 10), line);
+        } else if !self.has(key!("http.max_head_bytes")) {
+            // The original's higher defaults must not replace a limit that it has lowered.
+            self.set(key!("http.max_head_bytes"), DEFAULT_HEAD_BYTES, line);
+            self.set(key!("http.max_target_bytes"), DEFAULT_HEAD_BYTES - 1_024, line);
         }
     }
 

@@ -91,7 +91,8 @@ fn the_settings_of_haproxy_keep_their_values() {
         max_connections = 900
         queue_timeout = '1d'
         http.path = 'as-received'
-        timeouts.response = '60s'
+        http.max_target_bytes = '15KiB'
+        timeouts = { header = '1d', body = '1d', write = '1d', response = '60s' }
         route = [{ pool = 'app', rate_limit = { rate = '150/m', burst = 25 } }]
         [pool.app]
         algorithm = 'least-connections'
@@ -119,7 +120,9 @@ fn the_settings_of_nginx_keep_their_values() {
         idle_timeout = '1d'
         http.path = 'as-received'
         http.max_body_bytes = '1MiB'
-        timeouts = { keep_alive = '90s', response = '1d' }
+        http.max_head_bytes = '32KiB'
+        http.max_headers = 256
+        timeouts = { header = '1m', body = '1m', write = '1m', keep_alive = '90s', response = '1d' }
         [[listener.http-8080.route]]
         pool = 'app'
         rate_limit = { key = 'header:x-key', rate = '30/m', burst = 5 }
@@ -218,7 +221,8 @@ fn the_settings_of_caddy_keep_their_values() {
         protocol = 'http'
         tls.automatic = true
         http3 = true
-        timeouts.response = '1d'
+        http = { max_head_bytes = '1MiB', max_target_bytes = '64KiB', max_headers = 256 }
+        timeouts = { header = '1m', body = '1d', write = '1d', response = '1d' }
         idle_timeout = '1d'
         [site.'a.localhost']
         aliases = 'b.localhost'

@@ -1,7 +1,9 @@
 //! A difference that can fail a request, or stop its caching, is translated or needs a decision.
 
-use super::{around, checked};
+use super::{Files, around, checked};
+use crate::ComposeImport;
 use crate::Dialect::{self, Caddy, Haproxy, Nginx, Pen};
+use crate::draft::defaults::{DEFAULTS, PROGRAMS};
 
 /// The result of an import that must need no decision.
 #[track_caller]
@@ -40,4 +42,41 @@ fn an_unreadable_value_needs_a_decision() {
     assert_decision(Haproxy, "timeout server 90000000us", "this time");
     assert_decision(Pen, "pen 81 a:80:many", "not a number");
     assert_decision(Caddy, "request_body {\nmax_size much\n}", "");
+}
+
+#[test]
+fn a_result_has_the_defaults_of_its_original() {
+    let nginx = "auth_request /a; location = /a { internal; proxy_pass http://a; }";
+    let results = [
+        checked(Nginx, &around(Nginx, nginx)).0,
+        checked(Haproxy, &around(Haproxy, "")).0,
+        checked(Caddy, &around(Caddy, "forward_auth a {\nuri /a\n}")).0,
+        ComposeImport::read(&["compose.yaml"], &Files).unwrap().translation,
+    ];
+
+    for (column, result) in results.iter().enumerate() {
+        let toml = result.toml.replace('"', "");
+        for (_, key, values) in DEFAULTS.iter().filter(|row| !row.2[column].is_empty()) {
+            let line = format!("{key} = {}", values[column]);
+            assert!(toml.contains(&line), "{}: {line}\n{toml}", PROGRAMS[column]);
+        }
+    }
+}
+
+#[test]
+fn the_manual_has_the_table_of_defaults() {
+    let page = include_str!("../../../../../docs/reference/import.md");
+    for (_, key, values) in DEFAULTS {
+        let cells = values.map(|value| if value.is_empty() { "–" } else { value });
+        let row = format!("| `{key}` | {} |", cells.join(" | "));
+        assert!(page.contains(&row), "{row}");
+    }
+}
+
+#[test]
+fn a_default_does_not_replace_a_setting() {
+    assert_has(Haproxy, "timeout client 7s", "header = \"7s\"");
+    assert_has(Haproxy, "timeout client 7s\ntimeout http-request 3s", "header = \"3s\"");
+    let toml = translated(Nginx, &around(Nginx, "large_client_header_buffers 2 1k;"));
+    assert!(!toml.contains("32KiB"), "{toml}");
 }
