@@ -136,7 +136,11 @@ impl<'a> RuleInterpreter<'a> {
         }
         if self.view.layer == Layer::Http {
             [front, back].into_iter().for_each(|proxy| self.options(proxy));
-            self.keep_tested_headers(&line);
+            let changed = &self.view.changed;
+            self.route.keep_proxy_headers(
+                |name| changed.contains(&Field::Header(name.to_owned())),
+                &line,
+            );
             self.cache.translate(&sections.caches, &mut self.route);
         }
         let port = ListenPort::new(self.view.port, front);
@@ -498,17 +502,6 @@ impl<'a> RuleInterpreter<'a> {
             "each listener counts separately, rejected requests are not counted, and they get 429",
         );
         Some(())
-    }
-
-    /// We replace these headers by default. Rules that test one expect it from a proxy in front.
-    fn keep_tested_headers(&mut self, line: &Line) {
-        for name in ["x-forwarded-host", "x-forwarded-proto"] {
-            let field = Field::Header(name.to_owned());
-            if self.case.when.texts.contains_key(&field) && !self.view.changed.contains(&field) {
-                let change = HeaderChange::Set(format!("{{header:{name}}}"));
-                self.route.header(Side::Request, name, change, line);
-            }
-        }
     }
 
     /// Settings that frontends and backends both may have.

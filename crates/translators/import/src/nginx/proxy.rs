@@ -162,6 +162,24 @@ pub(super) fn headers(
     }
 }
 
+/// nginx passes on each header that no directive sets.
+fn keep_proxy_headers(pass: &Line, scope: &Scope<'_>, route: &mut Table) {
+    if scope.trusted_by_listener.is_some() {
+        return;
+    }
+
+    let lines = match pass.word(0) {
+        "fastcgi_pass" => scope.all("fastcgi_param"),
+        "grpc_pass" => scope.all("grpc_set_header"),
+        _ => scope.all("proxy_set_header"),
+    };
+    let names: Vec<_> = lines
+        .iter()
+        .map(|line| line.word(1).trim_start_matches("HTTP_").replace('_', "-"))
+        .collect();
+    route.keep_proxy_headers(|name| names.iter().any(|own| own.eq_ignore_ascii_case(name)), pass);
+}
+
 /// Sets what `proxy_pass`, `grpc_pass` and `fastcgi_pass` have in common.
 pub(super) fn connect(
     to: &Destination<'_>,
@@ -172,6 +190,7 @@ pub(super) fn connect(
     let pass = to.line;
     let directive = |name: &str| format!("{}{name}", pass.word(0).trim_end_matches("pass"));
     route.set(key!("pool"), draft.pool(upstream::pool(scope, to)), pass);
+    keep_proxy_headers(pass, scope, route);
 
     let default = (DEFAULT_READ_TIMEOUT_MS, scope.site.top.clone());
     route.set_response_timeout(scope.time_ms(&directive("read_timeout")).or(Some(default)));

@@ -9,6 +9,8 @@ use super::{Entry, Item, Key, Style, Table};
 use crate::statement::{Line, Status};
 use crate::values::{inline_table, list};
 
+/// The headers of a proxy in front that nginx and HAProxy pass on, and that we replace by default.
+const PROXY_HEADERS: [&str; 2] = ["x-forwarded-host", "x-forwarded-proto"];
 /// The statuses for which nginx adds headers unless it is told `always`.
 const SUCCESS: &str = "200,201,204,206,301-304,307,308";
 /// Each element of this list is an entry, which is named after its position.
@@ -110,15 +112,23 @@ impl Table {
         }
     }
 
+    /// Passes on the scheme and the host that a proxy in front has sent, unless the original
+    /// changes that header.
+    pub(crate) fn keep_proxy_headers(&mut self, is_changed: impl Fn(&str) -> bool, line: &Line) {
+        for name in PROXY_HEADERS.into_iter().filter(|name| !is_changed(name)) {
+            self.header(Side::Request, name, HeaderChange::Set(format!("{{header:{name}}}")), line);
+        }
+    }
+
     /// Stands in for a request header whose value cannot be translated. Targets may trust it, so
     /// clients must not set it.
     pub(crate) fn withhold(&mut self, name: &str, line: &Line) {
         let lower = name.to_ascii_lowercase();
-        if matches!(&*lower, "x-forwarded-host" | "x-forwarded-proto") {
-            return line.note(
-                Status::Changed,
-                "Evenkeel writes its own value; see `http.trust_forwarded`",
-            );
+        if PROXY_HEADERS.contains(&&*lower) {
+            // With the wrong scheme, an application redirects to HTTPS for ever.
+            let status =
+                if lower == "x-forwarded-proto" { Status::Required } else { Status::Changed };
+            return line.note(status, "Evenkeel writes its own value; see `http.trust_forwarded`");
         }
         if HeaderRules::name(name).is_err() {
             let status = if lower == "host" { Status::Required } else { Status::Missing };

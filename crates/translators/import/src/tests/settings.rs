@@ -93,7 +93,10 @@ fn the_settings_of_haproxy_keep_their_values() {
         http.path = 'as-received'
         http.max_target_bytes = '15KiB'
         timeouts = { header = '1d', body = '1d', write = '1d', response = '60s' }
-        route = [{ pool = 'app', rate_limit = { rate = '150/m', burst = 25 } }]
+        [[listener.web.route]]
+        pool = 'app'
+        rate_limit = { rate = '150/m', burst = 25 }
+        headers.request.set = { x-forwarded-host = '{header:x-forwarded-host}', x-forwarded-proto = '{header:x-forwarded-proto}' }
         [pool.app]
         algorithm = 'least-connections'
         connect_timeout = '5s'
@@ -128,6 +131,7 @@ fn the_settings_of_nginx_keep_their_values() {
         rate_limit = { key = 'header:x-key', rate = '30/m', burst = 5 }
         max_body_bytes = '2MiB'
         buffer = true
+        headers.request.set = { x-forwarded-host = '{header:x-forwarded-host}', x-forwarded-proto = '{header:x-forwarded-proto}' }
         headers.response.replace = [{ name = 'location', match = '^http://app/v1/', to = '{scheme}://{header:host}/' }]
         rewrite = { add_prefix = '/v1', host = 'app' }
         [pool.app]

@@ -80,3 +80,16 @@ fn a_default_does_not_replace_a_setting() {
     let toml = translated(Nginx, &around(Nginx, "large_client_header_buffers 2 1k;"));
     assert!(!toml.contains("32KiB"), "{toml}");
 }
+
+#[test]
+fn the_scheme_from_a_proxy_in_front_is_passed_on_unless_the_original_sets_it() {
+    let kept = "{header:x-forwarded-proto}";
+    for (dialect, own) in [
+        (Nginx, "proxy_set_header X-Forwarded-Proto $scheme;"),
+        (Haproxy, "http-request del-header X-Forwarded-Proto"),
+    ] {
+        assert_has(dialect, "", kept);
+        assert!(!translated(dialect, &around(dialect, own)).contains(kept), "{own}");
+    }
+    assert_decision(Nginx, "proxy_set_header X-Forwarded-Proto $unknown;", "its own value");
+}
