@@ -6,7 +6,7 @@ use super::syntax::variable;
 use super::variables::{CacheTests, Variables};
 use crate::statement::{Line, Status};
 use crate::table::Table;
-use crate::values::{duration, list, milliseconds, number};
+use crate::values::{duration, list, milliseconds, number, size};
 
 /// What our key always has.
 const KEY_VARIABLES: &str = "scheme host http_host proxy_host server_name server_port request request_method \
@@ -15,6 +15,10 @@ const DEFAULT_STATUSES: [u64; 3] = [200, 301, 302];
 /// The default of `inactive`, after which nginx deletes an unused response.
 const DEFAULT_INACTIVE_MS: u64 = 600_000;
 const MAX_LIFETIME_MS: u64 = 365 * 24 * 3_600_000;
+/// The default of `cache.memory`.
+const MEMORY_MIB: u64 = 256;
+/// The largest body that a cache of that size stores.
+const MAX_BODY_MIB: u64 = MEMORY_MIB / 8;
 
 /// The directives of the module that `pass` belongs to.
 struct Directives<'s, 'l> {
@@ -56,6 +60,12 @@ pub(super) fn translate(
         }
     }
 
+    for methods in directives.all("cache_methods") {
+        if methods.words().contains(&"POST") {
+            methods.note(Status::Required, "only responses to GET and HEAD are stored");
+        }
+    }
+
     directives.lifetime(&mut cache);
     directives.stale_use(line.word(1), &mut cache);
     directives.overrides(line, tests.has_cookie, &mut cache);
@@ -63,9 +73,11 @@ pub(super) fn translate(
         cache.set(key!("cache.bypass_query"), list(["*"]), line);
     }
 
+    directives.sizes(line, &mut cache);
+    let has_login = scope.on("auth_basic").or(scope.on("auth_request")).is_some();
     line.note(
-        Status::Changed,
-        "requests with credentials or cookies share less than in nginx; see docs/guides/cache.md",
+        if has_login { Status::Required } else { Status::Changed },
+        "with credentials, only public responses are stored; see `cache.store_despite`",
     );
     route.set_cache(&cache, line);
 }
@@ -132,10 +144,13 @@ impl<'l> Directives<'_, 'l> {
         statuses.sort_unstable();
         statuses.dedup();
 
-        for ValidRule { line, ms, .. } in &rules {
+        for ValidRule { line, ms, statuses: own } in &rules {
             if *ms != ttl || ttl < 1000 || statuses.is_empty() {
+                let mut successes = own.iter().filter(|status| **status < 400);
+                let is_lost =
+                    *ms > 0 && successes.any(|status| ttl < 1000 || !statuses.contains(status));
                 line.note(
-                    Status::Changed,
+                    if is_lost { Status::Required } else { Status::Changed },
                     "a route has only one `ttl`, so these responses are stored for less time or \
                      not at all",
                 );
@@ -144,6 +159,19 @@ impl<'l> Directives<'_, 'l> {
 
             cache.set(key!("cache.ttl"), duration(ttl), line);
             cache.set(key!("cache.ttl_statuses"), statuses.clone(), line);
+        }
+    }
+
+    /// nginx stores bodies of any size on disk.
+    fn sizes(&self, line: &Line, cache: &mut Table) {
+        cache.set(key!("cache.max_bytes"), format!("{MAX_BODY_MIB}MiB"), line);
+        line.note(Status::Changed, &format!("bodies above {MAX_BODY_MIB} MiB are not stored"));
+
+        for path in self.all("cache_path") {
+            let limit = path.words().into_iter().find_map(|word| word.strip_prefix("max_size="));
+            if limit.is_some_and(|limit| size(limit).is_none_or(|bytes| bytes > MEMORY_MIB << 20)) {
+                path.note(Status::Required, "the cache is in memory, and smaller; choose `cache.memory` and `cache.max_bytes`");
+            }
         }
     }
 
@@ -188,11 +216,19 @@ impl<'l> Directives<'_, 'l> {
         let mut overrides = Vec::new();
         if is_ignored("cache-control") && is_ignored("expires") {
             overrides.push("cache-control");
+        } else if is_ignored("cache-control") || is_ignored("expires") {
+            lines.last().unwrap_or(&line).note(
+                Status::Required,
+                "`cache.store_despite` can ignore `Cache-Control` and `Expires` only together",
+            );
         }
         if is_ignored("set-cookie") {
             overrides.push("set-cookie");
         }
-        if has_cookie_rule {
+        // nginx applies its lifetimes whatever cookies a request has.
+        let ignores_cookies =
+            cache.has(key!("cache.ttl")) && !cache.has(key!("cache.session_cookies"));
+        if has_cookie_rule || ignores_cookies {
             overrides.push("cookie");
         }
         if !overrides.is_empty() {

@@ -28,6 +28,7 @@ fn the_settings_of_nginx_carry_over() {
         session_cookies: vec!["id".parse().unwrap()],
         ignore_headers: vec!["x-real-ip".parse().unwrap()],
         store_despite: vec![CacheOverride::SetCookie],
+        max_bytes: 32 << 20,
         ..Caching::default()
     };
     assert_eq!(caches(Dialect::Nginx, lines), [Some(expected)]);
@@ -50,7 +51,9 @@ fn requests_that_the_original_does_not_cache_get_a_route_without_a_cache() {
             "http-request cache-use a unless { path_beg /a/ }\nhttp-response cache-store a\ncache a\nbackend b",
         ),
     ] {
-        assert_eq!(caches(dialect, lines), [None, Some(Caching::default())], "{lines}");
+        let max_bytes = if dialect == Dialect::Nginx { 32 << 20 } else { 8 << 20 };
+        let expected = Caching { max_bytes, ..Caching::default() };
+        assert_eq!(caches(dialect, lines), [None, Some(expected)], "{lines}");
     }
 }
 
@@ -78,6 +81,7 @@ fn the_usual_rules_for_wordpress_keep_queries_and_sessions_out() {
     let expected = Caching {
         bypass_query: vec!["*".parse().unwrap()],
         store_despite: vec![CacheOverride::Cookie],
+        max_bytes: 32 << 20,
         ..Caching::default()
     };
     assert_eq!(caches(Dialect::Nginx, lines), [None, Some(expected)]);

@@ -93,3 +93,20 @@ fn the_scheme_from_a_proxy_in_front_is_passed_on_unless_the_original_sets_it() {
     }
     assert_decision(Nginx, "proxy_set_header X-Forwarded-Proto $unknown;", "its own value");
 }
+
+#[test]
+fn what_nginx_caches_is_cached_or_needs_a_decision() {
+    let cache = "proxy_cache a; proxy_cache_valid 200 1h;";
+    assert_has(Nginx, cache, "\"cookie\"");
+    assert_has(Nginx, cache, "max_bytes = \"32MiB\"");
+
+    for (lines, why) in [
+        ("proxy_cache_valid 302 1m;", "one `ttl`"),
+        ("proxy_ignore_headers Cache-Control;", "only together"),
+        ("proxy_cache_methods POST;", "GET and HEAD"),
+        ("proxy_cache_path /a keys_zone=a:1m max_size=10g;", "in memory"),
+        ("auth_request /a; location = /a { internal; proxy_pass http://a; }", "credentials"),
+    ] {
+        assert_decision(Nginx, &format!("{cache} {lines}"), why);
+    }
+}
