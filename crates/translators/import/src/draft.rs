@@ -2,6 +2,7 @@
 
 mod cookies;
 pub(crate) mod defaults;
+mod loops;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

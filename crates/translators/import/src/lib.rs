@@ -99,7 +99,9 @@ impl SourceConfig<'_> {
     /// setting of a listener or of the process has a value that we reject.
     pub fn translate(&self) -> Result<Translation, Error> {
         let lines = self.read()?;
-        Ok(self.draft(&lines)?.finish(self.dialect.program(), &lines))
+        let draft = self.draft(&lines)?;
+        draft.note_loops();
+        Ok(draft.finish(self.dialect.program(), &lines))
     }
 
     /// Moves the original to loopback, translates that copy, and chooses requests to compare both

@@ -110,3 +110,15 @@ fn what_nginx_caches_is_cached_or_needs_a_decision() {
         assert_decision(Nginx, &format!("{cache} {lines}"), why);
     }
 }
+
+#[test]
+fn a_target_that_is_its_own_listener_needs_a_decision() {
+    for host in ["127.0.0.1", "localhost:80"] {
+        assert_decision(Nginx, &format!("location /a/ {{ proxy_pass http://{host}/b/; }}"), "508");
+    }
+    let by_name = "} server { server_name a.test; location /a/ { proxy_pass http://a.test/b/; }";
+    assert_decision(Nginx, by_name, "508");
+    assert_decision(Haproxy, "server own 127.0.0.1:80", "508");
+    assert_decision(Caddy, "reverse_proxy /a localhost:80", "508");
+    assert_has(Nginx, "location /a/ { proxy_pass http://127.0.0.1:8080; }", ":8080");
+}
