@@ -391,3 +391,19 @@ fn a_proof_compares_the_affinity_of_caddy() {
     let text = ":80 {\nreverse_proxy /a* a b {\nlb_policy uri_hash\n}\nreverse_proxy c d {\nlb_policy cookie\n}\n}";
     ImportResult::proved("caddy", text).assert(0, "agree in the affinity");
 }
+
+#[test]
+fn a_link_out_of_the_root_needs_a_decision() {
+    let dir = TempDir::new();
+    let root = dir.path().join("www");
+    fs::create_dir_all(root.join("a")).unwrap();
+    fs::create_dir(dir.path().join("storage")).unwrap();
+    let file = dir.write("original", &format!("server {{ root {}; }}", root.display()));
+    let arguments = ["nginx", file.to_str().unwrap()];
+
+    std::os::unix::fs::symlink("a", root.join("inner")).unwrap();
+    ImportResult::new(&arguments).assert(0, "the result is valid");
+
+    std::os::unix::fs::symlink("../../storage", root.join("a/outer")).unwrap();
+    ImportResult::new(&arguments).assert(1, "a/outer is absolute or leaves the root");
+}

@@ -10,7 +10,7 @@ use crate::output::{self, route_blocks};
 use crate::request_set::{Field, RequestSet};
 use crate::routes::{Route, rate_limits};
 use crate::site::Site;
-use crate::statement::{Line, Note, Status, collect_notes};
+use crate::statement::{Line, Note, Source, Status, collect_notes};
 use crate::table::{Block, Content, Header, Item, Key, Origin, Style, Table};
 use crate::values::{is_bare, list, replacement, text};
 
@@ -127,6 +127,24 @@ impl DraftConfig {
         route.set(key!("rewrite.host"), ADMIN_ADDRESS, line);
         line.note(Status::Changed, "this path serves Evenkeel's metrics, in the Prometheus format");
         route
+    }
+
+    /// The originals follow all symbolic links, and we only those that stay in their root.
+    pub(crate) fn note_links(&self, source: &dyn Source) {
+        let mut searched = BTreeSet::new();
+        for Route { table, .. } in self.listeners.iter().flat_map(Listener::all_routes) {
+            if let Some(root) = table.string(key!("files.root"))
+                && let Some(line) = table.line(key!("files.root"))
+                && searched.insert(root.to_owned())
+            {
+                let problem = match source.link_out_of(root) {
+                    Ok(None) => continue,
+                    Ok(Some(link)) => format!("the link {link} is absolute or leaves the root"),
+                    Err(why) => format!("links may leave the root ({why})"),
+                };
+                line.note(Status::Required, &format!("{problem}; see `files.allow_links_to`"));
+            }
+        }
     }
 
     /// The TOML texts, followed by notes on the original's `lines`.

@@ -101,6 +101,7 @@ impl SourceConfig<'_> {
         let lines = self.read()?;
         let draft = self.draft(&lines)?;
         draft.note_loops();
+        draft.note_links(self.source);
         Ok(draft.finish(self.dialect.program(), &lines))
     }
 

@@ -30,6 +30,13 @@ pub trait Source {
     fn names_in(&self, _folder: &str) -> Option<Vec<String>> {
         None
     }
+    /// A symbolic link below this folder that is absolute or leads out of it.
+    ///
+    /// # Errors
+    /// Why the search is incomplete.
+    fn link_out_of(&self, _folder: &str) -> Result<Option<String>, Box<dyn std::error::Error>> {
+        Ok(None)
+    }
     /// Whether the file exists, and this user may not read it.
     fn is_unreadable_for(&self, _user: &str, _group: Option<&str>, _path: &str) -> bool {
         false

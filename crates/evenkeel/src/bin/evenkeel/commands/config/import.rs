@@ -4,6 +4,7 @@ mod activity;
 mod aspects;
 mod compose;
 mod experiments;
+mod links;
 mod message;
 mod observe;
 mod original;
@@ -140,6 +141,11 @@ impl Source for Folder {
     fn names_in(&self, folder: &str) -> Option<Vec<String>> {
         let entries = std::fs::read_dir(self.0.join(folder)).ok()?;
         entries.map(|entry| Some(entry.ok()?.file_name().to_string_lossy().into_owned())).collect()
+    }
+
+    fn link_out_of(&self, folder: &str) -> Result<Option<String>, Box<dyn std::error::Error>> {
+        let link = links::first_out_of(&self.0.join(folder))?;
+        Ok(link.map(|path| path.display().to_string()))
     }
 
     fn is_unreadable_for(&self, user: &str, group: Option<&str>, path: &str) -> bool {
