@@ -223,13 +223,18 @@ fn every_kind_of_location_finds_the_same_files_and_folders() {
         "$uri /index.html /app.html",
         "$uri $uri/ /index.html /app.html",
         "$uri /none.html /index.html =404",
-        "/none.html $uri =404",
-        "/index.html $uri /app.html",
     ];
+    assert_same_files(&locations, &candidates, 0);
+
+    // A page before `$uri` may be a maintenance switch, which needs a decision.
+    assert_same_files(&locations, &["/none.html $uri =404", "/index.html $uri /app.html"], 1);
+}
+
+fn assert_same_files(locations: &[&str], candidates: &[&str], exit_code: i32) {
     let mut servers = Vec::new();
     for location in locations {
         servers.extend(
-            candidates.map(|names| location.replace("TRY", &format!("try_files {names};"))),
+            candidates.iter().map(|names| location.replace("TRY", &format!("try_files {names};"))),
         );
     }
     let both = Balancers::start(&servers);
@@ -246,5 +251,5 @@ fn every_kind_of_location_finds_the_same_files_and_folders() {
             assert_eq!(ours, theirs, "{path} with {server}");
         }
     }
-    assert_eq!(both.exit_code, Some(0));
+    assert_eq!(both.exit_code, Some(exit_code));
 }

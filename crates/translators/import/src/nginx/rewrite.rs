@@ -270,7 +270,7 @@ impl<'a, 'l> RewriteInterpreter<'a, 'l> {
                     .filter(|path| path.starts_with('/') && !path.contains(['$', '*'])) =>
             {
                 line.note(
-                    Status::Changed,
+                    Status::Required,
                     "this file was looked for once, by the import; see docs/guides/maintenance.md",
                 );
                 match scope.site.source.is_folder(path) {

@@ -122,3 +122,13 @@ fn a_target_that_is_its_own_listener_needs_a_decision() {
     assert_decision(Caddy, "reverse_proxy /a localhost:80", "508");
     assert_has(Nginx, "location /a/ { proxy_pass http://127.0.0.1:8080; }", ":8080");
 }
+
+#[test]
+fn a_maintenance_file_needs_a_decision() {
+    for lines in [
+        "if (-f /srv/down) { return 503; }",
+        "location /a { try_files /down.html $uri @a; } location @a { proxy_pass http://z; }",
+    ] {
+        assert_decision(Nginx, &format!("root /srv; {lines}"), "maintenance.md");
+    }
+}

@@ -90,6 +90,15 @@ impl Candidates {
         last_resort: &str,
         line: &Line,
     ) -> Option<()> {
+        // A page that precedes the regular content is a switch, which comes and goes.
+        let is_first_page = is_page(path) && !self.has_uri;
+        if is_first_page || path.contains("maintenance") {
+            line.note(
+                Status::Required,
+                &format!("only the import looks for {path}; see docs/guides/maintenance.md"),
+            );
+        }
+
         match exists {
             Some(true) => {
                 line.note(
@@ -104,7 +113,7 @@ impl Candidates {
                 Status::Required,
                 &format!("the result depends on whether {path} exists; import where the files are"),
             ),
-            // Such a name is a placeholder, or the switch for a maintenance page.
+            // Such a name is usually a placeholder.
             _ => line.note(Status::Changed, &format!("{path} is taken not to exist")),
         }
         Some(())
