@@ -206,6 +206,19 @@ pub(in crate::nginx) fn serve(
         return Ok(None);
     }
 
+    if tried.has_folder
+        && fixed.is_none()
+        && folder.is("alias")
+        && route.has(key!("rewrite.regex"))
+        && scope.last("internal").is_none()
+        && variables.groups.as_ref().is_some_and(has_open_end)
+    {
+        folder.note(
+            Status::Required,
+            "a folder is not redirected to its final slash, which breaks relative links",
+        );
+    }
+
     index(scope, tried, line, route);
     if tried.places.iter().any(|place| Some(place) != tried.prefix.as_ref()) {
         let places = tried.places.iter().map(|place| place.strip_prefix('/').unwrap_or("."));
@@ -227,6 +240,12 @@ pub(in crate::nginx) fn serve(
     let cited = precompressed.unwrap_or(folder);
     route.set(key!("files.precompressed"), precompressed.is_some(), cited);
     Ok(fixed)
+}
+
+/// Returns false if the paths have a fixed end, such as an extension, and so name no folders.
+fn has_open_end(paths: &Pattern) -> bool {
+    let example = paths.example();
+    ["a", "/a"].iter().any(|end| paths.matches(&format!("{example}{end}")))
 }
 
 /// An expanded path, which may have the groups of its location.
