@@ -34,6 +34,10 @@ pub(super) fn add(scope: &Scope<'_>, variables: &mut Variables<'_, '_>, route: &
             continue;
         };
         let name = line.word(1).to_ascii_lowercase();
+        if line.word(2) == "$upstream_cache_status" {
+            line.note(Status::Changed, "the header `Cache-Status` replaces it");
+            continue;
+        }
         let Some(value) = variables.route_template(line.word(2)) else {
             line.note(Status::Required, "there is no such variable");
             continue;

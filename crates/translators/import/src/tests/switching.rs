@@ -139,3 +139,8 @@ fn folders_below_an_alias_with_groups_need_a_decision() {
     assert_decision(Nginx, homes, "final slash");
     assert_has(Nginx, r"location ~ ^/a/(.+\.png)$ { alias /srv/$1; }", "/srv");
 }
+
+#[test]
+fn a_header_with_the_cache_status_needs_no_decision() {
+    assert_has(Nginx, "proxy_cache a; add_header X-Cache $upstream_cache_status;", "cache");
+}
