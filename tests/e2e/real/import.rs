@@ -407,3 +407,19 @@ fn a_link_out_of_the_root_needs_a_decision() {
     std::os::unix::fs::symlink("../../storage", root.join("a/outer")).unwrap();
     ImportResult::new(&arguments).assert(1, "a/outer is absolute or leaves the root");
 }
+
+#[test]
+#[ignore = "needs nginx"]
+fn a_proof_tries_forwarded_headers_large_bodies_and_repeated_requests() {
+    need!("nginx");
+    let text = "proxy_cache_path /nowhere keys_zone=a:1m;
+        server { client_max_body_size 20m;
+            location / { proxy_cache a; proxy_cache_valid 1w; proxy_pass http://a; } }";
+    let imported = ImportResult::proved("nginx", text);
+    for aspect in ["forwarded headers", "large bodies", "repeated requests"] {
+        imported.assert(0, &format!("agree in the {aspect}"));
+    }
+
+    let uncached = text.replace("1w;", "1w; proxy_cache_key $uri$cookie_a;");
+    ImportResult::proved("nginx", &uncached).assert(1, "  nginx     caches with a cookie\n");
+}

@@ -19,6 +19,12 @@ pub enum Aspect {
     ListenerLimits,
     /// A rate limit admits three requests.
     RateLimits,
+    /// Requests have the headers of a TLS proxy in front.
+    ForwardedHeaders,
+    /// Requests have large bodies. nginx keeps its limits for them.
+    Bodies,
+    /// Requests are repeated. nginx keeps its caches, in the folder of the copy.
+    Caching,
     /// HTTP probes are sent every 100 ms, and each one decides.
     Probes,
     /// The shortest timeout for responses is 200 ms, and all others are an hour.
@@ -36,11 +42,14 @@ pub struct SessionNames {
 
 impl Aspect {
     /// Timeouts come last, since their requests still occupy the servers afterwards.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 9] = [
         Self::Affinity,
         Self::ServerLimits,
         Self::ListenerLimits,
         Self::RateLimits,
+        Self::ForwardedHeaders,
+        Self::Bodies,
+        Self::Caching,
         Self::Probes,
         Self::Timeouts,
     ];
@@ -52,6 +61,9 @@ impl Aspect {
             Self::ServerLimits => "limits of servers",
             Self::ListenerLimits => "limits of listeners",
             Self::RateLimits => "rate limits",
+            Self::ForwardedHeaders => "forwarded headers",
+            Self::Bodies => "large bodies",
+            Self::Caching => "repeated requests",
             Self::Probes => "results of probes",
             Self::Timeouts => "timeouts",
         }
@@ -76,6 +88,10 @@ impl Aspect {
                 line.is("limit_req")
                     || line.words().iter().any(|word| word.contains("http_req_rate"))
             }
+            Self::ForwardedHeaders | Self::Bodies => {
+                line.is("proxy_pass, mode http, reverse_proxy")
+            }
+            Self::Caching => line.is("proxy_cache_path"),
             Self::Probes => line.is("option httpchk"),
             Self::Timeouts => response_timeout_ms(line).is_some(),
         })

@@ -13,9 +13,12 @@ const ALLOWED_DIRECTIVES: &str = "server_name, return, rewrite, break, set, inte
     ip_hash, hash, random, map, geo, split_clients, server_names_hash_*, map_hash_*, absolute_redirect, merge_slashes, \
     variables_hash_*, real_ip_recursive, proxy_next_upstream, proxy_next_upstream_tries";
 
+const CACHE_DIRECTIVES: &str = "proxy_cache, proxy_cache_valid, proxy_cache_key, proxy_cache_bypass, \
+    proxy_no_cache, proxy_ignore_headers, proxy_buffering";
+
 /// Directives that the copy lacks, and how a report names them.
 const OMITTED: [(&str, &str); 6] = [
-    ("proxy_cache", "the cache"),
+    ("proxy_cache", "sizes and lifetimes in the cache"),
     ("root, alias", "files"),
     ("error_page", "error pages"),
     ("fastcgi_pass", "scripts"),
@@ -68,6 +71,15 @@ fn is_jump(line: &Line) -> bool {
     let is_real_error =
         |status: &str| matches!(status, "401" | "403" | "404") || status.starts_with('5');
     matches!(line.rest(1)[..], [status, "=", place] if place.starts_with('@') && !is_real_error(status))
+}
+
+/// Moves a `proxy_cache_path` into the folder of the copy.
+fn cache_path(line: &Line) -> Option<Line> {
+    let zone = line.words().into_iter().find_map(|word| word.strip_prefix("keys_zone="))?;
+    let (name, _) = zone.split_once(':')?;
+    let folder = format!("cache-{}", data_encoding::HEXLOWER.encode(name.as_bytes()));
+    let words = [line.word(0), &folder, &format!("keys_zone={name}:1m")];
+    Some(Statement::new(&line.location, &words, None))
 }
 
 /// Copies an `http` or `stream` block.
@@ -169,6 +181,9 @@ impl Copier<'_, '_> {
         let words = match (self.to.aspect?, name) {
             (Aspect::RateLimits, "limit_req_zone") => vec![name, line.word(1), zone?, "rate=1r/m"],
             (Aspect::RateLimits, "limit_req") => vec![name, zone?, "burst=2", "nodelay"],
+            (Aspect::Bodies, "client_max_body_size" | "proxy_request_buffering") => line.words(),
+            (Aspect::Caching, "proxy_cache_path") => return cache_path(line),
+            (Aspect::Caching, _) if line.is(CACHE_DIRECTIVES) => line.words(),
             (Aspect::Timeouts, "proxy_read_timeout") => vec![name, self.to.scaled_timeout(line)],
             _ => return None,
         };

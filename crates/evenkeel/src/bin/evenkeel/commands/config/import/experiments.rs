@@ -9,7 +9,9 @@ use std::time::Duration;
 use evenkeel_import::{Aspect, SampleRequest, SessionNames};
 
 use super::activity::Activity;
-use super::message::{DELAY_HEADER, ISSUE_HEADER, Message, OVERLAP_HEADER, SERVER_HEADER};
+use super::message::{
+    DELAY_HEADER, ECHO_HEADER, ISSUE_HEADER, Message, OVERLAP_HEADER, SERVER_HEADER,
+};
 use super::observe::{PoolRequest, send};
 
 /// With these numbers, a random choice between two servers looks like affinity once in 2^24 runs.
@@ -25,6 +27,11 @@ const OVERLAP_DELAY_MS: u64 = 100;
 const LATE_DELAY_MS: u64 = 1_000;
 /// Four intervals of the copy's probes.
 const PROBE_WAIT: Duration = Duration::from_millis(400);
+/// Below and above nginx's default limit.
+const BODY_KIB: [usize; 2] = [512, 10 << 10];
+/// Numbers repeated requests. A stored response echoes the number of an earlier one.
+const ROUND_HEADER: &str = "x-proof-round";
+const CACHE_ROUNDS: usize = 3;
 
 /// What a balancer does with the requests for a pool.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -45,6 +52,9 @@ impl Experiment<'_> {
             Aspect::Affinity => self.sessions().into_iter().chain(self.spread()).collect(),
             Aspect::ServerLimits | Aspect::ListenerLimits => self.concurrency(aspect),
             Aspect::RateLimits => self.rates(),
+            Aspect::ForwardedHeaders => self.forwarded_headers(),
+            Aspect::Bodies => self.bodies(),
+            Aspect::Caching => self.repetitions(),
             Aspect::Probes => self.probes(),
             Aspect::Timeouts => self.timeouts(),
         }
@@ -162,6 +172,66 @@ impl Experiment<'_> {
         findings
     }
 
+    fn forwarded_headers(&self) -> BTreeSet<Finding> {
+        let mut findings = BTreeSet::new();
+        for request in self.requests {
+            for (name, value) in
+                [("x-forwarded-proto", "https"), ("x-forwarded-host", "front.invalid")]
+            {
+                let mut sample = delayed(request, 0);
+                sample.headers.retain(|(own, _)| own != name);
+                sample.headers.push((name.to_owned(), value.to_owned()));
+
+                if let Some(response) = served(&sample) {
+                    let verb = if echoed(&response, name) == Some(value) {
+                        "passes on"
+                    } else {
+                        "replaces"
+                    };
+                    findings.insert(finding(request, &format!("{verb} {name}: {value}")));
+                }
+            }
+        }
+        findings
+    }
+
+    fn bodies(&self) -> BTreeSet<Finding> {
+        let mut findings = BTreeSet::new();
+        for request in self.requests {
+            for kib in BODY_KIB {
+                let mut sample = SampleRequest { method: "POST".to_owned(), ..delayed(request, 0) };
+                sample.headers.push(("content-length".to_owned(), (kib << 10).to_string()));
+                if served(&sample).is_some() {
+                    findings.insert(finding(request, &format!("forwards a body of {kib} KiB")));
+                }
+            }
+        }
+        findings
+    }
+
+    fn repetitions(&self) -> BTreeSet<Finding> {
+        let mut findings = BTreeSet::new();
+        for request in self.requests {
+            for (kind, cookie) in [("with", Some("proof=1")), ("without", None)] {
+                for round in 0..CACHE_ROUNDS {
+                    let round = round.to_string();
+                    let mut sample = delayed(request, 0);
+                    sample.headers.push((ROUND_HEADER.to_owned(), round.clone()));
+                    sample
+                        .headers
+                        .extend(cookie.map(|pair| ("cookie".to_owned(), pair.to_owned())));
+
+                    if let Some(response) = served(&sample)
+                        && echoed(&response, ROUND_HEADER).is_some_and(|seen| seen != round)
+                    {
+                        findings.insert(finding(request, &format!("caches {kind} a cookie")));
+                    }
+                }
+            }
+        }
+        findings
+    }
+
     fn probes(&self) -> BTreeSet<Finding> {
         let mut findings = BTreeSet::new();
         for status in ["200", "302", "404"] {
@@ -206,6 +276,14 @@ fn delayed(request: &PoolRequest<'_>, ms: u64) -> SampleRequest {
 /// The response, if it comes from the target that the request is for.
 fn served(sample: &SampleRequest) -> Option<Message> {
     send(sample).ok()?.filter(|response| response.values(SERVER_HEADER).next().is_some())
+}
+
+/// The last value of a request header, as the target has received it.
+fn echoed<'m>(response: &'m Message, name: &str) -> Option<&'m str> {
+    response
+        .values(ECHO_HEADER)
+        .filter_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
+        .last()
 }
 
 fn send_together(samples: &[SampleRequest]) -> Vec<Option<Message>> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// The longest wait for anything on loopback. It allows for a busy machine.
 pub(super) const IO_TIMEOUT: Duration = Duration::from_secs(20);
-/// How much of a message is read.
+/// How much of a message is kept.
 pub(super) const MAX_BYTES: usize = 64 << 10;
 
 /// The header in which a target names itself.
@@ -54,7 +54,12 @@ impl Message {
             .find(|(name, _)| has_body && name == "content-length")
             .and_then(|(_, length)| length.parse().ok());
         let mut body = Vec::new();
-        reader.take(length.unwrap_or(0)).read_to_end(&mut body).ok()?;
+        let mut rest = reader.take(length.unwrap_or(0));
+        rest.read_to_end(&mut body).ok()?;
+
+        // Closing with unread data would reset the connection.
+        rest.get_mut().get_mut().set_limit(u64::MAX);
+        std::io::copy(&mut rest, &mut std::io::sink()).ok()?;
         Some(Self { start, headers, body: String::from_utf8_lossy(&body).into_owned() })
     }
 }

@@ -16,6 +16,7 @@ use super::message::{ECHO_HEADER, IO_TIMEOUT, MAX_BYTES, Message, TARGET_HEADER}
 
 /// A datagram that gets no reply after this many attempts, a second apart, counts as rejected.
 const DATAGRAM_ATTEMPTS: usize = 5;
+const MAX_BODY_BYTES: usize = 16 << 20;
 
 /// Headers that differ between balancers, or from one request to the next.
 pub(super) const IGNORED_HEADERS: [&str; 9] = [
@@ -48,17 +49,23 @@ pub(super) fn observe(sample: &SampleRequest) -> io::Result<Observation> {
     Ok(Observation::new(sample, send(sample)?))
 }
 
-/// Returns `None` if the balancer sends no response.
+/// Returns `None` if the balancer sends no response. A sample with a `content-length` gets a body.
 pub(super) fn send(sample: &SampleRequest) -> io::Result<Option<Message>> {
     let SampleRequest { method, path, query, host, .. } = sample;
     let mut request =
         format!("{method} {path}{query} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n");
     request.extend(sample.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")));
-    request.push_str(if matches!(&**method, "GET" | "HEAD") {
+
+    let length = sample.headers.iter().find(|(name, _)| name == "content-length");
+    let length =
+        length.and_then(|(_, value)| value.parse().ok()).filter(|bytes| *bytes <= MAX_BODY_BYTES);
+    request.push_str(if length.is_some() || matches!(&**method, "GET" | "HEAD") {
         "\r\n"
     } else {
         "content-length: 0\r\n\r\n"
     });
+    request.extend(length.map(|bytes| "x".repeat(bytes)));
+
     if sample.is_udp { by_datagram(sample, &request) } else { by_connection(sample, &request) }
 }
 
@@ -79,6 +86,7 @@ fn by_connection(sample: &SampleRequest, request: &str) -> io::Result<Option<Mes
     }
     let socket = Socket::new(Domain::for_address(sample.address), Type::STREAM, None)?;
     socket.set_read_timeout(Some(IO_TIMEOUT))?;
+    socket.set_write_timeout(Some(IO_TIMEOUT))?;
     socket.set_tcp_nodelay(true)?;
     socket.bind(&SocketAddr::from((sample.from, 0)).into())?;
     match socket.connect(&sample.address.into()) {

@@ -6,6 +6,8 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
+use super::message::MAX_BYTES;
+
 /// A connection or a datagram to a stub target.
 #[derive(Clone)]
 pub(super) struct Visit {
@@ -64,7 +66,11 @@ impl SharedVisit {
 impl Read for RecordingReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.stream.read(buffer)?;
-        self.visit.update(|visit| visit.received.extend_from_slice(&buffer[..length]));
+        self.visit.update(|visit| {
+            if visit.received.len() < MAX_BYTES {
+                visit.received.extend_from_slice(&buffer[..length]);
+            }
+        });
         Ok(length)
     }
 }
