@@ -405,6 +405,9 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         let burst = option(line, "burst=").map_or(Some(0), number)?;
         route.set(key!("rate_limit.key"), key, zone);
         route.set(key!("rate_limit.rate"), rate, zone);
+        if burst > 0 && !line.words().contains(&"nodelay") {
+            line.note(Status::Required, "requests that nginx would delay get 429");
+        }
         // nginx counts the requests beyond the first.
         route.set(key!("rate_limit.burst"), burst + 1, line);
         Some(())

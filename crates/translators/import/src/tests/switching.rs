@@ -144,3 +144,9 @@ fn folders_below_an_alias_with_groups_need_a_decision() {
 fn a_header_with_the_cache_status_needs_no_decision() {
     assert_has(Nginx, "proxy_cache a; add_header X-Cache $upstream_cache_status;", "cache");
 }
+
+#[test]
+fn a_limit_that_delays_needs_a_decision() {
+    let lines = "limit_req zone=a burst=5; } limit_req_zone $remote_addr zone=a:1m rate=3r/s; server { listen 81;";
+    assert_decision(Nginx, lines, "would delay");
+}
