@@ -423,3 +423,13 @@ fn a_proof_tries_forwarded_headers_large_bodies_and_repeated_requests() {
     let uncached = text.replace("1w;", "1w; proxy_cache_key $uri$cookie_a;");
     ImportResult::proved("nginx", &uncached).assert(1, "  nginx     caches with a cookie\n");
 }
+
+#[test]
+#[ignore = "needs nginx"]
+fn a_proof_tries_bursts() {
+    need!("nginx");
+    // Only Evenkeel limits the requests without this header.
+    let text = "limit_req_zone $http_x_key zone=a:1m rate=9r/s;
+        server { location / { limit_req zone=a burst=1; proxy_pass http://a; } }";
+    ImportResult::proved("nginx", text).assert(1, "  nginx     serves a burst of concurrent");
+}

@@ -7,6 +7,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use ipnet::{IpNet, Ipv4Net};
 
+pub(crate) use self::aspect::delays_requests;
 use self::aspect::response_timeout_ms;
 pub use self::aspect::{Aspect, SessionNames};
 use crate::draft::{DraftConfig, Pool};

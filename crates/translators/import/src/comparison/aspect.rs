@@ -19,6 +19,8 @@ pub enum Aspect {
     ListenerLimits,
     /// A rate limit admits three requests.
     RateLimits,
+    /// Only the rate limits that delay requests remain, with five requests per second.
+    Bursts,
     /// Requests have the headers of a TLS proxy in front.
     ForwardedHeaders,
     /// Requests have large bodies. nginx keeps its limits for them.
@@ -42,11 +44,12 @@ pub struct SessionNames {
 
 impl Aspect {
     /// Timeouts come last, since their requests still occupy the servers afterwards.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Affinity,
         Self::ServerLimits,
         Self::ListenerLimits,
         Self::RateLimits,
+        Self::Bursts,
         Self::ForwardedHeaders,
         Self::Bodies,
         Self::Caching,
@@ -62,6 +65,7 @@ impl Aspect {
             Self::ListenerLimits => "limits of listeners",
             Self::RateLimits => "rate limits",
             Self::ForwardedHeaders => "forwarded headers",
+            Self::Bursts => "bursts",
             Self::Bodies => "large bodies",
             Self::Caching => "repeated requests",
             Self::Probes => "results of probes",
@@ -91,6 +95,7 @@ impl Aspect {
             Self::ForwardedHeaders | Self::Bodies => {
                 line.is("proxy_pass, mode http, reverse_proxy")
             }
+            Self::Bursts => delays_requests(line),
             Self::Caching => line.is("proxy_cache_path"),
             Self::Probes => line.is("option httpchk"),
             Self::Timeouts => response_timeout_ms(line).is_some(),
@@ -127,6 +132,14 @@ impl SessionNames {
         });
         names
     }
+}
+
+/// Returns true for a `limit_req` that lets requests wait.
+pub(crate) fn delays_requests(line: &Line) -> bool {
+    let words = line.words();
+    line.is("limit_req")
+        && words.iter().any(|word| word.starts_with("burst="))
+        && !words.contains(&"nodelay")
 }
 
 /// The time of a line that limits the wait for a response.

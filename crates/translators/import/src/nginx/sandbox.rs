@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::syntax::{address, url, without_path};
-use crate::comparison::{Aspect, Invocation, Sandbox, SandboxedConfig};
+use crate::comparison::{Aspect, Invocation, Sandbox, SandboxedConfig, delays_requests};
 use crate::statement::{Error, Line, Statement, flattened};
 
 const ALLOWED_DIRECTIVES: &str = "server_name, return, rewrite, break, set, internal, satisfy, auth_basic*, auth_request*, valid_referers, \
@@ -181,6 +181,8 @@ impl Copier<'_, '_> {
         let words = match (self.to.aspect?, name) {
             (Aspect::RateLimits, "limit_req_zone") => vec![name, line.word(1), zone?, "rate=1r/m"],
             (Aspect::RateLimits, "limit_req") => vec![name, zone?, "burst=2", "nodelay"],
+            (Aspect::Bursts, "limit_req_zone") => vec![name, line.word(1), zone?, "rate=5r/s"],
+            (Aspect::Bursts, _) if delays_requests(line) => line.words(),
             (Aspect::Bodies, "client_max_body_size" | "proxy_request_buffering") => line.words(),
             (Aspect::Caching, "proxy_cache_path") => return cache_path(line),
             (Aspect::Caching, _) if line.is(CACHE_DIRECTIVES) => line.words(),

@@ -20,6 +20,7 @@ const REQUESTS_PER_CLIENT: usize = 4;
 const DISTINCT_REQUESTS: usize = 48;
 /// One more than a rate limit of the copy admits.
 const RATE_ROUNDS: usize = 4;
+const BURST_REQUESTS: usize = 12;
 const MAX_CONCURRENT: usize = 32;
 /// Long enough for concurrent requests to overlap.
 const OVERLAP_DELAY_MS: u64 = 100;
@@ -53,6 +54,7 @@ impl Experiment<'_> {
             Aspect::ServerLimits | Aspect::ListenerLimits => self.concurrency(aspect),
             Aspect::RateLimits => self.rates(),
             Aspect::ForwardedHeaders => self.forwarded_headers(),
+            Aspect::Bursts => self.bursts(),
             Aspect::Bodies => self.bodies(),
             Aspect::Caching => self.repetitions(),
             Aspect::Probes => self.probes(),
@@ -167,6 +169,20 @@ impl Experiment<'_> {
                 let count = (0..RATE_ROUNDS).filter_map(|_| served(&delayed(request, 0))).count();
                 findings
                     .insert(finding(request, &format!("admits {count} of {RATE_ROUNDS} requests")));
+            }
+        }
+        findings
+    }
+
+    fn bursts(&self) -> BTreeSet<Finding> {
+        let mut findings = BTreeSet::new();
+        for request in self.requests {
+            let samples = vec![delayed(request, 0); BURST_REQUESTS];
+            if send_together(&samples).iter().all(Option::is_some) {
+                findings.insert(finding(request, "serves a burst of concurrent requests"));
+            }
+            if samples[..RATE_ROUNDS].iter().all(|sample| served(sample).is_some()) {
+                findings.insert(finding(request, "serves sequential requests after a burst"));
             }
         }
         findings
