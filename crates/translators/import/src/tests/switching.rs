@@ -135,7 +135,7 @@ fn a_maintenance_file_needs_a_decision() {
 
 #[test]
 fn folders_below_an_alias_with_groups_need_a_decision() {
-    let homes = "location ~ ^/~(.+?)(/.*)?$ { alias /home/$1/public_html$2; }";
+    let homes = "location ~ ^/~(.+?)(/.*)?$ { alias /srv/$1/public_html$2; }";
     assert_decision(Nginx, homes, "final slash");
     assert_has(Nginx, r"location ~ ^/a/(.+\.png)$ { alias /srv/$1; }", "/srv");
 }
