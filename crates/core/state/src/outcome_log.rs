@@ -9,15 +9,16 @@ pub(crate) mod changed_parts;
 mod listeners;
 pub(crate) mod report;
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
 use evenkeel_config::Change;
 use evenkeel_outcomes::{ByPhase, History, Period, RedirectGraph, Scope, SiteKey};
+use evenkeel_site_state::{Requests, SLOW_US, Sites};
 use evenkeel_types::ListenerName;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use self::changed_parts::ChangedParts;
 use self::listeners::ListenerReading;
@@ -87,6 +88,9 @@ struct WatchKey {
 struct Collected {
     receiver: Receiver<WorkerReport>,
     history: History,
+    sites: Sites,
+    /// The generation of the snapshot by which removed sites were last forgotten.
+    sites_generation: u64,
     redirects: RedirectGraph,
     workers: Vec<WorkerState>,
     listeners: HashMap<ListenerName, ListenerReading>,
@@ -110,6 +114,8 @@ impl OutcomeLog {
         let collected = Collected {
             receiver,
             history: History::default(),
+            sites: Sites::default(),
+            sites_generation: 0,
             redirects: RedirectGraph::default(),
             workers: (0..workers).map(|_| WorkerState::default()).collect(),
             listeners: HashMap::new(),
@@ -155,6 +161,7 @@ impl OutcomeLog {
             let has_pool = scope.pool.as_ref().is_none_or(|pool| snapshot.pools.contains_key(pool));
             has_pool && snapshot.listeners.contains_key(&scope.site.listener)
         });
+        collected.forget_removed_sites(&snapshot);
 
         let mut seen = Observations {
             samples: std::mem::take(&mut collected.samples),
@@ -168,6 +175,11 @@ impl OutcomeLog {
         }
 
         read(&collected.history, seen);
+    }
+
+    /// The states of the sites. Nothing else of this log can be read while they are held.
+    pub fn sites(&self) -> MappedMutexGuard<'_, Sites> {
+        MutexGuard::map(self.lock(), |collected| &mut collected.sites)
     }
 
     /// Returns false if the report was dropped, because too many are pending.
@@ -232,6 +244,9 @@ impl Collected {
         state.waiting = groups.extract_if(.., |group| is_waiting(group.progress)).collect();
         state.waiting_samples = samples.extract_if(.., |one| is_waiting(one.progress)).collect();
         state.loads.push_back((at, load));
+        for group in state.waiting.iter().filter(|group| group.is_of_site) {
+            self.sites.add_site(&group.scope.site);
+        }
 
         for sample in &samples {
             self.follow_redirect(sample, at);
@@ -262,11 +277,41 @@ impl Collected {
     fn add_group(&mut self, group: &RequestGroup, at: Duration) {
         group.add_to(self.history.record_mut(group.scope.clone(), at.as_secs()));
 
+        if let Progress::Ended(outcome) = group.progress {
+            let is_slow = group.latency.is_some_and(|bucket| bucket.lower_limit_us() >= SLOW_US);
+            let requests = Requests {
+                scope: &group.scope,
+                client: group.client,
+                outcome,
+                is_slow,
+                count: group.count,
+            };
+            self.sites.record(requests, group.is_of_site, at.as_secs());
+
+            // A request can end after its site was removed.
+            self.sites_generation = self.sites_generation.min(group.generation);
+        }
+
         for (key, period) in &mut self.watches {
             if group.generation >= key.generation {
                 group.add_to(period.scopes.entry(group.scope.clone()).or_default());
             }
         }
+    }
+
+    fn forget_removed_sites(&mut self, snapshot: &Snapshot) {
+        if std::mem::replace(&mut self.sites_generation, snapshot.generation) == snapshot.generation
+        {
+            return;
+        }
+
+        let mut existing = HashSet::new();
+        for (listener, view) in &snapshot.listeners {
+            let sites = view.config.routes().iter().filter_map(|route| route.site.as_ref());
+            existing.extend(sites.map(|site| (listener, Some(site.name.as_str()))));
+            existing.insert((listener, None));
+        }
+        self.sites.retain(&|key| existing.contains(&(&key.listener, key.name.as_deref())));
     }
 
     fn read_listeners(&mut self, snapshot: &Snapshot, now: Duration) {
@@ -279,6 +324,8 @@ impl Collected {
             for (outcome, count) in outcomes.iter() {
                 let group = RequestGroup {
                     scope: scope_of(view, None, None),
+                    is_of_site: false,
+                    client: None,
                     generation: snapshot.generation,
                     progress: Progress::Ended(outcome),
                     latency: None,

@@ -112,6 +112,9 @@ pub(crate) struct WorkerReport {
 #[derive(Debug)]
 pub(crate) struct RequestGroup {
     pub(crate) scope: Scope,
+    pub(crate) is_of_site: bool,
+    /// The client of one of the requests.
+    pub(crate) client: Option<IpAddr>,
     /// The generation of the snapshot that the requests began with.
     pub(crate) generation: u64,
     pub(crate) progress: Progress,

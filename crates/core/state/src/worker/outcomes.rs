@@ -6,6 +6,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::hash::{BuildHasherDefault, Hash, Hasher};
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -97,6 +98,8 @@ struct SumKey {
 struct Sum {
     view: CachedView,
     pool: Option<PoolRef>,
+    /// The client of the first request, so that even a quiet site beside a busy one knows some.
+    client: Option<IpAddr>,
     count: u64,
     time_us: ByPhase,
 }
@@ -193,7 +196,7 @@ impl OutcomeRecorder {
         }
 
         let key = SumKey::new(&start, pool.as_ref(), Progress::Ended(end.outcome), end.latency_us);
-        self.count(key, &start, pool.as_ref(), |sum| match &end.time_us {
+        self.count(key, &start, pool.as_ref(), Some(facts), |sum| match &end.time_us {
             Some(time_us) => sum.add(time_us),
             None => sum[phase] += end.latency_us,
         });
@@ -252,6 +255,7 @@ impl OutcomeRecorder {
         mut key: SumKey,
         start: &RequestStart,
         mut pool: Option<&PoolRef>,
+        facts: Option<&dyn Fn() -> RequestFacts>,
         add_time: impl FnOnce(&mut ByPhase),
     ) {
         let mut sums = self.sums.borrow_mut();
@@ -262,7 +266,7 @@ impl OutcomeRecorder {
 
         let sum = match sums.get_mut(&key) {
             Some(sum) => sum,
-            None => sums.entry(key).or_insert(Sum::new(&start.view, pool)),
+            None => sums.entry(key).or_insert(Sum::new(&start.view, pool, facts)),
         };
         sum.count += 1;
         add_time(&mut sum.time_us);
@@ -300,13 +304,13 @@ impl OutcomeRecorder {
             let reason = if status == 0 { Reason::NoReply } else { Reason::Finished };
             let progress = Progress::Ended(Outcome { status, reason });
             let key = SumKey::new(start, pool.as_ref(), progress, latency_us);
-            self.count(key, start, pool.as_ref(), |sum| sum[phase] += latency_us);
+            self.count(key, start, pool.as_ref(), None, |sum| sum[phase] += latency_us);
             return request.is_counted.set(true);
         }
 
         let latency_us = age.as_micros() as u64;
         let key = SumKey::new(start, pool.as_ref(), Progress::Waiting(phase), latency_us);
-        self.count(key, start, pool.as_ref(), |_| ());
+        self.count(key, start, pool.as_ref(), None, |_| ());
 
         let mut samples = self.samples.borrow_mut();
         if samples.len() < max_samples
@@ -350,12 +354,27 @@ impl Hash for SumKey {
 }
 
 impl Sum {
-    fn new(view: &CachedView, pool: Option<&PoolRef>) -> Self {
-        Self { view: view.clone(), pool: pool.cloned(), count: 0, time_us: ByPhase::default() }
+    #[cold]
+    fn new(
+        view: &CachedView,
+        pool: Option<&PoolRef>,
+        facts: Option<&dyn Fn() -> RequestFacts>,
+    ) -> Self {
+        let client = facts.and_then(|facts| facts().client);
+        Self {
+            view: view.clone(),
+            pool: pool.cloned(),
+            client,
+            count: 0,
+            time_us: ByPhase::default(),
+        }
     }
 
     fn into_group(self, key: SumKey) -> RequestGroup {
+        let route = key.route.and_then(|index| self.view.config.routes().get(index));
         RequestGroup {
+            is_of_site: route.is_some_and(|route| route.site.is_some()),
+            client: self.client,
             scope: scope_of(&self.view, key.route, self.pool.as_deref()),
             generation: self.view.generation,
             progress: key.progress,

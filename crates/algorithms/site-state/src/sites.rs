@@ -1,0 +1,74 @@
+//! The states of all sites and listeners that have had a client.
+
+use std::collections::BTreeMap;
+
+use evenkeel_outcomes::SiteKey;
+
+use crate::clients::identity;
+use crate::experience::Experience;
+use crate::site::{Requests, Site, State};
+
+/// A key without a name stands for a listener, with all its requests that belong to no site.
+#[derive(Debug, Default)]
+pub struct Sites(pub(crate) BTreeMap<SiteKey, Site>);
+
+impl Sites {
+    /// Adds requests that have ended. Unless `is_of_site`, they count for their listener.
+    pub fn record(&mut self, mut requests: Requests<'_>, is_of_site: bool, now: u64) {
+        let Some(experience) = Experience::of(requests.outcome) else { return };
+        requests.client = requests.client.map(identity);
+
+        let key = &requests.scope.site;
+        let listener = self.0.entry(key.unrouted()).or_default();
+        if !is_of_site {
+            return listener.record(&requests, experience, now);
+        }
+
+        // The listener has done its part, whatever the site responds.
+        listener.record_success(requests.client, now);
+        self.add_site(key).record(&requests, experience, now);
+    }
+
+    /// Gives a site a state of its own, even if none of its requests has ended.
+    pub fn add_site(&mut self, key: &SiteKey) -> &mut Site {
+        self.0.entry(key.clone()).or_default()
+    }
+
+    /// Updates the states. Call it every second, after reporting that second's symptoms.
+    pub fn tick(&mut self, now: u64) {
+        for site in self.0.values_mut() {
+            site.tick(now);
+        }
+    }
+
+    /// The state of a site or a listener. A site is also down if its listener lets nobody in.
+    pub fn state(&self, key: &SiteKey) -> State {
+        let listener = self.0.get(&key.unrouted()).filter(|listener| listener.is_down);
+        let trouble = listener.and_then(Site::trouble);
+        if trouble.and_then(|trouble| trouble.outcome).is_some_and(|outcome| outcome.status == 0) {
+            return State::Down;
+        }
+
+        self.0.get(key).map_or(State::Unknown, Site::state)
+    }
+
+    /// The key of the site or listener for which the requests of `key` count.
+    pub fn owner_key(&self, key: &SiteKey) -> SiteKey {
+        if self.0.contains_key(key) { key.clone() } else { key.unrouted() }
+    }
+
+    /// The site or listener for which the requests of `key` count.
+    pub fn owner(&mut self, key: &SiteKey) -> &mut Site {
+        self.0.entry(self.owner_key(key)).or_default()
+    }
+
+    /// All sites and listeners that have had a client.
+    pub fn iter(&self) -> impl Iterator<Item = (&SiteKey, &Site)> {
+        self.0.iter()
+    }
+
+    /// Forgets those that the configuration does not have any more.
+    pub fn retain(&mut self, exists: &dyn Fn(&SiteKey) -> bool) {
+        self.0.retain(|key, _| exists(key));
+    }
+}
