@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use evenkeel_admin_api::{ProblemKind as Kind, Severity};
-use evenkeel_outcomes::Phase;
+use evenkeel_outcomes::{Phase, SiteKey};
 use evenkeel_state::Snapshot;
 use evenkeel_types::{PoolName, Reason};
 
@@ -22,29 +22,37 @@ pub(crate) struct Causes(HashMap<FindingKey, u64>);
 
 impl Causes {
     /// Adds the `symptoms` to the `findings` about components, or to the finding that explains them.
+    /// Returns the sites whose symptoms have ended with their cause.
     pub(crate) fn fold(
         &mut self,
         findings: &mut Vec<Finding>,
         symptoms: &[Finding],
         snapshot: &Snapshot,
         now: u64,
-    ) {
+    ) -> Vec<SiteKey> {
         self.0.retain(|_, second| *second + 2 * SAMPLE_SECONDS > now);
 
         // Slowness comes last, because failures and saturation can explain it.
         let mut symptoms: Vec<_> = symptoms.iter().collect();
         symptoms.sort_by_key(|symptom| symptom.key.kind == Kind::RequestsSlow);
 
+        let mut relieved = Vec::new();
         for symptom in symptoms {
             let pools = needed_pools(symptom, snapshot);
             if let Some(cause) = findings.iter_mut().find(|cause| explains(cause, symptom, &pools))
             {
                 absorb(cause, symptom);
                 self.0.insert(symptom.key.clone(), now);
-            } else if !self.has_ended_with_cause(symptom) {
+            } else if self.has_ended_with_cause(symptom) {
+                // An ejection for the application's errors ends with time, which proves nothing.
+                if matches!(symptom.cause, Some(Cause::Reason(reason)) if reason.status() == 503) {
+                    relieved.extend(symptom.scopes.iter().map(|scope| scope.site.clone()));
+                }
+            } else {
                 findings.push(symptom.clone());
             }
         }
+        relieved
     }
 
     /// The failures of an outage stay recent for a while after the outage has ended.
@@ -87,8 +95,8 @@ fn explains(cause: &Finding, symptom: &Finding, pools: &[&PoolName]) -> bool {
         (Kind::RequestsFailing, Cause::Phase(phase)) => {
             cause.key.subject == symptom.key.subject && failing_phase(cause) == Some(phase)
         }
-        // One change, such as that of a snippet, can make several sites reject their clients.
-        (Kind::RequestsRejected, _) => {
+        // One change, such as that of a snippet, can break several sites.
+        (Kind::RequestsRejected | Kind::RequestsFailing, _) => {
             cause.undo.is_some() && cause.undo == symptom.undo && cause.cause == symptom.cause
         }
         (Kind::LoginFailing | Kind::LimitReached, _) => cause.cause == symptom.cause,

@@ -44,6 +44,8 @@ struct Entry {
     until: Option<Moment>,
     /// The start has been reported, and the end has not.
     is_reported: bool,
+    /// The worst severity that has been reported.
+    reported_severity: Severity,
     /// Another problem describes the same incident, so this one is not listed as ended.
     is_superseded: bool,
 }
@@ -75,6 +77,18 @@ impl Ledger {
         let mut reports = self.take_reports(now);
         self.forget(now, &mut reports);
         reports
+    }
+
+    /// The open problems that are more severe than they were ever reported to be.
+    pub(crate) fn take_worsened(&mut self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for entry in &mut self.open {
+            if entry.is_reported && entry.latest.severity < entry.reported_severity {
+                entry.reported_severity = entry.latest.severity;
+                problems.push(entry.problem());
+            }
+        }
+        problems
     }
 
     /// The open problems, the worst first.
@@ -115,6 +129,7 @@ impl Ledger {
                 entry.worst.affected > 0 || entry.since.second + MIN_SECONDS <= now.second;
             if matters && !entry.is_reported {
                 entry.is_reported = true;
+                entry.reported_severity = entry.latest.severity;
                 reports.push(entry.problem());
             }
         }
@@ -157,6 +172,7 @@ impl Entry {
     fn new(finding: Finding, now: Moment) -> Self {
         let since = finding.seconds.as_ref().map_or(now, |seconds| now.back_to(*seconds.start()));
         Self {
+            reported_severity: finding.severity,
             worst: finding.clone(),
             latest: finding,
             since,

@@ -15,6 +15,7 @@ pub(crate) mod ledger;
 mod rules;
 pub(crate) mod samples;
 pub(crate) mod settings;
+mod severity;
 #[cfg(test)]
 mod tests;
 mod traffic;
@@ -22,11 +23,13 @@ mod traffic;
 use std::collections::HashMap;
 
 use evenkeel_outcomes::History;
+use evenkeel_site_state::Sites;
 use evenkeel_state::Observations;
 
 use self::changes::ChangeWatch;
 use self::finding::{Finding, FindingKey};
 use self::samples::Samples;
+use self::severity::Explanations;
 use self::traffic::Traffic;
 
 /// A finding is shown once it has been found this many seconds in a row.
@@ -37,6 +40,7 @@ const CONFIRMATIONS: u32 = 3;
 pub(crate) struct Diagnosis {
     pub(crate) samples: Samples,
     pub(crate) changes: ChangeWatch,
+    explanations: Explanations,
     /// For how many seconds in a row each finding has been found.
     streaks: HashMap<FindingKey, u32>,
 }
@@ -61,5 +65,10 @@ impl Diagnosis {
             streak >= CONFIRMATIONS
         });
         findings
+    }
+
+    /// Lets the state of each site decide how severe the `findings` of [`Self::run`] are.
+    pub(crate) fn rate(&mut self, findings: &mut Vec<Finding>, sites: &mut Sites, now: u64) {
+        self.explanations.apply(findings, sites, &self.samples, now);
     }
 }

@@ -3,8 +3,9 @@
 use std::net::IpAddr;
 use std::time::{Duration, UNIX_EPOCH};
 
-use evenkeel_admin_api::Problem;
+use evenkeel_admin_api::{Problem, Severity};
 use evenkeel_outcomes::{History, LatencyBucket, Outcome, Phase, Scope, SiteKey};
+use evenkeel_site_state::{Requests, SLOW_US, Sites};
 use evenkeel_state::{
     ChangedParts, Observations, Progress, Redirect, Reload, RequestFacts, RequestLine,
     RequestSample, WorkerLoad,
@@ -17,6 +18,7 @@ use super::ledger::{Ledger, Moment};
 #[derive(Default)]
 struct World {
     history: History,
+    sites: Sites,
     seen: Observations,
     diagnosis: Diagnosis,
     ledger: Ledger,
@@ -60,6 +62,16 @@ impl World {
         let scope = request.scope.clone();
         match request.progress {
             Progress::Ended(outcome) => {
+                let is_slow = request.latency_us >= SLOW_US;
+                let requests = Requests {
+                    scope: &scope,
+                    client: request.facts.client,
+                    outcome,
+                    is_slow,
+                    count: request.weight,
+                };
+                self.sites.record(requests, true, self.now);
+
                 let record = self.history.record_mut(scope, self.now);
                 record.record(outcome, request.latency_us, request.weight);
                 record.time_us[request.longest_phase] += request.latency_us * request.weight;
@@ -82,7 +94,9 @@ impl World {
     fn tick(&mut self) {
         self.now += 1;
         self.history.expire(self.now);
-        let findings = self.diagnosis.run(&self.history, std::mem::take(&mut self.seen), self.now);
+        let mut findings =
+            self.diagnosis.run(&self.history, std::mem::take(&mut self.seen), self.now);
+        self.diagnosis.rate(&mut findings, &mut self.sites, self.now);
 
         let now = Moment { second: self.now, time: UNIX_EPOCH + Duration::from_secs(self.now) };
         self.logged.extend(self.ledger.update(findings, now));
@@ -336,4 +350,91 @@ fn healthy_traffic_with_scanners_long_polls_and_reloads_gives_no_problem() {
         }
         assert_eq!(world.logged, [], "seed {seed}");
     }
+}
+
+#[test]
+fn a_stranger_causes_at_most_a_notice_even_after_a_change() {
+    for progress in [
+        ended(404, Reason::Finished),
+        ended(500, Reason::Finished),
+        ended(301, Reason::Finished),
+        ended(504, Reason::DeadlineExceeded),
+        ended(429, Reason::RateLimited),
+        ended(403, Reason::AddressDenied),
+    ] {
+        let mut world = World::healthy();
+        for second in 0..60 {
+            let mut own = request("/cart", 200, 5);
+            own.facts.client = client(66);
+            if second == 20 {
+                world.reload("app");
+            } else if second > 20 {
+                own.progress = progress;
+                own.facts.redirect = Some(Redirect { from: 1, to: 1 });
+            }
+
+            (0..12).for_each(|_| world.add(own.clone()));
+            if second % 8 == 0 {
+                world.add(request("/", 200, 5));
+            }
+            world.tick();
+
+            for problem in world.ledger.open() {
+                assert_eq!(problem.severity, Severity::Notice, "{problem:?}");
+                assert!(!problem.fix.unwrap().contains("rollback"));
+            }
+        }
+    }
+}
+
+#[test]
+fn the_outage_of_a_quiet_site_is_critical_until_a_request_succeeds() {
+    for progress in [
+        ended(500, Reason::Finished),
+        ended(400, Reason::Finished),
+        ended(403, Reason::FileForbidden),
+    ] {
+        let mut world = World::healthy();
+        for second in 0..900 {
+            if second < 300 && second % 60 == 0 {
+                world.add(RequestSample { progress, ..request("/", 0, 1) });
+            }
+            world.tick();
+            assert_eq!(world.logged.len(), usize::from(second >= 240));
+        }
+
+        let text = world.only_problem();
+        assert!(text.starts_with("critical") && text.contains("shop: nobody is served"), "{text}");
+        world.run(1, |_| ());
+        assert_eq!(world.ledger.open(), []);
+    }
+}
+
+#[test]
+fn a_slowdown_lasts_until_requests_are_fast_again() {
+    let mut world = World::healthy();
+    world.run(400, |it| it.latency_us = 600_000);
+    assert!(world.only_problem().starts_with("warning requests-slow"));
+    assert_eq!(world.logged.len(), 1);
+
+    world.run(20, |_| ());
+    assert_eq!(world.ledger.open(), []);
+}
+
+#[test]
+fn a_problem_that_gets_worse_is_reported_once_more() {
+    let mut world = World::healthy();
+    world.run(14, |it| it.progress = ended(429, Reason::RateLimited));
+    assert_eq!(world.ledger.take_worsened(), []);
+
+    for _ in 0..15 {
+        world.add(RequestSample {
+            progress: ended(429, Reason::RateLimited),
+            weight: 9,
+            ..request("/", 0, 1)
+        });
+        world.tick();
+    }
+    assert_eq!(world.ledger.take_worsened()[0].severity, Severity::Critical);
+    assert_eq!(world.ledger.take_worsened(), []);
 }

@@ -47,6 +47,7 @@ impl ProblemMonitor {
             self.symptoms = self.diagnosis.run(history, seen, now.as_secs());
             is_full = history.is_full();
         });
+        self.diagnosis.rate(&mut self.symptoms, &mut registry.outcomes().sites(), now.as_secs());
         registry.limits().set(Limit::TrafficHistory, "busy routes", is_full);
 
         self.symptoms.sort_by_key(|symptom| (symptom.severity, u64::MAX - symptom.affected));
@@ -64,12 +65,25 @@ impl ProblemMonitor {
     }
 
     /// Combines the `findings` about components with those about traffic, and updates the ledger.
-    pub(crate) fn update(&mut self, mut findings: Vec<Finding>, snapshot: &Snapshot) {
+    pub(crate) fn update(
+        &mut self,
+        mut findings: Vec<Finding>,
+        registry: &Registry,
+        snapshot: &Snapshot,
+    ) {
         let now = Moment { second: uptime().as_secs(), time: SystemTime::now() };
-        self.causes.fold(&mut findings, &self.symptoms, snapshot, now.second);
+        for site in self.causes.fold(&mut findings, &self.symptoms, snapshot, now.second) {
+            registry.outcomes().sites().owner(&site).clear();
+        }
 
         let reports = self.ledger.update(findings, now);
         reports.iter().take(MAX_LOGGED).for_each(log);
+        for Problem { kind, severity, subject, message, .. } in
+            self.ledger.take_worsened().iter().take(MAX_LOGGED)
+        {
+            let subject = subject.as_deref().unwrap_or_default();
+            warn!(problem = %kind, %severity, subject, "a problem has got worse: {message}");
+        }
         if let more @ 1.. = reports.len().saturating_sub(MAX_LOGGED) {
             warn!("{more} further problems began or ended; see `evenkeel status`");
         }

@@ -57,7 +57,7 @@ impl AppState {
         let findings = self.component_findings(snapshot);
 
         let mut monitor = self.monitor();
-        monitor.update(findings, snapshot);
+        monitor.update(findings, &self.registry, snapshot);
         monitor.ledger.open()
     }
 

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 use evenkeel_state::WorkerLoad;
 
+pub(super) use self::rejections::application_fix;
 use super::finding::Finding;
 use super::traffic::{RouteTraffic, Traffic};
 

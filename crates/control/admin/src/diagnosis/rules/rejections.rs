@@ -9,10 +9,11 @@ use std::collections::HashSet;
 
 use evenkeel_admin_api::{ProblemKind, Severity};
 use evenkeel_outcomes::{Outcome, OutcomeClass, Outcomes};
+use evenkeel_site_state::is_intended_rejection;
 use evenkeel_types::Reason;
 
 use super::evidence::{self, MIN_SAMPLES, is_significant};
-use crate::diagnosis::finding::{Finding, describe_outcome, percent};
+use crate::diagnosis::finding::{Cause, Finding, describe_outcome, percent};
 use crate::diagnosis::samples::{Sample, by_client, by_path, is_scan, matching};
 use crate::diagnosis::traffic::{RouteTraffic, Traffic};
 
@@ -135,6 +136,10 @@ fn describe(
     let mut finding = route.finding(ProblemKind::RequestsRejected, severity, &text);
     finding.fix = Some(fix.to_owned());
 
+    if is_intended_rejection(outcome.reason) {
+        finding.cause = Some(Cause::Reason(outcome.reason));
+    }
+
     let rejected = evidence::samples_with(route, outcome);
     finding.target = evidence::common_target(&rejected);
     evidence::add_episode(&mut finding, episode, outcome.reason, traffic.now);
@@ -172,7 +177,7 @@ fn add_clients(finding: &mut Finding, rejected: &[&Sample]) {
     }
 }
 
-fn application_fix(status: u16) -> &'static str {
+pub(crate) fn application_fix(status: u16) -> &'static str {
     match status {
         413 | 414 | 431 => "Raise the limit in the application or its web server.",
         429 => {
