@@ -56,7 +56,7 @@ pub use paths::{
     PREFIX, connection_path, connections_path, drain_path, give_up_path, pool_path, route_path,
     routes_path, segment, slow_path, target_path, targets_path,
 };
-pub use problem::{Problem, ProblemKind, ReasonClass, Severity};
+pub use problem::{Problem, ProblemKind, ReasonClass, Severity, SiteState};
 pub use route::site::{
     ConfigFile, EffectiveValue, FilePlan, NewSite, SavedSite, Site, SiteGuard, SiteKeys,
 };

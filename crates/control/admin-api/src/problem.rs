@@ -17,6 +17,20 @@ keyword_enum! {
 }
 
 keyword_enum! {
+    /// How a site serves its clients.
+    SiteState {
+        /// Its clients are served.
+        Working "working",
+        /// Several of its clients suffer.
+        Degraded "degraded",
+        /// Nobody is served.
+        Down "down",
+        /// No client has shown yet whether it works.
+        Unknown "unknown",
+    }
+}
+
+keyword_enum! {
     /// What a problem is about. Problems of the same severity that affect equally many requests are
     /// listed in this order. Later versions may add kinds.
     ProblemKind {

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::change::Plan;
+use crate::problem::SiteState;
 use crate::status::Certificate;
 
 /// A site of the running configuration.
@@ -16,6 +17,10 @@ pub struct Site {
     pub name: String,
     /// The listener that serves it.
     pub listener: String,
+    /// How it serves its clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub state: Option<SiteState>,
     /// Its host, followed by its aliases.
     pub hosts: Vec<String>,
     /// The hosts that are redirected to it.

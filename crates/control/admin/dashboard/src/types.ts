@@ -154,6 +154,7 @@ export interface Site {
   pools: string[];
   tls: boolean;
   certificate?: Certificate;
+  state?: "working" | "degraded" | "down" | "unknown";
   guards: SiteGuard[];
   routes: string[];
   guarded_routes: string[];

@@ -1,14 +1,16 @@
 //! The problems that the dashboard and the command line show, so that alerts agree with them.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use evenkeel_admin_api::{ProblemKind, Severity};
+use evenkeel_outcomes::SiteKey;
 use evenkeel_state::Snapshot;
 use evenkeel_telemetry::metrics::{MetricSink, MetricType};
 
 use crate::app::AppState;
 use crate::views::convert::ordered_pools;
 use crate::views::problems::missing_endpoints;
+use crate::views::sites::state_of;
 
 const TRAFFIC_KINDS: [ProblemKind; 6] = [
     ProblemKind::RequestsFailing,
@@ -35,6 +37,20 @@ pub(super) fn collect(sink: &mut dyn MetricSink, app: &AppState, snapshot: &Snap
             let count = of_kind(kind).filter(|one| one.severity.as_str() == *severity).count();
             sink.sample(&[("kind", kind), ("severity", severity)], count);
         }
+    }
+
+    let help =
+        "1 for the state of each site that has had a client. Without `site`, that of a listener.";
+    sink.family("evenkeel_site_state", MetricType::Gauge, help);
+    let mut keys: BTreeSet<_> =
+        app.registry.outcomes().sites().iter().map(|(key, _)| key.clone()).collect();
+    keys.extend(
+        snapshot.listeners.keys().map(|name| SiteKey { listener: name.clone(), name: None }),
+    );
+    for key in keys.iter().filter(|key| snapshot.listeners.contains_key(&key.listener)) {
+        let site = key.name.as_deref().unwrap_or_default();
+        let state = state_of(&app.registry, key).as_str();
+        sink.sample(&[("listener", key.listener.as_str()), ("site", site), ("state", state)], true);
     }
 
     let help = "0 from a rejected reload until one succeeds; otherwise 1.";

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::LazyLock;
 
-use evenkeel_admin_api::{Certificate, EffectiveValue, Site, SiteGuard};
+use evenkeel_admin_api::{Certificate, EffectiveValue, Site, SiteGuard, SiteState};
 use evenkeel_config::edit::{
     RouteKeys, SnippetKey, WrittenSite, listener_keys, redirect_route_name, target_json,
 };
 use evenkeel_config::{Listener, Route, route_texts};
+use evenkeel_outcomes::SiteKey;
+use evenkeel_site_state::State;
 use evenkeel_state::{Registry, Snapshot};
 use serde_json::Value;
 
@@ -41,9 +43,23 @@ pub(crate) fn list(registry: &Registry, bound: &[(String, Vec<String>)]) -> Vec<
             mains.iter().map(|main| redirect_route_name(&main.label)).collect();
         let context = ListenerSites::new(listener, &certificates, bound);
         let shown = mains.into_iter().filter(|main| !redirects.contains(&*main.label));
-        sites.extend(shown.map(|main| context.site(main, &snapshot)));
+        for main in shown {
+            let name = main.site.as_ref().map(|site| site.name.as_str().into());
+            let key = SiteKey { listener: listener.name.clone(), name };
+            sites.push(context.site(main, state_of(registry, &key), &snapshot));
+        }
     }
     sites
+}
+
+/// The state of a site, or of a listener.
+pub(crate) fn state_of(registry: &Registry, key: &SiteKey) -> SiteState {
+    match registry.outcomes().sites().state(key) {
+        State::Unknown => SiteState::Unknown,
+        State::Working => SiteState::Working,
+        State::Degraded => SiteState::Degraded,
+        State::Down => SiteState::Down,
+    }
 }
 
 /// The keys of the site `name` that come from snippets in these files, or from a deployment.
@@ -129,7 +145,7 @@ impl<'l> ListenerSites<'l> {
         }
     }
 
-    fn site(&self, main: &Route, snapshot: &Snapshot) -> Site {
+    fn site(&self, main: &Route, state: SiteState, snapshot: &Snapshot) -> Site {
         let keys = RouteKeys::of(main);
         let hosts = hosts_of(&keys);
         let redirect = self.routes_of(&redirect_route_name(&main.label)).first();
@@ -148,6 +164,7 @@ impl<'l> ListenerSites<'l> {
         let mut site = Site {
             name: main.label.to_string(),
             listener: self.listener.name.to_string(),
+            state: Some(state),
             url: hosts.first().and_then(|host| self.url(host)),
             action: route_texts(main).1,
             root: main.policies.files.as_ref().map(|files| files.folder.display().to_string()),

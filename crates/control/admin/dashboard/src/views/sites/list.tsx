@@ -48,7 +48,15 @@ function destination({ action, root, targets, routes }: Site): Note {
   return { text, detail: routes.length ? `and ${count(routes.length, "further route")}` : undefined };
 }
 
-function health(site: Site, pools: Map<string, Pool>, { states }: Overview): Note {
+function health(site: Site, pools: Map<string, Pool>, overview: Overview): Note {
+  const servers = serverHealth(site, pools, overview);
+  if (servers.tone === "bad") return servers;
+  if (site.state === "down") return { text: "Down", detail: "Nobody is served", tone: "bad" };
+  if (site.state === "degraded") return { text: "Degraded", detail: servers.text, tone: "warn" };
+  return servers;
+}
+
+function serverHealth(site: Site, pools: Map<string, Pool>, { states }: Overview): Note {
   const own = site.pools.flatMap((name) => pools.get(name) ?? []);
   if (own.length === 0) return { text: "Needs no server" };
   const sum = (value: (pool: Pool) => number) => own.reduce((total, pool) => total + value(pool), 0);
