@@ -86,8 +86,9 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reports {{ $labels.kind }}; see `evenkeel status`."
 
+      # This alert and the next are silent while all sites work, since one client can cause many errors.
       - alert: EvenkeelServerErrors
-        expr: sum by (instance, pool) (rate(evenkeel_target_answers_total{class="5xx"}[5m])) / sum by (instance, pool) (rate(evenkeel_target_answers_total[5m])) > 0.05
+        expr: (sum by (instance, pool) (rate(evenkeel_target_answers_total{class="5xx"}[5m])) / sum by (instance, pool) (rate(evenkeel_target_answers_total[5m])) > 0.05) unless on (instance) (sum by (instance) (evenkeel_site_state) unless sum by (instance) (evenkeel_site_state{state=~"down|degraded"}))
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -95,7 +96,7 @@ groups:
 
       # TCP listeners count only connections, so both metrics are needed.
       - alert: EvenkeelRequestsFail
-        expr: sum by (instance, listener, reason) (rate(evenkeel_requests_ended_total{reason=~"no-target|breaker-open|queue-full|queue-timeout|listener-full|overloaded|local-ports-exhausted|not-resolved|unreachable|connect-refused|connect-timeout|connect-failed|connect-forbidden|source-forbidden|source-not-local|tls-verify-failed|tls-handshake-failed|tls-broken|agent-gone|tunnel-lost|tunnel-full|loop|request-timeout|target-closed-early|bad-response|protocol-mismatch|answer-head-too-large|answer-too-many-headers|keys-missing|auth-failed|filter-failed"}[5m])) > 0.1 or sum by (instance, listener, reason) (rate(evenkeel_connections_ended_total{reason=~"no-target|breaker-open|queue-full|queue-timeout|listener-full|overloaded|local-ports-exhausted|not-resolved|unreachable|connect-refused|connect-timeout|connect-failed|connect-forbidden|source-forbidden|source-not-local|tls-verify-failed|tls-handshake-failed|tls-broken|agent-gone|tunnel-lost|tunnel-full|loop"}[5m])) > 0.1
+        expr: (sum by (instance, listener, reason) (rate(evenkeel_requests_ended_total{reason=~"no-target|breaker-open|queue-full|queue-timeout|listener-full|overloaded|local-ports-exhausted|not-resolved|unreachable|connect-refused|connect-timeout|connect-failed|connect-forbidden|source-forbidden|source-not-local|tls-verify-failed|tls-handshake-failed|tls-broken|agent-gone|tunnel-lost|tunnel-full|loop|request-timeout|target-closed-early|bad-response|protocol-mismatch|answer-head-too-large|answer-too-many-headers|keys-missing|auth-failed|filter-failed"}[5m])) > 0.1 or sum by (instance, listener, reason) (rate(evenkeel_connections_ended_total{reason=~"no-target|breaker-open|queue-full|queue-timeout|listener-full|overloaded|local-ports-exhausted|not-resolved|unreachable|connect-refused|connect-timeout|connect-failed|connect-forbidden|source-forbidden|source-not-local|tls-verify-failed|tls-handshake-failed|tls-broken|agent-gone|tunnel-lost|tunnel-full|loop"}[5m])) > 0.1) unless on (instance) (sum by (instance) (evenkeel_site_state) unless sum by (instance) (evenkeel_site_state{state=~"down|degraded"}))
         for: 5m
         labels: { severity: critical }
         annotations:

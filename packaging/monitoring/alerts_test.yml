@@ -186,6 +186,22 @@ tests:
           - exp_labels: { severity: critical, instance: a, pool: app }
             exp_annotations: { summary: "More than 5 % of the responses of app are errors." }
 
+  - name: errors count only while a site is in trouble
+    interval: 1m
+    input_series:
+      - { series: 'evenkeel_target_answers_total{instance="a", pool="app", class="5xx"}', values: '0+60x15' }
+      - { series: 'evenkeel_requests_ended_total{instance="a", listener="web", reason="request-timeout"}', values: '0+60x15' }
+      - { series: 'evenkeel_site_state{instance="a", listener="web", state="working"}', values: '1x15' }
+      - { series: 'evenkeel_target_answers_total{instance="b", pool="app", class="5xx"}', values: '0+60x15' }
+      - { series: 'evenkeel_site_state{instance="b", listener="web", state="down"}', values: '1x15' }
+    alert_rule_test:
+      - { alertname: EvenkeelRequestsFail, eval_time: 15m, exp_alerts: [] }
+      - alertname: EvenkeelServerErrors
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: b, pool: app }
+            exp_annotations: { summary: "More than 5 % of the responses of app are errors." }
+
   - name: 4 %, client errors, an idle pool, one short burst, and a restart
     interval: 1m
     input_series:

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use evenkeel_admin_api::SiteState;
 use evenkeel_testkit::{
     Client, Config, Origin, TempDir, TestCa, WAIT_TIMEOUT, command, need, wait_until,
 };
@@ -17,7 +18,7 @@ const ALERTS: &str = include_str!("../../../../packaging/monitoring/alerts.yml")
 const ALERT_TESTS: &str = include_str!("../../../../packaging/monitoring/alerts_test.yml");
 
 /// Words of PromQL and Grafana, and what Prometheus adds itself.
-const BUILTIN_WORDS: &str = "sum min max by without or rate increase topk bottomk histogram_quantile label_values __rate_interval labels up job instance";
+const BUILTIN_WORDS: &str = "sum min max by without or unless on rate increase topk bottomk histogram_quantile label_values __rate_interval labels up job instance";
 
 /// The values of each label of each metric.
 type Metrics = BTreeMap<String, BTreeMap<String, BTreeSet<String>>>;
@@ -60,6 +61,11 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 
 /// What a query and its caption name that does not exist.
 fn unknown<'t>(query: &'t str, caption: &'t str, metrics: &Metrics) -> Vec<&'t str> {
+    // The two sides share only the label `instance`, and the caption is about the left one.
+    if let Some((left, right)) = query.split_once(" unless on (instance) ") {
+        return [unknown(left, caption, metrics), unknown(right, "", metrics)].concat();
+    }
+
     let used: Vec<_> = words(query).filter_map(|word| metrics.get(word)).collect();
     // A label that `without` removes need not be one of every metric in the query.
     let is_label = |word: &str| {
@@ -78,6 +84,7 @@ fn unknown<'t>(query: &'t str, caption: &'t str, metrics: &Metrics) -> Vec<&'t s
     for (before, values) in query.split('"').step_by(2).zip(query.split('"').skip(1).step_by(2)) {
         let exists = |value: &str| match words(before).last().unwrap() {
             "job" => true,
+            "state" if query.contains("evenkeel_site_state") => SiteState::WORDS.contains(&value),
             "reason" => Reason::ALL.iter().any(|reason| reason.as_str() == value),
             label => {
                 value.starts_with('$')
