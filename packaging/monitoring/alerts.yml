@@ -80,7 +80,7 @@ groups:
           summary: "{{ $labels.instance }} rejected its configuration file, and a restart may fail; see `evenkeel status`."
 
       - alert: EvenkeelNeedsAttention
-        expr: evenkeel_problems{kind=~"router-fault|keys-failing|node-degraded|node-differs"} > 0
+        expr: evenkeel_problems{kind=~"router-fault|keys-failing|node-degraded|node-differs|notifications-failing"} > 0
         for: 10m
         labels: { severity: warning }
         annotations:

@@ -335,6 +335,7 @@ reasons! {
     Conflict "conflict" [409, api = 412] "The configuration has changed since it was read.";
     DeploymentRunning "deployment-running" [409, api = 409] "Another deployment of the pool is in progress.";
     DeploymentNotStored "deployment-not-stored" [500] "A deployment cannot be written to the state folder, so nothing was changed.";
+    NotificationFailed "notification-failed" [503, api = 503] "The receiver of notifications has not accepted a message.";
     StoreUnavailable "store-unavailable" [503, api = 503] "The store of the fleet cannot be reached or used, so nothing can be changed.";
     ChangeRunning "change-running" [409, api = 409] "The first node of the fleet is still trying another change.";
     ChangeWithdrawn "change-withdrawn" [409, api = 409] "The first node of the fleet has rejected a change, or its errors have risen.";

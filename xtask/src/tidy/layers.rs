@@ -75,6 +75,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
         "aws-lc-rs data-encoding hickory-proto http http-body-util instant-acme ipnet rcgen rustix serde serde_json time tokio",
     ),
     ("deploy", "serde serde_json tokio"),
+    ("notify", "serde serde_json tokio xxhash-rust"),
     ("fleet", "data-encoding serde serde_json tokio"),
     ("peer-sync", "aws-lc-rs serde serde_json tokio toml_edit"),
     ("discovery", "hickory-proto ipnet serde_json tokio"),

@@ -239,6 +239,11 @@ impl Changes {
                 self.push(line);
             }
         }
+        if let (Some(old), Some(new)) = (&old.notify, &new.notify)
+            && (&old.url, &old.token, &old.heartbeat) != (&new.url, &new.token, &new.heartbeat)
+        {
+            self.push("notify: a URL, the token or a CA changed");
+        }
         if let (Some(old), Some(new)) = (&old.fleet, &new.fleet)
             && old.password != new.password
             && old.password_from == new.password_from

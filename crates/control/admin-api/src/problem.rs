@@ -78,6 +78,8 @@ keyword_enum! {
         ListFailing "list-failing",
         /// Users cannot log in at a login provider.
         LoginFailing "login-failing",
+        /// The receiver of notifications or of the heartbeat fails.
+        NotificationsFailing "notifications-failing",
         /// Some targets of a pool do not work.
         TargetsDown "targets-down",
         /// A pool's discovery source fails, or no name server confirms its addresses.

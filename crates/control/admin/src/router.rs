@@ -21,7 +21,7 @@ use crate::handlers::configuration::{files, sites};
 use crate::handlers::pool_changes::deployments;
 use crate::handlers::{
     bans, certificates, cluster, configuration, events, explain, fleet, health, history, listing,
-    log, pool_changes, revisions, routes, target_changes, targets, traffic, vrrp,
+    log, notifications, pool_changes, revisions, routes, target_changes, targets, traffic, vrrp,
 };
 use crate::middleware::authorize;
 use crate::stats::history::TrafficHistory;
@@ -72,6 +72,11 @@ impl AdminApi {
     /// The problems of this process, worst first.
     pub fn problems(&self) -> Vec<evenkeel_admin_api::Problem> {
         self.0.problems(&self.0.registry.snapshot())
+    }
+
+    /// The problems as they were last found, which is cheap enough to ask every second.
+    pub fn known_problems(&self) -> Vec<evenkeel_admin_api::Problem> {
+        self.0.monitor().ledger.open()
     }
 
     /// Serves the requests that other nodes of the cluster forward, until dropped.
@@ -171,6 +176,7 @@ api_routes! {
     "/api/v1/fleet/config" => get(fleet::config), put(fleet::apply);
     "/api/v1/fleet/changes/{id}" => get(fleet::change);
     "/api/v1/fleet/nodes/{node}" => delete(fleet::forget);
+    "/api/v1/notify/test" => post(notifications::send_test);
     "/api/v1/upgrade" => post(configuration::upgrade);
     "/api/v1/openapi.json" => get(describe);
 }

@@ -36,6 +36,8 @@ pub enum Topic {
     Drift = 4,
     /// Purges of the cache.
     Purges = 5,
+    /// Which notifications have been sent.
+    Notifications = 6,
 }
 
 /// How two nodes have found each other.

@@ -39,6 +39,7 @@ mod connections;
 mod counters;
 mod events;
 mod flight_recorder;
+mod notifications;
 mod outcome_log;
 mod pools;
 mod registry;
@@ -104,6 +105,7 @@ pub use counters::{
 pub use evenkeel_config::edit::{AdminState, TargetEdit};
 pub use events::{Event, EventKind, Events};
 pub use flight_recorder::{FlightRecorder, RecorderEntry};
+pub use notifications::Notifications;
 pub use outcome_log::changed_parts::ChangedParts;
 pub use outcome_log::report::{Progress, Redirect, RequestFacts, RequestSample, WorkerLoad};
 pub use outcome_log::{Observations, OutcomeLog, OutcomeWatch, Reload};

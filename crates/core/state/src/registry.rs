@@ -41,6 +41,7 @@ use crate::command_queue::CommandQueue;
 use crate::connections::Connections;
 use crate::events::{EventKind, Events};
 use crate::flight_recorder::FlightRecorder;
+use crate::notifications::Notifications;
 use crate::outcome_log::OutcomeLog;
 use crate::pools::affinity_cookies::random_key;
 use crate::pools::content_version::is_replaced;
@@ -78,6 +79,7 @@ pub struct Registry {
     automatic_certificates: Arc<AutomaticCertificates>,
     bans: Arc<Bans>,
     script_stats: Arc<ScriptStats>,
+    notifications: Notifications,
     sessions: Arc<SessionSharing>,
     cache: Arc<ResponseCache>,
     purges: Arc<CommandQueue<Purge, usize>>,
@@ -133,6 +135,7 @@ impl Registry {
             automatic_certificates: Arc::default(),
             bans: Arc::new(Bans::new(RandomState::new().hash_one(()), Clock { uptime, unix_time })),
             script_stats: Arc::default(),
+            notifications: Notifications::default(),
             sessions: Arc::default(),
             cache,
             purges: Arc::default(),
@@ -176,6 +179,11 @@ impl Registry {
     /// Whether other processes serve the same sessions.
     pub fn sessions(&self) -> &Arc<SessionSharing> {
         &self.sessions
+    }
+
+    /// The state of notifications.
+    pub fn notifications(&self) -> &Notifications {
+        &self.notifications
     }
 
     /// Who is banned.

@@ -113,6 +113,7 @@ impl Registry {
         records.extend(budgets::export(&snapshot, uptime()));
         records.extend(bans::export(self.bans()));
         records.extend(self.outcomes().sites().export());
+        records.extend(self.notifications().export());
         records
     }
 
@@ -138,6 +139,7 @@ impl Registry {
         let mut pool_edits: HashMap<&str, PoolEdit> = HashMap::new();
         for record in &records {
             self.metric_history().inherit(record);
+            self.notifications().inherit(record);
             self.outcomes().sites().inherit(record, uptime().as_secs());
             match record.split('\n').collect::<Vec<_>>().as_slice() {
                 ["target", pool, address, what @ ..] => {

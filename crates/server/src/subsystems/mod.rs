@@ -14,6 +14,7 @@ mod endpoints;
 mod fleet;
 mod listeners;
 mod logs;
+mod notifications;
 mod takeover;
 mod telemetry;
 #[cfg(not(portable))]
@@ -131,6 +132,7 @@ pub(crate) async fn create(
         Box::new(fleet),
         task("watchdog", watchdog::watch(own(), workers, manager, options.signals)),
         Box::new(admin),
+        task("notifications", notifications::send(own(), Arc::clone(&api))),
         Box::new(telemetry::Telemetry::new(own(), api)),
         task("signals", with.signals.run(own(), manager)),
         finite_task("health socket", health_socket::report(own(), options.service_manager)),

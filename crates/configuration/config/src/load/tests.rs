@@ -440,6 +440,7 @@ fn around(path: &str, line: &str) -> String {
         "cluster.rebalance" => {
             format!("{whole}{pool}[cluster]\nkey.file = \"key\"\n[{path}]\n{line}")
         }
+        "notify" => format!("{whole}{pool}[{path}]\n{}{line}", field("command", "command = 'a'\n")),
         "tracing" | "metrics" => {
             format!("{whole}{pool}[{path}]\n{}{line}", field("otlp", "otlp = \"http://a:1\"\n"))
         }

@@ -24,6 +24,7 @@ use super::pool::pools::PoolKeys;
 use super::process::access_log::AccessLog;
 use super::process::admin::{self, Admin};
 use super::process::log::Log;
+use super::process::notify::Notify;
 use super::process::privileges::Privileges;
 use super::process::resolver::Resolver;
 use super::process::telemetry::{MetricsExport, Tracing};
@@ -147,6 +148,7 @@ section! {
     pub log: Log = one();
     pub tracing: Option<Arc<Tracing>> = one();
     pub metrics: Option<Arc<MetricsExport>> = one();
+    pub notify: Option<Arc<Notify>> = one().privileged();
     pub docker: Option<Arc<Docker>> = one().privileged();
     pub kubernetes: Option<Arc<Kubernetes>> = one().privileged();
     pub fleet: Option<Arc<Fleet>> = one().privileged(),

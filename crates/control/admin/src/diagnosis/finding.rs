@@ -149,6 +149,9 @@ fn general_fix(kind: ProblemKind) -> Option<&'static str> {
             return Reason::CertificateMissing.advice();
         }
         Kind::KeysFailing => return Reason::KeysMissing.advice(),
+        Kind::NotificationsFailing => {
+            "Check `[notify]` and the receiver, and run `evenkeel notify test`."
+        }
         Kind::ListFailing => "Check that this machine can read the file or the URL.",
         Kind::LoginFailing => return Reason::LoginUnavailable.advice(),
         Kind::DiscoveryFailing => "Check the pool's `discover` or `[resolver]`, and that server.",

@@ -9,8 +9,8 @@ use evenkeel_admin_api::Severity::{Critical, Notice, Warning};
 use evenkeel_admin_api::{FleetStatus, Problem, ProblemKind, Severity};
 use evenkeel_config::{Action, DiscoverySource};
 use evenkeel_state::{
-    AutomaticCertificates, Limit, NodeDirectory, NodeState, Pool, ReachedLimit, RouterRole,
-    Snapshot, Target, TargetStatus, unix_time, used_pools,
+    AutomaticCertificates, Limit, NodeDirectory, NodeState, Notifications, Pool, ReachedLimit,
+    RouterRole, Snapshot, Target, TargetStatus, unix_time, used_pools,
 };
 use evenkeel_telemetry::humanize;
 use evenkeel_types::{PoolName, Reason};
@@ -80,6 +80,7 @@ impl AppState {
         found.certificates(snapshot);
         found.renewals(self.registry.automatic_certificates());
         found.limits(self.registry.limits().list());
+        found.notifications(self.registry.notifications());
         found.file(&self.control.file_status());
         if let Some(fleet) = self.control.fleet() {
             found.fleet(&fleet.status());
@@ -196,6 +197,17 @@ impl Problems {
         };
         self.add(Warning, ProblemKind::TargetsDown, Some(name), &message);
         self.explain(unhealthy[0]);
+    }
+
+    fn notifications(&mut self, state: &Notifications) {
+        for (subject, error) in
+            [("notifications", &state.receiver_error), ("heartbeats", &state.heartbeat_error)]
+        {
+            if let Some(error) = &*error.lock() {
+                let message = format!("The receiver of {subject} fails: {error}");
+                self.add(Warning, ProblemKind::NotificationsFailing, Some(subject), &message);
+            }
+        }
     }
 
     fn limits(&mut self, reached: Vec<ReachedLimit>) {

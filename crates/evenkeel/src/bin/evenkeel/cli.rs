@@ -241,6 +241,9 @@ pub(crate) enum CliCommand {
     /// Show or change which levels and modules the running process logs
     #[command(after_help = log::EXAMPLES)]
     Log(LogArgs),
+    /// Try the notifications of the running process
+    #[command(subcommand, after_help = examples::NOTIFY)]
+    Notify(NotifyCommand),
     /// Take a node of a cluster out of service, or back in
     #[command(subcommand, after_help = cluster::NODE)]
     Node(NodeCommand),
@@ -279,6 +282,7 @@ const API_SUBCOMMANDS: &[&str] = &[
     "route",
     "connection",
     "log",
+    "notify",
     "agent",
     "node",
     "vrrp",
@@ -497,6 +501,13 @@ pub(crate) struct Status {
     /// Only this pool
     #[arg(long, value_name = "NAME", value_parser = PoolName::parse_pool_or_endpoint)]
     pub(crate) pool: Option<PoolName>,
+}
+
+#[derive(Debug, Clone, Copy, Subcommand)]
+pub(crate) enum NotifyCommand {
+    /// Send a test message, and say whether the receiver has accepted it
+    #[command(after_help = examples::NOTIFY)]
+    Test,
 }
 
 /// What `status` lists.

@@ -2,4 +2,5 @@
 
 mod harness;
 mod mechanism;
+mod notifications;
 mod public;

@@ -5,6 +5,7 @@ pub(crate) mod admin;
 pub(crate) mod buffers;
 pub(crate) mod cache;
 pub(crate) mod log;
+pub(crate) mod notify;
 pub(crate) mod privileges;
 pub(crate) mod resolver;
 pub(crate) mod telemetry;

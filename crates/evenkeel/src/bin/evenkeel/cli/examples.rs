@@ -267,3 +267,7 @@ pub(super) const MAN: &str = "\
 Examples:
   evenkeel man | man -l -
   evenkeel man --dir /usr/local/share/man/man1";
+
+pub(super) const NOTIFY: &str = "\
+Examples:
+  evenkeel notify test";

@@ -1,0 +1,124 @@
+//! Hands a message to a URL or a program. No error has the path of a URL, which is secret.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::io;
+use std::process::{ExitStatus, Stdio};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use evenkeel_config::{Notify, SecretUrl};
+use evenkeel_discovery::RemoteService;
+use evenkeel_http_client::{Response, StatusCode, retry_after};
+use evenkeel_state::Registry;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::process::{ChildStderr, Command};
+use tokio::time::{sleep, timeout};
+
+use crate::message::{Message, one_line};
+
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the error output is read after the exit. A child of the program may keep it open.
+const OUTPUT_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Each text is a phrase about the receiver.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DeliveryError {
+    #[error(transparent)]
+    Request(#[from] evenkeel_http_client::Error),
+    #[error("it responded with status {status}")]
+    Status { status: StatusCode, retry_after: Duration },
+    #[error("the program cannot be run: {0}")]
+    Spawn(#[from] io::Error),
+    #[error("the program did not end within {COMMAND_TIMEOUT:?}")]
+    Timeout,
+    #[error("the program ended with {status}{output}")]
+    Exit { status: ExitStatus, output: String },
+}
+
+impl DeliveryError {
+    /// The pause that the receiver has asked for.
+    pub(crate) fn retry_after(&self) -> Duration {
+        if let Self::Status { retry_after, .. } = self { *retry_after } else { Duration::ZERO }
+    }
+}
+
+pub(crate) async fn deliver(
+    config: &Notify,
+    message: Message,
+    registry: &Arc<Registry>,
+) -> Result<(), DeliveryError> {
+    let Some(SecretUrl(url)) = &config.url else {
+        let result = timeout(COMMAND_TIMEOUT, run_command(&config.command, &message.body)).await;
+        return result.unwrap_or(Err(DeliveryError::Timeout));
+    };
+
+    let mut client = RemoteService::new(url, Arc::clone(registry)).client().await?;
+    client.token = config.token.as_ref().map(|token| token.0.clone());
+
+    let headers: Vec<_> =
+        message.headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
+    require_success(&client.post(&url.path, &headers, message.body.into(), Duration::ZERO).await?)
+}
+
+pub(crate) async fn get(
+    SecretUrl(url): &SecretUrl,
+    registry: &Arc<Registry>,
+) -> Result<(), DeliveryError> {
+    let client = RemoteService::new(url, Arc::clone(registry)).client().await?;
+    require_success(&client.get(&url.path, &[], Duration::ZERO).await?)
+}
+
+fn require_success(response: &Response) -> Result<(), DeliveryError> {
+    if response.status.is_success() {
+        return Ok(());
+    }
+
+    let retry_after = retry_after(&response.headers, SystemTime::now()).unwrap_or_default();
+    Err(DeliveryError::Status { status: response.status, retry_after })
+}
+
+async fn run_command(words: &[String], input: &str) -> Result<(), DeliveryError> {
+    let (program, arguments) =
+        words.split_first().ok_or(io::Error::from(io::ErrorKind::NotFound))?;
+    let mut command = Command::new(program);
+    command.args(arguments).kill_on_drop(true);
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+
+    let mut child = command.spawn()?;
+    if let Some(mut stdin) = child.stdin.take() {
+        // A program need not read its input. Its exit status decides.
+        let _ = stdin.write_all(input.as_bytes()).await;
+    }
+
+    let mut bytes = Vec::new();
+    let stderr = child.stderr.take();
+    let status = tokio::select! {
+        status = async {
+            let status = child.wait().await;
+            sleep(OUTPUT_TIMEOUT).await;
+            status
+        } => status?,
+        never = keep_start(stderr, &mut bytes) => match never {},
+    };
+    if status.success() {
+        return Ok(());
+    }
+
+    let text = one_line(String::from_utf8_lossy(&bytes).trim());
+    let output = if text.is_empty() { text } else { format!(": {text}") };
+    Err(DeliveryError::Exit { status, output })
+}
+
+/// Reads all of the output, since a program with a full pipe would never end.
+async fn keep_start(mut stderr: Option<ChildStderr>, start: &mut Vec<u8>) -> Infallible {
+    let mut piece = [0; 1024];
+    while let Some(stderr) = &mut stderr
+        && let Ok(length @ 1..) = stderr.read(&mut piece).await
+    {
+        if start.len() < piece.len() {
+            start.extend_from_slice(&piece[..length]);
+        }
+    }
+    pending().await
+}

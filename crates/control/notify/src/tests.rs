@@ -1,0 +1,125 @@
+//! Nodes and their messages in virtual time.
+
+use evenkeel_admin_api::Severity::{Critical, Warning};
+use evenkeel_admin_api::{Problem, Severity};
+use evenkeel_config::NotifyFormat;
+
+use crate::message::Message;
+use crate::tracker::Event::{Begun, Better, Ended, Worse};
+use crate::tracker::{Change, Event, Peer, Tracker};
+
+fn problem(severity: Severity, subject: &str) -> Problem {
+    Problem {
+        kind: if severity == Critical { "pool-unavailable" } else { "targets-down" }.into(),
+        severity,
+        subject: Some(subject.into()),
+        message: format!("{subject} is broken."),
+        evidence: vec!["GET /private".into()],
+        fix: Some("Repair it.".into()),
+        since: None,
+        until: None,
+    }
+}
+
+/// Returns the second and the event of each delivered message.
+fn simulate(
+    nodes: usize,
+    seconds: u64,
+    severity: fn(usize, u64) -> Option<Severity>,
+    can_send: fn(usize, u64) -> bool,
+) -> Vec<(u64, Event)> {
+    let mut trackers: Vec<_> = (0..nodes).map(|_| Tracker::default()).collect();
+    let mut sent = Vec::new();
+
+    for now in 0..seconds {
+        let summaries: Vec<_> = trackers.iter().map(|tracker| tracker.summary(now)).collect();
+        for (node, tracker) in trackers.iter_mut().enumerate() {
+            let others = (0..nodes).filter(|other| *other != node);
+            let peers: Vec<_> = others
+                .map(|other| Peer { is_before: other < node, summary: &summaries[other] })
+                .collect();
+            tracker.observe(
+                severity(node, now).map(|it| problem(it, "app")).into_iter().collect(),
+                now,
+            );
+
+            let changes = tracker.poll(&peers, now);
+            let Some(first) = changes.first() else { continue };
+            if can_send(node, now) {
+                sent.push((now, first.event));
+                tracker.handle_delivery(&changes, now);
+            } else {
+                tracker.handle_failure(0, now);
+            }
+        }
+    }
+    sent
+}
+
+fn events(sent: &[(u64, Event)]) -> Vec<Event> {
+    sent.iter().map(|(_, event)| *event).collect()
+}
+
+#[test]
+fn each_change_is_sent_once_by_any_number_of_nodes() {
+    for nodes in [1, 2, 5] {
+        let severity = |node, now| match now + node as u64 {
+            100..200 | 300..400 => Some(Critical),
+            10..400 => Some(Warning),
+            _ => None,
+        };
+        let sent = simulate(nodes, 600, severity, |_, _| true);
+        assert_eq!(events(&sent), [Begun, Worse, Better, Worse, Ended], "{nodes}: {sent:?}");
+    }
+}
+
+#[test]
+fn the_end_waits_for_the_last_node() {
+    let severity = |node, now| (now < [50, 300][node]).then_some(Critical);
+    assert_eq!(simulate(2, 600, severity, |_, _| true), [(3, Begun), (330, Ended)]);
+}
+
+#[test]
+fn another_node_steps_in_for_one_that_cannot_send() {
+    assert_eq!(simulate(3, 100, |_, _| Some(Critical), |node, _| node > 0), [(4, Begun)]);
+}
+
+#[test]
+fn a_problem_during_an_outage_of_the_receiver_is_sent_later() {
+    let sent = simulate(1, 2_000, |_, now| (now < 20).then_some(Critical), |_, now| now > 1_000);
+    assert_eq!(events(&sent), [Begun, Ended]);
+}
+
+#[test]
+fn a_day_of_flapping_sends_few_messages_and_a_moment_sends_none() {
+    assert_eq!(
+        simulate(1, 86_400, |_, now| (now % 200 < 20).then_some(Critical), |_, _| true).len(),
+        7
+    );
+    assert_eq!(simulate(1, 100, |_, now| (now < 2).then_some(Critical), |_, _| true), []);
+}
+
+#[test]
+fn many_problems_make_one_short_message_without_requests() {
+    let mut tracker = Tracker::default();
+    for now in 0..4 {
+        tracker.observe((0..2_000).map(|pool| problem(Critical, &pool.to_string())).collect(), now);
+    }
+    let changes = tracker.poll(&[], 3);
+
+    let body = Message::new(NotifyFormat::Slack, "a", &changes).body;
+    assert!(body.len() < 2_000 && body.contains(" more."), "{body}");
+    assert!(!Message::new(NotifyFormat::Json, "a", &changes).body.contains("private"));
+}
+
+#[test]
+fn a_text_can_mention_nobody_and_begin_no_line() {
+    let changes =
+        [Change { event: Begun, problem: problem(Critical, "<!here> @all [a](b)\n.\n~!id") }];
+
+    let slack = Message::new(NotifyFormat::Slack, "a", &changes).body;
+    assert!(["<", "@all", "]("].iter().all(|part| !slack.contains(part)), "{slack}");
+
+    let mail = Message::new(NotifyFormat::Mail, "a\nBcc: b", &changes).body;
+    assert!(["\n.", "\n~", "\nBcc"].iter().all(|part| !mail.contains(part)), "{mail}");
+}

@@ -1,0 +1,35 @@
+//! What the sender of notifications shares with the admin API and with upgrades.
+
+use parking_lot::Mutex;
+
+use crate::command_queue::CommandQueue;
+
+/// Begins each record of an upgrade.
+const RECORD_PREFIX: &str = "notified-1\n";
+
+/// The state of notifications. Only the control plane uses it.
+#[derive(Debug, Default)]
+pub struct Notifications {
+    /// Requests for a test message. The reply to a failed one is the text for the operator.
+    pub tests: CommandQueue<(), Option<String>>,
+    /// Why the last message was not delivered.
+    pub receiver_error: Mutex<Option<String>>,
+    /// Why the last heartbeats were not delivered.
+    pub heartbeat_error: Mutex<Option<String>>,
+    /// One record for each problem that the sender follows.
+    pub records: Mutex<Vec<String>>,
+    /// The records of the old process, until the sender takes them.
+    pub inherited: Mutex<Vec<String>>,
+}
+
+impl Notifications {
+    pub(crate) fn export(&self) -> Vec<String> {
+        self.records.lock().iter().map(|record| format!("{RECORD_PREFIX}{record}")).collect()
+    }
+
+    pub(crate) fn inherit(&self, record: &str) {
+        if let Some(own) = record.strip_prefix(RECORD_PREFIX) {
+            self.inherited.lock().push(own.to_owned());
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Receivers are told of incidents.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
+
+use evenkeel_testkit::{Client, Config, NewProcess, TempDir, WAIT_TIMEOUT, reserve_port};
+
+use super::harness::{Server, ok, response};
+use crate::process::helpers::run_cli_on;
+use crate::support::start;
+
+/// Responds to one request with each status, and then closes its port.
+struct Webhook {
+    requests: Receiver<String>,
+    dir: TempDir,
+}
+
+impl Webhook {
+    fn start(statuses: &'static [u16]) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let dir = TempDir::new();
+        dir.write("url", &format!("http://{}/hidden\r\n", listener.local_addr().unwrap()));
+
+        let (sender, requests) = channel();
+        std::thread::spawn(move || {
+            for status in statuses {
+                let mut client = BufReader::new(listener.accept().unwrap().0);
+                let mut text = String::new();
+                while client.read_line(&mut text).unwrap() > 2 {}
+
+                let length = text
+                    .lines()
+                    .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+                client.by_ref().take(length.unwrap_or(0)).read_to_string(&mut text).unwrap();
+                client.get_mut().write_all(response(*status, "").as_bytes()).unwrap();
+                let _ = sender.send(text);
+            }
+        });
+        Self { requests, dir }
+    }
+
+    fn table(&self, key: &str) -> String {
+        format!("[notify]\n{key}.file = {:?}\n", self.dir.path().join("url"))
+    }
+
+    #[track_caller]
+    fn expect(&self, parts: &[&str]) {
+        let request = self.requests.recv_timeout(Duration::from_secs(40) + WAIT_TIMEOUT).unwrap();
+        assert!(parts.iter().all(|part| request.contains(part)), "{request}");
+    }
+}
+
+#[test]
+fn an_outage_is_sent_once_across_a_retry_and_an_upgrade_and_then_its_end() {
+    let webhook = Webhook::start(&[500, 200, 200]);
+    let server = Server::broken(|_| response(400, ""));
+    let proxy = start(server.config().append(webhook.table("url")));
+    let get = || Client::connect(proxy.web()).get("/").status;
+
+    assert_eq!([(); 5].map(|()| get()), [400; 5]);
+    for _ in 0..2 {
+        webhook.expect(&[
+            "POST /hidden ",
+            "priority: urgent",
+            "critical: web: nobody is served",
+            "\nFix: ",
+        ]);
+    }
+
+    let before = proxy.admin.status().pid;
+    run_cli_on(&proxy, &["upgrade"]).expect_success();
+    let _new = NewProcess::wait(&proxy.admin, before);
+    assert!(webhook.requests.recv_timeout(Duration::from_secs(6)).is_err());
+    assert_eq!(proxy.admin.metric("evenkeel_site_state", &[r#"state="down""#]), 1.0);
+
+    server.set_broken(false);
+    assert_eq!(get(), 200);
+    webhook.expect(&["priority: low", "ended: web: nobody is served"]);
+}
+
+#[test]
+fn two_nodes_send_one_message() {
+    let webhook = Webhook::start(&[200, 200]);
+    let secret = webhook.dir.write("secret", "3f9a1c7e5b2d8046af13ce579bd2468013579bdf");
+    let [closed, first, second] = [(); 3].map(|()| reserve_port());
+
+    let _nodes = [(&first, &second), (&second, &first)].map(|(own, other)| {
+        let sync = format!(
+            "[sync]\nbind = '{}'\npeers = ['{}']\nsecret.file = {secret:?}",
+            own.addr(),
+            other.addr()
+        );
+        let config = Config::http().target(closed.addr()).pool("health = '/'");
+        start(config.append(webhook.table("url")).append(sync))
+    });
+
+    webhook.expect(&["Pool app has no available target"]);
+    assert!(webhook.requests.recv_timeout(Duration::from_secs(15)).is_err());
+}
+
+#[test]
+fn a_failing_receiver_is_a_problem_that_does_not_show_its_url() {
+    let webhook = Webhook::start(&[404, 204]);
+    let server = Server::working(ok);
+    let proxy = start(server.config().append(webhook.table("url") + "format = 'slack'"));
+
+    let failed = run_cli_on(&proxy, &["notify", "test"]);
+    assert!(failed.code == Some(1) && failed.stderr.contains("status 404"), "{}", failed.stderr);
+    let status = run_cli_on(&proxy, &["status"]).expect_success();
+    assert!(status.contains("The receiver of notifications fails"), "{status}");
+    assert!(![status, failed.stderr, proxy.stderr()].concat().contains("hidden"));
+
+    run_cli_on(&proxy, &["notify", "test"]).expect_success();
+    webhook.expect(&["application/json", r#"{"text":"Evenkeel on "#]);
+    assert_eq!(proxy.admin.status().problems, []);
+}
+
+#[test]
+fn a_program_gets_a_mail_and_a_heartbeat_is_sent() {
+    let webhook = Webhook::start(&[200]);
+    let mail = webhook.dir.path().join("mail");
+    let keys = format!("command = ['tee', {mail:?}]\nformat = 'mail'");
+    let server = Server::working(ok);
+    let proxy = start(server.config().append(webhook.table("heartbeat") + &keys));
+
+    webhook.expect(&["GET /hidden "]);
+    run_cli_on(&proxy, &["notify", "test"]).expect_success();
+    let text = std::fs::read_to_string(mail).unwrap();
+    assert!(
+        text.starts_with("Subject: Evenkeel on ") && text.contains("\n\nThis is a test."),
+        "{text}"
+    );
+}
