@@ -492,6 +492,10 @@ pub(crate) struct Status {
     /// Refresh every second, until Ctrl-C
     #[arg(long)]
     pub(crate) watch: bool,
+    /// Print the problems as a Nagios plugin, and exit with 0 (OK), 1 (warning), 2 (critical) or 3
+    /// (unknown)
+    #[arg(long, conflicts_with_all = ["view", "json", "watch", "states", "pool"])]
+    pub(crate) nagios: bool,
     /// Only targets or nodes in these states, separated by commas
     #[arg(long = "status", value_name = "WORD", value_parser = values::StateFilterParser, value_delimiter = ',', hide_possible_values = true)]
     pub(crate) states: Vec<String>,

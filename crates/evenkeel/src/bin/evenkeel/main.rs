@@ -38,6 +38,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     match cli::parse() {
+        Ok(Cli { global, subcommand: CliCommand::Status(args) }) if args.nagios => {
+            commands::status::nagios::run(&global, &args)
+        }
         Ok(cli) => output::report(run(cli)).into(),
         Err(words) => {
             // Help and version also end up here. A failure to print them cannot be reported.

@@ -133,3 +133,21 @@ fn a_program_gets_a_mail_and_a_heartbeat_is_sent() {
         "{text}"
     );
 }
+
+#[test]
+fn status_exits_with_the_codes_of_nagios() {
+    let server = Server::working(ok);
+    let proxy = start(server.config());
+    let check = |options: &[&str]| {
+        let output = run_cli_on(&proxy, &[&["status", "--nagios"], options].concat());
+        format!("{} {}", output.code.unwrap(), output.stdout)
+    };
+    assert!(check(&[]).starts_with("0 EVENKEEL OK: "));
+    assert!(check(&["--node", "missing"]).starts_with("3 EVENKEEL UNKNOWN: "));
+
+    run_cli_on(&proxy, &["pool", "pause", "app"]).expect_success();
+    assert!(check(&[]).starts_with("1 EVENKEEL WARNING: Pool app is paused"));
+
+    assert_eq!(run_cli_on(&proxy, &["pool", "drain", "app"]).code, Some(0));
+    assert!(check(&[]).starts_with("2 EVENKEEL CRITICAL: Pool app is draining"));
+}
