@@ -110,9 +110,9 @@ advice! {
     AuthRefused => "Read the log of the authentication service, and check `forward_auth.path`.";
 
     // Probes.
-    ProbeStatus => "Check the pool's `health.path`, `health.host` and `health.expect`. If they are right, read the target's log.";
+    ProbeStatus => "Check the pool's `health.path`, `health.host` and `health.expect`. If they are right, read the target's log. To add such keys to `health = \"/path\"`, write that as `health.check = \"http\"` and `health.path = \"/path\"`.";
     ProbeBody => "Check the pool's `health.expect` against the target's response.";
-    ProbeTimeout => "Check that this machine can reach the probed port. If the target is only slow, raise `health.timeout`.";
+    ProbeTimeout => "Check that this machine can reach the probed port. If the target is only slow, raise `health.timeout`; write `health = \"/path\"` as `health.check = \"http\"` and `health.path = \"/path\"` for that.";
     ProbeLogin ProbeWrongRole => "Check the pool's `health.user`, `health.password` and `health.role`.";
     ProbeUnknownService ProbeUnimplemented => "Correct the pool's `health.service`, or choose another `health.check`.";
     ProbeNotServing ProbeNotReady ProbeCommand ProbeFailed => "Read the target's log, and check the pool's `health`.";

@@ -8,6 +8,7 @@
 //! A rule looks at one kind of symptom, and knows no single reason: what to do about a reason is
 //! declared with the reason. Time is counted in whole seconds of uptime.
 
+pub(crate) mod advice;
 pub(crate) mod causes;
 pub(crate) mod changes;
 pub(crate) mod finding;

@@ -10,7 +10,7 @@ use tracing::{info, warn};
 use crate::diagnosis::causes::Causes;
 use crate::diagnosis::finding::Finding;
 use crate::diagnosis::ledger::{Ledger, Moment};
-use crate::diagnosis::{Diagnosis, settings};
+use crate::diagnosis::{Diagnosis, advice, settings};
 
 /// The most findings about traffic; those with the fewest requests are left out.
 const MAX_SYMPTOMS: usize = 100;
@@ -59,6 +59,7 @@ impl ProblemMonitor {
                 let (_, failed) = registry.recorder().of_pool(pool.name());
                 settings::add_last_error(symptom, pool, &failed);
             }
+            advice::adapt(symptom, snapshot);
         }
 
         had_symptoms || !self.symptoms.is_empty() || !events.is_empty()

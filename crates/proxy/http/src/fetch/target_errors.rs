@@ -74,6 +74,10 @@ impl Fetch<'_> {
             self.stats.detail =
                 record_head_error(lease, target, reason, recv_buffer.filled(), response_ctx);
         }
+        if let AttemptError::Target { failure: AttemptFailure::Stale, reason, .. } = error {
+            let what = ErrorDetail::STALE_CONNECTION.to_owned();
+            self.stats.detail.get_or_insert_with(|| Arc::new(ErrorDetail { reason, what }));
+        }
         if matches!(error, AttemptError::Target { failure: AttemptFailure::Dial, .. }) {
             // An agent could not reach its server.
             lease.counters().connect_errors.add(1);

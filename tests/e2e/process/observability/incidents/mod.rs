@@ -1,5 +1,6 @@
 //! `status` names the cause and the fix of incidents that are injected into the real binary.
 
+mod advice;
 mod harness;
 mod mechanism;
 mod notifications;

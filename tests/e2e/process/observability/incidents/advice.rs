@@ -1,0 +1,78 @@
+//! The fix of a problem cures it when it is applied as printed.
+
+use std::io::{Read, Write};
+use std::net::TcpListener;
+use std::thread::{sleep, spawn};
+use std::time::{Duration, Instant};
+
+use evenkeel_admin_api::Problem;
+use evenkeel_testkit::{Client, Config, reserve_port};
+
+use super::harness::{Incident, Server, ok, request, response};
+
+/// The table headers and assignments that a fix quotes.
+fn lines_of(problem: Problem) -> String {
+    let fix = problem.fix.unwrap();
+    let quoted = fix.split('`').skip(1).step_by(2);
+    quoted
+        .filter(|text| text.starts_with('[') || text.contains(" = "))
+        .collect::<Vec<_>>()
+        .join("\n")
+}
+
+#[test]
+fn a_key_of_a_listener_comes_with_the_lines_that_a_site_lacks() {
+    let server = Server::working(ok);
+    let port = reserve_port();
+    let address = port.addr();
+    let site = format!("[site.'http://shop.test:{}']\npool = 'app'", address.port());
+    let get = move || {
+        let mut client = Client::connect(address);
+        client.send(request("/", &format!("cookie: {}\r\n", "x".repeat(20_000))));
+        client.response("GET").status
+    };
+
+    let incident = Incident::start(server.config().append(&site), &[]);
+    assert_eq!([(); 12].map(|()| get()), [431; 12]);
+    let lines = lines_of(incident.expect(&["`http.max_head_bytes`"]));
+
+    incident
+        .proxy
+        .reload(server.config().append(&site).append(lines + "\nhttp.max_head_bytes = 32768"));
+    assert_eq!(get(), 200);
+}
+
+#[test]
+#[ignore = "takes long"]
+fn a_target_with_a_short_keep_alive_gets_a_shorter_one() {
+    const KEEP_ALIVE: Duration = Duration::from_secs(2);
+
+    // It closes a connection that was idle for too long just when the next request arrives.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let mut used = Instant::now();
+            while client.read(&mut [0; 4096]).unwrap_or(0) > 0 && used.elapsed() < KEEP_ALIVE {
+                client.write_all(b"HTTP/1.1 204 X\r\n\r\n").unwrap();
+                used = Instant::now();
+            }
+        }
+    });
+
+    let config = || Config::http().workers(1).target(address);
+    let incident = Incident::start(config(), &[]);
+    let post_twice = || {
+        [Duration::ZERO, KEEP_ALIVE * 3 / 2].map(|pause| {
+            sleep(pause);
+            let mut client = Client::connect(incident.proxy.web());
+            client.send("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 0\r\n\r\n");
+            client.response("POST").status
+        })
+    };
+    assert_eq!([(); 7].map(|()| post_twice()), [[204, 502]; 7]);
+
+    let lines = lines_of(incident.expect(&["keep_alive_timeout"]));
+    incident.proxy.reload(config().pool(lines));
+    assert_eq!(post_twice(), [204, 204]);
+}
