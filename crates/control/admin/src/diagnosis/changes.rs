@@ -213,8 +213,7 @@ impl Change {
             finding.add_evidence(&self.describe());
             finding.seconds.get_or_insert(self.made..=u64::MAX);
 
-            // A rollback reads the same certificate files again.
-            if finding.cause != Some(Cause::Reason(Reason::CertificateRejected)) {
+            if self.can_undo(finding.cause) {
                 finding.undo = Some(self.undo());
             }
 
@@ -245,6 +244,18 @@ impl Change {
                 finding.undo = Some(self.undo());
                 self.watched_until = now + WATCH_SECONDS;
             }
+        }
+    }
+
+    fn can_undo(&self, cause: Option<Cause>) -> bool {
+        match (cause, &self.kind) {
+            // A rollback reads the same certificate files again.
+            (Some(Cause::Reason(Reason::CertificateRejected)), _) => false,
+            // A deployment switches only to targets that it has reached, so they have stopped since.
+            (Some(Cause::Reason(reason)), ChangeKind::Deployment(_)) => {
+                reason != Reason::NoTarget && !reason.is_dial_failure()
+            }
+            _ => true,
         }
     }
 

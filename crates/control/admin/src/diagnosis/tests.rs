@@ -438,3 +438,15 @@ fn a_problem_that_gets_worse_is_reported_once_more() {
     assert_eq!(world.ledger.take_worsened()[0].severity, Severity::Critical);
     assert_eq!(world.ledger.take_worsened(), []);
 }
+
+#[test]
+fn servers_that_stop_after_a_deployment_are_no_reason_to_roll_back() {
+    let mut world = World::healthy();
+    let at = Duration::from_secs(world.now);
+    world.diagnosis.changes.add_deployment(&"app".parse().unwrap(), "switched", at, &world.history);
+    world.run(3, |_| ());
+    world.run(14, |it| it.progress = ended(503, Reason::ConnectRefused));
+
+    let text = world.only_problem();
+    assert!(text.contains("after a deployment") && !text.contains("roll back"), "{text}");
+}
