@@ -1,10 +1,12 @@
 //! Feeds the [diagnosis](crate::diagnosis) from the registry, and logs when problems begin and end.
 
+use std::collections::{HashMap, HashSet};
 use std::time::SystemTime;
 
 use evenkeel_admin_api::{Problem, Severity};
+use evenkeel_outcomes::{History, OutcomeClass};
 use evenkeel_state::{Event, EventKind, Limit, Registry, Snapshot, uptime};
-use evenkeel_types::Reason;
+use evenkeel_types::{PoolName, Reason};
 use tracing::{info, warn};
 
 use crate::diagnosis::causes::Causes;
@@ -21,6 +23,8 @@ const MAX_LOGGED: usize = 20;
 pub(crate) struct ProblemMonitor {
     pub(crate) diagnosis: Diagnosis,
     pub(crate) ledger: Ledger,
+    /// The pools that have served most of their recent requests.
+    pub(crate) serving_pools: HashSet<PoolName>,
     causes: Causes,
     /// What the diagnosis has found last.
     symptoms: Vec<Finding>,
@@ -45,6 +49,7 @@ impl ProblemMonitor {
             }
 
             self.symptoms = self.diagnosis.run(history, seen, now.as_secs());
+            self.serving_pools = serving_pools(history, now.as_secs());
             is_full = history.is_full();
         });
         self.diagnosis.rate(&mut self.symptoms, &mut registry.outcomes().sites(), now.as_secs());
@@ -100,6 +105,23 @@ impl ProblemMonitor {
         self.last_event = events.last().map_or(self.last_event, |event| event.sequence);
         events
     }
+}
+
+fn serving_pools(history: &History, now: u64) -> HashSet<PoolName> {
+    const RECENT_SECONDS: u64 = 5;
+
+    let mut counts = HashMap::<_, (u64, u64)>::new();
+    for (scope, slots) in history.iter() {
+        let Some(pool) = &scope.pool else { continue };
+        for slot in slots.iter().rev().take_while(|slot| slot.last + RECENT_SECONDS >= now) {
+            let (served, failed) = counts.entry(pool).or_default();
+            *served += slot.outcomes.count(OutcomeClass::Succeeded);
+            *failed += slot.outcomes.count(OutcomeClass::Failed);
+        }
+    }
+
+    counts.retain(|_, (served, failed)| served > failed);
+    counts.into_keys().cloned().collect()
 }
 
 /// Leaves out the evidence, which may have the path of a request.

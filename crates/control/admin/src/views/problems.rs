@@ -67,7 +67,9 @@ impl AppState {
         let used = used_pools(&snapshot.config);
         let listed = convert::ordered_pools(snapshot);
         for pool in listed.filter(|pool| snapshot.pools.contains_key(pool.name())) {
-            found.targets(pool, pool.name().is_endpoint() || used.contains(pool.name()));
+            let is_used = pool.name().is_endpoint() || used.contains(pool.name());
+            let serves = self.monitor().serving_pools.contains(pool.name());
+            found.targets(pool, is_used, serves);
             found.primaries(pool);
             found.discovery(pool);
             found.latencies(pool);
@@ -141,7 +143,7 @@ impl Problems {
 
     /// Standbys and targets that an operator took out are no problem, unless clients need the pool
     /// and nothing else is left.
-    fn targets(&mut self, pool: &Pool, is_used: bool) {
+    fn targets(&mut self, pool: &Pool, is_used: bool, serves: bool) {
         let name = pool.name().as_str();
         if !pool.admin_state.is_enabled() {
             let (severity, state) = match (pool.admin_state.maintenance, is_used) {
@@ -166,7 +168,17 @@ impl Problems {
         // A pool for any endpoint has no targets of its own.
         let source = pool.config.discover.as_ref().map(|discover| &discover.discovery_source);
         let expects_targets = !matches!(source, Some(DiscoverySource::Agents(None)));
-        if is_used && expects_targets && !pool.awaits_agents && convert::available(pool) == 0 {
+
+        // The last targets stay in use in spite of their errors, and may serve most requests.
+        let is_erratic = |target: &&Target| {
+            let reason = target.status().reason();
+            let is_reachable =
+                reason.is_some_and(|why| why != Reason::ConnectErrors && !why.is_dial_failure());
+            is_reachable && pool.may_choose(target)
+        };
+        let has_target =
+            convert::available(pool) > 0 || (serves && unhealthy.iter().any(is_erratic));
+        if is_used && expects_targets && !pool.awaits_agents && !has_target {
             let has_standby = members()
                 .any(|one| one.status().is_standby() && convert::is_last_resort(pool, one));
             let (severity, rest) = match &pool.config.emergency {

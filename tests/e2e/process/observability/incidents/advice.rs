@@ -6,7 +6,7 @@ use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 
 use evenkeel_admin_api::Problem;
-use evenkeel_testkit::{Client, Config, reserve_port};
+use evenkeel_testkit::{Client, Config, WAIT_TIMEOUT, reserve_port, wait_until};
 
 use super::harness::{Incident, Server, ok, request, response};
 
@@ -75,4 +75,38 @@ fn a_target_with_a_short_keep_alive_gets_a_shorter_one() {
     let lines = lines_of(incident.expect(&["keep_alive_timeout"]));
     incident.proxy.reload(config().pool(lines));
     assert_eq!(post_twice(), [204, 204]);
+}
+
+#[test]
+fn a_pool_that_serves_most_requests_is_not_called_unavailable() {
+    let server =
+        Server::broken(
+            |head| if head.contains("/crash") { String::new() } else { response(200, "") },
+        );
+    let incident = Incident::start(server.config(), &[]);
+    let get = |path| Client::connect(incident.proxy.web()).get(path).status;
+
+    for round in 0..6 {
+        assert_eq!(["/"; 30].map(get), [200; 30]);
+        assert_eq!(["/crash"; 10].map(get), [502; 10]);
+        sleep(Duration::from_secs(1));
+
+        let problems = incident.proxy.admin.status().problems;
+        assert!(
+            round < 2 || problems.iter().all(|one| one.kind != "pool-unavailable"),
+            "{problems:?}"
+        );
+    }
+}
+
+#[test]
+fn the_short_form_of_health_comes_with_its_long_form() {
+    let server =
+        Server::broken(|head| response(if head.contains("shop.test") { 200 } else { 400 }, ""));
+    let incident = Incident::start(server.config().pool("health = '/path'"), &[]);
+
+    let lines = lines_of(incident.expect(&["`health.host`"]));
+    let (_short, long) = lines.split_once('\n').unwrap();
+    incident.proxy.reload(server.config().pool(long).pool("health.host = 'shop.test'"));
+    wait_until("the probes", WAIT_TIMEOUT, || incident.proxy.admin.pool("app").available == 1);
 }
