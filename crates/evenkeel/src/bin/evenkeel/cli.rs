@@ -319,6 +319,7 @@ impl CliCommand {
                 | Self::Route(_)
                 | Self::Connection(_)
                 | Self::Log(_)
+                | Self::Notify(_)
                 | Self::Agent(
                     AgentCommand::Move { .. } | AgentCommand::Drain(_) | AgentCommand::Enable(_)
                 )
@@ -772,6 +773,9 @@ pub(crate) fn command() -> clap::Command {
     command.mut_subcommands(|subcommand| {
         if API_SUBCOMMANDS.contains(&subcommand.get_name()) {
             subcommand
+        } else if matches!(subcommand.get_name(), "tcp" | "udp") {
+            let hide = |arg: Arg| arg.hide(true);
+            subcommand.args(hidden.clone()).mut_arg("redirect_from", hide).mut_arg("http3", hide)
         } else {
             subcommand.args(hidden.clone())
         }

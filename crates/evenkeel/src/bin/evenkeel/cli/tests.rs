@@ -328,3 +328,15 @@ fn the_numbers_of_a_target_may_be_whole_floats() {
     assert_eq!(format!("{:?}", subcommand(&set("3.0"))), format!("{:?}", subcommand(&set("3"))));
     assert!(parse_error(&set("3.5")).contains("--weight"));
 }
+
+#[test]
+fn only_http_shows_the_options_for_http() {
+    for name in ["http", "tcp", "udp"] {
+        let help =
+            super::command().find_subcommand_mut(name).unwrap().render_long_help().to_string();
+        assert_eq!(
+            [help.contains("--http3"), help.contains("--redirect-from")],
+            [name == "http"; 2]
+        );
+    }
+}
