@@ -41,6 +41,7 @@ impl<'a> TableReader<'a> {
 
         rewritten(&key.name, number.as_deref(), self.known())
             .or_else(|| self.unquoted_host(key))
+            .or_else(|| self.of_listener(&key.name, sections))
             .or_else(|| self.inside(&key.name))
             .or_else(|| self.outside(&key.name, sections))
     }
@@ -62,6 +63,31 @@ impl<'a> TableReader<'a> {
 
         (is_only_key && key.value.data.is_table() && !label.contains('.'))
             .then(|| "write a host with dots in quotes: [site.\"example.com\"]".to_owned())
+    }
+
+    /// Advice for a listener's key in a site, whose file may have no listener.
+    fn of_listener(&self, word: &str, sections: &[&'static Section]) -> Option<String> {
+        if self.section.path != "site.\"HOST\"" {
+            return None;
+        }
+
+        let has =
+            |path| sections.iter().any(|section| section.path == path && supports(section, word));
+        let prefix = match (has("listener.NAME"), has("listener.NAME.http")) {
+            (true, _) => "",
+            (false, true) => "http.",
+            (false, false) => return None,
+        };
+
+        let is_plain = self.title.contains("http://");
+        let (name, usual_port, tls) =
+            if is_plain { ("http", 80, "") } else { ("https", 443, ", tls.automatic = true") };
+        let written_port = self.title.trim_end_matches('"').rsplit(':').next()?.parse::<u16>();
+        let port = written_port.unwrap_or(usual_port);
+        Some(format!(
+            "`{prefix}{word}` belongs to the site's listener; if the file has none, add [listener.{name}] \
+             with bind = \":{port}\", protocol = \"http\"{tls} and this key"
+        ))
     }
 
     fn known(&self) -> impl Iterator<Item = &'static str> + Clone {

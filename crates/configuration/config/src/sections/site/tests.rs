@@ -234,3 +234,15 @@ fn ten_thousand_guarded_sites_with_long_names_load() {
     let config = load(&text, "x", &CertificateSource).unwrap();
     assert_eq!((config.pools.len(), routes(&config).len()), (10_000, 10_001));
 }
+
+#[test]
+fn a_key_of_a_listener_in_a_site_gets_the_lines_of_that_listener() {
+    for (site, key, expected) in [
+        ("a.localhost", "http3", r#"":443", protocol = "http", tls.automatic = true and"#),
+        ("http://a.test:81", "trust_forwarded", r#"[listener.http] with bind = ":81""#),
+    ] {
+        let text = format!("[site.'{site}']\ntargets = []\n{key} = true");
+        let problems = load(&text, "x", &CertificateSource).unwrap_err().to_string();
+        assert!(problems.contains(expected), "{problems}");
+    }
+}
