@@ -357,11 +357,11 @@ fn every_key_of_a_pool_takes_effect() {
 /// of its feature cover such a key, and nothing checks that they are complete.
 fn needs_own_fixture(key: &str) -> bool {
     const TABLES: &str =
-        "buffers cache cluster docker fleet geo kubernetes list login script site snippet";
+        "buffers cache cluster docker fleet geo kubernetes list login notify script site snippet";
     const PARTS: &str = "listener.NAME.dsr listener.NAME.queue_timeout max_connections_per_client \
         timeouts.client_ack retry.ack_timeout \
         congestion_control tunnel.via tunnel.resume tunnel.tokens.name \
-        ban ban_on rate_limit.shared skip_guards serve_guarded snippets scripts filters query_string \
+        ban ban_on rate_limit.shared rate_limit.max_delay skip_guards serve_guarded snippets scripts filters query_string \
         files.search files.serve_php_source route.site route.issuer route.login route.php route.fastcgi \
         route.buffer route.accel_redirect route.internal route.cache discover.kubernetes discover.custom \
         pool.NAME.max_connection_age keep_port consecutive_5xx drain_status agent_check affinity.learn";

@@ -156,6 +156,20 @@ impl BudgetTable {
         }
     }
 
+    /// How long it takes until a client has `count` requests left.
+    pub fn time_until(
+        &self,
+        pace: &GcraClock,
+        client: RateLimitKey,
+        count: u32,
+        now: Duration,
+    ) -> Duration {
+        let slot = self.find(pace, client, pace.tick(now));
+        let used = if slot.is_own { slot.ahead } else { 0 };
+        let needed = used + u64::from(count) * TICKS_PER_REQUEST;
+        pace.ticks_to_duration(needed.saturating_sub(pace.burst_ticks()))
+    }
+
     /// Changes the quota, and returns the new clock. Used budget stays used, capped at the new
     /// burst.
     pub fn set_quota(&self, old: &GcraClock, quota: Quota, now: Duration) -> GcraClock {

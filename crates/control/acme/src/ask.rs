@@ -110,7 +110,11 @@ impl Questions {
 
 /// A limiter that continues the budget of `old`.
 pub(crate) fn limiter(quota: Quota, old: Option<&RateLimiter>) -> RateLimiter {
-    RateLimiter::new(&RateLimit { shared: false, key: ClientKey::Address, quota }, old, uptime())
+    RateLimiter::new(
+        &RateLimit { max_delay: None, shared: false, key: ClientKey::Address, quota },
+        old,
+        uptime(),
+    )
 }
 
 /// Takes from a budget that all clients share. The error is the time to wait.

@@ -10,6 +10,7 @@ mod identity_headers;
 mod inheritance;
 mod offenders;
 mod paths;
+mod rate_delay;
 mod services;
 mod sites;
 mod snippets;

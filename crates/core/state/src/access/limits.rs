@@ -28,6 +28,8 @@ pub struct RateLimiter {
     by: ClientKey,
     is_shared: bool,
     pace: GcraClock,
+    /// The budget has this many requests more than the configured burst. They wait for their turn.
+    delayed: u32,
     budgets: Arc<ClientBudgets>,
 }
 
@@ -45,11 +47,24 @@ impl RateLimiter {
         static NUMBERS: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
         let (by, is_shared) = (config.key.clone(), config.shared);
         let adapt = |pace: GcraClock| if is_shared { pace.shared() } else { pace };
+
+        let Quota { rate, burst } = config.quota;
+        let turns = config.max_delay.unwrap_or_default().as_nanos() * u128::from(rate.count())
+            / rate.window().as_nanos();
+        let delayed = turns.min(Quota::MAX_BURST.saturating_sub(burst).into()) as u32;
+        let quota = Quota { rate, burst: burst + delayed };
+
         match old.filter(|old| old.by == by && old.is_shared == is_shared) {
-            Some(old) if old.quota() == config.quota => old.clone(),
+            Some(old) if old.quota() == config.quota && old.delayed == delayed => old.clone(),
             Some(old) => {
-                let pace = old.budgets.table.set_quota(&old.pace, config.quota, now);
-                Self { by, is_shared, pace: adapt(pace), budgets: Arc::clone(&old.budgets) }
+                let pace = old.budgets.table.set_quota(&old.pace, quota, now);
+                Self {
+                    by,
+                    is_shared,
+                    delayed,
+                    pace: adapt(pace),
+                    budgets: Arc::clone(&old.budgets),
+                }
             }
             None => {
                 let seed = rate_limit_seed(None);
@@ -61,7 +76,8 @@ impl RateLimiter {
                 Self {
                     by,
                     is_shared,
-                    pace: adapt(GcraClock::new(config.quota, now)),
+                    delayed,
+                    pace: adapt(GcraClock::new(quota, now)),
                     budgets: Arc::new(budgets),
                 }
             }
@@ -103,7 +119,23 @@ impl RateLimiter {
 
     /// How much each client may do.
     pub fn quota(&self) -> Quota {
-        self.pace.quota()
+        let Quota { rate, burst } = self.pace.quota();
+        Quota { rate, burst: burst - self.delayed }
+    }
+
+    /// Whether requests beyond the burst can wait for their turn.
+    #[inline]
+    pub fn delays(&self) -> bool {
+        self.delayed > 0
+    }
+
+    /// How long the request that was just taken must wait.
+    pub fn delay(&self, client: RateLimitKey, now: Duration) -> Duration {
+        let rate = self.pace.quota().rate;
+        let wait = self.budgets.table.time_until(&self.pace, client, self.delayed, now);
+
+        // Other nodes may have charged the client meanwhile.
+        wait.min(rate.window() * self.delayed / rate.count())
     }
 
     /// Takes one request from a client's budget.
@@ -191,10 +223,25 @@ mod tests {
 
     fn config(key: &str, rate: &str, burst: u32) -> RateLimit {
         RateLimit {
+            max_delay: None,
             shared: false,
             key: key.parse().unwrap(),
             quota: Quota { rate: rate.parse().unwrap(), burst },
         }
+    }
+
+    #[test]
+    fn requests_beyond_the_burst_get_one_turn_each_within_the_longest_delay() {
+        let max_delay = Some(Duration::from_millis(350));
+        let now = Duration::ZERO;
+        let limiter =
+            RateLimiter::new(&RateLimit { max_delay, ..config("client-ip", "10/s", 2) }, None, now);
+
+        let client = limiter.keys().of_text(b"a");
+        let delays = [(); 6].map(|()| {
+            limiter.take(client, now).ok().map(|()| limiter.delay(client, now).as_millis())
+        });
+        assert_eq!(delays, [Some(0), Some(0), Some(100), Some(200), Some(300), None]);
     }
 
     fn allowed(limiter: &RateLimiter, client: &[u8], now: Duration) -> usize {

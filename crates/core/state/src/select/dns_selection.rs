@@ -60,7 +60,7 @@ impl DnsListenerState {
         let limiter = config.responses_per_second.map(|count| {
             let quota = Quota { rate: Rate::per_second(count), burst: count };
             RateLimiter::new(
-                &RateLimit { shared: false, key: ClientKey::Address, quota },
+                &RateLimit { max_delay: None, shared: false, key: ClientKey::Address, quota },
                 old.and_then(|old| old.limiter.as_ref()),
                 now,
             )

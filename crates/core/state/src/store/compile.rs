@@ -86,7 +86,12 @@ impl RoutingState {
             }),
             offences: config.ban.as_ref().map(|ban| {
                 let quota = Quota { rate: ban.rate, burst: ban.rate.count() };
-                let limit = RateLimit { key: ClientKey::Address, shared: ban.shared, quota };
+                let limit = RateLimit {
+                    max_delay: None,
+                    key: ClientKey::Address,
+                    shared: ban.shared,
+                    quota,
+                };
                 RateLimiter::new(&limit, old.and_then(|old| old.offences.as_ref()), now)
             }),
             handshakes: Arc::new(HandshakeRoutes::new(config)),

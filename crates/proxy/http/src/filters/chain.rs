@@ -6,7 +6,7 @@ use evenkeel_config::RouteTimeouts;
 use evenkeel_http1::Head;
 use evenkeel_net::BufferPool;
 use evenkeel_net::rt::Instant;
-use evenkeel_outcomes::Phase::{Authentication, Scripts, Target};
+use evenkeel_outcomes::Phase::{Authentication, Client, Scripts, Target};
 use evenkeel_state::{ListenerView, Pool, RouteFilters};
 use evenkeel_types::Reason;
 
@@ -106,15 +106,21 @@ impl FilterChain {
     ) -> Result<(), Interrupt> {
         for position in Positions(request.state.suspended) {
             let filter = &self.filters[position];
-            let authenticates = filter.authenticates();
-            stats.enter(if authenticates { Authentication } else { Scripts });
+            let phase = if filter.authenticates() {
+                Authentication
+            } else if filter.waits_for_client() {
+                Client
+            } else {
+                Scripts
+            };
+            stats.enter(phase);
             let resumed = filter.resume(request).await;
 
             let now = Instant::now();
-            if authenticates {
-                stats.filter_times.authentication += now - since;
-            } else {
-                stats.filter_times.request_scripts += now - since;
+            match phase {
+                Authentication => stats.filter_times.authentication += now - since,
+                Client => stats.filter_times.rate_limits += now - since,
+                _ => stats.filter_times.request_scripts += now - since,
             }
             since = now;
 

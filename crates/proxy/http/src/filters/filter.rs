@@ -60,6 +60,11 @@ pub(crate) trait Filter: Any + Debug + Send + Sync {
         false
     }
 
+    /// Returns true if the time in [`Filter::resume`] is the client's own doing, and no slowness.
+    fn waits_for_client(&self) -> bool {
+        false
+    }
+
     /// Called instead of [`Filter::resume`] if an earlier filter has ended the request. An error
     /// replaces its outcome.
     fn interrupted(&self, request: &mut SuspendedRequest<'_>) -> Result<(), Reason> {

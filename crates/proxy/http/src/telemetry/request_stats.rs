@@ -51,6 +51,7 @@ pub(crate) struct RequestStats {
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct FilterTimes {
     pub(crate) authentication: Duration,
+    pub(crate) rate_limits: Duration,
     pub(crate) request_scripts: Duration,
     pub(crate) response_scripts: Duration,
 }
@@ -95,10 +96,11 @@ impl RequestStats {
 
         let has_connected = !self.connected.is_zero() || !self.failed_attempts.is_empty();
         let rest = if has_connected { Phase::Connect } else { last };
-        time_us[rest] += micros(until_head).saturating_sub(time_us.without_client() + upload_us);
+        let client_us = upload_us + micros(self.filter_times.rate_limits);
+        time_us[rest] += micros(until_head).saturating_sub(time_us.without_client() + client_us);
 
         time_us[Phase::Scripts] += micros(self.filter_times.response_scripts);
-        time_us[Phase::Client] += upload_us + micros(self.client_download);
+        time_us[Phase::Client] += client_us + micros(self.client_download);
         time_us
     }
 

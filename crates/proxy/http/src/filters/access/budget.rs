@@ -14,6 +14,7 @@ use evenkeel_state::{RateLimiter, VerifiedToken, uptime};
 use evenkeel_types::Reason;
 
 use super::credentials::only_value;
+use super::rate_delay::note_turn;
 use crate::filters::{FilterState, RequestContext};
 
 /// If the budget is exhausted, the response gets headers that name `scope` and say when to retry.
@@ -31,6 +32,10 @@ pub(super) fn charge(
     } else {
         ctx.parse_ctx.worker.take_from(limiter, client, now)
     };
+    if limiter.delays() && taken.is_ok() && !ctx.parse_ctx.is_dry_run {
+        note_turn(limiter, client, state, ctx.parse_ctx.worker_state);
+    }
+
     taken.map_err(|wait| {
         let fields = state.response_fields(ctx.parse_ctx.buffers);
         add_retry_headers(fields, scope, limiter.quota(), wait, ctx.is_grpc());

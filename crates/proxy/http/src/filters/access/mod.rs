@@ -11,5 +11,6 @@ pub(super) mod handshake;
 pub(super) mod identity_headers;
 pub(super) mod jwt;
 pub(super) mod login;
+mod rate_delay;
 pub(super) mod rate_limit;
 pub(super) mod user;

@@ -9,6 +9,7 @@ use evenkeel_types::Reason;
 
 use super::budget;
 use super::login::borrowed_route::is_borrowed;
+use super::rate_delay::{RateDelay, note_turn};
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Interrupt, Phase, RequestContext,
     Resumed, Stop, SuspendedRequest,
@@ -61,6 +62,22 @@ pub(in crate::filters) fn compile_after_waiting(
 
 pub(in crate::filters) fn compile_last(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
     Some(Box::new(LimitsAfterWaiting(limits_of(Stage::Last, ctx)?)))
+}
+
+pub(in crate::filters) fn compile_delay(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
+    delay_of(false, ctx)
+}
+
+pub(in crate::filters) fn compile_late_delay(
+    ctx: &mut CompileContext<'_>,
+) -> Option<Box<dyn Filter>> {
+    delay_of(true, ctx)
+}
+
+fn delay_of(is_late: bool, ctx: &CompileContext<'_>) -> Option<Box<dyn Filter>> {
+    let mut delaying = ctx.earlier::<RateLimits>()?.0.iter().filter(|limit| limit.limiter.delays());
+    let is_needed = delaying.any(|limit| (limit.stage != Stage::First) == is_late);
+    is_needed.then(|| Box::new(RateDelay { is_late }) as _)
 }
 
 fn limits_of(stage: Stage, ctx: &CompileContext<'_>) -> Option<Vec<Limit>> {
@@ -316,6 +333,9 @@ impl LimitsAfterWaiting {
                 let fields = request.state.response_fields(&request.shared.buffers);
                 budget::add_retry_headers(fields, scope, limiter.quota(), wait, is_grpc);
                 return Err(Reason::RateLimited);
+            }
+            if limiter.delays() {
+                note_turn(limiter, key, request.state, &request.shared.state);
             }
         }
         Ok(())

@@ -122,7 +122,7 @@ fn stricter_rate(outer: Json, inner: Json) -> Option<Json> {
     let counting = |limit: &Json| {
         (limit["key"].as_str().unwrap_or("client-ip").to_owned(), limit["shared"] == true)
     };
-    if counting(&outer) != counting(&inner) {
+    if counting(&outer) != counting(&inner) || outer["max_delay"] != inner["max_delay"] {
         return None;
     }
 

@@ -1,5 +1,7 @@
 //! `rate_limit` of listeners and routes.
 
+use std::time::Duration;
+
 use evenkeel_rate_limit::Quota;
 
 use crate::policies::limit::tables::client_key::ClientKey;
@@ -31,6 +33,9 @@ section! {
     /// Why this default: `20/m` then allows 20 requests at any moment of a minute.
     burst: Option<u32> = count(1, 1_000_000),
         print |limit, out| out.put(RATE_LIMIT.burst, &Some(limit.quota.burst).filter(|burst| *burst != limit.quota.rate.count()));
+    /// A request beyond `burst` waits for its turn if that comes within this time. Without this key,
+    /// it is rejected at once.
+    pub max_delay: Option<Duration> = inherited_wait();
     /// Counts a client's requests on all nodes of `[cluster]` or `[sync]` together, within an
     /// [error bound](../operations/shared-state.md#rate-limits).
     /// Why this default: A limit of one node is exact.

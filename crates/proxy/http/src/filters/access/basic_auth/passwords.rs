@@ -60,7 +60,12 @@ struct Jobs {
 
 impl PasswordVerifier {
     pub(super) fn new(config: &BasicAuth, now: Duration) -> Self {
-        let attempts = RateLimit { shared: false, key: ClientKey::Address, quota: ATTEMPT_QUOTA };
+        let attempts = RateLimit {
+            max_delay: None,
+            shared: false,
+            key: ClientKey::Address,
+            quota: ATTEMPT_QUOTA,
+        };
         let shared = SharedUsers::of(config);
         Self {
             config: BasicAuth { users: Arc::clone(&shared.users), ..config.clone() },
