@@ -166,3 +166,32 @@ fn the_clients_of_a_stuck_target_do_not_block_the_others() {
     assert_eq!(get(&proxy, "session: stuck").status, 503);
     stuck.into_iter().for_each(Client::reset);
 }
+
+#[test]
+fn a_cookie_session_that_a_substitute_has_served_returns_only_with_fail_back() {
+    for fail_back in [false, true] {
+        let mut origins = ["a", "b"].map(Origin::start);
+        let keys = format!("affinity = {{ by = 'cookie:PHPSESSID', fail_back = {fail_back} }}");
+        let config = Config::http().targets(&origins).pool("passive = false");
+        let proxy = start(
+            config.pool(keys).pool("health = { check = 'http', path = '/', interval = '100ms' }"),
+        );
+        let wait_available = |count| {
+            wait_until("the probes", WAIT_TIMEOUT, || proxy.admin.pool("app").available == count);
+        };
+        wait_available(2);
+
+        issue(&origins, &[("set-cookie", "PHPSESSID=1")]);
+        let first = get(&proxy, "x: 1");
+        issue(&origins, &[]);
+        let issuer = origins.iter_mut().find(|origin| origin.name() == first.origin()).unwrap();
+
+        issuer.kill();
+        wait_available(1);
+        assert_eq!(get(&proxy, "cookie: PHPSESSID=1").status, 200);
+
+        issuer.restart();
+        wait_available(2);
+        assert_eq!(get(&proxy, "cookie: PHPSESSID=1").origin() == first.origin(), fail_back);
+    }
+}

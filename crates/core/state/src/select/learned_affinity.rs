@@ -35,7 +35,13 @@ impl Pool {
         };
 
         let value = value.filter(|value| !value.is_empty());
-        let Some(AffinityKey::Client(key)) = value.map(AffinityKey::of_value) else { return false };
+        let Some(AffinityKey::Client(key)) = value.map(AffinityKey::of_value) else {
+            let is_cookie = matches!(affinity.by, AffinitySource::ApplicationCookie(_));
+            return is_cookie
+                && !affinity.fail_back
+                && response.status() < 400
+                && self.take_over(sent, target);
+        };
 
         let now = uptime();
         let entry = clients.peek(key, now);
@@ -56,6 +62,26 @@ impl Pool {
             clients.issue(key, target.id, now);
         }
         is_new
+    }
+
+    /// Moves a session to the target that has served it while its issuer is out. PHP begins a new
+    /// session under the old cookie, which a return to the issuer would lose.
+    fn take_over(&self, sent: Option<AffinityKey>, target: &Target) -> bool {
+        let (Some(AffinityKey::Client(key)), Some(clients)) = (sent, &self.clients) else {
+            return false;
+        };
+        let now = uptime();
+        let moved =
+            clients.peek(key, now).filter(|entry| entry.is_issued && entry.first != target.id);
+        let Some(entry) = moved else { return false };
+
+        let is_failing =
+            self.target(entry.first).is_some_and(|issuer| issuer.live.error().is_some());
+        let is_out = is_failing || self.serving_slot(entry.first).is_none();
+        if is_out {
+            clients.issue(key, target.id, now);
+        }
+        is_out
     }
 
     /// The target that has issued the session with this key, if one has.
