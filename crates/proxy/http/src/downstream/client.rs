@@ -290,7 +290,7 @@ impl Downstream {
 
     /// Half-closes an HTTP/1 connection, and for a while reads and drops what the client still
     /// sends. For a stream, the HTTP/2 codec does the like.
-    pub(crate) async fn linger(&mut self) {
+    pub(crate) async fn linger(&mut self, may_extend: &dyn Fn() -> bool) {
         let Transport::Http1(stream) = &self.transport else { return };
         let max_received = stream.received() + MAX_LINGER_BYTES;
 
@@ -306,7 +306,7 @@ impl Downstream {
 
             let max = max_received - before;
             let is_over = linger(stream, &mut self.buffer, &mut self.deadline, max).await;
-            if is_over || stream.received() < before + MIN_UPLOAD_BYTES {
+            if is_over || !may_extend() || stream.received() < before + MIN_UPLOAD_BYTES {
                 return;
             }
         }

@@ -281,7 +281,7 @@ impl Connection {
         match next {
             ConnectionNext::KeepAlive if self.client.is_at_eof() => return Err(Reason::Finished),
             ConnectionNext::KeepAlive => return Ok(()),
-            ConnectionNext::Linger => self.client.linger().await,
+            ConnectionNext::Linger => self.client.linger(&|| !self.drain.is_draining()).await,
             ConnectionNext::Reset => self.client.transport.reset_on_drop(true),
             ConnectionNext::Close => {}
         }
@@ -535,6 +535,6 @@ pub(crate) async fn reject(
     client_info.count_bytes(client.transport.received(), client.transport.sent());
     access_log::log_rejection(&client_info, &client, (0, 0), reason);
     if sent.is_ok() {
-        client.linger().await;
+        client.linger(&|| false).await;
     }
 }
