@@ -17,8 +17,7 @@ use crate::downstream::request_slot::{ClientConnection, SlotPool, new_pool};
 use crate::downstream::task::ConnectionTask;
 use crate::tunnel_acceptor::TunnelAcceptor;
 use crate::upgraded_relay;
-use crate::upstream::peer_checks::FIRST_CHECK_DELAY;
-use crate::worker_context::WorkerContext;
+use crate::worker_context::{FIRST_CHECK_DELAY, WorkerContext};
 
 /// The HTTP proxy of one worker.
 #[derive(Debug)]

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::{Rc, Weak};
+use std::time::Duration;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use evenkeel_http1::{Head, HeaderScratch};
@@ -13,12 +14,13 @@ use crate::tunnel_acceptor::TunnelAcceptor;
 use crate::type_map::WorkerState;
 use crate::upstream::h2::H2Pool;
 use crate::upstream::idle_pool::{IdlePool, IdleTunnelStreams};
-use crate::upstream::peer_checks::FIRST_CHECK_DELAY;
 use crate::upstream::private_pool::PerClientPool;
 use crate::upstream::reachability::Reachability;
 use crate::upstream::server_names::ServerNames;
 use crate::window_budget::WindowBudget;
 
+/// The connections of requests that take less are never checked.
+pub(crate) const FIRST_CHECK_DELAY: Duration = Duration::from_secs(1);
 /// How many free deadlines a worker keeps, at about 150 bytes each.
 const MAX_POOLED_DEADLINES: usize = 1024;
 /// How many free output buffers a worker keeps. It needs one, plus one for each slow HTTP/2 client.

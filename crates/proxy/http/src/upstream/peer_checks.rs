@@ -12,8 +12,6 @@ use evenkeel_net::{Probing, Socket};
 use crate::downstream::client::Downstream;
 use crate::transport::Transport;
 
-/// Requests that take less are never checked.
-pub(crate) const FIRST_CHECK_DELAY: Duration = Duration::from_secs(1);
 /// The time between checks while the request waits for its client, or for a late response.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The time until the next check if there is nothing to find out.
