@@ -327,11 +327,15 @@ impl ClientConnection {
 
     /// Reports a connection that has ended for this reason, without a byte from the target.
     fn handle_no_reply(&self, lease: &Lease, reason: Reason) {
+        const MIN_REPLY_WAIT: std::time::Duration = std::time::Duration::from_millis(200);
+
         let failure = match reason {
             Reason::TargetReset => reason,
             Reason::TargetClosed => Reason::TargetClosedEarly,
             // A client that leaves without sending anything has only checked the port.
             _ if self.client.received() == 0 => return,
+            // A client that closes at once may expect no reply.
+            Reason::ClientClosed if self.started.elapsed() < MIN_REPLY_WAIT => return,
             Reason::ClientClosed => Reason::TargetClosedEarly,
             Reason::ClientReset | Reason::IdleTimeout => Reason::RequestTimeout,
             _ => return,

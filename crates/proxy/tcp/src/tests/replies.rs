@@ -99,3 +99,23 @@ fn a_client_waits_for_a_working_target_but_is_not_rejected_while_another_has_roo
         assert!(world.now() > begun);
     });
 }
+
+#[test]
+fn one_way_messages_that_always_meet_the_same_target_are_no_failures() {
+    run_scenario(&format!("{TARGETS}\nalgorithm = 'round-robin'"), async |world| {
+        for _ in 0..20 {
+            attempt(world, |_| true).await;
+            attempt(world, |_| true).await;
+
+            let client = world.connect();
+            client.write(b"note").await.unwrap();
+            let (_, target) = world.network.accept().await;
+            assert_eq!(target.read().await.unwrap(), b"note");
+            for end in [client, target] {
+                drop(end);
+                settle().await;
+            }
+        }
+        assert_eq!(failures(world), [0; 3]);
+    });
+}
