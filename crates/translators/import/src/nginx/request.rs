@@ -15,7 +15,7 @@ use crate::request_set::RequestSet;
 use crate::routes::RequestCase;
 use crate::statement::{Line, Status};
 use crate::table::{HeaderChange, RuleResult, Side, Table};
-use crate::values::{list, number, size, verbatim};
+use crate::values::{duration, list, number, size, verbatim};
 
 /// nginx's limit without `client_max_body_size`.
 pub(super) const DEFAULT_BODY_BYTES: u64 = 1 << 20;
@@ -372,7 +372,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
             match self.rate_limit(line, route) {
                 Some(()) => line.note(
                     Status::Changed,
-                    "each listener counts separately, nothing is delayed, and rejected requests get 429",
+                    "each listener counts separately, and rejected requests get 429",
                 ),
                 None => line.note(
                     Status::Required,
@@ -403,13 +403,23 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         }
         let rate = option(zone, "rate=")?.replace("r/", "/");
         let burst = option(line, "burst=").map_or(Some(0), number)?;
+        let undelayed = if line.words().contains(&"nodelay") {
+            burst
+        } else {
+            option(line, "delay=").map_or(Some(0), number)?.min(burst)
+        };
+        let (count, unit) = rate.split_once('/').unwrap_or((&rate, "s"));
+        let count = number(count).filter(|count| *count > 0)?;
+        let period_ms = if unit == "m" { 60_000 } else { 1_000 };
+        let max_delay_ms = ((burst - undelayed) * period_ms).div_ceil(count);
+
         route.set(key!("rate_limit.key"), key, zone);
         route.set(key!("rate_limit.rate"), rate, zone);
-        if burst > 0 && !line.words().contains(&"nodelay") {
-            line.note(Status::Required, "requests that nginx would delay get 429");
-        }
         // nginx counts the requests beyond the first.
-        route.set(key!("rate_limit.burst"), burst + 1, line);
+        route.set(key!("rate_limit.burst"), undelayed + 1, line);
+        if max_delay_ms > 0 {
+            route.set(key!("rate_limit.max_delay"), duration(max_delay_ms), line);
+        }
         Some(())
     }
 

@@ -128,7 +128,7 @@ fn the_settings_of_nginx_keep_their_values() {
         timeouts = { header = '1m', body = '1m', write = '1m', keep_alive = '90s', response = '1d' }
         [[listener.http-8080.route]]
         pool = 'app'
-        rate_limit = { key = 'header:x-key', rate = '30/m', burst = 5 }
+        rate_limit = { key = 'header:x-key', rate = '30/m', burst = 1, max_delay = '8s' }
         max_body_bytes = '2MiB'
         buffer = true
         headers.request.set = { x-forwarded-host = '{header:x-forwarded-host}', x-forwarded-proto = '{header:x-forwarded-proto}' }

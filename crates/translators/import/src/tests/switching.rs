@@ -146,7 +146,21 @@ fn a_header_with_the_cache_status_needs_no_decision() {
 }
 
 #[test]
-fn a_limit_that_delays_needs_a_decision() {
-    let lines = "limit_req zone=a burst=5; } limit_req_zone $remote_addr zone=a:1m rate=3r/s; server { listen 81;";
-    assert_decision(Nginx, lines, "would delay");
+fn a_limit_delays_the_requests_that_nginx_delays() {
+    for (rate, options, burst, max_delay) in [
+        ("3r/s", "burst=2", 1, Some("667ms")),
+        ("30r/m", "burst=12 delay=8", 9, Some("8s")),
+        ("1000r/s", "burst=1", 1, Some("10ms")),
+        ("3r/s", "burst=5 delay=8", 6, None),
+        ("3r/s", "burst=5 nodelay", 6, None),
+        ("3r/s", "", 1, None),
+    ] {
+        let server = around(Nginx, &format!("limit_req zone=a {options};"));
+        let text = format!("limit_req_zone $remote_addr zone=a:1m rate={rate}; {server}");
+        let toml = translated(Nginx, &text);
+
+        assert!(toml.contains(&format!("burst = {burst}\n")), "{toml}");
+        let written = toml.split_once("max_delay = ").and_then(|(_, rest)| rest.split('"').nth(1));
+        assert_eq!(written, max_delay, "{toml}");
+    }
 }
