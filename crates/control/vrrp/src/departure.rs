@@ -125,7 +125,7 @@ impl Departure {
                 Step::Serving | Step::Resigned => return,
             }
         }
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 
     fn next_step(&self) -> Option<Step> {

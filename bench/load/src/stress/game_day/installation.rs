@@ -136,7 +136,7 @@ impl<'a> Installation<'a> {
 
         match event {
             Event::GiveUp | Event::Stop | Event::Crash | Event::PowerLoss => {
-                self.nodes[index].restart()?
+                self.nodes[index].restart()?;
             }
             Event::OneServerDies => self.targets[0].http.restart(),
             _ => {}

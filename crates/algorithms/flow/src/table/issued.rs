@@ -57,7 +57,7 @@ mod tests {
         for session in 0..50 {
             table.issue(key(session), TargetId(1), Duration::ZERO);
             (0..200).for_each(|n| {
-                table.remember(key(1_000 * (session + 1) + n), TargetId(2), Duration::ZERO)
+                table.remember(key(1_000 * (session + 1) + n), TargetId(2), Duration::ZERO);
             });
         }
 

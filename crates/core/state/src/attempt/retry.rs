@@ -103,6 +103,7 @@ mod tests {
     use super::*;
 
     const ALL: Retry = Retry {
+        ack_timeout: Duration::ZERO,
         attempts: 2,
         on_connect: true,
         on_stale: true,

@@ -93,7 +93,7 @@ impl Usage {
             }
             [OPEN, name, count, ..] => _ = self.open.insert(name.to_owned(), count.parse().ok()?),
             [QUEUED, name, count, ..] => {
-                _ = self.queued.insert(name.to_owned(), count.parse().ok()?)
+                _ = self.queued.insert(name.to_owned(), count.parse().ok()?);
             }
             [CONNECTIONS, count, ..] => self.connections = count.parse().ok()?,
             _ => {}
