@@ -1,7 +1,24 @@
 //! What an outcome says about its site.
 
-use evenkeel_outcomes::{Outcome, OutcomeClass};
+use std::net::IpAddr;
+
+use evenkeel_outcomes::{Outcome, OutcomeClass, Scope};
 use evenkeel_types::Reason;
+
+/// Requests with the same outcome.
+#[derive(Debug, Clone, Copy)]
+pub struct Requests<'r> {
+    /// Their route and pool.
+    pub scope: &'r Scope,
+    /// The client of one of them; `None` for datagrams, failed handshakes and Unix sockets.
+    pub client: Option<IpAddr>,
+    /// What they got.
+    pub outcome: Outcome,
+    /// They took at least [`SLOW_US`](crate::SLOW_US).
+    pub is_slow: bool,
+    /// How many they are.
+    pub count: u64,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Experience {

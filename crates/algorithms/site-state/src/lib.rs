@@ -15,7 +15,7 @@ mod streak;
 #[cfg(test)]
 mod tests;
 
-pub use experience::is_intended_rejection;
+pub use experience::{Requests, is_intended_rejection};
 pub use impairment::{Impact, Symptom};
-pub use site::{Requests, SLOW_US, Site, State, Trouble};
+pub use site::{SLOW_US, Site, State, Trouble};
 pub use sites::Sites;

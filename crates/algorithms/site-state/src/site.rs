@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use evenkeel_outcomes::{Outcome, Scope};
 use evenkeel_types::Reason;
 
-use crate::experience::Experience;
+use crate::experience::{Experience, Requests};
 use crate::impairment::{Impact, Impairment, MEASURED_REQUESTS, Share, Symptom};
 use crate::streak::{Baseline, Streak};
 
@@ -27,21 +27,6 @@ pub enum State {
     Degraded,
     /// Nobody is served.
     Down,
-}
-
-/// Requests with the same outcome.
-#[derive(Debug, Clone, Copy)]
-pub struct Requests<'r> {
-    /// Their route and pool.
-    pub scope: &'r Scope,
-    /// The client of one of them; `None` for datagrams, failed handshakes and Unix sockets.
-    pub client: Option<IpAddr>,
-    /// What they got.
-    pub outcome: Outcome,
-    /// They took at least [`SLOW_US`].
-    pub is_slow: bool,
-    /// How many they are.
-    pub count: u64,
 }
 
 /// What the clients of a site suffer.

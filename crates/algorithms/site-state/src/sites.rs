@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use evenkeel_outcomes::SiteKey;
 
 use crate::clients::identity;
-use crate::experience::Experience;
-use crate::site::{Requests, Site, State};
+use crate::experience::{Experience, Requests};
+use crate::site::{Site, State};
 
 /// A key without a name stands for a listener, with all its requests that belong to no site.
 #[derive(Debug, Default)]

@@ -5,8 +5,7 @@ use std::net::IpAddr;
 use evenkeel_types::Reason;
 
 use crate::clients::{MAX_CLIENTS, ServedClients};
-use crate::experience::Experience;
-use crate::site::Requests;
+use crate::experience::{Experience, Requests};
 
 /// Fewer errors are no outage.
 const MIN_ERRORS: u64 = 5;

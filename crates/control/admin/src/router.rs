@@ -17,11 +17,11 @@ use crate::app::AppState;
 use crate::audit::AuditLog;
 use crate::control::{ApiRejection, ProcessControl};
 use crate::extract::EmptyQuery;
-use crate::handlers::configuration::{files, sites};
+use crate::handlers::configuration::{files, notifications, sites};
 use crate::handlers::pool_changes::deployments;
 use crate::handlers::{
     bans, certificates, cluster, configuration, events, explain, fleet, health, history, listing,
-    log, notifications, pool_changes, revisions, routes, target_changes, targets, traffic, vrrp,
+    log, pool_changes, revisions, routes, target_changes, targets, traffic, vrrp,
 };
 use crate::middleware::authorize;
 use crate::stats::history::TrafficHistory;

@@ -20,7 +20,7 @@
 //! level 5  snapshot
 //! level 4  select
 //! level 3  pools  events
-//! level 2  access  certificates  cluster  connections  stats
+//! level 2  access  certificates  cluster  connections  stats  notifications
 //! level 1  atomic  clock  command_queue  counters  status  tail
 //! ```
 //!

@@ -1,6 +1,7 @@
 //! The configuration as a whole: showing, replacing and reloading it.
 
 pub(crate) mod files;
+pub(crate) mod notifications;
 pub(crate) mod sites;
 
 use std::time::Duration;

@@ -11,7 +11,6 @@ pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod listing;
 pub(crate) mod log;
-pub(crate) mod notifications;
 pub(crate) mod pool_changes;
 pub(crate) mod revisions;
 pub(crate) mod routes;

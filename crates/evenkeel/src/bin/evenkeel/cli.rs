@@ -16,6 +16,7 @@ mod log;
 #[cfg(test)]
 mod manual_tests;
 mod pool;
+mod status;
 mod tail;
 #[cfg(test)]
 mod tests;
@@ -31,9 +32,7 @@ use clap::{
     Arg, ArgGroup, Args, ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum,
 };
 use evenkeel_balance::Algorithm;
-use evenkeel_types::{
-    ListenerName, NodeName, PoolName, RouteName, RouterName, TargetAddr, TargetName,
-};
+use evenkeel_types::{ListenerName, PoolName, RouteName, RouterName, TargetAddr, TargetName};
 
 use crate::api_access::{AdminToken, ApiUrl};
 use crate::output::CliError;
@@ -50,6 +49,7 @@ pub(crate) use fleet::{FleetApply, FleetCommand};
 pub(crate) use import::ImportArgs;
 pub(crate) use log::LogArgs;
 pub(crate) use pool::{MaintenanceCommand, PoolCommand};
+pub(crate) use status::{Status, StatusView};
 pub(crate) use tail::TailArgs;
 pub(crate) use values::{
     AdminBind, ConnectionLimit, HealthArg, TargetRef, TlsFiles, selects_target, target_states,
@@ -481,75 +481,11 @@ impl Check {
     }
 }
 
-#[derive(Debug, Clone, Args)]
-pub(crate) struct Status {
-    /// What to list: pools, targets, errors, events, slow, listeners, routes, certificates,
-    /// clients, connections, bans, nodes, agents, endpoints, links or vrrp [default: an overview]
-    #[arg(hide_possible_values = true)]
-    pub(crate) view: Option<StatusView>,
-    /// Print JSON for programs, with exact numbers
-    #[arg(long)]
-    pub(crate) json: bool,
-    /// Refresh every second, until Ctrl-C
-    #[arg(long)]
-    pub(crate) watch: bool,
-    /// Print the problems as a Nagios plugin, and exit with 0 (OK), 1 (warning), 2 (critical) or 3
-    /// (unknown)
-    #[arg(long, conflicts_with_all = ["view", "json", "watch", "states", "pool"])]
-    pub(crate) nagios: bool,
-    /// Only targets or nodes in these states, separated by commas
-    #[arg(long = "status", value_name = "WORD", value_parser = values::StateFilterParser, value_delimiter = ',', hide_possible_values = true)]
-    pub(crate) states: Vec<String>,
-    /// Query this node of the cluster, through the one at --api
-    #[arg(long, value_name = "NAME", value_parser = NodeName::new)]
-    pub(crate) node: Option<NodeName>,
-    /// Only this pool
-    #[arg(long, value_name = "NAME", value_parser = PoolName::parse_pool_or_endpoint)]
-    pub(crate) pool: Option<PoolName>,
-}
-
 #[derive(Debug, Clone, Copy, Subcommand)]
 pub(crate) enum NotifyCommand {
     /// Send a test message, and say whether the receiver has accepted it
     #[command(after_help = examples::NOTIFY)]
     Test,
-}
-
-/// What `status` lists.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum StatusView {
-    /// Pools
-    Pools,
-    /// Targets of all pools
-    Targets,
-    /// What has failed or was rejected: counts by reason, targets, and the last requests
-    Errors,
-    /// Recent changes of targets, nodes and the configuration, the newest last
-    Events,
-    /// The slowest and the last failed requests, and where their time went
-    Slow,
-    /// Listeners
-    Listeners,
-    /// Requests, statuses and latencies of the routes of HTTP listeners
-    Routes,
-    /// Certificates of listeners, and when they expire
-    Certificates,
-    /// Clients that pools with affinity remember
-    Clients,
-    /// Open client connections
-    Connections,
-    /// Addresses and networks that are banned
-    Bans,
-    /// Nodes of the cluster
-    Nodes,
-    /// Agents, on all nodes
-    Agents,
-    /// The names under which agents serve
-    Endpoints,
-    /// Connections to other nodes that carry requests
-    Links,
-    /// Virtual routers, and whether this machine has their addresses
-    Vrrp,
 }
 
 /// What to do with a virtual router.

@@ -13,7 +13,6 @@ pub(crate) mod health;
 pub(crate) mod help;
 pub(crate) mod log;
 pub(crate) mod node;
-pub(crate) mod notify;
 pub(crate) mod one_line;
 pub(crate) mod origin;
 pub(crate) mod pool;
