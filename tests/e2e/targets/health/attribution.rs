@@ -45,7 +45,8 @@ const CONSUMERS: [(&str, &str); 11] = [
 const NOT_CONSUMERS: &str = "grpc_status min_requests window eject_for max_eject_for \
     max_ejected_percent slow_percent open_for max_open_for trials connections pending \
     queue_timeout attempts on non_idempotent body_bytes backoff budget_percent round-robin \
-    least-connections random p2c ip-hash ip-port-hash consistent-hash maglev rendezvous first";
+    least-connections random p2c ip-hash ip-port-hash consistent-hash maglev rendezvous first \
+    ack_timeout";
 
 /// A healthy server. The last segment of the path says what it does.
 fn server() -> ScriptedServer {
