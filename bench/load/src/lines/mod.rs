@@ -192,7 +192,7 @@ fn cell(runs: &[&Trial<'_>], index: usize) -> String {
     }
 }
 
-/// Its name on the command line.
+/// The name of a value on the command line.
 fn name(value: &impl ValueEnum) -> String {
     value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
 }

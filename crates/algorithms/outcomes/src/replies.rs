@@ -24,7 +24,7 @@ pub struct UnrepliedStreak {
     pub clients: u32,
     /// Another target has replied on its last connection, which came after the streak began.
     pub has_working_sibling: bool,
-    /// That reply went to the last client of the streak.
+    /// The other target's reply went to the last client of the streak.
     pub is_client_served_elsewhere: bool,
     /// The recent connections without a reply at the other targets.
     pub usual: BadShare,

@@ -16,7 +16,7 @@ pub(crate) struct ServedClients(Vec<Client>);
 struct Client {
     address: IpAddr,
     last_served: u64,
-    /// Its recent successes, less its recent errors.
+    /// The client's recent successes, less its recent errors.
     score: i64,
 }
 

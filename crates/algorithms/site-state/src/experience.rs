@@ -14,7 +14,7 @@ pub struct Requests<'r> {
     pub client: Option<IpAddr>,
     /// What they got.
     pub outcome: Outcome,
-    /// They took at least [`SLOW_US`](crate::SLOW_US).
+    /// The requests took at least [`SLOW_US`](crate::SLOW_US).
     pub is_slow: bool,
     /// How many they are.
     pub count: u64,

@@ -21,7 +21,7 @@ const PERIOD_SECONDS: u64 = 60;
 pub enum State {
     /// No client has shown yet whether it works.
     Unknown,
-    /// Its clients are served.
+    /// The site's clients are served.
     Working,
     /// Several of its clients suffer.
     Degraded,

@@ -51,7 +51,7 @@ pub(crate) struct Streak {
 #[derive(Debug)]
 struct Unserved {
     address: IpAddr,
-    /// Its score before this streak; `None` for a newcomer.
+    /// The client's score before this streak; `None` for a newcomer.
     score: Option<i64>,
     was_only: bool,
     first: u64,
