@@ -1,6 +1,7 @@
 //! Feeds the [diagnosis](crate::diagnosis) from the registry, and logs when problems begin and end.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use evenkeel_admin_api::{Problem, Severity};
@@ -24,7 +25,7 @@ pub(crate) struct ProblemMonitor {
     pub(crate) diagnosis: Diagnosis,
     pub(crate) ledger: Ledger,
     /// The pools that have served most of their recent requests.
-    pub(crate) serving_pools: HashSet<PoolName>,
+    pub(crate) serving_pools: Arc<HashSet<PoolName>>,
     causes: Causes,
     /// What the diagnosis has found last.
     symptoms: Vec<Finding>,
@@ -49,7 +50,7 @@ impl ProblemMonitor {
             }
 
             self.symptoms = self.diagnosis.run(history, seen, now.as_secs());
-            self.serving_pools = serving_pools(history, now.as_secs());
+            self.serving_pools = Arc::new(serving_pools(history, now.as_secs()));
             is_full = history.is_full();
         });
         self.diagnosis.rate(&mut self.symptoms, &mut registry.outcomes().sites(), now.as_secs());

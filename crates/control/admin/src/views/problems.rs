@@ -1,8 +1,8 @@
 //! What needs an operator's attention, ranked once for the dashboard, the command line and alerts.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::sync::Weak;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use evenkeel_admin_api::Severity::{Critical, Notice, Warning};
@@ -65,11 +65,11 @@ impl AppState {
     fn component_findings(&self, snapshot: &Snapshot) -> Vec<Finding> {
         let mut found = Problems::default();
         let used = used_pools(&snapshot.config);
+        let serving = Arc::clone(&self.monitor().serving_pools);
         let listed = convert::ordered_pools(snapshot);
         for pool in listed.filter(|pool| snapshot.pools.contains_key(pool.name())) {
             let is_used = pool.name().is_endpoint() || used.contains(pool.name());
-            let serves = self.monitor().serving_pools.contains(pool.name());
-            found.targets(pool, is_used, serves);
+            found.targets(pool, is_used, serving.contains(pool.name()));
             found.primaries(pool);
             found.discovery(pool);
             found.latencies(pool);
