@@ -88,7 +88,7 @@ impl Site {
 
     /// `None` unless the site is degraded or down.
     pub fn trouble(&self) -> Option<&Trouble> {
-        self.trouble.as_ref().filter(|_| self.is_down || self.impairment.is_some())
+        if self.is_down || self.impairment.is_some() { self.trouble.as_ref() } else { None }
     }
 
     /// Returns true if a symptom with this impact makes the site degraded.
@@ -146,7 +146,10 @@ impl Site {
 
     pub(crate) fn record_success(&mut self, client: Option<IpAddr>, now: u64) {
         // The clients of an outage say nothing about what is usual.
-        let streak = self.streak.take().filter(|_| !self.is_down);
+        if self.is_down {
+            self.streak = None;
+        }
+        let streak = self.streak.take();
         self.usual.add_success(client, streak.as_ref(), now);
 
         self.is_down = false;

@@ -21,7 +21,7 @@ pub(crate) async fn run(url: SecretUrl, registry: Arc<Registry>) {
         let error = delivery::get(&url, &registry).await.err().map(|error| error.to_string());
         failures = if error.is_some() { failures.saturating_add(1) } else { 0 };
         *registry.notifications().heartbeat_error.lock() =
-            error.filter(|_| failures >= MAX_FAILURES);
+            if failures >= MAX_FAILURES { error } else { None };
 
         sleep(if (1..MAX_FAILURES).contains(&failures) { RETRY_INTERVAL } else { INTERVAL }).await;
     }

@@ -79,8 +79,8 @@ pub async fn run(
 impl Sender {
     fn tick(&mut self, source: &ProblemSource) {
         let config = self.registry.snapshot().config.notify.clone();
-        let problems = config.as_ref().and_then(|_| source());
-        self.configure(config.filter(|_| problems.is_some()));
+        let problems = if config.is_some() { source() } else { None };
+        self.configure(if problems.is_some() { config } else { None });
 
         let config =
             self.config.clone().filter(|config| config.url.is_some() || !config.command.is_empty());

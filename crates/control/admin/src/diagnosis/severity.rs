@@ -67,7 +67,11 @@ impl Explanations {
 
 /// Reports a finding to the sites that it harms. If there are none, it is only a notice.
 fn report_or_lower(finding: &mut Finding, sites: &mut Sites, samples: &Samples, now: u64) {
-    let Some(symptom) = symptom_of(finding).filter(|_| finding.severity != Severity::Notice) else {
+    if finding.severity == Severity::Notice {
+        return;
+    }
+
+    let Some(symptom) = symptom_of(finding) else {
         return;
     };
     let impact = impact_of(finding, samples);
@@ -184,7 +188,7 @@ fn lasting(earlier: Option<Finding>, site: &Site, trouble: &Trouble, now: u64) -
 
 fn describe(site: &Site, trouble: &Trouble) -> Finding {
     let kind = kind_of(site, trouble);
-    let outcome = trouble.outcome.filter(|_| site.state() == State::Down);
+    let outcome = if site.state() == State::Down { trouble.outcome } else { None };
     let text = match (outcome, site.state()) {
         (Some(outcome), _) => {
             format!("nobody is served; requests end {}", describe_outcome(outcome))
