@@ -21,6 +21,6 @@ pub use latencies::{Latencies, LatencyBucket};
 pub use outcome::{ByPhase, Outcome, OutcomeClass, Phase};
 pub use period::{Period, Scope, SiteKey};
 pub use record::{MIN_WAIT, Outcomes};
-pub use redirects::RedirectGraph;
+pub use redirects::{RedirectChain, RedirectGraph};
 pub use replies::UnrepliedStreak;
 pub use tally::Tally;

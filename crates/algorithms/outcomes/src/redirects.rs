@@ -17,11 +17,45 @@ const MIN_OVERLAP: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub struct RedirectGraph(BTreeMap<u32, Edge>);
 
+/// Where the redirects from a URL lead.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RedirectChain {
+    /// The redirects reach a URL that does not redirect.
+    Arrives,
+    /// The redirects lead back to the first URL.
+    Cycle {
+        /// The number of redirects.
+        length: usize,
+        /// The lowest hash of their URLs, which identifies the cycle.
+        lowest_url: u32,
+    },
+    /// The redirects go on without returning to the first URL.
+    Endless,
+}
+
 #[derive(Debug, Clone, Copy)]
 struct Edge {
     to: u32,
     first_seen: Duration,
     last_seen: Duration,
+}
+
+impl RedirectChain {
+    /// Follows the redirects from `start`. `destination` gives the URL that a URL redirects to.
+    pub fn follow(start: u32, destination: &dyn Fn(u32) -> Option<u32>) -> Self {
+        let mut url = start;
+        let mut lowest_url = start;
+
+        for length in 1..=MAX_CHAIN_LENGTH {
+            let Some(next) = destination(url) else { return Self::Arrives };
+            if next == start {
+                return Self::Cycle { length, lowest_url };
+            }
+            url = next;
+            lowest_url = lowest_url.min(next);
+        }
+        if destination(url).is_some() { Self::Endless } else { Self::Arrives }
+    }
 }
 
 impl RedirectGraph {
@@ -35,15 +69,12 @@ impl RedirectGraph {
         let first_seen = known.map_or(now, |edge| edge.first_seen);
         self.0.insert(from, Edge { to, first_seen, last_seen: now });
 
-        let mut url = to;
-        for _ in 0..MAX_CHAIN_LENGTH {
-            match self.recent(url, now) {
-                _ if url == from => break,
-                Some(next) if next.last_seen >= first_seen + MIN_OVERLAP => url = next.to,
-                _ => return false,
-            }
-        }
-        true
+        let destination = |url| {
+            let edge = self.recent(url, now)?;
+            let overlaps = url == from || edge.last_seen >= first_seen + MIN_OVERLAP;
+            overlaps.then_some(edge.to)
+        };
+        RedirectChain::follow(from, &destination) != RedirectChain::Arrives
     }
 
     fn recent(&self, from: u32, now: Duration) -> Option<Edge> {

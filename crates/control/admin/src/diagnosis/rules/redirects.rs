@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use evenkeel_admin_api::{ProblemKind, Severity};
+use evenkeel_outcomes::RedirectChain;
 use evenkeel_state::Redirect;
 use evenkeel_types::Reason;
 
@@ -11,8 +12,6 @@ use crate::diagnosis::finding::Finding;
 use crate::diagnosis::samples::{Sample, by_path, matching, weight};
 use crate::diagnosis::traffic::{RouteTraffic, Traffic};
 
-/// The most redirects of a loop that is found.
-const MAX_LOOP_LENGTH: usize = 4;
 /// For how long the paths of a loop have not been served.
 const MIN_UNSERVED_SECONDS: u64 = 4;
 
@@ -79,14 +78,10 @@ fn constant_redirects(traffic: &Traffic<'_>, from: u64) -> HashMap<u32, u32> {
 fn loop_length(targets: &HashMap<u32, u32>, sample: &Sample) -> Option<usize> {
     let start = sample.request.facts.redirect?.from;
 
-    let mut url = start;
-    for length in 1..=MAX_LOOP_LENGTH {
-        url = *targets.get(&url)?;
-        if url <= start {
-            return (url == start).then_some(length);
-        }
+    match RedirectChain::follow(start, &|url| targets.get(&url).copied()) {
+        RedirectChain::Cycle { length, lowest_url } if lowest_url == start => Some(length),
+        _ => None,
     }
-    None
 }
 
 fn name_of(sender: Reason) -> &'static str {
