@@ -26,6 +26,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     // Patterns of routes and what probes expect; linear time, whatever an operator writes.
     ("types", "regex"),
     ("route", "percent-encoding regex regex-syntax"),
+    ("humanize", "jiff"),
     ("http1", "memchr wide"),
     ("tunnel-transport", "data-encoding sha1"),
     // A resumable stream and its tunnel refer to the same bytes.

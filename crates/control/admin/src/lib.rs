@@ -14,7 +14,6 @@ mod audit;
 mod caller;
 mod control;
 mod dashboard;
-mod diagnosis;
 mod error;
 mod extract;
 mod handlers;

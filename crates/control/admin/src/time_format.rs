@@ -2,14 +2,9 @@
 
 use std::time::SystemTime;
 
+pub(crate) use evenkeel_telemetry::humanize::rfc3339;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
-
-/// RFC 3339 in UTC with milliseconds: `2026-01-31T23:59:59.999Z`. Times after the year 9999 are
-/// shown as 1970.
-pub(crate) fn rfc3339(time: SystemTime) -> String {
-    format!("{:.3}", timestamp(time))
-}
 
 /// The format of the `Date` header (RFC 9110 §5.6.7): `Sat, 31 Jan 2026 23:59:59 GMT`.
 pub(crate) fn http_date(time: SystemTime) -> String {

@@ -103,12 +103,14 @@ pub use counters::{
     ListenerCounters, ReasonCounters, TargetCounters, TargetTotals,
 };
 pub use evenkeel_config::edit::{AdminState, TargetEdit};
+pub use evenkeel_outcomes::{
+    Progress, Redirect, RequestFacts, RequestLine, RequestSample, WorkerLoad,
+};
 pub use events::{Event, EventKind, Events};
 pub use flight_recorder::{FlightRecorder, RecorderEntry};
 pub use notifications::Notifications;
-pub use outcome_log::changed_parts::ChangedParts;
-pub use outcome_log::report::{Progress, Redirect, RequestFacts, RequestSample, WorkerLoad};
-pub use outcome_log::{Observations, OutcomeLog, OutcomeWatch, Reload};
+pub use outcome_log::changed_parts::changed_parts;
+pub use outcome_log::{OutcomeLog, OutcomeWatch};
 pub use pools::activity::ActivityWatch;
 pub use pools::activity_flag::CounterReader;
 pub use pools::affinity_cookies::AffinityCookies;
@@ -148,9 +150,7 @@ pub use snapshot::view::{ListenerLive, ListenerView, Snapshot, SnapshotHolder};
 pub use stats::dsr_counters::DsrCounters;
 pub use stats::process_stats::ProcessStats;
 pub use stats::reached_limits::{Limit, ReachedLimit, ReachedLimits};
-pub use stats::request_record::{
-    FailedAttempt, RequestLine, RequestRecord, RequestSampler, SLOW_THRESHOLD,
-};
+pub use stats::request_record::{FailedAttempt, RequestRecord, RequestSampler, SLOW_THRESHOLD};
 pub use stats::route_stats::{RouteStats, shown_label};
 pub use stats::script_stats::{ScriptCounters, ScriptStats, SharedScriptCounters};
 pub use status::discovery_status::{DiscoveryState, DiscoveryStatus};

@@ -15,14 +15,17 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
 use evenkeel_config::Change;
-use evenkeel_outcomes::{ByPhase, History, Period, RedirectGraph, Scope, SiteKey};
+use evenkeel_outcomes::{
+    ByPhase, History, Observations, Period, Progress, RedirectGraph, Reload, RequestSample, Scope,
+    SiteKey, WorkerLoad,
+};
 use evenkeel_site_state::{Requests, SLOW_US, Sites};
 use evenkeel_types::ListenerName;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
-use self::changed_parts::ChangedParts;
+use self::changed_parts::changed_parts;
 use self::listeners::ListenerReading;
-use self::report::{Progress, RequestGroup, RequestSample, WorkerLoad, WorkerReport};
+use self::report::{RequestGroup, WorkerReport};
 use crate::clock::uptime;
 use crate::pools::pool::Pool;
 use crate::snapshot::view::{ListenerView, Snapshot, SnapshotHolder};
@@ -52,30 +55,6 @@ pub struct OutcomeWatch {
     log: Arc<OutcomeLog>,
     key: WatchKey,
     begun: Duration,
-}
-
-/// What the history does not have, for its one reader that derives problems.
-#[derive(Debug, Default)]
-pub struct Observations {
-    /// The requests that wait at present.
-    pub waiting: Period,
-    /// Samples of the requests that wait, and of those that have ended since the last reading.
-    pub samples: Vec<RequestSample>,
-    /// The load of each worker in the last seconds, with the mean delay of its ticks.
-    pub loads: Vec<WorkerLoad>,
-    /// The reloads since the last reading.
-    pub reloads: Vec<Reload>,
-}
-
-/// An applied change of the configuration.
-#[derive(Debug)]
-pub struct Reload {
-    /// The uptime at the change.
-    pub at: Duration,
-    /// What the change is about.
-    pub parts: ChangedParts,
-    /// The first few differences.
-    pub summary: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -197,7 +176,7 @@ impl OutcomeLog {
 
         let reloads = &mut self.lock().reloads;
         if !changes.is_empty() && reloads.len() < MAX_PENDING_RELOADS {
-            let parts = ChangedParts::of(changes);
+            let parts = changed_parts(changes);
             reloads.push(Reload { at: uptime(), parts, summary: lines.join("; ") });
         }
     }

@@ -7,10 +7,10 @@
 //! Does not know: what is logged or traced, or how bytes reach a collector.
 
 pub mod access_log;
-pub mod humanize;
 pub mod log;
 pub mod metrics;
 pub mod otlp;
 mod spans;
 
+pub use evenkeel_humanize as humanize;
 pub use spans::{SpanBatch, SpanQueue};

@@ -1,19 +1,18 @@
-//! Feeds the [diagnosis](crate::diagnosis) from the registry, and logs when problems begin and end.
+//! Feeds the [diagnosis](Diagnosis) from the registry, and logs when problems begin and end.
+
+mod advice;
+mod settings;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use evenkeel_admin_api::{Problem, Severity};
+use evenkeel_diagnosis::{Causes, Diagnosis, Finding, Ledger, Moment};
 use evenkeel_outcomes::{History, OutcomeClass};
 use evenkeel_state::{Event, EventKind, Limit, Registry, Snapshot, uptime};
 use evenkeel_types::{PoolName, Reason};
 use tracing::{info, warn};
-
-use crate::diagnosis::causes::Causes;
-use crate::diagnosis::finding::Finding;
-use crate::diagnosis::ledger::{Ledger, Moment};
-use crate::diagnosis::{Diagnosis, advice, settings};
 
 /// The most findings about traffic; those with the fewest requests are left out.
 const MAX_SYMPTOMS: usize = 100;
@@ -79,7 +78,8 @@ impl ProblemMonitor {
         snapshot: &Snapshot,
     ) {
         let now = Moment { second: uptime().as_secs(), time: SystemTime::now() };
-        for site in self.causes.fold(&mut findings, &self.symptoms, snapshot, now.second) {
+        let needed_pools = |symptom| settings::needed_pools(symptom, snapshot);
+        for site in self.causes.fold(&mut findings, &self.symptoms, &needed_pools, now.second) {
             registry.outcomes().sites().owner(&site).clear();
         }
 

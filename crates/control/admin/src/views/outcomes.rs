@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use evenkeel_admin_api::{RouteOutcomes, SampledClient, SampledPath};
+use evenkeel_diagnosis::samples::{Sample, by_client, grouped, median_us, weight};
 use evenkeel_outcomes::{ByPhase, HISTORY_SECONDS, OutcomeClass, Outcomes, Phase, Scope};
 use evenkeel_types::PoolName;
 
 use crate::app::AppState;
-use crate::diagnosis::samples::{Sample, by_client, grouped, median_us, weight};
 
 /// The most routes in a response.
 const MAX_ROUTES: usize = 100;

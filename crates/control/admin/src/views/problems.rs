@@ -8,6 +8,7 @@ use std::time::Duration;
 use evenkeel_admin_api::Severity::{Critical, Notice, Warning};
 use evenkeel_admin_api::{FleetStatus, Problem, ProblemKind, Severity};
 use evenkeel_config::{Action, DiscoverySource};
+use evenkeel_diagnosis::{Finding, FindingKey};
 use evenkeel_state::{
     AutomaticCertificates, Limit, NodeDirectory, NodeState, Notifications, Pool, ReachedLimit,
     RouterRole, Snapshot, Target, TargetStatus, unix_time, used_pools,
@@ -18,7 +19,6 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::app::AppState;
 use crate::control::FileStatus;
-use crate::diagnosis::finding::{Finding, FindingKey};
 use crate::views::{certificates, convert};
 
 /// While nothing happens, this many pools and routes are checked per second, so that a large

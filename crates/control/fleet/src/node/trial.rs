@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use evenkeel_config::{Config, MAX_FLEET_TRIAL};
 use evenkeel_outcomes::{Period, Scope, SiteKey};
-use evenkeel_state::{ChangedParts, OutcomeWatch, Snapshot, shown_label, uptime};
+use evenkeel_state::{OutcomeWatch, Snapshot, changed_parts, shown_label, uptime};
 use evenkeel_types::{ListenerName, Reason};
 use tokio::time::{sleep, timeout};
 
@@ -147,7 +147,7 @@ impl Node {
 
 /// The trial of the sites of either configuration whose listener, routes or pools differ.
 fn plan_trial(old: &Config, new: &Config, time: Duration, baseline: Period) -> Trial {
-    let changed = ChangedParts::between(old, new);
+    let changed = changed_parts(&evenkeel_config::diff(old, new));
     let scopes = [old, new].map(scopes_of);
     let touched = scopes.iter().flatten().filter(|scope| changed.touches(scope));
     let [old_sites, new_sites] = scopes

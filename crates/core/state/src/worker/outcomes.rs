@@ -11,15 +11,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
-use evenkeel_outcomes::{ByPhase, LatencyBucket, MIN_WAIT, Outcome, Phase};
+use evenkeel_outcomes::{
+    ByPhase, LatencyBucket, MIN_WAIT, Outcome, Phase, Progress, RequestFacts, RequestSample,
+    WorkerLoad,
+};
 use evenkeel_types::{IdMap, Reason, WorkerId};
 
 use super::sampler::Sampler;
 use super::{CachedView, PoolRef};
 use crate::clock::uptime;
-use crate::outcome_log::report::{
-    Progress, RequestFacts, RequestGroup, RequestSample, WorkerLoad, WorkerReport,
-};
+use crate::outcome_log::report::{RequestGroup, WorkerReport};
 use crate::outcome_log::{OutcomeLog, scope_of};
 
 /// With more sums in one tick, further ones count for their listener instead of their route.

@@ -3,14 +3,13 @@
 use std::collections::HashMap;
 
 use evenkeel_admin_api::{ProblemKind, Severity};
-use evenkeel_outcomes::RedirectChain;
-use evenkeel_state::Redirect;
+use evenkeel_outcomes::{Redirect, RedirectChain};
 use evenkeel_types::Reason;
 
 use super::evidence::{self, MIN_SAMPLES};
-use crate::diagnosis::finding::Finding;
-use crate::diagnosis::samples::{Sample, by_path, matching, weight};
-use crate::diagnosis::traffic::{RouteTraffic, Traffic};
+use crate::finding::Finding;
+use crate::samples::{Sample, by_path, matching, weight};
+use crate::traffic::{RouteTraffic, Traffic};
 
 /// For how long the paths of a loop have not been served.
 const MIN_UNSERVED_SECONDS: u64 = 4;

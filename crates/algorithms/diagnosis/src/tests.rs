@@ -4,16 +4,15 @@ use std::net::IpAddr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use evenkeel_admin_api::{Problem, Severity};
-use evenkeel_outcomes::{History, LatencyBucket, Outcome, Phase, Scope, SiteKey};
-use evenkeel_site_state::{Requests, SLOW_US, Sites};
-use evenkeel_state::{
-    ChangedParts, Observations, Progress, Redirect, Reload, RequestFacts, RequestLine,
-    RequestSample, WorkerLoad,
+use evenkeel_outcomes::{
+    ChangedParts, History, LatencyBucket, Observations, Outcome, Phase, Progress, Redirect, Reload,
+    RequestFacts, RequestLine, RequestSample, Scope, SiteKey, WorkerLoad,
 };
+use evenkeel_site_state::{Requests, SLOW_US, Sites};
 use evenkeel_types::{Reason, SplitMix64, TargetId};
 
-use super::Diagnosis;
-use super::ledger::{Ledger, Moment};
+use crate::Diagnosis;
+use crate::ledger::{Ledger, Moment};
 
 #[derive(Default)]
 struct World {

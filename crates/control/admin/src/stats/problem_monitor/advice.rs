@@ -2,10 +2,8 @@
 
 use evenkeel_admin_api::ProblemKind;
 use evenkeel_config::Listener;
+use evenkeel_diagnosis::{Finding, application_fix};
 use evenkeel_state::{ErrorDetail, Snapshot};
-
-use super::finding::Finding;
-use super::rules::application_fix;
 
 pub(crate) fn adapt(finding: &mut Finding, snapshot: &Snapshot) {
     let Some(scope) = finding.scopes.first() else { return };

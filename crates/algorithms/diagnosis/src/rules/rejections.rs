@@ -13,9 +13,9 @@ use evenkeel_site_state::is_intended_rejection;
 use evenkeel_types::Reason;
 
 use super::evidence::{self, MIN_SAMPLES, is_significant};
-use crate::diagnosis::finding::{Cause, Finding, describe_outcome, percent};
-use crate::diagnosis::samples::{Sample, by_client, by_path, is_scan, matching};
-use crate::diagnosis::traffic::{RouteTraffic, Traffic};
+use crate::finding::{Cause, Finding, describe_outcome, percent};
+use crate::samples::{Sample, by_client, by_path, is_scan, matching};
+use crate::traffic::{RouteTraffic, Traffic};
 
 /// Fewer rejections do not show that a route serves nobody.
 const MIN_REJECTED: u64 = 10;
@@ -177,7 +177,8 @@ fn add_clients(finding: &mut Finding, rejected: &[&Sample]) {
     }
 }
 
-pub(crate) fn application_fix(status: u16) -> &'static str {
+/// What to do if the application itself rejects requests with this status.
+pub fn application_fix(status: u16) -> &'static str {
     match status {
         413 | 414 | 431 => "Raise the limit in the application or its web server.",
         429 => {

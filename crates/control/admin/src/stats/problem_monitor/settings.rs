@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use evenkeel_config::{RequestTimeouts, Route, duration_text};
+use evenkeel_diagnosis::{Cause, Finding};
 use evenkeel_outcomes::{Phase, Scope};
 use evenkeel_state::TargetStatus::{Available, Unknown};
 use evenkeel_state::{ListenerView, Pool, RecorderEntry, Snapshot, Target};
-use evenkeel_types::Reason;
-
-use super::finding::{Cause, Finding};
+use evenkeel_types::{PoolName, Reason};
 
 /// Names the setting behind a finding's cause, with its value.
 pub(crate) fn add_setting(finding: &mut Finding, snapshot: &Snapshot) {
@@ -63,8 +62,29 @@ pub(crate) fn add_last_error(finding: &mut Finding, pool: &Pool, failed: &[Recor
     }
 }
 
+/// The pools whose outage would cause a symptom.
+pub(super) fn needed_pools<'p>(symptom: &'p Finding, snapshot: &'p Snapshot) -> Vec<&'p PoolName> {
+    let route = || route_of(symptom.scopes.first()?, snapshot);
+    let services = || route().into_iter().map(|route| &route.policies.subrequests);
+
+    match symptom.cause {
+        Some(Cause::Reason(Reason::AuthFailed) | Cause::Phase(Phase::Authentication)) => {
+            services().flat_map(|all| &all.forward_auth).map(|service| &service.pool).collect()
+        }
+        Some(Cause::Reason(Reason::FilterFailed)) => {
+            services().flat_map(|all| &all.external).map(|service| &service.pool).collect()
+        }
+        Some(Cause::Reason(Reason::ListenerFull | Reason::Overloaded)) => Vec::new(),
+        Some(Cause::Reason(reason)) if reason.is_failure() => symptom.pool().into_iter().collect(),
+        Some(Cause::Phase(Phase::Queue | Phase::Connect | Phase::Target)) => {
+            symptom.pool().into_iter().collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
 /// The route of a scope, unless a reload has removed it.
-pub(super) fn route_of<'s>(scope: &Scope, snapshot: &'s Snapshot) -> Option<&'s Route> {
+fn route_of<'s>(scope: &Scope, snapshot: &'s Snapshot) -> Option<&'s Route> {
     let routes = snapshot.listeners.get(&scope.site.listener)?.config.routes();
     routes.iter().map(AsRef::as_ref).find(|route| Some(&route.label) == scope.route.as_ref())
 }

@@ -5,8 +5,8 @@ use evenkeel_admin_api::{ProblemKind, Severity};
 use evenkeel_outcomes::Outcome;
 use evenkeel_types::Reason;
 
-use crate::diagnosis::finding::{Cause, Finding};
-use crate::diagnosis::traffic::{RouteTraffic, Traffic};
+use crate::finding::{Cause, Finding};
+use crate::traffic::{RouteTraffic, Traffic};
 
 /// Fewer recent timeouts are those of clients that have disappeared.
 const MIN_TIMEOUTS: u64 = 5;

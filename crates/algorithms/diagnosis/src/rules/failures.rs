@@ -5,9 +5,9 @@ use evenkeel_outcomes::{Outcome, OutcomeClass, Outcomes};
 use evenkeel_types::Reason;
 
 use super::evidence::{self, MIN_SAMPLES, TOLERATED_SHARE, is_significant};
-use crate::diagnosis::finding::{Finding, describe_outcome, percent};
-use crate::diagnosis::samples::{SAMPLE_SECONDS, Sample, by_path, matching, weight};
-use crate::diagnosis::traffic::{RouteTraffic, Traffic};
+use crate::finding::{Finding, describe_outcome, percent};
+use crate::samples::{SAMPLE_SECONDS, Sample, by_path, matching, weight};
+use crate::traffic::{RouteTraffic, Traffic};
 
 const KIND: ProblemKind = ProblemKind::RequestsFailing;
 

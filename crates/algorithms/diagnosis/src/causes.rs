@@ -4,12 +4,10 @@ use std::collections::HashMap;
 
 use evenkeel_admin_api::{ProblemKind as Kind, Severity};
 use evenkeel_outcomes::{Phase, SiteKey};
-use evenkeel_state::Snapshot;
 use evenkeel_types::{PoolName, Reason};
 
-use super::finding::{Cause, Finding, FindingKey};
-use super::samples::SAMPLE_SECONDS;
-use super::settings::route_of;
+use crate::finding::{Cause, Finding, FindingKey};
+use crate::samples::SAMPLE_SECONDS;
 
 /// How many consequences a cause lists.
 const MAX_CONSEQUENCES: usize = 3;
@@ -18,16 +16,17 @@ const REPORT_DELAY_SECONDS: u64 = 1;
 
 /// The second at which each consequence last had its cause.
 #[derive(Debug, Default)]
-pub(crate) struct Causes(HashMap<FindingKey, u64>);
+pub struct Causes(HashMap<FindingKey, u64>);
 
 impl Causes {
     /// Adds the `symptoms` to the `findings` about components, or to the finding that explains them.
+    /// `needed_pools` gives the pools whose outage would cause a symptom.
     /// Returns the sites whose symptoms have ended with their cause.
-    pub(crate) fn fold(
+    pub fn fold<'s>(
         &mut self,
         findings: &mut Vec<Finding>,
-        symptoms: &[Finding],
-        snapshot: &Snapshot,
+        symptoms: &'s [Finding],
+        needed_pools: &dyn Fn(&'s Finding) -> Vec<&'s PoolName>,
         now: u64,
     ) -> Vec<SiteKey> {
         self.0.retain(|_, second| *second + 2 * SAMPLE_SECONDS > now);
@@ -38,7 +37,7 @@ impl Causes {
 
         let mut relieved = Vec::new();
         for symptom in symptoms {
-            let pools = needed_pools(symptom, snapshot);
+            let pools = needed_pools(symptom);
             if let Some(cause) = findings.iter_mut().find(|cause| explains(cause, symptom, &pools))
             {
                 absorb(cause, symptom);
@@ -61,27 +60,6 @@ impl Causes {
             (Some(explained), Some(seconds)) => *seconds.end() <= explained + REPORT_DELAY_SECONDS,
             _ => false,
         }
-    }
-}
-
-/// The pools whose outage would cause a symptom.
-fn needed_pools<'p>(symptom: &'p Finding, snapshot: &'p Snapshot) -> Vec<&'p PoolName> {
-    let route = || route_of(symptom.scopes.first()?, snapshot);
-    let services = || route().into_iter().map(|route| &route.policies.subrequests);
-
-    match symptom.cause {
-        Some(Cause::Reason(Reason::AuthFailed) | Cause::Phase(Phase::Authentication)) => {
-            services().flat_map(|all| &all.forward_auth).map(|service| &service.pool).collect()
-        }
-        Some(Cause::Reason(Reason::FilterFailed)) => {
-            services().flat_map(|all| &all.external).map(|service| &service.pool).collect()
-        }
-        Some(Cause::Reason(Reason::ListenerFull | Reason::Overloaded)) => Vec::new(),
-        Some(Cause::Reason(reason)) if reason.is_failure() => symptom.pool().into_iter().collect(),
-        Some(Cause::Phase(Phase::Queue | Phase::Connect | Phase::Target)) => {
-            symptom.pool().into_iter().collect()
-        }
-        _ => Vec::new(),
     }
 }
 

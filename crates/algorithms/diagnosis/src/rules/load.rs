@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use evenkeel_admin_api::{ProblemKind, Severity};
-use evenkeel_outcomes::OutcomeClass;
-use evenkeel_state::WorkerLoad;
-use evenkeel_telemetry::humanize::latency;
+use evenkeel_humanize::latency;
+use evenkeel_outcomes::{OutcomeClass, WorkerLoad};
 
 use super::evidence;
-use crate::diagnosis::finding::{Finding, FindingKey, percent};
-use crate::diagnosis::samples::{Sample, by_client, by_path, matching, weight};
-use crate::diagnosis::traffic::{Traffic, WINDOW_SECONDS};
+use crate::finding::{Finding, FindingKey, percent};
+use crate::samples::{Sample, by_client, by_path, matching, weight};
+use crate::traffic::{Traffic, WINDOW_SECONDS};
 
 /// A saturated worker that delays requests less than this is only a notice.
 const NOTICEABLE_DELAY: Duration = Duration::from_millis(10);

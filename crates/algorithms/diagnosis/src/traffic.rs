@@ -9,8 +9,8 @@ use evenkeel_admin_api::{ProblemKind, Severity};
 use evenkeel_outcomes::{History, OutcomeClass, Outcomes, Period, Scope, SiteKey, Slot};
 use evenkeel_types::ListenerName;
 
-use super::finding::{Finding, FindingKey};
-use super::samples::{SAMPLE_SECONDS, Sample, Samples};
+use crate::finding::{Finding, FindingKey};
+use crate::samples::{SAMPLE_SECONDS, Sample, Samples};
 
 /// The recent traffic of a route is that of these seconds, or of more until it has
 /// [`WINDOW_REQUESTS`], up to a minute.

@@ -1,6 +1,13 @@
 //! Formats amounts, times and causes for people, in logs and on the command line.
+//!
+//! Owns: units and rounding.
+//!
+//! Does not know: what is measured, or where the text is shown.
 
 use std::io;
+use std::time::SystemTime;
+
+use jiff::Timestamp;
 
 /// `7`, `1.2 k`, `35 M`.
 pub fn count(n: u64) -> String {
@@ -35,6 +42,12 @@ pub fn age(seconds: u64) -> String {
         }
         _ => format!("{}{unit}", seconds / size),
     }
+}
+
+/// RFC 3339 in UTC with milliseconds: `2026-01-31T23:59:59.999Z`. Times after the year 9999 are
+/// shown as 1970.
+pub fn rfc3339(time: SystemTime) -> String {
+    format!("{:.3}", Timestamp::try_from(time).unwrap_or_default())
 }
 
 /// `1 target`, `2 targets`.

@@ -1,4 +1,9 @@
-//! Derives problems from what clients get. Reads no clock and does no I/O.
+//! Derives problems from what clients get.
+//!
+//! Owns: the rules that explain a symptom, the change that is blamed for it, the folding of
+//! consequences into their cause, and the start and the end of each problem.
+//!
+//! Does not know: clocks, the configuration, the registry, or how problems are shown and sent.
 //!
 //! ```text
 //! history, samples ──▶ traffic of each route ──▶ rules ──▶ findings ──┐
@@ -8,14 +13,12 @@
 //! A rule looks at one kind of symptom, and knows no single reason: what to do about a reason is
 //! declared with the reason. Time is counted in whole seconds of uptime.
 
-pub(crate) mod advice;
-pub(crate) mod causes;
-pub(crate) mod changes;
-pub(crate) mod finding;
-pub(crate) mod ledger;
+mod causes;
+mod changes;
+mod finding;
+mod ledger;
 mod rules;
-pub(crate) mod samples;
-pub(crate) mod settings;
+pub mod samples;
 mod severity;
 #[cfg(test)]
 mod tests;
@@ -23,12 +26,14 @@ mod traffic;
 
 use std::collections::HashMap;
 
-use evenkeel_outcomes::History;
+use evenkeel_outcomes::{History, Observations};
 use evenkeel_site_state::Sites;
-use evenkeel_state::Observations;
 
-use self::changes::ChangeWatch;
-use self::finding::{Finding, FindingKey};
+pub use self::causes::Causes;
+pub use self::changes::ChangeWatch;
+pub use self::finding::{Cause, Finding, FindingKey};
+pub use self::ledger::{Ledger, Moment};
+pub use self::rules::application_fix;
 use self::samples::Samples;
 use self::severity::Explanations;
 use self::traffic::Traffic;
@@ -38,9 +43,11 @@ const CONFIRMATIONS: u32 = 3;
 
 /// What the rules remember from one second to the next.
 #[derive(Debug, Default)]
-pub(crate) struct Diagnosis {
-    pub(crate) samples: Samples,
-    pub(crate) changes: ChangeWatch,
+pub struct Diagnosis {
+    /// The sampled requests of the last minute.
+    pub samples: Samples,
+    /// The recent reloads and deployments.
+    pub changes: ChangeWatch,
     explanations: Explanations,
     /// For how many seconds in a row each finding has been found.
     streaks: HashMap<FindingKey, u32>,
@@ -48,7 +55,7 @@ pub(crate) struct Diagnosis {
 
 impl Diagnosis {
     /// What clients suffer at the second `now`. Call it every second.
-    pub(crate) fn run(&mut self, history: &History, seen: Observations, now: u64) -> Vec<Finding> {
+    pub fn run(&mut self, history: &History, seen: Observations, now: u64) -> Vec<Finding> {
         let Observations { waiting, samples, loads, reloads } = seen;
         self.samples.add(samples, now);
         for reload in reloads {
@@ -69,7 +76,7 @@ impl Diagnosis {
     }
 
     /// Lets the state of each site decide how severe the `findings` of [`Self::run`] are.
-    pub(crate) fn rate(&mut self, findings: &mut Vec<Finding>, sites: &mut Sites, now: u64) {
+    pub fn rate(&mut self, findings: &mut Vec<Finding>, sites: &mut Sites, now: u64) {
         self.explanations.apply(findings, sites, &self.samples, now);
     }
 }

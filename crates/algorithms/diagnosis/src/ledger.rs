@@ -5,9 +5,9 @@ use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, SystemTime};
 
 use evenkeel_admin_api::{Problem, ProblemKind, Severity};
+use evenkeel_humanize::rfc3339;
 
-use super::finding::{Finding, FindingKey};
-use crate::time_format::rfc3339;
+use crate::finding::{Finding, FindingKey};
 
 /// How long an ended problem stays listed.
 const RETENTION_SECONDS: u64 = 24 * 60 * 60;
@@ -21,14 +21,16 @@ const SETTLE_SECONDS: u64 = 5;
 
 /// One moment on both clocks.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Moment {
+pub struct Moment {
     /// The uptime.
-    pub(crate) second: u64,
-    pub(crate) time: SystemTime,
+    pub second: u64,
+    /// The wall-clock time.
+    pub time: SystemTime,
 }
 
+/// The open problems, and those that have ended.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub struct Ledger {
     /// The worst first.
     open: Vec<Entry>,
     /// The latest first.
@@ -52,7 +54,7 @@ struct Entry {
 
 impl Ledger {
     /// Replaces the open problems. Returns those whose start or end is to be logged.
-    pub(crate) fn update(&mut self, mut findings: Vec<Finding>, now: Moment) -> Vec<Problem> {
+    pub fn update(&mut self, mut findings: Vec<Finding>, now: Moment) -> Vec<Problem> {
         findings.sort_by_key(|one| (one.severity, Reverse(one.affected), one.key.kind));
 
         let mut known = HashMap::<_, VecDeque<_>>::new();
@@ -80,7 +82,7 @@ impl Ledger {
     }
 
     /// The open problems that are more severe than they were ever reported to be.
-    pub(crate) fn take_worsened(&mut self) -> Vec<Problem> {
+    pub fn take_worsened(&mut self) -> Vec<Problem> {
         let mut problems = Vec::new();
         for entry in &mut self.open {
             if entry.is_reported && entry.latest.severity < entry.reported_severity {
@@ -92,12 +94,12 @@ impl Ledger {
     }
 
     /// The open problems, the worst first.
-    pub(crate) fn open(&self) -> Vec<Problem> {
+    pub fn open(&self) -> Vec<Problem> {
         self.open.iter().map(Entry::problem).collect()
     }
 
     /// The ended problems other than notices, the latest first.
-    pub(crate) fn ended(&self) -> Vec<Problem> {
+    pub fn ended(&self) -> Vec<Problem> {
         self.ended.iter().filter(|entry| entry.is_kept()).map(Entry::problem).collect()
     }
 

@@ -4,8 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::IpAddr;
 
-use evenkeel_outcomes::{HISTORY_SECONDS, Outcome, OutcomeClass, SiteKey};
-use evenkeel_state::{Progress, RequestSample};
+use evenkeel_outcomes::{HISTORY_SECONDS, Outcome, OutcomeClass, Progress, RequestSample, SiteKey};
 
 /// How long a sample is kept.
 pub(crate) const SAMPLE_SECONDS: u64 = 60;
@@ -19,19 +18,23 @@ const MAX_WORKING_PATHS: usize = 1024;
 const SCANNED_PATHS: [&str; 7] =
     ["/.", "/wp-", "xmlrpc", "phpmyadmin", "/cgi-bin", "/actuator", "/vendor/"];
 
+/// The recent samples, in bounded memory.
 #[derive(Debug, Default)]
-pub(crate) struct Samples {
+pub struct Samples {
     /// The oldest first. Requests that still wait are among those of the newest second.
     recent: VecDeque<Sample>,
     working: HashMap<(SiteKey, String), WorkingPath>,
 }
 
+/// One sampled request.
 #[derive(Debug)]
-pub(crate) struct Sample {
-    pub(crate) second: u64,
+pub struct Sample {
+    /// The second at which the sample was added.
+    pub second: u64,
     /// The method and the path, with `*` in place of IDs; `None` without an HTTP request.
-    pub(crate) path: Option<String>,
-    pub(crate) request: RequestSample,
+    pub path: Option<String>,
+    /// What the worker has reported.
+    pub request: RequestSample,
 }
 
 /// The successes of a path.
@@ -63,7 +66,7 @@ impl Samples {
     }
 
     /// All samples, the oldest first.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Sample> {
+    pub fn iter(&self) -> impl Iterator<Item = &Sample> {
         self.recent.iter()
     }
 
@@ -106,7 +109,7 @@ impl Samples {
 
 impl Sample {
     /// `None` while the request waits.
-    pub(crate) fn outcome(&self) -> Option<Outcome> {
+    pub fn outcome(&self) -> Option<Outcome> {
         match self.request.progress {
             Progress::Ended(outcome) => Some(outcome),
             Progress::Waiting(_) => None,
@@ -117,7 +120,8 @@ impl Sample {
         self.outcome().is_some_and(|outcome| outcome.class() == class)
     }
 
-    pub(crate) fn path_key(&self) -> Option<(SiteKey, String)> {
+    /// The site and the path; `None` without an HTTP request.
+    pub fn path_key(&self) -> Option<(SiteKey, String)> {
         Some((self.request.scope.site.clone(), self.path.clone()?))
     }
 }
@@ -131,12 +135,12 @@ pub(crate) fn matching<'s>(
 }
 
 /// How many requests some samples stand for.
-pub(crate) fn weight(samples: &[&Sample]) -> u64 {
+pub fn weight(samples: &[&Sample]) -> u64 {
     samples.iter().map(|sample| sample.request.weight).sum()
 }
 
 /// The median latency of the requests that some samples stand for; 0 without any.
-pub(crate) fn median_us(samples: &[&Sample]) -> u64 {
+pub fn median_us(samples: &[&Sample]) -> u64 {
     let mut sorted = samples.to_vec();
     sorted.sort_by_key(|sample| sample.request.latency_us);
 
@@ -151,7 +155,7 @@ pub(crate) fn median_us(samples: &[&Sample]) -> u64 {
 }
 
 /// Groups the samples that have a key. The group with the most requests comes first.
-pub(crate) fn grouped<'s, K: Ord>(
+pub fn grouped<'s, K: Ord>(
     samples: &[&'s Sample],
     key: fn(&'s Sample) -> Option<K>,
 ) -> Vec<(K, Vec<&'s Sample>)> {
@@ -171,7 +175,8 @@ pub(super) fn by_path<'s>(samples: &[&'s Sample]) -> Vec<(&'s str, Vec<&'s Sampl
     grouped(samples, |sample| sample.path.as_deref())
 }
 
-pub(crate) fn by_client<'s>(samples: &[&'s Sample]) -> Vec<(IpAddr, Vec<&'s Sample>)> {
+/// Groups the samples by their client, the busiest first.
+pub fn by_client<'s>(samples: &[&'s Sample]) -> Vec<(IpAddr, Vec<&'s Sample>)> {
     grouped(samples, |sample| sample.request.facts.client)
 }
 

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use evenkeel_outcomes::{Outcome, Outcomes, Phase};
 use evenkeel_types::{Reason, TargetId};
 
-use crate::diagnosis::finding::{Finding, percent};
-use crate::diagnosis::samples::{Sample, by_client, by_path, grouped, matching, weight};
-use crate::diagnosis::traffic::{Episode, RouteTraffic};
+use crate::finding::{Finding, percent};
+use crate::samples::{Sample, by_client, by_path, grouped, matching, weight};
+use crate::traffic::{Episode, RouteTraffic};
 
 /// A healthy system may have this share of errors.
 pub(super) const TOLERATED_SHARE: f64 = 0.02;

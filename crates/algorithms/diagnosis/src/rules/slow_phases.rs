@@ -1,13 +1,13 @@
 //! Finds routes whose requests lose their time before a target has them.
 
 use evenkeel_admin_api::{ProblemKind, Severity};
+use evenkeel_humanize::latency;
 use evenkeel_outcomes::{Outcomes, Phase};
-use evenkeel_telemetry::humanize::latency;
 use evenkeel_types::Reason;
 
 use super::evidence::{self, is_significant};
-use crate::diagnosis::finding::{Cause, Finding, percent};
-use crate::diagnosis::traffic::{RouteTraffic, Traffic};
+use crate::finding::{Cause, Finding, percent};
+use crate::traffic::{RouteTraffic, Traffic};
 
 /// The phases, each with the mean time from which it is slow, in microseconds.
 const LIMITS: [(Phase, u64); 5] = [

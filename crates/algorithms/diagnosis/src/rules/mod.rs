@@ -11,11 +11,11 @@ mod slow_targets;
 
 use std::collections::BTreeMap;
 
-use evenkeel_state::WorkerLoad;
+use evenkeel_outcomes::WorkerLoad;
 
-pub(super) use self::rejections::application_fix;
-use super::finding::Finding;
-use super::traffic::{RouteTraffic, Traffic};
+pub use self::rejections::application_fix;
+use crate::finding::Finding;
+use crate::traffic::{RouteTraffic, Traffic};
 
 type Rule = fn(&RouteTraffic<'_>, &Traffic<'_>) -> Option<Finding>;
 

@@ -8,55 +8,63 @@ use evenkeel_types::{PoolName, Reason, TargetId};
 
 /// What makes the findings of two moments the same problem.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct FindingKey {
-    pub(crate) kind: ProblemKind,
-    pub(crate) subject: Option<String>,
+pub struct FindingKey {
+    /// What is wrong.
+    pub kind: ProblemKind,
+    /// The pool, site, file or node that the problem is about.
+    pub subject: Option<String>,
     /// Tells apart the problems of one kind and subject.
-    pub(crate) variant: String,
+    pub variant: String,
 }
 
 /// Why requests suffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub enum Cause {
     /// The requests end for this reason.
     Reason(Reason),
     /// The requests spend their time in this phase.
     Phase(Phase),
 }
 
+/// A problem at one moment.
 #[derive(Debug, Clone)]
-pub(crate) struct Finding {
-    pub(crate) key: FindingKey,
-    pub(crate) severity: Severity,
+pub struct Finding {
+    /// Identifies the problem over time.
+    pub key: FindingKey,
+    /// How urgent the problem is.
+    pub severity: Severity,
     /// One sentence. The log gets it, so it has no path of a request.
-    pub(crate) message: String,
+    pub message: String,
     /// Sentences that support the message.
-    pub(crate) evidence: Vec<String>,
-    pub(crate) fix: Option<String>,
+    pub evidence: Vec<String>,
+    /// What to do, in whole sentences.
+    pub fix: Option<String>,
     /// What to do about the change that the problem began with.
-    pub(crate) undo: Option<String>,
-    pub(crate) cause: Option<Cause>,
+    pub undo: Option<String>,
+    /// Why requests suffer, if that is known.
+    pub cause: Option<Cause>,
     /// Whose requests suffer, the worst first.
-    pub(crate) scopes: Vec<Scope>,
+    pub scopes: Vec<Scope>,
     /// The target that nearly all of these requests went to.
-    pub(crate) target: Option<TargetId>,
+    pub target: Option<TargetId>,
     /// How many recent requests have suffered.
-    pub(crate) affected: u64,
+    pub affected: u64,
     /// How many other findings have been folded into this one.
-    pub(crate) consequences: usize,
+    pub consequences: usize,
     /// The seconds in which these requests ended.
-    pub(crate) seconds: Option<RangeInclusive<u64>>,
+    pub seconds: Option<RangeInclusive<u64>>,
 }
 
 impl FindingKey {
-    pub(crate) fn new(kind: ProblemKind, subject: Option<&str>) -> Self {
+    /// A key without a variant.
+    pub fn new(kind: ProblemKind, subject: Option<&str>) -> Self {
         Self { kind, subject: subject.map(str::to_owned), variant: String::new() }
     }
 }
 
 impl Finding {
     /// A finding with the fix that its kind has in general.
-    pub(crate) fn new(key: FindingKey, severity: Severity, message: &str) -> Self {
+    pub fn new(key: FindingKey, severity: Severity, message: &str) -> Self {
         Self {
             fix: general_fix(key.kind).map(str::to_owned),
             key,
@@ -74,7 +82,7 @@ impl Finding {
     }
 
     /// Adds a sentence to the evidence, unless it is there already.
-    pub(crate) fn add_evidence(&mut self, text: &str) {
+    pub fn add_evidence(&mut self, text: &str) {
         let text = sentence(text);
 
         // A detail after a colon may have been quoted in another sentence.
@@ -85,7 +93,7 @@ impl Finding {
     }
 
     /// Sets the cause, and the fix that the reason declares.
-    pub(crate) fn set_reason(&mut self, reason: Reason) {
+    pub fn set_reason(&mut self, reason: Reason) {
         self.cause = Some(Cause::Reason(reason));
         if let Some(advice) = reason.advice() {
             self.fix = Some(advice.to_owned());
@@ -93,7 +101,7 @@ impl Finding {
     }
 
     /// The pool of the requests that suffer most.
-    pub(crate) fn pool(&self) -> Option<&PoolName> {
+    pub fn pool(&self) -> Option<&PoolName> {
         self.scopes.first()?.pool.as_ref()
     }
 }

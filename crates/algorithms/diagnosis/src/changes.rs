@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use evenkeel_admin_api::{ProblemKind, Severity};
 use evenkeel_outcomes::OutcomeClass::{Rejected, Succeeded, Unknown};
-use evenkeel_outcomes::{History, Period, Phase, Regression, Scope, SiteKey, Symptom, Verdict};
-use evenkeel_state::{ChangedParts, Reload};
+use evenkeel_outcomes::{
+    ChangedParts, History, Period, Phase, Regression, Reload, Scope, SiteKey, Symptom, Verdict,
+};
 use evenkeel_types::{PoolName, Reason};
 
-use super::finding::{Cause, Finding, FindingKey, describe_outcome, percent};
-use super::samples::{Samples, is_scan};
-use super::traffic::{LONG_POLL_US, site_name, subject_of};
+use crate::finding::{Cause, Finding, FindingKey, describe_outcome, percent};
+use crate::samples::{Samples, is_scan};
+use crate::traffic::{LONG_POLL_US, site_name, subject_of};
 
 /// How long a change is watched after it was made, or was last seen to do harm. Probes with the
 /// usual intervals take half of that to mark a target as down.
@@ -30,7 +31,7 @@ const MAX_CHANGES: usize = 4;
 
 /// The recent changes, the newest first.
 #[derive(Debug, Default)]
-pub(crate) struct ChangeWatch(VecDeque<Change>);
+pub struct ChangeWatch(VecDeque<Change>);
 
 #[derive(Debug)]
 struct Change {
@@ -67,7 +68,7 @@ impl ChangeWatch {
     }
 
     /// `at` is the uptime at which the pool has switched.
-    pub(crate) fn add_deployment(
+    pub fn add_deployment(
         &mut self,
         pool: &PoolName,
         summary: &str,

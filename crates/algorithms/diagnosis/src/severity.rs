@@ -9,10 +9,10 @@ use evenkeel_site_state::{
 };
 use evenkeel_types::Reason;
 
-use super::finding::{Cause, Finding, FindingKey, describe_outcome};
-use super::rules::application_fix;
-use super::samples::{Sample, Samples, by_path, matching};
-use super::traffic::{site_name, subject_of};
+use crate::finding::{Cause, Finding, FindingKey, describe_outcome};
+use crate::rules::application_fix;
+use crate::samples::{Sample, Samples, by_path, matching};
+use crate::traffic::{site_name, subject_of};
 
 /// The last explanation of each site in trouble. The rules forget it when clients stay away.
 #[derive(Debug, Default)]

@@ -7,13 +7,13 @@
 use std::ops::Range;
 
 use evenkeel_admin_api::{ProblemKind, Severity};
+use evenkeel_humanize::{latency, plural};
 use evenkeel_outcomes::{OutcomeClass, Phase, Symptom};
-use evenkeel_telemetry::humanize::{latency, plural};
 
 use super::evidence::{common_target, is_significant};
-use crate::diagnosis::finding::{Cause, Finding, percent};
-use crate::diagnosis::samples::{Sample, by_path, matching, median_us, weight};
-use crate::diagnosis::traffic::{LONG_POLL_US, RouteTraffic, Traffic};
+use crate::finding::{Cause, Finding, percent};
+use crate::samples::{Sample, by_path, matching, median_us, weight};
+use crate::traffic::{LONG_POLL_US, RouteTraffic, Traffic};
 
 /// Fewer slow requests may be chance.
 const MIN_SLOW: usize = 3;
