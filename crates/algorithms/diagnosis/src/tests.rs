@@ -43,7 +43,7 @@ fn request(path: &str, status: u16, latency_ms: u64) -> RequestSample {
 }
 
 fn client(number: u64) -> Option<IpAddr> {
-    format!("192.0.2.{number}").parse().ok()
+    format!("10.0.2.{number}").parse().ok()
 }
 
 fn ended(status: u16, reason: Reason) -> Progress {
@@ -143,7 +143,7 @@ fn each_symptom_is_one_problem_with_a_fix_a_start_and_an_end() {
         ),
         (|it| it.progress = ended(200, Reason::TargetClosedEarly), &["GET /cart.", "crashed"]),
         (|it| it.progress = ended(404, Reason::FileMissing), &["critical", "`files.root`"]),
-        (|it| it.progress = ended(429, Reason::RateLimited), &["notice", "from 192.0.2.1"]),
+        (|it| it.progress = ended(429, Reason::RateLimited), &["notice", "from 10.0.2.1"]),
         (
             |it| {
                 it.progress = ended(429, Reason::RateLimited);
@@ -165,7 +165,7 @@ fn each_symptom_is_one_problem_with_a_fix_a_start_and_an_end() {
             },
             &["redirect-loop", "X-Forwarded-Proto"],
         ),
-        (|it| (it.facts.client, it.weight) = (client(9), 30), &["Client 192.0.2.9 sends about 94"]),
+        (|it| (it.facts.client, it.weight) = (client(9), 30), &["Client 10.0.2.9 sends about 94"]),
     ];
 
     for (fault, expected) in incidents {
@@ -381,6 +381,26 @@ fn a_stranger_causes_at_most_a_notice_even_after_a_change() {
             for problem in world.ledger.open() {
                 assert_eq!(problem.severity, Severity::Notice, "{problem:?}");
                 assert!(!problem.fix.unwrap().contains("rollback"));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_stranger_causes_at_most_a_notice_on_a_site_without_other_clients() {
+    for (status, latency_ms) in [(500, 5), (400, 5), (404, 5), (413, 5), (200, 2_000)] {
+        for served_seconds in [0, 20] {
+            let mut world = World::default();
+            for second in 0..60 {
+                let is_served = second < served_seconds;
+                let mut own =
+                    if is_served { request("/", 200, 5) } else { request("/", status, latency_ms) };
+                own.facts.client = "203.0.113.9".parse().ok();
+                (0..3).for_each(|_| world.add(own.clone()));
+                world.tick();
+
+                let open = world.ledger.open();
+                assert!(open.iter().all(|one| one.severity == Severity::Notice), "{open:?}");
             }
         }
     }

@@ -1,7 +1,8 @@
 //! The records that carry the states to the new process of an upgrade.
 //!
 //! The lines of a record are its version, the listener, the site, its flags, its served clients, the
-//! pool and the outcome of its trouble, and its impairment. An absent value is an empty line.
+//! pool and the outcome of its trouble, its impairment, and the clients that are no strangers. An
+//! absent value is an empty line.
 
 use evenkeel_outcomes::{Outcome, Scope, SiteKey};
 use evenkeel_types::Reason;
@@ -34,6 +35,7 @@ fn export(key: &SiteKey, site: &Site) -> String {
     let flags: Vec<_> = flags.iter().filter(|(_, is_set)| *is_set).map(|(word, _)| *word).collect();
     let clients: Vec<_> =
         site.usual.clients.addresses().map(|address| address.to_string()).collect();
+    let known: Vec<_> = site.usual.visits.known().map(|address| address.to_string()).collect();
 
     let pool = site.trouble().and_then(|trouble| trouble.scope.pool.as_ref());
     let outcome = site.trouble().and_then(|trouble| trouble.outcome);
@@ -46,6 +48,7 @@ fn export(key: &SiteKey, site: &Site) -> String {
         pool.map(ToString::to_string).unwrap_or_default(),
         outcome.map(|Outcome { status, reason }| format!("{status} {reason}")).unwrap_or_default(),
         site.impairment.as_ref().and_then(export_impairment).unwrap_or_default(),
+        known.join(" "),
     ];
     lines.join("\n")
 }
@@ -62,7 +65,8 @@ fn export_impairment(impairment: &Impairment) -> Option<String> {
 
 fn parse(record: &str, now: u64) -> Option<(SiteKey, Site)> {
     let lines: Vec<_> = record.split('\n').collect();
-    let [VERSION, listener, name, flags, clients, pool, outcome, impairment, ..] = lines[..] else {
+    let [VERSION, listener, name, flags, clients, pool, outcome, impairment, known, ..] = lines[..]
+    else {
         return None;
     };
     let key =
@@ -71,6 +75,9 @@ fn parse(record: &str, now: u64) -> Option<(SiteKey, Site)> {
     let mut site = Site::default();
     for address in clients.split(' ').filter_map(|text| text.parse().ok()) {
         site.record_success(Some(address), now);
+    }
+    for address in known.split(' ').filter_map(|text| text.parse().ok()) {
+        site.usual.visits.inherit(address);
     }
     site.is_down = flags.contains("down");
     site.is_working = flags.contains("working");

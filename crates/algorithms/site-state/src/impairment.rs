@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use crate::clients::{ServedClients, identity};
+use crate::clients::identity;
+use crate::streak::Baseline;
 
 /// From this many requests, the share of a symptom is taken as known.
 pub(crate) const MEASURED_REQUESTS: u64 = 50;
@@ -53,9 +54,14 @@ impl Impact {
     }
 
     /// Returns true unless the symptom is that of a stranger, or a rule's intent.
-    pub(crate) fn is_harm(&self, symptom: Symptom, served: &ServedClients) -> bool {
+    pub(crate) fn is_harm(&self, symptom: Symptom, usual: &Baseline) -> bool {
         let is_affected = |address| self.0.get(&address).is_some_and(|count| *count > 0);
         let affected = || self.0.keys().copied().filter(|address| is_affected(*address));
+        if usual.visits.is_one_stranger(affected()) {
+            return false;
+        }
+
+        let served = &usual.clients;
         let clients = affected().count();
         let hits_everyone =
             served.nearly_all(&is_affected) || affected().any(|address| served.is_only(address));

@@ -14,6 +14,7 @@ mod sites;
 mod streak;
 #[cfg(test)]
 mod tests;
+mod visits;
 
 pub use experience::{Requests, is_intended_rejection};
 pub use impairment::{Impact, Symptom};

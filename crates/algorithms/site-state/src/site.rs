@@ -40,7 +40,7 @@ pub struct Trouble {
     pub last: u64,
 }
 
-/// What is remembered of one site, in at most 5 KiB.
+/// What is remembered of one site, in at most 6 KiB.
 #[derive(Debug, Default)]
 pub struct Site {
     pub(crate) usual: Baseline,
@@ -93,7 +93,7 @@ impl Site {
 
     /// Returns true if a symptom with this impact makes the site degraded.
     pub fn is_harmed_by(&self, symptom: Symptom, impact: &Impact) -> bool {
-        impact.is_harm(symptom, &self.usual.clients)
+        impact.is_harm(symptom, &self.usual)
     }
 
     /// Makes the site degraded. Call it every second while the symptom is found, the worst one first.

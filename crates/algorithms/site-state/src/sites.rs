@@ -15,10 +15,16 @@ pub struct Sites(pub(crate) BTreeMap<SiteKey, Site>);
 impl Sites {
     /// Adds requests that have ended. Unless `is_of_site`, they count for their listener.
     pub fn record(&mut self, mut requests: Requests<'_>, is_of_site: bool, now: u64) {
-        let Some(experience) = Experience::of(requests.outcome) else { return };
         requests.client = requests.client.map(identity);
-
         let key = &requests.scope.site;
+
+        // A client that gives up waiting has visited too.
+        if let Some(client) = requests.client {
+            let owner = if is_of_site { key.clone() } else { key.unrouted() };
+            self.0.entry(owner).or_default().usual.visits.add(client, now);
+        }
+
+        let Some(experience) = Experience::of(requests.outcome) else { return };
         let listener = self.0.entry(key.unrouted()).or_default();
         if !is_of_site {
             return listener.record(&requests, experience, now);

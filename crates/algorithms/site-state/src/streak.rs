@@ -6,6 +6,7 @@ use evenkeel_types::Reason;
 
 use crate::clients::{MAX_CLIENTS, ServedClients};
 use crate::experience::{Experience, Requests};
+use crate::visits::Visits;
 
 /// Fewer errors are no outage.
 const MIN_ERRORS: u64 = 5;
@@ -24,6 +25,7 @@ const MAX_CHANCE: f64 = 1e-6;
 #[derive(Debug, Default)]
 pub(crate) struct Baseline {
     pub(crate) clients: ServedClients,
+    pub(crate) visits: Visits,
     pub(crate) last_success: Option<u64>,
     /// The mean time between seconds with successes.
     success_interval: Option<f64>,
@@ -164,6 +166,10 @@ impl Streak {
         }
 
         let failing = || self.clients.iter().filter(|client| client.failures > 0);
+        if usual.visits.is_one_stranger(failing().map(|client| client.address)) {
+            return self.unreachable >= MIN_ERRORS;
+        }
+
         let regulars = failing().filter(|client| client.is_regular()).count();
         let is_long = self.first + REGULAR_CLIENT_SECONDS <= self.last;
 
@@ -187,10 +193,13 @@ impl Streak {
             || self.clients.iter().any(|client| client.was_only)
             || usual.clients.nearly_all(&is_included);
 
+        let once_served = self.clients.iter().filter(|client| client.score.is_some());
+        let is_stranger = usual.visits.is_one_stranger(once_served.map(|client| client.address));
+
         regulars >= SEVERAL_CLIENTS
             || (has_never_served && crowd as u64 >= MIN_ERRORS)
             || usual.rejected_share().powf(self.recent_newcomers(usual) as f64) < MAX_CHANCE
-            || (may_be_everyone && self.has_replaced_successes(usual))
+            || (may_be_everyone && !is_stranger && self.has_replaced_successes(usual))
     }
 
     /// Returns true if many successes are missing, and errors have come at about their rate instead.

@@ -72,12 +72,40 @@ fn an_outage_of_a_single_client_lasts_across_silence_and_an_upgrade_until_a_succ
 }
 
 #[test]
+fn a_stranger_does_not_stand_for_a_site_without_other_clients() {
+    for outcome in [FAILURES[0], FAILURES[1], DENIED, Outcome::of_status(404)] {
+        for (visitors, served_seconds) in [(0, 0), (0, 1), (0, 30), (5, 30)] {
+            let mut world = World::new();
+            world.run(1, 0..visitors, OK);
+            world.wait(3_600);
+
+            world.run(served_seconds, 66..67, OK);
+            assert_ne!(world.run(120, 66..67, outcome), State::Down, "{outcome:?}");
+        }
+    }
+}
+
+#[test]
+fn a_single_client_counts_if_it_is_private_or_stays_or_reaches_no_target() {
+    let private = u64::from(Ipv4Addr::new(10, 0, 0, 1).to_bits());
+    assert_eq!(World::new().run(5, private..private + 1, FAILURES[0]), State::Down);
+    assert_eq!(World::new().run(241, 1..2, FAILURES[0]), State::Down);
+    assert_eq!(World::new().run(5, 1..2, FAILURES[3]), State::Down);
+
+    let mut old = World::new();
+    old.run(300, 1..2, OK);
+    let mut new = World::new();
+    old.sites.export().iter().for_each(|record| new.sites.inherit(record, 0));
+    assert_eq!(new.run(5, 1..2, FAILURES[0]), State::Down);
+}
+
+#[test]
 fn a_rule_does_harm_only_if_it_hits_nearly_everyone() {
     for (clients, denied, expected) in
         [(20, 8, State::Working), (20, 20, State::Down), (1, 1, State::Down)]
     {
         let mut world = World::new();
-        world.run(30, 0..clients, OK);
+        world.run(300, 0..clients, OK);
         assert_eq!(world.run(15, 0..denied, DENIED), expected, "{denied} of {clients}");
     }
 }
