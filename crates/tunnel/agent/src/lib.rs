@@ -11,6 +11,7 @@ mod connector;
 mod fallbacks;
 mod forward;
 mod handshake;
+mod pinger;
 mod register;
 mod remote;
 mod resume_table;

@@ -9,7 +9,7 @@ use evenkeel_net::{BufferPool, Stream, rt};
 use evenkeel_tunnel_io::{Liveness, Tunnel};
 use evenkeel_tunnel_transport::{
     AGENT_HEADER, AGENT_PATH, CLUSTER_FEATURE, EndpointUrl, FEATURES_HEADER, NAME_HEADER,
-    NODE_HEADER, RENEW_FEATURE, RESUME_FEATURE, WEIGHT_HEADER,
+    NODE_HEADER, QUIET_FEATURE, RENEW_FEATURE, RESUME_FEATURE, WEIGHT_HEADER,
 };
 use evenkeel_types::{AgentId, NodeName, Reason, TargetAddr};
 
@@ -63,7 +63,7 @@ pub(crate) async fn register(
     write_field(
         &mut fields,
         FEATURES_HEADER,
-        &[CLUSTER_FEATURE, RENEW_FEATURE.as_bytes(), RESUME_FEATURE].join(&b','),
+        &[CLUSTER_FEATURE, RENEW_FEATURE.as_bytes(), RESUME_FEATURE, QUIET_FEATURE].join(&b','),
     );
     via.node
         .iter()
@@ -75,7 +75,10 @@ pub(crate) async fn register(
         handshake.perform_reporting(on_connect).await.map_err(|error| error.to_string())?;
     let limits = if upgraded.is_clustered { MuxLimits::of_cluster() } else { MuxLimits::default() };
     Ok(RegisteredTunnel {
-        tunnel: Tunnel::new(Role::Client, MuxLimits { accepted: MAX_STREAMS, ..limits }),
+        tunnel: Tunnel::new(
+            Role::Client,
+            MuxLimits { accepted: MAX_STREAMS, is_quiet_when_idle: true, ..limits },
+        ),
         liveness: Liveness::default(),
         sent_token,
         upgraded,

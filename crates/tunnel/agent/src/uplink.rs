@@ -18,10 +18,11 @@ use tracing::debug;
 
 use crate::backoff::{ReconnectDelays, random};
 use crate::connector::Connector;
+use crate::pinger::Pinger;
 use crate::register::RegisteredTunnel;
 use crate::remote::RemoteEndpoint;
 use crate::resume_table::ResumeTable;
-use crate::watchdog::{RouteWatch, unresponsive};
+use crate::watchdog::RouteWatch;
 
 /// After a move, the old node retires its tunnel within this time, or the move has failed.
 const MOVE_CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
@@ -75,6 +76,7 @@ pub struct TunnelSupervisor<H> {
     connector: Connector,
     resume_table: ResumeTable,
     route: RouteWatch,
+    pinger: Pinger,
     /// Why there is no tunnel, as last reported.
     error: RefCell<Option<String>>,
     /// Notified when a new tunnel has opened.
@@ -113,10 +115,11 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
         resume_table: ResumeTable,
     ) {
         let buffers = runtime.buffers().clone();
+        let pinger = Pinger::new(remote.address.to_string());
         let connector = Connector { remote, id, buffers, fallbacks: RefCell::default() };
         let (route, error, tunnel_opened) = Default::default();
         let supervisor =
-            Rc::new(Self { runtime, connector, resume_table, route, error, tunnel_opened });
+            Rc::new(Self { runtime, connector, resume_table, route, pinger, error, tunnel_opened });
         rt::either(supervisor.runtime.leaving(), supervisor.reconnect()).await;
     }
 
@@ -199,7 +202,8 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
             Interruption::Ended(reason.inspect(|reason| self.report_end(node, *reason)))
         };
         loop {
-            let suspected = rt::either(unresponsive(&current.liveness), self.route.changed());
+            let unresponsive = self.pinger.unresponsive(&current.tunnel, &current.liveness);
+            let suspected = rt::either(unresponsive, self.route.changed());
             let event = rt::either(
                 closing(&current.tunnel, &mut current.ended),
                 rt::either(current.moves.recv(), suspected),
@@ -245,6 +249,7 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
             Reason::TunnelLost => "the peer stopped responding, or abandoned it",
             other => other.as_str(),
         };
+        self.pinger.handle_loss();
         self.runtime.report_loss(node, cause);
     }
 
@@ -370,6 +375,8 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
             Some(Command::Move(node, address)) => moves.try_send((node, address, stream)).ok()?,
             Some(Command::Nodes(addresses)) => {
                 self.connector.fallbacks.borrow_mut().set(addresses);
+                // The list changes when a node fails, and other tunnels may lead to that node.
+                self.pinger.check_all();
                 respond(stream, None).await;
             }
             None => respond(stream, Some("the agent does not know this command")).await,

@@ -1,4 +1,4 @@
-//! Notices that a tunnel may be dead, long before its ping timeout.
+//! Notices that a tunnel may be dead because the route to its peer has changed.
 
 use std::cell::{Cell, RefCell};
 use std::future::pending;
@@ -7,12 +7,7 @@ use std::time::Duration;
 
 use evenkeel_net::rt::{self, Instant};
 use evenkeel_net::{Stream, source_ip};
-use evenkeel_tunnel_io::Liveness;
 
-/// After this much silence, the agent sends a ping. Only that reveals a new address of a NAT.
-const PING_AFTER: Duration = Duration::from_secs(3);
-/// Allows for one retransmission on a distant line.
-const PONG_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the route to the balancer is looked up.
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -51,21 +46,6 @@ impl RouteWatch {
             if self.source.replace(source) != source {
                 return;
             }
-        }
-    }
-}
-
-/// Waits until the peer leaves a ping unanswered.
-pub(crate) async fn unresponsive(liveness: &Liveness) {
-    loop {
-        while liveness.silence() < PING_AFTER {
-            rt::sleep(PING_AFTER.saturating_sub(liveness.silence())).await;
-        }
-        match rt::timeout(PONG_TIMEOUT, liveness.wait_heard(Instant::now())).await {
-            Some(true) => {}
-            // The end of a tunnel is reported with its reason.
-            Some(false) => return pending().await,
-            None => return,
         }
     }
 }

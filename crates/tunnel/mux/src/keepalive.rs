@@ -20,6 +20,8 @@ pub(crate) struct Keepalive {
     /// The latest time passed in by the caller.
     pub(crate) now: Duration,
     last_received: Duration,
+    /// When the tunnel last had a stream, or was opened.
+    pub(crate) last_used: Duration,
     /// The id of our outstanding ping, and when it was queued.
     pending_ping: Option<(u32, Duration)>,
     /// A ping without a deadline is outstanding.
@@ -39,6 +41,7 @@ impl Keepalive {
         Self {
             now,
             last_received: now,
+            last_used: now,
             pending_ping: None,
             is_probing: false,
             extended: None,
@@ -72,6 +75,11 @@ impl Keepalive {
     /// arrive at once and look like a flood.
     pub(crate) fn start_probe(&mut self) -> bool {
         self.pending_ping.is_none() && !std::mem::replace(&mut self.is_probing, true)
+    }
+
+    /// Whether a tunnel that is in use would have been pinged by now.
+    pub(crate) fn is_ping_due(&self, limits: &MuxLimits) -> bool {
+        self.pending_ping.is_none() && self.now >= self.last_received + limits.ping_after
     }
 
     pub(crate) fn handle_pong(&mut self, number: u32) {
@@ -116,7 +124,12 @@ impl Keepalive {
     }
 
     /// What is due: a ping, nothing until some time, or the end.
-    pub(crate) fn poll(&mut self, limits: &MuxLimits, now: Duration) -> KeepaliveAction {
+    pub(crate) fn poll(
+        &mut self,
+        limits: &MuxLimits,
+        is_idle: bool,
+        now: Duration,
+    ) -> KeepaliveAction {
         self.now = self.now.max(now);
         // Any received data proves that the peer is alive: its pong may be queued behind a lot of
         // data.
@@ -125,6 +138,9 @@ impl Keepalive {
                 self.pong_deadline(at.max(self.last_received) + limits.ping_timeout),
                 KeepaliveAction::Lost,
             ),
+            None if is_idle && limits.is_quiet_when_idle && !self.is_probing => {
+                (self.last_received + MuxLimits::IDLE_PING_AFTER, KeepaliveAction::Ping)
+            }
             None => (self.last_received + limits.ping_after, KeepaliveAction::Ping),
         };
         if self.now >= due { action } else { KeepaliveAction::Wait(due) }

@@ -39,6 +39,8 @@ pub struct MuxLimits {
     pub queued_bytes: usize,
     /// After this much silence, the peer is pinged. Vary it a little from tunnel to tunnel.
     pub ping_after: Duration,
+    /// Whether an [idle](crate::Mux::is_idle) tunnel waits for [`Self::IDLE_PING_AFTER`] instead.
+    pub is_quiet_when_idle: bool,
     /// How long the peer may stay silent after a ping.
     pub ping_timeout: Duration,
 }
@@ -50,6 +52,10 @@ impl MuxLimits {
     pub const MAX_WINDOW: u32 = 16 * 1024 * 1024;
     /// The smallest window, while unread data fills our memory. It keeps every stream moving.
     pub const MIN_WINDOW: u32 = 16 * 1024;
+    /// A tunnel without streams for this long is idle.
+    pub const IDLE_AFTER: Duration = Duration::from_secs(30);
+    /// Longer than an agent waits before its own ping, so that only one side sends them.
+    pub const IDLE_PING_AFTER: Duration = Duration::from_secs(28);
 
     /// Limits for a tunnel to a cluster node. It times out early, since its streams can resume
     /// elsewhere.
@@ -71,6 +77,7 @@ impl Default for MuxLimits {
             received_bytes: 8 * 1024 * 1024,
             queued_bytes: 512 * 1024,
             ping_after: Duration::from_secs(15),
+            is_quiet_when_idle: false,
             ping_timeout: Duration::from_secs(10),
         }
     }

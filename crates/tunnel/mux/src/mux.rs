@@ -398,9 +398,16 @@ impl Mux {
         Frame { kind: FrameType::Ping, flags: SYN, stream: 0, length }.write(&mut self.control);
     }
 
-    /// Makes the peer send something. Unlike [`ping`](Self::ping), this starts no timeout.
+    /// Makes the peer send something. Unlike [`ping`](Self::ping), this starts no timeout, unless
+    /// it takes the place of a keep-alive ping that an idle tunnel has left out.
     pub fn probe(&mut self) {
-        if self.error.is_none() && self.keepalive.start_probe() {
+        if self.error.is_some() {
+            return;
+        }
+
+        if self.keepalive.is_ping_due(&self.limits) {
+            self.ping(self.keepalive.now);
+        } else if self.keepalive.start_probe() {
             Frame { kind: FrameType::Ping, flags: SYN, stream: 0, length: 0 }
                 .write(&mut self.control);
         }
@@ -444,6 +451,11 @@ impl Mux {
         self.streams.len()
     }
 
+    /// Whether there has been no stream for [`MuxLimits::IDLE_AFTER`].
+    pub fn is_idle(&self, now: Duration) -> bool {
+        self.streams.is_empty() && now >= self.keepalive.last_used + MuxLimits::IDLE_AFTER
+    }
+
     /// While memory is scarce, all streams get the smallest window.
     pub fn set_low_memory(&mut self, is_low_memory: bool) {
         self.is_low_memory = is_low_memory;
@@ -459,7 +471,7 @@ impl Mux {
             if let Some(error) = self.error {
                 return Err(error);
             }
-            match self.keepalive.poll(&self.limits, now) {
+            match self.keepalive.poll(&self.limits, self.is_idle(now), now) {
                 KeepaliveAction::Wait(due) => return Ok(due),
                 KeepaliveAction::Ping => {
                     self.buffer_pool.clear();
@@ -514,6 +526,7 @@ impl Mux {
     fn remove_stream(&mut self, id: u32) -> Option<StreamState> {
         let mut stream = self.streams.remove(&id)?;
         self.keepalive.excuse_late_frames();
+        self.keepalive.last_used = self.keepalive.now;
         self.received_bytes -= stream.received.len();
         self.queued_bytes -= stream.unsent.discard(&mut self.buffer_pool);
         self.buffer_pool.recycle(&mut stream.received);

@@ -126,6 +126,11 @@ impl Tunnel {
         self.0.mux.borrow().streams()
     }
 
+    /// See [`Mux::is_idle`].
+    pub fn is_idle(&self) -> bool {
+        self.0.mux.borrow().is_idle(self.0.started_at.elapsed())
+    }
+
     /// Fails all streams, when there will be no connection to drive.
     pub fn fail(&self) {
         drop(FailOnDrop(Rc::downgrade(&self.0)));
@@ -144,6 +149,7 @@ impl Tunnel {
 
     /// See [`Mux::probe`].
     pub(crate) fn probe(&self) {
+        self.0.mux.borrow_mut().set_time(self.0.started_at.elapsed());
         self.0.mux.borrow_mut().probe();
         self.0.wake_driver();
     }

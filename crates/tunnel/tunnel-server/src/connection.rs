@@ -68,6 +68,7 @@ impl AgentConnection {
     ) -> (Self, mpsc::Receiver<TunnelCommand>) {
         let limits =
             if agent.is_movable() { MuxLimits::of_cluster() } else { MuxLimits::default() };
+        let limits = MuxLimits { is_quiet_when_idle: handshake.is_quiet, ..limits };
         let limits = if handshake.renews {
             MuxLimits { accepted: MAX_RENEWAL_STREAMS, ..limits }
         } else {

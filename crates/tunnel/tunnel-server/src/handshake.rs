@@ -15,8 +15,8 @@ use evenkeel_tunnel_io::Framing;
 use evenkeel_tunnel_transport::websocket;
 use evenkeel_tunnel_transport::{
     AGENT_HEADER, AGENT_PATH, CLUSTER_FEATURE, EndpointUrl, FEATURES_HEADER, FORWARD_PATH,
-    HALF_CLOSE_FEATURE, HANDSHAKE_LIMITS, NAME_HEADER, NODE_HEADER, RAW_UPGRADE_PROTOCOL,
-    RENEW_FEATURE, RESUME_FEATURE, WEIGHT_HEADER, has_feature,
+    HALF_CLOSE_FEATURE, HANDSHAKE_LIMITS, NAME_HEADER, NODE_HEADER, QUIET_FEATURE,
+    RAW_UPGRADE_PROTOCOL, RENEW_FEATURE, RESUME_FEATURE, WEIGHT_HEADER, has_feature,
 };
 use evenkeel_types::{AgentId, NodeName, PoolName, Reason, TargetName, Weight};
 
@@ -46,6 +46,8 @@ pub(crate) struct AcceptedHandshake {
     pub(crate) renews: bool,
     /// Outside a cluster: long-lived streams to the agent are resumable.
     pub(crate) resumes: bool,
+    /// The agent wants few pings while its tunnel is idle.
+    pub(crate) is_quiet: bool,
     /// The client half-closes with a message.
     half_closes: bool,
     /// Where clients reach the endpoint.
@@ -229,6 +231,7 @@ fn check_request(
         node,
         renews,
         resumes,
+        is_quiet: has_feature(features, QUIET_FEATURE),
         half_closes: !is_agent && accept.is_some() && offers_half_close(request),
         credentials,
         permission,

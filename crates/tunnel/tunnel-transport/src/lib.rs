@@ -48,6 +48,8 @@ pub const RENEW_FEATURE: &str = "renew";
 pub const HALF_CLOSE_FEATURE: &[u8] = b"half-close";
 /// The feature with which an agent accepts resumable streams beside plain ones, outside a cluster.
 pub const RESUME_FEATURE: &[u8] = b"resume";
+/// The feature of an agent that keeps its idle tunnels open by itself, and wants few pings in them.
+pub const QUIET_FEATURE: &[u8] = b"quiet";
 /// A handshake has a few lines and a token.
 pub const HANDSHAKE_LIMITS: HeadLimits =
     HeadLimits { head_bytes: 16 * 1024, headers: 64, target_bytes: 1024 };

@@ -16,6 +16,7 @@ const ACCEPTING: MuxLimits = MuxLimits {
     received_bytes: 8 * 1024 * 1024,
     queued_bytes: 256 * 1024,
     ping_after: Duration::from_secs(15),
+    is_quiet_when_idle: false,
     ping_timeout: Duration::from_secs(10),
 };
 
