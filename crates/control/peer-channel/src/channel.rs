@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc::error::TrySendError;
@@ -78,6 +79,36 @@ pub struct PeerChannel {
     links: watch::Sender<BTreeMap<(Route, PeerId), Link>>,
     /// The nodes that should be connected; `None` until a first attempt has been made for each.
     expected: watch::Sender<BTreeMap<Route, Option<usize>>>,
+    cluster_activity: Activity,
+}
+
+/// Whether connections are in use, and whether they may leave out heartbeats.
+#[derive(Debug, Default)]
+pub struct Activity {
+    is_quiet: AtomicBool,
+    has_sent: AtomicBool,
+}
+
+impl Activity {
+    /// Makes heartbeats rare, and expects the same of peers. All peers must follow a change within
+    /// a few seconds.
+    pub fn set_quiet(&self, is_quiet: bool) {
+        self.is_quiet.store(is_quiet, Relaxed);
+    }
+
+    /// See [`Activity::set_quiet`].
+    pub fn is_quiet(&self) -> bool {
+        self.is_quiet.load(Relaxed)
+    }
+
+    /// Whether a message has been sent since the last call.
+    pub fn take_sent(&self) -> bool {
+        self.has_sent.swap(false, Relaxed)
+    }
+
+    pub(crate) fn mark_sent(&self) {
+        self.has_sent.store(true, Relaxed);
+    }
 }
 
 /// A connection in use, which closes when this is dropped.
@@ -120,7 +151,13 @@ impl PeerChannel {
             subscribers: Mutex::default(),
             links: watch::Sender::default(),
             expected: watch::Sender::default(),
+            cluster_activity: Activity::default(),
         })
+    }
+
+    /// The activity of the connections of [`Route::Cluster`].
+    pub fn cluster_activity(&self) -> &Activity {
+        &self.cluster_activity
     }
 
     /// This process.

@@ -12,6 +12,7 @@
 use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -20,16 +21,19 @@ use evenkeel_mux::Role;
 use evenkeel_tls::ClusterKeys;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use crate::channel::{Incoming, Outgoing, Peer, PeerChannel, PeerId, Route};
+use crate::channel::{Activity, Incoming, Outgoing, Peer, PeerChannel, PeerId, Route};
 use crate::error::ChannelError;
 use crate::wire::{Frame, Hello};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// For the handshake, and for each frame.
 const IO_TIMEOUT: Duration = Duration::from_secs(5);
+/// These two apply instead while the cluster is quiet.
+const QUIET_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
+const QUIET_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An authenticated connection that is not in use yet.
 #[derive(Debug)]
@@ -99,10 +103,16 @@ impl PeerConnection {
             _ => false,
         };
 
+        let never_quiet = Activity::default();
+        let activity = match self.route {
+            Route::Cluster => channel.cluster_activity(),
+            Route::Sync => &never_quiet,
+        };
+
         let (reader, writer) = tokio::io::split(self.stream);
         tokio::select! {
-            ended = read_frames(reader, streams.incoming, is_member) => ended,
-            ended = write_frames(writer, streams.outgoing) => ended,
+            ended = read_frames(reader, streams.incoming, activity, is_member) => ended,
+            ended = write_frames(writer, streams.outgoing, activity) => ended,
             _ = &mut registration.closed => Ok(()),
         }
     }
@@ -130,11 +140,11 @@ async fn tls_handshake(
 async fn read_frames(
     mut reader: impl AsyncRead + Unpin,
     mut streams: Incoming,
+    activity: &Activity,
     is_member: impl Fn() -> bool,
 ) -> Result<(), ChannelError> {
     loop {
-        let reading = timeout(IO_TIMEOUT, Frame::read(&mut reader));
-        let Frame { topic, message } = reading.await.unwrap_or(Err(ChannelError::TimedOut))?;
+        let Frame { topic, message } = read_in_time(&mut reader, activity).await?;
         if !is_member() {
             return Err(ChannelError::KeyRejected);
         }
@@ -149,13 +159,43 @@ async fn read_frames(
     }
 }
 
+async fn read_in_time(
+    reader: &mut (impl AsyncRead + Unpin),
+    activity: &Activity,
+) -> Result<Frame, ChannelError> {
+    let mut reading = pin!(Frame::read(reader));
+    let begun = Instant::now();
+    let mut deadline = begun + IO_TIMEOUT;
+    while Instant::now() < deadline {
+        if let Ok(frame) = timeout(HEARTBEAT_INTERVAL, reading.as_mut()).await {
+            return frame;
+        }
+        if activity.is_quiet() {
+            deadline = (Instant::now() + IO_TIMEOUT).min(begun + QUIET_TIMEOUT);
+        }
+    }
+    Err(ChannelError::TimedOut)
+}
+
 async fn write_frames(
     mut writer: impl AsyncWrite + Unpin,
     mut streams: Outgoing,
+    activity: &Activity,
 ) -> Result<(), ChannelError> {
+    let mut last_sent = Instant::now();
     loop {
         let next = poll_fn(|cx| poll_next_frame(cx, &mut streams));
-        let frame = timeout(HEARTBEAT_INTERVAL, next).await.unwrap_or(Frame::HEARTBEAT);
+        let frame = match timeout(HEARTBEAT_INTERVAL, next).await {
+            Ok(frame) => {
+                activity.mark_sent();
+                frame
+            }
+            Err(_) if activity.is_quiet() && last_sent.elapsed() < QUIET_HEARTBEAT_INTERVAL => {
+                continue;
+            }
+            Err(_) => Frame::HEARTBEAT,
+        };
+        last_sent = Instant::now();
 
         writer.write_all(&frame.encode()).await?;
         writer.flush().await?;
@@ -179,4 +219,35 @@ fn poll_next_frame(cx: &mut Context<'_>, streams: &mut Outgoing) -> Poll<Frame> 
         }
     }
     Poll::Pending
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn heartbeats_are_rare_and_awaited_longer_only_while_the_cluster_is_quiet() {
+        for (quiet_ms, heartbeats, timeout_s) in [(0, 60, 5), (12_500, 49, 17), (99_000, 6, 30)] {
+            let activity = Activity::default();
+            activity.set_quiet(true);
+            let waking = async {
+                sleep(Duration::from_millis(quiet_ms)).await;
+                activity.set_quiet(false);
+            };
+
+            let mut sent = Vec::new();
+            let writing = write_frames(&mut sent, Vec::new(), &activity);
+            let reading = async {
+                let (mut silent, _peer) = tokio::io::duplex(1);
+                let begun = Instant::now();
+                assert!(read_in_time(&mut silent, &activity).await.is_err());
+                assert_eq!(begun.elapsed().as_secs(), timeout_s);
+            };
+
+            let _ = tokio::join!(waking, timeout(Duration::from_millis(60_500), writing), reading);
+            assert_eq!(sent.len(), heartbeats * Frame::HEARTBEAT.encode().len());
+        }
+    }
 }

@@ -19,7 +19,7 @@ mod error;
 mod tests;
 mod wire;
 
-pub use channel::{Peer, PeerChannel, PeerId, PeerStream, Route, Topic};
+pub use channel::{Activity, Peer, PeerChannel, PeerId, PeerStream, Route, Topic};
 pub use connection::PeerConnection;
 pub use error::ChannelError;
 pub use wire::{MAX_MESSAGE_BYTES, PEER_PREFACE};

@@ -25,6 +25,7 @@ mod liveness;
 mod membership;
 mod migration;
 mod node;
+mod pace;
 mod peers;
 mod reachability;
 mod rpc;

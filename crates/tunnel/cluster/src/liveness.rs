@@ -44,6 +44,12 @@ pub(crate) struct TrackedNode {
 }
 
 impl TrackedNode {
+    fn is_silent(&self, excused_until: Duration, now: Duration) -> bool {
+        let is_alive = self.heartbeat_increases == MIN_HEARTBEAT_INCREASES;
+        let since = if is_alive { self.last_heard.max(excused_until) } else { self.last_heard };
+        now > since + SILENCE_TIMEOUT
+    }
+
     /// Why it is unreachable.
     pub(crate) fn unreachable_reason(&self) -> Reason {
         // A firewall may refuse connections too, but the heartbeats of a dead node end.
@@ -70,6 +76,8 @@ pub(crate) struct StateTransition {
 pub(crate) struct FailureDetector {
     entries: BTreeMap<NodeId, TrackedNode>,
     last_update: Duration,
+    /// The silence of living nodes counts from this time at the earliest.
+    excused_until: Duration,
 }
 
 impl FailureDetector {
@@ -87,6 +95,7 @@ impl FailureDetector {
         } else {
             Duration::ZERO
         };
+        self.excused_until += excused;
         let stateless = self.entries.iter().filter(|(_, entry)| entry.state.is_none());
         let mut gone: BTreeSet<NodeId> = stateless.map(|(id, _)| *id).collect();
         for member in &members {
@@ -100,7 +109,7 @@ impl FailureDetector {
             let is_refusing = refuses(entry.member.identity.address);
             entry.has_refused = is_refusing
                 || (entry.has_refused && entry.heartbeat_increases < MIN_HEARTBEAT_INCREASES);
-            if now - entry.last_heard > SILENCE_TIMEOUT || is_refusing {
+            if entry.is_silent(self.excused_until, now) || is_refusing {
                 entry.heartbeat_increases = 0;
             }
         }
@@ -166,6 +175,19 @@ impl FailureDetector {
         transitions
     }
 
+    /// Heartbeats are not expected until this time, because gossip is slow.
+    pub(crate) fn excuse_silence(&mut self, until: Duration) {
+        self.excused_until = until;
+    }
+
+    /// Whether some node is unreachable, or may be joining or returning.
+    pub(crate) fn is_unsettled(&self, now: Duration) -> bool {
+        self.entries.values().any(|entry| match entry.state {
+            Some(state) => state == NodeState::Unreachable,
+            None => !entry.is_silent(Duration::ZERO, now),
+        })
+    }
+
     /// Sets which nodes this one cannot connect to, for the next update.
     pub(crate) fn set_cut_off(&mut self, is_cut_off: impl Fn(SocketAddr) -> bool) {
         for entry in self.entries.values_mut() {
@@ -176,7 +198,7 @@ impl FailureDetector {
     /// The addresses of the nodes whose heartbeats arrive, by any way.
     pub(crate) fn heard(&self, now: Duration) -> impl Iterator<Item = SocketAddr> {
         let heard = self.nodes().filter(move |(entry, state)| {
-            *state != NodeState::Left && now.saturating_sub(entry.last_heard) <= SILENCE_TIMEOUT
+            *state != NodeState::Left && !entry.is_silent(self.excused_until, now)
         });
         heard.map(|(entry, _)| entry.member.identity.address)
     }

@@ -19,6 +19,9 @@ pub(crate) trait Membership: Send + 'static {
     ) -> impl Future<Output = bool> + Send;
     /// Gossips with the node at this address now.
     fn gossip_with(&self, address: SocketAddr);
+    /// Leaves these addresses out of the engine's own rounds. They still get responses, and
+    /// [`Membership::gossip_with`] still reaches them.
+    fn mute(&self, addresses: &[SocketAddr]);
     /// All other nodes that have been heard of, including dead ones.
     fn members(&mut self) -> impl Future<Output = Vec<Member>> + Send;
 }
@@ -71,6 +74,9 @@ pub(crate) struct NodeReport {
     /// It takes part in rebalancing.
     #[serde(rename = "has_share")]
     pub(crate) has_share: bool,
+    /// It needs no [fast gossip](crate::pace). Versions up to 0.6 always do.
+    #[serde(rename = "is_idle")]
+    pub(crate) is_idle: bool,
     // The remaining fields are those of a `Load`.
     #[serde(rename = "tunnels")]
     pub(crate) tunnels: u32,

@@ -21,6 +21,7 @@ use crate::gossip::engine::Packet;
 use crate::liveness::{FailureDetector, StateTransition};
 use crate::membership::{Member, Membership, NodeIdentity, NodePhase, NodeReport};
 use crate::migration::scheduler::{ClusterView, MigrationScheduler};
+use crate::pace::GossipPace;
 use crate::transport::ClusterTransport;
 use crate::usage::UsageSampler;
 
@@ -54,6 +55,7 @@ pub(crate) struct LocalNode<M> {
     since: Duration,
     random: SplitMix64,
     pub(crate) failure_detector: FailureDetector,
+    pace: GossipPace,
     directory_builder: DirectoryBuilder,
     scheduler: MigrationScheduler,
     /// The list that `own.agents` was made from.
@@ -93,6 +95,7 @@ impl<M: Membership> LocalNode<M> {
             since,
             random,
             failure_detector,
+            pace: GossipPace::default(),
             directory_builder,
             scheduler,
             tunnels,
@@ -134,7 +137,7 @@ impl<M: Membership> LocalNode<M> {
     /// Gossips this node's state, and publishes that of the others.
     pub(crate) async fn refresh(&mut self, settings: &Cluster) -> ClusterView {
         self.count_agents();
-        let report = self.report(settings);
+        let mut report = self.report(settings);
         let now = uptime();
         let before = self.own.report.state();
         let state = report.state();
@@ -146,8 +149,12 @@ impl<M: Membership> LocalNode<M> {
                 to: Some(state),
             });
         }
+        self.record_activity(&report, now);
+        report.is_idle = self.pace.is_idle(now);
+        // The changes of an idle node are only measurements, which can wait for the next round.
+        let is_urgent = !(report.is_idle && self.pace.is_quiet());
         self.own.report = Arc::new(report);
-        if self.membership.publish(&self.own.report, &self.own.agents).await {
+        if self.membership.publish(&self.own.report, &self.own.agents).await && is_urgent {
             self.gossip_with_some(self.running().collect());
         }
         self.test_connections(now);
@@ -169,6 +176,13 @@ impl<M: Membership> LocalNode<M> {
             }
             self.emit_transition(transition);
         }
+        self.pace.poll(
+            self.own.identity.address,
+            &self.membership,
+            &mut self.failure_detector,
+            now,
+        );
+        self.transport.activity().set_quiet(self.pace.is_quiet());
 
         // The process that this one has replaced is of no interest once it has ended.
         let others = || {
@@ -207,11 +221,23 @@ impl<M: Membership> LocalNode<M> {
         ClusterView { directory, zones, own, pressure: self.headroom.pressure() }
     }
 
+    /// Keeps gossip fast if this node has traffic, is starting or stopping, or has a new state.
+    fn record_activity(&mut self, report: &NodeReport, now: Duration) {
+        let has_streams = self.registry.tunnels().take_used();
+        let has_messages = self.transport.activity().take_sent();
+        let is_steady = *self.inputs.phase.borrow() == NodePhase::Active
+            && report.reason == self.own.report.reason;
+        if has_streams || has_messages || !is_steady {
+            self.pace.handle_activity(now);
+        }
+    }
+
     /// Finds out which of the nodes that are alive this one cannot connect to.
     fn test_connections(&mut self, now: Duration) {
         let own = self.own.identity.address;
         let alive = self.failure_detector.heard(now).filter(|address| *address != own);
         let mut reachability = self.transport.reachability();
+        reachability.is_cluster_quiet = self.pace.is_quiet();
         for address in reachability.poll(alive, &mut self.random, now) {
             self.transport.test_connection(address);
         }
@@ -263,6 +289,8 @@ impl<M: Membership> LocalNode<M> {
         if Arc::ptr_eq(&tunnels, &self.tunnels) {
             return;
         }
+        self.pace.handle_activity(uptime());
+
         let mut agents = NodeAgents::new();
         for tunnel in tunnels.iter() {
             let new = || Registration {
@@ -335,6 +363,7 @@ impl<M: Membership> LocalNode<M> {
             is_overloaded: self.headroom.is_overloaded(),
             is_failing,
             has_share: is_warm && !is_failing,
+            is_idle: false,
             tunnels: staying as u32 + self.scheduler.grants.reserved(),
             weight: settings.weight,
             headroom: self.headroom.thousandths(),

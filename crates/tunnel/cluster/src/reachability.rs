@@ -22,6 +22,8 @@ const MIN_FAILURE_SPAN: Duration = Duration::from_millis(400);
 pub(crate) struct Reachability {
     peers: BTreeMap<SocketAddr, PeerRecord>,
     next_round: Duration,
+    /// Gossip is slow and visits each node in turn, so only failing nodes are tested.
+    pub(crate) is_cluster_quiet: bool,
 }
 
 #[derive(Debug)]
@@ -68,6 +70,10 @@ impl Reachability {
         }
         let mut due = Vec::new();
         for is_failing in [true, false] {
+            if self.is_cluster_quiet && !is_failing {
+                continue;
+            }
+
             let quiet = self.peers.iter().filter(|(_, peer)| {
                 peer.failing_since.is_some() == is_failing && now >= peer.reached_at + QUIET_TIMEOUT
             });

@@ -18,6 +18,12 @@ use crate::gossip::engine::{Gossip, GossipIncident, Packet};
 use crate::liveness::FailureDetector;
 use crate::membership::{Membership, NodeIdentity, NodePhase, NodeReport};
 use crate::node::POLL_INTERVAL;
+use crate::pace::GossipPace;
+
+mod quiet;
+
+/// What a message costs besides its content: its prefix, TLS, its packet and an acknowledgement.
+const OVERHEAD_BYTES: usize = 5 + 22 + 2 * 52;
 
 /// Nodes are known by their ports.
 struct Network {
@@ -27,11 +33,14 @@ struct Network {
     partitioned: HashSet<u16>,
     /// A suspended node, and the packets queued in its sockets.
     stopped: Option<(u16, Vec<Packet>)>,
+    sent_bytes: usize,
+    is_lossy: bool,
 }
 
 impl Network {
     fn pass(&mut self, from: u16, to: u16, message: Vec<u8>) {
-        let is_lost = self.random.below(20) == 0
+        self.sent_bytes += message.len() + OVERHEAD_BYTES;
+        let is_lost = (self.is_lossy && self.random.below(20) == 0)
             || self.partitioned.contains(&from) != self.partitioned.contains(&to);
         match (&mut self.stopped, self.inboxes.get(&to)) {
             (Some((stopped, _)), _) if *stopped == from => {}
@@ -55,11 +64,20 @@ fn active() -> NodeReport {
 struct SimulatedCluster {
     network: Arc<Mutex<Network>>,
     nodes: BTreeMap<u16, (Gossip, FailureDetector)>,
+    /// A node without an entry never reports that it is idle, like one of version 0.6.
+    paces: BTreeMap<u16, GossipPace>,
     begun: Instant,
 }
 
 impl SimulatedCluster {
     async fn new() -> Self {
+        Self::of_size(
+            std::env::var("EVENKEEL_CLUSTER_NODES").map_or(6, |count| count.parse().unwrap()),
+        )
+        .await
+    }
+
+    async fn of_size(size: u16) -> Self {
         let seed: u64 = std::env::var("EVENKEEL_SIM_SEED").map_or(1, |seed| seed.parse().unwrap());
         println!("seed {seed}");
         let network = Network {
@@ -67,15 +85,16 @@ impl SimulatedCluster {
             random: SplitMix64::new(seed),
             partitioned: HashSet::new(),
             stopped: None,
+            sent_bytes: 0,
+            is_lossy: true,
         };
         let mut world = Self {
             network: Arc::new(Mutex::new(network)),
             nodes: BTreeMap::new(),
+            paces: BTreeMap::new(),
             begun: Instant::now(),
         };
-        for port in
-            1..=std::env::var("EVENKEEL_CLUSTER_NODES").map_or(6, |count| count.parse().unwrap())
-        {
+        for port in 1..=size {
             world.start(port).await;
         }
         world.run(10.0).await;
@@ -108,6 +127,12 @@ impl SimulatedCluster {
                 self.nodes.iter_mut().filter(|(port, _)| Some(**port) != stopped)
             {
                 failure_detector.update(gossip.members().await, |_| false, self.begun.elapsed());
+                if let Some(pace) = self.paces.get_mut(port) {
+                    let now = self.begun.elapsed();
+                    let report = NodeReport { is_idle: pace.is_idle(now), ..active() };
+                    gossip.publish(&report, &Arc::default()).await;
+                    pace.poll(address(*port), gossip, failure_detector, now);
+                }
                 if *port != 1 && states(failure_detector, 1) != [NodeState::Active] {
                     gossip.gossip_with(address(1));
                 }

@@ -7,13 +7,14 @@
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use evenkeel_mux::Role;
 use evenkeel_net::{GOSSIP_PREFACE, LINK_PREFACE, PreAuthLimiter, PreAuthPermit, RPC_PREFACE};
-use evenkeel_peer_channel::{PEER_PREFACE, PeerChannel, PeerConnection, Route};
+use evenkeel_peer_channel::{Activity, PEER_PREFACE, PeerChannel, PeerConnection, Route};
 use evenkeel_state::{ApiCall, EventKind, Registry, uptime};
 use evenkeel_tls::ClusterKeys;
 use evenkeel_types::Reason;
@@ -39,6 +40,8 @@ const STALL_THRESHOLD: Duration = Duration::from_millis(300);
 /// A connection on which nothing arrives for so long is closed. After a partition, a new one is
 /// faster than TCP's next attempt.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same while the cluster is quiet. A handshake costs more than several rounds of gossip.
+const QUIET_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a refused connection to an address is remembered.
 const REFUSED_TTL: Duration = Duration::from_secs(1);
 /// Minimum time between two reports about the same node, such as that it has another key.
@@ -119,6 +122,11 @@ impl ClusterTransport {
     /// Whether a connection to this address was recently refused.
     pub(crate) fn recently_refused(&self, address: SocketAddr) -> bool {
         self.peers().refused.get(&address).is_some_and(|at| at.elapsed() < REFUSED_TTL)
+    }
+
+    /// Whether the cluster is quiet, and whether the peer channel is in use.
+    pub(crate) fn activity(&self) -> &Activity {
+        self.channel.cluster_activity()
     }
 
     /// The outcomes of connections to other nodes.
@@ -377,7 +385,7 @@ impl ClusterTransport {
         };
         let reading = async {
             loop {
-                let (kind, message) = timeout(IDLE_TIMEOUT, read_message(&mut reader)).await??;
+                let (kind, message) = self.read_in_time(&mut reader).await?;
                 if !self.keys()?.still_accepts(&key, &keys) {
                     return Ok(());
                 }
@@ -391,6 +399,22 @@ impl ClusterTransport {
         tokio::select! {
             ended = reading => ended,
             ended = writing => ended,
+        }
+    }
+
+    async fn read_in_time(
+        &self,
+        reader: &mut (impl AsyncReadExt + Unpin),
+    ) -> io::Result<(u8, Vec<u8>)> {
+        let mut reading = pin!(read_message(reader));
+        let begun = Instant::now();
+        loop {
+            let was_quiet = self.activity().is_quiet();
+            let read = timeout(IDLE_TIMEOUT, reading.as_mut()).await;
+            let is_excused = was_quiet || self.activity().is_quiet();
+            if read.is_ok() || !is_excused || begun.elapsed() >= QUIET_IDLE_TIMEOUT {
+                return read?;
+            }
         }
     }
 

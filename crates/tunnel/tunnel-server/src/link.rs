@@ -62,6 +62,7 @@ impl NodeLinks {
         node: NodeId,
         agent: AgentId,
     ) -> Result<Stream, Reason> {
+        local_agents.registry().tunnels().mark_used();
         let link = self.link_to(local_agents, node).ok_or(Reason::AgentGone)?;
         let stream = link.tunnel.open().map_err(|_| Reason::LinkFailed)?;
         send(&stream, &agent.0.to_be_bytes()).await;
@@ -238,6 +239,7 @@ async fn update_stats(local_agents: &LocalAgents, node: &Node, link: &Tunnel, co
         rt::sleep(POLL_INTERVAL).await;
         if link.streams() > 0 {
             used = Instant::now();
+            local_agents.registry().tunnels().mark_used();
         }
         live.streams.store(link.streams() as u32, Relaxed);
         live.round_trip_us.store(link.round_trip().unwrap_or_default().as_micros() as u64, Relaxed);

@@ -278,6 +278,9 @@ impl AgentSession {
                 .store(connection.cross_worker.count() as u32, Relaxed);
             local_agents.registry().tunnels().bytes.fetch_add(received + sent - counted, Relaxed);
             counted = received + sent;
+            if !connection.tunnel.is_idle() {
+                local_agents.registry().tunnels().mark_used();
+            }
             connection.tunnel.set_low_memory(self.open.worker.is_memory_scarce());
             if stall_detector.check(self.agent.mark(), || self.agent.delivered())
                 >= MAX_STALLED_POLLS

@@ -135,6 +135,7 @@ pub struct TunnelRegistry {
     /// The agents that are still connected after an upgrade has replaced this process.
     pub old_agents: OldAgents,
     worker_counters: Box<[CachePadded<ResumeCounters>]>,
+    is_used: AtomicBool,
     violations: SharedReasonCounters,
     link_ends: SharedReasonCounters,
 }
@@ -168,6 +169,20 @@ impl TunnelRegistry {
             worker_counters: (0..workers).map(|_| CachePadded::default()).collect(),
             ..Self::default()
         }
+    }
+
+    /// Records that a tunnel or a link has traffic.
+    #[inline]
+    pub fn mark_used(&self) {
+        // Workers would contend for the cache line if each call wrote to it.
+        if !self.is_used.load(Relaxed) {
+            self.is_used.store(true, Relaxed);
+        }
+    }
+
+    /// Whether there has been such traffic since the last call.
+    pub fn take_used(&self) -> bool {
+        self.is_used.swap(false, Relaxed)
     }
 
     /// Where a worker counts.

@@ -1,6 +1,7 @@
 //! [`Membership`] by `chitchat` (Scuttlebutt), over channels instead of its own unauthenticated
 //! UDP.
 
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
@@ -74,6 +75,7 @@ impl Gossip {
             received: Arc::new(Mutex::new(received)),
             on_incident: Arc::new(on_incident),
             quota: MemoryQuota::default(),
+            muted: Arc::default(),
         };
         Self::start_on(own, channels).await
     }
@@ -131,8 +133,16 @@ impl Membership for Gossip {
     }
 
     fn gossip_with(&self, address: SocketAddr) {
+        if let Some(is_wanted) = self.channels.muted.lock().get_mut(&address) {
+            *is_wanted = true;
+        }
+
         // If the engine has ended, the next poll restarts it.
         let _ = self.handle.gossip(address);
+    }
+
+    fn mute(&self, addresses: &[SocketAddr]) {
+        *self.channels.muted.lock() = addresses.iter().map(|address| (*address, false)).collect();
     }
 
     async fn members(&mut self) -> Vec<Member> {
@@ -178,8 +188,9 @@ fn config(id: ChitchatId) -> ChitchatConfig {
             phi_threshold: 16.0,
             sampling_window_size: 100,
             initial_interval: GOSSIP_INTERVAL,
+            // Heartbeats that are further apart would not count, but those of a quiet cluster must.
+            max_interval: RETENTION_PERIOD / 4,
             dead_node_grace_period: RETENTION_PERIOD,
-            ..FailureDetectorConfig::default()
         },
         marked_for_deletion_grace_period: RETENTION_PERIOD,
         catchup_callback: None,
@@ -223,6 +234,9 @@ struct GossipChannels {
     on_incident: Arc<dyn Fn(GossipIncident) + Send + Sync>,
     /// Each engine starts with an empty quota.
     quota: MemoryQuota,
+    /// For each muted address, whether one exchange is wanted anyway. The engine's interval cannot
+    /// change while it runs, so its socket drops the others.
+    muted: Arc<parking_lot::Mutex<HashMap<SocketAddr, bool>>>,
 }
 
 impl GossipChannels {
@@ -263,6 +277,13 @@ impl Transport for ChannelSocket {
 #[async_trait]
 impl Socket for ChannelSocket {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
+        if matches!(message, ChitchatMessage::Syn { .. })
+            && let Some(is_wanted) = self.channels.muted.lock().get_mut(&to)
+            && !std::mem::take(is_wanted)
+        {
+            return Ok(());
+        }
+
         let mut bytes = message.serialize_to_vec();
         // If that fails, it is sent as the engine wrote it.
         let _ = self.channels.quota.prepare(&mut bytes);
@@ -376,6 +397,7 @@ mod tests {
                         incidents.lock().unwrap().push(incident);
                     }),
                     quota: MemoryQuota::new(6 * MIB, 12 * MIB),
+                    muted: Arc::default(),
                 };
                 let name = format!("n{index}").parse().unwrap();
                 let identity = NodeIdentity { id: NodeId(index as u64), name, address: own };
