@@ -137,6 +137,7 @@ pub(crate) fn node(
         agents_address: report.agents_address.clone(),
         zone: report.zone.clone(),
         version: report.version.clone(),
+        relays_early_data: report.relays_early_data,
         state,
         reason: report.reason.as_deref().and_then(|name| name.parse().ok()),
         since,
@@ -174,6 +175,7 @@ pub(crate) mod tests {
             agents: Arc::new(agents.iter().map(agent).collect()),
             share: None,
             headroom_percent: 100,
+            relays_early_data: true,
             usage_percent: [0; 3],
         }
     }

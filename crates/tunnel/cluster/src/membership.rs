@@ -77,6 +77,9 @@ pub(crate) struct NodeReport {
     /// It needs no [fast gossip](crate::pace). Versions up to 0.6 always do.
     #[serde(rename = "is_idle")]
     pub(crate) is_idle: bool,
+    /// Its links take data before the agent has responded. Those of versions up to 0.6 do not.
+    #[serde(rename = "relays_early_data")]
+    pub(crate) relays_early_data: bool,
     // The remaining fields are those of a `Load`.
     #[serde(rename = "tunnels")]
     pub(crate) tunnels: u32,

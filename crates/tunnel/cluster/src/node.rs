@@ -364,6 +364,7 @@ impl<M: Membership> LocalNode<M> {
             is_failing,
             has_share: is_warm && !is_failing,
             is_idle: false,
+            relays_early_data: true,
             tunnels: staying as u32 + self.scheduler.grants.reserved(),
             weight: settings.weight,
             headroom: self.headroom.thousandths(),

@@ -435,6 +435,18 @@ impl Mux {
         self.keepalive.round_trip
     }
 
+    /// Measures the round trip now, instead of with the first stream.
+    pub fn measure_round_trip(&mut self) {
+        if let Some(meter) = &mut self.round_trip_meter {
+            meter.handle_sent();
+        }
+    }
+
+    /// The shortest round trip so far. Only a tunnel [with a budget](Self::with_budget) measures it.
+    pub fn min_round_trip(&self) -> Option<Duration> {
+        self.round_trip_meter.as_ref()?.min()
+    }
+
     /// Sends GoAway with this code: we want no new streams. Open streams continue.
     pub fn go_away(&mut self, code: GoAwayCode) {
         Frame { kind: FrameType::GoAway, flags: 0, stream: 0, length: code as u32 }

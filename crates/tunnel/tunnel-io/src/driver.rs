@@ -147,6 +147,16 @@ impl Tunnel {
         self.0.mux.borrow().round_trip()
     }
 
+    /// See [`Mux::measure_round_trip`]. Call it before [`Tunnel::drive`].
+    pub fn measure_round_trip(&self) {
+        self.0.mux.borrow_mut().measure_round_trip();
+    }
+
+    /// See [`Mux::min_round_trip`].
+    pub(crate) fn min_round_trip(&self) -> Option<Duration> {
+        self.0.mux.borrow().min_round_trip()
+    }
+
     /// See [`Mux::probe`].
     pub(crate) fn probe(&self) {
         self.0.mux.borrow_mut().set_time(self.0.started_at.elapsed());

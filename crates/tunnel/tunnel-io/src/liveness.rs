@@ -6,7 +6,7 @@
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -17,6 +17,8 @@ use crate::driver::Tunnel;
 
 /// A peer that has left a ping unanswered for this long may be gone.
 const OVERDUE_AFTER: Duration = Duration::from_millis(250);
+/// From this round trip on, saving one is worth some CPU time.
+const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(20);
 /// How often the progress of transfers is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// More bytes than this between two checks are a transfer, not only pings and window updates.
@@ -37,6 +39,7 @@ struct SharedLiveness {
     /// Since when a sign of life has been wanted.
     asked_us: AtomicU64,
     is_closed: AtomicBool,
+    is_distant: AtomicBool,
     /// Wakes those that wait for a sign of life.
     heard: Notify,
     /// Wakes [`Liveness::monitor`].
@@ -50,6 +53,7 @@ impl Default for Liveness {
             heard_us: AtomicU64::new(0),
             asked_us: AtomicU64::new(0),
             is_closed: AtomicBool::new(false),
+            is_distant: AtomicBool::new(false),
             heard: Notify::new(),
             asked: Notify::new(),
         }))
@@ -70,6 +74,11 @@ impl Liveness {
     /// Whether a ping has been waiting for its response for longer than usual.
     pub fn is_overdue(&self) -> bool {
         self.time(&self.0.asked_us).is_some_and(|asked| asked.elapsed() > OVERDUE_AFTER)
+    }
+
+    /// Whether the peer is known to be so far away that clients notice the wait for a pong.
+    pub fn is_distant(&self) -> bool {
+        self.0.is_distant.load(Relaxed)
     }
 
     /// Has a ping sent, unless one is outstanding.
@@ -110,6 +119,9 @@ impl Liveness {
         let mut received = connection.received();
         let listening = poll_fn(|_| {
             if std::mem::replace(&mut received, connection.received()) != received {
+                self.0
+                    .is_distant
+                    .store(tunnel.min_round_trip() >= Some(DISTANT_ROUND_TRIP), Relaxed);
                 self.record();
             }
             Poll::<()>::Pending

@@ -5,6 +5,8 @@
 //! transport stream may arrive on another worker.
 
 use std::cell::Cell;
+use std::convert::Infallible;
+use std::fmt;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
 use std::rc::Rc;
@@ -14,7 +16,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use evenkeel_mux::{ReadOutcome, ResumeState};
-use evenkeel_net::{BufferPool, ByteSink, Pooled, Stream, VirtualStream, rt};
+use evenkeel_net::{BufferPool, ByteSink, Pooled, Stream, Unconfirmed, VirtualStream, rt};
 use evenkeel_types::Reason;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -77,6 +79,18 @@ pub enum DetachReason {
     Violated(Reason),
 }
 
+/// The use of one transport stream.
+pub struct Attachment {
+    attempt: u32,
+    outgoing: PendingOutput,
+}
+
+impl fmt::Debug for Attachment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Attachment").field(&self.attempt).finish()
+    }
+}
+
 /// One end of a resumable stream. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct ResumableStream(Arc<Mutex<ResumableState>>);
@@ -99,6 +113,8 @@ struct ResumableState {
     /// No new transport stream was found in time. This flag stays set, although transport streams
     /// may still attach to notify the peer.
     is_lost: bool,
+    /// What reads fail with, if the peer has never responded.
+    unconfirmed: Option<Unconfirmed>,
     wakers: [Option<Waker>; 5],
 }
 
@@ -157,6 +173,12 @@ impl ResumableStream {
         is_last
     }
 
+    /// Breaks a stream whose first transport stream is silent. Its user may repeat what it has sent.
+    pub fn abandon_unconfirmed(&self, cause: Unconfirmed) {
+        self.lock().unconfirmed = Some(cause);
+        self.abandon(0);
+    }
+
     /// Ends a stream whose first transport stream was rejected, so that its user may retry elsewhere.
     pub fn reject(&self) {
         let mut state = self.lock();
@@ -165,31 +187,32 @@ impl ResumableStream {
     }
 
     /// Moves frames between the stream and a transport stream, sending `header` first.
-    pub fn run_on(
+    pub async fn run_on(
         &self,
         transport: &Stream,
         attempt: u32,
         header: Option<StreamHeader>,
         buffers: &BufferPool,
-    ) -> impl Future<Output = DetachReason> {
-        self.run_on_reporting(transport, attempt, header, buffers, drop)
+    ) -> DetachReason {
+        let Some(attachment) = self.attach_to(transport, attempt, header, buffers) else {
+            return DetachReason::Replaced;
+        };
+        self.run_attached(transport, attachment, buffers, drop).await
     }
 
-    /// Like [`run_on`](Self::run_on), and calls `on_unacked` with the number of unacknowledged
-    /// bytes whenever it may have changed.
-    pub async fn run_on_reporting(
+    /// The first step of [`run_on`](Self::run_on); `None` if a later attempt is attached.
+    pub fn attach_to(
         &self,
         transport: &Stream,
         attempt: u32,
         header: Option<StreamHeader>,
         buffers: &BufferPool,
-        mut on_unacked: impl FnMut(usize),
-    ) -> DetachReason {
+    ) -> Option<Attachment> {
         transport.reset_on_drop(true);
         if !self.attach(attempt) {
-            return DetachReason::Replaced;
+            return None;
         }
-        let mut incoming = buffers.buffer();
+
         let mut outgoing = PendingOutput::default();
         if let Some(header) = header {
             let first = outgoing.frames.insert(buffers.byte_vec());
@@ -198,6 +221,40 @@ impl ResumableStream {
             outgoing.data = state.resume.flush_vectored(first).unwrap_or_default();
             state.wake([WRITER]);
         }
+        Some(Attachment { attempt, outgoing })
+    }
+
+    /// Sends frames until it is dropped, and reads nothing, so that the caller can.
+    pub async fn send_only(
+        &self,
+        transport: &Stream,
+        attachment: &mut Attachment,
+        buffers: &BufferPool,
+    ) -> Infallible {
+        poll_fn(|cx| {
+            let mut state = self.lock();
+            let unsent = state.resume.unsent_bytes();
+            // The next read or write shows an error again.
+            let _ = attachment.outgoing.poll_send(cx, &mut state.resume, transport, buffers);
+            if state.resume.unsent_bytes() < unsent {
+                state.wake([WRITER]);
+            }
+            state.wait(TRANSPORT, cx)
+        })
+        .await
+    }
+
+    /// The second step of [`run_on`](Self::run_on). Calls `on_unacked` with the number of
+    /// unacknowledged bytes whenever it may have changed.
+    pub fn run_attached(
+        &self,
+        transport: &Stream,
+        attachment: Attachment,
+        buffers: &BufferPool,
+        mut on_unacked: impl FnMut(usize),
+    ) -> impl Future<Output = DetachReason> {
+        let Attachment { attempt, mut outgoing } = attachment;
+        let mut incoming = buffers.buffer();
         let sink = Rc::new(TransportSink {
             end: self.clone(),
             attempt,
@@ -205,7 +262,7 @@ impl ResumableStream {
             error: Cell::new(None),
         });
         transport.divert(Rc::<TransportSink>::downgrade(&sink));
-        poll_fn(|cx| {
+        poll_fn(move |cx| {
             transport.add_bypassed(sink.diverted.take(), 0);
             let mut state = self.lock();
             if state.attempt != Some(attempt) {
@@ -241,7 +298,6 @@ impl ResumableStream {
                 }
             }
         })
-        .await
     }
 
     /// Transport streams may arrive out of order; only a later attempt is attached.
@@ -352,7 +408,10 @@ impl VirtualStream for UserHandle {
             Ok(ReadOutcome::Bytes(count)) => Poll::Ready(Ok(count)),
             Ok(ReadOutcome::End) => Poll::Ready(Ok(0)),
             Ok(ReadOutcome::Empty) => state.wait(READER, cx),
-            Err(_) => Poll::Ready(Err(ErrorKind::ConnectionReset.into())),
+            Err(_) => Poll::Ready(Err(match state.unconfirmed {
+                Some(cause) => io::Error::other(cause),
+                None => ErrorKind::ConnectionReset.into(),
+            })),
         })
     }
 

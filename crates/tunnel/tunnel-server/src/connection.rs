@@ -90,6 +90,11 @@ impl AgentConnection {
             commands,
         });
         let tunnel = Tunnel::new(Role::Server, limits);
+        if handshake.resumes {
+            // The first request already depends on it. In a cluster, a command comes first.
+            tunnel.measure_round_trip();
+        }
+
         (
             Self {
                 local_agents: local_agents.clone(),

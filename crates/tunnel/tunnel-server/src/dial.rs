@@ -1,5 +1,7 @@
 //! Connects to targets, whether they are agents or not.
 
+mod early;
+
 use std::hash::{BuildHasher, RandomState};
 use std::io::IoSlice;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,6 +17,7 @@ use evenkeel_tunnel_io::resumable::{DetachReason, OFFER_TIMEOUT, ResumableStream
 use evenkeel_tunnel_io::{Liveness, retry_until};
 use evenkeel_types::{AgentId, Destination, DialAddr, Reason};
 
+use self::early::{EarlyData, Outcome};
 use crate::local_agents::{LocalAgents, recently, relay_to_agent};
 use crate::outage::resumable_id;
 use crate::path_finder::{POOL_UPDATE_DELAY, PathFinder, PathSearch};
@@ -61,13 +64,20 @@ impl Dial for TunnelDialer {
 
     fn dial_early<'d>(&'d self, to: &'d Destination) -> DialFuture<'d> {
         let stream = match to.addr() {
-            DialAddr::Agent(agent) => self.open_early(self.id_for(*agent, to), to.timeout()),
+            DialAddr::Agent(agent) => self
+                .open_early(self.id_for(*agent, to), to.timeout())
+                .or_else(|| self.open_early_link(*agent, to.timeout(), true)),
             DialAddr::Addresses(_) | DialAddr::Unix(_) => None,
         };
-        match stream {
-            Some(stream) => Box::pin(async { Ok(send_proxy_header(stream, to)?) }),
-            None => self.dial(to),
-        }
+        self.use_or_dial(stream, to)
+    }
+
+    fn dial_committed<'d>(&'d self, to: &'d Destination) -> DialFuture<'d> {
+        let stream = match to.addr() {
+            DialAddr::Agent(agent) => self.open_committed(*agent, to.timeout()),
+            DialAddr::Addresses(_) | DialAddr::Unix(_) => None,
+        };
+        self.use_or_dial(stream, to)
     }
 }
 
@@ -96,6 +106,13 @@ impl TunnelDialer {
             resumable
         } else {
             agent
+        }
+    }
+
+    fn use_or_dial<'d>(&'d self, stream: Option<Stream>, to: &'d Destination) -> DialFuture<'d> {
+        match stream {
+            Some(stream) => Box::pin(async { Ok(send_proxy_header(stream, to)?) }),
+            None => self.dial(to),
         }
     }
 
@@ -147,20 +164,19 @@ impl TunnelDialer {
             Some(transport) => transport,
             None => Box::pin(self.paths.find(self.search(agent, timeout))).await?,
         };
-        Ok(self.make_resumable(agent, transport))
+        Ok(self.make_resumable(agent, transport, None))
     }
 
     /// Opens a stream in a tunnel to this process without waiting for the agent, unless all of them
     /// are late with a pong.
     fn open_early(&self, agent: AgentId, timeout: Duration) -> Option<Stream> {
         let since = recently();
-        let mut quiet = None;
-        let transport = self.local_agents.open_if(agent, |liveness| {
-            quiet = (!liveness.is_heard_since(since)).then(|| liveness.clone());
-            !liveness.is_overdue()
-        })?;
-        let stream = self.make_resumable(agent, transport);
-        let Some(liveness) = quiet else { return Some(stream) };
+        let (transport, liveness) = self.local_agents.open_unconfirmed(agent)?;
+        let stream = self.make_resumable(agent, transport, None);
+        if liveness.is_heard_since(since) {
+            return Some(stream);
+        }
+
         let paths = self.paths.clone();
         let search = self.search(agent, timeout / 2);
         Some(unconfirmed_stream(stream, async move {
@@ -189,16 +205,22 @@ impl TunnelDialer {
             timeout,
             reconnect_timeout: timeout.min(reconnect_timeout),
             checks_room,
+            silent_node: None,
         }
     }
 
     /// Lets the stream outlive its transport stream, if the agent supports that.
-    fn make_resumable(&self, agent: AgentId, transport: Stream) -> Stream {
+    fn make_resumable(
+        &self,
+        agent: AgentId,
+        transport: Stream,
+        early: Option<EarlyData>,
+    ) -> Stream {
         if !agent.is_movable() {
             return transport;
         }
         let end = ResumableStream::default();
-        let keeping = self.clone().supervise(agent, end.clone(), transport);
+        let keeping = self.clone().supervise(agent, end.clone(), transport, early);
         if self.is_control_plane {
             drop(rt::spawn_local(keeping));
         } else {
@@ -232,18 +254,31 @@ impl TunnelDialer {
 
     /// Runs a resumable stream until it ends. Once the client is gone, the agent cannot delay that
     /// for long.
-    async fn supervise(self, agent: AgentId, end: ResumableStream, transport: Stream) {
+    async fn supervise(
+        self,
+        agent: AgentId,
+        end: ResumableStream,
+        transport: Stream,
+        early: Option<EarlyData>,
+    ) {
         let given_up = async {
             end.released().await;
             rt::sleep(LINGER_TIMEOUT).await;
         };
-        rt::either(Box::pin(self.run_resumable(agent, &end, transport)), given_up).await;
+        rt::either(Box::pin(self.run_resumable(agent, &end, transport, early)), given_up).await;
     }
 
     /// Moves a stream from one transport stream to the next until it ends. Rare paths are boxed,
     /// because every request has this future.
-    async fn run_resumable(&self, agent: AgentId, end: &ResumableStream, mut transport: Stream) {
+    async fn run_resumable(
+        &self,
+        agent: AgentId,
+        end: &ResumableStream,
+        mut transport: Stream,
+        mut early: Option<EarlyData>,
+    ) {
         let local_agents = &self.local_agents;
+        let buffers = local_agents.buffers();
         let started_at = rt::Instant::now();
         let node = local_agents.directory().map_or(self.key_prefix, |directory| directory.own.id.0);
         let key = u128::from(node) << 64
@@ -258,18 +293,26 @@ impl TunnelDialer {
         };
         loop {
             let attached = rt::Instant::now();
+            let attachment = end.attach_to(&transport, header.attempt, Some(header), buffers);
+            let Some(mut attachment) = attachment else { return };
+            if let Some(early) = early.take() {
+                let sending = end.send_only(&transport, &mut attachment, buffers);
+                let confirming = Box::pin(self.confirm(early, end, &transport));
+                match rt::either(sending, confirming).await {
+                    rt::Either::Right(Outcome::Confirmed) => {}
+                    rt::Either::Right(Outcome::Failed) => return,
+                    rt::Either::Right(Outcome::Moved(next)) => {
+                        transport = next;
+                        header.attempt += 1;
+                        header.may_be_new = started_at.elapsed() < OFFER_TIMEOUT;
+                        continue;
+                    }
+                }
+            }
+
             let before = transport.received();
             let keeps = |bytes| replay_bytes.set(bytes);
-            match end
-                .run_on_reporting(
-                    &transport,
-                    header.attempt,
-                    Some(header),
-                    local_agents.buffers(),
-                    keeps,
-                )
-                .await
-            {
+            match end.run_attached(&transport, attachment, buffers, keeps).await {
                 DetachReason::Lost => {}
                 DetachReason::Done | DetachReason::Replaced => return,
                 DetachReason::Violated(reason) => {

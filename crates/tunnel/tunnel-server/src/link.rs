@@ -4,6 +4,10 @@
 //! A stream starts with an agent's id, and gets a one-byte response once that agent responds. A
 //! rejection, or a node that has just died, therefore loses no request. The rest is relayed
 //! unparsed, and never to a third node.
+//!
+//! A resumable stream need not wait for that response; see [`early`].
+
+pub(crate) mod early;
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -135,6 +139,9 @@ pub(crate) async fn accept(
     };
     drop(permit);
     let link = Link::new(Role::Server, MAX_STREAMS);
+    let agents = local_agents.clone();
+    link.tunnel
+        .accept_resumable(move |stream| agents.track(early::forward(agents.clone(), stream)));
     drive(&local_agents, &link, &connection, |stream| {
         local_agents.track(forward(local_agents.clone(), stream));
     })

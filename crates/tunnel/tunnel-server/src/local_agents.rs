@@ -220,6 +220,38 @@ impl LocalAgents {
         Some(Stream::from_virtual(Box::new(duplex)))
     }
 
+    /// A stream in a tunnel that is not late with a pong, and the liveness of that tunnel.
+    pub(crate) fn open_unconfirmed(&self, agent: AgentId) -> Option<(Stream, Liveness)> {
+        let mut last = None;
+        let stream = self.open_if(agent, |liveness| {
+            last = Some(liveness.clone());
+            !liveness.is_overdue()
+        })?;
+        Some((stream, last?))
+    }
+
+    /// Whether the agent has a tunnel to this worker that is not late with a pong.
+    pub(crate) fn has_responsive_tunnel(&self, agent: AgentId) -> bool {
+        let agents = self.0.agents.borrow();
+        agents.get(&agent).into_iter().flatten().any(|one| !one.liveness.is_overdue())
+    }
+
+    /// Whether a stream for this agent would have to wait long for a pong.
+    pub(crate) fn is_distant_and_quiet(&self, agent: AgentId) -> bool {
+        let since = recently();
+        let is_slow =
+            |liveness: &Liveness| liveness.is_distant() && !liveness.is_heard_since(since);
+        // The tunnels of this worker mostly decide it, without a lock.
+        if let Some(tunnels) = self.0.agents.borrow().get(&agent)
+            && !tunnels.iter().all(|one| is_slow(&one.liveness))
+        {
+            return false;
+        }
+
+        let are_slow = |routes: &mut [TunnelRoute]| routes.iter().all(|one| is_slow(&one.liveness));
+        self.0.router.with_routes(agent, are_slow).unwrap_or(false)
+    }
+
     /// A stream in the first tunnel to this process that responds; pending while all are silent.
     /// With `checks_room`, waits until another worker has found room in its tunnel. Otherwise a
     /// tunnel that is full looks like an agent without a server.

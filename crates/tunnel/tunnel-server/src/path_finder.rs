@@ -19,7 +19,7 @@ pub(crate) const POOL_UPDATE_DELAY: Duration = Duration::from_millis(20);
 /// Maximum delay between two attempts to find an agent.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// If a path takes longer than this, or than a quarter of the timeout, the next is tried as well.
-const SLOW_PATH_TIMEOUT: Duration = Duration::from_millis(500);
+pub(crate) const SLOW_PATH_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a slow node is tried last.
 const SLOW_NODE_PENALTY: Duration = Duration::from_secs(10);
 /// A timer that is this late shows that our own worker has stalled.
@@ -37,6 +37,8 @@ pub(crate) struct PathSearch {
     pub(crate) reconnect_timeout: Duration,
     /// See [`LocalAgents::open_responsive`].
     pub(crate) checks_room: bool,
+    /// A node through which the agent has not responded so far. It is tried last.
+    pub(crate) silent_node: Option<NodeId>,
 }
 
 /// The paths from one worker. Clones share the same state.
@@ -76,7 +78,7 @@ impl PathFinder {
         loop {
             let is_untried =
                 |path| !failed.contains(&path) && attempts.iter().all(|one| one.path != path);
-            if let Some(path) = self.best_path(search.agent, is_untried) {
+            if let Some(path) = self.best_path(search.agent, search.silent_node, is_untried) {
                 attempts.push(self.attempt(path, search));
             }
             if attempts.is_empty() {
@@ -104,6 +106,9 @@ impl PathFinder {
             match finished {
                 Some((index, Ok(stream))) => {
                     self.mark_slow(&attempts[..index]);
+                    if let Some(node) = search.silent_node {
+                        self.slow.borrow_mut().insert(node, rt::Instant::now());
+                    }
                     return Ok(stream);
                 }
                 Some((index, Err(cause))) => {
@@ -120,9 +125,20 @@ impl PathFinder {
         }
     }
 
+    /// Opens a stream without waiting, if the best path leads through a node that allows that.
+    pub(crate) fn open_early_link(&self, agent: AgentId) -> Option<(Stream, NodeId)> {
+        let Path::Node(node) = self.best_path(agent, None, |_| true)? else { return None };
+        Some((self.links.open_early(&self.local_agents, node, agent)?, node))
+    }
+
     /// This process comes first, and then the nodes in the order of the directory. Paths that have
     /// been slow come last.
-    fn best_path(&self, agent: AgentId, is_untried: impl Fn(Path) -> bool) -> Option<Path> {
+    fn best_path(
+        &self,
+        agent: AgentId,
+        silent_node: Option<NodeId>,
+        is_untried: impl Fn(Path) -> bool,
+    ) -> Option<Path> {
         let mut slow = self.slow.borrow_mut();
         slow.retain(|_, since| since.elapsed() < SLOW_NODE_PENALTY);
         let in_process = self
@@ -133,7 +149,11 @@ impl PathFinder {
         let nodes = directory.iter().flat_map(|directory| directory.nodes_of(agent));
         let nodes = nodes.map(|node| (Path::Node(node.id), slow.get(&node.id).copied()));
         let untried = in_process.into_iter().chain(nodes).filter(|(path, _)| is_untried(*path));
-        untried.min_by_key(|(_, slow_since)| *slow_since).map(|(path, _)| path)
+        untried
+            .min_by_key(|(path, slow_since)| {
+                (Some(*path) == silent_node.map(Path::Node), *slow_since)
+            })
+            .map(|(path, _)| path)
     }
 
     fn attempt(&self, path: Path, search: PathSearch) -> PathAttempt<'_> {

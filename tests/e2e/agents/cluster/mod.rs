@@ -13,6 +13,7 @@ mod outages;
 mod partitions;
 mod piko;
 mod rebalancing;
+mod round_trips;
 mod routing;
 mod token_renewal;
 mod traffic;

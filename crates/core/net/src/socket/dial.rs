@@ -117,6 +117,12 @@ pub trait Dial: std::fmt::Debug {
     fn dial_early<'d>(&'d self, to: &'d Destination) -> DialFuture<'d> {
         self.dial(to)
     }
+
+    /// Like [`Dial::dial`], for a request that must not be sent twice and has no other target. The
+    /// stream may be returned before the target has responded, if it can outlive its connection.
+    fn dial_committed<'d>(&'d self, to: &'d Destination) -> DialFuture<'d> {
+        self.dial(to)
+    }
 }
 
 /// Dials directly from this machine.

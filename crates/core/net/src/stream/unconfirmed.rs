@@ -6,6 +6,8 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use evenkeel_types::Reason;
+
 use crate::stream::byte_stream::Stream;
 use crate::stream::transport::{StreamTransport, VirtualStream};
 
@@ -17,6 +19,8 @@ pub enum Unconfirmed {
     TimedOut,
     /// The agent responds on another tunnel.
     Stale,
+    /// No path to the agent was found, for this reason.
+    Unreachable(Reason),
 }
 
 impl Unconfirmed {

@@ -4,10 +4,10 @@ use std::pin::pin;
 
 use evenkeel_http1::Framing;
 use evenkeel_net::rt::{self, Either};
-use evenkeel_state::Lease;
-use evenkeel_types::{Reason, TargetId};
+use evenkeel_state::{Lease, RouteAction};
+use evenkeel_types::{DialAddr, Reason, TargetId};
 
-use super::Fetch;
+use super::{Fetch, Purpose};
 use crate::upstream::connect::{ConnectOptions, Connector};
 use crate::upstream::connection::Upstream;
 use crate::upstream::idle_pool::ReuseCheck;
@@ -48,6 +48,7 @@ impl Fetch<'_> {
             http1: request.upgrade || (self.is_pinned() && request.grpc.is_none()),
             websocket: request.upgrade && request.outgoing.get("sec-websocket-key").is_some(),
             has_body: request.framing != Framing::None || request.body.is_some() || request.upgrade,
+            is_committed: reuse_check == ReuseCheck::Kernel && !fresh && self.is_only_agent(lease),
         };
 
         // The service of a subrequest talks to the proxy, and not to its client.
@@ -86,6 +87,17 @@ impl Fetch<'_> {
             }
             _ => ReuseCheck::Runtime,
         }
+    }
+
+    /// Whether the target is an agent, and a failed dial could not be retried anywhere else.
+    fn is_only_agent(&self, lease: &Lease) -> bool {
+        let is_agent = matches!(lease.destination().addr(), DialAddr::Agent(_));
+        if !is_agent || lease.pool().targets.len() > 1 || self.purpose != Purpose::Client {
+            return false;
+        }
+
+        let plan = self.request.route_match.plan(self.view);
+        plan.is_ok_and(|plan| !matches!(plan.action, RouteAction::PoolSplit(_)))
     }
 
     /// Whether the request needs a connection that serves no other client.

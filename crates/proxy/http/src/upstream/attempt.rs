@@ -415,14 +415,18 @@ impl<'a> Attempt<'a> {
 }
 
 /// The request went into a tunnel that does not respond, which is what a connect timeout is to
-/// other targets. Only requests that may be repeated are sent that early.
+/// other targets. Only a request that may be repeated, or has not reached its agent, fails this way.
 #[cold]
 fn unconfirmed_error(cause: Unconfirmed) -> AttemptError {
-    let failure = match cause {
-        Unconfirmed::TimedOut => AttemptFailure::Dial,
-        Unconfirmed::Stale => AttemptFailure::Stale,
+    let (failure, reason) = match cause {
+        Unconfirmed::TimedOut => (AttemptFailure::Dial, Reason::ConnectTimeout),
+        Unconfirmed::Stale => (AttemptFailure::Stale, Reason::ConnectTimeout),
+        Unconfirmed::Unreachable(reason) => (AttemptFailure::Dial, reason),
     };
-    AttemptError::Target { reason: Reason::ConnectTimeout, failure, is_unread: false }
+
+    // As after any failed dial, another pool of a split may take the request.
+    let is_unread = matches!(cause, Unconfirmed::Unreachable(_));
+    AttemptError::Target { reason, failure, is_unread }
 }
 
 #[cfg(test)]

@@ -33,6 +33,8 @@ pub(crate) struct ConnectOptions {
     pub(crate) websocket: bool,
     /// Data may follow the request's head.
     pub(crate) has_body: bool,
+    /// The request must not be sent twice, and its agent is the only target that could take it.
+    pub(crate) is_committed: bool,
 }
 
 /// Gets the connection for one attempt.

@@ -31,6 +31,8 @@ pub(super) async fn open(connector: &Connector<'_>, to: &Destination) -> Result<
 
     let dialled = if tls.is_none() && may_send_early(connector) {
         shared.dial.dial_early(to).await
+    } else if tls.is_none() && connector.options.is_committed {
+        shared.dial.dial_committed(to).await
     } else {
         dial_with_tls(&*shared.dial, to, tls.as_deref(), &shared.buffers).await
     };
