@@ -9,11 +9,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use evenkeel_testkit::{
-    Addr, Client, Config, EmulatedLine, Evenkeel, LinePlan, ScriptedServer, ServerConnection,
-    TempDir, WAIT_TIMEOUT, skip, wait_until,
+    Addr, Client, Config, EmulatedLine, Evenkeel, LinePlan, Link, LinkPlan, ScriptedServer,
+    ServerConnection, TempDir, WAIT_TIMEOUT, skip, wait_until,
 };
 
-use crate::agents::helpers::agent_count;
+use crate::agents::helpers::{agent, agent_count, listener};
 use crate::support::{launch, need_linux, start};
 
 const LONG_TIMEOUT: Duration = Duration::from_secs(90);
@@ -276,4 +276,45 @@ fn paused_downloads_do_not_shrink_the_window_of_another() {
     }
     site.transfer(Direction::Download);
     site.wait_until_fast();
+}
+
+#[test]
+fn without_bbr_each_distant_tunnel_gets_an_equal_share_of_the_transfers() {
+    need_linux!("TCP_CONGESTION");
+    const BYTES: usize = 100_000;
+    // The responses stay incomplete, so their streams stay open.
+    let server = ScriptedServer::start(|ServerConnection { mut stream, .. }| {
+        let _ = stream.read(&mut [0; 4096]);
+        let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 999999\r\n\r\n");
+        let _ = stream.write_all(&[0; BYTES]);
+        let _ = stream.read(&mut [0]);
+    });
+
+    for config in [Config::http(), Config::tcp()] {
+        let balancer =
+            start(config.workers(2).pool("discover.agents = 'shop'").append(listener("")));
+        let line = Link::start(balancer.listener_addr("agents"), LinkPlan::default());
+        line.set(|plan| plan.down.delay = Duration::from_millis(25));
+        let keys = "agent = { connections = 3, congestion_control = 'reno',";
+        let _agent = start(agent(line.addr().port(), "tcp", &server).replace("agent = {", keys));
+        let received = || -> Vec<u64> {
+            let all = balancer.admin.connections().into_iter();
+            all.filter(|one| one.listener == "agents").map(|one| one.bytes_in).collect()
+        };
+        // Bytes are first counted half a second after the ping that measures the round trip.
+        wait_until("three tunnels", WAIT_TIMEOUT, || {
+            received().iter().filter(|bytes| **bytes > 0).count() == 3
+        });
+
+        let _clients = [(); 9].map(|()| {
+            let mut client = TcpStream::connect(balancer.web()).unwrap();
+            client.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+            client.write_all(b"GET / HTTP/1.1\r\nhost: shop\r\n\r\n").unwrap();
+            client.read_exact(&mut [0; BYTES]).unwrap();
+            client
+        });
+        wait_until("three transfers in each tunnel", WAIT_TIMEOUT, || {
+            received().iter().map(|bytes| bytes / BYTES as u64).eq([3, 3, 3])
+        });
+    }
 }

@@ -17,8 +17,8 @@ use evenkeel_net::{
 use evenkeel_tunnel_io::Framing;
 use evenkeel_tunnel_transport::websocket;
 use evenkeel_tunnel_transport::{
-    EndpointUrl, FEATURES_HEADER, FORWARD_PATH, HALF_CLOSE_FEATURE, HANDSHAKE_LIMITS, NODE_HEADER,
-    RAW_UPGRADE_PROTOCOL, RENEW_FEATURE, TENANT_HEADER, has_feature,
+    CONGESTION_HEADER, EndpointUrl, FEATURES_HEADER, FORWARD_PATH, HALF_CLOSE_FEATURE,
+    HANDSHAKE_LIMITS, NODE_HEADER, RAW_UPGRADE_PROTOCOL, RENEW_FEATURE, TENANT_HEADER, has_feature,
 };
 use evenkeel_types::{Destination, DialAddr, NodeName, Reason, TargetAddr, is_unsafe_char};
 
@@ -166,7 +166,12 @@ impl Handshake<'_> {
         };
         let response = rt::timeout(
             RESPONSE_TIMEOUT,
-            send_request(&connection, &self.request(prefix, key), &mut received, check_response),
+            send_request(
+                &connection,
+                &self.request(&connection, prefix, key),
+                &mut received,
+                check_response,
+            ),
         )
         .await;
         let response = response.ok_or_else(|| {
@@ -194,7 +199,7 @@ impl Handshake<'_> {
         Some(format!(" ({name} is set, but only --proxy or agent.proxy selects a proxy)"))
     }
 
-    fn request(&self, prefix: &str, key: Option<&[u8]>) -> Vec<u8> {
+    fn request(&self, connection: &Stream, prefix: &str, key: Option<&[u8]>) -> Vec<u8> {
         let remote = self.remote;
         let mut out = Vec::new();
         write_request_line(&mut out, "GET", format!("{prefix}{}{}", self.path, remote.endpoint));
@@ -216,6 +221,9 @@ impl Handshake<'_> {
             .tenant
             .iter()
             .for_each(|tenant| write_field(&mut out, TENANT_HEADER, tenant.as_bytes()));
+        if congestion::uses_bbr(connection) {
+            write_field(&mut out, CONGESTION_HEADER, congestion::BBR.as_bytes());
+        }
         out.extend_from_slice(self.fields);
         end_head(&mut out);
         out

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use evenkeel_mux::{GoAwayCode, MuxLimits, Role};
+use evenkeel_net::Stream;
 use evenkeel_net::rt::{self, mpsc};
 use evenkeel_net::stream::preamble::{receive_line, send};
 use evenkeel_state::{
@@ -25,6 +26,7 @@ use crate::local_agents::{ConnectionGuard, CrossWorkerStreams, LocalAgents, Loca
 use crate::outage::resumable_id;
 use crate::registration::Registration;
 use crate::token_renewal::MAX_RENEWAL_STREAMS;
+use crate::worker_router::TunnelLoad;
 
 /// Workers and other nodes learn of a change within this time.
 const PROPAGATION_DELAY: Duration = Duration::from_millis(500);
@@ -55,6 +57,8 @@ pub(crate) struct AgentConnection {
     pub(crate) liveness: Liveness,
     pub(crate) cross_worker: CrossWorkerStreams,
     pub(crate) live: Arc<TunnelLive>,
+    /// Only for a tunnel without BBR.
+    pub(crate) load: Option<TunnelLoad>,
     resumes: bool,
 }
 
@@ -102,10 +106,18 @@ impl AgentConnection {
                 liveness: Liveness::default(),
                 cross_worker: CrossWorkerStreams::default(),
                 live,
+                load: (!handshake.has_bbr).then(TunnelLoad::default),
                 resumes: handshake.resumes,
             },
             received,
         )
+    }
+
+    /// Shows the tunnel's liveness and load to all workers, until it is given up. It must run in the
+    /// task of [`Tunnel::drive`], after that.
+    pub(crate) async fn observe(&self, connection: &Stream) {
+        let counting = TunnelLoad::follow(self.load.as_ref(), &self.tunnel);
+        rt::either(self.liveness.monitor(&self.tunnel, connection), counting).await;
     }
 
     /// Makes the tunnel available for requests; `None` if the control plane is too busy.
@@ -125,6 +137,7 @@ impl AgentConnection {
             tunnel: self.tunnel.clone(),
             liveness: self.liveness.clone(),
             cross_worker: self.cross_worker.clone(),
+            load: self.load.clone(),
             is_for_resumable,
         };
         self.local_agents.connect(agent, tunnel, self.live.client.ip())

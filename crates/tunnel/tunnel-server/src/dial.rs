@@ -20,7 +20,7 @@ use evenkeel_types::{AgentId, Destination, DialAddr, Reason};
 use self::early::{EarlyData, Outcome};
 use crate::local_agents::{LocalAgents, recently, relay_to_agent};
 use crate::outage::resumable_id;
-use crate::path_finder::{POOL_UPDATE_DELAY, PathFinder, PathSearch};
+use crate::path_finder::{POOL_UPDATE_DELAY, PathFinder, PathSearch, SLOW_PATH_TIMEOUT};
 
 /// How long a new stream waits for an agent that has lost its node to appear at another one, unless
 /// the connect timeout is shorter.
@@ -148,7 +148,17 @@ impl TunnelDialer {
 
     /// Opens a stream once the agent has shown that it can be reached, as the TCP handshake does
     /// for other targets. A busy tunnel shows that all the time.
-    async fn open(&self, agent: AgentId, timeout: Duration) -> Result<Stream, Reason> {
+    async fn open(&self, agent: AgentId, mut timeout: Duration) -> Result<Stream, Reason> {
+        // For a request, a tunnel that needs no ping is better than one with few streams.
+        if self.is_long_lived {
+            let begun = rt::Instant::now();
+            let wait = SLOW_PATH_TIMEOUT.min(timeout / 4);
+            if let Some(transport) = self.local_agents.open_spread_confirmed(agent, wait).await {
+                return Ok(self.make_resumable(agent, transport, None));
+            }
+            timeout -= begun.elapsed().min(wait);
+        }
+
         let since = recently();
         let is_ready = |liveness: &Liveness| {
             let is_heard = liveness.is_heard_since(since);

@@ -8,14 +8,15 @@ use evenkeel_http1::{
     HeaderScratch, Method, ParseProgress, ParseStatus, RequestHead, end_head, parse_request,
     write_field, write_status_line,
 };
+use evenkeel_net::socket::congestion;
 use evenkeel_net::{Buffer, Stream, WorkLimiter, rt};
 use evenkeel_state::{AdmittedConnection, Pool, Snapshot};
 use evenkeel_tls::sha256;
 use evenkeel_tunnel_io::Framing;
 use evenkeel_tunnel_transport::websocket;
 use evenkeel_tunnel_transport::{
-    AGENT_HEADER, AGENT_PATH, CLUSTER_FEATURE, EndpointUrl, FEATURES_HEADER, FORWARD_PATH,
-    HALF_CLOSE_FEATURE, HANDSHAKE_LIMITS, NAME_HEADER, NODE_HEADER, QUIET_FEATURE,
+    AGENT_HEADER, AGENT_PATH, CLUSTER_FEATURE, CONGESTION_HEADER, EndpointUrl, FEATURES_HEADER,
+    FORWARD_PATH, HALF_CLOSE_FEATURE, HANDSHAKE_LIMITS, NAME_HEADER, NODE_HEADER, QUIET_FEATURE,
     RAW_UPGRADE_PROTOCOL, RENEW_FEATURE, RESUME_FEATURE, WEIGHT_HEADER, has_feature,
 };
 use evenkeel_types::{AgentId, NodeName, PoolName, Reason, TargetName, Weight};
@@ -48,6 +49,8 @@ pub(crate) struct AcceptedHandshake {
     pub(crate) resumes: bool,
     /// The agent wants few pings while its tunnel is idle.
     pub(crate) is_quiet: bool,
+    /// Both ends send with BBR.
+    pub(crate) has_bbr: bool,
     /// The client half-closes with a message.
     half_closes: bool,
     /// Where clients reach the endpoint.
@@ -160,28 +163,7 @@ fn check_request(
     let bad = |message: &str| Rejection::new(Reason::BadInput, message);
     let service =
         open.view.config.tunnel().ok_or_else(|| no_route("this port has another protocol now"))?;
-    let path = request
-        .target
-        .split('?')
-        .next()
-        .filter(|_| request.method == Method::Get)
-        .unwrap_or_default();
-    let (endpoint, is_agent) =
-        match (path.strip_prefix(AGENT_PATH), path.strip_prefix(FORWARD_PATH)) {
-            (Some(endpoint), _) if service.accepts_agents => (endpoint, true),
-            (_, Some(endpoint)) if service.forwards => (endpoint, false),
-            (_, Some(_)) => return Err(no_route("this listener lacks tunnel.forward = true")),
-            _ if service.accepts_agents => {
-                return Err(no_route(&format!(
-                    "this port is for agents, which connect to {AGENT_PATH}ENDPOINT"
-                )));
-            }
-            _ => {
-                return Err(no_route(&format!(
-                    "this port accepts no agents; clients connect to {FORWARD_PATH}ENDPOINT"
-                )));
-            }
-        };
+    let (endpoint, is_agent) = parse_path(request, service)?;
     let node = local_agents.directory().map(|directory| directory.own.name.clone());
     if request
         .fields
@@ -231,6 +213,7 @@ fn check_request(
         node,
         renews,
         resumes,
+        has_bbr: agent_has_bbr(request) && congestion::uses_bbr(sender),
         is_quiet: has_feature(features, QUIET_FEATURE),
         half_closes: !is_agent && accept.is_some() && offers_half_close(request),
         credentials,
@@ -239,8 +222,40 @@ fn check_request(
     })
 }
 
+/// The endpoint that a request names, and whether its sender is an agent.
+fn parse_path<'r>(
+    request: &'r RequestHead<'_>,
+    service: &TunnelService,
+) -> Result<(&'r str, bool), Rejection> {
+    let path = request
+        .target
+        .split('?')
+        .next()
+        .filter(|_| request.method == Method::Get)
+        .unwrap_or_default();
+    Ok(match (path.strip_prefix(AGENT_PATH), path.strip_prefix(FORWARD_PATH)) {
+        (Some(endpoint), _) if service.accepts_agents => (endpoint, true),
+        (_, Some(endpoint)) if service.forwards => (endpoint, false),
+        (_, Some(_)) => return Err(no_route("this listener lacks tunnel.forward = true")),
+        _ if service.accepts_agents => {
+            return Err(no_route(&format!(
+                "this port is for agents, which connect to {AGENT_PATH}ENDPOINT"
+            )));
+        }
+        _ => {
+            return Err(no_route(&format!(
+                "this port accepts no agents; clients connect to {FORWARD_PATH}ENDPOINT"
+            )));
+        }
+    })
+}
+
 fn no_route(message: &str) -> Rejection {
     Rejection::new(Reason::NoRoute, message)
+}
+
+fn agent_has_bbr(request: &RequestHead<'_>) -> bool {
+    request.fields.find(CONGESTION_HEADER) == Some(congestion::BBR.as_bytes())
 }
 
 fn offers_half_close(request: &RequestHead<'_>) -> bool {

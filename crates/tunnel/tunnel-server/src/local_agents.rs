@@ -1,5 +1,7 @@
 //! The agents that are connected to this worker, and streams to them.
 
+mod spread;
+
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -21,7 +23,7 @@ use crate::admission::TunnelAdmission;
 use crate::outage::Outages;
 use crate::registration::AgentRegistry;
 use crate::rejection_log::RejectionLimiter;
-use crate::worker_router::{RouteGuard, TunnelRoute, WorkerRouter};
+use crate::worker_router::{RouteGuard, TunnelLoad, TunnelRoute, WorkerRouter};
 
 /// How often a stopping worker checks whether its streams have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -44,6 +46,8 @@ pub(crate) struct LocalTunnel {
     pub(crate) tunnel: Tunnel,
     pub(crate) liveness: Liveness,
     pub(crate) cross_worker: CrossWorkerStreams,
+    /// Only for a tunnel without BBR.
+    pub(crate) load: Option<TunnelLoad>,
     /// This is the tunnel's second entry, for the [resumable streams](crate::outage) of a single
     /// balancer.
     pub(crate) is_for_resumable: bool,
@@ -222,6 +226,10 @@ impl LocalAgents {
 
     /// A stream in a tunnel that is not late with a pong, and the liveness of that tunnel.
     pub(crate) fn open_unconfirmed(&self, agent: AgentId) -> Option<(Stream, Liveness)> {
+        if let Some(opened) = self.open_spread(agent) {
+            return Some(opened);
+        }
+
         let mut last = None;
         let stream = self.open_if(agent, |liveness| {
             last = Some(liveness.clone());
@@ -348,7 +356,8 @@ impl LocalAgents {
         }
         let number = tunnel.id;
         let liveness = tunnel.liveness.clone();
-        let route = TunnelRoute { worker: self.0.worker, id: number, client, liveness };
+        let load = tunnel.load.clone();
+        let route = TunnelRoute { worker: self.0.worker, id: number, client, liveness, load };
         self.0.agents.borrow_mut().entry(agent).or_default().push(tunnel);
         ConnectionGuard {
             _entry: self.0.router.register(agent, route),

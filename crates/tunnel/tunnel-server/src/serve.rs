@@ -237,8 +237,7 @@ impl AgentSession {
             self.monitor(local_agents, &connection, handshake, &reauthorizer, &drain, revoke),
             renewals.serve(local_agents, renew, refresh_keys),
         );
-        let driving =
-            rt::either(driving, connection.liveness.monitor(&connection.tunnel, &self.agent));
+        let driving = rt::either(driving, connection.observe(&self.agent));
         let ended = match rt::either(driving, rt::either(serving, watching)).await {
             rt::Either::Left(rt::Either::Left(reason)) => reason,
             rt::Either::Left(rt::Either::Right(())) => Reason::TunnelLost,

@@ -1,5 +1,7 @@
 //! Routes streams to the workers that each agent is connected to.
 
+mod load;
+
 use std::collections::HashMap;
 use std::net::{IpAddr, TcpStream};
 use std::sync::Arc;
@@ -11,6 +13,7 @@ use evenkeel_tunnel_io::Liveness;
 use evenkeel_types::{AgentId, Reason, WorkerId};
 use parking_lot::Mutex;
 
+pub(crate) use self::load::{Reservation, TunnelLoad};
 use crate::admission::TunnelAdmission;
 use crate::outage::Outages;
 
@@ -37,6 +40,8 @@ pub(crate) struct TunnelRoute {
     /// Where it comes from.
     pub(crate) client: Option<IpAddr>,
     pub(crate) liveness: Liveness,
+    /// Only for a tunnel without BBR.
+    pub(crate) load: Option<TunnelLoad>,
 }
 
 /// What a worker receives from the others.
@@ -182,7 +187,13 @@ mod tests {
         };
         assert_eq!(open().err(), Some(Reason::AgentGone));
         let entries = [0, 1].map(WorkerId).map(|worker| {
-            let route = TunnelRoute { worker, id: 0, client: None, liveness: Liveness::default() };
+            let route = TunnelRoute {
+                worker,
+                id: 0,
+                client: None,
+                liveness: Liveness::default(),
+                load: None,
+            };
             router.register(agent, route)
         });
         let conduits: Vec<_> = (0..4).map(|_| open().unwrap()).collect();

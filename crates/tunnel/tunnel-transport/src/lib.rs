@@ -30,6 +30,8 @@ pub const AGENT_HEADER: &str = "evenkeel-agent";
 pub const NAME_HEADER: &str = "evenkeel-name";
 /// The header with the agent's weight as a target.
 pub const WEIGHT_HEADER: &str = "evenkeel-weight";
+/// The header with which an agent says that it sends with BBR.
+pub const CONGESTION_HEADER: &str = "evenkeel-congestion";
 /// The header with the tenant whose keys signed the token.
 pub const TENANT_HEADER: &str = "x-piko-tenant-id";
 /// The header in which an agent lists its features, and in which the response confirms

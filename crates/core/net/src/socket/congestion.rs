@@ -48,3 +48,10 @@ pub fn apply_to_tunnel(connection: &Stream, configured: Option<&CongestionContro
         let _ = sys::socket::set_congestion_control(socket.descriptor(), BBR);
     }
 }
+
+/// Whether this end of a connection is known to send with a version of BBR.
+pub fn uses_bbr(connection: &Stream) -> bool {
+    let Some(socket) = connection.transport_socket() else { return false };
+    sys::socket::congestion_control(socket.descriptor())
+        .is_ok_and(|name| name.starts_with(BBR.as_bytes()))
+}

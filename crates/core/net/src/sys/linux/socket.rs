@@ -38,6 +38,11 @@ pub(crate) fn limit_unsent(socket: BorrowedFd<'_>, bytes: u32) -> bool {
     SockRef::from(&socket).set_tcp_notsent_lowat(bytes).is_ok()
 }
 
+/// The name of a TCP socket's congestion control, padded with zeros.
+pub(crate) fn congestion_control(socket: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
+    SockRef::from(&socket).tcp_congestion()
+}
+
 /// Chooses the congestion control of a TCP socket.
 pub(crate) fn set_congestion_control(socket: BorrowedFd<'_>, name: &str) -> io::Result<()> {
     SockRef::from(&socket).set_tcp_congestion(name.as_bytes())

@@ -49,6 +49,11 @@ pub(crate) fn set_congestion_control(_: BorrowedFd<'_>, _name: &str) -> io::Resu
     Err(Unsupported.into())
 }
 
+/// POSIX has no way to read it either.
+pub(crate) fn congestion_control(_: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 pub(crate) fn quick_ack(_: BorrowedFd<'_>) {}
 
 pub(crate) const BEFORE_END: rustix::net::SendFlags = rustix::net::SendFlags::empty();
