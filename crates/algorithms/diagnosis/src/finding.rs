@@ -47,6 +47,8 @@ pub struct Finding {
     pub scopes: Vec<Scope>,
     /// The target that nearly all of these requests went to.
     pub target: Option<TargetId>,
+    /// The pool, if its targets are unhealthy only for errors that a request can provoke.
+    pub ejecting_pool: Option<PoolName>,
     /// How many recent requests have suffered.
     pub affected: u64,
     /// How many other findings have been folded into this one.
@@ -75,6 +77,7 @@ impl Finding {
             cause: None,
             scopes: Vec::new(),
             target: None,
+            ejecting_pool: None,
             affected: 0,
             consequences: 0,
             seconds: None,

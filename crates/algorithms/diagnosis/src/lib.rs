@@ -15,6 +15,7 @@
 
 mod causes;
 mod changes;
+mod ejections;
 mod finding;
 mod ledger;
 mod rules;
@@ -31,6 +32,7 @@ use evenkeel_site_state::Sites;
 
 pub use self::causes::Causes;
 pub use self::changes::ChangeWatch;
+use self::ejections::Ejections;
 pub use self::finding::{Cause, Finding, FindingKey};
 pub use self::ledger::{Ledger, Moment};
 pub use self::rules::application_fix;
@@ -48,6 +50,7 @@ pub struct Diagnosis {
     pub samples: Samples,
     /// The recent reloads and deployments.
     pub changes: ChangeWatch,
+    ejections: Ejections,
     explanations: Explanations,
     /// For how many seconds in a row each finding has been found.
     streaks: HashMap<FindingKey, u32>,
@@ -78,5 +81,17 @@ impl Diagnosis {
     /// Lets the state of each site decide how severe the `findings` of [`Self::run`] are.
     pub fn rate(&mut self, findings: &mut Vec<Finding>, sites: &mut Sites, now: u64) {
         self.explanations.apply(findings, sites, &self.samples, now);
+    }
+
+    /// Lowers the `findings` about targets that one client has got ejected. `symptoms` are the
+    /// findings of [`Self::rate`].
+    pub fn rate_ejections(
+        &mut self,
+        findings: &mut [Finding],
+        symptoms: &[Finding],
+        sites: &mut Sites,
+        now: u64,
+    ) {
+        self.ejections.apply(findings, symptoms, sites, &self.samples, now);
     }
 }

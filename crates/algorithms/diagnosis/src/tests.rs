@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::{Duration, UNIX_EPOCH};
 
-use evenkeel_admin_api::{Problem, Severity};
+use evenkeel_admin_api::{Problem, ProblemKind, Severity};
 use evenkeel_outcomes::{
     ChangedParts, History, LatencyBucket, Observations, Outcome, Phase, Progress, Redirect, Reload,
     RequestFacts, RequestLine, RequestSample, Scope, SiteKey, WorkerLoad,
@@ -11,8 +11,8 @@ use evenkeel_outcomes::{
 use evenkeel_site_state::{Requests, SLOW_US, Sites};
 use evenkeel_types::{Reason, SplitMix64, TargetId};
 
-use crate::Diagnosis;
 use crate::ledger::{Ledger, Moment};
+use crate::{Causes, Diagnosis, Finding, FindingKey};
 
 #[derive(Default)]
 struct World {
@@ -20,6 +20,9 @@ struct World {
     sites: Sites,
     seen: Observations,
     diagnosis: Diagnosis,
+    /// The findings about targets.
+    components: Vec<Finding>,
+    causes: Causes,
     ledger: Ledger,
     logged: Vec<Problem>,
     now: u64,
@@ -93,9 +96,17 @@ impl World {
     fn tick(&mut self) {
         self.now += 1;
         self.history.expire(self.now);
-        let mut findings =
+        let mut symptoms =
             self.diagnosis.run(&self.history, std::mem::take(&mut self.seen), self.now);
-        self.diagnosis.rate(&mut findings, &mut self.sites, self.now);
+        self.diagnosis.rate(&mut symptoms, &mut self.sites, self.now);
+
+        let mut findings = self.components.clone();
+        self.diagnosis.rate_ejections(&mut findings, &symptoms, &mut self.sites, self.now);
+        if findings.is_empty() {
+            findings = symptoms;
+        } else {
+            self.causes.fold(&mut findings, &symptoms, &|one| Vec::from_iter(one.pool()), self.now);
+        }
 
         let now = Moment { second: self.now, time: UNIX_EPOCH + Duration::from_secs(self.now) };
         self.logged.extend(self.ledger.update(findings, now));
@@ -468,4 +479,30 @@ fn servers_that_stop_after_a_deployment_are_no_reason_to_roll_back() {
 
     let text = world.only_problem();
     assert!(text.contains("after a deployment") && !text.contains("roll back"), "{text}");
+}
+
+#[test]
+fn an_ejection_is_a_notice_while_it_concerns_only_one_of_the_clients() {
+    // Client 1 is the only one that the site has served. Without failures, retries have hidden them.
+    for (failing, expected) in
+        [(66..67, "notice"), (66..69, "critical"), (1..2, "critical"), (0..0, "critical")]
+    {
+        let mut world = World::healthy();
+        for number in failing {
+            let mut failed = RequestSample { weight: 3, ..request("/crash", 502, 1) };
+            failed.facts.client = client(number);
+            world.add(failed);
+        }
+
+        let key = FindingKey::new(ProblemKind::PoolUnavailable, Some("app"));
+        let finding = Finding::new(key, Severity::Critical, "Pool app has no available target");
+        world.components.push(Finding { ejecting_pool: "app".parse().ok(), ..finding });
+        for _ in 0..300 {
+            world.tick();
+            assert!(world.only_problem().starts_with(expected), "{}", world.only_problem());
+        }
+
+        world.run(14, |it| it.progress = ended(500, Reason::Finished));
+        assert!(world.only_problem().starts_with("critical"));
+    }
 }

@@ -53,6 +53,12 @@ impl Impact {
         *self.0.entry(identity(client)).or_default() += affected;
     }
 
+    /// Returns true if one client has sent nine in ten of the requests with the symptom.
+    pub fn is_of_one_client(&self) -> bool {
+        let total: u64 = self.0.values().sum();
+        total > 0 && self.0.values().any(|count| count * 10 >= total * 9)
+    }
+
     /// Returns true unless the symptom is that of a stranger, or a rule's intent.
     pub(crate) fn is_harm(&self, symptom: Symptom, usual: &Baseline) -> bool {
         let is_affected = |address| self.0.get(&address).is_some_and(|count| *count > 0);

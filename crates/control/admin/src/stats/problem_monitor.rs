@@ -78,10 +78,14 @@ impl ProblemMonitor {
         snapshot: &Snapshot,
     ) {
         let now = Moment { second: uptime().as_secs(), time: SystemTime::now() };
+        let mut sites = registry.outcomes().sites();
+        self.diagnosis.rate_ejections(&mut findings, &self.symptoms, &mut sites, now.second);
+
         let needed_pools = |symptom| settings::needed_pools(symptom, snapshot);
         for site in self.causes.fold(&mut findings, &self.symptoms, &needed_pools, now.second) {
-            registry.outcomes().sites().owner(&site).clear();
+            sites.owner(&site).clear();
         }
+        drop(sites);
 
         let reports = self.ledger.update(findings, now);
         reports.iter().take(MAX_LOGGED).for_each(log);

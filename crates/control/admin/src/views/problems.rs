@@ -193,6 +193,9 @@ impl Problems {
             {
                 self.explain(target);
             }
+            if unhealthy.iter().any(is_erratic) {
+                self.mark_ejection(pool, &unhealthy);
+            }
             return;
         }
         let message = match unhealthy[..] {
@@ -209,6 +212,19 @@ impl Problems {
         };
         self.add(Warning, ProblemKind::TargetsDown, Some(name), &message);
         self.explain(unhealthy[0]);
+        self.mark_ejection(pool, &unhealthy);
+    }
+
+    /// Marks the last finding if a client's requests can have made all these targets unhealthy.
+    fn mark_ejection(&mut self, pool: &Pool, unhealthy: &[&Target]) {
+        use Reason::{BrokenAnswers, ErrorShare, RequestTimeout};
+
+        let mut reasons = unhealthy.iter().map(|target| target.status().reason());
+        if reasons.all(|reason| matches!(reason, Some(BrokenAnswers | ErrorShare | RequestTimeout)))
+            && let Some(finding) = self.0.last_mut()
+        {
+            finding.ejecting_pool = Some(pool.name().clone());
+        }
     }
 
     fn notifications(&mut self, state: &Notifications) {
