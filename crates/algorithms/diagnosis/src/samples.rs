@@ -8,6 +8,8 @@ use evenkeel_outcomes::{HISTORY_SECONDS, Outcome, OutcomeClass, Progress, Reques
 
 /// How long a sample is kept.
 pub(crate) const SAMPLE_SECONDS: u64 = 60;
+/// Fewer samples support no statement.
+pub(crate) const MIN_SAMPLES: usize = 5;
 /// The most samples that are kept, at about 300 bytes each.
 const MAX_SAMPLES: usize = 2048;
 /// More samples of one second are thinned out.

@@ -11,7 +11,7 @@ use evenkeel_types::Reason;
 
 use crate::finding::{Cause, Finding, FindingKey, describe_outcome};
 use crate::rules::application_fix;
-use crate::samples::{Sample, Samples, by_path, matching};
+use crate::samples::{MIN_SAMPLES, Sample, Samples, by_path, matching};
 use crate::traffic::{site_name, subject_of};
 
 /// The last explanation of each site in trouble. The rules forget it when clients stay away.
@@ -125,8 +125,6 @@ fn impact_of(finding: &Finding, samples: &Samples) -> Impact {
 }
 
 fn affected<'s>(finding: &Finding, all: &[&'s Sample]) -> Vec<&'s Sample> {
-    const MIN_OF_PATH: usize = 5;
-
     let found = matching(all, |sample| match (finding.key.kind, finding.cause) {
         (Kind::RequestsFailing, _) => {
             !sample.is(OutcomeClass::Succeeded)
@@ -143,7 +141,7 @@ fn affected<'s>(finding: &Finding, all: &[&'s Sample]) -> Vec<&'s Sample> {
     // Every site has some redirects and missing files, whose clients the finding is not about.
     let has_noise = matches!(finding.key.kind, Kind::RequestsRejected | Kind::RedirectLoop);
     match by_path(&found).into_iter().next() {
-        Some((_, of_path)) if has_noise && of_path.len() >= MIN_OF_PATH => of_path,
+        Some((_, of_path)) if has_noise && of_path.len() >= MIN_SAMPLES => of_path,
         _ => found,
     }
 }

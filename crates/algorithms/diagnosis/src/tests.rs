@@ -102,11 +102,7 @@ impl World {
 
         let mut findings = self.components.clone();
         self.diagnosis.rate_ejections(&mut findings, &symptoms, &mut self.sites, self.now);
-        if findings.is_empty() {
-            findings = symptoms;
-        } else {
-            self.causes.fold(&mut findings, &symptoms, &|one| Vec::from_iter(one.pool()), self.now);
-        }
+        self.causes.fold(&mut findings, &symptoms, &|one| Vec::from_iter(one.pool()), self.now);
 
         let now = Moment { second: self.now, time: UNIX_EPOCH + Duration::from_secs(self.now) };
         self.logged.extend(self.ledger.update(findings, now));
@@ -252,11 +248,13 @@ fn only_a_change_that_precedes_a_problem_and_touches_its_site_is_blamed() {
 }
 
 #[test]
-fn a_saturated_worker_is_a_warning_once_it_delays_requests() {
-    for (delay_ms, severity) in [(1, "notice"), (80, "warning")] {
+fn a_saturated_worker_is_a_warning_once_a_site_is_slow() {
+    for (delay_ms, severity) in [(1, "notice"), (200, "warning")] {
         let mut world = World::default();
         let [elapsed, busy, delay] = [5_000, 4_900, delay_ms].map(Duration::from_millis);
-        for _ in 0..5 {
+        for _ in 0..10 {
+            world
+                .add(RequestSample { longest_phase: Phase::Worker, ..request("/", 200, delay_ms) });
             world.seen.loads = vec![WorkerLoad::default(), WorkerLoad { elapsed, busy, delay }];
             world.tick();
         }

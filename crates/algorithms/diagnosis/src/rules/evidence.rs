@@ -6,13 +6,11 @@ use evenkeel_outcomes::{Outcome, Outcomes, Phase};
 use evenkeel_types::{Reason, TargetId};
 
 use crate::finding::{Finding, percent};
-use crate::samples::{Sample, by_client, by_path, grouped, matching, weight};
+use crate::samples::{MIN_SAMPLES, Sample, by_client, by_path, grouped, matching, weight};
 use crate::traffic::{Episode, RouteTraffic};
 
 /// A healthy system may have this share of errors.
 pub(super) const TOLERATED_SHARE: f64 = 0.02;
-/// Fewer samples support no statement.
-pub(super) const MIN_SAMPLES: usize = 5;
 
 /// Returns true if `bad` of `total` requests are clearly more than the tolerated share. That takes 5
 /// of 5, 11 of 100, or 41 of 1,000.

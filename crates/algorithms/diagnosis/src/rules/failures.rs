@@ -4,9 +4,9 @@ use evenkeel_admin_api::{ProblemKind, Severity};
 use evenkeel_outcomes::{Outcome, OutcomeClass, Outcomes};
 use evenkeel_types::Reason;
 
-use super::evidence::{self, MIN_SAMPLES, TOLERATED_SHARE, is_significant};
+use super::evidence::{self, TOLERATED_SHARE, is_significant};
 use crate::finding::{Finding, describe_outcome, percent};
-use crate::samples::{SAMPLE_SECONDS, Sample, by_path, matching, weight};
+use crate::samples::{MIN_SAMPLES, SAMPLE_SECONDS, Sample, by_path, matching, weight};
 use crate::traffic::{RouteTraffic, Traffic};
 
 const KIND: ProblemKind = ProblemKind::RequestsFailing;

@@ -1,7 +1,5 @@
 //! Finds workers without time to spare, and a client that sends most requests.
 
-use std::time::Duration;
-
 use evenkeel_admin_api::{ProblemKind, Severity};
 use evenkeel_humanize::latency;
 use evenkeel_outcomes::{OutcomeClass, WorkerLoad};
@@ -11,13 +9,12 @@ use crate::finding::{Finding, FindingKey, percent};
 use crate::samples::{Sample, by_client, by_path, matching, weight};
 use crate::traffic::{Traffic, WINDOW_SECONDS};
 
-/// A saturated worker that delays requests less than this is only a notice.
-const NOTICEABLE_DELAY: Duration = Duration::from_millis(10);
 /// A client with fewer requests per second is not busy.
 const MIN_CLIENT_RATE: u64 = 15;
 /// A busy client sends this many times as many requests as the next one.
 const MIN_CLIENT_FACTOR: u64 = 5;
 
+/// The finding gets its severity from the slow requests that it explains.
 pub(super) fn saturated_workers(loads: &[WorkerLoad]) -> Option<Finding> {
     let saturated = || loads.iter().filter(|load| load.is_saturated());
     let worst = saturated().max_by_key(|load| load.delay)?;
@@ -27,10 +24,8 @@ pub(super) fn saturated_workers(loads: &[WorkerLoad]) -> Option<Finding> {
         (1, all) => format!("One of {all} workers is saturated"),
         (count, all) => format!("{count} of {all} workers are saturated"),
     };
-    let severity =
-        if worst.delay < NOTICEABLE_DELAY { Severity::Notice } else { Severity::Warning };
     let key = FindingKey::new(ProblemKind::WorkerSaturated, None);
-    let mut finding = Finding::new(key, severity, &message);
+    let mut finding = Finding::new(key, Severity::Notice, &message);
 
     let share = percent(worst.busy.as_millis() as u64, worst.elapsed.as_millis() as u64);
     let delay = latency(worst.delay.as_micros() as u64, 1);

@@ -6,9 +6,9 @@ use evenkeel_admin_api::{ProblemKind, Severity};
 use evenkeel_outcomes::{Redirect, RedirectChain};
 use evenkeel_types::Reason;
 
-use super::evidence::{self, MIN_SAMPLES};
+use super::evidence;
 use crate::finding::Finding;
-use crate::samples::{Sample, by_path, matching, weight};
+use crate::samples::{MIN_SAMPLES, Sample, by_path, matching, weight};
 use crate::traffic::{RouteTraffic, Traffic};
 
 /// For how long the paths of a loop have not been served.

@@ -12,9 +12,9 @@ use evenkeel_outcomes::{Outcome, OutcomeClass, Outcomes};
 use evenkeel_site_state::is_intended_rejection;
 use evenkeel_types::Reason;
 
-use super::evidence::{self, MIN_SAMPLES, is_significant};
+use super::evidence::{self, is_significant};
 use crate::finding::{Cause, Finding, describe_outcome, percent};
-use crate::samples::{Sample, by_client, by_path, is_scan, matching};
+use crate::samples::{MIN_SAMPLES, Sample, by_client, by_path, is_scan, matching};
 use crate::traffic::{RouteTraffic, Traffic};
 
 /// Fewer rejections do not show that a route serves nobody.
