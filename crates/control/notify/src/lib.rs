@@ -11,6 +11,8 @@ mod message;
 mod peers;
 mod sender;
 #[cfg(test)]
+mod simulation;
+#[cfg(test)]
 mod tests;
 mod tracker;
 

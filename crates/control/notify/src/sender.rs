@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_admin_api::{Problem, ProblemKind, Severity};
+use evenkeel_admin_api::{Problem, Severity};
 use evenkeel_config::Notify;
 use evenkeel_peer_channel::{Peer as Node, PeerStream};
 use evenkeel_state::{Registry, uptime};
@@ -95,12 +95,7 @@ impl Sender {
         }
 
         let least = if config.warnings { Severity::Warning } else { Severity::Critical };
-        problems.retain(|problem| {
-            // A critical problem that falls to a warning has not ended.
-            let goes_on = problem.severity == Severity::Warning && self.tracker.has_sent(problem);
-            (problem.severity <= least || goes_on)
-                && problem.kind != ProblemKind::NotificationsFailing.as_str()
-        });
+        problems.retain(|problem| self.tracker.is_relevant(problem, least));
         self.tracker.observe(problems, now);
 
         if self.delivery.is_empty() {

@@ -92,8 +92,14 @@ impl Tracker {
         });
     }
 
-    pub(crate) fn has_sent(&self, problem: &Problem) -> bool {
-        self.entries.get(&key_of(problem)).is_some_and(|entry| entry.sent.is_some())
+    /// Returns true if a receiver that wants the severity `least` or worse is told of this problem.
+    pub(crate) fn is_relevant(&self, problem: &Problem, least: Severity) -> bool {
+        let is_sent = self.entries.get(&key_of(problem)).is_some_and(|entry| entry.sent.is_some());
+
+        // A critical problem that falls to a warning has not ended.
+        let goes_on = problem.severity == Severity::Warning && is_sent;
+        (problem.severity <= least || goes_on)
+            && problem.kind != ProblemKind::NotificationsFailing.as_str()
     }
 
     /// The content of the message that is due, if any. Report its result before the next call.
