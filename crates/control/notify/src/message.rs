@@ -80,6 +80,7 @@ fn text_of(changes: &[Change]) -> String {
     }
 
     let mut text = String::new();
+    let mut length = 0;
     for (index, Change { event, problem }) in changes.iter().enumerate() {
         let label = match event {
             Event::Begun => problem.severity.to_string(),
@@ -95,7 +96,9 @@ fn text_of(changes: &[Change]) -> String {
             let _ = writeln!(entry, "Fix: {fix}");
         }
 
-        if text.len() + entry.len() > MAX_TEXT_BYTES {
+        // A chat gets the text with escapes, which make it longer.
+        length += escape_for_chat(&entry).len();
+        if index > 0 && length > MAX_TEXT_BYTES {
             let _ = writeln!(text, "Run `evenkeel status` for {} more.", changes.len() - index);
             break;
         }

@@ -123,3 +123,40 @@ fn a_text_can_mention_nobody_and_begin_no_line() {
     let mail = Message::new(NotifyFormat::Mail, "a\nBcc: b", &changes).body;
     assert!(["\n.", "\n~", "\nBcc"].iter().all(|part| !mail.contains(part)), "{mail}");
 }
+
+/// <https://github.com/prometheus/alertmanager/issues/3310>
+#[test]
+fn escapes_do_not_make_a_message_too_long_for_discord() {
+    let change = Change { event: Begun, problem: problem(Critical, "<html><body><h1>502</h1>") };
+    let body = Message::new(NotifyFormat::Slack, "a", &vec![change; 100]).body;
+    assert!(body.len() < 2_000, "{body}");
+}
+
+/// <https://github.com/prometheus/alertmanager/issues/2111>
+#[test]
+fn a_message_is_repeated_after_the_pause_that_the_receiver_asks_for() {
+    let mut tracker = Tracker::default();
+    tracker.handle_failure(90, 0);
+    for now in 0..=90 {
+        tracker.observe(vec![problem(Critical, "app")], now);
+        assert_eq!(tracker.poll(&[], now).len(), usize::from(now == 90));
+    }
+}
+
+/// <https://github.com/louislam/uptime-kuma/issues/5742>
+#[test]
+fn a_recovery_in_two_steps_is_sent_to_a_receiver_without_warnings() {
+    let mut tracker = Tracker::default();
+    let mut sent = Vec::new();
+    for now in 0..400 {
+        let mut problems = vec![problem(if now < 100 { Critical } else { Warning }, "app")];
+        problems.retain(|problem| now < 200 && tracker.is_relevant(problem, Critical));
+        tracker.observe(problems, now);
+
+        for change in tracker.poll(&[], now) {
+            sent.push(change.event);
+            tracker.handle_delivery(&[change], now);
+        }
+    }
+    assert_eq!(sent, [Begun, Better, Ended]);
+}
