@@ -82,8 +82,21 @@ fn a_wrong_protocol_or_root_gets_advice() {
     assert_logged(&proxy, "`protocol = \"fastcgi\"`");
 
     let proxy = php.serve("fastcgi.root = '{dir}/none'");
-    assert_eq!(get(&proxy, "/").status, 404);
+    wait_until("the advice of `status`", 4 * WAIT_TIMEOUT, || {
+        assert_eq!(get(&proxy, "/").status, 404);
+        std::thread::sleep(std::time::Duration::from_millis(150));
+
+        let mut fixes = proxy.admin.status().problems.into_iter().filter_map(|problem| problem.fix);
+        fixes.any(|fix| fix.contains("set `fastcgi.root`") && !fix.contains("rewrite"))
+    });
     assert_logged(&proxy, "set `fastcgi.root`");
+    assert_logged(&proxy, "Primary script unknown");
+
+    proxy.reload(php.config("fastcgi.root = '{dir}/www'"));
+    wait_until("the end of the problem", 4 * WAIT_TIMEOUT, || {
+        assert_eq!(get(&proxy, "/").status, 200);
+        proxy.admin.status().problems.is_empty()
+    });
 }
 
 #[test]

@@ -122,6 +122,7 @@ impl Problems {
     fn advise(&mut self, reason: Reason) {
         if let Some(finding) = self.0.last_mut() {
             finding.set_reason(reason);
+            complete_commands(finding, None);
         }
     }
 
@@ -139,6 +140,7 @@ impl Problems {
             }
             None => finding.add_evidence(&format!("{state}. {}", reason.meaning())),
         }
+        complete_commands(finding, Some(target));
     }
 
     /// Standbys and targets that an operator took out are no problem, unless clients need the pool
@@ -491,6 +493,18 @@ impl Problems {
             self.add(severity, kind, Some(name), &message);
         }
     }
+}
+
+/// Gives the commands in the fix of a pool's finding their arguments, so that they can be pasted.
+fn complete_commands(finding: &mut Finding, target: Option<&Target>) {
+    let (Some(fix), Some(pool)) = (&mut finding.fix, &finding.key.subject) else { return };
+
+    let enable = match target {
+        Some(target) => format!("`evenkeel target enable {pool} {}`", target.address),
+        None => format!("`evenkeel pool enable {pool}`"),
+    };
+    *fix = fix.replace("`evenkeel target enable` or `evenkeel pool enable`", &enable);
+    *fix = fix.replace(" POOL`", &format!(" {pool}`"));
 }
 
 /// A target's name with its address, or only the address if it has no name.

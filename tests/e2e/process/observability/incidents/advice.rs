@@ -8,13 +8,11 @@ use std::time::{Duration, Instant};
 use evenkeel_admin_api::Problem;
 use evenkeel_testkit::{Client, Config, WAIT_TIMEOUT, reserve_port, wait_until};
 
-use super::harness::{Incident, Server, ok, request, response};
+use super::harness::{Incident, Server, ok, quoted, request, response};
 
 /// The table headers and assignments that a fix quotes.
-fn lines_of(problem: Problem) -> String {
-    let fix = problem.fix.unwrap();
-    let quoted = fix.split('`').skip(1).step_by(2);
-    quoted
+fn lines_of(problem: &Problem) -> String {
+    quoted(problem)
         .filter(|text| text.starts_with('[') || text.contains(" = "))
         .collect::<Vec<_>>()
         .join("\n")
@@ -34,7 +32,7 @@ fn a_key_of_a_listener_comes_with_the_lines_that_a_site_lacks() {
 
     let incident = Incident::start(server.config().append(&site), &[]);
     assert_eq!([(); 12].map(|()| get()), [431; 12]);
-    let lines = lines_of(incident.expect(&["`http.max_head_bytes`"]));
+    let lines = lines_of(&incident.expect(&["`http.max_head_bytes`"]));
 
     incident
         .proxy
@@ -72,7 +70,7 @@ fn a_target_with_a_short_keep_alive_gets_a_shorter_one() {
     };
     assert_eq!([(); 7].map(|()| post_twice()), [[204, 502]; 7]);
 
-    let lines = lines_of(incident.expect(&["keep_alive_timeout"]));
+    let lines = lines_of(&incident.expect(&["keep_alive_timeout"]));
     incident.proxy.reload(config().pool(lines));
     assert_eq!(post_twice(), [204, 204]);
 }
@@ -105,7 +103,7 @@ fn the_short_form_of_health_comes_with_its_long_form() {
         Server::broken(|head| response(if head.contains("shop.test") { 200 } else { 400 }, ""));
     let incident = Incident::start(server.config().pool("health = '/path'"), &[]);
 
-    let lines = lines_of(incident.expect(&["`health.host`"]));
+    let lines = lines_of(&incident.expect(&["`health.host`"]));
     let (_short, long) = lines.split_once('\n').unwrap();
     incident.proxy.reload(server.config().pool(long).pool("health.host = 'shop.test'"));
     wait_until("the probes", WAIT_TIMEOUT, || incident.proxy.admin.pool("app").available == 1);

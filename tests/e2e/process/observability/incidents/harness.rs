@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 
-use evenkeel_admin_api::{Problem, Slow, slow_path};
+use evenkeel_admin_api::{Problem, Severity, Slow, slow_path};
 use evenkeel_testkit::{Config, Evenkeel, WAIT_TIMEOUT, wait_until};
 
+use crate::process::helpers::run_cli_on;
 use crate::support::start;
 
 /// The headers that a CDN adds.
@@ -34,6 +35,31 @@ pub(super) fn ok_after(ms: u64) -> String {
 
 pub(super) fn request(path: &str, headers: &str) -> String {
     format!("GET {path} HTTP/1.1\r\nhost: shop.test\r\nconnection: close\r\n{headers}\r\n")
+}
+
+/// The texts that the fix of a problem has in backticks.
+pub(super) fn quoted(problem: &Problem) -> impl Iterator<Item = &str> {
+    problem.fix.as_ref().unwrap().split('`').skip(1).step_by(2)
+}
+
+/// Returns a `line` of the configuration, provided that the fix names exactly its key.
+#[track_caller]
+pub(super) fn advised<'l>(problem: &Problem, line: &'l str) -> &'l str {
+    let (key, _) = line.split_once(" = ").unwrap();
+    assert!(quoted(problem).any(|text| text == key), "{key}: {problem:?}");
+    line
+}
+
+/// Runs the fix's command with this `name` as it is printed, followed by `more` arguments.
+#[track_caller]
+pub(super) fn run_advised(proxy: &Evenkeel, problem: &Problem, name: &str, more: &[&str]) {
+    let mut commands = quoted(problem).filter_map(|text| text.strip_prefix("evenkeel "));
+    let command = commands.find(|command| command.starts_with(name));
+    let words: Vec<_> =
+        command.unwrap_or_else(|| panic!("{name}: {problem:?}")).split(' ').collect();
+
+    let output = run_cli_on(proxy, &[&words, more].concat());
+    assert_eq!(output.code, Some(0), "{words:?}: {}", output.stderr);
 }
 
 /// An HTTP server that works until it is broken.
@@ -94,13 +120,15 @@ fn serve(mut client: &TcpStream, respond: Responder) -> std::io::Result<()> {
 /// A proxy with clients, which stop when this is dropped.
 pub(super) struct Incident {
     pub(super) proxy: Evenkeel,
+    requests: Vec<String>,
     running: Arc<()>,
 }
 
 impl Incident {
     /// Each of the `requests` is sent about seven times per second, on a new connection.
     pub(super) fn start(config: Config, requests: &[String]) -> Self {
-        let incident = Self { proxy: start(config), running: Arc::default() };
+        let incident =
+            Self { proxy: start(config), requests: requests.to_vec(), running: Arc::default() };
 
         for request in requests {
             let request = request.clone();
@@ -146,6 +174,46 @@ impl Incident {
 
     pub(super) fn slow(&self) -> Slow {
         self.proxy.admin.read(&slow_path(None))
+    }
+
+    /// Runs a command of the fix, and waits for the cure.
+    #[track_caller]
+    pub(super) fn cure_by_command(&self, problem: &Problem, name: &str, more: &[&str]) {
+        run_advised(&self.proxy, problem, name, more);
+        self.expect_cure(problem);
+    }
+
+    /// Reloads, and waits for the cure.
+    #[track_caller]
+    pub(super) fn cure_by_reload(&self, problem: &Problem, config: Config) {
+        self.proxy.reload(config);
+        self.expect_cure(problem);
+    }
+
+    /// Waits until the problem has ended, only other notices are left, and all requests succeed.
+    #[track_caller]
+    pub(super) fn expect_cure(&self, problem: &Problem) {
+        let deadline = Instant::now() + 8 * WAIT_TIMEOUT;
+        loop {
+            let mut left = self.proxy.admin.status().problems;
+            left.retain(|one| one.severity != Severity::Notice || one.kind == problem.kind);
+            if left.is_empty() && self.requests.iter().all(|request| self.is_served(request)) {
+                return;
+            }
+
+            assert!(Instant::now() < deadline, "requests fail, or problems are left: {left:?}");
+            sleep(Duration::from_millis(500));
+        }
+    }
+
+    pub(super) fn is_served(&self, request: &str) -> bool {
+        let mut stream = TcpStream::connect(self.proxy.web()).unwrap();
+        stream.set_read_timeout(Some(2 * WAIT_TIMEOUT)).unwrap();
+
+        let mut start = [0; 12];
+        stream.write_all(request.as_bytes()).is_ok()
+            && stream.read_exact(&mut start).is_ok()
+            && matches!(&start, b"HTTP/1.1 200" | b"HTTP/1.1 101")
     }
 
     /// Waits for one problem whose texts have all these parts.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use evenkeel_admin_api::Overview;
 use evenkeel_testkit::{Client, Config, TempDir, WAIT_TIMEOUT, reserve_port, wait_until};
 
-use super::harness::{FORWARDED, Incident, Server, ok, ok_after, request, response};
+use super::harness::{FORWARDED, Incident, Server, advised, ok, ok_after, request, response};
 use crate::process::helpers::run_cli_on;
 
 #[test]
@@ -53,18 +53,29 @@ fn a_reload_that_mistypes_the_host_of_one_site_is_named() {
     let incident = Incident::start(config("shop.test"), &[request("/", ""), blog]).warm_up();
 
     incident.proxy.reload(config("shpo.test"));
-    incident.expect(&["\"shop.test: ", "404 (no-route)", "shpo.test", "`evenkeel rollback`"]);
+    let problem =
+        incident.expect(&["\"shop.test: ", "404 (no-route)", "shpo.test", "`evenkeel rollback`"]);
+
+    incident.cure_by_command(&problem, "rollback", &[]);
 }
 
 #[test]
 fn a_slow_authentication_service_is_not_blamed_on_the_application() {
     let [server, service] = [Server::working(ok), Server::broken(|_| ok_after(500))];
-    let config = server.config().route("path = '/**'", "pool = 'app'\nforward_auth.pool = 'auth'");
-    let incident =
-        Incident::simple(config.append(format!("[pool.auth]\ntargets = ['{}']", service.addr)));
+    let config = |line: &str| {
+        server
+            .config()
+            .route("path = '/**'", format!("pool = 'app'\nforward_auth.pool = 'auth'\n{line}"))
+            .add_pool("auth", [service.addr], "")
+    };
+    let incident = Incident::start(config(""), &[request("/", "cookie: s=1\r\n")]);
 
-    incident.expect(&["wait for authentication", "is pool auth", "`forward_auth.cache`"]);
+    let problem =
+        incident.expect(&["wait for authentication", "is pool auth", "`forward_auth.cache`"]);
     assert!(incident.slow().slowest[0].phases.authentication_us >= 500_000);
+
+    let line = advised(&problem, "forward_auth.cache = { ttl = '1h' }");
+    incident.cure_by_reload(&problem, config(line));
 }
 
 #[test]
@@ -111,8 +122,18 @@ fn requests_and_connections_that_queue_name_the_limit() {
         Incident::simple(config.pool("limits.queue_timeout = '60s'"))
     });
 
+    for (incident, config) in incidents.iter().zip([Config::http(), Config::tcp()]) {
+        let problem =
+            incident.expect(&["in the queue", "`max_connections = 4` of pool app", "add targets"]);
+        incident
+            .proxy
+            .reload(config.target_with(server.addr, advised(&problem, "max_connections = 500")));
+    }
     for incident in incidents {
-        incident.expect(&["in the queue", "`max_connections = 4` of pool app", "add targets"]);
+        wait_until("the queue to empty", 3 * WAIT_TIMEOUT, || {
+            incident.slow().outcomes.iter().all(|route| !route.waiting.contains_key("queue"))
+        });
+        assert!(incident.is_served(&request("/", "")));
     }
 }
 
@@ -146,7 +167,12 @@ fn a_client_that_sends_most_requests_is_named() {
         std::thread::sleep(std::time::Duration::from_millis(300));
         incident.slow().clients.len() == 2
     });
-    incident.expect(&["Client 127.0.0.1 sends", "GET /feed", "`rate_limit`"]);
+    let problem = incident.expect(&["Client 127.0.0.1 sends", "GET /feed", "`rate_limit`"]);
+
+    let line = advised(&problem, "rate_limit = { rate = '1/h', burst = 1 }");
+    incident.proxy.reload(server.config().listener(line));
+    wait_until("the limit", WAIT_TIMEOUT, || !incident.is_served(&request("/feed", "")));
+    assert_eq!(Client::connect_from(other, incident.proxy.web()).get("/").status, 200);
 }
 
 #[test]
@@ -154,7 +180,17 @@ fn clients_behind_an_untrusted_cdn_share_one_rate_limit() {
     let server = Server::working(ok);
     let config = server.config().listener("rate_limit = { rate = '1/s', burst = 1 }");
 
-    Incident::start(config, &[request("/", FORWARDED)]).expect(&["429", "`http.trust_forwarded`"]);
+    let incident = Incident::start(config.clone(), &[request("/", FORWARDED)]);
+    let problem = incident.expect(&["429", "`http.trust_forwarded`"]);
+
+    incident
+        .proxy
+        .reload(config.listener(advised(&problem, "http.trust_forwarded = ['127.0.0.1']")));
+    for client in 10..20 {
+        assert!(
+            incident.is_served(&request("/", &format!("x-forwarded-for: 198.51.100.{client}\r\n")))
+        );
+    }
 }
 
 #[test]

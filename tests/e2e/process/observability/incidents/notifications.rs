@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use evenkeel_testkit::{Client, Config, NewProcess, TempDir, WAIT_TIMEOUT, reserve_port};
 
-use super::harness::{Server, ok, response};
+use super::harness::{Server, ok, response, run_advised};
 use crate::process::helpers::run_cli_on;
 use crate::support::start;
 
@@ -147,7 +147,11 @@ fn status_exits_with_the_codes_of_nagios() {
 
     run_cli_on(&proxy, &["pool", "pause", "app"]).expect_success();
     assert!(check(&[]).starts_with("1 EVENKEEL WARNING: Pool app is paused"));
+    run_advised(&proxy, &proxy.admin.status().problems[0], "pool resume", &[]);
+    assert!(check(&[]).starts_with("0 "));
 
     assert_eq!(run_cli_on(&proxy, &["pool", "drain", "app"]).code, Some(0));
     assert!(check(&[]).starts_with("2 EVENKEEL CRITICAL: Pool app is draining"));
+    run_advised(&proxy, &proxy.admin.status().problems[0], "pool enable", &[]);
+    assert!(check(&[]).starts_with("0 "));
 }
