@@ -31,6 +31,7 @@ tracing = { otlp = "https://127.0.0.1:1", ca = "ca.pem" } # [tracing]: ca
 metrics = { otlp = "https://127.0.0.1:1", ca = "ca.pem" } # [metrics]: ca
 issuer.a = { accept_terms = true, ca = "ca.pem", eab = { id = "a", secret.file = "secret" } } # [issuer.NAME]: ca
 issuer.b = { accept_terms = true, dns = { provider = "desec", endpoint = "https://127.0.0.1:1", token.file = "secret", ca = "ca.pem" } } # [issuer.NAME.dns]: ca
+notify = { url.file = "notify-url", ca = "ca.pem" } # [notify]: ca
 fleet.etcd = "https://127.0.0.1:1"
 fleet.ca = "ca.pem" # [fleet]: ca
 fleet.certificate = "cert.pem" # [fleet]: certificate
@@ -174,6 +175,7 @@ fn files() -> Vec<(&'static str, String)> {
         ("evenkeel.toml", CONFIG.to_owned()),
         ("included.toml", "[pool.app]\ntargets = ['127.0.0.1:2']\n".to_owned()),
         ("secret", format!("{SECRET}\n")),
+        ("notify-url", "https://127.0.0.1:1/alerts\n".to_owned()),
         ("a.lua", "function envoy_on_request(handle)\nend\n".to_owned()),
         ("users", USERS.to_owned()),
         ("jwks.json", JWKS.to_owned()),
