@@ -10,14 +10,17 @@ use h2::client::SendRequest;
 use rustls::ClientConfig;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, UdpSocket};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use super::certificates::site_name;
+use super::network::pause;
 use super::situation::{Feature, Situation};
-use super::wire::{self, Stream, Transport};
+use super::wire::{self, Stream, Transport, Work};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// With a faulty network, clients wait for longer than the proxies do.
+const LONG_REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 /// The first of the clients' addresses.
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 1);
 
@@ -28,6 +31,7 @@ pub(super) struct Client {
     address: Ipv4Addr,
     proxy: SocketAddr,
     cookie: String,
+    work: Work,
     requests: u32,
     connection: Option<Connection>,
     /// When the first byte for the current request arrived.
@@ -71,21 +75,28 @@ impl Client {
             address: Ipv4Addr::from_bits(FIRST_ADDRESS.to_bits() + number),
             proxy,
             cookie: "visitor=new".to_owned(),
+            work: Work::Short,
             requests: 0,
             connection: None,
             first_byte: None,
         }
     }
 
+    pub(super) fn with_work(self, work: Work) -> Self {
+        Self { work, ..self }
+    }
+
     /// Sends one request, on a new connection if there is none. An error closes the connection.
     pub(super) async fn request(&mut self, then: Then) -> Result<Exchange> {
         self.requests += 1;
         self.first_byte = None;
-        let suffix = if then == Then::Close { wire::LAST_SUFFIX } else { "" };
+        let suffix = if then == Then::Close { wire::LAST_SUFFIX } else { self.work.suffix() };
         let path = format!("/{}/{}{suffix}", self.address, self.requests);
 
         let begun = Instant::now();
-        let body = timeout(REQUEST_TIMEOUT, self.fetch(&path, then)).await??;
+        let body = timeout(self.request_timeout(), self.fetch(&path, then)).await??;
+        let padding = if self.work == Work::Download { wire::PADDING_BYTES } else { 0 };
+        let body = body.get(padding..).context("the body is incomplete")?;
 
         let is_forwarded = self.situation.has(Feature::TargetProxyHeader);
         let client = if is_forwarded { self.address } else { Ipv4Addr::UNSPECIFIED };
@@ -96,6 +107,14 @@ impl Client {
             total: begun.elapsed(),
             sent_last_message: self.sends_last_message(then),
         })
+    }
+
+    fn request_timeout(&self) -> Duration {
+        // Nobody resends a lost datagram, so waiting for it is useless.
+        if self.situation.has_network_fault() && !self.situation.has(Feature::Udp) {
+            return LONG_REQUEST_TIMEOUT;
+        }
+        REQUEST_TIMEOUT
     }
 
     fn sends_last_message(&self, then: Then) -> bool {
@@ -176,7 +195,12 @@ impl Client {
     }
 
     fn request_head(&self, path: &str) -> String {
-        format!("GET {path} HTTP/1.1\r\nhost: {}\r\ncookie: {}\r\n\r\n", site_name(0), self.cookie)
+        let fields = format!("host: {}\r\ncookie: {}\r\n", site_name(0), self.cookie);
+        if self.work == Work::Upload {
+            let length = wire::PADDING_BYTES;
+            return format!("POST {path} HTTP/1.1\r\n{fields}content-length: {length}\r\n\r\n");
+        }
+        format!("GET {path} HTTP/1.1\r\n{fields}\r\n")
     }
 
     async fn fetch_from_stream(
@@ -186,6 +210,10 @@ impl Client {
         then: Then,
     ) -> Result<String> {
         wire::send(stream, &self.request_head(path)).await?;
+        if self.work == Work::Upload {
+            sleep(pause(&self.situation)).await;
+            wire::send(stream, &wire::padding()).await?;
+        }
         if then == Then::Close && self.situation.has(Feature::ClientHalfClose) {
             stream.shutdown().await?;
         }
@@ -204,9 +232,19 @@ impl Client {
 
     async fn fetch_http2(&mut self, sender: &SendRequest<Bytes>, path: &str) -> Result<String> {
         let scheme = if self.situation.has(Feature::ClientTls) { "https" } else { "http" };
-        let request = http::Request::get(format!("{scheme}://{}{path}", site_name(0)));
+        let mut request = http::Request::get(format!("{scheme}://{}{path}", site_name(0)));
+        let is_upload = self.work == Work::Upload;
+        if is_upload {
+            request = request.method("POST").header("content-length", wire::PADDING_BYTES);
+        }
+
         let request = request.header("cookie", &self.cookie).body(())?;
-        let (response, _) = sender.clone().ready().await?.send_request(request, true)?;
+        let (response, mut upload) =
+            sender.clone().ready().await?.send_request(request, !is_upload)?;
+        if is_upload {
+            sleep(pause(&self.situation)).await;
+            upload.send_data(wire::padding().into(), true)?;
+        }
 
         let mut response = response.await?;
         self.first_byte = Some(Instant::now());
@@ -215,10 +253,7 @@ impl Client {
             self.store_cookie(cookie.to_str()?);
         }
 
-        let mut body = Vec::new();
-        while let Some(data) = response.body_mut().data().await {
-            body.extend(data?);
-        }
+        let body = wire::read_http2_body(response.body_mut()).await?;
         Ok(String::from_utf8(body)?)
     }
 

@@ -43,6 +43,16 @@ pub(super) enum Measure {
     NoticeRecoveryMs,
     /// Failed requests to healthy pools while another pool's site is broken.
     OtherPoolFailures,
+    /// The longest time for which a client of short requests got no response, with a faulty network.
+    LongestWaitMs,
+    /// Responses that the target began after the fault of the network, and that did not arrive.
+    FailedLateResponses,
+    /// Downloads that did not outlast a blackout.
+    FailedDownloads,
+    /// Uploads that did not outlast a blackout.
+    FailedUploads,
+    /// For how long the event stream of a vanished client stayed open at its target.
+    TargetHeldMs,
 }
 
 /// What was measured through one program in one situation.
@@ -115,7 +125,13 @@ impl Measure {
             Self::WrongResponses
             | Self::LostMessages
             | Self::RequestsOverLimit
-            | Self::OtherPoolFailures => theirs,
+            | Self::OtherPoolFailures
+            | Self::FailedLateResponses
+            | Self::FailedDownloads
+            | Self::FailedUploads => theirs,
+            // TCP doubles its pauses between retransmissions, so a blackout can cost twice its length.
+            Self::LongestWaitMs => 2 * theirs + 2000,
+            Self::TargetHeldMs => theirs + 10_000,
             Self::FailedRequests | Self::MovedClients => theirs + theirs / 2,
             Self::TargetConnections => theirs + theirs / 2 + 12,
             // A peer that probes less often than configured is not better.
@@ -182,6 +198,9 @@ mod tests {
             (ProbesPercent, 3, 120, 400),
             (ImbalancePercent, 0, 25, 100),
             (OtherPoolFailures, 0, 0, 1),
+            (FailedUploads, 0, 0, 1),
+            (LongestWaitMs, 3000, 5000, 30_000),
+            (TargetHeldMs, 120_000, 125_000, 150_000),
         ] {
             let count = |ours, theirs| {
                 findings(&[(measure, ours)].into(), &[(measure, theirs)].into(), "peer").len()

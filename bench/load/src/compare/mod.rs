@@ -7,6 +7,7 @@
 mod certificates;
 mod client;
 mod judge;
+mod network;
 mod situation;
 mod target;
 mod trial;
@@ -30,6 +31,7 @@ use crate::progress::Progress;
 use crate::report::table;
 use certificates::Certificates;
 use judge::{Finding, IntendedDifferences, Observation};
+use network::Network;
 use situation::{Feature, Situation, variant_name};
 
 /// In how many rounds a finding must occur.
@@ -54,6 +56,9 @@ pub(crate) struct Options {
     /// Run only this situation, such as tcp+client-tls+limit; may be repeated
     #[arg(long, value_name = "NAME")]
     situation: Vec<Situation>,
+    /// Run only the situations with a fault of the network
+    #[arg(long, conflicts_with = "situation")]
+    network_faults: bool,
     /// How many situations send load at once; further ones wait for probes meanwhile
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = value_parser!(u32).range(1..=8))]
     jobs: u32,
@@ -71,10 +76,7 @@ pub(crate) struct Options {
 /// If there are findings, or a situation could not be measured.
 pub(crate) fn run(options: &Options) -> Result<()> {
     let comparison = Comparison::new(options)?;
-    let mut situations = options.situation.clone();
-    if situations.is_empty() {
-        situations = situation::generate(options.seed);
-    }
+    let situations = chosen_situations(options)?;
     let total = situations.len();
     let [ours, previous, haproxy] = comparison.peers.each_ref().map(|peer| &peer.version);
     println!("{ours} against {previous} and {haproxy}; seed {}", options.seed);
@@ -94,6 +96,28 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     println!("{} of {total} situations passed in {seconds} s", total - open.len());
     ensure!(open.is_empty(), "to examine a situation, add --verbose --situation NAME");
     Ok(())
+}
+
+fn chosen_situations(options: &Options) -> Result<Vec<Situation>> {
+    const REQUIREMENTS: &str = "faults of the network need root, ip and nft";
+
+    let mut situations = if options.network_faults {
+        situation::network_faults()
+    } else {
+        options.situation.clone()
+    };
+    if situations.is_empty() {
+        situations = situation::generate(options.seed);
+        if Network::is_available() {
+            situations.extend(situation::network_faults());
+        } else {
+            eprintln!("warning: {REQUIREMENTS}, so they are left out");
+        }
+    }
+
+    let has_faults = situations.iter().any(Situation::has_network_fault);
+    ensure!(!has_faults || Network::is_available(), REQUIREMENTS);
+    Ok(situations)
 }
 
 struct Comparison<'c> {
@@ -144,14 +168,24 @@ impl<'c> Comparison<'c> {
     fn run_round(&self, round: u32, cases: &mut [Case]) {
         let progress = Progress::counted(&format!("round {round}"), cases.len() as u64);
         let done = AtomicU64::new(0);
-        let queue = Mutex::new(cases.iter_mut());
+        let run_case = |case: &mut Case| {
+            case.update(self.judge(&case.situation));
+            progress.set(done.fetch_add(1, Relaxed) + 1);
+        };
+
+        let (waiting, others): (Vec<_>, Vec<_>) =
+            cases.iter_mut().partition(|case| case.situation.has_network_fault());
+        let queue = Mutex::new(others.into_iter());
 
         thread::scope(|scope| {
+            // Situations with a fault of the network hardly compute, so they all run at once.
+            for case in waiting {
+                scope.spawn(|| run_case(case));
+            }
             for _ in 0..self.options.jobs * THREADS_PER_JOB {
                 scope.spawn(|| {
                     while let Some(case) = take_next(&queue) {
-                        case.update(self.judge(&case.situation));
-                        progress.set(done.fetch_add(1, Relaxed) + 1);
+                        run_case(case);
                     }
                 });
             }
@@ -196,7 +230,18 @@ impl<'c> Comparison<'c> {
         situation: &Situation,
         cpu_permit: Arc<OwnedSemaphorePermit>,
     ) -> Result<Observation> {
-        block_on(trial::observe(&self.bench_env, &self.certificates, peer, situation, cpu_permit))
+        let Self { bench_env, certificates, .. } = self;
+        let network = situation.has_network_fault().then(Network::new).transpose()?;
+        let network = network.as_ref();
+        let run = || {
+            block_on(trial::observe(bench_env, certificates, peer, situation, network, cpu_permit))
+        };
+
+        let observation = match network {
+            Some(network) => network.netns.enter(run),
+            None => run(),
+        };
+        observation
             .with_context(|| peer.name.clone())
             .inspect_err(|error| eprintln!("warning: {situation}: {error:#}"))
     }

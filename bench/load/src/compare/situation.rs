@@ -59,11 +59,26 @@ pub(super) enum Feature {
     ManyPools,
     /// 16 workers instead of one.
     ManyWorkers,
+    /// The fault of the network lies between the clients and the proxy.
+    ClientLine,
+    /// The fault of the network lies between the proxy and the targets.
+    TargetLine,
+    PowerLoss,
+    ForgetfulNat,
+    #[serde(rename = "blackout-5s")]
+    Blackout5s,
+    #[serde(rename = "blackout-20s")]
+    Blackout20s,
+    #[serde(rename = "blackout-40s")]
+    Blackout40s,
 }
 
 const PROTOCOLS: &[Feature] = &[Http1, Tcp, Http2, Http2Targets, Udp];
 const PROBES: &[Feature] = &[TcpProbe, TlsProbe, HttpProbe, SlowProbe];
 const THIRD_TARGETS: &[Feature] = &[SlowTarget, RefusingTarget, FailingTarget];
+const LINES: &[Feature] = &[ClientLine, TargetLine];
+/// These take a minute or two each, so they are no factor: each runs once with each protocol and line.
+const NETWORK_FAULTS: &[Feature] = &[PowerLoss, ForgetfulNat, Blackout5s, Blackout20s, Blackout40s];
 
 /// A situation has exactly one feature of the first factor, and at most one of each other factor.
 const FACTORS: &[&[Feature]] = &[
@@ -109,6 +124,20 @@ pub(super) fn generate(seed: u64) -> Vec<Situation> {
     situations
 }
 
+/// Each fault of the network, with each protocol and on each line.
+pub(super) fn network_faults() -> Vec<Situation> {
+    let mut situations = Vec::new();
+    for fault in NETWORK_FAULTS {
+        for protocol in PROTOCOLS {
+            situations
+                .extend(LINES.iter().map(|line| Situation([*protocol, *line, *fault].into())));
+        }
+    }
+
+    situations.retain(Situation::is_possible);
+    situations
+}
+
 impl Situation {
     pub(super) fn has(&self, feature: Feature) -> bool {
         self.0.contains(&feature)
@@ -120,6 +149,10 @@ impl Situation {
 
     pub(super) fn has_probes(&self) -> bool {
         self.has_any(PROBES)
+    }
+
+    pub(super) fn has_network_fault(&self) -> bool {
+        self.has_any(NETWORK_FAULTS)
     }
 
     pub(super) fn has_affinity(&self) -> bool {
@@ -148,8 +181,15 @@ impl Situation {
     fn is_possible(&self) -> bool {
         let Some(protocol) = self.level(0).1 else { return false };
 
+        // A UDP client holds no connection to a target.
+        if protocol == Udp && self.has(ClientLine) && self.has(PowerLoss) {
+            return false;
+        }
+
+        let mut alternatives = FACTORS.iter().chain([&LINES, &NETWORK_FAULTS]);
         self.0.iter().all(|feature| feature.works_with(protocol))
-            && FACTORS.iter().all(|factor| factor.iter().filter(|one| self.has(**one)).count() <= 1)
+            && self.has_any(LINES) == self.has_network_fault()
+            && alternatives.all(|group| group.iter().filter(|one| self.has(**one)).count() <= 1)
     }
 
     fn level(&self, factor: usize) -> Level {
@@ -314,10 +354,11 @@ mod tests {
 
     #[test]
     fn only_names_of_possible_situations_are_parsed() {
-        for situation in generate(1) {
+        for situation in [generate(1), network_faults()].concat() {
             assert_eq!(situation.to_string().parse::<Situation>().unwrap(), situation);
         }
-        for name in ["", "limit", "tcp+udp", "tcp+nothing", "http1+target-first"] {
+        for name in ["", "limit", "tcp+udp", "tcp+nothing", "http1+target-first", "tcp+power-loss"]
+        {
             assert!(name.parse::<Situation>().is_err(), "{name}");
         }
     }

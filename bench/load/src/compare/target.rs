@@ -3,6 +3,8 @@
 //! Each response names the target, the request's path and the client of any PROXY header.
 #![expect(clippy::disallowed_types, reason = "targets are not part of the data plane")]
 
+mod long_responses;
+
 use std::collections::HashSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -14,15 +16,16 @@ use bytes::Bytes;
 use evenkeel_testkit::{ReservedPort, reserve_port};
 use h2::server::SendResponse;
 use rustls::server::Acceptor;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_rustls::LazyConfigAcceptor;
 
 use super::certificates::{Certificates, site_name};
+use super::network::pause;
 use super::situation::{Feature, Situation};
-use super::wire::{self, Stream, Transport};
+use super::wire::{self, Stream, Transport, Work};
 
 /// The index of the target that is slow, refusing or failing.
 pub(super) const BAD_TARGET: usize = 2;
@@ -51,6 +54,7 @@ pub(super) struct Counters {
     pub(super) probed_sites: HashSet<String>,
     pub(super) last_messages: u64,
     pub(super) peak_requests: u64,
+    pub(super) open_streams: u64,
     active_requests: u64,
 }
 
@@ -222,6 +226,14 @@ impl Connection {
             let path = wire::second_word(&head);
             let host = wire::header(&head, "host").unwrap_or_default();
             let response = self.respond(host, path).await?;
+            match Work::of(path) {
+                Work::Upload => {
+                    stream.read_exact(&mut vec![0; wire::PADDING_BYTES]).await?;
+                }
+                Work::Download => return self.send_download(stream, &response).await,
+                Work::Events => return self.send_events(stream).await,
+                Work::Short | Work::LateResponse => {}
+            }
 
             if path.ends_with(wire::LAST_SUFFIX)
                 && self.server.situation.has(Feature::TargetHalfClose)
@@ -254,7 +266,7 @@ impl Connection {
 
     async fn serve_stream(
         self: Arc<Self>,
-        request: http::Request<h2::RecvStream>,
+        mut request: http::Request<h2::RecvStream>,
         mut sender: SendResponse<Bytes>,
     ) -> Result<()> {
         let host = match request.headers().get("host") {
@@ -262,6 +274,15 @@ impl Connection {
             None => request.uri().host().unwrap_or_default(),
         };
         let response = self.respond(host, request.uri().path()).await?;
+        match Work::of(request.uri().path()) {
+            Work::Upload => {
+                let body = wire::read_http2_body(request.body_mut()).await?;
+                ensure!(body.len() == wire::PADDING_BYTES, "the upload is incomplete");
+            }
+            Work::Download => return self.send_http2_download(sender, &response).await,
+            Work::Events => return self.send_http2_events(sender).await,
+            Work::Short | Work::LateResponse => {}
+        }
 
         let head = http::Response::builder().status(response.status).body(())?;
         Ok(sender.send_response(head, false)?.send_data(response.body.into(), true)?)
@@ -283,6 +304,9 @@ impl Connection {
         server.counters().begin_request(self.from);
         let is_slow = server.is_bad(Feature::SlowTarget);
         sleep(if is_slow { SLOW_RESPONSE_TIME } else { RESPONSE_TIME }).await;
+        if Work::of(path) == Work::LateResponse {
+            sleep(pause(&server.situation)).await;
+        }
         server.counters().end_request();
         ensure!(!server.is_bad(Feature::FailingTarget), "this target drops all requests");
 

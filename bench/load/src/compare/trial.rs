@@ -1,8 +1,11 @@
 //! One program in one situation. Every trial has the same phases: a load, single clients and, if
-//! there are probes, an outage.
+//! there are probes, an outage. With a fault of the network, that is the only phase.
+
+mod faults;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -16,6 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::certificates::{Certificates, site_name};
 use super::client::{Client, Exchange, Then};
 use super::judge::{Measure, Observation};
+use super::network::{Fault, Network};
 use super::situation::{Feature, Situation};
 use super::target::{BAD_TARGET, Counters, Target};
 use super::wire::HEALTH_PATH;
@@ -41,6 +45,9 @@ const MISSES_UNTIL_DOWN: u32 = 7;
 /// The longest time for each phase. A change that is never noticed is recorded with this time.
 const PHASE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Numbers the files of the trials. Ports cannot do that, because they repeat in each namespace.
+static LAUNCHES: AtomicU32 = AtomicU32::new(0);
+
 /// Starts the targets and the program, and measures. Holds `cpu_permit` until only waiting remains.
 ///
 /// # Errors
@@ -50,6 +57,7 @@ pub(super) async fn observe(
     certificates: &Arc<Certificates>,
     peer: &Peer,
     situation: &Situation,
+    network: Option<&Network>,
     cpu_permit: Arc<OwnedSemaphorePermit>,
 ) -> Result<Observation> {
     let mut trial = Trial {
@@ -65,17 +73,19 @@ pub(super) async fn observe(
         trial.targets.push(target);
     }
 
+    let fault = Fault::of(situation).zip(network);
+    if let Some((Fault::ForgetfulNat, network)) = fault {
+        network.add_nat(&trial.faulty_ports())?;
+    }
+
     let process = trial.launch(bench_env, peer)?;
     trial.wait_until_serving(&process).await?;
-    let started = Instant::now();
 
-    trial.measure_load().await;
-    trial.measure_latency().await;
-    drop(cpu_permit);
-
-    if situation.has_probes() {
-        sleep(SETTLE_TIME.saturating_sub(started.elapsed())).await;
-        trial.measure_outage().await?;
+    if let Some((fault, network)) = fault {
+        drop(cpu_permit);
+        trial.measure_fault(fault, network).await?;
+    } else {
+        trial.measure_phases(cpu_permit).await?;
     }
 
     ensure!(process.exited().is_none(), "it has exited: {}", process.printed());
@@ -100,7 +110,7 @@ impl Trial<'_> {
         let pools = self.listeners.iter().enumerate().map(|(pool, listener)| {
             context! { listen => listener.to_string(), site => site_name(pool) }
         });
-        let name = format!("{}-{}", peer.kind, self.listeners[0].addr().port());
+        let name = format!("{}-{}", peer.kind, LAUNCHES.fetch_add(1, Relaxed));
         let values = context! {
             dir => bench_env.dir(),
             name => name.clone(),
@@ -109,6 +119,7 @@ impl Trial<'_> {
             pools => pools.collect::<Vec<_>>(),
             has_probes => self.situation.has_probes(),
             has_health_port => self.situation.has_health_port(),
+            has_network_fault => self.situation.has_network_fault(),
             health_path => HEALTH_PATH,
             interval => format!("{}ms", PROBE_INTERVAL.as_millis()),
             max_connections => MAX_CONNECTIONS,
@@ -153,6 +164,19 @@ impl Trial<'_> {
             let may_start = process.exited().is_none() && begun.elapsed() < PHASE_TIMEOUT;
             ensure!(may_start, "it does not serve ({error}): {}", process.printed());
             sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    async fn measure_phases(&mut self, cpu_permit: Arc<OwnedSemaphorePermit>) -> Result<()> {
+        let started = Instant::now();
+        self.measure_load().await;
+        self.measure_latency().await;
+        drop(cpu_permit);
+
+        if self.situation.has_probes() {
+            sleep(SETTLE_TIME.saturating_sub(started.elapsed())).await;
+            self.measure_outage().await?;
         }
         Ok(())
     }

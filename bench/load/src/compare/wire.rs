@@ -24,6 +24,54 @@ const PROXY_SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 /// The command `PROXY` of version 2, for TCP over IPv4.
 const PROXY_TCP4: &[u8] = b"\x21\x11";
 
+/// The spaces that make a download or an upload larger than the buffers of its sockets.
+pub(super) const PADDING_BYTES: usize = 1 << 20;
+
+/// What a request asks of its target. The end of its path says so.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Work {
+    Short,
+    /// The target pauses before the head of its response.
+    LateResponse,
+    /// The target pauses between the head and a large body.
+    Download,
+    /// The client pauses between the head and a large body.
+    Upload,
+    /// The target sends a heartbeat each second, for as long as it can.
+    Events,
+}
+
+impl Work {
+    pub(super) fn of(path: &str) -> Self {
+        let long = [Self::LateResponse, Self::Download, Self::Upload, Self::Events];
+        long.into_iter().find(|work| path.ends_with(work.suffix())).unwrap_or(Self::Short)
+    }
+
+    pub(super) fn suffix(self) -> &'static str {
+        match self {
+            Self::Short => "",
+            Self::LateResponse => "/late",
+            Self::Download => "/download",
+            Self::Upload => "/upload",
+            Self::Events => "/events",
+        }
+    }
+}
+
+pub(super) fn padding() -> String {
+    " ".repeat(PADDING_BYTES)
+}
+
+pub(super) async fn read_http2_body(stream: &mut h2::RecvStream) -> Result<Vec<u8>> {
+    let mut body = Vec::new();
+    while let Some(data) = stream.data().await {
+        let data = data?;
+        stream.flow_control().release_capacity(data.len())?;
+        body.extend_from_slice(&data);
+    }
+    Ok(body)
+}
+
 /// A connection with or without TLS.
 pub(super) trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
 
