@@ -3,6 +3,7 @@
 use std::io;
 
 use evenkeel_testkit::{Config, Origin, ScriptedServer, TempDir};
+use evenkeel_tests::common::cli::run_cli_on;
 use evenkeel_tests::common::guards::{get, received, with_routes};
 use evenkeel_tests::common::process::start;
 use flate2::read::GzDecoder;
@@ -17,6 +18,31 @@ fn static_files_are_served_whole_and_in_ranges() {
     assert_eq!(get(&proxy, "/", &[]).text(), "<p>home</p>");
     assert_eq!(get(&proxy, "/index.html", &["range: bytes=3-6"]).text(), "home");
     assert_eq!(get(&proxy, "/missing", &[]).status, 404);
+}
+
+#[test]
+fn a_missing_file_leads_to_the_next_route_and_explain_says_so() {
+    let origin = Origin::start("a");
+    let root = TempDir::new();
+    root.write("logo.svg", "<svg/>");
+    let config = Config::http().target(&origin);
+    let config = config
+        .route("path = '/**'", root.expand("files.root = '{dir}'\nnext_route.404 = 'resize'"));
+    let proxy =
+        start(config.route(
+            "handed_over = true",
+            "name = 'resize'\npool = 'app'\nrewrite.add_prefix = '/new'",
+        ));
+
+    assert_eq!(get(&proxy, "/logo.svg", &[]).text(), "<svg/>");
+    assert_eq!(get(&proxy, "/small.png", &[]).status, 200);
+    assert_eq!(origin.journal().entries()[0].path, "/new/small.png");
+
+    let explained =
+        run_cli_on(&proxy, &["explain", "--live", &format!("http://{}/small.png", proxy.web())])
+            .stdout;
+    let line = "instead of 404, the route resize forwards /new/small.png to the pool app";
+    assert!(explained.contains(line), "{explained}");
 }
 
 #[test]

@@ -25,6 +25,8 @@ pub struct RouteConditions {
     /// The route's path `/**` wins over an earlier route that is equally specific. The routes of a
     /// site need this, because the site itself comes first and matches any path.
     pub overrides_default: bool,
+    /// No request matches the route, which only gets those that other routes hand over.
+    pub is_handed_over: bool,
     /// The host; `None`: any.
     pub host: Option<HostPattern>,
     /// The path; `None`: any, like `/**`.
@@ -143,7 +145,8 @@ impl RouteConditions {
     /// Whether all conditions are met. This defines the result that
     /// [`RouteTable`](crate::RouteTable) computes faster.
     pub fn matches(&self, request: &impl Request) -> bool {
-        self.host.as_ref().is_none_or(|host| host.matches(request.host()))
+        !self.is_handed_over
+            && self.host.as_ref().is_none_or(|host| host.matches(request.host()))
             && self.path.as_ref().is_none_or(|path| path.matches(request.path()))
             && self.further_match(request)
             && self.meets_constraints(request)
@@ -156,7 +159,8 @@ impl RouteConditions {
 
     /// Whether the request may match with some path.
     pub(crate) fn matches_apart_from_path(&self, request: &impl Request) -> bool {
-        self.host.as_ref().is_none_or(|host| host.matches(request.host()))
+        !self.is_handed_over
+            && self.host.as_ref().is_none_or(|host| host.matches(request.host()))
             && self.further_match(request)
     }
 
@@ -172,8 +176,13 @@ impl RouteConditions {
         })
     }
 
+    /// A route that is only handed over to has none, so it competes with no other route.
     pub(crate) fn combinations(&self) -> impl Iterator<Item = Combination> {
-        let hosts = self.host.as_ref().map_or(1, |host| host.entries().len());
+        let hosts = match &self.host {
+            _ if self.is_handed_over => 0,
+            Some(host) => host.entries().len(),
+            None => 1,
+        };
         let paths = self.path.as_ref().map_or(1, |path| path.entries().len());
         (0..hosts).flat_map(move |host| {
             (0..paths).map(move |path| Combination { host, path, is_unescaped: false })
@@ -279,7 +288,7 @@ impl RouteConditions {
 
     /// Whether there is no condition on the path, or it is `/**`.
     pub fn matches_any_path(&self) -> bool {
-        self.path.as_ref().is_none_or(PathPattern::matches_any_path)
+        !self.is_handed_over && self.path.as_ref().is_none_or(PathPattern::matches_any_path)
     }
 
     /// The form that all spellings of these [expanded](Self::expanded) conditions have in common.

@@ -31,6 +31,7 @@ impl RouteConditions {
             alpn: first_non_empty(&self.alpn, &winner.alpn),
             random_below: self.random_below.or(winner.random_below),
             overrides_default: winner.overrides_default,
+            is_handed_over: false,
             constraints: [&self.constraints[..], &winner.constraints].concat(),
         };
 

@@ -51,6 +51,10 @@ table! {
     /// Each request or TCP connection draws one random number below 1,000,000, which must be below
     /// this. Unlike `split`, it lets a share of the traffic have its own rules.
     random_below: Option<u32> = count(1, RANDOM_RANGE as u64);
+    /// The route gets only the requests that a [`next_route`](routing.md#next-routes) hands over to it,
+    /// like a named location of nginx.
+    /// Why this default: Most routes are for clients.
+    handed_over: bool = flag(false).privileged();
 }
 
 pub(crate) type WhenReader<'a> = Reader<'a, WhenKeys>;
@@ -83,6 +87,7 @@ pub(crate) fn read(reader: &WhenReader<'_>) -> RouteConditions {
         order: None,
         rank: None,
         overrides_default: false,
+        is_handed_over: reader.get(WHEN.handed_over),
         constraints: Vec::new(),
         random_below: reader.get(WHEN.random_below),
         from: networks(reader, WHEN.from)
@@ -109,6 +114,9 @@ pub fn to_value(when: &RouteConditions) -> Value {
         out.texts(WHEN.alpn, &when.alpn);
         if when.random_below.is_some() {
             out.put(WHEN.random_below, &when.random_below);
+        }
+        if when.is_handed_over {
+            out.put(WHEN.handed_over, &true);
         }
     })
 }

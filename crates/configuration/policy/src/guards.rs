@@ -24,6 +24,12 @@ impl Route {
         missing
     }
 
+    /// Whether the cache of `next` could share a response that this route guards or keeps private.
+    pub fn is_more_private_than(&self, next: &Self) -> bool {
+        let missing = self.guards_missing_in(&next.policies);
+        missing.iter().any(|key| !has_role(key, Role::Limit))
+    }
+
     /// Whether it rejects or limits requests, or keeps their responses private.
     pub fn is_protected(&self) -> bool {
         self.action.rejects_all()

@@ -9,6 +9,7 @@ use evenkeel_http_filters::HeaderRules;
 use evenkeel_http1::FieldName;
 use evenkeel_types::{PoolName, RouteName};
 
+use crate::next_routes::NextRoutes;
 use crate::policies::guard::tables::jwt::Jwt;
 use crate::route_keys::Policies;
 use crate::routes::Route;
@@ -63,13 +64,15 @@ impl IdentityHeaders {
         let mut all = common.clone();
         let mut by_pool = HashMap::<&PoolName, BTreeSet<&str>>::new();
         let mut by_site = HashMap::<&RouteName, BTreeSet<&str>>::new();
+        let next_routes = NextRoutes::new(routes);
         for route in routes {
             for name in route.policies.effective(jwt).identity_headers() {
                 all.insert(name);
                 if let Some(site) = &route.site {
                     by_site.entry(&site.name).or_default().insert(name);
                 }
-                for pool in pools_of(route) {
+                let later = next_routes.all_after(route, routes).into_iter().map(|at| &routes[at]);
+                for pool in later.chain([route]).flat_map(|route| pools_of(route)) {
                     by_pool.entry(pool).or_default().insert(name);
                 }
             }

@@ -16,6 +16,7 @@ pub mod guards;
 pub(crate) mod htaccess;
 pub(crate) mod identity_headers;
 pub mod model;
+mod next_routes;
 pub mod origin;
 pub(crate) mod parsed_files;
 pub mod path_bypass;
@@ -46,6 +47,7 @@ pub use model::description::{
     Authentication, Combination, Effective, HeaderUse, Role, Secret as PolicySecret,
 };
 pub use model::list::policy_roles;
+pub use next_routes::{MAX_CHAIN_ROUTES, NextRoutes};
 pub use path_bypass::RouteSet;
 pub use policies::action::tables::files::StaticFiles;
 pub use policies::action::tables::php::{FastCgi, FrontScript, Php};

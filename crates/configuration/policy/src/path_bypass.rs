@@ -66,6 +66,41 @@ impl RouteSet<'_> {
         Ok(found)
     }
 
+    /// Repeats the checks of [`find_route`](Self::find_route) that depend on the route which serves the
+    /// request. `earlier` are the routes that have handed the request over to `next`.
+    ///
+    /// # Errors
+    /// The reason to reject the request.
+    pub fn check_hand_over(
+        &self,
+        table: &RouteTable,
+        request: &impl Request,
+        path: &RequestPath<'_>,
+        earlier: &[usize],
+        next: usize,
+    ) -> Result<(), Reason> {
+        let policies = &self.routes[next].policies;
+        if path.is_unresolved() && policies.reads_path() {
+            return Err(Reason::BadTarget);
+        }
+        if policies.php.is_none() {
+            return Ok(());
+        }
+
+        // A route with only `files` keeps the scripts in its folder from running, such as uploads.
+        let is_static = earlier.iter().any(|index| self.routes[*index].action == Action::Files);
+        if is_static && (path.ends_with('/') || split_at_script(path).is_some()) {
+            return Err(Reason::FileMissing);
+        }
+
+        let of_script = Some(&*self.routes[self.route_of_script(table, request, next)?]);
+        let mut passed = earlier.iter().chain([&next]).map(|index| &*self.routes[*index]);
+        if passed.all(|route| self.misses_check(Some(route), of_script, false)) {
+            return Err(Reason::BadTarget);
+        }
+        Ok(())
+    }
+
     /// A script runs whatever follows its name, so `/admin.php/x` takes the route of `/admin.php`. And
     /// to most frameworks, `/index.php/admin` is `/admin`, so it meets the guards of that path.
     #[inline(never)]

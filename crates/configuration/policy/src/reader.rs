@@ -15,6 +15,7 @@ use crate::duplicates::{RouteNames, UsedConditions};
 use crate::final_request::{hints, mapped_routes};
 use crate::guards::has_role;
 use crate::identity_headers::IdentityHeaders;
+use crate::next_routes;
 use crate::policies::action::tables::php::Php;
 use crate::policies::guard::tables::jwt::Jwt;
 use crate::policies::limit::tables::client_key::ClientKey;
@@ -46,15 +47,24 @@ pub fn read(
     let mut earlier = EarlierRoutes::default();
     let mut routes = Vec::new();
     let mut positions = Vec::new();
+    let mut handing_over = Vec::new();
     for reader in readers {
         if let Some(route) = reuse_or_read(reader, &mut earlier, traffic, jwt) {
             earlier.sites.add(&route);
+            if !route.policies.next_route.is_empty() {
+                handing_over.push((routes.len(), reader.key_position(ROUTE.next_route)));
+            }
             routes.push(route);
             positions.push(reader.key_position(ROUTE.when));
         }
     }
     if let Some(first) = readers.first() {
         site_members::check_outside_routes(first.cx, &mut routes, &positions);
+        // If a route is missing because it is invalid, its name is no second problem.
+        if routes.len() == readers.len() {
+            next_routes::check(first.cx, &routes, &handing_over);
+            next_routes::hint_at_unused(first.cx, &routes, &positions);
+        }
         mapped_routes::mark_sites(&mut routes);
         hints::hint(first.cx, &routes, &positions);
         shadowing::hint(first.cx, &routes, &positions);
@@ -324,6 +334,7 @@ fn reject_http_only(reader: &RouteReader<'_>, when: &WhenReader<'_>) {
         WHEN.query.untyped(),
         WHEN.query_string.untyped(),
         WHEN.cookie.untyped(),
+        WHEN.handed_over.untyped(),
     ];
     for key in conditions.into_iter().filter(|key| when.has(*key)) {
         let message = format!("`{}` is only for protocol = \"http\"", key.name());

@@ -12,6 +12,7 @@ use crate::addresses::access_list::AccessList;
 use crate::addresses::group::{AddressGroup, CLIENTS, hint_at_local_clients};
 use crate::conditions::WhenKeys;
 use crate::policies::action::tables::files::{FILES, StaticFiles};
+use crate::policies::action::tables::next_route;
 use crate::policies::action::tables::php::{FastCgi, PHP, Php};
 use crate::policies::action::tables::rewrite;
 use crate::policies::action::tables::rewrite_response::ResponseRewrite;
@@ -101,6 +102,11 @@ section! {
     /// If a target's response has `X-Accel-Redirect`, respond with what an `internal` route has under
     /// that path instead. It is off unless the route's site sets it.
     pub accel_redirect: Option<bool> = inherited_flag();
+    /// [Hands a request over](routing.md#next-routes) to the route with this `name` instead of responding
+    /// with this status, such as `{ 404 = "app" }`. A missing file counts as 404.
+    pub next_route: Vec<(u16, RouteName)> = map().privileged(),
+        read reader.texts(ROUTE.next_route, next_route::read_entry),
+        print |policies, out| out.pairs(ROUTE.next_route, &policies.next_route);
     /// Only `X-Accel-Redirect` leads here. Clients that match the route get 404.
     /// Why this default: Most routes are for clients.
     pub internal: bool = flag(false);

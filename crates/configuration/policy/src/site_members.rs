@@ -265,6 +265,10 @@ pub(crate) fn check_outside_routes(
 
     let mut private_folders = Vec::new();
     for (at, (route, position)) in routes.iter().zip(positions).enumerate() {
+        if route.when.is_handed_over {
+            continue;
+        }
+
         let by_host = hosts(route).filter_map(|host| {
             // A site below a wildcard site is independent of it.
             let of_wildcard = || wildcards(&host).find_map(|wildcard| sites.get(&wildcard));

@@ -193,6 +193,7 @@ struct CompiledListener {
     table: Arc<RouteTable>,
     handshakes: Arc<crate::snapshot::handshakes::HandshakeRoutes>,
     mapped_routes: Arc<evenkeel_config::MappedRoutes>,
+    next_routes: Arc<evenkeel_config::NextRoutes>,
     identity_headers: Arc<evenkeel_config::IdentityHeaders>,
     zones: Option<Arc<crate::select::dns_selection::DnsListenerState>>,
     offences: Option<crate::access::limits::RateLimiter>,

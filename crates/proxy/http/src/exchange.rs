@@ -11,6 +11,7 @@ mod filtering;
 mod flight_recorder;
 mod forward;
 mod internal_redirect;
+mod next_route;
 mod outcome;
 mod respond;
 mod response_scripts;

@@ -44,6 +44,7 @@ pub(crate) use self::services::cgi::CgiRequest;
 pub(crate) use self::services::choices::FilterChoices;
 pub(crate) use self::services::files::FileRequest;
 pub(crate) use self::services::internal_redirect::{RedirectingResponse, with_plain_slashes};
+pub(crate) use self::services::next_route::{EarlierRoutes, KeptRequest};
 pub(crate) use self::services::scripts::{
     BodyLength, Peer, ResponseScripts, ScriptTrial, Waiting, WholeBody,
 };
@@ -95,6 +96,7 @@ const FILTERS: &[Compile] = &[
     services::cgi::compile,
     services::buffer::compile,
     services::internal_redirect::compile,
+    services::next_route::compile,
     services::cache::compile,
 ];
 

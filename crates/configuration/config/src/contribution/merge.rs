@@ -475,6 +475,7 @@ impl<'m> Unordered<'m> {
             order: _,
             rank: _,
             overrides_default: _,
+            is_handed_over,
             host,
             path,
             methods,
@@ -486,7 +487,19 @@ impl<'m> Unordered<'m> {
             random_below,
             constraints,
         } = self.0;
-        (host, path, methods, headers, query, cookies, from, alpn, random_below, constraints)
+        (
+            is_handed_over,
+            host,
+            path,
+            methods,
+            headers,
+            query,
+            cookies,
+            from,
+            alpn,
+            random_below,
+            constraints,
+        )
     }
 }
 

@@ -63,5 +63,7 @@ pub(crate) fn mark_sites(routes: &mut [Arc<Route>]) {
 }
 
 fn is_mapped(route: &Route) -> bool {
-    route.has_own_mount() && route.policies.effective(None).restricts_access()
+    !route.when.is_handed_over
+        && route.has_own_mount()
+        && route.policies.effective(None).restricts_access()
 }

@@ -56,6 +56,7 @@ pub(crate) static POLICIES: &[Entry] = &{
         files,
         fastcgi,
         accel_redirect,
+        next_route,
         rewrite,
         rewrite_response,
         serve_guarded,
@@ -90,6 +91,7 @@ pub(crate) static POLICIES: &[Entry] = &{
         Entry { key: files.definition, policy: &action::files::FilesPolicy },
         Entry { key: fastcgi.definition, policy: &action::fastcgi::FastCgiPolicy },
         Entry { key: accel_redirect.definition, policy: &action::accel_redirect::AccelRedirect },
+        Entry { key: next_route.definition, policy: &action::next_route::NextRoutePolicy },
         Entry { key: rewrite.definition, policy: &action::rewrite::RewritePolicy },
         Entry {
             key: rewrite_response.definition,

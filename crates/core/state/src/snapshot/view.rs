@@ -154,6 +154,8 @@ pub struct ListenerView {
     pub table: Arc<RouteTable>,
     /// The protected routes that `table` does not find by a served path.
     pub mapped_routes: Arc<evenkeel_config::MappedRoutes>,
+    /// The routes that others hand requests over to.
+    pub next_routes: Arc<evenkeel_config::NextRoutes>,
     /// The guards that a request must not avoid through a wildcard pool.
     pub endpoint_guards: Option<Arc<evenkeel_config::EndpointGuards>>,
     /// The headers that only guards may set.

@@ -201,6 +201,7 @@ fn build_listener(
         live: Arc::clone(live),
         table: compiled.table,
         mapped_routes: compiled.mapped_routes,
+        next_routes: compiled.next_routes,
         endpoint_guards: None,
         handshakes: compiled.handshakes,
         identity_headers: compiled.identity_headers,

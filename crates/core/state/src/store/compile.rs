@@ -95,6 +95,7 @@ impl RoutingState {
                 RateLimiter::new(&limit, old.and_then(|old| old.offences.as_ref()), now)
             }),
             handshakes: Arc::new(HandshakeRoutes::new(config)),
+            next_routes: Arc::new(evenkeel_config::NextRoutes::new(config.routes())),
             mapped_routes: Arc::new(evenkeel_config::MappedRoutes::new(config.routes())),
             table: route_table(config, old),
             identity_headers: Arc::new(identity_headers),

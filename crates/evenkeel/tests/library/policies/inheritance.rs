@@ -7,7 +7,8 @@ use super::world::{Content, World, site};
 
 /// Those of the site's last route, or of the site itself if it has none.
 fn policies(config: &Config) -> Policies {
-    let mut policies = config.listeners[0].routes().last().unwrap().policies.clone();
+    let mut routes = config.listeners[0].routes().iter();
+    let mut policies = routes.rfind(|route| !route.when.is_handed_over).unwrap().policies.clone();
     // It also remembers which of its keys were written.
     if let JwtRule::Own(jwt, _) = &policies.access_control.jwt {
         policies.request.remove.push(format!("{jwt:?}").into());

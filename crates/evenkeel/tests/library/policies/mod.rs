@@ -2,6 +2,7 @@
 //! cache and reloads. A new policy joins with a line in `samples.rs`.
 
 mod inheritance;
+mod next_routes;
 mod samples;
 mod world;
 

@@ -38,6 +38,7 @@ const SAMPLES: &[[&str; 3]] = &[
     ["files", "files.extensions = 'html'", "files.listing = true"],
     ["fastcgi", "fastcgi.params.A = 'a'", "fastcgi.params.B = 'b'"],
     ["accel_redirect", "accel_redirect = true", ""],
+    ["next_route", "next_route.404 = 'next'", ""],
     ["rewrite", "rewrite.add_prefix = '/app'", "rewrite.host = 'app.internal'"],
     [
         "rewrite_response",

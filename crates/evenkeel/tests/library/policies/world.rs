@@ -152,9 +152,13 @@ impl World {
     }
 }
 
-/// The site, with these keys and routes. Each route is its path and its keys.
+/// The site, with these keys and routes. Each route is its path and its keys. If the site hands
+/// requests over to the route `next`, it gets that one too.
 pub(super) fn site(content: Content, keys: &str, routes: &[[&str; 2]]) -> String {
     let mut text = format!("[site.'site.test']\nlistener = 'main'\n{}\n{keys}\n", content.keys());
+    if keys.contains("= 'next'") {
+        text += "[[site.'site.test'.route]]\nname = 'next'\nwhen.handed_over = true\n";
+    }
     for [path, keys] in routes {
         text += &format!("[[site.'site.test'.route]]\nwhen.path = '{path}'\n{keys}\n");
     }

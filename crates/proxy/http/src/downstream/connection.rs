@@ -397,6 +397,7 @@ impl Connection {
                 is_http3: self.client.version() == ClientVersion::Http3,
                 is_dry_run: false,
                 is_internal: false,
+                hand_over: None,
                 // In each round, since a watcher may have come while the connection was idle.
                 log_fields: tail::wanted_fields(&worker),
                 reread: std::mem::take(&mut reread),

@@ -193,7 +193,7 @@ impl Exchange<'_> {
             Fetched::Failed(reason) if self.leave_pool(query.pool, reason) => Served::Declined,
             Fetched::Failed(reason) => {
                 self.set_cache_status(miss(CacheDetail::TargetFailed));
-                Served::Done(Box::pin(self.reject(reason)).await)
+                Served::Done(Box::pin(self.hand_over_or_reject(reason)).await)
             }
         }
     }

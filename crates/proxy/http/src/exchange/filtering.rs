@@ -6,10 +6,10 @@ use evenkeel_types::Reason;
 use super::{ConnectionNext, Exchange};
 use crate::fetch::Subrequests;
 use crate::filters::{
-    FilterChain, FilterChoices, Interrupt, RequestBody, ResponseBodyPlan, ResponseInfo,
-    SuspendedRequest,
+    EarlierRoutes, FilterChain, FilterChoices, Interrupt, RequestBody, ResponseBodyPlan,
+    ResponseInfo, SuspendedRequest,
 };
-use crate::message::request::request_limits;
+use crate::message::request::{Request, request_limits};
 use crate::message::response::Response;
 use crate::sources::delivery::ResponseBody;
 use crate::sources::local;
@@ -108,6 +108,11 @@ impl<'a> Exchange<'a> {
             };
             let info = ResponseInfo { is_secure, target };
             chain.response_head(head, info, &self.request.filter_state);
+        }
+
+        let Request { filter_state, client, .. } = &*self.request;
+        if filter_state.is_handed_over {
+            EarlierRoutes::edit_response(head, client.is_secure, filter_state, self.view);
         }
     }
 

@@ -8,6 +8,7 @@ use evenkeel_net::rt::{self, Either};
 use evenkeel_state::{AffinityKey, Pool};
 use evenkeel_types::{Reason, TargetId};
 
+use super::next_route::Sent;
 use super::{ConnectionNext, Exchange};
 use crate::body::transfer::Transfer;
 use crate::fetch::{Fetch, FetchError, FetchOutput, PinnedUpstream, Purpose};
@@ -22,7 +23,10 @@ impl Exchange<'_> {
         let fetched = self.fetch(Purpose::Client).run(pool, &mut output).await;
         if let Err(error) = fetched {
             // Boxed: rarely needed, so it must not enlarge the state of every request.
-            return Box::pin(self.handle_fetch_error(error)).await;
+            return match error {
+                FetchError::Failed(reason) => Box::pin(self.hand_over_or_reject(reason)).await,
+                _ => Box::pin(self.handle_fetch_error(error)).await,
+            };
         }
 
         self.deliver_fetched(&mut output).await
@@ -58,6 +62,10 @@ impl Exchange<'_> {
         let FetchOutput { upload, response: Some(leased) } = output else {
             return self.close_with(Reason::Internal);
         };
+        if let Some(kept) = self.take_for_next_route(leased.response.status, Sent::Delivered) {
+            return Box::pin(self.hand_over_response(kept, output)).await;
+        }
+
         self.set_affinity_cookie(leased.lease.pool(), leased.lease.id(), &mut leased.response.head);
 
         let next = if leased.lease.pool().closes_on_down {
@@ -92,7 +100,7 @@ impl Exchange<'_> {
 
     /// Ends the lease, after keeping its connection for later requests if that is reusable.
     #[inline]
-    fn release_upstream(&mut self, leased: &mut Option<LeasedResponse>) {
+    pub(super) fn release_upstream(&mut self, leased: &mut Option<LeasedResponse>) {
         let Some(LeasedResponse { lease, target, reuse_check, .. }) = leased.take() else { return };
         target.count_bytes(&lease);
         if !target.reusable {

@@ -8,6 +8,7 @@ use super::{ConnectionNext, Exchange};
 use crate::downstream::client_stream::ClientVersion;
 use crate::filters::{FilterState, RedirectingResponse, with_plain_slashes};
 use crate::log_budget::RecentWarnings;
+use crate::message::hand_over::HandOver;
 use crate::message::request::Request;
 use crate::message::request_context::{ParseContext, Reread};
 use crate::message::response::Response;
@@ -77,17 +78,22 @@ impl Exchange<'_> {
             decoded.start_request(head.method(), target);
             decoded.append(head);
 
-            let request = self.read_internal(&decoded).await;
+            let request = self.read_again(decoded.as_bytes(), None).await;
             let route = request.as_ref().and_then(|request| request.route_match.route(self.view));
             if route.is_some_and(|route| route.policies.files.is_some()) {
                 return request;
             }
         }
-        self.read_internal(head).await
+        self.read_again(head.as_bytes(), None).await
     }
 
-    /// `None` unless it is valid.
-    async fn read_internal(&self, head: &Head) -> Option<Request> {
+    /// Routes and filters a head for a `next_route`, or else for an internal route. `None` unless it
+    /// is valid.
+    pub(super) async fn read_again(
+        &self,
+        head: &[u8],
+        hand_over: Option<&HandOver>,
+    ) -> Option<Request> {
         let parse_ctx = ParseContext {
             worker: &self.admitted.worker,
             view: self.view,
@@ -98,12 +104,13 @@ impl Exchange<'_> {
             is_stream: self.client.is_stream(),
             is_http3: self.client.version() == ClientVersion::Http3,
             is_dry_run: false,
-            is_internal: true,
+            is_internal: hand_over.is_none(),
+            hand_over,
             log_fields: None,
             reread: Reread::default(),
         };
         let mut buffer = self.shared.buffers.buffer();
-        buffer.append(head.as_bytes());
+        buffer.append(head);
         let mut read = || {
             parse_ctx
                 .read(&mut buffer, &mut ParseProgress::new(), &mut self.shared.scratch.borrow_mut())

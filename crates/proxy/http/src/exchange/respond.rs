@@ -257,7 +257,7 @@ impl Exchange<'_> {
         }
     }
 
-    fn error_format(&self) -> ErrorFormat {
+    pub(super) fn error_format(&self) -> ErrorFormat {
         ErrorFormat::of(self.request.route_match, self.view)
     }
 }

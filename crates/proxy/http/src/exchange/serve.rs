@@ -60,7 +60,7 @@ impl Exchange<'_> {
                 .await
             }
             Source::Internal(_) => return Served::Declined,
-            Source::Error(reason) => self.reject(reason).await,
+            Source::Error(reason) => Box::pin(self.hand_over_or_reject(reason)).await,
         })
     }
 

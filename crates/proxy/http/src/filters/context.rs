@@ -124,6 +124,11 @@ impl<'r> RequestContext<'r> {
         self.id.get().map(|id| &id[..]).or_else(|| self.request.fields.find("x-request-id"))
     }
 
+    /// The id that this route has generated for the request.
+    pub(super) fn generated_request_id(&self) -> Option<[u8; 32]> {
+        self.id.get().copied()
+    }
+
     /// The request's own id if it has a usable one, so that it stays the same over several proxies.
     fn request_id(&self) -> &[u8] {
         let is_usable = |id: &&[u8]| {
@@ -138,6 +143,10 @@ impl<'r> RequestContext<'r> {
 
     fn new_request_id(&self) -> &[u8] {
         self.id.get_or_init(|| {
+            if let Some(id) = self.parse_ctx.hand_over.and_then(|kept| kept.request_id) {
+                return id;
+            }
+
             let [low, high] = [(); 2].map(|()| self.parse_ctx.worker.random());
             let mut id = [0; 32];
             id.copy_from_slice([low, low >> 4, high, high >> 4].map(hex_digits).as_flattened());

@@ -130,6 +130,8 @@ pub(crate) enum Phase {
     Buffering,
     /// Has no method either: the exchange asks the cache before the pool.
     Caching,
+    /// Has no method either: the client's head is kept for another route.
+    NextRoute,
     RequestBody,
     RequestTrailers,
     RequestSent,

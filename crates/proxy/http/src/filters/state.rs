@@ -14,6 +14,8 @@ pub(crate) struct FilterState {
     pub(crate) stop: Option<Stop>,
     /// The most payload bytes that may be read from the client.
     pub(crate) max_body_bytes: Option<u64>,
+    /// Another route has handed the request over.
+    pub(crate) is_handed_over: bool,
     /// The positions in the chain of the filters that are to resume, as a bit set.
     pub(super) suspended: u64,
     pub(super) response_fields: Option<Pooled<Head>>,

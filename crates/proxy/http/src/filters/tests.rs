@@ -47,6 +47,7 @@ fn request(registry: &Registry, path: &str) -> Request {
         is_http3: false,
         is_dry_run: false,
         is_internal: false,
+        hand_over: None,
         log_fields: None,
         reread: Reread::default(),
     };

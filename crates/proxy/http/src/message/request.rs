@@ -21,7 +21,6 @@ use evenkeel_http1::{
     RequestHead, Version, parse_request,
 };
 use evenkeel_net::{Buffer, Pooled};
-use evenkeel_route::random_number;
 use evenkeel_state::{AffinityKey, Pool, SplitDraw};
 use evenkeel_tunnel_transport::websocket::{self, AcceptKey};
 use evenkeel_types::Reason;
@@ -29,7 +28,7 @@ use evenkeel_types::Reason;
 use crate::body::endpoints::Message;
 use crate::body::filter_chain::BodyFilters;
 use crate::failpoint;
-use crate::filters::{FilterChain, FilterState, RequestContext};
+use crate::filters::{FilterChain, FilterState, KeptRequest, Phase, RequestContext};
 use crate::message::grpc::GrpcCall;
 use crate::message::request_context::{
     ParseContext, RequestClient, RequestTarget, RouteMatch, prefers_html,
@@ -223,18 +222,9 @@ impl ParseContext<'_> {
         self.hide_dropped_fields(&mut request, before_routing);
         let target = RequestTarget::of(&request, self.view.http.settings.path)?;
         let client = self.client_of(&request);
-        let client_ip = client.addr(self.client).ip();
-        let route_match = if routing::challenge_response(self.worker, &target).is_some() {
-            RouteMatch::Challenge
-        } else if self.worker.bans.contains(&self.view.config, client_ip) {
-            RouteMatch::Reject(Reason::ClientBanned)
-        } else {
-            let random =
-                if self.view.table.has_random() { random_number(self.worker.random()) } else { 0 };
-            routing::match_route(self, &request, &target, client_ip, random)
-        };
+        let route_match = routing::route(self, &request, &target, client.addr(self.client).ip());
         self.hide_identity_headers(&mut request, after_routing, route_match);
-        let trace = Trace::of(self, &request);
+        let trace = self.hand_over.map_or_else(|| Trace::of(self, &request), |kept| kept.trace);
         let mut ctx = RequestContext::new(self, &request, &target, client, route_match, trace);
         let mut split_draw = SplitDraw::default();
         let pool_index = routing::select_pool(&ctx, &mut split_draw);
@@ -246,6 +236,9 @@ impl ParseContext<'_> {
             chain.request_head(&ctx, &mut outgoing, &mut filter_state);
             if self.reread.is_pending() {
                 return Ok(());
+            }
+            if chain.has(Phase::NextRoute) {
+                KeptRequest::keep(&ctx, &buffer.filled()[..request.head_len], &mut filter_state);
             }
         }
         let response_text = routing::response_text(&ctx, &outgoing)?;

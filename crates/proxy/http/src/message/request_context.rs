@@ -10,6 +10,7 @@ use evenkeel_net::BufferPool;
 use evenkeel_state::{ListenerView, Pool, RouteFilters, RoutePlan, TlsInfo, Worker};
 use evenkeel_types::{ClientAddr, Reason};
 
+use super::hand_over::HandOver;
 pub(crate) use super::target::RequestTarget;
 use crate::type_map::WorkerState;
 
@@ -28,6 +29,8 @@ pub(crate) struct ParseContext<'r> {
     pub(crate) is_dry_run: bool,
     /// The request follows an `X-Accel-Redirect`.
     pub(crate) is_internal: bool,
+    /// Set if a `next_route` has chosen the route.
+    pub(crate) hand_over: Option<&'r HandOver>,
     /// Which headers [`Request::logged`] keeps besides the request line; `None`: no text at all.
     pub(crate) log_fields: Option<LogFields>,
     pub(crate) reread: Reread,

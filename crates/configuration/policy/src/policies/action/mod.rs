@@ -4,6 +4,7 @@ pub(crate) mod accel_redirect;
 pub(crate) mod fastcgi;
 pub(crate) mod files;
 pub(crate) mod mirror;
+pub(crate) mod next_route;
 pub(crate) mod php;
 pub(crate) mod rewrite;
 pub(crate) mod rewrite_response;

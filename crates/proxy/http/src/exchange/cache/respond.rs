@@ -17,6 +17,7 @@ use crate::body::endpoints::FrameSource;
 use crate::body::filter::Frame;
 use crate::cache::encoding::add_compressed_form;
 use crate::cache::fill::StoredResponse;
+use crate::exchange::next_route::Sent;
 use crate::exchange::{Exchange, Served};
 use crate::files::conditions::Selection;
 use crate::filters::{Phase, buffering, negotiated_compression};
@@ -49,6 +50,10 @@ impl Exchange<'_> {
         }
         status.ttl = entry.freshness.lifetime().as_secs().checked_signed_diff(age);
         self.set_cache_status(status);
+
+        if let Some(kept) = self.take_for_next_route(head.status(), Sent::Delivered) {
+            return Served::Done(Box::pin(self.hand_over(kept)).await);
+        }
 
         let chain = self.chain();
         self.stats.replaced = Arc::clone(&entry.target).downcast().ok();

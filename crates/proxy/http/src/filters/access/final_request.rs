@@ -60,6 +60,13 @@ impl Filter for FinalRequest {
         state: &mut FilterState,
     ) -> Result<Flow, Stop> {
         let view = ctx.parse_ctx.view;
+        if let Some(hand_over) = ctx.parse_ctx.hand_over
+            && let Some(taken) = ctx.route_match.route(view)
+            && hand_over.earlier_routes(view).any(|earlier| earlier.is_more_private_than(taken))
+        {
+            state.insert(ctx.parse_ctx.worker_state, PrivateRequest);
+        }
+
         let path = &ctx.target.path;
         let is_plain =
             !path.is_unresolved() && !path.contains(['%', ';']) && !path.contains(".php/");

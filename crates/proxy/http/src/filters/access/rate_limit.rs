@@ -1,7 +1,7 @@
 //! `rate_limit` of a listener and of a route. A limit is applied as soon as its key is verified, so
 //! limits have four places in the chain.
 
-use evenkeel_config::{ClientKey, HeaderPatterns, HeaderUse, RateLimit};
+use evenkeel_config::{ClientKey, HeaderPatterns, HeaderUse, RateLimit, Route};
 use evenkeel_http1::{FieldKind, FieldKinds, Head};
 use evenkeel_rate_limit::RateLimitKey;
 use evenkeel_state::{ExportedRateLimit, FilterScope, RateLimiter, uptime};
@@ -193,10 +193,23 @@ impl Limit {
         head: &Head,
         state: &mut FilterState,
     ) -> Result<(), Reason> {
-        if self.scope == ROUTE && is_borrowed(state) {
+        if (self.scope == ROUTE && is_borrowed(state)) || self.is_charged_by_earlier_route(ctx) {
             return Ok(());
         }
         budget::charge(&self.limiter, self.scope, ctx, head, state)
+    }
+
+    /// A request that is handed over counts only once for its listener and its site.
+    fn is_charged_by_earlier_route(&self, ctx: &RequestContext<'_>) -> bool {
+        let Some(hand_over) = ctx.parse_ctx.hand_over else { return false };
+        let view = ctx.parse_ctx.view;
+
+        let is_of_site =
+            self.scope == SITE || ctx.route_match.route(view).is_some_and(Route::is_site);
+        let has_site_limit = |route: &Route| {
+            route.is_site() || route.site.as_ref().is_some_and(|site| site.rate_limit.is_some())
+        };
+        self.scope == LISTENER || (is_of_site && hand_over.earlier_routes(view).any(has_site_limit))
     }
 }
 
@@ -307,15 +320,18 @@ struct WaitingRequest {
     is_grpc: bool,
     /// The scopes of the limits that have counted the client's own value.
     counted_early: [&'static str; 3],
+    /// The scopes of the limits that an earlier route has applied.
+    charged_before: [&'static str; 3],
 }
 
 impl LimitsAfterWaiting {
     fn charge(&self, request: &mut SuspendedRequest<'_>, is_verified: bool) -> Result<(), Reason> {
-        let WaitingRequest { is_grpc, counted_early } =
+        let WaitingRequest { is_grpc, counted_early, charged_before } =
             request.state.get().copied().unwrap_or_default();
 
         for Limit { stage, scope, limiter, .. } in &self.0 {
-            let is_counted = !is_verified && counted_early.contains(scope);
+            let is_counted =
+                (!is_verified && counted_early.contains(scope)) || charged_before.contains(scope);
             if is_counted || (*scope == ROUTE && is_borrowed(request.state)) {
                 continue;
             }
@@ -353,7 +369,15 @@ impl Filter for LimitsAfterWaiting {
         _: &mut Head,
         state: &mut FilterState,
     ) -> Result<Flow, Stop> {
-        let mut waiting = WaitingRequest { is_grpc: ctx.is_grpc(), ..WaitingRequest::default() };
+        // The filters of two stages share this state.
+        let mut waiting =
+            WaitingRequest { is_grpc: ctx.is_grpc(), ..state.get().copied().unwrap_or_default() };
+        let charged = self.0.iter().filter(|limit| limit.is_charged_by_earlier_route(ctx));
+        let free = waiting.charged_before.iter_mut().filter(|scope| scope.is_empty());
+        for (scope, limit) in free.zip(charged) {
+            *scope = limit.scope;
+        }
+
         let counted = self.0.iter().filter(|limit| limit.counts_early(ctx));
         for (scope, limit) in waiting.counted_early.iter_mut().zip(counted) {
             *scope = limit.scope;

@@ -5,7 +5,7 @@
 
 use evenkeel_http1::Head;
 
-use crate::filters::{CompileContext, Filter, Phase, ResponseInfo};
+use crate::filters::{CompileContext, Filter, FilterChain, Phase, ResponseInfo};
 
 const CACHE_CONTROL: &str = "cache-control";
 /// With one of these, the application or a header rule has decided about shared caches.
@@ -23,6 +23,13 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
         marks_all: policies.access_control.login.is_some(),
         own_values: policies.cache_control_values().map(Into::into).collect(),
     }))
+}
+
+/// Marks a response as the route with this chain would, although another route has made it.
+pub(in crate::filters) fn mark_for(chain: &FilterChain, head: &mut Head, info: ResponseInfo<'_>) {
+    if let Some(filter) = chain.find::<PrivateResponses>() {
+        filter.final_response_head(head, info);
+    }
 }
 
 #[derive(Debug)]

@@ -11,5 +11,6 @@ pub(super) mod forward_auth;
 pub(super) mod internal_redirect;
 pub(super) mod library;
 pub(super) mod mirror;
+pub(super) mod next_route;
 pub(super) mod scripts;
 mod subrequest;

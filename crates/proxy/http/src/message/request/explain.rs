@@ -1,6 +1,8 @@
 //! Explains how a request would be handled. It is parsed and checked like any other request, but
 //! consumes no limits and causes no subrequests.
 
+mod next_routes;
+
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -17,6 +19,7 @@ use crate::filters::{
     Explanation, FileRequest, FilterChain, FilterChoices, RequestContext, ResponseInfo,
     RouteRequirement, ScriptSamples, ScriptTrial,
 };
+use crate::message::hand_over::HandOver;
 use crate::message::request_context::{ParseContext, RequestTarget, Reread};
 use crate::message::route_input::RouteInput;
 use crate::sources::local::ErrorFormat;
@@ -86,6 +89,13 @@ pub enum ExplainedAction {
 /// # Errors
 /// The reason if the request is rejected before routing.
 pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason> {
+    explain_route(input, None)
+}
+
+fn explain_route(
+    input: &ExplainRequest<'_>,
+    hand_over: Option<&HandOver>,
+) -> Result<RequestExplanation, Reason> {
     let ExplainRequest { worker, view, client, tls, head, max_routes, .. } = *input;
     let buffers = BufferPool::default();
     let parse_ctx = ParseContext {
@@ -99,6 +109,7 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
         is_http3: false,
         is_dry_run: true,
         is_internal: false,
+        hand_over,
         log_fields: None,
         reread: Reread::default(),
     };
@@ -147,6 +158,7 @@ pub fn explain(input: &ExplainRequest<'_>) -> Result<RequestExplanation, Reason>
 
         filters = chain.explain(&ctx, &parsed.outgoing, &parsed.filter_state);
         filters.requirements.append(&mut scripted.lines);
+        filters.requirements.extend(next_routes::explain(input, &mut parsed));
         let info = ResponseInfo { is_secure: parsed.client.is_secure, target: None };
         chain.response_head(&mut response, info, &parsed.filter_state);
     }

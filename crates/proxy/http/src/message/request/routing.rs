@@ -5,16 +5,55 @@ use std::net::IpAddr;
 use evenkeel_config::{ClientKey, HashInput};
 use evenkeel_http_filters::{TemplateValues as _, Variable};
 use evenkeel_http1::{FieldKind, Head, Method, RequestHead, cookie, is_loop};
+use evenkeel_route::random_number;
 use evenkeel_state::{AffinityKey, ListenerView, RouteAction, SplitDraw, TlsInfo, Worker};
 use evenkeel_types::Reason;
 
 use crate::filters::{self, RequestContext};
+use crate::message::hand_over::HandOver;
 use crate::message::hashed_request::HashedRequest;
 use crate::message::request_context::{ParseContext, RequestTarget, RouteMatch};
 use crate::message::route_input::RouteInput;
 use crate::piko;
 
-pub(super) fn match_route(
+#[inline]
+pub(super) fn route(
+    parse_ctx: &ParseContext<'_>,
+    request: &RequestHead<'_>,
+    target: &RequestTarget<'_>,
+    client: Option<IpAddr>,
+) -> RouteMatch {
+    let ParseContext { worker, view, hand_over, .. } = *parse_ctx;
+    if challenge_response(worker, target).is_some() {
+        return RouteMatch::Challenge;
+    }
+    if worker.bans.contains(&view.config, client) {
+        return RouteMatch::Reject(Reason::ClientBanned);
+    }
+    if let Some(hand_over) = hand_over {
+        return next_route(&RouteInput { view, request, target, client, random: 0 }, hand_over);
+    }
+
+    let random = if view.table.has_random() { random_number(worker.random()) } else { 0 };
+    match_route(parse_ctx, request, target, client, random)
+}
+
+#[cold]
+fn next_route(input: &RouteInput<'_>, hand_over: &HandOver) -> RouteMatch {
+    let RouteInput { view, target, .. } = *input;
+    let next = hand_over.current();
+    let routes = view.config.route_set();
+
+    match routes.check_hand_over(&view.table, input, &target.path, hand_over.earlier(), next) {
+        Err(reason) => RouteMatch::Reject(reason),
+        Ok(()) if piko::avoids_guard(input, RouteMatch::Route(next)) => {
+            RouteMatch::Reject(Reason::EndpointGuarded)
+        }
+        Ok(()) => RouteMatch::Route(next),
+    }
+}
+
+fn match_route(
     parse_ctx: &ParseContext<'_>,
     request: &RequestHead<'_>,
     target: &RequestTarget<'_>,
@@ -106,7 +145,7 @@ pub(super) fn hash_key(inputs: &[HashInput], ctx: &RequestContext<'_>) -> Option
 
 /// The response to a pending HTTP-01 challenge (RFC 8555 §8.3). Other tokens may be a target's own.
 #[inline]
-pub(super) fn challenge_response(worker: &Worker, target: &RequestTarget<'_>) -> Option<String> {
+fn challenge_response(worker: &Worker, target: &RequestTarget<'_>) -> Option<String> {
     let token = target.path.strip_prefix("/.well-known/acme-challenge/")?;
     worker.automatic_certificates.challenges.http(token)
 }

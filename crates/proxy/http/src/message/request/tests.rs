@@ -62,6 +62,7 @@ fn read(request: &str) -> Result<Request, Reason> {
             is_http3: false,
             is_dry_run: false,
             is_internal: false,
+            hand_over: None,
             log_fields: None,
             reread: crate::message::request_context::Reread::default(),
         };

@@ -5,3 +5,4 @@ pub(crate) mod compression;
 pub(crate) mod external;
 pub(crate) mod forward_auth;
 pub(crate) mod mirror;
+mod next_route;

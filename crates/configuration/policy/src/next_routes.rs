@@ -1,0 +1,167 @@
+//! The routes that `next_route` leads to, and the chains that they form.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+
+use evenkeel_types::RouteName;
+
+use crate::Route;
+use evenkeel_schema::diagnostics::problem::Position;
+use evenkeel_schema::read::ReadContext;
+
+/// The most routes that one request can pass.
+pub const MAX_CHAIN_ROUTES: usize = 4;
+
+/// The indices of a listener's routes that some `next_route` names.
+#[derive(Debug, Default)]
+pub struct NextRoutes(HashMap<RouteName, usize>);
+
+impl NextRoutes {
+    /// Finds them among all routes of a listener. A contributed route is never one of them.
+    pub fn new(routes: &[Arc<Route>]) -> Self {
+        let entries = routes.iter().flat_map(|route| &route.policies.next_route);
+        let named: HashSet<&RouteName> = entries.map(|(_, name)| name).collect();
+
+        let mut indices = HashMap::new();
+        for (index, route) in routes.iter().enumerate() {
+            if let Some(name) = &route.name
+                && route.origin.is_none()
+                && named.contains(name)
+            {
+                indices.insert(name.clone(), index);
+            }
+        }
+        Self(indices)
+    }
+
+    /// The index of the route that responds if `route` would respond with `status`.
+    pub fn find(&self, route: &Route, status: u16) -> Option<usize> {
+        let (_, name) = route.policies.next_route.iter().find(|(own, _)| *own == status)?;
+        self.0.get(name).copied()
+    }
+
+    /// The indices of the routes that `route` hands over to, each once.
+    pub fn after(&self, route: &Route) -> BTreeSet<usize> {
+        let names = route.policies.next_route.iter().map(|(_, name)| name);
+        names.filter_map(|name| self.0.get(name).copied()).collect()
+    }
+
+    /// The indices of all routes that a request can pass after `route`.
+    pub(crate) fn all_after(&self, route: &Route, routes: &[Arc<Route>]) -> BTreeSet<usize> {
+        let mut reached = BTreeSet::new();
+        let mut pending = self.after(route);
+        while let Some(index) = pending.pop_first() {
+            if reached.insert(index) {
+                pending.extend(self.after(&routes[index]));
+            }
+        }
+        reached
+    }
+
+    fn has_long_chain(&self, first: usize, routes: &[Arc<Route>]) -> bool {
+        let mut reached = BTreeSet::from([first]);
+        for _ in 0..MAX_CHAIN_ROUTES {
+            reached = reached.iter().flat_map(|index| self.after(&routes[*index])).collect();
+        }
+        !reached.is_empty()
+    }
+}
+
+/// A message, and its advice.
+struct Problem(String, &'static str);
+
+/// `handing_over` has the index of each route with `next_route`, and the position of that key.
+pub(crate) fn check(
+    cx: &ReadContext<'_>,
+    routes: &[Arc<Route>],
+    handing_over: &[(usize, Position)],
+) {
+    let next_routes = NextRoutes::new(routes);
+
+    for (index, position) in handing_over {
+        if let Err(Problem(message, advice)) = check_route(*index, routes, &next_routes) {
+            cx.problem(position, message, Some(advice.into()));
+        }
+    }
+}
+
+/// `positions` has one entry per route.
+pub(crate) fn hint_at_unused(cx: &ReadContext<'_>, routes: &[Arc<Route>], positions: &[Position]) {
+    let next_routes = NextRoutes::new(routes);
+
+    for (route, position) in routes.iter().zip(positions) {
+        let is_named = route.name.as_ref().is_some_and(|name| next_routes.0.contains_key(name));
+        if route.when.is_handed_over && !is_named {
+            let advice = "give it a `name`, and write that in the `next_route` of another route";
+            cx.hint(
+                position,
+                "this route is never reached: no route hands requests over to it",
+                advice,
+            );
+        }
+    }
+}
+
+fn check_route(
+    index: usize,
+    routes: &[Arc<Route>],
+    next_routes: &NextRoutes,
+) -> Result<(), Problem> {
+    let route = &routes[index];
+    if !route.action.serves_path() {
+        let message = "`next_route` cannot be combined with `respond` or `redirect`";
+        return Err(Problem(message.to_owned(), "keep one of them"));
+    }
+    if route.policies.internal {
+        let message = "an `internal` route cannot have `next_route`";
+        return Err(Problem(message.to_owned(), "use `files.fallback`, or `files` beside a pool"));
+    }
+
+    for (status, name) in &route.policies.next_route {
+        let Some(next) = next_routes.find(route, *status) else {
+            let message = format!("this listener has no route {:?}", name.as_str());
+            return Err(Problem(message, "give the route that is to respond this `name`"));
+        };
+        check_next(route, &routes[next])?;
+    }
+
+    if next_routes.all_after(route, routes).contains(&index) {
+        let message = format!("`next_route` leads back to the route {:?}, in a cycle", route.label);
+        return Err(Problem(message, "let the last route respond by itself"));
+    }
+    if next_routes.has_long_chain(index, routes) {
+        let message = format!(
+            "with this `next_route`, a request can pass more than {MAX_CHAIN_ROUTES} routes"
+        );
+        return Err(Problem(message, "shorten the chain"));
+    }
+    Ok(())
+}
+
+fn check_next(route: &Route, next: &Route) -> Result<(), Problem> {
+    let name = &next.label;
+
+    let are_outside_sites = route.site.is_none() && next.site.is_none();
+    if !are_outside_sites && !next.is_in_site_of(route) {
+        let message = format!("the route {name:?} is not in the same site");
+        return Err(Problem(
+            message,
+            "add a route with its keys here, with when.handed_over = true",
+        ));
+    }
+    // An internal route trusts its paths, because an application has chosen them.
+    if next.policies.internal {
+        let message =
+            format!("the route {name:?} is `internal`, so only X-Accel-Redirect leads there");
+        return Err(Problem(message, "write when.handed_over = true instead of internal = true"));
+    }
+    // A condition such as `from` may be all that protects the route.
+    if next.when.has_further_conditions() {
+        let message = format!("the route {name:?} has conditions that a hand-over would ignore");
+        return Err(Problem(
+            message,
+            "keep only `host` and `path` in its `when`; `allow` can restrict it",
+        ));
+    }
+    Ok(())
+}

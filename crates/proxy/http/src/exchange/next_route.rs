@@ -1,0 +1,146 @@
+//! Hands a request over to the `next_route` of its route.
+//!
+//! That happens only after all filters of the first route have let the request pass. The next route
+//! then reads the client's own head, so its guards see the client's credentials.
+
+use std::time::Duration;
+
+use evenkeel_types::Reason;
+
+use super::{ConnectionNext, Exchange};
+use crate::fetch::FetchOutput;
+use crate::filters::{EarlierRoutes, KeptRequest, Phase, Stop};
+use crate::message::request::Request;
+use crate::sources::pool::PoolSource;
+use crate::upstream::leased_response::LeasedResponse;
+
+/// How far a request has come on its current route.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sent {
+    /// No target has read any of it.
+    Nowhere,
+    /// A target may have carried it out.
+    Delivered,
+}
+
+impl Exchange<'_> {
+    /// For an error of the route's files or pool.
+    pub(super) async fn hand_over_or_reject(&mut self, reason: Reason) -> ConnectionNext {
+        let status = match reason {
+            // Files are not looked up for a method such as POST.
+            Reason::FileMissing | Reason::FileMethodRefused => 404,
+            _ if reason.status() >= 500 => self.error_format().status(reason),
+            _ => return self.reject(reason).await,
+        };
+
+        let sent = if self.stats.may_be_read { Sent::Delivered } else { Sent::Nowhere };
+        match self.take_for_next_route(status, sent) {
+            Some(kept) => self.hand_over(kept).await,
+            None => self.reject(reason).await,
+        }
+    }
+
+    /// The request, if it is to go to another route instead of getting this status.
+    #[inline]
+    pub(super) fn take_for_next_route(
+        &mut self,
+        status: u16,
+        sent: Sent,
+    ) -> Option<Box<KeptRequest>> {
+        if status < 300 || !self.chain()?.has(Phase::NextRoute) {
+            return None;
+        }
+        self.take_if_repeatable(status, sent)
+    }
+
+    /// Frees the target first, since the next route may take long.
+    pub(super) async fn hand_over_response(
+        &mut self,
+        kept: Box<KeptRequest>,
+        output: &mut FetchOutput,
+    ) -> ConnectionNext {
+        if let Some(LeasedResponse { response, target, recv_buffer, lease, .. }) =
+            &mut output.response
+        {
+            let mut pool = PoolSource::new(lease, target, recv_buffer, output.upload.as_mut());
+            pool.discard(&self.request.outgoing, response).await;
+            pool.release(&self.admitted.live);
+        }
+
+        self.release_upstream(&mut output.response);
+        self.hand_over(kept).await
+    }
+
+    pub(super) async fn hand_over(&mut self, kept: Box<KeptRequest>) -> ConnectionNext {
+        let state = std::mem::take(&mut self.request.filter_state);
+        let earlier = EarlierRoutes::leave(state, kept.hand_over, self.shared);
+
+        let Some(mut next) = self.read_again(&kept.head, Some(&kept.hand_over)).await else {
+            return self.reject(Reason::Internal).await;
+        };
+        drop(kept);
+        earlier.enter(&mut next.filter_state, self.shared);
+        move_body(self.request, &mut next);
+        next.logged = self.request.logged.take();
+        *self.request = next;
+
+        // A target that has timed out must not use up the time of the next route.
+        self.stats.waited = Duration::ZERO;
+        self.client.has_total_deadline = false;
+        self.stats.reason = None;
+        Box::pin(self.run()).await
+    }
+
+    #[cold]
+    fn take_if_repeatable(&mut self, status: u16, sent: Sent) -> Option<Box<KeptRequest>> {
+        let route = self.request.route_match.route(self.view)?;
+        let next = self.view.next_routes.find(route, status)?;
+
+        // A custom filter may be a guard that inspects the body while it is forwarded.
+        let has_body = self.request.framing.has_body() || !self.request.message().body.is_empty();
+        let next_filters = &self.view.config.routes()[next].policies.filters;
+        let skips_filter = route.policies.filters.iter().any(|own| !next_filters.contains(own));
+        if (has_body && skips_filter) || !self.may_repeat(sent) {
+            return None;
+        }
+
+        let mut kept = KeptRequest::take(&mut self.request.filter_state)?;
+        kept.hand_over = kept.hand_over.followed_by(next)?;
+        Some(Box::new(kept))
+    }
+
+    fn may_repeat(&self, sent: Sent) -> bool {
+        let request = &*self.request;
+        // The guards of the next route could read neither a spooled body nor one that filters hold.
+        if !request.is_replayable || self.client.extras.spooled().is_some() {
+            return false;
+        }
+        if sent == Sent::Nowhere {
+            return !(request.framing.has_body() && request.body_filters.reads_data());
+        }
+
+        let pool = request.route_match.pool(self.view, request.pool_index);
+        let allows_any_method = pool.is_some_and(|pool| pool.config.retry.non_idempotent);
+        !request.framing.has_body() && (request.method.is_idempotent() || allows_any_method)
+    }
+}
+
+/// `next` was read from the head alone, but the first route may have received the body meanwhile.
+fn move_body(first: &mut Request, next: &mut Request) {
+    next.framing = first.framing;
+    next.body = first.body.take();
+    next.expects_continue = first.expects_continue;
+    if !next.expects_continue {
+        next.outgoing.remove("expect");
+    }
+
+    let Some(length) = next.body.as_ref().map(|body| body.len() as u64) else { return };
+    next.outgoing.remove_if(|name| {
+        name.is("transfer-encoding") || name.is("trailer") || name.is("content-length")
+    });
+    next.outgoing.add_number("content-length", length);
+
+    if next.filter_state.max_body_bytes.is_some_and(|max| length > max) {
+        next.filter_state.stop.get_or_insert(Stop::Reject(Reason::BodyTooLarge));
+    }
+}
