@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::output::{self, route_blocks};
 use crate::request_set::{Field, RequestSet};
-use crate::routes::{Route, rate_limits};
+use crate::routes::{Route, next_routes, rate_limits};
 use crate::site::Site;
 use crate::statement::{Line, Note, Source, Status, collect_notes};
 use crate::table::{Block, Content, Header, Item, Key, Origin, Style, Table};
@@ -88,6 +88,7 @@ impl DraftConfig {
     pub(crate) fn listen(&mut self, mut listener: Listener) {
         listener.name = self.listener_names.unique(&listener.name);
         listener.routes_mut().for_each(|route| route.table.note_canonical_paths());
+        listener.name_next_routes();
         listener.note_tests_of_identity();
         let limit = rate_limits::take_for_listener(listener.routes_mut().collect());
         listener.table.extend(&limit);
@@ -254,6 +255,15 @@ impl Listener {
 
     pub(crate) fn routes_mut(&mut self) -> impl Iterator<Item = &mut Route> {
         self.sites.iter_mut().flat_map(|site| &mut site.routes).chain(&mut self.routes)
+    }
+
+    /// Each site has named its own, but names must be unique in the listener.
+    fn name_next_routes(&mut self) {
+        let mut names = Names::default();
+        let of_sites = self.sites.iter_mut().map(|site| &mut site.routes);
+        for routes in of_sites.chain([&mut self.routes]) {
+            next_routes::rename(routes, &mut |wanted| names.unique(wanted));
+        }
     }
 
     /// We remove a client's own identity header before any route can read it.

@@ -32,6 +32,8 @@ pub(crate) struct RequestSet {
     pub(crate) from: Vec<IpNet>,
     /// The headers in `texts` whose pattern is for one of their values between commas.
     pub(crate) lists: Vec<Field>,
+    /// Only the requests that other routes hand over.
+    pub(crate) is_handed_over: bool,
 }
 
 impl RequestSet {
@@ -102,6 +104,7 @@ impl RequestSet {
             methods,
             from,
             lists: [&self.lists[..], &other.lists].concat(),
+            is_handed_over: false,
         }];
         for (field, patterns) in texts {
             let with = |when: &Self, pattern: &Pattern| {

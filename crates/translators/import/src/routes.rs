@@ -6,6 +6,7 @@
 //! the requests that give `true`. Those get their routes first, so that no route needs a negation.
 
 mod index;
+pub(crate) mod next_routes;
 pub(crate) mod rate_limits;
 
 use std::borrow::Cow;
@@ -262,7 +263,7 @@ pub(crate) fn explore_within(
     };
     let mut search = Search::default();
     search
-        .visit(RequestCase::of(when), decide)
+        .visit(RequestCase::of(when.clone()), decide)
         .map_err(|limit| too_many(&format!("{limit} routes")))?;
     let mut routes = without_redundant(search.routes);
     // Ties go by the position in the file, which saves orders but rejects fewer ambiguous paths.
@@ -270,7 +271,7 @@ pub(crate) fn explore_within(
         .or_else(|| orders(&routes, |first, second| !second.outranks(first)))
         .ok_or_else(|| too_many(&format!("{MAX_ORDER} values of `order`")))?;
     routes.iter_mut().zip(orders).for_each(|(route, order)| route.order = order);
-    Ok(routes)
+    Ok(next_routes::extract(routes, &when))
 }
 
 /// A depth-first search of the cases.

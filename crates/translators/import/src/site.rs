@@ -29,7 +29,7 @@ const SHARED: [&str; 11] = [
     key!("buffer"),
 ];
 /// The keys that a route with an action of its own does not inherit.
-const NOT_INHERITED: [&str; 8] = [
+const NOT_INHERITED: [&str; 9] = [
     key!("pool"),
     key!("respond"),
     key!("redirect"),
@@ -38,6 +38,7 @@ const NOT_INHERITED: [&str; 8] = [
     key!("fastcgi"),
     key!("rewrite"),
     key!("accel_redirect"),
+    key!("next_route"),
 ];
 
 #[derive(Debug)]
@@ -79,7 +80,7 @@ pub(crate) fn separate(sites: &mut [Site], others: &mut [Route]) {
         for site in level {
             // The check of a configuration rejects a guarded site that any route comes before.
             site.shares_keys = !needs_order;
-            for route in &mut site.routes {
+            for route in site.routes.iter_mut().filter(|route| !route.when.is_handed_over) {
                 route.order =
                     route.order.or(needs_order.then_some(last)).map(|order| taken + order);
             }
@@ -104,11 +105,12 @@ impl Site {
 
     /// The same routes for a listener.
     pub(crate) fn expanded(&self) -> Vec<Route> {
-        let mut all = Vec::new();
+        let (mut all, matched): (Vec<_>, Vec<_>) =
+            self.routes.iter().cloned().partition(|route| route.when.is_handed_over);
 
         for host in &self.hosts {
             let hosts = host_pattern(host);
-            for mut route in self.routes.iter().cloned() {
+            for mut route in matched.iter().cloned() {
                 route.when.texts.entry(Field::Host).or_insert_with(|| hosts.clone());
                 route.table.cite(&self.line);
                 self.add_host_keys(&mut route);

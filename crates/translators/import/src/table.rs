@@ -47,6 +47,25 @@ pub(crate) struct Table {
     entries: Vec<Entry>,
     /// The names in `headers.SIDE.remove`, one entry each. Lookups by path do not see them.
     removals: Vec<Entry>,
+    /// Only while rules are explored. Afterwards these are routes of their own, which `next_route` names.
+    pub(crate) next_routes: Vec<NextRoute>,
+}
+
+/// What responds in place of some errors of a route.
+#[derive(Debug, Clone)]
+pub(crate) struct NextRoute {
+    pub(crate) statuses: Vec<u64>,
+    pub(crate) table: Table,
+    /// A single route that does the same as both, if there is one.
+    pub(crate) joined: Option<Table>,
+    /// The line that leads there.
+    pub(crate) line: Line,
+}
+
+impl PartialEq for NextRoute {
+    fn eq(&self, other: &Self) -> bool {
+        self.statuses == other.statuses && self.table == other.table
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -91,7 +110,7 @@ impl Entry {
 
 impl PartialEq for Table {
     fn eq(&self, other: &Self) -> bool {
-        self.pairs().eq(other.pairs())
+        self.pairs().eq(other.pairs()) && self.next_routes == other.next_routes
     }
 }
 
@@ -127,6 +146,7 @@ impl Table {
         for removal in &other.removals {
             put(&mut self.removals, removal.clone());
         }
+        self.next_routes.extend_from_slice(&other.next_routes);
     }
 
     /// Moves the keys and header removals within `path` to a new table.
@@ -141,6 +161,15 @@ impl Table {
         if let Some(last) = self.take("").entries.pop() {
             self.set(path, value, &last.line);
         }
+    }
+
+    /// Lets another route respond in place of some errors.
+    pub(crate) fn hand_over(&mut self, mut next: NextRoute) {
+        // Only the first location with a limit counts a request.
+        if self.has(key!("rate_limit")) {
+            next.table.take(key!("rate_limit")).mark_cited();
+        }
+        self.next_routes.push(next);
     }
 
     pub(crate) fn entries_mut(&mut self) -> &mut [Entry] {
@@ -187,6 +216,7 @@ impl Table {
     /// Whether a string in any value contains `text`.
     pub(crate) fn mentions(&self, text: &str) -> bool {
         self.entries.iter().any(|entry| entry.mentions(text))
+            || self.next_routes.iter().any(|next| next.table.mentions(text))
     }
 
     /// Whether a template has a group of its route's regular expression, so that no other route

@@ -63,6 +63,39 @@ fn an_internal_location_serves_downloads() {
 
 #[test]
 #[ignore = "needs nginx"]
+fn missing_files_and_errors_lead_to_named_locations() {
+    need!("nginx");
+    let missing = target("404 ");
+    let closed = evenkeel_testkit::reserve_port();
+    let both = Balancers::start(&[format!(
+        "location / {{ try_files $uri @docs; }}
+         location @docs {{ root {{dir}}/www/docs; add_header x-from docs; try_files $uri @moved; }}
+         location @moved {{ return 302 https://old.test$request_uri; }}
+         location ~ ^/two/(.*)$ {{ try_files /docs/$1 /admin/$1 @app; }}
+         location /down/ {{ proxy_pass http://{closed}; error_page 502 = @app; }}
+         location /gone/ {{ proxy_pass http://{missing}; proxy_intercept_errors on; error_page 404 = @moved; }}
+         location /docs/ {{ try_files $uri @staff; }}
+         location @staff {{ allow 192.0.2.1; deny all; proxy_pass {{app}}; }}
+         location @app {{ add_header x-from app; proxy_pass {{app}}; }}"
+    )]);
+
+    let expected = [
+        ("/a.txt", 200),
+        ("/a.svg", 200),
+        ("/nothing?a=1", 302),
+        ("/two/a.svg", 200),
+        ("/two/sub/index.html", 200),
+        ("/two/nothing", 200),
+        ("/down/a", 200),
+        ("/gone/a", 302),
+        ("/docs/a.svg", 200),
+        ("/docs/nothing", 403),
+    ];
+    both.assert_alike(&expected, &["location", "x-from"]);
+}
+
+#[test]
+#[ignore = "needs nginx"]
 fn an_auth_service_names_the_login_page() {
     need!("nginx");
     let service = target("401 \r\nlocation: https://login.test/?next=a");

@@ -1,9 +1,13 @@
 //! Runs a request through a server, in the order of nginx's phases.
 
+mod outcomes;
+
 use std::rc::Rc;
 
+pub(super) use self::outcomes::decide;
+use super::content::error_pages::PassedError;
 use super::content::files::Candidates;
-use super::content::{error_pages, fastcgi, files, index_pages, missing_files};
+use super::content::{error_pages, fastcgi, files, index_pages};
 use super::locations::{Match, slash_redirect};
 use super::rewrite::RewriteInterpreter;
 use super::scope::Scope;
@@ -25,32 +29,6 @@ const HANDLERS: &str = "proxy_pass, grpc_pass, fastcgi_pass, uwsgi_pass, scgi_pa
 /// Stands for "unlimited", which routes have no keyword for.
 const UNLIMITED_BYTES: u64 = 1 << 53;
 
-/// The route for these requests to a server. Adds its pools to the draft.
-pub(super) fn decide<'l>(
-    case: &mut RequestCase,
-    server: &Scope<'l>,
-    connection: Connection<'l>,
-    draft: &mut DraftConfig,
-) -> Table {
-    let begin = case.position();
-    let mut with_file = PhaseInterpreter::new(case, server, connection, true);
-    let found = with_file.route(draft);
-    let Some(test) = with_file.script.file_test else { return found };
-    if found.has(key!("files"))
-        && with_file.scope.last("root, alias").is_none_or(|own| own.words() != test.folder.words())
-    {
-        return Table::closed(
-            test.line,
-            "this line looks for the file in another folder than the folder that is served",
-        );
-    }
-
-    case.repeat(begin..test.position);
-    let mut without_file = PhaseInterpreter::new(case, server, connection, false);
-    let missing = without_file.route(draft);
-    missing_files::join(found, missing, without_file.fixed_file, test.line)
-}
-
 struct PhaseInterpreter<'a, 'l> {
     scope: Scope<'l>,
     script: RewriteInterpreter<'a, 'l>,
@@ -60,6 +38,23 @@ struct PhaseInterpreter<'a, 'l> {
     internal: Option<&'l Line>,
     /// The path in the root of the one file that is served.
     fixed_file: Option<String>,
+    /// The `error_page` that the request is still to follow after its target.
+    assumed_error: Option<&'l Line>,
+    /// An `error_page` has led here. Without `recursive_error_pages`, no further one applies.
+    follows_error: bool,
+    /// How many tests of the request had been made when it reached its target.
+    tests_until_target: usize,
+    /// The errors of the target that lead to a named location.
+    passed_errors: Vec<PassedError<'l>>,
+}
+
+/// What one run of the rules assumes about the things that only a running balancer knows.
+#[derive(Clone, Copy, Default)]
+struct Assumptions<'l> {
+    /// In how many places the requested file is missing.
+    missing_files: usize,
+    /// The target fails with a status of this `error_page`.
+    error: Option<&'l Line>,
 }
 
 /// Where a request goes next.
@@ -76,10 +71,23 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         case: &'a mut RequestCase,
         server: &Scope<'l>,
         connection: Connection<'l>,
-        has_file: bool,
+        assumed: Assumptions<'l>,
     ) -> Self {
-        let script = RewriteInterpreter::new(Variables::new(case, server, connection), has_file);
-        Self { scope: server.clone(), script, passed: Vec::new(), internal: None, fixed_file: None }
+        let script = RewriteInterpreter::new(
+            Variables::new(case, server, connection),
+            assumed.missing_files,
+        );
+        Self {
+            scope: server.clone(),
+            script,
+            passed: Vec::new(),
+            internal: None,
+            fixed_file: None,
+            assumed_error: assumed.error,
+            follows_error: false,
+            tests_until_target: 0,
+            passed_errors: Vec::new(),
+        }
     }
 
     /// Runs all phases.
@@ -104,7 +112,17 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
             let change = HeaderChange::Set(verbatim(line.word(1)));
             route.header(Side::Response, "content-type", change, line);
         }
-        error_pages::translate(&self.scope, &mut self.script.variables, &mut route);
+
+        let can_hand_over = self.internal.is_none()
+            && self.script.successful_test().is_none()
+            && !self.script.untested_rewrite.has_keys();
+        let passed = error_pages::translate(&self.scope, &mut self.script.variables, &mut route);
+        if can_hand_over && !self.follows_error {
+            self.passed_errors = passed;
+        } else if !self.follows_error || self.scope.on("recursive_error_pages").is_some() {
+            passed.iter().for_each(PassedError::note_untranslated);
+        }
+
         response_headers::add(&self.scope, &mut self.script.variables, &mut route);
         route
     }
@@ -121,11 +139,29 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
                 }
                 Step::Search => self.search()?,
                 Step::Named(scope) => self.scope = scope,
-                Step::Done => return self.finish(draft, route),
+                Step::Done if let Some(line) = self.assumed_error.take() => {
+                    self.follow_error(line, route)?
+                }
+                Step::Done => {
+                    self.tests_until_target = self.script.variables.case.position();
+                    return self.finish(draft, route);
+                }
             }
             step = self.location(draft, route)?;
         }
         Err(Table::response(500, self.scope.innermost()))
+    }
+
+    /// Begins the route that the first one hands over to. The guards of the first have applied already.
+    fn follow_error(&mut self, line: &'l Line, route: &mut Table) -> RuleResult {
+        let named = line.words().pop().and_then(|name| self.scope.named(name));
+        self.scope = named.ok_or_else(|| Table::closed(line, "this location does not exist"))?;
+        self.passed.clear();
+        self.follows_error = true;
+
+        *route = route.part(&[key!("max_body_bytes"), key!("rate_limit")]);
+        self.script.variables.case.cite(self.scope.innermost());
+        Ok(())
     }
 
     fn search(&mut self) -> RuleResult {
@@ -167,6 +203,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
             if let Some(named) =
                 self.script.returned.take().and_then(|status| self.error_location(status))
             {
+                self.follows_error = true;
                 return Ok(Step::Named(named));
             }
             outcome?;
@@ -223,6 +260,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         if last == "=404"
             && let Some(named) = self.error_location(404)
         {
+            self.follows_error = true;
             last = named.innermost().word(1);
         } else if last == "=404"
             && let Some(page) = error_pages::for_missing_file(&self.scope)
@@ -230,7 +268,18 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
             self.script.variables.case.cite(page);
             last = page.words().pop().unwrap_or(last);
         }
-        let tried = Candidates::new(tries, &self.scope, &mut self.script.variables)?;
+
+        // Each file that is named by groups needs a route of its own, with another rewrite.
+        let names = tries.map(files::names_by_groups).unwrap_or_default();
+        let mut name = None;
+        for (at, own) in names.iter().enumerate() {
+            name = Some(*own);
+            if at + 1 == names.len() || self.script.file_exists(&self.scope, name, line)? {
+                break;
+            }
+        }
+
+        let tried = Candidates::new(tries, name, &self.scope, &mut self.script.variables)?;
         if tried.always_finds {
             last = "=404";
         }
@@ -240,7 +289,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         let fixed_file =
             files::serve(&self.scope, &tried, line, &mut self.script.variables, &mut served)?;
         if !served.has(key!("files"))
-            || (last != "=404" && !self.script.file_exists(&self.scope, line)?)
+            || (last != "=404" && !self.script.file_exists(&self.scope, name, line)?)
         {
             return match self.last_resort(last, line) {
                 Err(missing) if !served.has(key!("files")) && last == "=404" => {
@@ -275,7 +324,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
 
     fn last_resort(&mut self, last: &str, line: &Line) -> RuleResult<Step<'l>> {
         if let Some(status) = last.strip_prefix('=').and_then(number) {
-            if self.script.file_test.is_none() {
+            if self.script.file_tests.is_empty() {
                 line.note(
                     Status::Missing,
                     "requests that end here have neither a folder nor a target; they get 404",

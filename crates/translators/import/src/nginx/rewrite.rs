@@ -25,12 +25,12 @@ pub(super) struct RewriteInterpreter<'a, 'l> {
     pub(super) untested_rewrite: Table,
     /// The status of a `return` without a body, to which `error_page` applies.
     pub(super) returned: Option<u64>,
-    /// What this run assumes about the requested file.
-    has_file: bool,
-    pub(super) file_test: Option<FileTest<'l>>,
+    /// This run assumes that the requested file is missing in so many places, and exists in the next.
+    missing_files: usize,
+    pub(super) file_tests: Vec<FileTest<'l>>,
 }
 
-/// The first test of whether the requested file exists.
+/// The first test of whether the requested file exists in one place.
 #[derive(Clone, Copy)]
 pub(super) struct FileTest<'l> {
     pub(super) line: &'l Line,
@@ -39,6 +39,8 @@ pub(super) struct FileTest<'l> {
     /// How many tests of the request, and how many rewrites, preceded it.
     pub(super) position: usize,
     rewrites: usize,
+    /// The entry of `try_files` that names the file, unless that is the file of the URI.
+    name: Option<&'l str>,
 }
 
 #[derive(PartialEq)]
@@ -49,15 +51,15 @@ enum Flow {
 }
 
 impl<'a, 'l> RewriteInterpreter<'a, 'l> {
-    pub(super) fn new(variables: Variables<'a, 'l>, has_file: bool) -> Self {
+    pub(super) fn new(variables: Variables<'a, 'l>, missing_files: usize) -> Self {
         Self {
             variables,
             branch: None,
             needs_search: false,
             untested_rewrite: Table::default(),
             returned: None,
-            has_file,
-            file_test: None,
+            missing_files,
+            file_tests: Vec::new(),
         }
     }
 
@@ -76,20 +78,44 @@ impl<'a, 'l> RewriteInterpreter<'a, 'l> {
     }
 
     /// Whether the file for the current URI exists. One that the configuration names is taken to.
-    pub(super) fn file_exists(&mut self, scope: &Scope<'l>, line: &'l Line) -> RuleResult<bool> {
+    pub(super) fn file_exists(
+        &mut self,
+        scope: &Scope<'l>,
+        name: Option<&'l str>,
+        line: &'l Line,
+    ) -> RuleResult<bool> {
         let Some(folder) = scope.last("root, alias") else { return Ok(false) };
         if self.variables.uri.as_ref().is_some_and(|uri| uri.fixed_path().is_some()) {
             return Ok(true);
         }
 
         let case = &self.variables.case;
-        let test =
-            FileTest { line, folder, position: case.position(), rewrites: case.rewrites.len() };
-        let first = self.file_test.get_or_insert(test);
-        if first.folder.words() != folder.words() || first.rewrites != test.rewrites {
+        let test = FileTest {
+            line,
+            folder,
+            position: case.position(),
+            rewrites: case.rewrites.len(),
+            name,
+        };
+        let is_same_place = |earlier: &FileTest<'_>| {
+            earlier.folder.words() == folder.words()
+                && earlier.rewrites == test.rewrites
+                && earlier.name == name
+        };
+        if let Some(place) = self.file_tests.iter().position(is_same_place) {
+            return Ok(place == self.missing_files);
+        }
+        if self.successful_test().is_some() {
             return Err(Table::closed(line, "a route looks for a file in one place"));
         }
-        Ok(self.has_file)
+
+        self.file_tests.push(test);
+        Ok(self.successful_test().is_some())
+    }
+
+    /// The test in which this run has found the file.
+    pub(super) fn successful_test(&self) -> Option<FileTest<'l>> {
+        self.file_tests.get(self.missing_files).copied()
     }
 
     fn run_block(&mut self, scope: &Scope<'l>, block: &'l Line) -> RuleResult<Flow> {
@@ -255,7 +281,7 @@ impl<'a, 'l> RewriteInterpreter<'a, 'l> {
             ("-f" | "-e", "$request_filename" | "$document_root$uri" | "$document_root/$uri")
                 if scope.last("fastcgi_pass").is_none() || line.all("return 404").is_empty() =>
             {
-                self.file_exists(scope, line)?
+                self.file_exists(scope, None, line)?
             }
             // `php` runs only scripts that exist.
             ("-f" | "-e", "$request_filename" | "$document_root$fastcgi_script_name")

@@ -64,9 +64,13 @@ fn joined(header: &Header, alike: &[Route], field: Option<&Field>, style: Style)
     block.leading.extend(order.map(|order| Item::new(key!("order"), order as u64)));
     if *when != RequestSet::default() {
         let all: Vec<_> = alike.iter().map(|route| &route.when).collect();
+        let mut conditions = when.when(field, &all).table();
+        if when.is_handed_over {
+            conditions.set("handed_over", true);
+        }
+
         // Conditions at the same position are printed in the order of their names.
-        let conditions = when.when(field, &all).table().placed_at(&(0..0));
-        block.leading.push(Item::new(key!("when"), conditions));
+        block.leading.push(Item::new(key!("when"), conditions.placed_at(&(0..0))));
     } else if matches!(header, Header::SiteRoute(_)) {
         let why = "All other requests. The site's own keys would apply to all its routes.";
         let from = Item::new(key!("when.from"), ["0.0.0.0/0", "::/0"]);

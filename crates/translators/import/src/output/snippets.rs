@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use crate::table::{Block, Header, Item, Key, Origin};
 
 /// These say what a route is for, so a reader looks for them in the route.
-const KEPT_IN_PLACE: [&str; 11] = [
+const KEPT_IN_PLACE: [&str; 12] = [
     key!("aliases"),
     key!("files.root"),
     key!("internal"),
     key!("issuer"),
     key!("listener"),
     key!("name"),
+    key!("next_route"),
     key!("php"),
     key!("pool"),
     key!("redirect"),

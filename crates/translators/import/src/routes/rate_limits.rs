@@ -15,7 +15,9 @@ const RATE: &str = key!("rate_limit.rate");
 
 /// Removes and returns a limit that all routes of a listener have, except rejections and redirects.
 pub(crate) fn take_for_listener(mut routes: Vec<&mut Route>) -> Table {
-    routes.retain(|route| route.table.has(LIMIT) || has_content(&route.table));
+    routes.retain(|route| {
+        route.table.has(LIMIT) || (has_content(&route.table) && !route.when.is_handed_over)
+    });
     if routes.len() < 2 || !routes.iter().all(|route| share_limit(route, routes[0])) {
         return Table::default();
     }

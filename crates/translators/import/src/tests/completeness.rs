@@ -223,8 +223,6 @@ fn what_is_needed_and_not_translated_fails_the_import() {
         "location /a { root /srv/$host; }",
         "location /a { root /srv; try_files $uri /a/b.html /a/c.html; }",
         "location ~ ^/a/(.*)$ { alias /srv/$1; try_files $uri =404; }",
-        "location /a { root /srv; try_files $uri /index.php?$args; }",
-        "location /a { root /srv; try_files $uri /index.html; }",
         "location /a { proxy_pass http://$arg_b; }",
         "add_header Content-Disposition $disposition always;",
         "proxy_set_header Upgrade '';",

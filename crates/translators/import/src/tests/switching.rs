@@ -164,3 +164,38 @@ fn a_limit_delays_the_requests_that_nginx_delays() {
         assert_eq!(written, max_delay, "{toml}");
     }
 }
+
+#[test]
+fn a_named_location_that_many_locations_share_is_written_once() {
+    let locations = ["a", "b", "c"]
+        .map(|name| format!("location /{name}/ {{ root /srv/{name}; try_files $uri @app; }}"));
+    let server = |host: &str| {
+        format!(
+            "server {{ server_name {host}; {} location @app {{ proxy_pass http://app; }} }}",
+            locations.concat()
+        )
+    };
+    let toml =
+        translated(Nginx, &(server("a.test") + &server("b.test c.test") + &server("d.test")));
+
+    assert_eq!(toml.matches("handed_over = true").count(), 3, "{toml}");
+    for name in ["to-app", "to-app-2", "to-app-3"] {
+        assert_eq!(toml.matches(&format!("404 = \"{name}\"")).count(), 3, "{toml}");
+    }
+}
+
+#[test]
+fn a_post_that_nginx_would_send_twice_needs_a_decision() {
+    let lines = "error_page 404 502 = @old; location @old { proxy_pass http://old; }";
+    assert_has(Nginx, lines, "502 = \"to-old\"");
+    assert_decision(Nginx, &format!("proxy_intercept_errors on; {lines}"), "retry.non_idempotent");
+}
+
+#[test]
+fn a_last_resort_may_be_another_path_at_a_target() {
+    for (last, path) in [("/index.php?$args", "/index.php"), ("/index.html", "/index.html")] {
+        let lines = format!("location /a {{ root /srv; try_files $uri {last}; }}");
+        assert_has(Nginx, &lines, "404 = \"to-fallback\"");
+        assert_has(Nginx, &lines, &format!("to = \"{path}\""));
+    }
+}

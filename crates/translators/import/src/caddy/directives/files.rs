@@ -162,7 +162,7 @@ pub(in crate::caddy) fn error_pages(request: &mut Request<'_>) -> Table {
         {
             block.note(
                 Status::Required,
-                "an error cannot pass a request to another route, or change its status",
+                "only error pages are translated; `next_route` can pass a request to another route",
             );
         } else {
             block.note(

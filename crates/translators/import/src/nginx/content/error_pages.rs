@@ -1,22 +1,52 @@
 //! `error_page`.
 
+use std::rc::Rc;
+
 use super::files;
 use crate::nginx::scope::Scope;
 use crate::nginx::variables::Variables;
 use crate::statement::{Line, Status};
-use crate::table::{Key, Table};
+use crate::table::{Key, NextRoute, Table};
 use crate::values::number;
 
 /// nginx's own status for plain HTTP on a TLS port.
 const PLAIN_REQUEST: u64 = 497;
+const UNTRANSLATED_NOTE: &str =
+    "only `= @name` for the errors of files and targets is translated; see `next_route`";
 const LOGIN_NOTE: &str = "browsers are redirected with 302, and API clients get the 401";
 
-/// Adds the pages of the errors that a complete route can have.
-pub(in crate::nginx) fn translate(
-    scope: &Scope<'_>,
+/// An `error_page … = @name` that applies to a route with a pool.
+pub(in crate::nginx) struct PassedError<'l> {
+    pub(in crate::nginx) line: &'l Line,
+    statuses: Vec<u64>,
+    /// It also applies to the responses of targets.
+    intercepts: bool,
+}
+
+impl PassedError<'_> {
+    /// `next` is what the named location does.
+    pub(in crate::nginx) fn hand_over(self, route: &mut Table, next: Table) {
+        let Self { line, statuses, intercepts } = self;
+        if !intercepts {
+            line.note(Status::Changed, "a target's own response with such a status is handed over too, but no POST that a target has read");
+        } else if next.has(key!("pool")) {
+            line.note(Status::Required, "a POST that the first target has read is handed over only with `retry.non_idempotent`");
+        }
+        route.hand_over(NextRoute { statuses, table: next, joined: None, line: line.clone() });
+    }
+
+    pub(in crate::nginx) fn note_untranslated(&self) {
+        self.line.note(Status::Required, UNTRANSLATED_NOTE);
+    }
+}
+
+/// Adds the pages of the errors that a complete route can have. Returns the errors that need another route.
+pub(in crate::nginx) fn translate<'l>(
+    scope: &Scope<'l>,
     variables: &mut Variables<'_, '_>,
     route: &mut Table,
-) {
+) -> Vec<PassedError<'l>> {
+    let mut passed = Vec::new();
     let module = if route.has(key!("fastcgi")) { "fastcgi" } else { "proxy" };
     let intercepts =
         scope.on(&format!("{module}_intercept_errors")).filter(|_| route.has(key!("pool")));
@@ -24,6 +54,7 @@ pub(in crate::nginx) fn translate(
         let mut words = line.rest(1);
         let target = words.pop().unwrap_or_default();
         let new_status = words.pop_if(|word| word.starts_with('='));
+        let mut statuses = Vec::new();
         for status in words.into_iter().filter_map(number) {
             let is_page = new_status.is_none() && target.starts_with('/') && status >= 400;
             let is_possible = intercepts.is_some() || can_occur(status, route);
@@ -51,6 +82,14 @@ pub(in crate::nginx) fn translate(
                     && (!is_possible
                         || scope.innermost().is("location @*") && !route.has(key!("pool"))
                         || (status == 404 && intercepts.is_none())) => {}
+                _ if passing_line(scope, status).is_some_and(|own| Rc::ptr_eq(own, line))
+                    && route.has(key!("pool"))
+                    && (status >= 500
+                        || (intercepts.is_some()
+                            && (status == 404 || !can_occur(status, route)))) =>
+                {
+                    statuses.push(status);
+                }
                 404 if for_missing_file(scope).is_some()
                     && intercepts.is_none()
                     && !route.has(key!("respond")) =>
@@ -62,16 +101,22 @@ pub(in crate::nginx) fn translate(
                 }
                 _ if is_page && is_possible => page(scope, status, target, line, route),
                 _ if is_page || (matches!(status, 401 | 403 | 404) && !is_possible) => {}
-                _ => line.note(
-                    Status::Required,
-                    "an error cannot pass a request to another route, or change its status",
-                ),
+                _ => line.note(Status::Required, UNTRANSLATED_NOTE),
             }
+        }
+
+        // If all targets are down, nginx responds with 502 and we with 503.
+        if statuses.contains(&502) && line_for(scope, 503).is_none() {
+            statuses.push(503);
+        }
+        if !statuses.is_empty() {
+            passed.push(PassedError { line, statuses, intercepts: intercepts.is_some() });
         }
     }
     if let Some(line) = intercepts.filter(|_| route.has(key!("errors.pages"))) {
         route.set(key!("errors.replace"), true, line);
     }
+    passed
 }
 
 /// The `error_page STATUS = @name` in scope.

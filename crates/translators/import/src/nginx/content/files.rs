@@ -34,8 +34,10 @@ pub(in crate::nginx) struct Candidates {
 }
 
 impl Candidates {
+    /// `only` limits them to one entry of the line.
     pub(in crate::nginx) fn new(
         tries: Option<&Line>,
+        only: Option<&str>,
         scope: &Scope<'_>,
         variables: &mut Variables<'_, '_>,
     ) -> RuleResult<Self> {
@@ -44,6 +46,7 @@ impl Candidates {
         };
         let mut words = line.rest(1);
         let last_resort = words.pop().unwrap_or_default();
+        words.retain(|word| only.is_none_or(|only| *word == only));
 
         let folder = scope.last("root, alias");
         let is_in_regex =
@@ -158,6 +161,16 @@ impl Candidates {
         }
         Some(())
     }
+}
+
+/// The entries of a `try_files` before its last resort, if each has a group such as `$1`.
+pub(in crate::nginx) fn names_by_groups(line: &Line) -> Vec<&str> {
+    let has_group =
+        |word: &&str| word.split('$').skip(1).any(|rest| rest.starts_with(char::is_numeric));
+
+    let mut words = line.rest(1);
+    words.pop();
+    if words.iter().all(has_group) { words } else { Vec::new() }
 }
 
 /// Returns `None` if the folder is not on this machine.
