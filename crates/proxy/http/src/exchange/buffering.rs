@@ -22,6 +22,7 @@ use crate::message::request::request_limits;
 use crate::message::response::Response;
 use crate::sources::delivery::ResponseBody;
 use crate::sources::pool::PoolSource;
+use crate::upstream::peer_checks::receive_from_client;
 
 impl Exchange<'_> {
     /// The most that may be held of the request's body; `None` if it is not buffered.
@@ -99,16 +100,11 @@ impl Exchange<'_> {
         let body = self
             .spool(self.client.transport.decoder(self.request.framing, &limits, false), max_bytes);
         loop {
-            self.client.set_deadline(Instant::now(), timeouts.body());
-            let step = poll_fn(|cx| {
-                if let Poll::Ready(filled) = body.poll_fill(cx, &mut self.client.source()) {
-                    return Poll::Ready(filled.map_err(ReadError::from));
-                }
-                ready!(self.client.deadline.poll_expired(cx));
-                Poll::Ready(Err(ReadError::Reject(Reason::BodyTimeout)))
+            let step = receive_from_client(self.client, timeouts, |client, cx| {
+                body.poll_fill(cx, &mut client.source())
             });
 
-            match step.await? {
+            match step.await.map_err(ReadError::of_wait)?? {
                 _ if body.moved() > max_bytes => {
                     return Err(ReadError::Reject(Reason::BodyTooLarge));
                 }

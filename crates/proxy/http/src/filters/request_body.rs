@@ -1,18 +1,17 @@
 //! The body of a request, before it is forwarded.
 
-use std::future::poll_fn;
 use std::task::{Context, Poll};
 
-use evenkeel_config::HttpSettings;
+use evenkeel_config::{HttpSettings, RequestTimeouts};
 use evenkeel_http1::{Framing, Head, HeadLimits};
 use evenkeel_net::budget;
-use evenkeel_net::rt::Instant;
 use evenkeel_net::{BufferPool, Pooled};
 use evenkeel_types::Reason;
 
 use crate::body::framing::{BodyDecoder, FrameDecoder};
 use crate::body::reader::{BodyReader, ReadOptions, TransferError};
 use crate::downstream::client::Downstream;
+use crate::upstream::peer_checks::receive_from_client;
 
 /// The body of a suspended request, and the client that sends it.
 #[derive(Debug)]
@@ -41,6 +40,13 @@ pub(crate) enum ReadError {
     Reject(Reason),
     /// The connection has failed.
     Close(Reason),
+}
+
+impl ReadError {
+    /// For a wait for the client that has ended with this reason.
+    pub(crate) fn of_wait(reason: Reason) -> Self {
+        if reason == Reason::ClientVanished { Self::Close(reason) } else { Self::Reject(reason) }
+    }
 }
 
 impl From<TransferError> for ReadError {
@@ -180,19 +186,14 @@ impl RequestBody<'_> {
 async fn receive<T>(
     client: &mut Downstream,
     settings: &HttpSettings,
-    mut poll: impl FnMut(&mut Downstream, &mut Context<'_>) -> Poll<T>,
+    poll: impl FnMut(&mut Downstream, &mut Context<'_>) -> Poll<T>,
 ) -> Result<T, ReadError> {
     budget::proceed().await;
 
-    client.set_deadline(Instant::now(), settings.body_timeout);
-    let received = poll_fn(|cx| match poll(client, cx) {
-        Poll::Ready(received) => Poll::Ready(Some(received)),
-        Poll::Pending => client.deadline.poll_expired(cx).map(|()| None),
-    });
-    match received.await {
-        Some(received) => Ok(received),
-        None if client.is_past_deadline() => Err(ReadError::Reject(Reason::DeadlineExceeded)),
-        None => Err(ReadError::Reject(Reason::BodyTimeout)),
+    let timeouts = RequestTimeouts { listener: settings, route: None, grpc: None };
+    match receive_from_client(client, timeouts, poll).await {
+        Err(_) if client.is_past_deadline() => Err(ReadError::Reject(Reason::DeadlineExceeded)),
+        received => received.map_err(ReadError::of_wait),
     }
 }
 

@@ -3,11 +3,14 @@
 //! The checks have no timer of their own. They bring the deadline of the request's present phase
 //! forward, and restore it when it has expired only for their sake.
 
-use std::future::pending;
+use std::future::{pending, poll_fn};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use evenkeel_config::RequestTimeouts;
 use evenkeel_net::rt::{Deadline, Instant, sleep};
 use evenkeel_net::{Probing, Socket};
+use evenkeel_types::Reason;
 
 use crate::downstream::client::Downstream;
 use crate::transport::Transport;
@@ -88,6 +91,42 @@ impl PeerChecks {
         self.next = next;
         self.phase_end = deadline.bring_forward(next);
     }
+}
+
+/// Waits for more of a body that the proxy reads itself, by the same rules as for one that it forwards.
+///
+/// # Errors
+/// [`Reason::BodyTimeout`] or [`Reason::ClientVanished`].
+pub(crate) async fn receive_from_client<T>(
+    client: &mut Downstream,
+    timeouts: RequestTimeouts<'_>,
+    mut poll: impl FnMut(&mut Downstream, &mut Context<'_>) -> Poll<T>,
+) -> Result<T, Reason> {
+    let begun = Instant::now();
+    let mut checks = PeerChecks::new(begun + CHECK_INTERVAL);
+    client.set_deadline(begun, timeouts.body());
+    checks.enter_phase(&mut client.deadline);
+
+    poll_fn(|cx| {
+        if let Poll::Ready(received) = poll(client, cx) {
+            return Poll::Ready(Ok(received));
+        }
+        loop {
+            ready!(client.deadline.poll_expired(cx));
+            if !checks.take_due(&mut client.deadline) {
+                return Poll::Ready(Err(Reason::BodyTimeout));
+            }
+
+            let now = Instant::now();
+            check_client(client.socket(), timeouts.listener.client_ack_timeout)
+                .ok_or(Reason::ClientVanished)?;
+            if timeouts.is_body_default() && checks.is_upload_delayed(client) {
+                client.set_deadline(now, timeouts.body());
+            }
+            checks.schedule(now + CHECK_INTERVAL, &mut client.deadline);
+        }
+    })
+    .await
 }
 
 /// Probes a client from now on. Returns when to ask again, or `None` if the client has acknowledged

@@ -228,6 +228,31 @@ fn an_upload_may_pause_while_another_one_uses_the_line() {
     }
 }
 
+#[test]
+fn a_buffered_upload_may_pause_too_unless_its_timeout_is_explicit() {
+    for (keys, status) in [("", 200), ("timeouts.body = '20s'", 408)] {
+        let route =
+            format!("[[listener.front.route]]\npool = 'app'\nbuffer.request = true\n{keys}");
+        run_scenario(&format!("{}\n{route}", h2c(ONE_TARGET)), async |world| {
+            let mut client = connect(world).await;
+            let (response, mut paused) = client.begin(request("POST", "/"));
+            let (_response, mut other) = client.begin(request("POST", "/"));
+
+            for _ in 0..40 {
+                rt::sleep(secs(1)).await;
+                send(&mut other, &[b'x'; 700], false).await.unwrap();
+            }
+            if status == 200 {
+                send(&mut paused, b"late", true).await.unwrap();
+                let mut target = accept(world).await;
+                assert_eq!(target.read_request().await.body, b"late");
+                target.send("HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await;
+            }
+            assert_eq!(response.await.unwrap().status(), status);
+        });
+    }
+}
+
 /// The client's connection window stands for a line of 64 kbit/s.
 #[test]
 fn forty_downloads_share_a_slow_line() {
