@@ -161,6 +161,9 @@ pub fn write_path_and_query(template: &Template, values: &impl TemplateValues, o
         match part {
             TemplatePart::Text(text) => out.extend_from_slice(text.as_bytes()),
             TemplatePart::Variable(Variable::Query) => values.write(&Variable::Query, out),
+            TemplatePart::Variable(variable @ Variable::AppendedQuery) if is_in_query => {
+                values.write(variable, out)
+            }
             TemplatePart::Variable(variable) => {
                 let is_encoded =
                     matches!(variable, Variable::Path | Variable::Group(_) | Variable::EncodedUrl);

@@ -41,6 +41,8 @@ pub enum Variable {
     Path,
     /// `{query}`: with its `?`; nothing if there is none.
     Query,
+    /// `{appended_query}`: with `&` in place of the `?`, to follow other parameters.
+    AppendedQuery,
     /// `{encoded_url}`: the whole URL, percent-encoded as the value of a query parameter.
     EncodedUrl,
     /// `{encoded_uri}`: the same for the path with the query.
@@ -75,6 +77,7 @@ const VARIABLES: &[(&str, Variable)] = &[
     ("authority", Variable::Authority),
     ("path", Variable::Path),
     ("query", Variable::Query),
+    ("appended_query", Variable::AppendedQuery),
     ("encoded_url", Variable::EncodedUrl),
     ("encoded_uri", Variable::EncodedUri),
     ("request_id", Variable::RequestId),

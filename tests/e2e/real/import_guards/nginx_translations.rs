@@ -286,3 +286,14 @@ fn assert_same_files(locations: &[&str], candidates: &[&str], exit_code: i32) {
     }
     assert_eq!(both.exit_code, Some(exit_code));
 }
+
+#[test]
+#[ignore = "needs nginx"]
+fn a_redirect_with_a_fixed_query_keeps_that_of_the_client() {
+    need!("nginx");
+    let both = Balancers::start(&["rewrite ^/old/(.*)$ https://a.test/new?page=$1 permanent;"]);
+    both.assert_alike(
+        &[("/old/a", 301), ("/old/a?", 301), ("/old/a?b=1&c=%20", 301)],
+        &["location"],
+    );
+}

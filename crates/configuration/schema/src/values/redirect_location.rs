@@ -117,6 +117,7 @@ fn is_any_text(variable: &Variable) -> bool {
         Variable::Group(_)
             | Variable::Header(_)
             | Variable::Cookie(_)
+            | Variable::AppendedQuery
             | Variable::Method
             | Variable::RequestId
     )

@@ -197,6 +197,13 @@ impl TemplateValues for RequestContext<'_> {
                 }
                 return;
             }
+            Variable::AppendedQuery => match self.target.query {
+                None | Some("") => "",
+                Some(query) => {
+                    out.push(b'&');
+                    query
+                }
+            },
             Variable::EncodedUrl | Variable::EncodedUri => {
                 let query = self.target.query.into_iter().flat_map(|query| ["?", query]);
                 let origin = [self.scheme(), "://", self.request.host];

@@ -336,7 +336,7 @@ impl<'a, 'l> RewriteInterpreter<'a, 'l> {
     fn rewrite_redirect(&mut self, line: &Line) -> Option<Table> {
         let to = match line.word(2) {
             to if let Some(to) = to.strip_suffix('?') => to.to_owned(),
-            to if to.contains('?') => return None,
+            to if to.contains('?') => format!("{to}&$args"),
             to => format!("{to}$is_args$args"),
         };
         self.redirect(if line.word(3) == "permanent" { 301 } else { 302 }, &to, line)
@@ -356,7 +356,11 @@ impl<'a, 'l> RewriteInterpreter<'a, 'l> {
     }
 
     fn redirect(&mut self, status: u64, to: &str, line: &Line) -> Option<Table> {
-        let mut to = self.variables.route_template(to)?;
+        let before_query = to.strip_suffix("&$args").or(to.strip_suffix("&$query_string"));
+        let mut to = self.variables.route_template(before_query.unwrap_or(to))?;
+        if before_query.is_some() {
+            to.push_str("{appended_query}");
+        }
         if to.contains("/{path}") {
             line.note(Status::Changed, "the path gets no second slash");
             to = to.replace("/{path}", "{path}");

@@ -199,3 +199,8 @@ fn a_last_resort_may_be_another_path_at_a_target() {
         assert_has(Nginx, &lines, &format!("to = \"{path}\""));
     }
 }
+
+#[test]
+fn a_redirect_may_have_a_fixed_query() {
+    assert_has(Nginx, "rewrite ^/a$ /b?c=1 permanent;", "/b?c=1{appended_query}");
+}
