@@ -13,7 +13,7 @@ const TRANSLATED: &str = "server, upstream, location, limit_except, if, listen, 
     proxy_ssl_verify, proxy_ssl_name, proxy_ssl_trusted_certificate, proxy_ssl_certificate, proxy_ssl_certificate_key, \
     ssl_certificate, ssl_certificate_key, ssl_protocols, ssl_verify_client, ssl_client_certificate, ssl_crl, keepalive_timeout, \
     client_header_timeout, client_body_timeout, send_timeout, set_real_ip_from, real_ip_header, root, alias, index, try_files, proxy_redirect, \
-    set, map, auth_request_set, error_page, proxy_intercept_errors, resolver, real_ip_recursive, ssl_reject_handshake, default_type, \
+    set, map, geo, auth_request_set, error_page, proxy_intercept_errors, resolver, real_ip_recursive, ssl_reject_handshake, default_type, \
     large_client_header_buffers, http2 on, proxy_send_timeout, grpc_set_header, grpc_hide_header, grpc_read_timeout, grpc_send_timeout, \
     proxy_pass_request_body, gzip_static, expires, autoindex, client_header_buffer_size, proxy_buffering, \
     proxy_request_buffering, proxy_buffer_size, proxy_max_temp_file_size, proxy_cookie_*, fastcgi_pass, fastcgi_param, fastcgi_index, \
@@ -107,7 +107,7 @@ pub(super) const REMARKS: &[NoteRule] = &[
     (Unneeded, "ssl", "it is a part of `listen` now"),
     (Missing, "include", "no file matches; if there are some where nginx runs, import there"),
     (Changed, "stub_status", "nginx's own page gets 404; `/metrics` of the admin API replaces it"),
-    (Missing, "geo, geoip*, split_clients", "its variables cannot be computed"),
+    (Missing, "geoip*, split_clients", "its variables cannot be computed"),
     (
         Required,
         "limit_conn, limit_rate",

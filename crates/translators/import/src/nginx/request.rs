@@ -417,7 +417,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         if route.has(key!("rate_limit")) {
             return Ok(());
         }
-        for line in scope.all("limit_req") {
+        for line in self.scope.all("limit_req") {
             match self.rate_limit(line, route) {
                 Some(()) => line.note(
                     Status::Changed,
@@ -432,16 +432,17 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         Ok(())
     }
 
-    fn rate_limit(&self, line: &Line, route: &mut Table) -> Option<()> {
+    fn rate_limit(&mut self, line: &Line, route: &mut Table) -> Option<()> {
         fn option<'w>(line: &'w Line, name: &str) -> Option<&'w str> {
             line.words().into_iter().find_map(|word| word.strip_prefix(name)?.split(':').next())
         }
         let zones = self.scope.site.top.all("limit_req_zone");
-        let zone = zones
-            .into_iter()
-            .find(|zone| option(zone, "zone=") == option(line, "zone="))
-            .filter(|_| !route.has(key!("rate_limit")))?;
-        let key = match zone.word(1) {
+        let zone = zones.into_iter().find(|zone| option(zone, "zone=") == option(line, "zone="))?;
+        let key = self.script.variables.expand(zone.word(1))?.replace(['{', '}'], "");
+        let key = match &*key {
+            // `geo` and `map` exempt clients by giving them an empty key.
+            "" => return Some(()),
+            _ if route.has(key!("rate_limit")) => return None,
             "$binary_remote_addr" | "$remote_addr" => "client-ip".to_owned(),
             key if key.matches('$').count() != 1 => return None,
             key if let Some(name) = key.strip_prefix("$cookie_") => format!("cookie:{name}"),

@@ -122,13 +122,17 @@ impl Copier<'_, '_> {
             self.to.response_headers.insert(first.to_ascii_lowercase());
         }
         let copy = match line.word(0) {
+            word if outer.is("geo") => match self.to.network(word) {
+                Some(moved) => Statement::new(&line.location, &[&moved.to_string(), first], None),
+                None => line.clone(),
+            },
             "server" if outer.is("upstream") => {
                 let role = options.iter().find(|word| matches!(**word, "backup" | "down"));
                 let name = format!("{} {}", outer.word(1), role.unwrap_or(&""));
                 self.server(name.trim(), line)?
             }
             "upstream" if self.script_upstreams.contains(first) => return Ok(Vec::new()),
-            "server" | "upstream" | "location" | "limit_except" | "if" => {
+            "server" | "upstream" | "location" | "limit_except" | "if" | "geo" => {
                 Statement::new(&line.location, &line.words(), Some(self.children(line)?))
             }
             "listen" if !options.contains(&"quic") => {

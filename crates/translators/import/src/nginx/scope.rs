@@ -21,7 +21,7 @@ pub(super) struct Site<'l> {
     pub(super) source: &'l dyn Source,
     /// By their names in lower case.
     pub(super) upstreams: BTreeMap<String, &'l Line>,
-    /// By the names of their variables in lower case, with the `$`.
+    /// `map` and `geo`, by the names of their variables in lower case, with the `$`.
     pub(super) maps: BTreeMap<String, &'l Line>,
     /// The first unknown directive of each block, by the block's address.
     unknown: BTreeMap<usize, Line>,
@@ -37,17 +37,17 @@ pub(super) struct Site<'l> {
 
 impl<'l> Site<'l> {
     pub(super) fn new(top: &'l Line, source: &'l dyn Source) -> Self {
-        let by_word = |name, index| {
-            let blocks = top.all(name).into_iter();
-            blocks.map(|block| (block.word(index).to_ascii_lowercase(), block)).collect()
+        let by_last_word = |names| {
+            let name = |block: &Line| block.words().pop().unwrap_or_default().to_ascii_lowercase();
+            top.all(names).into_iter().map(|block| (name(block), block)).collect()
         };
         let mut unknown = BTreeMap::new();
         note_untranslated(top, &mut unknown);
         Self {
             top,
             source,
-            upstreams: by_word("upstream", 1),
-            maps: by_word("map", 2),
+            upstreams: by_last_word("upstream"),
+            maps: by_last_word("map, geo"),
             unknown,
             locations: RefCell::default(),
             index_folders: RefCell::default(),

@@ -4,6 +4,7 @@
 //! with an effect need routes. The result is text with only nginx's own variables in it.
 
 mod conditions;
+mod geo;
 mod joined;
 mod referers;
 
@@ -337,6 +338,10 @@ impl<'a, 'l> Variables<'a, 'l> {
     }
 
     fn map(&mut self, map: &Line, end: usize) -> Option<String> {
+        if map.is("geo") {
+            return self.geo(map);
+        }
+
         let subject = self.expand_before(map.word(1), end)?;
         let tests = self.site.map_tests(map);
 

@@ -204,3 +204,25 @@ fn a_last_resort_may_be_another_path_at_a_target() {
 fn a_redirect_may_have_a_fixed_query() {
     assert_has(Nginx, "rewrite ^/a$ /b?c=1 permanent;", "/b?c=1{appended_query}");
 }
+
+#[test]
+fn geo_takes_the_most_specific_network() {
+    let geo = "geo $outside { default 1; 10.0.0.0/8 0; 10.9.0.0/16 1; }
+        map $outside $key { 0 ''; 1 $binary_remote_addr; }
+        limit_req_zone $key zone=a:1m rate=5r/s;";
+    let routes = |lines: &str| {
+        let text = format!("{geo} {}", around(Nginx, lines));
+        checked(Nginx, &text).1.listeners[0].routes().to_vec()
+    };
+    let prefix =
+        |route: &evenkeel_config::Route| route.when.from.first().map(|(_, length)| *length);
+
+    let guarded = routes("if ($outside) { return 403; }");
+    let found: Vec<_> =
+        guarded.iter().map(|route| (prefix(route), route.action.rejects_all())).collect();
+    assert_eq!(found, [(Some(16), true), (Some(8), false), (None, true)]);
+
+    let limited = routes("limit_req zone=a;");
+    let found = limited.iter().map(|route| route.policies.access_control.rate_limit.is_some());
+    assert_eq!(Vec::from_iter(found), [true, false, true]);
+}
