@@ -44,8 +44,8 @@ impl Source for Files {
         path == "/usr/share/nginx/html"
     }
 
-    fn env(&self, _: &str) -> Option<String> {
-        None
+    fn env(&self, name: &str) -> Option<String> {
+        (name == "STAGE").then(|| "test".to_owned())
     }
 }
 

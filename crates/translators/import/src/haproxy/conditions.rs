@@ -271,7 +271,7 @@ impl AclTest {
             }
             Self::Not(inner) => inner.holds(case, context, line).map(|holds| !holds),
             Self::Env(value) => {
-                line.note(Status::Changed, "the variable keeps the value that it has now");
+                line.note(Status::Changed, "the variable is read once, from the environment of the import; if it is not set there, it matches nothing");
                 Some(*value)
             }
             Self::IsTls => (context.layer != Layer::Address).then_some(context.is_tls),
@@ -343,8 +343,9 @@ fn test(
     Some(match (fetch, method, values) {
         ("always_true", None, []) => AclTest::Request(Layer::Address, vec![RequestSet::default()]),
         ("always_false", None, []) => AclTest::Request(Layer::Address, Vec::new()),
-        (_, Some("bool"), []) if let Some(name) = fetch.strip_prefix("env(") => {
-            AclTest::Env(source.env(name.strip_suffix(')')?)?.parse::<i64>().ok()? != 0)
+        _ if let Some(name) = fetch.strip_prefix("env(") => {
+            let name = name.strip_suffix(')').filter(|name| !name.contains(')'))?;
+            AclTest::Env(env_test(source.env(name).as_deref(), method, ignore_case, values)?)
         }
         // Routes see unreserved characters decoded.
         ("path,url_dec", _, _)
@@ -386,6 +387,23 @@ fn test(
         }
         _ => text_test(fetch, method, ignore_case, values)?,
     })
+}
+
+/// A variable that is not set matches nothing.
+fn env_test(
+    value: Option<&str>,
+    method: Option<&str>,
+    ignore_case: bool,
+    wanted: &[&str],
+) -> Option<bool> {
+    let Some(value) = value else { return Some(false) };
+    match (method.unwrap_or("str"), wanted) {
+        ("found", []) => Some(true),
+        ("bool", []) => Some(value.parse::<i64>().ok()? != 0),
+        ("str", _) if ignore_case => Some(wanted.iter().any(|one| one.eq_ignore_ascii_case(value))),
+        ("str", _) => Some(wanted.contains(&value)),
+        _ => None,
+    }
 }
 
 fn text_test(

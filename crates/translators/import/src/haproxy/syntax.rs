@@ -26,6 +26,9 @@ pub(crate) fn read(
         {
             *address = split(&format!("\"{address}\""), reader.source).map_err(failed)?.concat();
         }
+        if words.first().is_some_and(|first| first.starts_with("http-")) {
+            words = words.iter().map(|word| with_fetched_variables(word, reader.source)).collect();
+        }
         let line = Statement::new(&location, &with_lists(reader, &location, words)?, None);
         match sections.last_mut() {
             _ if line.words().is_empty() => {}
@@ -47,6 +50,23 @@ pub(crate) fn read(
         .into_iter()
         .map(|(head, lines)| Statement::new(&head.location, &head.words(), Some(lines)))
         .collect())
+}
+
+/// Replaces each `%[env(NAME)]` whose variable is set. Any other stays, and so needs a decision.
+fn with_fetched_variables(word: &str, source: &dyn Source) -> String {
+    const FETCH: &str = "%[env(";
+    let mut parts = word.split(FETCH);
+    let mut text = parts.next().unwrap_or_default().to_owned();
+
+    for part in parts {
+        match part.split_once(")]") {
+            Some((name, rest)) if let Some(value) = source.env(name) => {
+                text.extend([&value.replace('%', "%%"), rest])
+            }
+            _ => text.extend([FETCH, part]),
+        }
+    }
+    text
 }
 
 /// Puts the values of each `-f FILE` behind the flags of its condition.

@@ -226,3 +226,22 @@ fn geo_takes_the_most_specific_network() {
     let found = limited.iter().map(|route| route.policies.access_control.rate_limit.is_some());
     assert_eq!(Vec::from_iter(found), [true, false, true]);
 }
+
+#[test]
+fn haproxy_reads_the_environment_of_the_import() {
+    for (condition, holds) in [
+        ("env(STAGE) -m found", true),
+        ("env(STAGE) -i -m str TEST", true),
+        ("env(STAGE) -m str live", false),
+        ("env(UNSET) -m bool", false),
+    ] {
+        let toml = translated(
+            Haproxy,
+            &around(Haproxy, &format!("http-request deny if {{ {condition} }}")),
+        );
+        assert_eq!(toml.contains("403"), holds, "{condition}: {toml}");
+    }
+
+    assert_has(Haproxy, "http-request set-header x-stage a-%[env(STAGE)]", "\"a-test\"");
+    assert_decision(Haproxy, "http-request set-header x-stage %[env(UNSET)]", "");
+}
