@@ -9,7 +9,7 @@ use crate::table::{Key, Table};
 use crate::values::{duration, inline_table, list, number};
 
 pub(super) const CHECKS: &str = "option httpchk, option tcp-check, option redis-check, option pgsql-check, option mysql-check, \
-    option smtpchk, option ssl-hello-chk";
+    option smtpchk, option ssl-hello-chk, option external-check";
 
 /// Whether probes do more than connect.
 pub(super) fn has_protocol(proxy: &Proxy) -> bool {
@@ -30,6 +30,7 @@ pub(super) fn health(
     table.set(key!("health.timeout"), duration(timeout_ms), &line);
     let Some(option) = proxy.last(CHECKS) else { return };
     let rules = match option.word(1) {
+        "external-check" => return external_check(proxy, option, table),
         "httpchk" => proxy.all("http-check"),
         "tcp-check" => proxy.all("tcp-check"),
         _ => Vec::new(),
@@ -74,6 +75,30 @@ pub(super) fn health(
     if !steps.is_empty() {
         table.set(key!("health.script"), steps, option);
     }
+}
+
+/// The program gets HAProxy's arguments, and those of its variables that name the target.
+fn external_check(proxy: &Proxy, option: &Line, table: &mut Table) {
+    let Some(program) = proxy.last("external-check command") else {
+        return option.note(Status::Required, "there is no `external-check command`");
+    };
+
+    let mut command =
+        vec!["/usr/bin/env".to_owned(), format!("HAPROXY_PROXY_NAME={}", proxy.head.word(1))];
+    if let Some(path) = proxy.last("external-check path") {
+        table.cite(path);
+        command.push(format!("PATH={}", path.word(2)));
+    }
+    let variables = ["HAPROXY_SERVER_ADDR={host}", "HAPROXY_SERVER_PORT={port}"];
+    let arguments = [program.word(2), "NOT_USED", "NOT_USED", "{host}", "{port}"];
+    command.extend(variables.into_iter().chain(arguments).map(str::to_owned));
+
+    table.set(key!("health.check"), "exec", option);
+    table.set(key!("health.command"), list(command), program);
+    program.note(
+        Status::Changed,
+        "the program gets the server's address and port, but not its name or the address of the frontend",
+    );
 }
 
 /// Unlike an implicit `connect`, this one does not take TLS or the PROXY header from the server.

@@ -20,7 +20,8 @@ const SETTINGS: &str = "bind, mode http, mode tcp, acl, default_backend, server,
     enabled, timeout connect, timeout client, timeout server, timeout queue, timeout check, timeout tunnel, \
     timeout http-request, timeout http-keep-alive, option httpchk, http-check, option redis-check, option pgsql-check, \
     option mysql-check, option smtpchk, option forwardfor, option httplog, option tcplog, option allbackups, no option, \
-    option tcp-check, tcp-check, option ssl-hello-chk, errorfile, option abortonclose, option originalto, unique-id-header";
+    option tcp-check, tcp-check, option ssl-hello-chk, errorfile, option abortonclose, option originalto, unique-id-header, \
+    option external-check, external-check";
 
 pub(super) const GLOBAL_NOTES: &[NoteRule] = &[
     (
@@ -33,6 +34,7 @@ pub(super) const GLOBAL_NOTES: &[NoteRule] = &[
         "setenv, presetenv, resetenv, unsetenv",
         "rules are read with the environment of the import; set the variable there",
     ),
+    (Unneeded, "external-check, insecure-fork-wanted", "a probe may run a program without this"),
     (Changed, "stats", "the admin API replaces it, at 127.0.0.1:9900"),
     (
         Changed,
@@ -81,7 +83,7 @@ const PROXY_NOTES: &[NoteRule] = &[
     ),
     (
         Required,
-        "option ldap-check, option spop-check, option external-check, external-check",
+        "option ldap-check, option spop-check",
         "probes only connect; see docs/guides/health-checks.md",
     ),
     (

@@ -210,7 +210,7 @@ fn what_is_needed_and_not_translated_fails_the_import() {
         "server a a:1 check addr 10.0.0.1",
         "server a a:1 track other/a",
         "server a a:1 check check-ssl verify none\nserver b b:1 check",
-        "option external-check",
+        "option external-check\nserver a a:1 check",
         "option tcp-check\ntcp-check expect ! string no\nserver a a:1 check",
         "option tcp-check\ntcp-check send a\ntcp-check connect\nserver a a:1 check",
         "option httpchk\nhttp-check send uri /a\nhttp-check send meth GET uri /b\nserver a a:1 check",

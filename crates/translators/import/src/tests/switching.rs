@@ -245,3 +245,12 @@ fn haproxy_reads_the_environment_of_the_import() {
     assert_has(Haproxy, "http-request set-header x-stage a-%[env(STAGE)]", "\"a-test\"");
     assert_decision(Haproxy, "http-request set-header x-stage %[env(UNSET)]", "");
 }
+
+#[test]
+fn an_external_check_becomes_a_program_with_haproxys_arguments() {
+    let lines = "option external-check\nexternal-check command /bin/up\ndefault-server check";
+    assert_has(Haproxy, lines, "\"exec\"");
+
+    let toml: String = translated(Haproxy, &around(Haproxy, lines)).split_whitespace().collect();
+    assert!(toml.contains(r#""/bin/up","NOT_USED","NOT_USED","{host}","{port}""#), "{toml}");
+}
