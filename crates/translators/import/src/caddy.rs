@@ -11,6 +11,7 @@ mod handlers;
 mod interpreter;
 mod listeners;
 mod matchers;
+mod on_demand;
 mod options;
 mod order;
 mod outcome;

@@ -8,6 +8,7 @@ use super::directives::files::error_pages;
 use super::handlers::Compiler;
 use super::interpreter::decide;
 use super::matchers::SiteFacts;
+use super::on_demand::AskService;
 use super::options::{GlobalOptions, networks};
 use super::request::{Request, SiteContext};
 use super::syntax::sites;
@@ -224,6 +225,8 @@ impl Server<'_> {
             }
         }
 
+        self.certify_on_demand(&tls, &mut listener.table, draft);
+
         let mut files = HashSet::new();
         listener.certificates.retain(|certificate| files.insert(certificate.content()));
         if members[0].address.is_tls
@@ -239,6 +242,23 @@ impl Server<'_> {
 
         site::separate(&mut listener.sites, &mut listener.routes);
         Ok(listener)
+    }
+
+    fn certify_on_demand(
+        &self,
+        tls: &TlsContext<'_>,
+        listener: &mut Table,
+        draft: &mut DraftConfig,
+    ) {
+        let asking =
+            self.members.iter().filter(|member| tls.asks_service(&member.block, &member.address));
+        let hosts: Vec<_> = asking.map(|member| member.address.host.as_str()).collect();
+
+        if !hosts.is_empty()
+            && let Some(service) = AskService::of(self.options)
+        {
+            service.write(&hosts, listener, draft);
+        }
     }
 
     /// A listener with Caddy's defaults, where ours would break applications.

@@ -10,7 +10,8 @@ use crate::statement::{Line, NoteRule, UNKNOWN_DIRECTIVE_NOTE};
 use crate::table::{MAX_TIMEOUT_MS, RuleResult, Table};
 use crate::values::{duration, list, milliseconds};
 
-const TRANSLATED: &str = "http_port, https_port, default_bind, order, servers, auto_https, email, acme_ca, acme_ca_root, local_certs";
+const TRANSLATED: &str = "http_port, https_port, default_bind, order, servers, auto_https, email, acme_ca, acme_ca_root, local_certs, \
+    on_demand_tls";
 
 const CLOUDFLARE_RANGES: [&str; 2] =
     ["https://www.cloudflare.com/ips-v4", "https://www.cloudflare.com/ips-v6"];
@@ -24,11 +25,7 @@ const REMARKS: &[NoteRule] = &[
     (Changed, "admin, metrics", "the admin API replaces it, at 127.0.0.1:9900"),
     (Changed, "log, debug, trace, log_credentials", "see `[log]`"),
     (Changed, "storage", "certificates are ordered again, and stored in `state_dir`"),
-    (
-        Required,
-        "acme_dns, dns, acme_eab, cert_issuer, on_demand_tls, pki",
-        "see docs/guides/https.md",
-    ),
+    (Required, "acme_dns, dns, acme_eab, cert_issuer, pki", "see docs/guides/https.md"),
     (Required, "layer4", "add listeners with `protocol = \"tcp\"` or `\"udp\"`"),
     (
         Missing,

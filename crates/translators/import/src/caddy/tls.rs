@@ -2,6 +2,7 @@
 
 use super::addresses::Address;
 use super::dns;
+use super::on_demand::AskService;
 use super::options::GlobalOptions;
 use crate::draft::Listener;
 use crate::statement::Status::{Changed, Missing, Required};
@@ -19,7 +20,11 @@ const REMARKS: &[NoteRule] = &[
         "TLS 1.2 and 1.3 are used, with all ciphers that are secure",
     ),
     (Missing, "resolvers, propagation_*, dns_ttl", "see `dns` of the issuer"),
-    (Required, "on_demand", "these hosts get no certificate; see `tls.automatic.on_demand`"),
+    (
+        Required,
+        "on_demand",
+        "these hosts get no certificate without an `ask` with a plain HTTP URL; see `tls.automatic.on_demand`",
+    ),
     (Required, "dns*, issuer, eab, get_certificate, ca, ca_root", "see docs/guides/https.md"),
 ];
 
@@ -53,6 +58,7 @@ impl TlsContext<'_> {
             match line.words()[..] {
                 ["load", _] | ["issuer", "internal"] => drop(line.cite()),
                 ["dns", ..] if dns::provider(line, "").is_some() => drop(line.cite()),
+                ["on_demand"] if self.asks_service(block, address) => listener.table.cite(line),
                 ["on_demand"] if self.needs_no_request(block, address) => {
                     line.note(Changed, "the certificate is obtained at the start");
                 }
@@ -84,7 +90,10 @@ impl TlsContext<'_> {
             keys.set(key!("issuer"), "local", line);
         } else if needs_certificate && let Some(line) = own_provider(block) {
             keys.set(key!("issuer"), DNS_ISSUER, line);
-        } else if needs_certificate && self.lacks_dns_provider(address) {
+        } else if needs_certificate
+            && self.lacks_dns_provider(address)
+            && !self.asks_service(block, address)
+        {
             keys.set(key!("issuer"), "local", block);
             block.note(
                 Required,
@@ -93,6 +102,10 @@ impl TlsContext<'_> {
             );
         }
         keys
+    }
+
+    pub(super) fn asks_service(&self, block: &Line, address: &Address) -> bool {
+        AskService::for_site(block, address, self.options).is_some()
     }
 
     /// Whether the certificate of a site can be obtained before a client has named its host.
@@ -134,7 +147,8 @@ impl TlsContext<'_> {
         let own = block.all("tls");
         let internal = self.internal_issuer(block);
 
-        if address.host.is_empty() || self.options.disables("disable_certs") {
+        let has_names = !address.host.is_empty() || self.asks_service(block, address);
+        if !has_names || self.options.disables("disable_certs") {
             return block.note(
                 Changed,
                 "this site has no certificate of its own; see docs/guides/https.md",

@@ -254,3 +254,20 @@ fn an_external_check_becomes_a_program_with_haproxys_arguments() {
     let toml: String = translated(Haproxy, &around(Haproxy, lines)).split_whitespace().collect();
     assert!(toml.contains(r#""/bin/up","NOT_USED","NOT_USED","{host}","{port}""#), "{toml}");
 }
+
+#[test]
+fn certificates_on_demand_ask_the_same_service() {
+    for (address, names) in [("https://", "\"*\""), ("*.example.com", "\"*.example.com\"")] {
+        let site = format!("{address} {{\ntls {{\non_demand\n}}\nreverse_proxy z\n}}");
+        let toml = translated(
+            Caddy,
+            &format!("{{\non_demand_tls {{\nask http://app:5555/check\n}}\n}}\n{site}"),
+        );
+        for part in ["on_demand", names, "app:5555", "\"/check\""] {
+            assert!(toml.contains(part), "{part}: {toml}");
+        }
+
+        // Without the service, anyone could cause orders.
+        assert!(checked(Caddy, &site).0.notes[0].status.needs_decision());
+    }
+}
