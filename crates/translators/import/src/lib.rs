@@ -13,6 +13,7 @@
 #[macro_use(key)]
 extern crate evenkeel_config;
 
+mod blockers;
 mod caddy;
 mod certbot;
 mod comparison;
@@ -100,6 +101,7 @@ impl SourceConfig<'_> {
     pub fn translate(&self) -> Result<Translation, Error> {
         let lines = self.read()?;
         let draft = self.draft(&lines)?;
+        blockers::note_hidden(&lines, &|copy| drop(self.draft(copy)));
         draft.note_loops();
         draft.note_links(self.source);
         Ok(draft.finish(self.dialect.program(), &lines))
@@ -180,13 +182,14 @@ impl SourceConfig<'_> {
     }
 
     fn read(&self) -> Result<Vec<Line>, Error> {
-        let reader = &mut IncludeReader::new(self.source);
-        let lines = match self.dialect {
-            Dialect::Pen => pen::read(reader, self.name, self.text),
-            Dialect::Haproxy => haproxy::read(reader, self.name, self.text),
-            Dialect::Nginx => nginx::read(reader, self.name, self.text),
-            Dialect::Caddy => caddy::read(reader, self.name, self.text),
-        }?;
+        let mut reader = IncludeReader::new(self.source);
+        let read = match self.dialect {
+            Dialect::Pen => pen::read(&mut reader, self.name, self.text),
+            Dialect::Haproxy => haproxy::read(&mut reader, self.name, self.text),
+            Dialect::Nginx => nginx::read(&mut reader, self.name, self.text),
+            Dialect::Caddy => caddy::read(&mut reader, self.name, self.text),
+        };
+        let lines = reader.finish(read)?;
         let is_damaged = |line: &&Line| {
             line.words().iter().any(|word| word.contains(char::REPLACEMENT_CHARACTER))
         };

@@ -11,6 +11,8 @@ use evenkeel_types::is_unsafe_char;
 pub(crate) const MAX_DEPTH: usize = 32;
 /// The most text in all included files together.
 const MAX_INCLUDED_BYTES: usize = 64 << 20;
+/// The most missing files and variables that one run reports.
+const MAX_PROBLEMS: usize = 50;
 /// How much of a statement is quoted.
 const MAX_QUOTED_CHARS: usize = 160;
 
@@ -148,6 +150,15 @@ impl Statement {
         }
     }
 
+    /// Adds those notes of a copy that need a decision.
+    pub(crate) fn add_decisions_of(&self, copy: &Self) {
+        for (status, why) in
+            copy.notes.borrow().iter().filter(|(status, _)| status.needs_decision())
+        {
+            self.note(*status, why);
+        }
+    }
+
     pub(crate) fn has_note(&self, status: Status) -> bool {
         self.notes.borrow().iter().any(|(own, _)| *own == status)
     }
@@ -259,14 +270,34 @@ fn printable(text: &str) -> String {
 pub(crate) struct IncludeReader<'a> {
     pub(crate) source: &'a dyn Source,
     bytes: usize,
+    /// The problems after which reading goes on, so that all are reported at once.
+    problems: Vec<Error>,
 }
 
 impl<'a> IncludeReader<'a> {
     pub(crate) fn new(source: &'a dyn Source) -> Self {
-        Self { source, bytes: 0 }
+        Self { source, bytes: 0, problems: Vec::new() }
     }
 
-    /// A file that is missing is an error, since it may have access rules.
+    /// Makes [`Self::finish`] fail.
+    pub(crate) fn report(&mut self, problem: Error) {
+        if self.problems.len() < MAX_PROBLEMS && !self.problems.contains(&problem) {
+            self.problems.push(problem);
+        }
+    }
+
+    /// The result of reading, or an error with one line for each problem.
+    pub(crate) fn finish(mut self, read: Result<Vec<Line>, Error>) -> Result<Vec<Line>, Error> {
+        if self.problems.is_empty() {
+            return read;
+        }
+
+        self.problems.extend(read.err());
+        let lines: Vec<_> = self.problems.into_iter().map(|Error(text)| text).collect();
+        Err(Error(lines.join("\n")))
+    }
+
+    /// A file that is missing is an error in the end, since it may have access rules.
     pub(crate) fn include(
         &mut self,
         location: &str,
@@ -285,7 +316,7 @@ impl<'a> IncludeReader<'a> {
             return Err(failed("too much is included; does a file include itself?"));
         }
         if files.is_empty() && !pattern.contains(['*', '[']) {
-            return Err(failed("there is no such file; put it there, or remove this line"));
+            self.report(failed("there is no such file; put it there, or remove this line"));
         }
         Ok(files)
     }

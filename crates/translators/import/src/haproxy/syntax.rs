@@ -17,7 +17,13 @@ pub(crate) fn read(
     for (index, line) in text.lines().enumerate() {
         let location = format!("{name}:{}", index + 1);
         let failed = |why: String| Error::at(&location, &why);
-        let mut words = split(line, reader.source).map_err(failed)?;
+        let mut words = match split(line, reader.source) {
+            Ok(words) => words,
+            Err(why) => {
+                reader.report(failed(why));
+                continue;
+            }
+        };
         // In addresses, variables need no quotes.
         let at =
             words.first().and_then(|first| ["bind", "server"].iter().position(|own| own == first));

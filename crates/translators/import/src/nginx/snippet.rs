@@ -105,7 +105,9 @@ impl Snippet {
     /// # Errors
     /// The first directive that is not translated and may restrict access.
     pub fn read(name: &str, text: &str, templates: Templates<'_>) -> Result<Self, Error> {
-        let lines = syntax::read(&mut IncludeReader::new(&NoFiles), name, text)?;
+        let mut reader = IncludeReader::new(&NoFiles);
+        let read = syntax::read(&mut reader, name, text);
+        let lines = reader.finish(read)?;
         Self::of_block(&lines, templates)
     }
 

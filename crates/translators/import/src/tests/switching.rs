@@ -271,3 +271,21 @@ fn certificates_on_demand_ask_the_same_service() {
         assert!(checked(Caddy, &site).0.notes[0].status.needs_decision());
     }
 }
+
+#[test]
+fn the_first_run_lists_all_blockers() {
+    let lines =
+        "unknown on; location /a { if ($pid = 1) { return 403; } proxy_pass http://$arg_b; }";
+    let (translation, _) = checked(Nginx, &around(Nginx, lines));
+    for quote in ["unknown on", "$pid", "$arg_b"] {
+        let mut notes = translation.notes.iter().filter(|note| note.status.needs_decision());
+        assert!(notes.any(|note| note.quote.contains(quote)), "{quote}: {}", translation.toml);
+    }
+
+    for (dialect, lines) in
+        [(Nginx, "include ONE; include TWO;"), (Haproxy, "acl a src -f ONE\nmaxconn \"$TWO\"")]
+    {
+        let error = super::translate(dialect, &around(dialect, lines)).unwrap_err().to_string();
+        assert!(error.contains("ONE") && error.contains("TWO"), "{error}");
+    }
+}
