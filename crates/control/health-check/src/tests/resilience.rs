@@ -89,7 +89,8 @@ async fn concurrent_probes_are_bounded() {
     let port = silent.local_addr().unwrap().port();
     let targets: Vec<String> =
         (0..600).map(|n| format!("127.2.{}.{}:{port}", n / 200, n % 200 + 1)).collect();
-    let mut harness = Harness::new(&[("p", http_each("300ms", &targets, ""))]);
+    // Starting so many probes must take less than a quarter of their timeout, or it counts as a stall.
+    let mut harness = Harness::new(&[("p", http_each("3s", &targets, ""))]);
     let metrics = tokio::runtime::Handle::current().metrics();
     let mut max = 0;
     for _ in 0..600 {
