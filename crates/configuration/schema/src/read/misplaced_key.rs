@@ -67,25 +67,26 @@ impl<'a> TableReader<'a> {
 
     /// Advice for a listener's key in a site, whose file may have no listener.
     fn of_listener(&self, word: &str, sections: &[&'static Section]) -> Option<String> {
-        if self.section.path != "site.\"HOST\"" {
-            return None;
-        }
-
-        let has =
-            |path| sections.iter().any(|section| section.path == path && supports(section, word));
-        let prefix = match (has("listener.NAME"), has("listener.NAME.http")) {
-            (true, _) => "",
-            (false, true) => "http.",
-            (false, false) => return None,
+        let (header, inner) = self.title.strip_prefix("site.\"")?.split_once('"')?;
+        let has = |table: &&str| {
+            let path = format!("listener.NAME{table}");
+            sections.iter().any(|section| section.path == path && supports(section, word))
         };
+        let tables: &[&str] = match inner {
+            "" => &["", ".http"],
+            ".tls" | ".timeouts" => &[inner],
+            _ => return None,
+        };
+        let key = format!("{}.{word}", tables.iter().copied().find(has)?);
+        let key = key.trim_start_matches('.');
 
-        let is_plain = self.title.contains("http://");
+        let is_plain = header.starts_with("http://");
         let (name, usual_port, tls) =
             if is_plain { ("http", 80, "") } else { ("https", 443, ", tls.automatic = true") };
-        let written_port = self.title.trim_end_matches('"').rsplit(':').next()?.parse::<u16>();
+        let written_port = header.rsplit(':').next()?.parse::<u16>();
         let port = written_port.unwrap_or(usual_port);
         Some(format!(
-            "`{prefix}{word}` belongs to the site's listener; if the file has none, add [listener.{name}] \
+            "`{key}` belongs to the site's listener; if the file has none, add [listener.{name}] \
              with bind = \":{port}\", protocol = \"http\"{tls} and this key"
         ))
     }

@@ -361,7 +361,7 @@ fn check_pool_keys<T: Table>(written: &Reader<'_, T>) -> bool {
         .and_then(tree::Data::as_table)
         .is_some_and(|tls| tls.contains_key("certificates") || tls.contains_key("automatic"));
     if has_certificates || tls.and_then(tree::Data::as_bool) == Some(false) {
-        let advice = "`tls` in a site configures TLS to its targets; write [site.\"http://HOST\"] for plain HTTP, and your own certificates in a listener on the site's port";
+        let advice = "`tls` in a site configures TLS to its targets; write [site.\"http://HOST\"] for plain HTTP, and your own certificates in a listener on the site's port, such as [listener.https] with bind = \":443\", protocol = \"http\" and tls.certificates = \"cert.pem\"";
         reject(written, POOL.tls.name(), advice);
         return false;
     }

@@ -102,7 +102,11 @@ impl SiteListeners {
                     port.scheme().to_uppercase(),
                     only.name
                 ),
-                "change that listener, or give the site another scheme, port or `listener`",
+                if only.is_http && has_tls {
+                    "add tls.automatic = true to that listener, or give the site another scheme, port or `listener`"
+                } else {
+                    "change that listener, or give the site another scheme, port or `listener`"
+                },
             ),
             [first, second, ..] => (
                 format!(

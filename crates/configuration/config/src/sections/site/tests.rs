@@ -239,6 +239,10 @@ fn ten_thousand_guarded_sites_with_long_names_load() {
 fn a_key_of_a_listener_in_a_site_gets_the_lines_of_that_listener() {
     for (site, key, expected) in [
         ("a.localhost", "http3", r#"":443", protocol = "http", tls.automatic = true and"#),
+        ("a.localhost:8443", "tls.client_ca", "`tls.client_ca` belongs to the site's listener"),
+        ("a.localhost:8443", "timeouts.client_ack", r#"[listener.https] with bind = ":8443""#),
+        ("a.localhost", "timeouts.keep_alive", r#"[listener.https] with bind = ":443""#),
+        ("a.localhost", "tls.certificates", r#"[listener.https] with bind = ":443""#),
         ("http://a.test:81", "trust_forwarded", r#"[listener.http] with bind = ":81""#),
     ] {
         let text = format!("[site.'{site}']\ntargets = []\n{key} = true");

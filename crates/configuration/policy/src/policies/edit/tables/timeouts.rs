@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use evenkeel_schema::prelude::*;
 
-const BEFORE_ROUTING: &str =
-    "it applies before a route is known: set it in [listener.NAME.timeouts]";
+const BEFORE_ROUTING: &str = "it applies before a route is known: set it in [listener.NAME.timeouts]; \
+    if the file has only sites, add [listener.https] with bind = \":443\", protocol = \"http\" and tls.automatic = true";
 
 section! {
     /// Replaces timeouts of the listener for the requests of this route. The others stay as they
