@@ -7,6 +7,7 @@ mod tls;
 
 mod dashboard;
 mod dsr;
+mod everyday_jobs;
 mod examples;
 mod identity;
 mod import;
