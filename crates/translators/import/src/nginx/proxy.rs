@@ -11,7 +11,7 @@ use crate::draft::DraftConfig;
 use crate::pattern::Pattern;
 use crate::statement::{Line, Status};
 use crate::table::{HeaderChange, RuleResult, Side, Table};
-use crate::values::{replacement, size, verbatim};
+use crate::values::{replacement, verbatim};
 
 const DEFAULT_READ_TIMEOUT_MS: u64 = 60_000;
 /// The default of `buffer.max_bytes`.
@@ -216,13 +216,13 @@ pub(super) fn connect(
     let is_on = |line: Option<&Line>| line.is_none_or(|line| !line.is("* off, * 0"));
 
     let mut buffers_request = is_on(request);
-    let limit = scope.last("client_max_body_size").filter(|_| buffers_request);
-    if let Some(line) =
-        limit.filter(|line| !matches!(size(line.word(1)), Some(1..=MAX_BUFFERED_BYTES)))
+    if buffers_request
+        && route.number(key!("max_body_bytes")) > Some(MAX_BUFFERED_BYTES)
+        && let Some(line) = route.line(key!("max_body_bytes"))
     {
         line.note(
             Status::Changed,
-            "bodies may exceed 1 GiB, so they are streamed; see docs/guides/buffering.md",
+            "bodies may exceed 1 GiB, so they are streamed, and a chunked one gets no length; see docs/guides/buffering.md",
         );
         buffers_request = false;
     }

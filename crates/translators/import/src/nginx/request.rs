@@ -355,14 +355,17 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         })
     }
 
-    /// Each location that a request enters checks its length.
+    /// Each location that a request enters checks its length, except a named one.
     fn body_limit(&self, route: &mut Table) -> RuleResult {
+        if self.scope.innermost().is("location @*") {
+            return Ok(());
+        }
+
         let line = self.scope.last("client_max_body_size");
         let bytes = match line {
             Some(line) => {
                 size(line.word(1)).ok_or_else(|| Table::closed(line, "this is not a size"))?
             }
-            None if self.scope.innermost().is("location @*") => return Ok(()),
             None => DEFAULT_BODY_BYTES,
         };
 

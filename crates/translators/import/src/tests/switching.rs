@@ -289,3 +289,14 @@ fn the_first_run_lists_all_blockers() {
         assert!(error.contains("ONE") && error.contains("TWO"), "{error}");
     }
 }
+
+#[test]
+fn a_named_location_keeps_the_body_limit_of_the_first() {
+    let lines = "location /up { client_max_body_size 8g; try_files /dev/null @app; }
+        location @app { client_max_body_size 1k; proxy_pass http://app; }";
+    let config = checked(Nginx, &around(Nginx, lines)).1;
+    let policies = &config.listeners[0].routes()[0].policies;
+
+    assert_eq!(policies.access_control.max_body_bytes, Some(8 << 30));
+    assert!(!policies.buffer.on().unwrap().request, "the buffer would reject more than 1 GiB");
+}
