@@ -169,15 +169,12 @@ fn keep_proxy_headers(pass: &Line, scope: &Scope<'_>, route: &mut Table) {
     }
 
     let lines = match pass.word(0) {
-        "fastcgi_pass" => scope.all("fastcgi_param"),
+        "fastcgi_pass" => return,
         "grpc_pass" => scope.all("grpc_set_header"),
         _ => scope.all("proxy_set_header"),
     };
-    let names: Vec<_> = lines
-        .iter()
-        .map(|line| line.word(1).trim_start_matches("HTTP_").replace('_', "-"))
-        .collect();
-    route.keep_proxy_headers(|name| names.iter().any(|own| own.eq_ignore_ascii_case(name)), pass);
+    let is_set = |name: &str| lines.iter().any(|line| line.word(1).eq_ignore_ascii_case(name));
+    route.keep_proxy_headers(is_set, pass);
 }
 
 /// Sets what `proxy_pass`, `grpc_pass` and `fastcgi_pass` have in common.

@@ -300,3 +300,9 @@ fn a_named_location_keeps_the_body_limit_of_the_first() {
     assert_eq!(policies.access_control.max_body_bytes, Some(8 << 30));
     assert!(!policies.buffer.on().unwrap().request, "the buffer would reject more than 1 GiB");
 }
+
+#[test]
+fn a_script_gets_the_scheme_of_a_proxy_in_front() {
+    let lines = "location /a { fastcgi_param SCRIPT_FILENAME /srv/a.php; fastcgi_pass a:9000; }";
+    assert_has(Nginx, lines, "HTTP_X_FORWARDED_PROTO = \"{header:x-forwarded-proto}\"");
+}

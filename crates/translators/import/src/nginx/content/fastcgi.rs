@@ -284,6 +284,11 @@ fn connect(
     route.set(key!("fastcgi.root"), root, pass);
     scope.last("fastcgi_split_path_info").inspect(|line| route.cite(line));
 
+    // Scripts get no forwarding headers, but behind a TLS proxy they would redirect for ever.
+    if !variables.connection.is_tls && scope.trusted_by_listener.is_none() {
+        route.set(parameter("HTTP_X_FORWARDED_PROTO"), "{header:x-forwarded-proto}", pass);
+    }
+
     for line in scope.all("fastcgi_param") {
         let name = line.word(1);
         let is_named = USUAL_PARAMS.split(' ').any(|usual| usual == name)
