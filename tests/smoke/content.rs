@@ -2,7 +2,7 @@
 
 use std::io;
 
-use evenkeel_testkit::{Config, Origin, ScriptedServer, TempDir};
+use evenkeel_testkit::{Client, Config, Origin, ScriptedServer, TempDir};
 use evenkeel_tests::common::cli::run_cli_on;
 use evenkeel_tests::common::guards::{get, received, with_routes};
 use evenkeel_tests::common::process::start;
@@ -43,6 +43,20 @@ fn a_missing_file_leads_to_the_next_route_and_explain_says_so() {
             .stdout;
     let line = "instead of 404, the route resize forwards /new/small.png to the pool app";
     assert!(explained.contains(line), "{explained}");
+}
+
+#[test]
+fn an_upload_that_is_buffered_in_a_file_goes_to_the_next_route() {
+    let origin = Origin::start("a");
+    let first = "pool = 'empty'\nbuffer = true\nnext_route.503 = 'spare'";
+    let config = Config::http().target(&origin).route("path = '/**'", first);
+    let config = config.route("handed_over = true", "name = 'spare'\npool = 'app'\nbuffer = true");
+    let proxy = start(config.append("[pool.empty]\ntargets = []"));
+
+    let mut client = Client::connect(proxy.web());
+    client.send_request("POST", "upload", &vec![b'x'; 300_000]);
+    assert_eq!(client.response("POST").status, 200);
+    assert_eq!(origin.journal().entries()[0].body_bytes, 300_000);
 }
 
 #[test]

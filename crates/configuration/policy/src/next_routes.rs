@@ -119,17 +119,25 @@ fn check_route(
 
     for (status, name) in &route.policies.next_route {
         let Some(next) = next_routes.find(route, *status) else {
-            let message = format!("this listener has no route {:?}", name.as_str());
+            let message = format!(
+                "the route {:?} hands over, but this listener has no route {:?}",
+                route.label,
+                name.as_str()
+            );
             return Err(Problem(message, "give the route that is to respond this `name`"));
         };
         check_next(route, &routes[next])?;
     }
 
-    if next_routes.all_after(route, routes).contains(&index) {
+    let is_in_cycle = |at: usize| next_routes.all_after(&routes[at], routes).contains(&at);
+    if is_in_cycle(index) {
         let message = format!("`next_route` leads back to the route {:?}, in a cycle", route.label);
         return Err(Problem(message, "let the last route respond by itself"));
     }
-    if next_routes.has_long_chain(index, routes) {
+
+    // A later cycle is reported at its own routes.
+    let mut later = next_routes.all_after(route, routes).into_iter();
+    if next_routes.has_long_chain(index, routes) && !later.any(is_in_cycle) {
         let message = format!(
             "with this `next_route`, a request can pass more than {MAX_CHAIN_ROUTES} routes"
         );

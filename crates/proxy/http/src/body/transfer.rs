@@ -183,6 +183,11 @@ impl Transfer {
         }
     }
 
+    /// Whether [`rewind`](Self::rewind) would return the whole body to its sender, as it was received.
+    pub(crate) fn is_restorable(&self) -> bool {
+        self.data_filters().is_none() && self.is_replayable()
+    }
+
     /// A copy of the payload, if all of it has been sent and kept.
     pub(crate) fn copy_payload(&self, message: Message<'_>) -> Option<Vec<u8>> {
         match (self.data_filters(), &self.reader.replay) {

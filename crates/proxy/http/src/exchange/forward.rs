@@ -8,7 +8,6 @@ use evenkeel_net::rt::{self, Either};
 use evenkeel_state::{AffinityKey, Pool};
 use evenkeel_types::{Reason, TargetId};
 
-use super::next_route::Sent;
 use super::{ConnectionNext, Exchange};
 use crate::body::transfer::Transfer;
 use crate::fetch::{Fetch, FetchError, FetchOutput, PinnedUpstream, Purpose};
@@ -62,7 +61,7 @@ impl Exchange<'_> {
         let FetchOutput { upload, response: Some(leased) } = output else {
             return self.close_with(Reason::Internal);
         };
-        if let Some(kept) = self.take_for_next_route(leased.response.status, Sent::Delivered) {
+        if let Some(kept) = self.take_after_response(leased.response.status, upload.as_ref()) {
             return Box::pin(self.hand_over_response(kept, output)).await;
         }
 

@@ -5,9 +5,11 @@
 
 use std::time::Duration;
 
+use evenkeel_config::{Authentication, Route};
 use evenkeel_types::Reason;
 
 use super::{ConnectionNext, Exchange};
+use crate::body::transfer::Transfer;
 use crate::fetch::FetchOutput;
 use crate::filters::{EarlierRoutes, KeptRequest, Phase, Stop};
 use crate::message::request::Request;
@@ -53,6 +55,19 @@ impl Exchange<'_> {
         self.take_if_repeatable(status, sent)
     }
 
+    /// The same for the response of a target, which may have read the `upload`.
+    #[inline]
+    pub(super) fn take_after_response(
+        &mut self,
+        status: u16,
+        upload: Option<&Transfer>,
+    ) -> Option<Box<KeptRequest>> {
+        if status < 300 || upload.is_some_and(|upload| !upload.is_restorable()) {
+            return None;
+        }
+        self.take_for_next_route(status, Sent::Delivered)
+    }
+
     /// Frees the target first, since the next route may take long.
     pub(super) async fn hand_over_response(
         &mut self,
@@ -68,6 +83,9 @@ impl Exchange<'_> {
         }
 
         self.release_upstream(&mut output.response);
+        if let Some(upload) = output.upload.take() {
+            upload.rewind(self.client.source().buffer);
+        }
         self.hand_over(kept).await
     }
 
@@ -80,7 +98,11 @@ impl Exchange<'_> {
         };
         drop(kept);
         earlier.enter(&mut next.filter_state, self.shared);
-        move_body(self.request, &mut next);
+        move_body(
+            self.request,
+            &mut next,
+            self.client.extras.spooled().map(|spooled| spooled.length),
+        );
         next.logged = self.request.logged.take();
         *self.request = next;
 
@@ -96,11 +118,9 @@ impl Exchange<'_> {
         let route = self.request.route_match.route(self.view)?;
         let next = self.view.next_routes.find(route, status)?;
 
-        // A custom filter may be a guard that inspects the body while it is forwarded.
-        let has_body = self.request.framing.has_body() || !self.request.message().body.is_empty();
-        let next_filters = &self.view.config.routes()[next].policies.filters;
-        let skips_filter = route.policies.filters.iter().any(|own| !next_filters.contains(own));
-        if (has_body && skips_filter) || !self.may_repeat(sent) {
+        if !self.may_repeat(sent)
+            || self.hides_body_from_guard(route, &self.view.config.routes()[next])
+        {
             return None;
         }
 
@@ -111,22 +131,42 @@ impl Exchange<'_> {
 
     fn may_repeat(&self, sent: Sent) -> bool {
         let request = &*self.request;
-        // The guards of the next route could read neither a spooled body nor one that filters hold.
-        if !request.is_replayable || self.client.extras.spooled().is_some() {
+        // A filter of the payload holds the part of the body that it has read.
+        if !request.is_replayable
+            || (request.framing.has_body() && request.body_filters.reads_data())
+        {
             return false;
-        }
-        if sent == Sent::Nowhere {
-            return !(request.framing.has_body() && request.body_filters.reads_data());
         }
 
         let pool = request.route_match.pool(self.view, request.pool_index);
         let allows_any_method = pool.is_some_and(|pool| pool.config.retry.non_idempotent);
-        !request.framing.has_body() && (request.method.is_idempotent() || allows_any_method)
+        sent == Sent::Nowhere || request.method.is_idempotent() || allows_any_method
+    }
+
+    fn hides_body_from_guard(&self, first: &Route, next: &Route) -> bool {
+        let is_spooled = self.client.extras.spooled().is_some();
+        if !is_spooled && !self.request.framing.has_body() && self.request.message().body.is_empty()
+        {
+            return false;
+        }
+
+        // A custom filter may inspect the body only while that is forwarded.
+        if first.policies.filters.iter().any(|own| !next.policies.filters.contains(own)) {
+            return true;
+        }
+
+        // Services and scripts cannot read a body that is in a file.
+        is_spooled
+            && [&next.policies, &self.view.http.policies].into_iter().any(|policies| {
+                let mut guards = policies.effective(None).authentications();
+                !policies.scripts.is_empty()
+                    || guards.any(|kind| kind != Authentication::Credentials)
+            })
     }
 }
 
 /// `next` was read from the head alone, but the first route may have received the body meanwhile.
-fn move_body(first: &mut Request, next: &mut Request) {
+fn move_body(first: &mut Request, next: &mut Request, spooled_bytes: Option<u64>) {
     next.framing = first.framing;
     next.body = first.body.take();
     next.expects_continue = first.expects_continue;
@@ -134,7 +174,8 @@ fn move_body(first: &mut Request, next: &mut Request) {
         next.outgoing.remove("expect");
     }
 
-    let Some(length) = next.body.as_ref().map(|body| body.len() as u64) else { return };
+    let in_memory = next.body.as_ref().map(|body| body.len() as u64);
+    let Some(length) = spooled_bytes.or(in_memory) else { return };
     next.outgoing.remove_if(|name| {
         name.is("transfer-encoding") || name.is("trailer") || name.is("content-length")
     });

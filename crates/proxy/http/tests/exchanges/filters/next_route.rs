@@ -105,3 +105,24 @@ fn the_next_pool_gets_no_forged_identity_header_of_the_first_route() {
         assert!(!head.contains("root"), "{head}");
     });
 }
+
+#[test]
+fn a_body_that_follows_its_head_is_handed_over_if_retries_keep_it() {
+    for (keys, is_handed_over) in [("", true), ("retry.body_bytes = 2", false)] {
+        run_scenario(&config(&format!("{TARGET}\n{keys}"), ""), async |world| {
+            let mut client = connect(world);
+            client.send("PUT / HTTP/1.1\r\nhost: a\r\ncontent-length: 4\r\n\r\n").await;
+
+            let mut first = accept(world).await;
+            client.send("body").await;
+            first.read_request().await;
+            first.send(NOT_FOUND).await;
+
+            if is_handed_over {
+                assert_eq!(accept(world).await.read_request().await.body, b"body");
+            } else {
+                assert!(client.read_response().await.head.starts_with("HTTP/1.1 404"));
+            }
+        });
+    }
+}

@@ -11,6 +11,11 @@ pub(super) fn explain(input: &ExplainRequest<'_>, request: &mut Request) -> Vec<
     let Some(route) = request.route_match.route(view) else { return lines };
     let Some(kept) = KeptRequest::take(&mut request.filter_state) else { return lines };
 
+    let pool = request.route_match.pool(view, request.pool_index);
+    let is_sent_once = !request.method.is_idempotent()
+        && pool.is_some_and(|pool| !pool.config.retry.non_idempotent);
+    let exception = if is_sent_once { ", unless a target has read the request" } else { "" };
+
     for index in view.next_routes.after(route) {
         let Some(hand_over) = kept.hand_over.followed_by(index) else { continue };
         let Ok(next) = explain_route(input, Some(&hand_over)) else { continue };
@@ -22,7 +27,7 @@ pub(super) fn explain(input: &ExplainRequest<'_>, request: &mut Request) -> Vec<
             key: "next_route",
             is_met: !matches!(next.action, ExplainedAction::Reject(_)),
             state: format!(
-                "instead of {}, the route {name} {}",
+                "instead of {}, the route {name} {}{exception}",
                 statuses.join(" or "),
                 summary(&next)
             ),
