@@ -22,7 +22,7 @@ const MAX_SILENCE: Duration = Duration::from_secs(25);
 const PONG_TIMEOUT: Duration = Duration::from_secs(2);
 /// Two losses of an idle tunnel within this time suggest a short idle timeout on its path.
 const LOSS_WINDOW: Duration = Duration::from_secs(300);
-/// How long that tunnel is then pinged as if it were in use.
+/// How long the tunnels of its group are then pinged as if they were in use.
 const FREQUENT_PING_PERIOD: Duration = Duration::from_secs(3600);
 
 /// By the configured address of the balancer.
@@ -35,7 +35,6 @@ pub(crate) struct Pinger {
     /// Whether the current ping was left to wait for its turn.
     is_taking_turns: Cell<bool>,
     last_idle_loss: Cell<Option<Instant>>,
-    frequent_until: Cell<Instant>,
 }
 
 /// The tunnels of all workers to one balancer or cluster.
@@ -43,6 +42,8 @@ pub(crate) struct Pinger {
 struct PingGroup {
     /// When an idle tunnel was last pinged.
     last_ping: Mutex<Instant>,
+    /// Until when no tunnel waits for a turn.
+    frequent_until: Mutex<Instant>,
     /// Has one permit, which goes to the tunnel that has waited longest.
     turn: Notify,
     alarm: Notify,
@@ -57,7 +58,6 @@ impl Pinger {
             group: PingGroup::of(balancer),
             is_taking_turns: Cell::new(false),
             last_idle_loss: Cell::new(None),
-            frequent_until: Cell::new(Instant::now()),
         }
     }
 
@@ -95,7 +95,7 @@ impl Pinger {
             && let Some(previous) = self.last_idle_loss.replace(Some(now))
             && now < previous + LOSS_WINDOW
         {
-            self.frequent_until.set(now + FREQUENT_PING_PERIOD);
+            *self.group.frequent_until.lock() = now + FREQUENT_PING_PERIOD;
         }
     }
 
@@ -106,7 +106,7 @@ impl Pinger {
             while liveness.silence() < PING_AFTER {
                 rt::sleep(PING_AFTER.saturating_sub(liveness.silence())).await;
             }
-            if !tunnel.is_idle() || Instant::now() < self.frequent_until.get() {
+            if !tunnel.is_idle() || Instant::now() < *self.group.frequent_until.lock() {
                 return;
             }
 
@@ -132,8 +132,12 @@ impl PingGroup {
             return group;
         }
 
-        let last_ping = Mutex::new(Instant::now());
-        let group = Arc::new(Self { last_ping, turn: Notify::new(), alarm: Notify::new() });
+        let group = Arc::new(Self {
+            last_ping: Mutex::new(Instant::now()),
+            frequent_until: Mutex::new(Instant::now()),
+            turn: Notify::new(),
+            alarm: Notify::new(),
+        });
         group.turn.notify_one();
 
         groups.retain(|_, group| group.strong_count() > 0);

@@ -145,7 +145,7 @@ async fn a_request_restores_the_ping_timeout_of_the_balancer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_tunnel_that_is_lost_twice_is_pinged_often() {
+async fn all_tunnels_are_pinged_often_once_an_idle_one_is_lost_twice() {
     with_idle_tunnels("proxy", async |tunnels| {
         for expected in [2..=5, 19..=21] {
             while tunnels[0].agent.liveness.silence() < 2 * PING_AFTER {
@@ -153,9 +153,9 @@ async fn an_idle_tunnel_that_is_lost_twice_is_pinged_often() {
             }
             tunnels[0].pinger.handle_loss();
 
-            let before = tunnels[0].pings();
+            let before = tunnels[1].pings();
             pass(60.0).await;
-            assert!(expected.contains(&(tunnels[0].pings() - before)), "{expected:?}");
+            assert!(expected.contains(&(tunnels[1].pings() - before)), "{expected:?}");
         }
     })
     .await;
