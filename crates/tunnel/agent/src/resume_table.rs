@@ -89,6 +89,9 @@ async fn await_transport(end: &ResumableStream, attempt: u32, given_up: impl Fut
 
 /// A node closes a transport stream cleanly only if it is done with the stream.
 async fn closes_cleanly(transport: &Stream, buffers: &BufferPool) -> bool {
+    // Our FIN then shares a write with our last frame. If it fails, so does the read.
+    let _ = poll_fn(|cx| transport.poll_finish(cx)).await;
+
     let mut rest = buffers.buffer();
     matches!(poll_fn(|cx| transport.poll_read(cx, &mut rest)).await, Ok(0))
 }
