@@ -74,14 +74,14 @@ impl ServedClients {
     pub(crate) fn is_only(&self, address: IpAddr) -> bool {
         const ALONE_SECONDS: u64 = 300;
 
-        match &self.0[..] {
-            [] => false,
-            [only] => only.address == address,
-            [.., other, last] => {
-                last.address == address
-                    && other.last_served + ALONE_SECONDS < last.last_served
-                    && last.score >= MAX_SCORE / 2
-            }
-        }
+        let Some(own) = self.0.iter().find(|client| client.address == address) else {
+            return false;
+        };
+
+        // A scanner that bypasses the CDN gets the home page too, but mostly errors.
+        let mut others =
+            self.0.iter().filter(|client| client.address != address && client.score >= 0);
+        let is_alone = others.all(|other| other.last_served + ALONE_SECONDS < own.last_served);
+        self.0.len() == 1 || (is_alone && own.score >= MAX_SCORE / 2)
     }
 }

@@ -10,6 +10,8 @@ use crate::streak::Baseline;
 pub(crate) const MEASURED_REQUESTS: u64 = 50;
 /// Recovery is judged on so many requests that this number of them would have had the symptom.
 const EXPECTED_BAD: f64 = 15.0;
+/// With fewer affected requests beside those of one client, a symptom is that client's.
+const MIN_OF_OTHERS: u64 = 3;
 
 /// How clients suffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,10 +65,6 @@ impl Impact {
     pub(crate) fn is_harm(&self, symptom: Symptom, usual: &Baseline) -> bool {
         let is_affected = |address| self.0.get(&address).is_some_and(|count| *count > 0);
         let affected = || self.0.keys().copied().filter(|address| is_affected(*address));
-        if usual.visits.is_one_stranger(affected()) {
-            return false;
-        }
-
         let served = &usual.clients;
         let clients = affected().count();
         let hits_everyone =
@@ -74,7 +72,14 @@ impl Impact {
 
         let total: u64 = self.0.values().sum();
         let of_others = total - self.0.values().max().unwrap_or(&0);
-        let is_spread = (of_others >= 3 && of_others * 3 >= total)
+
+        // An occasional error of another client does not confirm a stranger's.
+        let worst = affected().max_by_key(|address| self.0[address]);
+        if of_others < MIN_OF_OTHERS && usual.visits.is_one_stranger(worst.into_iter()) {
+            return false;
+        }
+
+        let is_spread = (of_others >= MIN_OF_OTHERS && of_others * 3 >= total)
             || (clients > 3 && clients * 4 >= self.0.len());
 
         match symptom {

@@ -232,5 +232,7 @@ fn busier_sites_have_no_false_and_no_missed_notification() {
 #[test]
 #[ignore = "takes long"]
 fn a_site_behind_a_cdn_has_no_false_and_no_missed_notification() {
-    simulate(test_size(SHORT, WEEK), Visitors { per_minute: 1, addresses: 1 });
+    for per_minute in [1, 600] {
+        simulate(test_size(SHORT, WEEK), Visitors { per_minute, addresses: 1 });
+    }
 }
