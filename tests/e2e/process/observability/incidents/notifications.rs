@@ -1,13 +1,15 @@
 //! Receivers are told of incidents.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpListener;
+use std::net::{IpAddr, TcpListener};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-use evenkeel_testkit::{Client, Config, NewProcess, TempDir, WAIT_TIMEOUT, reserve_port};
+use evenkeel_testkit::{
+    Client, Config, NewProcess, TempDir, WAIT_TIMEOUT, reserve_port, wait_until,
+};
 
-use super::harness::{Server, ok, response, run_advised};
+use super::harness::{Incident, Server, ok, response, run_advised};
 use crate::process::helpers::run_cli_on;
 use crate::support::start;
 
@@ -78,6 +80,35 @@ fn an_outage_is_sent_once_across_a_retry_and_an_upgrade_and_then_its_end() {
     server.set_broken(false);
     assert_eq!(get(), 200);
     webhook.expect(&["priority: low", "ended: web: nobody is served"]);
+}
+
+#[test]
+fn targets_that_one_client_gets_ejected_are_sent_only_once_others_fail() {
+    let webhook = Webhook::start(&[200]);
+    let servers = [
+        Server::broken(|head| response(if head.contains("/crash") { 500 } else { 200 }, "")),
+        Server::working(|_| response(500, "")),
+    ];
+    let config = servers[0].config().target(servers[1].addr).append(webhook.table("url"));
+    let incident = Incident::start(config, &[]);
+    let get = |client, path: &str| {
+        Client::connect_from(IpAddr::from([127, 0, 0, client]), incident.proxy.web())
+            .get(path)
+            .status
+    };
+
+    assert_eq!(get(1, "/"), 200);
+    wait_until("the ejection", 3 * WAIT_TIMEOUT, || {
+        get(66, "/crash");
+        std::thread::sleep(Duration::from_millis(100));
+        incident.proxy.admin.pool("app").available == 1
+    });
+    incident.expect(&["Notice", "error-share", "came from one client"]);
+    assert_eq!(webhook.requests.recv_timeout(Duration::from_secs(6)).ok(), None);
+
+    servers[1].set_broken(true);
+    assert_eq!([(); 12].map(|()| get(1, "/crash")), [500; 12]);
+    webhook.expect(&["critical: "]);
 }
 
 #[test]
