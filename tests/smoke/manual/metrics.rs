@@ -237,6 +237,10 @@ fn the_reference_has_every_metric() {
         family.labels.extend(labels);
     }
 
+    // A site exports only its present state, which depends on the moment of the scrape.
+    let states = families.get_mut("evenkeel_site_state").unwrap().labels.get_mut("state").unwrap();
+    states.extend(["degraded", "down", "unknown", "working"].map(str::to_owned));
+
     let mut page = INTRODUCTION.to_owned();
     for (title, _) in SECTIONS {
         write!(page, "\n## {title}\n\n| Metric | Type | Labels | Description |\n").unwrap();
