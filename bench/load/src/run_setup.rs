@@ -1,5 +1,7 @@
 //! The setup of one run of one peer.
 
+mod negotiation;
+
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
@@ -134,6 +136,11 @@ pub(crate) fn start(
     }
     if work.origin != OriginKind::Iperf {
         check_response(bench_env, work, port.addr())?;
+    }
+    if !work.uses_http3()
+        && let Some(tls) = bench_env.tls_client(work)
+    {
+        negotiation::check(&peer.name, port.addr(), &tls)?;
     }
     Ok(Proxy { process, agent, address: port.addr(), _port: port })
 }
