@@ -13,7 +13,6 @@
 #[macro_use(key)]
 extern crate evenkeel_config;
 
-mod blockers;
 mod caddy;
 mod certbot;
 mod comparison;
@@ -101,7 +100,7 @@ impl SourceConfig<'_> {
     pub fn translate(&self) -> Result<Translation, Error> {
         let lines = self.read()?;
         let draft = self.draft(&lines)?;
-        blockers::note_hidden(&lines, &|copy| drop(self.draft(copy)));
+        validation::blockers::note_hidden(&lines, &|copy| drop(self.draft(copy)));
         draft.note_loops();
         draft.note_links(self.source);
         Ok(draft.finish(self.dialect.program(), &lines))

@@ -6,6 +6,7 @@
 //! The files and variables that a result names may be on another machine, so stand-ins take their
 //! place.
 
+pub(crate) mod blockers;
 mod ranges;
 
 use evenkeel_config::{EmptySource, Files, ServedFolder, Source, load};
