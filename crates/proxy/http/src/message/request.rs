@@ -224,7 +224,10 @@ impl ParseContext<'_> {
         let client = self.client_of(&request);
         let route_match = routing::route(self, &request, &target, client.addr(self.client).ip());
         self.hide_identity_headers(&mut request, after_routing, route_match);
-        let trace = self.hand_over.map_or_else(|| Trace::of(self, &request), |kept| kept.trace);
+        let trace = match self.hand_over {
+            Some(kept) => kept.trace,
+            None => Trace::of(self.worker, self.view, self.log_fields.is_some(), &request),
+        };
         let mut ctx = RequestContext::new(self, &request, &target, client, route_match, trace);
         let mut split_draw = SplitDraw::default();
         let pool_index = routing::select_pool(&ctx, &mut split_draw);

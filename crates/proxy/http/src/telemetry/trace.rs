@@ -3,8 +3,7 @@
 
 use evenkeel_config::{LogField, LogFields};
 use evenkeel_http1::{FieldKind, Fields, Head, RequestHead, TraceContext, hex_digits};
-
-use crate::message::request_context::ParseContext;
+use evenkeel_state::{ListenerView, Worker};
 
 /// `sampled` and `random`. W3C Trace Context requires that other flags are cleared.
 const KNOWN_FLAGS: u8 = 0b11;
@@ -24,9 +23,14 @@ pub(crate) struct Trace {
 impl Trace {
     /// The trace that a request belongs to, or a new one. `None` if neither tracing nor the access
     /// log has a use for it.
-    pub(crate) fn of(parse_ctx: &ParseContext<'_>, request: &RequestHead<'_>) -> Option<Self> {
-        let sample = parse_ctx.view.tracing;
-        if sample.is_none() && parse_ctx.log_fields.is_none() {
+    pub(crate) fn of(
+        worker: &Worker,
+        view: &ListenerView,
+        is_logged: bool,
+        request: &RequestHead<'_>,
+    ) -> Option<Self> {
+        let sample = view.tracing;
+        if sample.is_none() && !is_logged {
             return None;
         }
         let has_traceparent = request.kinds.has(FieldKind::Trace);
@@ -39,18 +43,18 @@ impl Trace {
             // We report no span, so the next hop keeps the incoming parent.
             Some(incoming) if !incoming.is_sampled() => incoming,
             Some(incoming) => TraceContext {
-                parent_id: new_id(parse_ctx),
+                parent_id: new_id(worker),
                 flags: incoming.flags & KNOWN_FLAGS,
                 ..incoming
             },
             None => {
-                let high = parse_ctx.worker.random();
-                let low = parse_ctx.worker.random();
+                let high = worker.random();
+                let low = worker.random();
                 let mut trace_id = [0; 16];
                 trace_id[..8].copy_from_slice(&high.to_be_bytes());
                 trace_id[8..].copy_from_slice(&(low | 1).to_be_bytes());
                 let flags = if sample.includes(low) { TraceContext::SAMPLED } else { 0 };
-                TraceContext { trace_id, parent_id: new_id(parse_ctx), flags }
+                TraceContext { trace_id, parent_id: new_id(worker), flags }
             }
         };
         Some(Self { context, parent, is_propagated: true })
@@ -86,9 +90,9 @@ impl TraceIdHex {
     }
 }
 
-fn new_id(parse_ctx: &ParseContext<'_>) -> [u8; 8] {
+fn new_id(worker: &Worker) -> [u8; 8] {
     // It must not be zero.
-    (parse_ctx.worker.random() | 1).to_be_bytes()
+    (worker.random() | 1).to_be_bytes()
 }
 
 /// What to keep of a request's text: for the log, if it is on (`logs`), and for a span.
