@@ -162,7 +162,7 @@ pub fn write_path_and_query(template: &Template, values: &impl TemplateValues, o
             TemplatePart::Text(text) => out.extend_from_slice(text.as_bytes()),
             TemplatePart::Variable(Variable::Query) => values.write(&Variable::Query, out),
             TemplatePart::Variable(variable @ Variable::AppendedQuery) if is_in_query => {
-                values.write(variable, out)
+                values.write(variable, out);
             }
             TemplatePart::Variable(variable) => {
                 let is_encoded =

@@ -247,12 +247,12 @@ pub(crate) fn explore(
     of: &Line,
     decide: &mut dyn FnMut(&mut RequestCase) -> Table,
 ) -> Result<Vec<Route>, Error> {
-    explore_within(RequestSet::default(), of, decide)
+    explore_within(&RequestSet::default(), of, decide)
 }
 
 /// The same for the requests that meet these conditions.
 pub(crate) fn explore_within(
-    when: RequestSet,
+    when: &RequestSet,
     of: &Line,
     decide: &mut dyn FnMut(&mut RequestCase) -> Table,
 ) -> Result<Vec<Route>, Error> {
@@ -271,7 +271,7 @@ pub(crate) fn explore_within(
         .or_else(|| orders(&routes, |first, second| !second.outranks(first)))
         .ok_or_else(|| too_many(&format!("{MAX_ORDER} values of `order`")))?;
     routes.iter_mut().zip(orders).for_each(|(route, order)| route.order = order);
-    Ok(next_routes::extract(routes, &when))
+    Ok(next_routes::extract(routes, when))
 }
 
 /// A depth-first search of the cases.

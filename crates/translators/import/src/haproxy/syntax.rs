@@ -67,7 +67,7 @@ fn with_fetched_variables(word: &str, source: &dyn Source) -> String {
     for part in parts {
         match part.split_once(")]") {
             Some((name, rest)) if let Some(value) = source.env(name) => {
-                text.extend([&value.replace('%', "%%"), rest])
+                text.extend([&value.replace('%', "%%"), rest]);
             }
             _ => text.extend([FETCH, part]),
         }

@@ -135,7 +135,7 @@ impl<'l> Socket<'l> {
         let Connection { is_tls, port, .. } = self.connection();
         if site.top.is("http") && !self.addresses.iter().any(|own| own.starts_with("unix:")) {
             let mut of_server = |server, when| {
-                explore_within(when, self.lines[0], &mut |case| decide(case, Ok(server)))
+                explore_within(&when, self.lines[0], &mut |case| decide(case, Ok(server)))
             };
             if let Some(found) = sites::of_servers(&self.servers, self.default, &mut of_server)? {
                 (listener.sites, listener.routes) = found;

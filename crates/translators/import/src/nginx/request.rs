@@ -140,7 +140,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
                 Step::Search => self.search()?,
                 Step::Named(scope) => self.scope = scope,
                 Step::Done if let Some(line) = self.assumed_error.take() => {
-                    self.follow_error(line, route)?
+                    self.follow_error(line, route)?;
                 }
                 Step::Done => {
                     self.tests_until_target = self.script.variables.case.position();
