@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use evenkeel_types::RouteName;
 
-use crate::Route;
+use crate::{Action, Route};
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::read::ReadContext;
 
@@ -129,6 +129,20 @@ fn check_route(
         check_next(route, &routes[next])?;
     }
 
+    let mut later = next_routes.all_after(route, routes).into_iter().map(|at| &routes[at]);
+    if route.action == Action::Files
+        && let Some(next) = later.find(|next| derives_script_from_path(next))
+    {
+        let message = format!(
+            "the route {:?} could run a script that this route only serves as a file",
+            next.label
+        );
+        return Err(Problem(
+            message,
+            "let it run a fixed `fastcgi.script`, or write `php` beside these `files`",
+        ));
+    }
+
     let is_in_cycle = |at: usize| next_routes.all_after(&routes[at], routes).contains(&at);
     if is_in_cycle(index) {
         let message = format!("`next_route` leads back to the route {:?}, in a cycle", route.label);
@@ -157,6 +171,12 @@ fn check_next(route: &Route, next: &Route) -> Result<(), Problem> {
             "add a route with its keys here, with when.handed_over = true",
         ));
     }
+    // The guards of another host's paths would not be consulted.
+    let is_for_other_host = next.when.host.is_some() && next.when.host != route.when.host;
+    if are_outside_sites && is_for_other_host && !next.when.is_handed_over {
+        let message = format!("the route {name:?} is for another host");
+        return Err(Problem(message, "add a route with its keys, with when.handed_over = true"));
+    }
     // An internal route trusts its paths, because an application has chosen them.
     if next.policies.internal {
         let message =
@@ -172,4 +192,13 @@ fn check_next(route: &Route, next: &Route) -> Result<(), Problem> {
         ));
     }
     Ok(())
+}
+
+/// Whether a path that names no script can run one. The other paths are checked at each hand-over.
+fn derives_script_from_path(route: &Route) -> bool {
+    let policies = &route.policies;
+    let mut params = policies.fastcgi.iter().flat_map(|fastcgi| &fastcgi.params);
+
+    (policies.php.is_some() && policies.rewrite.regex.is_some())
+        || params.any(|(name, value)| &**name == "SCRIPT_FILENAME" && !value.is_fixed())
 }

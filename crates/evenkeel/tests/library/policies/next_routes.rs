@@ -122,6 +122,7 @@ fn chains_that_cannot_work_are_rejected() {
         (to("a", "b") + &route("b", "internal = true"), "is `internal`"),
         (to("a", "b") + &route("b", "when.from = '10.0.0.0/8'"), "would ignore"),
         (to("a", "site.test") + &site(Content::Pool, "", &[]), "not in the same site"),
+        (to("a", "b") + &route("b", "when.host = 'b.test'"), "for another host"),
         (route("a", "next_route.200 = 'a'"), "is not a status"),
     ] {
         let error = world.load(&tables).unwrap_err();
@@ -130,4 +131,16 @@ fn chains_that_cannot_work_are_rejected() {
 
     let (_, hints) = world.load(&route("a", "when.handed_over = true")).unwrap();
     assert!(hints.contains("no route hands requests over"), "{hints}");
+}
+
+#[test]
+fn no_route_after_plain_files_derives_a_script_from_the_path() {
+    let world = World::new();
+    for keys in [
+        "rewrite.regex = { match = '^(.*)$', to = '$1.php' }",
+        "pool = 'php'\nfastcgi.params.SCRIPT_FILENAME = '/srv{path}'",
+    ] {
+        let error = world.load(&chain(Content::Php, ["", FIRST_ACTIONS[0], keys, ""])).unwrap_err();
+        assert!(error.contains("could run a script"), "{keys}: {error}");
+    }
 }
