@@ -1,9 +1,9 @@
 //! Checks what a request is finally served with against the routes that protect it.
 //!
 //! **The rule:** a request must not reach, through one route, what a stricter route protects at the same
-//! destination. A route protects the paths in its `when.path`, and the requests that it delivers. For the
-//! latter, the check undoes the route's prefixes to find the URL with which a client would ask for the same
-//! method, path and query, and then looks that URL up.
+//! destination. A route protects the paths in its `when.path`, and the requests that it or its next routes
+//! deliver. For the latter, the check undoes the route's prefixes to find the URL with which a client would
+//! ask for the same method, path and query, and then looks that URL up.
 //!
 //! For example, a site adds the prefix `/app` and guards `/admin/**`. Other routes can then lead neither to
 //! `/app/admin/x` nor to `/admin/x`.
@@ -164,7 +164,9 @@ impl<R: Request> Check<'_, R> {
             return false;
         }
         self.any_script_reading(self.served.path, &|path| {
-            self.is_protected_at_destination(path) || self.is_protected_as_written(path)
+            self.is_protected_at_destination(path)
+                || self.is_protected_as_written(path)
+                || self.is_protected_before_hand_over(path)
         })
     }
 
@@ -224,6 +226,27 @@ impl<R: Request> Check<'_, R> {
             }
         };
         is_protected_by(own.without_prefixes(), &keeps_path)
+    }
+
+    /// A route also protects what its next routes deliver for its URLs, and what those of its site do.
+    fn is_protected_before_hand_over(&self, path: &str) -> bool {
+        let RoutedRequest { routes, mapped, taken, .. } = *self.routed;
+
+        mapped.next_routes(taken).any(|(at, first_routes)| {
+            let next = &routes.routes[*at];
+            let is_of_site =
+                next.main_route().is_some_and(|main| first_routes.contains(&main.label));
+            let protects = |other: PathEntry<'_>| {
+                (is_of_site || first_routes.contains(&other.label))
+                    && self.restricts(other, path)
+                    && !other.closes_all_of(next)
+                    && !other.is_second_url_through(next)
+            };
+
+            next.action.serves_path()
+                && Mount::of(next)
+                    .any_url(self.mount(), path, &|url| self.has_route(url, &protects))
+        })
     }
 
     /// Whether the rules of a route with prefixes or a folder of its own concern this request.

@@ -53,7 +53,7 @@ pub struct SiteMembership {
     pub(crate) written: WrittenTables,
     /// The site's main route; `None` in that route itself.
     pub(crate) main: Option<Arc<Route>>,
-    /// Whether a protected route of the site has prefixes or a folder of its own.
+    /// Whether a protected route of the site has prefixes or a folder of its own, or any has a next route.
     pub(crate) has_mapped_routes: bool,
     pub(crate) skipped: Vec<SiteGuard>,
     pub(crate) inherits_hosts: bool,

@@ -156,6 +156,17 @@ impl PathEntry<'_> {
             && with_prefix(Mount::of(site).add_prefix, "/", &|root| pattern.matches_all_in(root))
     }
 
+    /// Whether it covers all that the site serves, as `/staff/**` does if `next` strips `/staff`.
+    pub(super) fn is_second_url_through(self, next: &Route) -> bool {
+        let mount = Mount::of(next);
+        let Some(main) = next.main_route() else { return false };
+        let of_site = Mount::of(main);
+
+        with_prefix(of_site.add_prefix, "/", &|root| {
+            mount.any_url(of_site, root, &|url| self.matches(url))
+        })
+    }
+
     /// Whether it is a second URL for all that `taken` or its site serves. Its guards then cannot be meant
     /// for that content, unless the served `query` has the parameters that only this route sets.
     pub(super) fn is_second_url_for(self, taken: PathEntry<'_>, query: &str) -> bool {

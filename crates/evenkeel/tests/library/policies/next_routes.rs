@@ -144,3 +144,32 @@ fn no_route_after_plain_files_derives_a_script_from_the_path() {
         assert!(error.contains("could run a script"), "{keys}: {error}");
     }
 }
+
+#[tokio::test]
+async fn a_guard_also_protects_what_its_next_route_delivers() {
+    let mut world = World::new();
+    for (next_keys, detour) in [
+        ("", "/two/secret/page"),
+        ("rewrite.strip_prefix = '/old'", "/old/secret/page"),
+        ("rewrite.add_prefix = '/app'", "/app/secret/page"),
+        ("rewrite.add_prefix = '/app'", "/two/app/secret/page"),
+    ] {
+        for guard in ["allow = '192.0.2.1'", "respond.status = 403"] {
+            let next = format!("name = 'last'\nwhen.handed_over = true\npool = 'app'\n{next_keys}");
+            let routes = [
+                ["/secret/**", guard],
+                ["/two/**", "pool = 'app'\nrewrite.strip_prefix = '/two'"],
+                ["/app/**", "pool = 'app'"],
+                ["/**", &next],
+            ];
+            world.serve(&site(Content::Files, "next_route.404 = 'last'", &routes)).await;
+
+            assert_eq!(
+                world.get(detour, "").status_and_reason(),
+                (403, "rewrite-forbidden"),
+                "{detour}"
+            );
+            assert_eq!(world.get(&detour.replace("secret", "plain"), "").status, 200, "{detour}");
+        }
+    }
+}
