@@ -127,6 +127,25 @@ fn a_post_waits_for_the_pong_if_another_agent_could_take_it() {
 }
 
 #[test]
+fn a_post_waits_for_the_pong_if_a_next_route_could_take_it() {
+    let distant = DistantAgent::start(Ingress::SingleBalancer);
+    let balancer = &distant.balancers[0];
+    let routes = "
+        [[listener.web.route]]
+        pool = 'app'
+        next_route = { 502 = 'spare', 503 = 'spare', 504 = 'spare' }
+        [[listener.web.route]]
+        name = 'spare'
+        when.handed_over = true
+        respond.status = 202";
+    balancer.reload(std::fs::read_to_string(balancer.config_path()).unwrap() + routes);
+
+    distant.mute();
+    assert_eq!(distant.send("POST", "1").response("POST").status, 202);
+    assert_eq!(distant.arrivals("1"), 0);
+}
+
+#[test]
 fn a_post_is_not_repeated_for_the_successor_of_its_agent() {
     for ingress in [Ingress::SingleBalancer, Ingress::OtherNode] {
         let distant = DistantAgent::start(ingress);

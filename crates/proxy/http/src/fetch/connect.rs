@@ -96,6 +96,12 @@ impl Fetch<'_> {
             return false;
         }
 
+        let route = self.request.route_match.route(self.view);
+        let mut handed_over = route.iter().flat_map(|route| &route.policies.next_route);
+        if handed_over.any(|(status, _)| *status >= 500) {
+            return false;
+        }
+
         let plan = self.request.route_match.plan(self.view);
         plan.is_ok_and(|plan| !matches!(plan.action, RouteAction::PoolSplit(_)))
     }
