@@ -99,7 +99,7 @@ impl BenchEnv {
     pub(crate) fn certificate(&self, work: &Workload) -> String {
         let path = self.dir.path().join("certificate.pem");
         if work.tls || work.tunnel_tls {
-            let issue = if work.rsa { TestCa::issue_rsa } else { TestCa::issue };
+            let issue = if work.rsa { TestCa::issue_rsa } else { TestCa::issue_p256 };
             issue(&self.authority, &[HOST, &TUNNEL_IP.to_string()]).write(&path);
         }
         path.display().to_string()
@@ -108,7 +108,7 @@ impl BenchEnv {
     /// Stores a certificate as if the issuer `local` had issued it, so that clients trust it. Other
     /// proxies find it in the folder `sites`.
     pub(crate) fn store_automatic_certificate(&self, name: &str) -> Result<()> {
-        let issued = self.authority.issue(&[name, &TUNNEL_IP.to_string()]);
+        let issued = self.authority.issue_p256(&[name, &TUNNEL_IP.to_string()]);
         let pem = issued.cert + &issued.key;
         fs::create_dir_all(self.dir.path().join("sites"))?;
         self.write(&format!("sites/{name}.pem"), &pem)?;

@@ -11,8 +11,8 @@ use std::thread;
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType,
-    IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_RSA_SHA256, RevokedCertParams, SerialNumber,
-    date_time_ymd,
+    IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_RSA_SHA256,
+    RevokedCertParams, SerialNumber, date_time_ymd,
 };
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
@@ -82,6 +82,11 @@ impl TestCa {
         change: impl FnOnce(&mut CertificateParams),
     ) -> IssuedCert {
         self.sign(hosts, &KeyPair::generate().unwrap(), change)
+    }
+
+    /// A certificate with a P-256 key, as most sites have. Others have rcgen's default curve.
+    pub fn issue_p256(&self, hosts: &[&str]) -> IssuedCert {
+        self.sign(hosts, &KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap(), |_| {})
     }
 
     /// A certificate with an RSA key, which makes handshakes more expensive for the server.
