@@ -10,6 +10,8 @@ use crate::streak::Baseline;
 pub(crate) const MEASURED_REQUESTS: u64 = 50;
 /// Recovery is judged on so many requests that this number of them would have had the symptom.
 const EXPECTED_BAD: f64 = 15.0;
+/// A failure of nearly all requests is also over after this many good requests in a row.
+const RECOVERY_STREAK: u64 = 5;
 /// With fewer affected requests beside those of one client, a symptom is that client's.
 const MIN_OF_OTHERS: u64 = 3;
 
@@ -46,6 +48,8 @@ pub(crate) struct Impairment {
     pub(crate) usual: f64,
     pub(crate) at_first: Share,
     recent: Share,
+    /// The requests since the last one with the symptom.
+    good_streak: u64,
     has_recovered: bool,
 }
 
@@ -113,12 +117,14 @@ impl Impairment {
             usual,
             at_first: Share::default(),
             recent: Share::default(),
+            good_streak: 0,
             has_recovered: false,
         }
     }
 
     pub(crate) fn add(&mut self, is_bad: bool, count: u64) {
         self.recent.add(is_bad, count);
+        self.good_streak = if is_bad { 0 } else { self.good_streak + count };
     }
 
     /// Returns false once the symptom is over. Call it every second. A rule stops reporting a symptom
@@ -136,7 +142,33 @@ impl Impairment {
                 std::mem::take(&mut self.recent).rate() <= self.usual + excess / 5.0;
         }
 
+        // A quiet site takes minutes to collect enough requests for a share.
+        let is_served_again = self.symptom == Symptom::Failing
+            && self.at_first.rate() >= 0.9
+            && self.good_streak >= RECOVERY_STREAK;
+
         let is_measurable = self.at_first.total >= MEASURED_REQUESTS && excess > 0.1;
-        is_reported || (is_measurable && !self.has_recovered)
+        is_reported || (is_measurable && !self.has_recovered && !is_served_again)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn five_successes_end_a_total_failure_but_not_a_partial_one() {
+        for (failed, lasts) in [(50, false), (25, true)] {
+            let mut impairment = Impairment::new(Symptom::Failing, true, 0.2, 0);
+            impairment.add(false, 50 - failed);
+            impairment.add(true, failed);
+            assert!(impairment.lasts(0));
+
+            impairment.add(false, 4);
+            assert!(impairment.lasts(1));
+
+            impairment.add(false, 1);
+            assert_eq!(impairment.lasts(2), lasts, "{failed} of 50 failed");
+        }
     }
 }
