@@ -77,10 +77,16 @@ fn report_or_lower(finding: &mut Finding, sites: &mut Sites, samples: &Samples, 
     let impact = impact_of(finding, samples);
     let is_severe = finding.severity == Severity::Critical && symptom != Symptom::Denied;
 
+    let last_second = finding.seconds.as_ref().map_or(now, |seconds| *seconds.end());
+
     finding.severity = Severity::Notice;
     for scope in &finding.scopes {
         let site = sites.owner(&scope.site);
-        if site.is_harmed_by(symptom, &impact) {
+
+        // The rejections of a past outage stay in the window of a quiet site for a minute.
+        let is_over =
+            symptom == Symptom::Rejected && !is_severe && site.has_recovered_since(last_second);
+        if !is_over && site.is_harmed_by(symptom, &impact) {
             site.report(symptom, is_severe, scope, now);
             finding.severity = if is_severe { Severity::Critical } else { Severity::Warning };
         }

@@ -51,6 +51,8 @@ pub struct Site {
     pub(crate) impairment: Option<Impairment>,
     pub(crate) trouble: Option<Trouble>,
     streak: Option<Streak>,
+    /// The second at which a success ended the last outage.
+    recovered_at: Option<u64>,
     /// The oldest first.
     periods: [Period; 3],
 }
@@ -94,6 +96,11 @@ impl Site {
     /// Returns true if a symptom with this impact makes the site degraded.
     pub fn is_harmed_by(&self, symptom: Symptom, impact: &Impact) -> bool {
         impact.is_harm(symptom, &self.usual)
+    }
+
+    /// Returns true if an outage has ended at this second or later.
+    pub fn has_recovered_since(&self, second: u64) -> bool {
+        self.recovered_at.is_some_and(|recovered_at| recovered_at >= second)
     }
 
     /// Makes the site degraded. Call it every second while the symptom is found, the worst one first.
@@ -148,6 +155,7 @@ impl Site {
         // The clients of an outage say nothing about what is usual.
         if self.is_down {
             self.streak = None;
+            self.recovered_at = Some(now);
         }
         let streak = self.streak.take();
         self.usual.add_success(client, streak.as_ref(), now);

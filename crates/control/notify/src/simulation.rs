@@ -221,10 +221,17 @@ fn a_quiet_site_has_no_false_and_no_missed_notification() {
     simulate(test_size(SHORT, WEEK), Visitors { per_minute: 1, addresses: 10_000 });
 }
 
+/// At this rate, the rules still see the requests of an outage long after its end.
+#[test]
+#[ignore = "takes long"]
+fn a_site_with_few_visitors_has_no_false_and_no_missed_notification() {
+    simulate(test_size(SHORT, WEEK), Visitors { per_minute: 10, addresses: 10_000 });
+}
+
 #[test]
 #[ignore = "takes long"]
 fn busier_sites_have_no_false_and_no_missed_notification() {
-    for per_minute in [10, 600, 60_000] {
+    for per_minute in [600, 60_000] {
         simulate(test_size(SHORT, WEEK), Visitors { per_minute, addresses: 10_000 });
     }
 }
