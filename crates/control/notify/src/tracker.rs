@@ -28,7 +28,7 @@ pub(crate) type Summary = BTreeMap<String, Option<Severity>>;
 
 /// Another node with the same receiver.
 pub(crate) struct Peer<'p> {
-    /// It sends before this node does.
+    /// The peer sends before this node does.
     pub(crate) is_before: bool,
     pub(crate) summary: &'p Summary,
 }

@@ -14,7 +14,11 @@ pub(super) fn send(balancer: Arc<Balancer>, api: SharedApi) -> impl Future<Outpu
     let registry = Arc::clone(&balancer.registry);
     let node = balancer.peers.own().clone();
 
-    let problems =
-        move || api.get().filter(|_| !balancer.is_stopping()).map(AdminApi::known_problems);
+    let problems = move || {
+        if balancer.is_stopping() {
+            return None;
+        }
+        api.get().map(AdminApi::known_problems)
+    };
     evenkeel_notify::run(registry, node, streams, Box::new(problems))
 }

@@ -74,10 +74,10 @@ pub(crate) struct NodeReport {
     /// It takes part in rebalancing.
     #[serde(rename = "has_share")]
     pub(crate) has_share: bool,
-    /// It needs no [fast gossip](crate::pace). Versions up to 0.6 always do.
+    /// The node needs no [fast gossip](crate::pace). Versions up to 0.6 always do.
     #[serde(rename = "is_idle")]
     pub(crate) is_idle: bool,
-    /// Its links take data before the agent has responded. Those of versions up to 0.6 do not.
+    /// The node's links take data before the agent has responded, unlike in versions up to 0.6.
     #[serde(rename = "relays_early_data")]
     pub(crate) relays_early_data: bool,
     // The remaining fields are those of a `Load`.

@@ -227,12 +227,11 @@ fn parse_path<'r>(
     request: &'r RequestHead<'_>,
     service: &TunnelService,
 ) -> Result<(&'r str, bool), Rejection> {
-    let path = request
-        .target
-        .split('?')
-        .next()
-        .filter(|_| request.method == Method::Get)
-        .unwrap_or_default();
+    let path = if request.method == Method::Get {
+        request.target.split('?').next().unwrap_or_default()
+    } else {
+        ""
+    };
     Ok(match (path.strip_prefix(AGENT_PATH), path.strip_prefix(FORWARD_PATH)) {
         (Some(endpoint), _) if service.accepts_agents => (endpoint, true),
         (_, Some(endpoint)) if service.forwards => (endpoint, false),

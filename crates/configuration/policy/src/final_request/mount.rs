@@ -156,7 +156,7 @@ impl PathEntry<'_> {
             && with_prefix(Mount::of(site).add_prefix, "/", &|root| pattern.matches_all_in(root))
     }
 
-    /// Whether it covers all that the site serves, as `/staff/**` does if `next` strips `/staff`.
+    /// Whether the entry covers the whole site, as `/staff/**` does if `next` strips `/staff`.
     pub(super) fn is_second_url_through(self, next: &Route) -> bool {
         let mount = Mount::of(next);
         let Some(main) = next.main_route() else { return false };

@@ -19,7 +19,7 @@ const LOGIN_NOTE: &str = "browsers are redirected with 302, and API clients get 
 pub(in crate::nginx) struct PassedError<'l> {
     pub(in crate::nginx) line: &'l Line,
     statuses: Vec<u64>,
-    /// It also applies to the responses of targets.
+    /// The directive also applies to the responses of targets.
     intercepts: bool,
 }
 
