@@ -16,6 +16,8 @@ use crate::values::{replacement, verbatim};
 const DEFAULT_READ_TIMEOUT_MS: u64 = 60_000;
 /// The default of `buffer.max_bytes`.
 const MAX_BUFFERED_BYTES: u64 = 1 << 30;
+/// The highest `buffers.max_bytes`.
+const MAX_STORAGE_BYTES: u64 = 1 << 53;
 
 /// Sets the path that the target gets. `keeps_prefix`: the location has not rewritten the URI.
 pub(super) fn path(
@@ -212,18 +214,18 @@ pub(super) fn connect(
     [request, response, file].into_iter().flatten().for_each(|line| route.cite(line));
     let is_on = |line: Option<&Line>| line.is_none_or(|line| !line.is("* off, * 0"));
 
-    let mut buffers_request = is_on(request);
-    if buffers_request
-        && route.number(key!("max_body_bytes")) > Some(MAX_BUFFERED_BYTES)
-        && let Some(line) = route.line(key!("max_body_bytes"))
+    // nginx buffers every body that it accepts, and only the disk limits their sum.
+    if is_on(request)
+        && let Some(limit) = route.number(key!("max_body_bytes"))
+        && limit > MAX_BUFFERED_BYTES
+        && let Some(line) = route.line(key!("max_body_bytes")).cloned()
     {
-        line.note(
-            Status::Changed,
-            "bodies may exceed 1 GiB, so they are streamed, and a chunked one gets no length; see docs/guides/buffering.md",
-        );
-        buffers_request = false;
+        route.set(key!("buffer.max_bytes"), limit, &line);
+        draft.top.set(key!("buffers.max_bytes"), MAX_STORAGE_BYTES, &line);
+        line.note(Status::Changed, "uploads wait in `buffers.folder`, which needs room for them; see docs/guides/buffering.md");
     }
-    match (buffers_request, is_on(response) && is_on(file)) {
+    match (is_on(request), is_on(response) && is_on(file)) {
+        (true, true) if route.has(key!("buffer.max_bytes")) => {}
         (true, true) => route.set(key!("buffer"), true, pass),
         (true, false) => route.set(key!("buffer.response"), false, pass),
         (false, true) => route.set(key!("buffer.request"), false, pass),

@@ -298,11 +298,27 @@ fn a_named_location_keeps_the_body_limit_of_the_first() {
     let policies = &config.listeners[0].routes()[0].policies;
 
     assert_eq!(policies.access_control.max_body_bytes, Some(8 << 30));
-    assert!(!policies.buffer.on().unwrap().request, "the buffer would reject more than 1 GiB");
+    assert!(policies.buffer.on().unwrap().request);
+    assert_eq!(policies.buffer.on().unwrap().max_bytes, 8 << 30);
 }
 
 #[test]
 fn a_script_gets_the_scheme_of_a_proxy_in_front() {
     let lines = "location /a { fastcgi_param SCRIPT_FILENAME /srv/a.php; fastcgi_pass a:9000; }";
     assert_has(Nginx, lines, "HTTP_X_FORWARDED_PROTO = \"{header:x-forwarded-proto}\"");
+}
+
+#[test]
+fn the_buffers_hold_every_upload_that_nginx_accepts() {
+    for (limit, bytes) in [("8g", 8 << 30), ("0", 1 << 53)] {
+        let config = checked(Nginx, &around(Nginx, &format!("client_max_body_size {limit};"))).1;
+        let buffer = config.listeners[0].routes()[0].policies.buffer.on().unwrap();
+
+        assert!(buffer.request && buffer.response);
+        assert_eq!(buffer.max_bytes, bytes);
+        assert_eq!(config.buffers.max_bytes, 1 << 53);
+    }
+
+    let streamed = "client_max_body_size 0; proxy_request_buffering off;";
+    assert!(!translated(Nginx, &around(Nginx, streamed)).contains("buffers"));
 }
