@@ -2,6 +2,7 @@
 
 mod cookies;
 pub(crate) mod defaults;
+pub(crate) mod forwarded;
 mod loops;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -216,6 +216,7 @@ impl SourceConfig<'_> {
             return Err(Error::at(quote, &format!("there would be no listener: {why}")));
         }
         draft.add_defaults_of(self.dialect.program());
+        draft.keep_url_headers(self.dialect.program());
         validation::make_valid(&mut draft, self.name)?;
         process::check_certificate_access(&draft, self.source);
         Ok(draft)

@@ -297,3 +297,26 @@ fn a_redirect_with_a_fixed_query_keeps_that_of_the_client() {
         &["location"],
     );
 }
+
+#[test]
+#[ignore = "needs nginx"]
+fn a_target_gets_the_url_of_a_proxy_in_front() {
+    need!("nginx");
+    let app = ScriptedServer::start(|call| {
+        let mut wire = call.into_reader();
+        let Ok(request) = wire.head() else { return };
+
+        let names = ["forwarded", "x-forwarded-port", "x-forwarded-prefix", "x-forwarded-ssl"];
+        let body = names.map(|name| request.header(name).unwrap_or("-")).join(" ");
+        let length = body.len();
+        let _ = write!(
+            wire.stream(),
+            "HTTP/1.1 200 \r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
+        );
+    });
+    let both = Balancers::start(&[format!("location / {{ proxy_pass http://{app}; }}")]);
+
+    let sent = "x-forwarded-port: 443\r\nx-forwarded-prefix: /a\r\nx-forwarded-ssl: on\r\n";
+    assert_eq!(both.get("/", sent).map(|response| response.text()), ["- 443 /a on"; 2]);
+    both.assert_alike(&[("/", 200)], &[]);
+}

@@ -4,33 +4,44 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use super::{DraftConfig, Protocol};
+use super::{DraftConfig, Listener, Pool, Protocol};
 use crate::pattern::Pattern;
 use crate::request_set::Field;
-use crate::statement::Status;
+use crate::statement::{Line, Status};
 
 const NOTE: &str = "a request that returns to its listener gets 508; name the final target instead";
 
 impl DraftConfig {
     pub(crate) fn note_loops(&self) {
         for listener in self.listeners.iter().filter(|own| own.protocol == Protocol::Http) {
-            let routes = listener.all_routes();
-            let used: BTreeSet<_> =
-                routes.iter().filter_map(|route| route.table.string(key!("pool"))).collect();
-            let hosts = routes.iter().filter_map(|route| route.when.texts.get(&Field::Host));
-            // A name without a dot is more likely that of another container.
-            let hosts = hosts.map(Pattern::example).filter(|host| host.contains('.')).collect();
-
-            let pools = self.pools.iter().filter(|pool| used.contains(&*pool.name));
-            for target in pools.flat_map(|pool| &pool.targets) {
-                if let Some(address) = target.string(key!("address"))
-                    && listener.binds.iter().any(|bind| reaches(address, bind, &hosts))
-                    && let Some(line) = target.line(key!("address"))
-                {
-                    line.note(Status::Required, NOTE);
-                }
+            for line in listener.looping_targets(&self.pools) {
+                line.note(Status::Required, NOTE);
             }
         }
+    }
+}
+
+impl Listener {
+    /// The lines of the targets that lead back to this listener.
+    pub(super) fn looping_targets<'p>(&self, pools: &'p [Pool]) -> Vec<&'p Line> {
+        let routes = self.all_routes();
+        let used: BTreeSet<_> =
+            routes.iter().filter_map(|route| route.table.string(key!("pool"))).collect();
+        let hosts = routes.iter().filter_map(|route| route.when.texts.get(&Field::Host));
+        // A name without a dot is more likely that of another container.
+        let hosts = hosts.map(Pattern::example).filter(|host| host.contains('.')).collect();
+
+        let mut lines = Vec::new();
+        let pools = pools.iter().filter(|pool| used.contains(&*pool.name));
+        for target in pools.flat_map(|pool| &pool.targets) {
+            if let Some(address) = target.string(key!("address"))
+                && self.binds.iter().any(|bind| reaches(address, bind, &hosts))
+                && let Some(line) = target.line(key!("address"))
+            {
+                lines.push(line);
+            }
+        }
+        lines
     }
 }
 

@@ -80,11 +80,13 @@ impl Table {
     /// Changes a header, after all earlier changes.
     pub(crate) fn header(&mut self, side: Side, name: &str, change: HeaderChange, line: &Line) {
         let is_host = side == Side::Request && name.eq_ignore_ascii_case("host");
+        let is_forwarded = side == Side::Request && name.eq_ignore_ascii_case("forwarded");
         let name = match (HeaderRules::name(name), &change) {
             (Ok(name), _) => name,
             (_, HeaderChange::Set(host)) if is_host => {
                 return self.set(key!("rewrite.host"), host, line);
             }
+            (_, HeaderChange::Remove) if is_forwarded => "forwarded".into(),
             (Err(error), _) => return line.note(Status::Missing, &error.to_string()),
         };
         let [set, add, remove] = side.keys(&name);

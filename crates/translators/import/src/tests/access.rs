@@ -148,14 +148,18 @@ fn connections_are_closed_out_and_headers_withheld() {
         (
             Haproxy,
             &around(Haproxy, "http-request set-header X-User %[ssl_c_s_dn]"),
-            "remove = [\"x-user\"]",
+            "remove = [\"x-user\", \"forwarded\"]",
         ),
-        (Haproxy, &around(Haproxy, "unique-id-header X-Id"), "remove = [\"x-id\"]"),
-        (Haproxy, &around(Haproxy, "option originalto"), "remove = [\"x-original-to\"]"),
+        (Haproxy, &around(Haproxy, "unique-id-header X-Id"), "remove = [\"x-id\", \"forwarded\"]"),
+        (
+            Haproxy,
+            &around(Haproxy, "option originalto"),
+            "remove = [\"x-original-to\", \"forwarded\"]",
+        ),
         (
             Haproxy,
             &around(Haproxy, "http-request set-header X-Ip %[hdr(x-forwarded-for)]"),
-            "remove = [\"x-ip\"]",
+            "remove = [\"x-ip\", \"forwarded\"]",
         ),
         (
             Nginx,
@@ -165,7 +169,11 @@ fn connections_are_closed_out_and_headers_withheld() {
             ),
             "x-forwarded-for = \"{client_ip}\"",
         ),
-        (Nginx, &around(Nginx, "proxy_set_header X-User $remote_user;"), "remove = [\"x-user\"]"),
+        (
+            Nginx,
+            &around(Nginx, "proxy_set_header X-User $remote_user;"),
+            "remove = [\"x-user\", \"forwarded\"]",
+        ),
     ] {
         let toml = checked(dialect, text).0.toml;
         assert!(toml.contains(wanted), "{toml}");
@@ -319,7 +327,10 @@ fn a_target_gets_the_last_value_of_a_variable_of_an_auth_service() {
             "auth_request_set $u fixed; proxy_set_header X-User $u; proxy_pass http://a;",
             "set.x-user = \"fixed\"",
         ),
-        ("proxy_set_header X-User \"a $u\"; proxy_pass http://a;", "remove = [\"x-user\"]"),
+        (
+            "proxy_set_header X-User \"a $u\"; proxy_pass http://a;",
+            "remove = [\"x-user\", \"forwarded\"]",
+        ),
     ] {
         let lines = format!(
             "location /a {{ set $u b; auth_request /auth; auth_request_set $u $upstream_http_x_auth; {lines} }}

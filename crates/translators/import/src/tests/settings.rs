@@ -96,7 +96,13 @@ fn the_settings_of_haproxy_keep_their_values() {
         [[listener.web.route]]
         pool = 'app'
         rate_limit = { rate = '150/m', burst = 25 }
-        headers.request.set = { x-forwarded-host = '{header:x-forwarded-host}', x-forwarded-proto = '{header:x-forwarded-proto}' }
+        headers.request.set.x-forwarded-host = '{header:x-forwarded-host}'
+        headers.request.set.x-forwarded-proto = '{header:x-forwarded-proto}'
+        headers.request.set.x-forwarded-port = '{header:x-forwarded-port}'
+        headers.request.set.x-forwarded-prefix = '{header:x-forwarded-prefix}'
+        headers.request.set.x-forwarded-scheme = '{header:x-forwarded-scheme}'
+        headers.request.set.x-forwarded-ssl = '{header:x-forwarded-ssl}'
+        headers.request.remove = ['forwarded']
         [pool.app]
         algorithm = 'least-connections'
         connect_timeout = '5s'
@@ -131,7 +137,13 @@ fn the_settings_of_nginx_keep_their_values() {
         rate_limit = { key = 'header:x-key', rate = '30/m', burst = 1, max_delay = '8s' }
         max_body_bytes = '2MiB'
         buffer = true
-        headers.request.set = { x-forwarded-host = '{header:x-forwarded-host}', x-forwarded-proto = '{header:x-forwarded-proto}' }
+        headers.request.set.x-forwarded-host = '{header:x-forwarded-host}'
+        headers.request.set.x-forwarded-proto = '{header:x-forwarded-proto}'
+        headers.request.set.x-forwarded-port = '{header:x-forwarded-port}'
+        headers.request.set.x-forwarded-prefix = '{header:x-forwarded-prefix}'
+        headers.request.set.x-forwarded-scheme = '{header:x-forwarded-scheme}'
+        headers.request.set.x-forwarded-ssl = '{header:x-forwarded-ssl}'
+        headers.request.remove = ['forwarded']
         headers.response.replace = [{ name = 'location', match = '^http://app/v1/', to = '{scheme}://{header:host}/' }]
         rewrite = { add_prefix = '/v1', host = 'app' }
         [pool.app]

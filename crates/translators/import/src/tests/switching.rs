@@ -4,6 +4,7 @@ use super::{Files, around, checked};
 use crate::ComposeImport;
 use crate::Dialect::{self, Caddy, Haproxy, Nginx, Pen};
 use crate::draft::defaults::{DEFAULTS, PROGRAMS};
+use crate::draft::forwarded::URL_HEADERS;
 
 /// The result of an import that must need no decision.
 #[track_caller]
@@ -321,4 +322,29 @@ fn the_buffers_hold_every_upload_that_nginx_accepts() {
 
     let streamed = "client_max_body_size 0; proxy_request_buffering off;";
     assert!(!translated(Nginx, &around(Nginx, streamed)).contains("buffers"));
+}
+
+#[test]
+fn the_url_from_a_proxy_in_front_is_passed_on_and_not_contradicted() {
+    for (dialect, own) in [
+        (Nginx, "proxy_set_header X-Forwarded-Ssl '';"),
+        (Haproxy, "http-request set-header X-Forwarded-Ssl off"),
+        (Caddy, "request_header -X-Forwarded-S*"),
+    ] {
+        for name in URL_HEADERS {
+            assert_has(dialect, "", &format!("{name} = \"{{header:{name}}}\""));
+        }
+        assert_has(dialect, "", "remove = [\"forwarded\"]");
+
+        let toml = translated(dialect, &around(dialect, own));
+        assert!(!toml.contains("{header:x-forwarded-ssl}"), "{toml}");
+    }
+
+    for lines in [
+        "set_real_ip_from 10.0.0.0/8; real_ip_header X-Forwarded-For;",
+        "location /a/ { proxy_pass http://127.0.0.1/b/; }",
+    ] {
+        let toml = checked(Nginx, &around(Nginx, lines)).0.toml;
+        assert!(!toml.contains("\"forwarded\""), "{toml}");
+    }
 }
