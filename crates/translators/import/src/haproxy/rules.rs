@@ -515,8 +515,9 @@ impl<'a> RuleInterpreter<'a> {
                 let change = HeaderChange::Set("{client_ip}".to_owned());
                 self.route.header(Side::Request, name.unwrap_or(&"x-forwarded-for"), change, line);
             }
+            // `if-none` only makes sense behind a proxy whose value the servers rely on.
             line.note(
-                Status::Changed,
+                if options.contains(&"if-none") { Status::Required } else { Status::Changed },
                 "the client's value of this header is replaced; see `http.trust_forwarded`",
             );
         }

@@ -11,6 +11,7 @@ use crate::values::{inline_table, list};
 
 /// The headers of a proxy in front that nginx and HAProxy pass on, and that we replace by default.
 const PROXY_HEADERS: [&str; 2] = ["x-forwarded-host", "x-forwarded-proto"];
+const FORWARDED_NOTE: &str = "no rule can set this header; to send Evenkeel's own, take it out of `headers.request.remove`, and see `http.trust_forwarded`";
 /// The statuses for which nginx adds headers unless it is told `always`.
 const SUCCESS: &str = "200,201,204,206,301-304,307,308";
 /// Each element of this list is an entry, which is named after its position.
@@ -87,6 +88,7 @@ impl Table {
                 return self.set(key!("rewrite.host"), host, line);
             }
             (_, HeaderChange::Remove) if is_forwarded => "forwarded".into(),
+            _ if is_forwarded => return line.note(Status::Required, FORWARDED_NOTE),
             (Err(error), _) => return line.note(Status::Missing, &error.to_string()),
         };
         let [set, add, remove] = side.keys(&name);
@@ -127,10 +129,14 @@ impl Table {
     pub(crate) fn withhold(&mut self, name: &str, line: &Line) {
         let lower = name.to_ascii_lowercase();
         if PROXY_HEADERS.contains(&&*lower) {
-            // With the wrong scheme, an application redirects to HTTPS for ever.
-            let status =
-                if lower == "x-forwarded-proto" { Status::Required } else { Status::Changed };
-            return line.note(status, "Evenkeel writes its own value; see `http.trust_forwarded`");
+            // With the wrong scheme or host, an application redirects for ever or rejects the request.
+            return line.note(
+                Status::Required,
+                "Evenkeel writes its own value; see `http.trust_forwarded`",
+            );
+        }
+        if lower == "forwarded" {
+            return line.note(Status::Required, FORWARDED_NOTE);
         }
         if HeaderRules::name(name).is_err() {
             let status = if lower == "host" { Status::Required } else { Status::Missing };

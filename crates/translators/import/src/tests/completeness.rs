@@ -74,8 +74,8 @@ fn files_constants_and_harmless_directives_of_nginx_are_translated() {
             &["\"z:80\""],
         ),
         (
-            "proxy_set_header X-Forwarded-Host $a;",
-            &["its own value", "response = \"1m\"", "name = \"location\""],
+            "proxy_set_header X-Forwarded-Host $host;",
+            &[r#"x-forwarded-host = "{host}""#, "response = \"1m\"", "name = \"location\""],
         ),
         (
             "location /a { set $b b; if ($arg_c = 1) { set $b c; } proxy_pass http://$b; }",

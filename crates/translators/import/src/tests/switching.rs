@@ -348,3 +348,12 @@ fn the_url_from_a_proxy_in_front_is_passed_on_and_not_contradicted() {
         assert!(!toml.contains("\"forwarded\""), "{toml}");
     }
 }
+
+#[test]
+fn a_forwarding_header_that_the_original_relies_on_needs_a_decision() {
+    assert_decision(Nginx, "proxy_set_header Forwarded $http_forwarded;", "no rule can set");
+    assert_decision(Nginx, "proxy_set_header Forwarded $unknown;", "no rule can set");
+    assert_decision(Nginx, "proxy_set_header X-Forwarded-Host $unknown;", "its own value");
+    assert_decision(Haproxy, "http-request set-header Forwarded proto=https", "no rule can set");
+    assert_decision(Haproxy, "option forwardfor if-none", "http.trust_forwarded");
+}
