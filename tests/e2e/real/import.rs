@@ -433,3 +433,43 @@ fn a_proof_tries_bursts() {
         server { location / { limit_req zone=a burst=1; proxy_pass http://a; } }";
     ImportResult::proved("nginx", text).assert(1, "  nginx     serves a burst of concurrent");
 }
+
+#[test]
+fn a_hidden_file_needs_a_decision_if_the_original_serves_it() {
+    let dir = TempDir::new();
+    for folder in ["www/.git", "www/.well-known", "www/app/.vite"] {
+        fs::create_dir_all(dir.path().join(folder)).unwrap();
+    }
+    for file in ["www/.git/HEAD", "www/.htaccess", "www/.well-known/a.txt"] {
+        dir.write(file, "");
+    }
+    let import = |program: &str, lines: &str| {
+        let text = match program {
+            "nginx" => format!("server {{ root {{dir}}/www; {lines} }}"),
+            _ => format!(":80 {{\nroot * {{dir}}/www\n{lines}\n}}"),
+        };
+        ImportResult::new(&[program, dir.write("original", &dir.expand(&text)).to_str().unwrap()])
+    };
+    import("nginx", "").assert(0, "the result is valid");
+    import("nginx", "location /.later/ { expires 1h; }").assert(1, "/.later/ would not be served");
+
+    dir.write("www/app/.vite/a.json", "");
+    for (program, lines) in [
+        ("nginx", ""),
+        ("nginx", r"location ~ /\.ht { deny all; }"),
+        ("nginx", "location / { return 404; } location /b/ { alias {dir}/www/app/; }"),
+        ("caddy", "file_server"),
+        ("caddy", "handle_path /b/* {\nfile_server\n}"),
+    ] {
+        import(program, lines).assert(1, "/.vite/a.json would not be served");
+    }
+    for (program, lines) in [
+        ("nginx", r"location ~ /\. { deny all; }"),
+        ("nginx", r"location ~ /\.(?!well-known) { deny all; }"),
+        ("nginx", "location /app/ { proxy_pass http://127.0.0.1:81; }"),
+        ("caddy", "file_server {\nhide .vite\n}"),
+        ("caddy", "rewrite * /a.txt\nfile_server"),
+    ] {
+        import(program, lines).assert(0, "the result is valid");
+    }
+}

@@ -3,6 +3,7 @@
 mod cookies;
 pub(crate) mod defaults;
 pub(crate) mod forwarded;
+pub(crate) mod hidden_files;
 mod loops;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

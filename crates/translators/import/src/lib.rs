@@ -103,6 +103,7 @@ impl SourceConfig<'_> {
         validation::blockers::note_hidden(&lines, &|copy| drop(self.draft(copy)));
         draft.note_loops();
         draft.note_links(self.source);
+        draft.note_hidden_files(self.source);
         Ok(draft.finish(self.dialect.program(), &lines))
     }
 

@@ -38,6 +38,15 @@ pub(crate) struct Route {
     pub(crate) order: Option<usize>,
 }
 
+impl Route {
+    /// The requests that have this path, and meet the route's other conditions.
+    pub(crate) fn requests_for(&self, path: &str) -> RequestSet {
+        let mut requests = self.when.clone();
+        requests.texts.insert(Field::Path, Pattern::exact(path, false));
+        requests
+    }
+}
+
 /// A set of requests that the rules treat alike, as far as they have run.
 #[derive(Debug, Default)]
 pub(crate) struct RequestCase {

@@ -39,6 +39,18 @@ pub trait Source {
     fn link_out_of(&self, _folder: &str) -> Result<Option<String>, Box<dyn std::error::Error>> {
         Ok(None)
     }
+    /// The files below this folder that have a name with a leading dot in their path, other than
+    /// `.well-known`, in the form `/a/.b/c`. Leaves out the names that `is_skipped` accepts.
+    ///
+    /// # Errors
+    /// Why the search is incomplete.
+    fn hidden_files(
+        &self,
+        _folder: &str,
+        _is_skipped: fn(&str) -> bool,
+    ) -> Result<Vec<String>, Box<dyn std::error::Error>> {
+        Ok(Vec::new())
+    }
     /// Whether the file exists, and this user may not read it.
     fn is_unreadable_for(&self, _user: &str, _group: Option<&str>, _path: &str) -> bool {
         false

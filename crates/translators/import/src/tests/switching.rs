@@ -5,6 +5,7 @@ use crate::ComposeImport;
 use crate::Dialect::{self, Caddy, Haproxy, Nginx, Pen};
 use crate::draft::defaults::{DEFAULTS, PROGRAMS};
 use crate::draft::forwarded::URL_HEADERS;
+use crate::draft::hidden_files::PRIVATE_NAMES;
 
 /// The result of an import that must need no decision.
 #[track_caller]
@@ -71,6 +72,9 @@ fn the_manual_has_the_table_of_defaults() {
         let cells = values.map(|value| if value.is_empty() { "–" } else { value });
         let row = format!("| `{key}` | {} |", cells.join(" | "));
         assert!(page.contains(&row), "{row}");
+    }
+    for name in PRIVATE_NAMES {
+        assert!(page.contains(&format!("`{name}`")), "{name}");
     }
 }
 

@@ -3,6 +3,7 @@
 use super::php::is_script;
 use crate::caddy::request::{Action, EMPTY_ROOT, Flow, Request, unsupported};
 use crate::caddy::syntax::{arguments, file_of};
+use crate::draft::hidden_files::is_private;
 use crate::pattern::path_regex;
 use crate::statement::{Line, Status, flattened};
 use crate::table::{Key, Table};
@@ -118,7 +119,7 @@ fn is_hidden(root: &str, line: &Line, request: &mut Request<'_>) -> Flow<bool> {
             _ if name.contains(['[', '{', '\\']) || name.contains("..") => {
                 return Err(unsupported(line).into());
             }
-            _ if !name.contains('/') && name.starts_with('.') && name != ".well-known" => continue,
+            _ if !name.contains('/') && is_private(name) => continue,
             _ if !name.contains('/') => format!("/{}(?:$|/)", glob(name)),
             Some(below) => format!("^{}(?:$|/)", glob(below.trim_end_matches('/'))),
             None if name.contains(['*', '?']) || root.starts_with(&path) => {

@@ -4,6 +4,7 @@ mod activity;
 mod aspects;
 mod compose;
 mod experiments;
+mod hidden_files;
 mod links;
 mod message;
 mod observe;
@@ -146,6 +147,14 @@ impl Source for Folder {
     fn link_out_of(&self, folder: &str) -> Result<Option<String>, Box<dyn std::error::Error>> {
         let link = links::first_out_of(&self.0.join(folder))?;
         Ok(link.map(|path| path.display().to_string()))
+    }
+
+    fn hidden_files(
+        &self,
+        folder: &str,
+        is_skipped: fn(&str) -> bool,
+    ) -> Result<Vec<String>, Box<dyn std::error::Error>> {
+        Ok(hidden_files::list(&self.0.join(folder), is_skipped)?)
     }
 
     fn is_unreadable_for(&self, user: &str, group: Option<&str>, path: &str) -> bool {

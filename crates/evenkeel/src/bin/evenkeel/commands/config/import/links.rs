@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-const MAX_ENTRIES: usize = 1_000_000;
+pub(super) const MAX_ENTRIES: usize = 1_000_000;
 
 /// Skips hidden names, broken links and the folders that cannot be read.
 pub(super) fn first_out_of(root: &Path) -> io::Result<Option<PathBuf>> {
