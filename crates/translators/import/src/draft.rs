@@ -2,6 +2,7 @@
 
 mod cookies;
 pub(crate) mod defaults;
+mod encoded_slashes;
 pub(crate) mod forwarded;
 pub(crate) mod hidden_files;
 mod loops;

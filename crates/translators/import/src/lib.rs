@@ -104,6 +104,9 @@ impl SourceConfig<'_> {
         draft.note_loops();
         draft.note_links(self.source);
         draft.note_hidden_files(self.source);
+        if self.dialect == Dialect::Haproxy {
+            draft.note_encoded_slashes();
+        }
         Ok(draft.finish(self.dialect.program(), &lines))
     }
 

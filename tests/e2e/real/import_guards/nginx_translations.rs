@@ -320,3 +320,13 @@ fn a_target_gets_the_url_of_a_proxy_in_front() {
     assert_eq!(both.get("/", sent).map(|response| response.text()), ["- 443 /a on"; 2]);
     both.assert_alike(&[("/", 200)], &[]);
 }
+
+#[test]
+#[ignore = "needs nginx"]
+fn an_encoded_slash_within_one_location_reaches_the_target() {
+    need!("nginx");
+    let both =
+        Balancers::start(&["location /api/ { proxy_pass {app}; } location /admin/ { deny all; }"]);
+    both.assert_alike(&[("/api/group%2Fname", 200), ("/api/queues/%2F/a", 200)], &[]);
+    both.assert_statuses("/admin%2Fa.txt", [400, 403]);
+}

@@ -361,3 +361,11 @@ fn a_forwarding_header_that_the_original_relies_on_needs_a_decision() {
     assert_decision(Haproxy, "http-request set-header Forwarded proto=https", "no rule can set");
     assert_decision(Haproxy, "option forwardfor if-none", "http.trust_forwarded");
 }
+
+#[test]
+fn a_rule_that_admits_an_encoded_slash_needs_a_decision() {
+    assert_decision(Haproxy, "http-request deny unless { path_reg ^/q/[^/]+/n$ }", "gets 400");
+    assert_decision(Haproxy, "http-request deny unless { path_beg /q/%2F/ }", "");
+    assert_has(Haproxy, "http-request deny unless { path_reg ^/q/[a-z]+/n$ }", "403");
+    assert_has(Haproxy, "http-request deny unless { path_beg /q/ }", "403");
+}
