@@ -1,5 +1,6 @@
 //! nginx: the servers on an address become a listener, their locations routes, and upstreams pools.
 
+mod accel;
 mod auth;
 mod cache;
 mod content;
@@ -42,6 +43,7 @@ pub(crate) fn translate(lines: &[Line], source: &dyn Source) -> Result<DraftConf
         match line.words()[..] {
             ["http" | "stream"] => {
                 listeners::translate(&scope::Site::new(line, source), &mut draft)?;
+                accel::note_named_locations(line);
             }
             ["mail"] => line.note(Status::Required, "there is no mail proxy"),
             ["user", user, ref group @ ..] => {

@@ -1,12 +1,12 @@
 //! What `proxy_pass` does to a request and its response: the path, headers and redirects.
 
 use super::locations::{canonical, parts};
-use super::response_headers;
 use super::scope::Scope;
 use super::syntax::url;
 use super::upstream::{self, Destination};
 use super::uri::NewUri;
 use super::variables::{NEW_PATH, Variables, template};
+use super::{accel, response_headers};
 use crate::draft::DraftConfig;
 use crate::pattern::Pattern;
 use crate::statement::{Line, Status};
@@ -203,10 +203,11 @@ pub(super) fn connect(
 
     let mut ignored =
         scope.all(&directive("ignore_headers")).into_iter().flat_map(|line| line.rest(1));
-    if !scope.accel_locations().is_empty()
-        && !ignored.any(|name| name.eq_ignore_ascii_case("x-accel-redirect"))
-    {
-        route.set(key!("accel_redirect"), true, pass);
+    if !ignored.any(|name| name.eq_ignore_ascii_case("x-accel-redirect")) {
+        accel::note_public_locations(pass, scope);
+        if !scope.accel_locations().is_empty() {
+            route.set(key!("accel_redirect"), true, pass);
+        }
     }
 
     let [request, response, file] = ["request_buffering", "buffering", "max_temp_file_size"]

@@ -369,3 +369,15 @@ fn a_rule_that_admits_an_encoded_slash_needs_a_decision() {
     assert_has(Haproxy, "http-request deny unless { path_reg ^/q/[a-z]+/n$ }", "403");
     assert_has(Haproxy, "http-request deny unless { path_beg /q/ }", "403");
 }
+
+#[test]
+fn a_sign_of_a_redirect_to_a_location_that_is_not_internal_needs_a_decision() {
+    let sendfile = "proxy_set_header X-Sendfile-Type X-Accel-Redirect;";
+    let mapping = "proxy_set_header X-Accel-Mapping /srv/=/files/;";
+    for lines in [sendfile, mapping] {
+        let public = format!("{lines} location /files/ {{ alias /srv/; }}");
+        assert_decision(Nginx, &public, "X-Accel-Redirect");
+        assert_has(Nginx, &public.replace("alias", "internal; alias"), "accel_redirect = true");
+    }
+    assert_decision(Nginx, "location @files { root /srv; }", "X-Accel-Redirect");
+}
