@@ -74,17 +74,24 @@ pub(super) fn translate(
     }
 
     directives.sizes(line, &mut cache);
-    let has_login = scope.on("auth_basic").or(scope.on("auth_request")).is_some();
-    line.note(
-        if has_login { Status::Required } else { Status::Changed },
-        "with credentials, only public responses are stored; see `cache.store_despite`",
-    );
+    if directives.has_login() {
+        line.note(
+            Status::Required,
+            "with credentials, only public responses are stored; see `cache.store_despite`",
+        );
+    } else {
+        line.note(Status::Changed, "as in nginx, users with different credentials share responses; see `cache.store_despite`");
+    }
     route.set_cache(&cache, line);
 }
 
 impl<'l> Directives<'_, 'l> {
     fn all(&self, name: &str) -> Vec<&'l Line> {
         self.scope.all(&format!("{}{name}", self.module))
+    }
+
+    fn has_login(&self) -> bool {
+        self.scope.on("auth_basic").or(self.scope.on("auth_request")).is_some()
     }
 
     /// Whether these requests use the cache. The error is a line for which that is not known.
@@ -214,6 +221,10 @@ impl<'l> Directives<'_, 'l> {
         let is_ignored = |name: &str| names.iter().any(|own| own == name);
 
         let mut overrides = Vec::new();
+        // nginx ignores `Authorization`. A rule that tests it has made a route without a cache.
+        if !self.has_login() {
+            overrides.push("credentials");
+        }
         if is_ignored("cache-control") && is_ignored("expires") {
             overrides.push("cache-control");
         } else if is_ignored("cache-control") || is_ignored("expires") {

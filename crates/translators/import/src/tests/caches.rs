@@ -27,7 +27,7 @@ fn the_settings_of_nginx_carry_over() {
         stale_while_revalidate: ten_minutes,
         session_cookies: vec!["id".parse().unwrap()],
         ignore_headers: vec!["x-real-ip".parse().unwrap()],
-        store_despite: vec![CacheOverride::SetCookie],
+        store_despite: vec![CacheOverride::Credentials, CacheOverride::SetCookie],
         max_bytes: 32 << 20,
         ..Caching::default()
     };
@@ -52,7 +52,9 @@ fn requests_that_the_original_does_not_cache_get_a_route_without_a_cache() {
         ),
     ] {
         let max_bytes = if dialect == Dialect::Nginx { 32 << 20 } else { 8 << 20 };
-        let expected = Caching { max_bytes, ..Caching::default() };
+        let store_despite =
+            if dialect == Dialect::Nginx { vec![CacheOverride::Credentials] } else { Vec::new() };
+        let expected = Caching { store_despite, max_bytes, ..Caching::default() };
         assert_eq!(caches(dialect, lines), [None, Some(expected)], "{lines}");
     }
 }
@@ -80,9 +82,16 @@ fn the_usual_rules_for_wordpress_keep_queries_and_sessions_out() {
         proxy_cache a; proxy_cache_bypass $skip; proxy_no_cache $skip;"#;
     let expected = Caching {
         bypass_query: vec!["*".parse().unwrap()],
-        store_despite: vec![CacheOverride::Cookie],
+        store_despite: vec![CacheOverride::Credentials, CacheOverride::Cookie],
         max_bytes: 32 << 20,
         ..Caching::default()
     };
     assert_eq!(caches(Dialect::Nginx, lines), [None, Some(expected)]);
+}
+
+#[test]
+fn credentials_that_nginx_exempts_are_not_cached() {
+    let caches = caches(Dialect::Nginx, "proxy_cache a; proxy_no_cache $http_authorization;");
+    // The routes are for a value that nginx takes as false, for any other, and for no header.
+    assert_eq!(Vec::from_iter(caches.iter().map(Option::is_some)), [true, false, true]);
 }
