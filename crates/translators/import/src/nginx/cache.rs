@@ -12,6 +12,8 @@ use crate::values::{duration, list, milliseconds, number, size};
 const KEY_VARIABLES: &str = "scheme host http_host proxy_host server_name server_port request request_method \
     request_uri uri is_args args query_string slice_range";
 const DEFAULT_STATUSES: [u64; 3] = [200, 301, 302];
+/// The further statuses that `any` is taken to mean.
+const OTHER_STATUSES: [u64; 8] = [203, 204, 300, 303, 307, 308, 404, 410];
 /// The default of `inactive`, after which nginx deletes an unused response.
 const DEFAULT_INACTIVE_MS: u64 = 600_000;
 const MAX_LIFETIME_MS: u64 = 365 * 24 * 3_600_000;
@@ -153,6 +155,8 @@ impl<'l> Directives<'_, 'l> {
 
         for ValidRule { line, ms, statuses: own } in &rules {
             if *ms != ttl || ttl < 1000 || statuses.is_empty() {
+                // Beside a longer lifetime, `any` is meant for errors.
+                let own = if line.words().contains(&"any") { &DEFAULT_STATUSES[..] } else { own };
                 let mut successes = own.iter().filter(|status| **status < 400);
                 let is_lost =
                     *ms > 0 && successes.any(|status| ttl < 1000 || !statuses.contains(status));
@@ -266,8 +270,8 @@ impl<'l> ValidRule<'l> {
         let statuses = if words.is_empty() {
             DEFAULT_STATUSES.into()
         } else if words.contains(&"any") {
-            line.note(Status::Changed, "only 200, 301, 302 and 404 count as `any`");
-            [&DEFAULT_STATUSES[..], &[404]].concat()
+            line.note(Status::Changed, "of all errors, only 404 and 410 count as `any`");
+            [&DEFAULT_STATUSES[..], &OTHER_STATUSES].concat()
         } else {
             words
                 .into_iter()

@@ -95,3 +95,12 @@ fn credentials_that_nginx_exempts_are_not_cached() {
     // The routes are for a value that nginx takes as false, for any other, and for no header.
     assert_eq!(Vec::from_iter(caches.iter().map(Option::is_some)), [true, false, true]);
 }
+
+#[test]
+fn any_status_includes_all_redirects() {
+    let cache = caches(Dialect::Nginx, "proxy_cache a; proxy_cache_valid any 1m;").remove(0);
+    assert_eq!(
+        cache.unwrap().ttl_statuses,
+        [200, 203, 204, 300, 301, 302, 303, 307, 308, 404, 410]
+    );
+}
