@@ -115,6 +115,15 @@ impl<'l> Directives<'_, 'l> {
             if !key.word(1).split('$').skip(1).all(is_covered) {
                 return Err(key);
             }
+            let has_query = key.word(1).split('$').skip(1).filter_map(variable).any(|(name, _)| {
+                matches!(name, "request" | "request_uri" | "args" | "query_string")
+            });
+            if !has_query {
+                key.note(
+                    Status::Required,
+                    "each query gets its own stored response; see `cache.ignore_query`",
+                );
+            }
             key.note(
                 Status::Changed,
                 "the key always has the scheme, the host, the path and the query",
@@ -178,6 +187,9 @@ impl<'l> Directives<'_, 'l> {
         cache.set(key!("cache.max_bytes"), format!("{MAX_BODY_MIB}MiB"), line);
         line.note(Status::Changed, &format!("bodies above {MAX_BODY_MIB} MiB are not stored"));
 
+        if let Some(slice) = self.scope.last("slice").filter(|slice| !slice.is("* 0")) {
+            slice.note(Status::Required, "large files are stored whole or not at all; choose `cache.memory` and `cache.max_bytes`");
+        }
         for path in self.all("cache_path") {
             let limit = path.words().into_iter().find_map(|word| word.strip_prefix("max_size="));
             if limit.is_some_and(|limit| size(limit).is_none_or(|bytes| bytes > MEMORY_MIB << 20)) {
@@ -236,6 +248,9 @@ impl<'l> Directives<'_, 'l> {
                 Status::Required,
                 "`cache.store_despite` can ignore `Cache-Control` and `Expires` only together",
             );
+        }
+        if is_ignored("vary") {
+            lines.last().unwrap_or(&line).note(Status::Required, "the cache always obeys `Vary`");
         }
         if is_ignored("set-cookie") {
             overrides.push("set-cookie");
