@@ -384,3 +384,16 @@ fn a_sign_of_a_redirect_to_a_location_that_is_not_internal_needs_a_decision() {
     }
     assert_decision(Nginx, "location @files { root /srv; }", "X-Accel-Redirect");
 }
+
+#[test]
+fn a_path_that_only_nginx_finds_needs_a_decision() {
+    assert_decision(Nginx, "location /a { root /srv; try_files $uri/ =404; }", "ends with a slash");
+
+    let index = "root /srv; index index.html /app.html;";
+    assert_decision(Nginx, &format!("location /a {{ {index} }}"), "without an index file");
+    translated(Nginx, &format!("server {{ {index} try_files $uri $uri/ /app.html; }}"));
+
+    let cgi = "location /cgi-bin/ { root /srv; fastcgi_pass a:9000;
+        fastcgi_param SCRIPT_FILENAME $document_root$fastcgi_script_name; }";
+    assert_decision(Nginx, cgi, "no `.php` file");
+}

@@ -226,6 +226,16 @@ fn requested_script(
     }
 
     if !has_path(SCRIPT_PATHS, pass, variables) {
+        // php-fpm refuses other files itself, but not its status page, and fcgiwrap runs any.
+        let is_for_php = parts(scope.innermost()).1.to_ascii_lowercase().contains("php")
+            || scope.last("fastcgi_index").is_some_and(|line| files::is_script(line.word(1)));
+        if !is_for_php {
+            pass.note(
+                Status::Required,
+                "a path that names no `.php` file gets 404; see `fastcgi.script`",
+            );
+        }
+
         let index = scope
             .last("fastcgi_index")
             .filter(|line| files::is_script(line.word(1)) && has_path("/$", line, variables));

@@ -11,7 +11,7 @@ use crate::nginx::variables::{NEW_PATH, Variables, template};
 use crate::pattern::Pattern;
 use crate::request_set::{Field, RequestSet};
 use crate::routes::RequestCase;
-use crate::statement::{Line, Source, Status};
+use crate::statement::{Line, Source, Status, flattened};
 use crate::table::{RuleResult, Table};
 use crate::values::list;
 
@@ -201,7 +201,7 @@ pub(in crate::nginx) fn serve(
                 && line.words().pop() == Some("=404") =>
         {
             if !variables.case.has_path(&Pattern::around("", "/", false), line) {
-                line.note(Status::Changed, "a folder is served only if its URL ends with a slash");
+                line.note(Status::Required, "a folder is served only if its URL ends with a slash");
                 return Err(Table::response(404, line));
             }
         }
@@ -357,7 +357,7 @@ fn index(scope: &Scope<'_>, tried: &Candidates, line: &Line, route: &mut Table) 
         for name in line.rest(1) {
             match name {
                 _ if name.contains('/') => line.note(
-                    Status::Changed,
+                    if is_last_resort(scope, name) { Status::Changed } else { Status::Required },
                     "a folder without an index file is treated like a missing file",
                 ),
                 _ if is_page(name) => pages.push(name),
@@ -375,6 +375,12 @@ fn index(scope: &Scope<'_>, tried: &Candidates, line: &Line, route: &mut Table) 
     if pages != ["index.html"] {
         route.set(key!("files.index"), list(pages), line);
     }
+}
+
+/// Whether the server also sends the requests for missing files to this URI.
+fn is_last_resort(scope: &Scope<'_>, uri: &str) -> bool {
+    let lines = flattened(scope.server().children());
+    lines.iter().any(|line| line.is("try_files") && line.words().pop() == Some(uri))
 }
 
 pub(super) fn is_script(name: &str) -> bool {
