@@ -46,7 +46,7 @@ impl Outcome {
         if self.is_rejection() {
             if !missing.is_rejection() {
                 line.note(
-                    Status::Changed,
+                    self.status_of_wider_rule(&missing),
                     "Caddy rejects this path only if its file exists; Evenkeel always rejects it",
                 );
             }
@@ -128,6 +128,12 @@ impl Outcome {
         Ok(route)
     }
 
+    /// If a fallback changes the path, a missing file escapes the rule for its path by accident.
+    /// Otherwise the rule itself tests the file, and is meant to spare the other requests.
+    fn status_of_wider_rule(&self, missing: &Self) -> Status {
+        if self.uri.path == missing.uri.path { Status::Required } else { Status::Changed }
+    }
+
     fn share_guards(&mut self, other: &mut Self, line: &Line) -> RuleResult {
         if self.guards == other.guards {
             return Ok(());
@@ -136,7 +142,7 @@ impl Outcome {
             return Err(Table::closed(line, "guards cannot depend on whether a file exists"));
         }
 
-        line.note(Status::Changed, "guards apply whether or not the file exists");
+        line.note(self.status_of_wider_rule(other), "guards apply whether or not the file exists");
         self.guards.extend(&other.guards);
         other.guards.clone_from(&self.guards);
         Ok(())

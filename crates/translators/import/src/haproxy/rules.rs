@@ -324,7 +324,7 @@ impl<'a> RuleInterpreter<'a> {
                     );
                     if holds.is_none() && *subcommand == "del-header" {
                         line.note(
-                            Status::Changed,
+                            Status::Required,
                             "routes do not support this condition, so the header is always removed",
                         );
                     }

@@ -397,3 +397,13 @@ fn a_path_that_only_nginx_finds_needs_a_decision() {
         fastcgi_param SCRIPT_FILENAME $document_root$fastcgi_script_name; }";
     assert_decision(Nginx, cgi, "no `.php` file");
 }
+
+#[test]
+fn a_rule_whose_reach_changes_needs_a_decision() {
+    let exists = "root * /srv\n@f file";
+    assert_decision(Caddy, &format!("{exists}\nrespond @f 403"), "always rejects");
+    let guarded = format!("{exists}\nforward_auth @f a {{\nuri /a\n}}");
+    assert_decision(Caddy, &guarded, "whether or not");
+    assert_decision(Caddy, "uri replace _ -", "only the first match");
+    assert_decision(Haproxy, "http-request del-header cookie if { rand(2) 0 }", "always removed");
+}
