@@ -172,6 +172,10 @@ pub(super) fn note_untranslated(block: &Line, unknown: &mut BTreeMap<usize, Line
         } else if line.is("types") {
             // Its hundred entries need no note each.
             line.children().iter().for_each(|entry| drop(entry.cite()));
+        } else if line.is("ssl_protocols, proxy_ssl_protocols")
+            && !line.rest(1).iter().any(|version| matches!(*version, "TLSv1.2" | "TLSv1.3"))
+        {
+            line.note(Required, "the peers must support TLS 1.2 or 1.3");
         } else if is_unknown(line) {
             line.note(Closed, UNKNOWN_DIRECTIVE_NOTE);
             unknown.entry(Rc::as_ptr(block).addr()).or_insert_with(|| line.clone());

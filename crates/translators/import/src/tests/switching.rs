@@ -407,3 +407,9 @@ fn a_rule_whose_reach_changes_needs_a_decision() {
     assert_decision(Caddy, "uri replace _ -", "only the first match");
     assert_decision(Haproxy, "http-request del-header cookie if { rand(2) 0 }", "always removed");
 }
+
+#[test]
+fn tls_with_only_old_versions_needs_a_decision() {
+    assert_decision(Nginx, "proxy_ssl_protocols TLSv1 TLSv1.1;", "TLS 1.2");
+    translated(Nginx, &around(Nginx, "proxy_ssl_protocols TLSv1 TLSv1.2;"));
+}
