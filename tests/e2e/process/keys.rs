@@ -359,7 +359,7 @@ fn needs_own_fixture(key: &str) -> bool {
     const TABLES: &str =
         "buffers cache cluster docker fleet geo kubernetes list login notify script site snippet";
     const PARTS: &str = "listener.NAME.dsr listener.NAME.queue_timeout max_connections_per_client \
-        timeouts.client_ack retry.ack_timeout \
+        timeouts.client_ack retry.ack_timeout retry.ping_sole_agent \
         congestion_control tunnel.via tunnel.resume tunnel.tokens.name \
         ban ban_on rate_limit.shared rate_limit.max_delay skip_guards serve_guarded snippets scripts filters query_string \
         files.search files.serve_php_source route.site route.issuer route.login route.php route.fastcgi \

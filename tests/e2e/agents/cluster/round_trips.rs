@@ -32,8 +32,12 @@ struct DistantAgent {
 
 impl DistantAgent {
     fn start(ingress: Ingress) -> Self {
+        Self::with_pool_keys(ingress, "retry.ping_sole_agent = false")
+    }
+
+    fn with_pool_keys(ingress: Ingress, keys: &str) -> Self {
         let site = TestCluster::new();
-        let pool = "discover.agents = 'shop'\nalgorithm = 'round-robin'";
+        let pool = format!("discover.agents = 'shop'\nalgorithm = 'round-robin'\n{keys}");
         let config = Config::http().workers(1).pool(pool);
         let agents = listener("").replace("127.0.0.1:0", &site.tunnels[1].to_string());
         let cluster =
@@ -77,6 +81,27 @@ impl DistantAgent {
 
     fn arrivals(&self, id: &str) -> usize {
         self.site.shop.journal().entries_with_id(id).len()
+    }
+}
+
+#[test]
+fn by_default_a_post_goes_to_the_replacement_of_a_silent_agent() {
+    for ingress in INGRESSES {
+        let distant = DistantAgent::with_pool_keys(ingress, "connect_timeout = '1m'");
+        distant.mute();
+        let mut client = distant.send("POST", "1");
+        client.assert_silent(Duration::from_millis(200));
+        assert_eq!(distant.arrivals("1"), 0, "{ingress:?}");
+
+        distant.agent.signal(signal::SIGSTOP);
+        let _replacement =
+            start(agent(distant.site.tunnels[1].addr().port(), "http", &distant.site.shop));
+        wait_until("both", LONG_TIMEOUT, || agent_count(&distant.balancers[0], "app") == 2);
+        distant.line.cut(true);
+
+        assert_eq!(client.response("POST").status, 200, "{ingress:?}");
+        assert_eq!(distant.arrivals("1"), 1, "{ingress:?}");
+        distant.agent.signal(signal::SIGKILL);
     }
 }
 

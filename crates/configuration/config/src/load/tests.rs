@@ -144,6 +144,7 @@ fn assert_pool_defaults(pool: &crate::Pool) {
     assert_eq!((&pool.passive, PassiveHealth::default()), (&Some(passive.clone()), passive));
     let retry = Retry {
         ack_timeout: Duration::from_secs(2),
+        ping_sole_agent: true,
         attempts: 2,
         on_connect: true,
         on_stale: true,

@@ -104,6 +104,7 @@ mod tests {
 
     const ALL: Retry = Retry {
         ack_timeout: Duration::ZERO,
+        ping_sole_agent: true,
         attempts: 2,
         on_connect: true,
         on_stale: true,

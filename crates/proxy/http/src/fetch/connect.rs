@@ -48,7 +48,7 @@ impl Fetch<'_> {
             http1: request.upgrade || (self.is_pinned() && request.grpc.is_none()),
             websocket: request.upgrade && request.outgoing.get("sec-websocket-key").is_some(),
             has_body: request.framing != Framing::None || request.body.is_some() || request.upgrade,
-            is_committed: reuse_check == ReuseCheck::Kernel && !fresh && self.is_only_agent(lease),
+            is_committed: reuse_check == ReuseCheck::Kernel && !fresh && self.skips_ping(lease),
         };
 
         // The service of a subrequest talks to the proxy, and not to its client.
@@ -89,8 +89,13 @@ impl Fetch<'_> {
         }
     }
 
-    /// Whether the target is an agent, and a failed dial could not be retried anywhere else.
-    fn is_only_agent(&self, lease: &Lease) -> bool {
+    /// A pool may omit the ping to an agent, but only if no other target or route could take the
+    /// request after a failed dial.
+    fn skips_ping(&self, lease: &Lease) -> bool {
+        if lease.pool().config.retry.ping_sole_agent {
+            return false;
+        }
+
         let is_agent = matches!(lease.destination().addr(), DialAddr::Agent(_));
         if !is_agent || lease.pool().targets.len() > 1 || self.purpose != Purpose::Client {
             return false;

@@ -53,6 +53,11 @@ section! {
     /// Why this default: A working machine acknowledges within a round trip, however busy its
     /// application is. It equals the default of `connect_timeout`.
     pub ack_timeout: Duration = wait(seconds(2)).zero_is("connections are neither probed nor given up");
+    /// HTTP: on a quiet tunnel, wait for the reply to a ping before a request such as a `POST` is
+    /// sent, even if its agent is the only target. `false`
+    /// [saves that round trip](agents.md#requests-that-do-not-wait-for-the-ping).
+    /// Why this default: If the agent has vanished, the request can still go to its replacement.
+    pub ping_sole_agent: bool = flag(true);
     /// Retries for `failure`, `timeout` and statuses, and hedged attempts, may add at most this
     /// share to the pool's requests.
     /// Why this default: Retries add load when servers are weakest, and a fifth more is tolerable.
