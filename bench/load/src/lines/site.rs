@@ -80,7 +80,7 @@ fn issue_certificate(dir: &TempDir) -> TlsClient {
     names.extend(extra.iter().map(String::as_str));
 
     let authority = TestCa::new("lines");
-    authority.issue(&names).write(&dir.path().join("site.pem"));
+    authority.issue_p256(&names).write(&dir.path().join("site.pem"));
     TlsClient::trusting(&authority).without_tickets()
 }
 
