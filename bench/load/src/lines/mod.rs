@@ -7,6 +7,7 @@ mod line;
 mod origin;
 mod rows;
 mod site;
+mod ssh;
 pub(crate) mod tunnels;
 
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! `cargo xtask bench tunnels`: a server beyond a line, as a listed target and behind an agent.
+//! `cargo xtask bench tunnels`: a server beyond a line, as a listed target, behind `ssh -R` and
+//! behind an agent.
 //!
 //! The server is at the near end, so that responses get the line's higher rate. The balancer and
 //! its clients are at the far end.
@@ -16,21 +17,25 @@ use minijinja::context;
 
 use super::line::Line;
 use super::origin::Origin;
+use super::ssh::{self, SshTunnel};
+use crate::environment::installed;
 use crate::peers::{self, Peer, named_path};
 use crate::report::table;
 use crate::stats::usage::median;
 use crate::template::render;
 
+const DATAGRAM_FIGURE: &str = "late or lost datagrams, %";
 const FIGURES: [&str; 5] = [
     "quiet POST, ms",
     "page of 30 files, ms",
     "eight downloads, Mbit/s",
-    "late or lost datagrams, %",
+    DATAGRAM_FIGURE,
     "connection survives 30 s, %",
 ];
 /// For HTTP and for UDP.
 const BALANCER: SocketAddr = SocketAddr::new(IpAddr::V4(EmulatedLine::FAR), 80);
 const TCP_RELAY: SocketAddr = SocketAddr::new(IpAddr::V4(EmulatedLine::FAR), 81);
+const SERVER: SocketAddr = SocketAddr::new(IpAddr::V4(EmulatedLine::NEAR), 80);
 const TIMEOUT: Duration = Duration::from_secs(60);
 const OUTAGE: Duration = Duration::from_secs(30);
 const DATAGRAMS: u32 = 300;
@@ -65,8 +70,13 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     println!("Medians of {} runs.", options.runs);
 
     for &line in &options.lines {
-        let mut columns = vec![Column { peer: &peers[0], has_agent: false, runs: Vec::new() }];
-        columns.extend(peers.iter().map(|peer| Column { peer, has_agent: true, runs: Vec::new() }));
+        let mut columns = vec![Column::new(&peers[0], Transport::ListedTarget)];
+        if installed("sshd").is_ok() {
+            columns.push(Column::new(&peers[0], Transport::Ssh));
+        }
+        columns.extend(peers.iter().map(|peer| Column::new(peer, Transport::Agent)));
+        columns.push(Column::new(&peers[0], Transport::AgentWithoutPing));
+
         for seed in 0..options.runs {
             for column in &mut columns {
                 let figures = column.measure(line, seed, options.outage)?;
@@ -85,21 +95,44 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// One way to reach the server.
+/// How the balancer reaches the server.
+#[derive(Clone, Copy, PartialEq)]
+enum Transport {
+    ListedTarget,
+    Ssh,
+    Agent,
+    /// With `retry.ping_sole_agent = false`.
+    AgentWithoutPing,
+}
+
+/// The results of one build with one transport.
 struct Column<'c> {
     peer: &'c Peer,
-    has_agent: bool,
+    transport: Transport,
     /// The [`FIGURES`] of each run.
     runs: Vec<Vec<f64>>,
 }
 
-impl Column<'_> {
+impl<'c> Column<'c> {
+    fn new(peer: &'c Peer, transport: Transport) -> Self {
+        Self { peer, transport, runs: Vec::new() }
+    }
+
     fn cell(&self, index: usize) -> (&str, String) {
+        let head = match self.transport {
+            Transport::ListedTarget => "listed target",
+            Transport::Ssh => "ssh -R",
+            Transport::Agent => &self.peer.name,
+            Transport::AgentWithoutPing => "without ping",
+        };
+
+        // ssh does not forward UDP.
+        if self.transport == Transport::Ssh && FIGURES[index] == DATAGRAM_FIGURE {
+            return (head, "–".to_owned());
+        }
+
         let figures: Vec<_> = self.runs.iter().map(|run| run[index]).collect();
-        (
-            if self.has_agent { &self.peer.name } else { "listed target" },
-            format!("{:.1}", median(figures)),
-        )
+        (head, format!("{:.1}", median(figures)))
     }
 
     fn measure(&self, kind: Line, seed: u64, has_outage: bool) -> Result<Vec<f64>> {
@@ -110,13 +143,18 @@ impl Column<'_> {
 
         let dir = TempDir::new();
         let origin = line.near.enter(|| Origin::start(String::new()));
-        let game = line.near.enter(|| UdpSocket::bind((EmulatedLine::NEAR, 80)))?;
+        let game = line.near.enter(|| UdpSocket::bind(SERVER))?;
+        let is_ssh = self.transport == Transport::Ssh;
+        let _ssh = if is_ssh { Some(SshTunnel::open(&line, &dir, SERVER)?) } else { None };
+
         let values = context! {
             dir => dir.expand("{dir}"),
             balancer => EmulatedLine::FAR.to_string(),
             server => EmulatedLine::NEAR.to_string(),
             origin => origin.server.to_string(),
-            agent => self.has_agent,
+            target => if is_ssh { ssh::FORWARDED } else { SERVER }.to_string(),
+            agent => matches!(self.transport, Transport::Agent | Transport::AgentWithoutPing),
+            skips_ping => self.transport == Transport::AgentWithoutPing,
         };
         let start = |name: &str, address: SocketAddr| {
             let config = render(&format!("lines/tunnel-{name}.conf"), &values)?;
@@ -125,7 +163,7 @@ impl Column<'_> {
             Ok::<_, Error>(ExternalProcess::spawn(command, &ReadyCheck::Accepts(address.into())))
         };
         let _balancer = line.far.enter(|| start("balancer", BALANCER))?;
-        let _server = line.near.enter(|| start("server", (EmulatedLine::NEAR, 80).into()))?;
+        let _server = line.near.enter(|| start("server", SERVER))?;
         // Enough for every tunnel, even if its SYN is lost.
         sleep(Duration::from_secs(2));
 
