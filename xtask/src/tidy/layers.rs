@@ -87,7 +87,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ("sdk", "http openssl-probe tokio"),
     ("vrrp worker", "tokio"),
     ("admin", "axum http-body-util hyper hyper-util jiff serde serde_json subtle tokio"),
-    ("server", "async-trait inotify jiff libc sd-notify tokio"),
+    ("server", "async-trait data-encoding inotify jiff libc sd-notify tokio"),
 ];
 /// The logging macros, which every crate above [`MAX_PURE_LAYER`] may use.
 const LOGGING: &str = "tracing";

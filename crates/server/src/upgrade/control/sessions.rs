@@ -3,9 +3,9 @@
 //! The first record of a response is the old process's uptime in microseconds, which the next request
 //! repeats as its first record. The other records are batches of affinity entries, in hexadecimal.
 
-use std::fmt::Write;
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use evenkeel_peer_sync::affinity::SyncTables;
 use evenkeel_state::{Registry, uptime};
 
@@ -28,7 +28,9 @@ impl SessionCursor {
 
         // The channel carries no empty record.
         let mut records = vec![self.theirs.as_deref().unwrap_or("-").to_owned()];
-        records.extend(tables.session_batches(since, true, now).iter().map(|batch| to_hex(batch)));
+        records.extend(
+            tables.session_batches(since, true, now).iter().map(|batch| HEXLOWER.encode(batch)),
+        );
         Some(records)
     }
 
@@ -41,7 +43,7 @@ impl SessionCursor {
         if !batches.is_empty()
             && let Some(tables) = tables(registry)
         {
-            for batch in batches.iter().filter_map(|text| from_hex(text)) {
+            for batch in batches.iter().filter_map(|text| HEXLOWER.decode(text.as_bytes()).ok()) {
                 tables.adopt(&batch, uptime());
             }
             registry.sessions().note_issued();
@@ -59,9 +61,11 @@ pub(super) fn respond(registry: &Registry, request: &[String]) -> Vec<String> {
     let now = uptime();
     let since = time.parse().map_or(now.saturating_sub(FIRST_PERIOD), Duration::from_micros);
     let mut records = vec![now.as_micros().to_string()];
-    records.extend(tables.session_batches(since, false, now).iter().map(|batch| to_hex(batch)));
+    records.extend(
+        tables.session_batches(since, false, now).iter().map(|batch| HEXLOWER.encode(batch)),
+    );
 
-    for batch in batches.iter().filter_map(|text| from_hex(text)) {
+    for batch in batches.iter().filter_map(|text| HEXLOWER.decode(text.as_bytes()).ok()) {
         tables.merge(&batch, now);
     }
     records
@@ -75,17 +79,4 @@ fn tables(registry: &Registry) -> Option<SyncTables> {
     let mut tables = SyncTables::default();
     tables.refresh(&snapshot);
     Some(tables)
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(2 * bytes.len());
-    for byte in bytes {
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let byte_at = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-    (0..text.len()).step_by(2).map(byte_at).collect()
 }
