@@ -93,13 +93,17 @@ struct TwoTargets {
 
 impl TwoTargets {
     fn start(protocol: &str) -> Self {
+        Self::with_pool_keys(&format!("protocol = '{protocol}'"))
+    }
+
+    fn with_pool_keys(keys: &str) -> Self {
         let origins = ["a", "b"].map(Origin::start);
         let targets = origins.each_ref().map(|origin| {
             start(Config::http().workers(1).target(origin).listener("http.h2c = true").access_log())
         });
 
         let config = Config::http().workers(1).targets(targets.iter().map(Evenkeel::web));
-        let config = config.pool(format!("algorithm = 'first'\nprotocol = '{protocol}'"));
+        let config = config.pool(format!("algorithm = 'first'\n{keys}"));
         let proxy = start(config.listener("timeouts.response = '1h'"));
 
         assert_eq!(Client::connect(proxy.web()).get("/").status, 200);
@@ -141,6 +145,22 @@ fn gets_leave_a_target_without_power_but_a_post_is_not_repeated() {
             pool.origins[0].close_connections();
         });
     }
+}
+
+#[test]
+#[ignore = "needs nft"]
+fn a_sticky_client_waits_for_its_target_through_an_interruption() {
+    in_namespace(|drop_packets| {
+        let pool = TwoTargets::with_pool_keys("affinity.by = 'client-ip'");
+        drop_packets(&format!("tcp dport {}", pool.targets[0].web().port()));
+        let mut client = pool.send("GET");
+        client.assert_silent(Duration::from_secs(5));
+
+        drop_packets(NOTHING);
+        assert_eq!(client.response("GET").status, 200);
+        assert_eq!(pool.send("GET").response("GET").status, 200);
+        assert_eq!(pool.requests()[1], 0);
+    });
 }
 
 #[test]

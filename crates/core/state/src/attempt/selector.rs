@@ -177,7 +177,8 @@ impl TargetSelector {
         self.pool.available_slots().any(|slot| !tried.contains(slot))
     }
 
-    /// The targets that a retry could go to if the attempt with this lease failed.
+    /// The targets that a retry could go to if the attempt with this lease failed. A sticky
+    /// client has none while its target keeps its clients, since a retry would cost it its session.
     pub fn alternatives(
         &mut self,
         worker: &Worker,
@@ -186,7 +187,9 @@ impl TargetSelector {
         self.refresh_pool(worker);
         let Self { pool, tried, failed, .. } = &*self;
 
-        let has_attempt = *failed < pool.config.retry.attempts;
+        let is_bound = self.is_sticky()
+            && pool.target(lease.id()).is_some_and(|target| pool.keeps_clients(target));
+        let has_attempt = !is_bound && *failed < pool.config.retry.attempts;
         let untried =
             pool.available_slots().filter(move |slot| has_attempt && !tried.contains(*slot));
         untried.map(|slot| &pool.targets[slot.0 as usize]).filter(|target| target.id != lease.id())
