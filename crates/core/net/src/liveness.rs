@@ -11,8 +11,10 @@ use std::time::Duration;
 
 use crate::tcp_stats::TcpStats;
 
-/// After this many unanswered probes, the kernel ends a connection by itself.
-pub(crate) const MAX_PROBES: u32 = 24;
+/// Gives a client three times its timeout, so that usually the caller decides first.
+const MAX_CLIENT_PROBES: u32 = 24;
+/// The most that Linux accepts, since a response may still arrive after an outage.
+const MAX_SERVER_PROBES: u32 = 127;
 /// Some NATs forget a connection after 30 s. Go sends its probes at the same interval.
 const IDLE_TIME: Duration = Duration::from_secs(15);
 /// The range that Linux accepts.
@@ -22,7 +24,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(32_767);
 /// How often a quiet connection sends keep-alive probes (RFC 9293 §3.8.4).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Probing {
-    /// To a server. The connection fails after 135 s without a sign of it.
+    /// To a server. The connection fails after ten minutes without a sign of it.
     Regular,
     /// To a server whose response is late, so that its death shows within seconds.
     Frequent,
@@ -31,6 +33,14 @@ pub enum Probing {
 }
 
 impl Probing {
+    /// After this many unanswered probes, the kernel ends the connection by itself.
+    pub(crate) fn max_probes(self) -> u32 {
+        match self {
+            Self::Regular | Self::Frequent => MAX_SERVER_PROBES,
+            Self::Within(_) => MAX_CLIENT_PROBES,
+        }
+    }
+
     /// The quiet time before the first probe, and the time between unanswered ones.
     pub(crate) fn times(self) -> (Duration, Duration) {
         match self {
@@ -70,6 +80,14 @@ impl TcpStats {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_kernel_waits_minutes_for_a_server() {
+        for (probing, minutes) in [(Probing::Regular, 10), (Probing::Frequent, 2)] {
+            let (_, interval) = probing.times();
+            assert!(interval * probing.max_probes() >= Duration::from_mins(minutes));
+        }
+    }
 
     #[test]
     fn only_a_peer_that_leaves_several_packets_unanswered_is_gone() {

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 
 use crate::budget;
 use crate::buffer::io_buffer::Buffer;
-use crate::liveness::{MAX_PROBES, Probing};
+use crate::liveness::Probing;
 use crate::sys::{self, NO_SIGNAL, pipe::Pipe};
 use crate::tcp_stats::TcpStats;
 
@@ -265,7 +265,7 @@ impl Socket {
         }
 
         // A unix socket has no probes, and needs none.
-        let _ = sockopt::set_tcp_keepcnt(&self.fd, MAX_PROBES)
+        let _ = sockopt::set_tcp_keepcnt(&self.fd, probing.max_probes())
             .and_then(|()| sockopt::set_tcp_keepintvl(&self.fd, interval))
             .and_then(|()| sockopt::set_tcp_keepidle(&self.fd, idle));
     }
