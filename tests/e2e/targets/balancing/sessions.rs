@@ -1,7 +1,8 @@
 //! Sessions stay at the server that has issued them.
 
 use evenkeel_testkit::{
-    Client, Config, Evenkeel, HangPoint, NewProcess, Origin, Response, WAIT_TIMEOUT, wait_until,
+    Client, Config, Evenkeel, HangPoint, NewProcess, Origin, Response, Truncation, WAIT_TIMEOUT,
+    wait_until,
 };
 
 use crate::process::helpers::run_cli_on;
@@ -193,5 +194,22 @@ fn a_cookie_session_that_a_substitute_has_served_returns_only_with_fail_back() {
         issuer.restart();
         wait_available(2);
         assert_eq!(get(&proxy, "cookie: PHPSESSID=1").origin() == first.origin(), fail_back);
+    }
+}
+
+#[test]
+fn the_last_attempt_leaves_an_issuer_that_closes_every_connection() {
+    for waits in [false, true] {
+        let origins = ["a", "b"].map(Origin::start);
+        let config = Config::http().targets(&origins).pool("algorithm = 'first'");
+        let proxy =
+            start(config.pool(format!("affinity = {{ by = 'header:session', wait = {waits} }}")));
+        issue(&origins[..1], &[("session", "1")]);
+        assert_eq!(get(&proxy, "x: 1").origin(), "a");
+
+        origins[0].set(|it| it.cut = Some(Truncation { after_bytes: 0, reset: false }));
+        for _ in 0..8 {
+            assert_eq!(get(&proxy, "session: 1").origin(), "b", "{waits}");
+        }
     }
 }

@@ -55,6 +55,8 @@ pub struct TargetSelector {
     /// Targets that were already tried may be tried again if no other one is left.
     may_repeat: bool,
     is_over_budget: bool,
+    /// A retry at a session's issuer has used the budget, which also covers the next retry.
+    is_budget_charged: bool,
     is_upgrade: bool,
 }
 
@@ -75,6 +77,7 @@ impl TargetSelector {
             pauses: false,
             may_repeat: false,
             is_over_budget: false,
+            is_budget_charged: false,
             is_upgrade: false,
         }
     }
@@ -521,7 +524,7 @@ impl TargetSelector {
             && self.awaits_container(Some(reason));
         let others = || failed <= retry.attempts || is_held;
         let next = decide_retry(retry, sent, failure, others, || {
-            self.is_over_budget = !self.pool.live.admits_retry(uptime());
+            self.is_over_budget = !self.is_budget_charged && !self.pool.live.admits_retry(uptime());
             lease.counters().retries_over_budget.add(self.is_over_budget.into());
             !self.is_over_budget
         });
@@ -531,7 +534,9 @@ impl TargetSelector {
         }
         if next == RetryDecision::OtherTarget {
             self.failed = failed;
-            if self.retries_at_issuer(lease, failure) {
+            let stays = self.retries_at_issuer(lease, failure);
+            self.is_budget_charged = stays && !self.is_budget_charged;
+            if stays {
                 self.tried.repeat();
             } else {
                 self.tried.add(self.pool.slot_of(lease.id(), lease.slot()));
@@ -548,14 +553,12 @@ impl TargetSelector {
     }
 
     /// A target that has dropped one request still has the sessions that it has issued, which any
-    /// other target would reject. Without `affinity.wait`, the last attempt goes elsewhere.
+    /// other target would reject. The last attempt goes elsewhere, since servers may share sessions.
     fn retries_at_issuer(&self, lease: &Lease, failure: AttemptFailure) -> bool {
         use AttemptFailure::{Broken, SlowClient, Stale};
 
-        let config = &self.pool.config;
-        let waits = config.affinity.as_ref().is_some_and(|affinity| affinity.wait);
         matches!(failure, Broken | SlowClient | Stale)
-            && (waits || self.failed < config.retry.attempts)
+            && self.failed < self.pool.config.retry.attempts
             && self.affinity_addr.and_then(|key| self.pool.issuer(key)) == Some(lease.id())
     }
 }
