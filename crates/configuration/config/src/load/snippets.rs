@@ -238,6 +238,9 @@ mod tests {
             ("health.rise = 5", "health = '/up'", both),
             ("health = true", "health = '/up'", "health = '/up'"),
             ("health = '/up'", "health = { check = 'redis', user = 'a' }", "health = '/up'"),
+            ("health = '/up'", "health = { check = 'http', port = 9 }", "health = '/up'"),
+            ("health = '/up'", "health = { check = 'http', expect.body = 'a' }", "health = '/up'"),
+            ("health = '/up'", "health.send = 'a'", "health = '/up'"),
             ("health.check = 'tcp'", "health = '/up'", "health = true"),
             (
                 "cache = '${UNSET:-true}'",

@@ -1,6 +1,7 @@
 //! Merges snippets into the table that names them. Short forms are normalized first, so that they
 //! combine as their tables would.
 
+use crate::sections::pool::health::settings::HEALTH;
 use crate::sections::pool::pools::POOL;
 use crate::sections::pool::tls::POOL_TLS;
 use crate::short_forms;
@@ -53,6 +54,7 @@ impl SnippetMerge {
             }
         }
         hints.extend(hint_at_other_tokens(own, &snippet));
+        hints.extend(remove_other_probe(own, &mut snippet));
 
         let expanded =
             short_forms::expand(own, &snippet).or_else(|| short_forms::expand(&mut snippet, own));
@@ -95,6 +97,36 @@ impl Waiver {
             ),
         })
     }
+}
+
+/// `health = "/up"` describes a whole probe. It replaces a snippet's probe with another port, request or
+/// expected response, which a healthy target could fail.
+fn remove_other_probe(own: &Table, snippet: &mut Table) -> Option<MergeHint> {
+    let table = POOL.health.name();
+    if !own.get(table)?.data.as_str()?.starts_with('/') {
+        return None;
+    }
+
+    let combinable = [
+        HEALTH.check.name(),
+        HEALTH.path.name(),
+        HEALTH.interval.name(),
+        HEALTH.fast_interval.name(),
+        HEALTH.down_interval.name(),
+        HEALTH.timeout.name(),
+        HEALTH.rise.name(),
+        HEALTH.fall.name(),
+    ];
+    let keys = snippet.get(table)?.data.as_table()?.members();
+    let key = keys.iter().find(|key| !combinable.contains(&key.name.as_str()))?.name.clone();
+    snippet.remove(table);
+
+    Some(MergeHint {
+        message: format!(
+            "the path in `{table}` replaces this snippet's probe with its `{table}.{key}`"
+        ),
+        advice: format!("write `{table}` as a table to keep the snippet's other keys"),
+    })
 }
 
 /// `jwt = true` alone stands for the listener's tokens, whose rules a snippet may replace.
