@@ -248,6 +248,11 @@ mod tests {
                 "cache.session_cookies = 'id'",
             ),
             (
+                "headers.response.add.vary = 'Origin'",
+                "headers.response.add.Vary = 'Cookie'",
+                "headers.response.add = { vary = 'Origin', Vary = 'Cookie' }",
+            ),
+            (
                 "headers.request.set.X-A = '1'",
                 "headers.request.set.x-a = '2'",
                 "headers.request.set.x-a = '1'",

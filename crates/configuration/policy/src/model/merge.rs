@@ -48,7 +48,8 @@ fn add_missing_names(own: &mut Table, outer: &Table, layer: Layer, ignores_case:
             (Some(Data::Table(written)), _)
                 if layer == Layer::Site && written.members().is_empty() => {}
             (Some(Data::Table(_)), Data::Table(inner)) => {
-                let ignores_case = ignores_case || has_header_names(name);
+                // Under `add`, each spelling adds a value, and none replaces another.
+                let ignores_case = (ignores_case && name != "add") || has_header_names(name);
                 add_missing_names(own.table_mut(name), inner, layer, ignores_case);
             }
             (Some(written), further) if layer == Layer::AttachedPolicy && name == "remove" => {
