@@ -79,6 +79,10 @@ fn only_what_the_guard_would_reject_is_closed() {
         assert_guarded(&proxy, "/app/secret%2Fx");
         assert_eq!(get(&proxy, "/app/x", DETOURS[1]).status, 200);
 
+        proxy.reload(sites("rewrite.query.set.a = '1'", &admin));
+        assert_guarded(&proxy, "/app/secret/x");
+        assert_eq!(get(&proxy, "/app/x", DETOURS[1]).status, 200);
+
         proxy.reload(sites("rewrite.strip_prefix = '/v1'", &admin));
         assert_eq!(get(&proxy, "/v1/app/secret", DETOURS[1]).status_and_reason(), GUARDED);
     }

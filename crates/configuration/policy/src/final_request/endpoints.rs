@@ -126,7 +126,9 @@ impl EndpointGuards {
                 && has_exact_host(&guard.route, request.host());
             let is_stricter = self.is_stricter(guard, comparison, request.client());
 
-            !is_routed && is_stricter && (taken.may_change_request() || guard.covers(request, path))
+            !is_routed
+                && is_stricter
+                && (taken.may_change_request(guard) || guard.covers(request, path))
         })
     }
 
@@ -182,13 +184,16 @@ impl EndpointGuards {
 }
 
 impl WildcardRoute<'_> {
-    /// Whether the endpoint may get another URL than the client has sent.
-    fn may_change_request(self) -> bool {
+    /// Whether the endpoint may get another URL than the client has sent, in a part that `guard` reads.
+    fn may_change_request(self, guard: &Guard) -> bool {
+        let when = &guard.route.when;
+        let reads_query = !when.query.is_empty() || !when.constraints.is_empty();
+
         let mut all =
             self.route.map(|route| &route.policies).into_iter().chain(self.routes.policies);
         all.any(|policies| {
             !policies.rewrite.keeps_path()
-                || !policies.rewrite.query.is_empty()
+                || (reads_query && !policies.rewrite.query.is_empty())
                 || policies.effective(None).has_custom_guard()
         })
     }
