@@ -106,6 +106,11 @@ impl ListShape {
 
     /// Notes a text where an entry was expected.
     pub(super) fn note_invalid(&mut self, text: &str) {
+        // Some people write comments this way, but no server writes its errors so.
+        if text.starts_with("//") {
+            return;
+        }
+
         self.note_sentence(text);
         self.has_error_phrase = self.has_error_phrase || has_error_phrase(text);
     }
@@ -187,6 +192,13 @@ mod tests {
         ] {
             assert_eq!(follow("", text), Err(ListError::ErrorMessage), "{text}");
         }
+    }
+
+    #[test]
+    fn a_comment_with_slashes_is_no_error() {
+        assert!(
+            follow("", "// add your office here\n10.0.0.1\n10.0.0.3").unwrap().contains("10.0.0.3")
+        );
     }
 
     #[test]
