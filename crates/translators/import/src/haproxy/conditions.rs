@@ -389,14 +389,18 @@ fn test(
     })
 }
 
-/// A variable that is not set matches nothing.
+/// A switch that is not set is off. A variable that is compared with a text is probably set only in
+/// the environment of the service, so its rule needs a decision.
 fn env_test(
     value: Option<&str>,
     method: Option<&str>,
     ignore_case: bool,
     wanted: &[&str],
 ) -> Option<bool> {
-    let Some(value) = value else { return Some(false) };
+    let Some(value) = value else {
+        return matches!(method, Some("found" | "bool")).then_some(false);
+    };
+
     match (method.unwrap_or("str"), wanted) {
         ("found", []) => Some(true),
         ("bool", []) => Some(value.parse::<i64>().ok()? != 0),

@@ -251,6 +251,7 @@ fn haproxy_reads_the_environment_of_the_import() {
     }
 
     assert_has(Haproxy, "http-request set-header x-stage a-%[env(STAGE)]", "\"a-test\"");
+    assert_decision(Haproxy, "http-request deny if { env(UNSET) -m str live }", "");
     assert_decision(Haproxy, "http-request set-header x-stage %[env(UNSET)]", "");
 }
 
