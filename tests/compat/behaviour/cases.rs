@@ -2,7 +2,7 @@
 
 use evenkeel_types::SplitMix64;
 
-const SEED: u64 = 1;
+const RECORDED_SEED: u64 = 1;
 
 const LISTENERS: [&str; 3] = ["", "jwt.public_key = '{files}/key.pem'", "scripts = 'tag'"];
 
@@ -139,8 +139,13 @@ pub(super) fn all() -> Vec<Case> {
     sites().iter().map(Site::case).chain(examples).collect()
 }
 
+/// A seed to use instead of that of the committed recordings.
+pub(super) fn other_seed() -> Option<u64> {
+    std::env::var("EVENKEEL_BEHAVIOUR_SEED").ok().map(|seed| seed.parse().unwrap())
+}
+
 pub(super) fn sites() -> Vec<Site> {
-    let random = &mut SplitMix64::new(SEED);
+    let random = &mut SplitMix64::new(other_seed().unwrap_or(RECORDED_SEED));
     let keys = [&GUARDS[..], &OTHER_KEYS].concat();
     let mut sites = Vec::new();
 

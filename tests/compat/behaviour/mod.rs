@@ -72,7 +72,11 @@ fn configurations_behave_as_in_the_releases() {
         failures.len(),
         failures.join("\n\n")
     );
-    assert!(unseen.is_empty(), "these corrections no longer show: {unseen:#?}");
+
+    // Another seed need not produce every kind.
+    if cases::other_seed().is_none() {
+        assert!(unseen.is_empty(), "these corrections no longer show: {unseen:#?}");
+    }
 }
 
 fn record(release: &str) {
@@ -88,5 +92,8 @@ fn record(release: &str) {
 }
 
 fn path(release: &str) -> String {
-    format!("{}/compat/behaviour/{release}.txt", env!("CARGO_MANIFEST_DIR"))
+    match cases::other_seed() {
+        Some(seed) => format!("{}/behaviour-{release}-{seed}.txt", env!("CARGO_TARGET_TMPDIR")),
+        None => format!("{}/compat/behaviour/{release}.txt", env!("CARGO_MANIFEST_DIR")),
+    }
 }
