@@ -296,6 +296,11 @@ impl Codec {
         self.streams[handle.index()].is_receiving
     }
 
+    /// How much of a request body has yet to arrive, if its length was declared.
+    pub fn missing_body_bytes(&self, handle: StreamHandle) -> Option<u64> {
+        self.streams[handle.index()].remaining_length
+    }
+
     /// Marks this many bytes of a request body as consumed, so that the client may send that much
     /// more.
     pub fn consume_body(&mut self, handle: StreamHandle, bytes: usize) {

@@ -182,6 +182,11 @@ impl WindowBudget {
         self.0.left.get() >= MAX_WINDOW_BYTES / 2
     }
 
+    /// Whether what is left should be kept for initial windows.
+    pub(crate) fn is_nearly_exhausted(&self) -> bool {
+        self.0.left.get() < MAX_WINDOW_BYTES / 8 * 3
+    }
+
     /// Releases a reservation, and wakes the connections that need more.
     pub(crate) fn release(&self, bytes: u32) {
         self.0.left.set(self.0.left.get() + bytes);

@@ -59,7 +59,9 @@ impl H2ServerStream {
         if incoming.has_body {
             let body = transport.recv_buffer(handle);
             if transport.codec().is_receiving(handle) || body.data.len() > MAX_UNCHUNKED_BYTES {
-                reservation = Some(window.register_upload());
+                let missing = transport.codec().missing_body_bytes(handle);
+                let length = missing.map(|missing| missing.saturating_add(body.data.len() as u64));
+                reservation = Some(window.register_upload(length));
             } else if !body.trailers.has_fields() {
                 incoming.declare_length(body.data.len() as u64);
             }

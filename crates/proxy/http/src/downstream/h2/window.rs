@@ -8,7 +8,7 @@
 //!
 //! A client can send one stream window per round trip, which is slow at high latency. Stream
 //! windows therefore follow the rate at which uploads are forwarded, within a limit for all uploads
-//! of the connection.
+//! of the connection. A body that fits into the initial window neither causes nor gets that growth.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -60,18 +60,30 @@ struct UploadLine {
     measured: u64,
     /// After a reduction, windows grow again only once this much has been forwarded.
     regrowth_at: u64,
+    /// Streams keep their initial windows until the worker's budget has recovered.
+    is_restricted: bool,
 }
 
 /// The request bodies of one connection.
 #[derive(Debug, Default)]
 struct UploadStats {
+    /// The bodies that are known to fit into the initial window of a stream.
+    small: UploadGroup,
+    large: UploadGroup,
+}
+
+#[derive(Debug, Default)]
+struct UploadGroup {
     count: Cell<u32>,
     forwarded: Cell<u64>,
 }
 
 /// A request body in progress.
 #[derive(Debug)]
-pub(super) struct UploadGuard(Rc<UploadStats>);
+pub(super) struct UploadGuard {
+    stats: Rc<UploadStats>,
+    is_small: bool,
+}
 
 impl RecvWindows {
     pub(super) fn new(budget: &WindowBudget, max_streams: u32) -> Self {
@@ -85,17 +97,19 @@ impl RecvWindows {
         }
     }
 
-    /// Registers a body until the result is dropped.
-    pub(super) fn register_upload(&self) -> UploadGuard {
-        self.uploads.count.set(self.uploads.count.get() + 1);
-        UploadGuard(Rc::clone(&self.uploads))
+    /// Registers a body until the result is dropped. `length` is its length, if that is known.
+    pub(super) fn register_upload(&self, length: Option<u64>) -> UploadGuard {
+        let is_small = length.is_some_and(|length| length <= INITIAL_STREAM_WINDOW.into());
+        let upload = UploadGuard { stats: Rc::clone(&self.uploads), is_small };
+        upload.group().count.update(|count| count + 1);
+        upload
     }
 
     /// Whether bytes have been forwarded that [`Self::measure`] has not seen.
     #[inline]
     pub(super) fn needs_measuring(&self) -> bool {
         let measured = self.line.as_ref().map_or(MIN_MEASURED_BYTES, |line| line.measured);
-        self.uploads.forwarded.get() > measured
+        self.uploads.large.forwarded.get() > measured
     }
 
     /// Updates the estimate of the line. `round_trip` is called only the first time.
@@ -104,7 +118,7 @@ impl RecvWindows {
             Box::new(UploadLine { round_trip: round_trip(), ..UploadLine::default() })
         });
 
-        let forwarded = self.uploads.forwarded.get();
+        let forwarded = self.uploads.large.forwarded.get();
         let read = u32::try_from(forwarded - line.measured).unwrap_or(u32::MAX);
         line.measured = forwarded;
 
@@ -116,9 +130,18 @@ impl RecvWindows {
     /// fails, the next call retries.
     pub(super) fn resize_streams(&mut self, set: impl Fn(u32) -> bool) {
         let Some(line) = &mut self.line else { return };
-        let count = self.uploads.count.get();
+        let count = self.uploads.large.count.get();
         if count == 0 {
             self.reserved_before_reduction = 0;
+        }
+
+        // Taking the rest of the budget would send other connections away.
+        let budget = &self.reservation.budget;
+        let needed = self.reserved_before_reduction + count * self.stream_window;
+        if needed > self.reservation.bytes() && budget.is_nearly_exhausted() {
+            line.is_restricted = true;
+        } else if budget.is_half_free() {
+            line.is_restricted = false;
         }
 
         let size = line.stream_window(count);
@@ -139,18 +162,22 @@ impl RecvWindows {
     /// The new size of the connection window, if it must grow and the worker's limit allows it.
     /// Otherwise `waker` is woken when another attempt is worthwhile.
     pub(super) fn try_grow(&mut self, waker: &Waker) -> Option<u32> {
-        let count = self.uploads.count.get().min(self.max_streams);
+        let count = self.uploads.large.count.get().min(self.max_streams);
         // A reduction may have to wait until the client has acknowledged the previous size.
         let fitting = self.line.as_ref().map_or(u32::MAX, |line| line.stream_window(count));
 
-        let wanted = self.reserved_before_reduction + count * self.stream_window.min(fitting);
+        let small_count = self.uploads.small.count.get().min(self.max_streams - count);
+        let wanted = self.reserved_before_reduction
+            + count * self.stream_window.min(fitting)
+            + small_count * INITIAL_STREAM_WINDOW;
         self.reservation.grow_to(wanted, waker).map(|reserved| DEFAULT_WINDOW_SIZE + reserved)
     }
 
     /// Whether the connection should close because it has no uploads and others need its share of
     /// the budget. `waker` is woken when that changes.
     pub(super) fn is_reclaimed(&mut self, waker: &Waker) -> bool {
-        self.reservation.is_reclaimed(self.uploads.count.get() > 0, waker)
+        let UploadStats { small, large } = &*self.uploads;
+        self.reservation.is_reclaimed(small.count.get() + large.count.get() > 0, waker)
     }
 }
 
@@ -161,6 +188,10 @@ impl UploadLine {
 
     /// The window for each of `count` uploads. It is a power of two, like the size of its buffer.
     fn stream_window(&self, count: u32) -> u32 {
+        if self.is_restricted {
+            return INITIAL_STREAM_WINDOW;
+        }
+
         let least = if self.measured >= GROWTH_THRESHOLD_BYTES { LARGE_STREAM_WINDOW } else { 0 };
         let size = self.peak.max(least).min(self.shared_window() / count.max(1));
         1 << size.max(INITIAL_STREAM_WINDOW).ilog2()
@@ -170,18 +201,22 @@ impl UploadLine {
 impl UploadGuard {
     /// How much of all bodies of the connection has been forwarded.
     pub(super) fn forwarded_in_all(&self) -> u64 {
-        self.0.forwarded.get()
+        self.stats.small.forwarded.get() + self.stats.large.forwarded.get()
     }
 
     /// Records that this many bytes of the body have been forwarded.
     pub(super) fn forwarded(&self, bytes: usize) {
-        self.0.forwarded.set(self.0.forwarded.get() + bytes as u64);
+        self.group().forwarded.update(|forwarded| forwarded + bytes as u64);
+    }
+
+    fn group(&self) -> &UploadGroup {
+        if self.is_small { &self.stats.small } else { &self.stats.large }
     }
 }
 
 impl Drop for UploadGuard {
     fn drop(&mut self) {
-        self.0.count.set(self.0.count.get() - 1);
+        self.group().count.update(|count| count - 1);
     }
 }
 
@@ -198,14 +233,14 @@ mod tests {
         budget.release(all);
         let mut window = RecvWindows::new(&budget, MAX_STREAMS);
         assert_eq!(window.try_grow(Waker::noop()), None, "requests without a body need no window");
-        let mut uploads: Vec<UploadGuard> = (0..3).map(|_| window.register_upload()).collect();
+        let mut uploads: Vec<UploadGuard> = (0..3).map(|_| window.register_upload(None)).collect();
         assert_eq!(
             (window.try_grow(Waker::noop()), window.try_grow(Waker::noop())),
             (Some(DEFAULT_WINDOW_SIZE + 3 * INITIAL_STREAM_WINDOW), None)
         );
         uploads.pop();
         assert_eq!(window.try_grow(Waker::noop()), None);
-        uploads.extend([window.register_upload(), window.register_upload()]);
+        uploads.extend([window.register_upload(None), window.register_upload(None)]);
         assert_eq!(
             window.try_grow(Waker::noop()),
             Some(DEFAULT_WINDOW_SIZE + 4 * INITIAL_STREAM_WINDOW)
@@ -216,7 +251,7 @@ mod tests {
         loop {
             let mut other = RecvWindows::new(&budget, MAX_STREAMS);
             let uploads: Vec<UploadGuard> =
-                (0..2 * MAX_STREAMS).map(|_| other.register_upload()).collect();
+                (0..2 * MAX_STREAMS).map(|_| other.register_upload(None)).collect();
             match other.try_grow(Waker::noop()) {
                 Some(size) => {
                     assert!(size <= DEFAULT_WINDOW_SIZE + MAX_STREAMS * INITIAL_STREAM_WINDOW);
@@ -225,7 +260,7 @@ mod tests {
             }
             others.push((other, uploads));
         }
-        uploads.push(window.register_upload());
+        uploads.push(window.register_upload(None));
         assert_eq!(window.try_grow(Waker::noop()), None, "nothing is left");
         others.pop();
         assert_eq!(
@@ -244,7 +279,7 @@ mod tests {
         while budget.reserve(1) == 1 {
             budget.release(1);
             let mut window = RecvWindows::new(&budget, MAX_STREAMS);
-            let uploads = (0..MAX_STREAMS).map(|_| window.register_upload()).collect();
+            let uploads = (0..MAX_STREAMS).map(|_| window.register_upload(None)).collect();
             assert!(window.try_grow(waker).is_some() && !window.is_reclaimed(waker));
             holders.push((window, uploads));
         }
@@ -254,7 +289,7 @@ mod tests {
                 .collect()
         };
         let mut late = RecvWindows::new(&budget, MAX_STREAMS);
-        let _bodies = [late.register_upload(), late.register_upload()];
+        let _bodies = [late.register_upload(None), late.register_upload(None)];
         assert_eq!(
             (late.try_grow(waker), recalled(&mut holders)),
             (None, vec![]),
@@ -269,7 +304,7 @@ mod tests {
             (None, vec![2]),
             "one is enough"
         );
-        let again = holders[3].0.register_upload();
+        let again = holders[3].0.register_upload(None);
         holders.remove(2);
         assert_eq!(
             (late.try_grow(waker), recalled(&mut holders)),
@@ -291,7 +326,7 @@ mod tests {
             });
             size.get()
         };
-        let mut uploads = vec![window.register_upload()];
+        let mut uploads = vec![window.register_upload(None)];
         uploads[0].forwarded(GROWTH_THRESHOLD_BYTES as usize - 1);
         assert_eq!(resized(&mut window, true), None, "not known yet");
         uploads[0].forwarded(1);
@@ -305,7 +340,7 @@ mod tests {
             (resized(&mut window, true), window.try_grow(Waker::noop())),
             (None, Some(DEFAULT_WINDOW_SIZE + LARGE_STREAM_WINDOW))
         );
-        uploads.extend((0..59).map(|_| window.register_upload()));
+        uploads.extend((0..59).map(|_| window.register_upload(None)));
         assert_eq!(resized(&mut window, true), Some(INITIAL_STREAM_WINDOW));
         assert_eq!(
             window.try_grow(Waker::noop()),
@@ -319,11 +354,40 @@ mod tests {
     }
 
     #[test]
+    fn busy_connections_do_not_send_each_other_away() {
+        for length in [Some(32 << 10), None] {
+            let budget = WindowBudget::default();
+            let mut windows: Vec<_> =
+                (0..16).map(|_| RecvWindows::new(&budget, MAX_STREAMS)).collect();
+
+            for count in [1, 6, 8, 3, 0].repeat(20) {
+                for window in &mut windows {
+                    let uploads: Vec<_> =
+                        (0..count).map(|_| window.register_upload(length)).collect();
+                    for upload in &uploads {
+                        upload.forwarded(32 << 10);
+                    }
+
+                    window.measure(|| None, Duration::ZERO);
+                    window.resize_streams(|_| true);
+                    window.try_grow(Waker::noop());
+                    assert!(
+                        window.reservation.bytes() >= count * window.stream_window,
+                        "{length:?}"
+                    );
+                    assert!(!window.is_reclaimed(Waker::noop()), "{length:?}");
+                }
+            }
+            assert_eq!(budget.is_half_free(), length.is_some());
+        }
+    }
+
+    #[test]
     fn windows_keep_up_with_slow_start_and_fill_a_distant_line() {
         let round_trip = Duration::from_millis(150);
         for (count, product) in [(1, 1_875_000), (8, 1_875_000), (1, 7_000_000), (3, 40_000)] {
             let mut window = RecvWindows::new(&WindowBudget::default(), MAX_STREAMS);
-            let uploads: Vec<_> = (0..count).map(|_| window.register_upload()).collect();
+            let uploads: Vec<_> = (0..count).map(|_| window.register_upload(None)).collect();
 
             for round in 0..16 {
                 let flight: u32 = product.min(14_600 << round);
