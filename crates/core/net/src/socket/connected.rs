@@ -53,6 +53,8 @@ enum WriteMode {
     Separate,
     /// See [`Socket::announce_end`].
     BeforeEnd,
+    /// See [`Socket::announce_drop`].
+    BeforeDrop,
 }
 
 /// How much the kernel may append to an unsent segment without checking `TCP_NOTSENT_LOWAT`.
@@ -124,7 +126,7 @@ impl Socket {
         let flags = match self.write_mode.get() {
             WriteMode::Plain => NO_SIGNAL,
             WriteMode::Separate => NO_SIGNAL | SendFlags::EOR,
-            WriteMode::BeforeEnd => NO_SIGNAL | sys::socket::BEFORE_END,
+            WriteMode::BeforeEnd | WriteMode::BeforeDrop => NO_SIGNAL | sys::socket::BEFORE_END,
         };
 
         if self.last_write.get() == LastWrite::Complete
@@ -172,6 +174,11 @@ impl Socket {
     /// packet.
     pub fn announce_end(&self) {
         self.write_mode.set(WriteMode::BeforeEnd);
+    }
+
+    /// Like [`Socket::announce_end`], for a socket that may be dropped before its input has ended.
+    pub fn announce_drop(&self) {
+        self.write_mode.set(WriteMode::BeforeDrop);
     }
 
     /// Whether the reactor has seen the end of the stream, and no error. Makes no system call.
@@ -410,6 +417,9 @@ impl Drop for Socket {
         if self.resets.get() {
             // If this fails, the connection is closed normally.
             let _ = sockopt::set_socket_linger(&self.fd, Some(Duration::ZERO));
+        } else if self.write_mode.get() == WriteMode::BeforeDrop {
+            // With unread input, a close alone would discard the bytes that were held back.
+            let _ = self.finish();
         }
     }
 }
@@ -486,4 +496,34 @@ fn finish_io(
 fn peek(socket: BorrowedFd<'_>) -> io::Result<usize> {
     let mut byte = [0u8; 1];
     Ok(rustix::net::recv(socket, &mut byte, RecvFlags::PEEK | RecvFlags::DONTWAIT)?.0)
+}
+
+#[cfg(all(test, not(portable)))]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn bytes_that_wait_for_the_fin_arrive_despite_unread_input() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (accepted, _) = listener.accept().unwrap();
+        client.write_all(b"\r\n").unwrap();
+        accepted.peek(&mut [0]).unwrap();
+        accepted.set_nonblocking(true).unwrap();
+
+        crate::rt::run_worker(async {
+            let socket = Socket::new(accepted.into()).unwrap();
+            socket.announce_drop();
+            let bytes = [io::IoSlice::new(b"last")];
+            std::future::poll_fn(|cx| socket.poll_write(cx, &bytes)).await.unwrap();
+        })
+        .unwrap();
+
+        let mut received = [0; 4];
+        client.read_exact(&mut received).unwrap();
+        assert_eq!(&received, b"last");
+    }
 }

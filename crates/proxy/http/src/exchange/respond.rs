@@ -4,6 +4,7 @@
 use std::future::poll_fn;
 
 use evenkeel_http1::{Framing, Method, Version};
+use evenkeel_net::Stream;
 use evenkeel_net::rt::Instant;
 use evenkeel_types::Reason;
 
@@ -70,6 +71,9 @@ impl Exchange<'_> {
         if (301..=308).contains(&self.stats.status) {
             self.note_redirect(&response.head);
         }
+        if self.request.is_last {
+            self.announce_close(response, source);
+        }
 
         let message = Message { head: &response.head, body: source.whole_body() };
         let decoder = source.decoder(response.framing);
@@ -110,6 +114,24 @@ impl Exchange<'_> {
         match delivered {
             Ok(()) => self.finish(response, source, &download),
             Err(error) => Box::pin(self.abort(error, response, source, &mut download)).await,
+        }
+    }
+
+    /// Lets the last response share a packet with the FIN. The kernel holds its bytes back until then,
+    /// so all of it must be here already.
+    fn announce_close(&self, response: &Response, source: &ResponseBody<'_>) {
+        let (ResponseBody::Pool(pool), Framing::Length(length)) = (source, response.framing) else {
+            return;
+        };
+        let is_complete =
+            pool.target.transport.http1().is_some() && pool.recv_buffer.len() as u64 >= length;
+
+        if is_complete
+            && response.close
+            && response.body_filters.is_empty()
+            && let Some(socket) = self.client.transport.http1().and_then(Stream::socket)
+        {
+            socket.announce_drop();
         }
     }
 
