@@ -292,6 +292,8 @@ pub struct Listener {
     parked: RefCell<Option<ParkedClient>>,
     /// How many more clients are accepted before the worker's other tasks get a turn.
     burst: Cell<u32>,
+    /// How many clients are known to wait behind the next one.
+    further_clients: Cell<u32>,
 }
 
 /// Minimum number of clients accepted in a row.
@@ -314,7 +316,13 @@ impl Listener {
             BoundSocket::Udp(_) => return Err(io::ErrorKind::InvalidInput.into()),
         };
         let socket = sys::register_shared_fd(socket, Interest::READABLE)?;
-        Ok(Self { socket, is_unix, parked: RefCell::default(), burst: Cell::new(MIN_ACCEPT_BURST) })
+        Ok(Self {
+            socket,
+            is_unix,
+            parked: RefCell::default(),
+            burst: Cell::new(MIN_ACCEPT_BURST),
+            further_clients: Cell::new(0),
+        })
     }
 
     /// A second descriptor of the socket, for another process.
@@ -379,10 +387,21 @@ impl Listener {
 
     /// Whether a client is waiting in the accept queue.
     fn has_waiting(&self) -> bool {
+        if let Some(further) = self.further_clients.get().checked_sub(1) {
+            self.further_clients.set(further);
+            return true;
+        }
+
         let mut poll_fds = [PollFd::new(&self.socket, PollFlags::IN)];
         // If polling fails, assume yes: accepting will show.
-        rustix::event::poll(&mut poll_fds, Some(&Timespec::default()))
-            .map_or(true, |ready| ready > 0)
+        if rustix::event::poll(&mut poll_fds, Some(&Timespec::default())) == Ok(0) {
+            return false;
+        }
+
+        // Emulated kernels report a length of zero, so only the poll can show an empty queue.
+        let length = sys::socket::accept_queue_length(self.socket.as_fd()).unwrap_or(0);
+        self.further_clients.set(length.saturating_sub(1));
+        true
     }
 
     /// Accepts the next connection that is already in the queue; `None` once the queue is empty.

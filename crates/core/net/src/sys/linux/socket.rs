@@ -28,6 +28,13 @@ pub(crate) fn accept(listener: BorrowedFd<'_>) -> io::Result<(OwnedFd, Option<So
     Ok((socket, address.and_then(|address| address.try_into().ok())))
 }
 
+/// How many clients wait in the accept queue of a TCP listener.
+pub(crate) fn accept_queue_length(listener: BorrowedFd<'_>) -> Option<u32> {
+    // A listener reports it as `tcpi_unacked`, which is the first of two 32-bit fields.
+    let [a, b, c, d, ..] = tcp_info(listener, 24).ok()?.to_ne_bytes();
+    Some(u32::from_ne_bytes([a, b, c, d]))
+}
+
 /// Allows listening on an address that this machine does not have yet.
 pub(crate) fn set_freebind(socket: &Socket, is_ipv4: bool) -> io::Result<()> {
     if is_ipv4 { socket.set_freebind_v4(true) } else { socket.set_freebind_v6(true) }

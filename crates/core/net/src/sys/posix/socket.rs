@@ -110,3 +110,8 @@ pub(crate) fn was_reset(socket: BorrowedFd<'_>, _received: u64) -> bool {
 fn is_unix(socket: BorrowedFd<'_>) -> bool {
     SockRef::from(&socket).local_addr().is_ok_and(|address| address.is_unix())
 }
+
+/// Always `None`, for unknown.
+pub(crate) fn accept_queue_length(_: BorrowedFd<'_>) -> Option<u32> {
+    None
+}
