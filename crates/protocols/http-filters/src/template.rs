@@ -37,6 +37,8 @@ pub enum Variable {
     Host,
     /// `{authority}`: the host with the port that the client has named, if any.
     Authority,
+    /// `{url_port}`: the port of the URL that the client has requested.
+    UrlPort,
     /// `{path}`: in canonical form.
     Path,
     /// `{query}`: with its `?`; nothing if there is none.
@@ -75,6 +77,7 @@ const VARIABLES: &[(&str, Variable)] = &[
     ("method", Variable::Method),
     ("host", Variable::Host),
     ("authority", Variable::Authority),
+    ("url_port", Variable::UrlPort),
     ("path", Variable::Path),
     ("query", Variable::Query),
     ("appended_query", Variable::AppendedQuery),

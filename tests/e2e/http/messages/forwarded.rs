@@ -226,3 +226,28 @@ fn end_to_end_headers_are_forwarded_unchanged() {
     assert_eq!((seen.path.as_str(), seen.header("host")), ("/p?q=%20&r", Some("A.Example")));
     assert_eq!((values(&seen, "x-twice"), values(&seen, "x-empty")), (vec!["1", "2"], vec![""]));
 }
+
+#[test]
+fn only_a_trusted_proxy_can_state_the_port_of_the_url() {
+    const RULE: &str = "headers.request.set.x-forwarded-port = '{url_port}'";
+    let origin = Origin::start("a");
+    let proxies = [Config::http().target(&origin), trusting(&origin)];
+    let proxies = proxies.map(|config| start(config.listener(RULE)));
+
+    for (head, ports) in [
+        ("host: [::1]", ["80", "80"]),
+        ("host: [::1]:81", ["81", "81"]),
+        ("host: a\r\nx-forwarded-proto: https", ["80", "443"]),
+        ("host: a:81\r\nx-forwarded-port: 8443", ["81", "8443"]),
+        ("host: a:81\r\nx-forwarded-port: @b", ["81", "81"]),
+    ] {
+        for (proxy, port) in proxies.iter().zip(ports) {
+            let mut client = Client::connect(proxy.web());
+            client.send(format!("GET / HTTP/1.1\r\n{head}\r\n\r\n"));
+            assert_eq!(client.response("GET").status, 200);
+
+            let seen = origin.journal().last().unwrap();
+            assert_eq!(values(&seen, "x-forwarded-port"), [port], "{head}");
+        }
+    }
+}

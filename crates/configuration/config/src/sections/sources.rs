@@ -44,6 +44,9 @@ section! {
     /// Traefik's `exposedByDefault`.
     /// Why this default: An image can bring its own labels.
     pub traefik_exposed_by_default: bool = flag(false);
+    /// With `traefik_labels`: send `X-Forwarded-Port` to the targets of routers, as Traefik does.
+    /// Why this default: An application that works without the header may build other URLs with it.
+    pub traefik_forwarded_port: bool = flag(false);
     /// The names of Traefik's `serversTransport`s that have `insecureSkipVerify`, such as `"insecure@file"`.
     /// `"default"` stands for the services that name none. The certificates of their containers are not
     /// verified.

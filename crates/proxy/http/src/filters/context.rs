@@ -115,6 +115,20 @@ impl<'r> RequestContext<'r> {
         scheme(self.client.is_secure)
     }
 
+    /// The port that a trusted proxy states, or else that of the host, or else that of the scheme.
+    fn url_port(&self) -> u16 {
+        if self.parse_ctx.trusts_peer()
+            && let Some(stated) = self.request.fields.find("x-forwarded-port")
+            && let Ok(stated) = str::from_utf8(stated)
+            && let Ok(port) = stated.parse()
+        {
+            return port;
+        }
+
+        let named = self.request.host.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+        named.unwrap_or(if self.client.is_secure { 443 } else { 80 })
+    }
+
     pub(super) fn is_grpc(&self) -> bool {
         GrpcCall::of(self.request).is_some()
     }
@@ -189,6 +203,10 @@ impl TemplateValues for RequestContext<'_> {
             Variable::Method => self.request.method_text,
             Variable::Host => self.request.host_name(),
             Variable::Authority => self.request.host,
+            Variable::UrlPort => {
+                let _ = write!(out, "{}", self.url_port());
+                return;
+            }
             Variable::Path => &self.target.path,
             Variable::Query => {
                 if let Some(query) = self.target.query {

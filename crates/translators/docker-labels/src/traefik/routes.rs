@@ -122,7 +122,7 @@ impl<'c> Router<'_, 'c> {
         for (index, branch) in branches.into_iter().enumerate() {
             let mut has_action = branch.has_action;
             let mut route = branch
-                .finish()?
+                .finish(cx.environment.docker)?
                 .listener(cx.listener.name.as_str())
                 .guard_precedence(self.precedence.clone());
             match self.service {

@@ -42,6 +42,7 @@ pub(super) fn draft(
     let mut draft = DraftConfig::default();
     let mut tables = Tables::default();
     tables.docker.set(key!("docker.traefik_labels"), true, &implied());
+    tables.docker.set(key!("docker.traefik_forwarded_port"), true, &implied());
 
     if let Some(provider) = settings.docker_provider()
         && settings.exposes_by_default()

@@ -414,3 +414,9 @@ fn tls_with_only_old_versions_needs_a_decision() {
     assert_decision(Nginx, "proxy_ssl_protocols TLSv1 TLSv1.1;", "TLS 1.2");
     translated(Nginx, &around(Nginx, "proxy_ssl_protocols TLSv1 TLSv1.2;"));
 }
+
+#[test]
+fn the_targets_of_traefik_still_get_the_port() {
+    let toml = ComposeImport::read(&["compose.yaml"], &Files).unwrap().translation.toml;
+    assert!(toml.contains("traefik_forwarded_port = true"), "{toml}");
+}

@@ -368,6 +368,20 @@ fn a_reload_exposes_containers_by_default() {
 }
 
 #[test]
+fn the_port_is_forwarded_only_with_its_key() {
+    let web = Origin::start("web");
+    let labels = ["traefik.enable=true", "traefik.http.routers.t.rule=Host(`t.test`)"];
+    let daemon = Daemon::start(Engine::Docker, &[labelled(&web, &labels)]);
+
+    let key = "docker.traefik_forwarded_port".trim_start_matches("docker.");
+    for (keys, port) in [(String::new(), None), (format!("{key} = true"), Some("81"))] {
+        let proxy = start(config(&daemon, &format!("traefik_labels = true\n{keys}")));
+        wait_outcome(&proxy, "t.test:81/", "web");
+        assert_eq!(web.journal().last().unwrap().header("x-forwarded-port"), port);
+    }
+}
+
+#[test]
 fn a_shared_network_is_preferred_and_the_lack_of_one_is_logged() {
     let [web, apart] = ["web", "apart"].map(Origin::start);
     // Our source address, 127.0.0.1, is outside of this subnet.

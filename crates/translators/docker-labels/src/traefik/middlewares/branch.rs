@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use evenkeel_config::contribution::ContributedRoute;
-use evenkeel_config::{Table, Value, key};
+use evenkeel_config::{Docker, Table, Value, key};
 
 use super::super::terms::{Term, Test, with_terms};
 use super::super::unsupported::Unsupported;
@@ -129,7 +129,10 @@ impl Branch {
         }
     }
 
-    pub(in super::super) fn finish(mut self) -> Result<ContributedRoute, Unsupported> {
+    pub(in super::super) fn finish(
+        mut self,
+        docker: &Docker,
+    ) -> Result<ContributedRoute, Unsupported> {
         if self.has_guard(key!("forward_auth")) {
             self.set(key!("forward_auth.credentials"), Value::from_iter(&self.credentials));
         }
@@ -138,8 +141,9 @@ impl Branch {
         }
 
         // Traefik always sends it, and applications such as Vaultwarden limit logins by it.
-        if !self.has_action && !self.guard_headers.contains("x-real-ip") {
-            self.request.entry("x-real-ip".to_owned()).or_insert_with(|| "{client_ip}".to_owned());
+        self.add_default_header("x-real-ip", "{client_ip}");
+        if docker.traefik_forwarded_port {
+            self.add_default_header("x-forwarded-port", "{url_port}");
         }
 
         let mut route = with_terms(self.route, &self.rule)?;
@@ -161,5 +165,12 @@ impl Branch {
             }
         }
         Ok(route)
+    }
+
+    /// Sends a header to the target, unless a middleware has set or removed it.
+    fn add_default_header(&mut self, name: &str, template: &str) {
+        if !self.has_action && !self.guard_headers.contains(name) {
+            self.request.entry(name.to_owned()).or_insert_with(|| template.to_owned());
+        }
     }
 }

@@ -127,7 +127,7 @@ fn target(name: &'static str) -> ScriptedServer {
     ScriptedServer::start(move |call| {
         let mut wire = call.into_reader();
         while let Ok(head) = wire.head() {
-            let names = "host x-a x-user x-name cookie authorization x-forwarded-prefix x-forwarded-proto x-replaced-path";
+            let names = "host x-a x-user x-name cookie authorization x-forwarded-prefix x-forwarded-proto x-forwarded-port x-replaced-path";
             let seen: Vec<_> =
                 names.split(' ').map(|name| head.header(name).unwrap_or("-")).collect();
             let status = if head.header("x-sick") == Some(name) && head.word(1) == "/health" {

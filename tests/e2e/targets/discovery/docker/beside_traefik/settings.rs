@@ -9,7 +9,7 @@ use crate::differential::TestRequest;
 
 /// Our keys for these settings.
 pub(super) fn ours(settings: &[(&str, &str)]) -> String {
-    let mut keys = "traefik_labels = true\n".to_owned();
+    let mut keys = "traefik_labels = true\ntraefik_forwarded_port = true\n".to_owned();
     for (key, value) in settings {
         let (key, value) = match value.strip_prefix("[{ url = ") {
             Some(url) => (format!("{key}[0].url"), url.trim_end_matches(" }]").to_owned()),
