@@ -108,15 +108,19 @@ impl<'l> GlobalOptions<'l> {
     }
 }
 
+/// Whether a proxy that sends this header also names the client in `X-Forwarded-For`.
+fn has_forwarded_for(header: &str) -> bool {
+    ["x-forwarded-for", "cf-connecting-ip"].iter().any(|name| name.eq_ignore_ascii_case(header))
+}
+
 fn server_option(line: &Line, listener: &mut Table) -> Option<()> {
     match line.words()[..] {
         ["timeouts" | "listener_wrappers" | "tls"] | ["client_ip_headers", "X-Forwarded-For"] => {
             listener.cite(line);
         }
-        ["client_ip_headers", "X-Forwarded-For", ..] => {
-            line.note(Changed, "only the first of these is read");
-        }
-        ["client_ip_headers", name, ..] if name.eq_ignore_ascii_case("cf-connecting-ip") => {
+        ["client_ip_headers", ref names @ ..]
+            if names.iter().all(|name| has_forwarded_for(name)) =>
+        {
             line.note(
                 Changed,
                 "the address is taken from X-Forwarded-For, where Cloudflare also puts it",

@@ -420,3 +420,21 @@ fn the_targets_of_traefik_still_get_the_port() {
     let toml = ComposeImport::read(&["compose.yaml"], &Files).unwrap().translation.toml;
     assert!(toml.contains("traefik_forwarded_port = true"), "{toml}");
 }
+
+#[test]
+fn a_further_header_with_the_clients_address_needs_a_decision() {
+    for (names, needs_decision) in [
+        ("X-Forwarded-For", false),
+        ("CF-Connecting-IP X-Forwarded-For", false),
+        ("X-Forwarded-For X-Real-IP", true),
+        ("CF-Connecting-IP X-Real-IP", true),
+    ] {
+        let options = format!("{{\nservers {{\nclient_ip_headers {names}\n}}\n}}\n");
+        let notes = checked(Caddy, &(options + &around(Caddy, ""))).0.notes;
+        assert_eq!(
+            notes.iter().any(|note| note.status.needs_decision()),
+            needs_decision,
+            "{names}"
+        );
+    }
+}
