@@ -208,7 +208,7 @@ impl<'a, 'l> RewriteInterpreter<'a, 'l> {
             .as_ref()
             .is_some_and(|uri| Rc::ptr_eq(&uri.line, line) && uri.fixed_path().is_none())
         {
-            line.note(Status::Changed, "a path that this would rewrite twice gets 404");
+            line.note(Status::Required, "a path that this would rewrite twice gets 404");
             return Err(Table::response(404, line));
         }
 

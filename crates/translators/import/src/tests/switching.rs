@@ -438,3 +438,12 @@ fn a_further_header_with_the_clients_address_needs_a_decision() {
         );
     }
 }
+
+#[test]
+fn a_rewrite_that_can_apply_twice_needs_a_decision() {
+    assert_decision(Nginx, "location /a/ { rewrite ^/a/old/(.*)$ /a/$1 last; }", "twice");
+    assert_has(Nginx, "location /a/ { rewrite ^/a/old/(.*)$ /b/$1 last; }", "/b/");
+
+    assert_decision(Caddy, "uri replace /docs/ /manual/", "only the first match");
+    assert_has(Caddy, "uri replace /docs/ /manual/ 1", "/manual/");
+}

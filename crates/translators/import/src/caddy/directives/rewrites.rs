@@ -31,14 +31,11 @@ pub(in crate::caddy) fn uri(arguments: &[&str], line: &Line, request: &mut Reque
         ["strip_suffix", suffix] => escaped(suffix)
             .and_then(|suffix| path_regex(&format!("^(.*){suffix}$"), true))
             .and_then(|from| replace(from, "${1}", line, request)),
-        ["replace", from, to, ..] if !to.contains(['{', '?']) => {
-            // Unlike a folder, a part of a name is likely to occur several times.
+        ["replace", from, to, ref limit @ ..] if !to.contains(['{', '?']) => {
+            // Unlike a folder, a part of a name is likely to occur in the query too.
+            let is_one_folder = limit == ["1"] && from.len() > 1 && from.contains('/');
             line.note(
-                if from.len() > 1 && from.contains('/') {
-                    Status::Changed
-                } else {
-                    Status::Required
-                },
+                if is_one_folder { Status::Changed } else { Status::Required },
                 "only the first match in the path is replaced, and none in the query",
             );
             escaped(from).and_then(|from| replace_first(&from, &verbatim(to), line, request))
