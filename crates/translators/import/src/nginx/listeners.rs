@@ -241,15 +241,15 @@ impl<'l> Socket<'l> {
         }
         if let Some(line) = default.last("client_header_buffer_size")
             && let Some(bytes) = size(line.word(1))
-// A head that exceeds this buffer moves to the large ones, which hold 32 KiB by default.
-&& bytes > 32 << 10
+            // A head that exceeds this buffer moves to the large ones, which hold 32 KiB by default.
+            && bytes > 32 << 10
         {
             table.set_head_limit(bytes, line);
         }
         if let Some(line) = default.last("large_client_header_buffers")
             && let Some((count, bytes)) = number(line.word(1)).zip(size(line.word(2)))
         {
-            table.set_head_limit(count.saturating_mul(bytes), line);
+            table.set_head_buffers(count, bytes, line);
         }
         if let Some((proxies, line)) =
             default.proxies("x-forwarded-for").zip(default.last("real_ip_header"))

@@ -79,11 +79,23 @@ impl Table {
 
     /// Raises a listener's limits for request heads, if the original's are higher.
     pub(crate) fn set_head_limit(&mut self, bytes: u64, line: &Line) {
+        self.set_head_buffers(1, bytes, line);
+    }
+
+    /// The same for a head that may fill several buffers, while its URL must fit into one.
+    pub(crate) fn set_head_buffers(&mut self, count: u64, buffer_bytes: u64, line: &Line) {
+        const MAX_HEAD_BYTES: u64 = 1 << 20;
         const DEFAULT_HEAD_BYTES: u64 = 16 << 10;
+        const MAX_TARGET_BYTES: u64 = 64 << 10;
+
+        let bytes = count.saturating_mul(buffer_bytes);
+        if buffer_bytes > MAX_TARGET_BYTES || bytes > MAX_HEAD_BYTES {
+            line.note(Status::Required, "a URL can have at most 64 KiB, and a head 1 MiB");
+        }
         if bytes > DEFAULT_HEAD_BYTES {
-            self.set(key!("http.max_head_bytes"), bytes.min(1 << 20), line);
+            self.set(key!("http.max_head_bytes"), bytes.min(MAX_HEAD_BYTES), line);
             // The target must leave room for the rest of the head.
-            self.set(key!("http.max_target_bytes"), (bytes - 1_024).min(64 << 10), line);
+            self.set(key!("http.max_target_bytes"), (bytes - 1_024).min(MAX_TARGET_BYTES), line);
         } else if !self.has(key!("http.max_head_bytes")) {
             // The original's higher defaults must not replace a limit that it has lowered.
             self.set(key!("http.max_head_bytes"), DEFAULT_HEAD_BYTES, line);

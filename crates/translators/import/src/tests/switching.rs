@@ -447,3 +447,15 @@ fn a_rewrite_that_can_apply_twice_needs_a_decision() {
     assert_decision(Caddy, "uri replace /docs/ /manual/", "only the first match");
     assert_has(Caddy, "uri replace /docs/ /manual/ 1", "/manual/");
 }
+
+#[test]
+fn a_limit_that_must_be_lowered_needs_a_decision() {
+    assert_decision(Haproxy, "retries 5000", "cannot be");
+    assert_decision(Nginx, "large_client_header_buffers 4 256k;", "at most 64 KiB");
+    assert_decision(Caddy, "reverse_proxy /a a {\nlb_retries 50\n}", "cannot be");
+    assert_has(Nginx, "large_client_header_buffers 8 64k;", "max_head_bytes");
+
+    for lines in ["timeout connect 7d", "maxconn 2000000000", "server a a:1 check fall 70000"] {
+        translated(Haproxy, &around(Haproxy, lines));
+    }
+}

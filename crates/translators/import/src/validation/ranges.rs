@@ -11,6 +11,14 @@ use crate::table::{Entry, Table};
 use crate::values::milliseconds;
 use crate::values::toml::printed;
 
+/// From these values on, a limit stands for "no limit".
+const UNLIMITED_MS: u64 = 86_400_000;
+const UNLIMITED_COUNT: i128 = 1_000_000;
+
+/// Parts of the keys whose lower values only change how soon or how cheaply something happens.
+const TUNING_KEYS: [&str; 8] =
+    ["health", "passive", "slow_start", "keep_alive", "max_idle", "weight", "backlog", "workers"];
+
 /// Replaces each by the nearest valid value, with a note.
 pub(super) fn fit_all(draft: &mut DraftConfig) {
     fit(&mut draft.top, Owner::Process);
@@ -41,10 +49,30 @@ fn fit(table: &mut Table, owner: Owner) {
         if let Some(nearest) = nearest(kind, key, value) {
             let why =
                 format!("`{key}` cannot be {}; {} is used", printed(value), printed(&nearest));
-            line.note(Status::Changed, &why);
+            let is_required = may_fail_requests(key, value, &nearest);
+            line.note(if is_required { Status::Required } else { Status::Changed }, &why);
             *value = nearest;
         }
     }
+}
+
+/// Whether `used` is a lower limit than the original's, and one that requests can reach.
+fn may_fail_requests(key: &str, written: &Value, used: &Value) -> bool {
+    if TUNING_KEYS.iter().any(|part| key.contains(part)) {
+        return false;
+    }
+    if let (Data::Integer(written), Data::Integer(used)) = (&written.data, &used.data) {
+        return used < written && *used < UNLIMITED_COUNT;
+    }
+
+    let times_ms = [written, used].map(|time| milliseconds(time.data.as_str()?, 1));
+    let [Some(written), Some(used)] = times_ms else { return true };
+    let was_unlimited = written == 0 && is_timeout(key);
+    (was_unlimited || used < written) && used < UNLIMITED_MS
+}
+
+fn is_timeout(key: &str) -> bool {
+    key.contains("timeout") && !key.contains("keep_alive") && !key.starts_with(key!("health"))
 }
 
 /// `None` if the value is in its range.
@@ -52,13 +80,10 @@ fn nearest(kind: &ValueKind, key: &str, value: &Value) -> Option<Value> {
     match *kind {
         ValueKind::Duration { min, max, zero } => {
             let written = Duration::from_millis(milliseconds(value.data.as_str()?, 1)?);
-            let is_timeout = key.contains("timeout")
-                && !key.contains("keep_alive")
-                && !key.starts_with(key!("health"));
             let nearest = match written {
                 Duration::ZERO if zero.is_some() => written,
                 // In the originals, such a timeout has no limit.
-                Duration::ZERO if is_timeout => max,
+                Duration::ZERO if is_timeout(key) => max,
                 _ => written.clamp(min, max),
             };
             (nearest != written).then(|| duration_text(nearest).into())

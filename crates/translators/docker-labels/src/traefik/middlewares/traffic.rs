@@ -123,8 +123,11 @@ pub(super) fn retry(options: &Options<'_>, cx: &mut Context<'_>) -> Result<(), U
     // Traefik also counts the first attempt.
     let retries = options.positive("attempts").ok_or(Unsupported::invalid("attempts"))? - 1;
     cx.effects.set(key!("retry.attempts"), retries.min(MAX_RETRIES));
-    if retries > MAX_RETRIES || options.duration("initialinterval").is_some() {
-        cx.effects.differs(&format!("there are at most {MAX_RETRIES} retries, without a pause"));
+    if retries > MAX_RETRIES {
+        cx.effects.needs_decision(&format!("there are at most {MAX_RETRIES} retries"));
+    }
+    if options.duration("initialinterval").is_some() {
+        cx.effects.differs("a failed attempt is repeated without a pause");
     }
     Ok(())
 }

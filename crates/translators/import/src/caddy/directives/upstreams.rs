@@ -9,7 +9,6 @@ use crate::table::{Key, RuleResult, Table};
 use crate::values::{list, milliseconds, number};
 
 const MAX_PORT_RANGE: usize = 1_000;
-const MAX_RETRIES: u64 = 10;
 
 const REMARKS: &[NoteRule] = &[
     (Unneeded, "flush_interval", "responses are passed on as they arrive"),
@@ -228,7 +227,7 @@ fn balancing(line: &Line, pool: &mut Pool) -> Option<()> {
             table.set(key!("passive.eject_for"), time(value)?, line);
         }
         ["lb_retries", count] => {
-            table.set(key!("retry.attempts"), number(count)?.min(MAX_RETRIES), line);
+            table.set(key!("retry.attempts"), number(count)?, line);
         }
         ["unhealthy_request_count" | "max_conns_per_host", count] => {
             let count = number(count)?;
