@@ -8,7 +8,7 @@ use evenkeel_types::{CaptureGroups, Regex, RegexError};
 use crate::path::RequestPath;
 use crate::path::spellings::{canonical_segment, unescaped_segment, with_path_spellings};
 use crate::path::variants::{decoded_text, with_single_slashes};
-use crate::path_regex::literal_prefix_segments;
+use crate::path_regex::{has_open_end, literal_prefix_segments};
 
 /// The most segments in a path pattern, which limits how deep the table's search goes.
 pub const MAX_PATTERN_SEGMENTS: usize = 64;
@@ -240,6 +240,8 @@ pub struct PathPattern {
     /// `None` for `*`.
     segments: Vec<Option<Box<str>>>,
     end: PathEnd,
+    /// If it matches a folder, it also matches everything in that folder.
+    has_open_end: bool,
     /// With a regex, `segments` are those with which every match begins.
     regex: Option<Regex>,
     /// The same without the escapes that a client may omit, if `segments` have any.
@@ -312,14 +314,7 @@ impl PathPattern {
     /// Whether the pattern matches everything in this folder, whose path ends with a slash. A regular
     /// expression must do so evidently, by ending in `.*`.
     pub fn matches_all_in(&self, folder: &str) -> bool {
-        let has_open_end = match self.regex.as_ref().map(Regex::as_str) {
-            Some(text) => {
-                let has_exceptions = text.contains("(?!") || text.contains('|');
-                !has_exceptions && text.trim_end_matches([')', '?', '$']).ends_with(".*")
-            }
-            None => self.end == PathEnd::Below,
-        };
-        self.list.is_empty() && has_open_end && self.matches(folder)
+        self.list.is_empty() && self.has_open_end && self.matches(folder)
     }
 
     /// Whether the pattern matches a path that a server may read `path` as.
@@ -350,7 +345,12 @@ impl PathPattern {
     }
 
     fn single(segments: Vec<Option<Box<str>>>, end: PathEnd, regex: Option<Regex>) -> Self {
-        let written = Self { segments, end, regex, unescaped: None, list: Box::default() };
+        let has_open_end = match &regex {
+            Some(regex) => has_open_end(regex.as_str()),
+            None => end == PathEnd::Below,
+        };
+        let written =
+            Self { segments, end, has_open_end, regex, unescaped: None, list: Box::default() };
         if !written.segments.iter().flatten().any(|segment| segment.contains('%')) {
             return written;
         }
@@ -560,6 +560,27 @@ mod tests {
     }
 
     #[test]
+    fn a_regex_matches_a_whole_folder_only_without_exceptions() {
+        for whole in
+            ["/(app|internal)/.*", "^/app(/.*)?$", "/app/(.*)?", "/app(/|$)(.*)", "(?i)/APP/.*|/b"]
+        {
+            assert!(path(&format!("~{whole}")).matches_all_in("/app/"), "{whole}");
+        }
+
+        for narrower in [
+            "/app/(admin/.*)?",
+            "/app/(|[^p].*)",
+            "/app/|/internal/.*",
+            "/app/($|admin).*",
+            r"/app/\.*",
+            r"/app/\B.*",
+            "(?!/app/public)/app/.*",
+        ] {
+            assert!(!path(&format!("~{narrower}")).matches_all_in("/app/"), "{narrower}");
+        }
+    }
+
+    #[test]
     fn exact_and_star_segments() {
         assert!(path("/a/b").matches("/a/b") && !path("/a/b").matches("/a/b/"));
         assert!(
@@ -617,6 +638,17 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_whole_folder_has_no_exception(
+            regex in r"~/(a|/|\.\*|\((a|/|\.\*|\||\$|\^|\[\^b\]){0,3}\)[?*+]?){1,3}",
+            rest in "[ab]{1,2}/?[ab]?",
+        ) {
+            let pattern = path(&regex);
+            for folder in ["/", "/a/"].into_iter().filter(|folder| pattern.matches_all_in(folder)) {
+                prop_assert!(pattern.matches(&[folder, &rest].concat()));
+            }
+        }
+
         #[test]
         fn patterns_read_as_they_print(path in "/[ab*/%2]{0,12}", host in "(\\*\\.)?[ab.]{1,8}") {
             if let Ok(pattern) = path.parse::<PathPattern>() {
