@@ -27,6 +27,8 @@ static WAIVERS: [Waiver; 3] = [
 pub(crate) struct SnippetMerge {
     /// For each of [`WAIVERS`], whether its table was switched on with `true`.
     is_switched_on: [bool; WAIVERS.len()],
+    /// `health` was a path, although a later snippet may have made it a table since.
+    has_probe_path: bool,
 }
 
 /// A result of a merge that its author may not expect.
@@ -54,7 +56,12 @@ impl SnippetMerge {
             }
         }
         hints.extend(hint_at_other_tokens(own, &snippet));
-        hints.extend(remove_other_probe(own, &mut snippet));
+
+        let probe = own.get(POOL.health.name()).and_then(|value| value.data.as_str());
+        self.has_probe_path |= probe.is_some_and(|text| text.starts_with('/'));
+        if self.has_probe_path {
+            hints.extend(remove_other_probe(&mut snippet));
+        }
 
         let expanded =
             short_forms::expand(own, &snippet).or_else(|| short_forms::expand(&mut snippet, own));
@@ -101,12 +108,8 @@ impl Waiver {
 
 /// `health = "/up"` describes a whole probe. It replaces a snippet's probe with another port, request or
 /// expected response, which a healthy target could fail.
-fn remove_other_probe(own: &Table, snippet: &mut Table) -> Option<MergeHint> {
+fn remove_other_probe(snippet: &mut Table) -> Option<MergeHint> {
     let table = POOL.health.name();
-    if !own.get(table)?.data.as_str()?.starts_with('/') {
-        return None;
-    }
-
     let combinable = [
         HEALTH.check.name(),
         HEALTH.path.name(),
@@ -150,4 +153,26 @@ fn hint_at_other_tokens(own: &Table, snippet: &Table) -> Option<MergeHint> {
 
 fn is_true(table: &Table, key: &str) -> bool {
     table.get(key).is_some_and(|value| value.data == Data::Boolean(true))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{EmptySource, load};
+
+    #[test]
+    fn a_path_replaces_another_probe_in_any_of_its_snippets() {
+        let probe = |snippets: &str| {
+            let text = format!(
+                "snippet.other.health = {{ check = 'http', path = '/ready', method = 'HEAD' }}
+                snippet.timing.health.interval = '7s'
+                site.'http://a.test' = {{ targets = ['a:1'], health = '/up', snippets = {snippets} }}"
+            );
+            let config = load(&text, "test", &EmptySource).unwrap();
+            format!("{:?}", config.pools[0].health)
+        };
+
+        assert_eq!(probe("['other']"), probe("[]"));
+        assert_eq!(probe("['other', 'timing']"), probe("['timing']"));
+        assert_eq!(probe("['timing', 'other']"), probe("['timing']"));
+    }
 }
