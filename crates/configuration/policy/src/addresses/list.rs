@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use evenkeel_types::ListName;
 
+use super::list_shape::CopyOrigin;
 use super::live::Live;
 use super::ranges::{AddressRanges, ListCopy, ListError};
 use crate::redirects::{is_local, redirect_tls};
@@ -75,7 +76,8 @@ impl AddressList {
     /// # Errors
     /// If that is no list.
     pub fn parse_copy(&self, bytes: &[u8]) -> Result<ListCopy, ListError> {
-        parse_copy(bytes, &self.select, self.check_shape)
+        let origin = if self.file.is_some() { CopyOrigin::File } else { CopyOrigin::Url };
+        parse_copy(bytes, &self.select, self.check_shape, origin)
     }
 
     /// The file or the URLs of the list, as written, and the labels that it selects.
@@ -98,10 +100,15 @@ impl AddressList {
     }
 }
 
-fn parse_copy(bytes: &[u8], labels: &[String], check_shape: bool) -> Result<ListCopy, ListError> {
+fn parse_copy(
+    bytes: &[u8],
+    labels: &[String],
+    check_shape: bool,
+    origin: CopyOrigin,
+) -> Result<ListCopy, ListError> {
     let copy = ListCopy::parse(bytes, labels)?;
     if check_shape {
-        copy.check_content()?;
+        copy.check_content(origin)?;
     }
     Ok(copy)
 }
@@ -116,7 +123,7 @@ fn read_file(
 ) -> (PathBuf, Option<AddressRanges>) {
     let (path, bytes) = reader.cx.source().data_file(file);
     let mut parsed = bytes.and_then(|bytes| {
-        parse_copy(&bytes, labels, check_shape)
+        parse_copy(&bytes, labels, check_shape, CopyOrigin::File)
             .map(|copy| copy.ranges)
             .map_err(|bad| bad.to_string())
     });

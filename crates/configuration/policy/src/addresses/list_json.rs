@@ -178,6 +178,7 @@ impl<'de> Visitor<'de> for ValueReader<'_, '_> {
         match self.place.role {
             Role::Error if !matches!(text, "" | "0" | "false" | "none") => self.note_error(),
             Role::Status if text == "fail" || has_error_phrase(text) => self.note_error(),
+            Role::Status if !self.place.is_in_record => self.scan.shape.note_pronouns(text),
             _ => {}
         }
 

@@ -19,7 +19,7 @@ const MAX_SENTENCE_NETWORKS: usize = 2;
 const MAX_FORMS: usize = 32;
 /// How much of a line is examined.
 const MAX_SENTENCE_BYTES: usize = 512;
-const ERROR_PHRASES: [&str; 13] = [
+const ERROR_PHRASES: [&str; 11] = [
     "error",
     "access denied",
     "forbidden",
@@ -31,8 +31,6 @@ const ERROR_PHRASES: [&str; 13] = [
     "rate limited",
     "try again",
     "unavailable",
-    "you",
-    "your",
 ];
 
 /// The form of a line that has only entries.
@@ -54,12 +52,26 @@ pub struct ListShape {
     has_error_phrase: bool,
     #[serde(skip)]
     pub(super) has_error_member: bool,
+    /// It says "you" or "your".
+    #[serde(skip)]
+    addresses_reader: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CopyOrigin {
+    File,
+    Url,
 }
 
 impl ListShape {
-    pub(super) fn is_error_message(&self) -> bool {
+    /// People write notes such as "your office" into a file, so only a fetched copy must not address
+    /// its reader.
+    pub(super) fn is_error_message(&self, origin: CopyOrigin) -> bool {
+        let has_error_words =
+            self.has_error_phrase || (self.addresses_reader && origin == CopyOrigin::Url);
+
         self.has_error_member && self.networks <= MAX_MESSAGE_NETWORKS
-            || self.has_error_phrase && self.networks <= MAX_SENTENCE_NETWORKS
+            || has_error_words && self.networks <= MAX_SENTENCE_NETWORKS
     }
 
     /// `kept` is the number of this copy's networks that are in the list already.
@@ -100,7 +112,8 @@ impl ListShape {
 
         // A column may give an error as the reason for a ban, but does not address the reader.
         if separator == ", " {
-            self.has_error_phrase |= has_phrase(line, &["you", "your", "try again"]);
+            self.has_error_phrase |= has_phrase(line, &["try again"]);
+            self.note_pronouns(line);
         }
     }
 
@@ -113,6 +126,11 @@ impl ListShape {
 
         self.note_sentence(text);
         self.has_error_phrase = self.has_error_phrase || has_error_phrase(text);
+        self.note_pronouns(text);
+    }
+
+    pub(super) fn note_pronouns(&mut self, text: &str) {
+        self.addresses_reader = self.addresses_reader || has_phrase(text, &["you", "your"]);
     }
 
     /// A mistyped entry has no words, and so is no sentence.
@@ -155,6 +173,7 @@ fn words(text: &str, separators: &[char]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::CopyOrigin;
     use crate::{AddressRanges, ListCopy, ListError};
 
     const LISTS: [&str; 6] = [
@@ -169,7 +188,7 @@ mod tests {
     /// Each copy follows a restart.
     fn follow(stored: &str, text: &str) -> Result<String, ListError> {
         let copy = ListCopy::parse(text.as_bytes(), &[])?;
-        copy.check_content()?;
+        copy.check_content(CopyOrigin::Url)?;
 
         let last = AddressRanges::parse(stored.as_bytes()).unwrap();
         let shape = last.next_shape(0, &copy)?;
@@ -192,6 +211,18 @@ mod tests {
         ] {
             assert_eq!(follow("", text), Err(ListError::ErrorMessage), "{text}");
         }
+    }
+
+    #[test]
+    fn only_a_file_may_address_its_reader() {
+        for text in ["10.0.0.1, your office", r#"{"message": "Your VPN", "ips": ["10.0.0.1"]}"#] {
+            let copy = ListCopy::parse(text.as_bytes(), &[]).unwrap();
+            assert_eq!(copy.check_content(CopyOrigin::File), Ok(()), "{text}");
+            assert_eq!(copy.check_content(CopyOrigin::Url), Err(ListError::ErrorMessage), "{text}");
+        }
+
+        let error = ListCopy::parse(b"Rate limit exceeded for\n192.0.2.9", &[]).unwrap();
+        assert_eq!(error.check_content(CopyOrigin::File), Err(ListError::ErrorMessage));
     }
 
     #[test]

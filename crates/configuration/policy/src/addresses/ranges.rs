@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use evenkeel_types::decode_text_lossy;
 
 use super::list_json::read_json;
-use super::list_shape::ListShape;
+use super::list_shape::{CopyOrigin, ListShape};
 use super::list_text::{Entry, EntryError, read_line, without_comment};
 
 /// Begins a printed list. For a release that does not know this version, the line is a comment.
@@ -87,8 +87,8 @@ impl ListCopy {
         Ok(Self::new(all, shape))
     }
 
-    pub(super) fn check_content(&self) -> Result<(), ListError> {
-        if self.shape.is_error_message() { Err(ListError::ErrorMessage) } else { Ok(()) }
+    pub(super) fn check_content(&self, origin: CopyOrigin) -> Result<(), ListError> {
+        if self.shape.is_error_message(origin) { Err(ListError::ErrorMessage) } else { Ok(()) }
     }
 
     fn parse_lines(text: &str) -> Result<Self, ListError> {
