@@ -284,3 +284,31 @@ fn client_certificates_close_all_paths_of_a_host() {
         assert!(admitted.iter().any(|request| request.host == "other.test"));
     }
 }
+
+#[test]
+fn retries_that_would_end_sooner_need_a_decision_but_are_served() {
+    let file = load(FILE, "test", &EmptySource).unwrap();
+    let docker = file.docker.as_ref().unwrap();
+
+    for (options, needs_decision) in [
+        ("attempts=11", false),
+        ("attempts=12", true),
+        ("attempts=3; middlewares.again.retry.initialinterval=1s", true),
+    ] {
+        let labels = traefik_labels(&format!(
+            "routers.a.rule=Host(`shop.test`); routers.a.middlewares=again; middlewares.again.retry.{options}"
+        ));
+        let pairs = labels.iter().map(|label| label.split_once('=').unwrap());
+        let pairs: Json = pairs.chain([("traefik.enable", "true")]).collect();
+        let container = json!({ "Names": ["/a"], "State": "running", "Labels": pairs });
+
+        let findings = translate(&file, docker, &ContainerReader::default(), &[container]).1;
+        let mut differences = findings.routers.values().flat_map(|router| &router.differences);
+        assert_eq!(
+            differences.any(|(status, _)| status.needs_decision()),
+            needs_decision,
+            "{options}"
+        );
+        assert!(!admitted(&file, &[labels]).is_empty(), "{options}");
+    }
+}

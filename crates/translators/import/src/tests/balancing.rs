@@ -153,6 +153,7 @@ fn a_difference_that_can_fail_a_request_needs_a_decision() {
         (Haproxy, "option persist", "move to another"),
         (Haproxy, "balance url_param id\ndefault-server maxconn 1", "instead of waiting"),
         (Caddy, "reverse_proxy /a a {\nlb_try_duration 9s\n}", "does not wait"),
+        (Caddy, "reverse_proxy /a a {\nlb_retries 3\nlb_try_interval 2s\n}", "does not wait"),
     ] {
         assert_needs_decision(dialect, &around(dialect, lines), words);
     }

@@ -127,7 +127,7 @@ pub(super) fn retry(options: &Options<'_>, cx: &mut Context<'_>) -> Result<(), U
         cx.effects.needs_decision(&format!("there are at most {MAX_RETRIES} retries"));
     }
     if options.duration("initialinterval").is_some() {
-        cx.effects.differs("a failed attempt is repeated without a pause");
+        cx.effects.needs_decision("a failed attempt is repeated without a pause");
     }
     Ok(())
 }

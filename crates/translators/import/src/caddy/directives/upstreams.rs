@@ -20,14 +20,10 @@ const REMARKS: &[NoteRule] = &[
     ),
     (
         Required,
-        "lb_try_duration",
+        "lb_try_duration, lb_try_interval",
         "a request does not wait for a target to come back; see docs/guides/retries.md",
     ),
-    (
-        Changed,
-        "lb_try_*, lb_retry_match",
-        "a failed attempt is repeated at once; see docs/guides/retries.md",
-    ),
+    (Changed, "lb_retry_match", "a failed attempt is repeated at once; see docs/guides/retries.md"),
     (
         Changed,
         "fail_duration, max_fails, unhealthy_status, unhealthy_latency",
