@@ -7,12 +7,11 @@ use evenkeel_config::{Data, KeyDefinition, Value, ValueKind, duration_text};
 use crate::draft::{DraftConfig, Pool};
 use crate::output::{Owner, definition};
 use crate::statement::Status;
-use crate::table::{Entry, Table};
+use crate::table::{Entry, MAX_TIMEOUT_MS, Table};
 use crate::values::milliseconds;
 use crate::values::toml::printed;
 
-/// From these values on, a limit stands for "no limit".
-const UNLIMITED_MS: u64 = 86_400_000;
+/// From this count on, a limit stands for "no limit".
 const UNLIMITED_COUNT: i128 = 1_000_000;
 
 /// Parts of the keys whose lower values only change how soon or how cheaply something happens.
@@ -68,7 +67,7 @@ fn may_fail_requests(key: &str, written: &Value, used: &Value) -> bool {
     let times_ms = [written, used].map(|time| milliseconds(time.data.as_str()?, 1));
     let [Some(written), Some(used)] = times_ms else { return true };
     let was_unlimited = written == 0 && is_timeout(key);
-    (was_unlimited || used < written) && used < UNLIMITED_MS
+    (was_unlimited || used < written) && used < MAX_TIMEOUT_MS
 }
 
 fn is_timeout(key: &str) -> bool {
