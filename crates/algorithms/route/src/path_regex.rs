@@ -80,7 +80,7 @@ fn may_end_at_slash(part: &Hir, is_at_slash: bool) -> Option<bool> {
     }
 }
 
-/// Whether it is `.*`, perhaps in an optional group. No path has a line feed.
+/// Whether `part` is `.*`, perhaps in an optional group. No path has a line feed.
 fn matches_any_text(part: &Hir) -> bool {
     match part.kind() {
         HirKind::Capture(group) => matches_any_text(&group.sub),

@@ -240,7 +240,7 @@ pub struct PathPattern {
     /// `None` for `*`.
     segments: Vec<Option<Box<str>>>,
     end: PathEnd,
-    /// If it matches a folder, it also matches everything in that folder.
+    /// If the pattern matches a folder, it also matches everything in that folder.
     has_open_end: bool,
     /// With a regex, `segments` are those with which every match begins.
     regex: Option<Regex>,

@@ -52,7 +52,7 @@ pub struct ListShape {
     has_error_phrase: bool,
     #[serde(skip)]
     pub(super) has_error_member: bool,
-    /// It says "you" or "your".
+    /// The copy says "you" or "your".
     #[serde(skip)]
     addresses_reader: bool,
 }
