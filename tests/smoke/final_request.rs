@@ -227,6 +227,18 @@ fn a_guard_on_the_name_of_the_prefix_leaves_the_site_open() {
 }
 
 #[test]
+fn a_regex_for_the_name_of_the_prefix_leaves_the_site_open() {
+    let world = World::new();
+    for regex in ["/app/.*", "/app/.+", "/app(/.+)?", r"/app\b.*", "/app/(.*)/?"] {
+        let guarded = format!("when.path = '~{regex}', {GUARD}");
+        let mut browser = world.serve("pool = 'app'\nrewrite.add_prefix = '/app'", &[&guarded]);
+
+        assert_eq!(browser.delivers("/x").as_deref(), Some("/app/x"), "{regex}");
+        assert_eq!(browser.delivers("/app/x"), None, "{regex}");
+    }
+}
+
+#[test]
 fn rules_for_a_query_apply_to_the_one_that_a_rewrite_or_a_front_script_makes() {
     let world = World::new();
     world.dir.write("index.php", "<?php");

@@ -25,7 +25,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ("compression", "brotli flate2 zstd"),
     // Patterns of routes and what probes expect; linear time, whatever an operator writes.
     ("types", "regex"),
-    ("route", "percent-encoding regex regex-syntax"),
+    ("route", "percent-encoding regex regex-automata regex-syntax"),
     ("humanize", "jiff"),
     ("http1", "memchr wide"),
     ("tunnel-transport", "data-encoding sha1"),

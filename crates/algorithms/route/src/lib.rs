@@ -14,6 +14,7 @@ mod path_regex;
 mod pattern;
 mod table;
 mod url_replacement;
+mod whole_folders;
 
 pub use conditions::{
     Constraint, Predicate, RANDOM_RANGE, Request, RouteConditions, ValueMatcher, WHOLE_QUERY,

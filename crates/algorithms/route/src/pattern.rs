@@ -2,13 +2,17 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use evenkeel_types::{CaptureGroups, Regex, RegexError};
 
 use crate::path::RequestPath;
-use crate::path::spellings::{canonical_segment, unescaped_segment, with_path_spellings};
+use crate::path::spellings::{
+    canonical_segment, text_with_path_spellings, unescaped_segment, with_path_spellings,
+};
 use crate::path::variants::{decoded_text, with_single_slashes};
-use crate::path_regex::{has_open_end, literal_prefix_segments};
+use crate::path_regex::literal_prefix_segments;
+use crate::whole_folders::WholeFolders;
 
 /// The most segments in a path pattern, which limits how deep the table's search goes.
 pub const MAX_PATTERN_SEGMENTS: usize = 64;
@@ -240,10 +244,10 @@ pub struct PathPattern {
     /// `None` for `*`.
     segments: Vec<Option<Box<str>>>,
     end: PathEnd,
-    /// If the pattern matches a folder, it also matches everything in that folder.
-    has_open_end: bool,
     /// With a regex, `segments` are those with which every match begins.
     regex: Option<Regex>,
+    /// The folders in which `regex` matches everything.
+    whole_folders: Option<Arc<WholeFolders>>,
     /// The same without the escapes that a client may omit, if `segments` have any.
     unescaped: Option<Box<Self>>,
     /// The entries, if there are several. The other fields are then those of the first.
@@ -311,10 +315,17 @@ impl PathPattern {
         selected.any(is_wanted)
     }
 
-    /// Whether the pattern matches everything in this folder, whose path ends with a slash. A regular
-    /// expression must do so evidently, by ending in `.*`.
+    /// Whether the pattern matches everything in this folder, whose path ends with a slash. It need
+    /// not match the folder itself. Returns false if unsure, such as for a regex with a look-ahead.
     pub fn matches_all_in(&self, folder: &str) -> bool {
-        self.list.is_empty() && self.has_open_end && self.matches(folder)
+        if !self.list.is_empty() {
+            return false;
+        }
+
+        match &self.whole_folders {
+            Some(folders) => folders.contains(folder),
+            None => self.regex.is_none() && self.end == PathEnd::Below && self.matches(folder),
+        }
     }
 
     /// Whether the pattern matches a path that a server may read `path` as.
@@ -345,12 +356,12 @@ impl PathPattern {
     }
 
     fn single(segments: Vec<Option<Box<str>>>, end: PathEnd, regex: Option<Regex>) -> Self {
-        let has_open_end = match &regex {
-            Some(regex) => has_open_end(regex.as_str()),
-            None => end == PathEnd::Below,
-        };
+        let whole_folders = regex
+            .as_ref()
+            .and_then(|regex| WholeFolders::of(&text_with_path_spellings(regex.as_str())))
+            .map(Arc::new);
         let written =
-            Self { segments, end, has_open_end, regex, unescaped: None, list: Box::default() };
+            Self { segments, end, regex, whole_folders, unescaped: None, list: Box::default() };
         if !written.segments.iter().flatten().any(|segment| segment.contains('%')) {
             return written;
         }
@@ -561,15 +572,35 @@ mod tests {
 
     #[test]
     fn a_regex_matches_a_whole_folder_only_without_exceptions() {
-        for whole in
-            ["/(app|internal)/.*", "^/app(/.*)?$", "/app/(.*)?", "/app(/|$)(.*)", "(?i)/APP/.*|/b"]
-        {
+        for whole in [
+            "/(app|internal)/.*",
+            "^/app(/.*)?$",
+            "/app/(.*)?",
+            "/app(/|$)(.*)",
+            "(?i)/APP/.*|/b",
+            "/app/.+",
+            "/app(/.+)?",
+            r"/app\b.*",
+            "/app/[^?]*",
+            r"/app/\S*",
+            "/app/(.*)/?",
+            "/app(/[^/]*)*",
+            "/app/.*?",
+            "/app/.{1,}",
+        ] {
             assert!(path(&format!("~{whole}")).matches_all_in("/app/"), "{whole}");
         }
+        assert!(path("~/privé/.+").matches_all_in("/priv%C3%A9/"));
 
         for narrower in [
             "/app/(admin/.*)?",
             "/app/(|[^p].*)",
+            "/app/[^/]+",
+            "/app/[^.]*",
+            "/app/..+",
+            "/app/.{1,300}",
+            r"/app/.*\.php",
+            "/app/.*a.{20}",
             "/app/|/internal/.*",
             "/app/($|admin).*",
             r"/app/\.*",
@@ -640,7 +671,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_whole_folder_has_no_exception(
-            regex in r"~/(a|/|\.\*|\((a|/|\.\*|\||\$|\^|\[\^b\]){0,3}\)[?*+]?){1,3}",
+            regex in r"~/(a|/|\.[*+]|\((a|/|\.\*|\||\$|\^|\[\^b\]){0,3}\)[?*+]?){1,3}",
             rest in "[ab]{1,2}/?[ab]?",
         ) {
             let pattern = path(&regex);

@@ -28,19 +28,22 @@ pub fn canonical_text(path: &str) -> Option<String> {
 /// # Errors
 /// If the result is too large.
 pub fn with_path_spellings(regex: Regex) -> Result<Regex, RegexError> {
-    regex.translated(|text| {
-        let mut replacements = Vec::new();
-        if let Ok(ast) = Parser::new().parse(text) {
-            collect_replacements(&ast, &mut replacements);
-        }
+    regex.translated(text_with_path_spellings)
+}
 
-        let mut text = text.to_owned();
-        for Replacement { span, alternatives } in replacements.into_iter().rev() {
-            let group = format!("(?:{}|{alternatives})", &text[span.clone()]);
-            text.replace_range(span, &group);
-        }
-        text
-    })
+/// [`with_path_spellings`] for the text of an expression.
+pub(crate) fn text_with_path_spellings(text: &str) -> String {
+    let mut replacements = Vec::new();
+    if let Ok(ast) = Parser::new().parse(text) {
+        collect_replacements(&ast, &mut replacements);
+    }
+
+    let mut text = text.to_owned();
+    for Replacement { span, alternatives } in replacements.into_iter().rev() {
+        let group = format!("(?:{}|{alternatives})", &text[span.clone()]);
+        text.replace_range(span, &group);
+    }
+    text
 }
 
 /// [`canonical_text`] for one segment.

@@ -144,11 +144,15 @@ impl Route {
 }
 
 impl PathEntry<'_> {
+    pub(super) fn matches_every_path(self) -> bool {
+        self.pattern.is_none_or(|pattern| pattern.matches_all_in("/") && pattern.matches("/"))
+    }
+
     /// Whether the entry names no particular path, or matches every request that `site` sends to its
     /// destination, as `/app/**` does if the site adds `/app`.
     pub(super) fn closes_all_of(self, site: &Route) -> bool {
         let Some(pattern) = self.pattern else { return true };
-        if pattern.matches_all_in("/") {
+        if self.matches_every_path() {
             return true;
         }
 

@@ -1,0 +1,117 @@
+//! Finds the folders in which a path regex matches everything, however the regex is written.
+//!
+//! The regex becomes a deterministic automaton when the configuration is loaded. A folder is matched
+//! as a whole if every state that can follow it is a match.
+
+use regex_automata::hybrid::dfa::DFA;
+use regex_automata::nfa::thompson;
+use regex_automata::util::{start, syntax};
+use regex_automata::{Anchored, MatchKind};
+
+/// The automaton of a regex that matches at least one whole folder.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct WholeFolders {
+    /// For each byte, its position in [`State::next`]; `None` if no canonical path has that byte.
+    columns: [Option<u8>; 128],
+    /// The first one is the start state. Their numbers are bytes, which limits the cost of a regex.
+    states: Vec<State>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct State {
+    next: Box<[u8]>,
+    /// The text up to this state matches, and so does every longer text.
+    always_matches: bool,
+}
+
+impl WholeFolders {
+    /// Returns `None` if there is no such folder, or if that is unknown because the regex has a
+    /// look-ahead or more than 256 states.
+    pub(crate) fn of(regex: &str) -> Option<Self> {
+        // Without a repetition, a regex cannot match paths of every length.
+        if !regex.contains(['*', '+', '{']) {
+            return None;
+        }
+
+        // Clearing the cache would renumber the states, so it must be an error.
+        let config = DFA::config().match_kind(MatchKind::All).minimum_cache_clear_count(Some(0));
+        let dfa = DFA::builder()
+            .configure(config)
+            .syntax(syntax::Config::new().unicode(false).utf8(false))
+            .thompson(thompson::Config::new().utf8(false))
+            .build(&format!("(?:{regex})$"))
+            .ok()?;
+
+        let (columns, examples) = columns(&dfa);
+        let mut folders = Self { columns, states: explore(&dfa, &examples)? };
+        folders.propagate_mismatches();
+
+        folders.states.iter().any(|state| state.always_matches).then_some(folders)
+    }
+
+    /// Whether the regex matches every longer path that begins with `folder`.
+    pub(crate) fn contains(&self, folder: &str) -> bool {
+        let mut state = &self.states[0];
+        for byte in folder.bytes() {
+            let Some(Some(column)) = self.columns.get(usize::from(byte)) else { return false };
+            let next = state.next[usize::from(*column)];
+            state = &self.states[usize::from(next)];
+        }
+
+        self.matches_all_after(state)
+    }
+
+    fn matches_all_after(&self, state: &State) -> bool {
+        state.next.iter().all(|next| self.states[usize::from(*next)].always_matches)
+    }
+
+    /// Clears `always_matches` in every state that can lead to a mismatch.
+    fn propagate_mismatches(&mut self) {
+        while let Some(index) = self
+            .states
+            .iter()
+            .position(|state| state.always_matches && !self.matches_all_after(state))
+        {
+            self.states[index].always_matches = false;
+        }
+    }
+}
+
+/// Gives the bytes that the regex treats alike one column. Also returns one byte of each column.
+fn columns(dfa: &DFA) -> ([Option<u8>; 128], Vec<u8>) {
+    let classes = dfa.byte_classes();
+    let mut columns = [None; 128];
+    let mut examples = Vec::new();
+
+    for byte in (b'!'..=b'~').filter(|byte| !b"?#".contains(byte)) {
+        if examples.last().is_none_or(|last| classes.get(*last) != classes.get(byte)) {
+            examples.push(byte);
+        }
+        columns[usize::from(byte)] = u8::try_from(examples.len() - 1).ok();
+    }
+    (columns, examples)
+}
+
+/// All states that these bytes lead to. At first, every match has `always_matches`.
+fn explore(dfa: &DFA, bytes: &[u8]) -> Option<Vec<State>> {
+    let mut cache = dfa.create_cache();
+    let anchored = start::Config::new().anchored(Anchored::Yes);
+    let mut found = vec![dfa.start_state(&mut cache, &anchored).ok()?];
+    let mut states = Vec::new();
+
+    while let Some(&id) = found.get(states.len()) {
+        let mut next = Vec::with_capacity(bytes.len());
+        for byte in bytes {
+            let next_id = dfa.next_state(&mut cache, id, *byte).ok()?;
+            let number = found.iter().position(|known| *known == next_id).unwrap_or(found.len());
+            if number == found.len() {
+                found.push(next_id);
+            }
+            next.push(u8::try_from(number).ok()?);
+        }
+
+        let is_match = dfa.next_eoi_state(&mut cache, id).ok()?.is_match();
+        states.push(State { next: next.into(), always_matches: is_match });
+    }
+    Some(states)
+}
