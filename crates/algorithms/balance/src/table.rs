@@ -177,6 +177,8 @@ impl GroupSelector {
 }
 
 impl Selector for GroupSelector {
+    // If this is inlined, the compiler moves the set-up of every algorithm ahead of the loop in `pick`.
+    #[inline(never)]
     fn choose<L: Loads>(&self, loads: &L, ticket: PickContext) -> Option<TargetIndex> {
         match self {
             Self::RoundRobin(order) => order.choose(loads, ticket),
