@@ -239,6 +239,21 @@ fn a_regex_for_the_name_of_the_prefix_leaves_the_site_open() {
 }
 
 #[test]
+fn a_guard_on_the_name_of_a_next_routes_prefix_protects_what_that_route_delivers() {
+    let world = World::new();
+    let routes = [
+        &format!("when.path = '/app/**', {GUARD}"),
+        "name = 'next', when.handed_over = true, pool = 'app', rewrite.add_prefix = '/app'",
+        "when.path = '/raw/**', pool = 'app', rewrite.strip_prefix = '/raw'",
+    ];
+    let mut browser = world.serve("files.root = '{dir}'\nnext_route.404 = 'next'", &routes);
+
+    assert_eq!(browser.delivers("/x").as_deref(), Some("/app/x"));
+    assert_eq!(browser.delivers("/raw/app/x").as_deref(), Some("/app/x"));
+    assert_eq!(browser.delivers("/raw/app/app/x"), None);
+}
+
+#[test]
 fn rules_for_a_query_apply_to_the_one_that_a_rewrite_or_a_front_script_makes() {
     let world = World::new();
     world.dir.write("index.php", "<?php");

@@ -239,7 +239,7 @@ impl<R: Request> Check<'_, R> {
             let protects = |other: PathEntry<'_>| {
                 (is_of_site || first_routes.contains(&other.label))
                     && self.restricts(other, path)
-                    && !other.closes_all_of(next)
+                    && !other.matches_every_path()
                     && !other.is_second_url_through(next)
             };
 
