@@ -2,14 +2,11 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::sync::Arc;
 
 use evenkeel_types::{CaptureGroups, Regex, RegexError};
 
 use crate::path::RequestPath;
-use crate::path::spellings::{
-    canonical_segment, text_with_path_spellings, unescaped_segment, with_path_spellings,
-};
+use crate::path::spellings::{canonical_segment, unescaped_segment, with_path_spellings};
 use crate::path::variants::{decoded_text, with_single_slashes};
 use crate::path_regex::literal_prefix_segments;
 use crate::whole_folders::WholeFolders;
@@ -247,7 +244,7 @@ pub struct PathPattern {
     /// With a regex, `segments` are those with which every match begins.
     regex: Option<Regex>,
     /// The folders in which `regex` matches everything.
-    whole_folders: Option<Arc<WholeFolders>>,
+    whole_folders: WholeFolders,
     /// The same without the escapes that a client may omit, if `segments` have any.
     unescaped: Option<Box<Self>>,
     /// The entries, if there are several. The other fields are then those of the first.
@@ -322,9 +319,9 @@ impl PathPattern {
             return false;
         }
 
-        match &self.whole_folders {
-            Some(folders) => folders.contains(folder),
-            None => self.regex.is_none() && self.end == PathEnd::Below && self.matches(folder),
+        match &self.regex {
+            Some(regex) => self.whole_folders.contains(regex, folder),
+            None => self.end == PathEnd::Below && self.matches(folder),
         }
     }
 
@@ -356,10 +353,7 @@ impl PathPattern {
     }
 
     fn single(segments: Vec<Option<Box<str>>>, end: PathEnd, regex: Option<Regex>) -> Self {
-        let whole_folders = regex
-            .as_ref()
-            .and_then(|regex| WholeFolders::of(&text_with_path_spellings(regex.as_str())))
-            .map(Arc::new);
+        let whole_folders = WholeFolders::default();
         let written =
             Self { segments, end, regex, whole_folders, unescaped: None, list: Box::default() };
         if !written.segments.iter().flatten().any(|segment| segment.contains('%')) {

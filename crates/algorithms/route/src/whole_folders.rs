@@ -1,33 +1,68 @@
 //! Finds the folders in which a path regex matches everything, however the regex is written.
 //!
-//! The regex becomes a deterministic automaton when the configuration is loaded. A folder is matched
-//! as a whole if every state that can follow it is a match.
+//! The regex becomes a deterministic automaton. A folder is matched as a whole if every state that
+//! can follow it is a match.
 
+use std::hash::{Hash, Hasher};
+use std::sync::{Arc, OnceLock};
+
+use evenkeel_types::Regex;
 use regex_automata::hybrid::dfa::DFA;
 use regex_automata::nfa::thompson;
 use regex_automata::util::{start, syntax};
 use regex_automata::{Anchored, MatchKind};
 
+use crate::path::spellings::text_with_path_spellings;
+
+/// The folders of one regex. They are found at first use, since only guards beside rewrites need them.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct WholeFolders(OnceLock<Option<Arc<Automaton>>>);
+
+impl WholeFolders {
+    /// Whether `regex` matches every longer path that begins with `folder`. Each call must pass the
+    /// same regex.
+    pub(crate) fn contains(&self, regex: &Regex, folder: &str) -> bool {
+        let automaton = self.0.get_or_init(|| {
+            let text = text_with_path_spellings(regex.as_str());
+            Automaton::of(&text).map(Arc::new)
+        });
+        automaton.as_ref().is_some_and(|automaton| automaton.matches_all_in(folder))
+    }
+}
+
+// The folders follow from the regex, so they play no part when patterns are compared.
+impl PartialEq for WholeFolders {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for WholeFolders {}
+
+impl Hash for WholeFolders {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
 /// The automaton of a regex that matches at least one whole folder.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct WholeFolders {
+#[derive(Debug)]
+struct Automaton {
     /// For each byte, its position in [`State::next`]; `None` if no canonical path has that byte.
     columns: [Option<u8>; 128],
     /// The first one is the start state. Their numbers are bytes, which limits the cost of a regex.
     states: Vec<State>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug)]
 struct State {
     next: Box<[u8]>,
     /// The text up to this state matches, and so does every longer text.
     always_matches: bool,
 }
 
-impl WholeFolders {
+impl Automaton {
     /// Returns `None` if there is no such folder, or if that is unknown because the regex has a
     /// look-ahead or more than 256 states.
-    pub(crate) fn of(regex: &str) -> Option<Self> {
+    fn of(regex: &str) -> Option<Self> {
         // Without a repetition, a regex cannot match paths of every length.
         if !regex.contains(['*', '+', '{']) {
             return None;
@@ -43,14 +78,13 @@ impl WholeFolders {
             .ok()?;
 
         let (columns, examples) = columns(&dfa);
-        let mut folders = Self { columns, states: explore(&dfa, &examples)? };
-        folders.propagate_mismatches();
+        let mut automaton = Self { columns, states: explore(&dfa, &examples)? };
+        automaton.propagate_mismatches();
 
-        folders.states.iter().any(|state| state.always_matches).then_some(folders)
+        automaton.states.iter().any(|state| state.always_matches).then_some(automaton)
     }
 
-    /// Whether the regex matches every longer path that begins with `folder`.
-    pub(crate) fn contains(&self, folder: &str) -> bool {
+    fn matches_all_in(&self, folder: &str) -> bool {
         let mut state = &self.states[0];
         for byte in folder.bytes() {
             let Some(Some(column)) = self.columns.get(usize::from(byte)) else { return false };
