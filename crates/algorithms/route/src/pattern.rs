@@ -581,6 +581,9 @@ mod tests {
             "/app(/[^/]*)*",
             "/app/.*?",
             "/app/.{1,}",
+            "/app/[^/].*",
+            "/app/[^/]+(/.*)?",
+            "/app(/[^/]+)*/?",
         ] {
             assert!(path(&format!("~{whole}")).matches_all_in("/app/"), "{whole}");
         }

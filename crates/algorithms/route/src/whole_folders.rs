@@ -54,7 +54,8 @@ struct Automaton {
 
 #[derive(Debug)]
 struct State {
-    next: Box<[u8]>,
+    /// `None` for a slash after a slash, since repeated slashes are merged before a regex is applied.
+    next: Box<[Option<u8>]>,
     /// The text up to this state matches, and so does every longer text.
     always_matches: bool,
 }
@@ -88,15 +89,16 @@ impl Automaton {
         let mut state = &self.states[0];
         for byte in folder.bytes() {
             let Some(Some(column)) = self.columns.get(usize::from(byte)) else { return false };
-            let next = state.next[usize::from(*column)];
-            state = &self.states[usize::from(next)];
+            if let Some(next) = state.next[usize::from(*column)] {
+                state = &self.states[usize::from(next)];
+            }
         }
 
         self.matches_all_after(state)
     }
 
     fn matches_all_after(&self, state: &State) -> bool {
-        state.next.iter().all(|next| self.states[usize::from(*next)].always_matches)
+        state.next.iter().flatten().all(|next| self.states[usize::from(*next)].always_matches)
     }
 
     /// Clears `always_matches` in every state that can lead to a mismatch.
@@ -111,14 +113,18 @@ impl Automaton {
     }
 }
 
-/// Gives the bytes that the regex treats alike one column. Also returns one byte of each column.
+/// Gives the bytes that the regex treats alike one column, and the slash its own. Also returns one
+/// byte of each column.
 fn columns(dfa: &DFA) -> ([Option<u8>; 128], Vec<u8>) {
     let classes = dfa.byte_classes();
     let mut columns = [None; 128];
     let mut examples = Vec::new();
 
     for byte in (b'!'..=b'~').filter(|byte| !b"?#".contains(byte)) {
-        if examples.last().is_none_or(|last| classes.get(*last) != classes.get(byte)) {
+        let is_like_last = examples.last().is_some_and(|&last| {
+            classes.get(last) == classes.get(byte) && last != b'/' && byte != b'/'
+        });
+        if !is_like_last {
             examples.push(byte);
         }
         columns[usize::from(byte)] = u8::try_from(examples.len() - 1).ok();
@@ -130,18 +136,25 @@ fn columns(dfa: &DFA) -> ([Option<u8>; 128], Vec<u8>) {
 fn explore(dfa: &DFA, bytes: &[u8]) -> Option<Vec<State>> {
     let mut cache = dfa.create_cache();
     let anchored = start::Config::new().anchored(Anchored::Yes);
-    let mut found = vec![dfa.start_state(&mut cache, &anchored).ok()?];
+    let start = dfa.start_state(&mut cache, &anchored).ok()?;
+    let mut found = vec![(start, false)];
     let mut states = Vec::new();
 
-    while let Some(&id) = found.get(states.len()) {
+    while let Some(&(id, is_after_slash)) = found.get(states.len()) {
         let mut next = Vec::with_capacity(bytes.len());
         for byte in bytes {
-            let next_id = dfa.next_state(&mut cache, id, *byte).ok()?;
-            let number = found.iter().position(|known| *known == next_id).unwrap_or(found.len());
-            if number == found.len() {
-                found.push(next_id);
+            let is_slash = *byte == b'/';
+            if is_slash && is_after_slash {
+                next.push(None);
+                continue;
             }
-            next.push(u8::try_from(number).ok()?);
+
+            let reached = (dfa.next_state(&mut cache, id, *byte).ok()?, is_slash);
+            let number = found.iter().position(|known| *known == reached).unwrap_or(found.len());
+            if number == found.len() {
+                found.push(reached);
+            }
+            next.push(Some(u8::try_from(number).ok()?));
         }
 
         let is_match = dfa.next_eoi_state(&mut cache, id).ok()?.is_match();
