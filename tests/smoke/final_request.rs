@@ -254,6 +254,20 @@ fn a_guard_on_the_name_of_a_next_routes_prefix_protects_what_that_route_delivers
 }
 
 #[test]
+fn a_regex_for_the_whole_site_still_protects_its_other_paths() {
+    let world = World::new();
+    let routes = [
+        &format!("when.path = '~/(app|admin)/.+', {GUARD}"),
+        "when.path = '/raw/**', rewrite.strip_prefix = '/raw'",
+    ];
+    let mut browser = world.serve("pool = 'app'\nrewrite.add_prefix = '/app'", &routes);
+
+    assert_eq!(browser.delivers("/x").as_deref(), Some("/app/x"));
+    assert_eq!(browser.delivers("/raw/app/x").as_deref(), Some("/app/x"));
+    assert_eq!(browser.delivers("/raw/admin/x"), None);
+}
+
+#[test]
 fn rules_for_a_query_apply_to_the_one_that_a_rewrite_or_a_front_script_makes() {
     let world = World::new();
     world.dir.write("index.php", "<?php");

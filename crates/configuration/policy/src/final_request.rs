@@ -270,14 +270,16 @@ impl<R: Request> Check<'_, R> {
         let own = self.mount().without_prefixes();
         let main = taken.main_route().unwrap_or(taken);
         let site = Mount::of(main).without_prefixes();
-        let protects =
-            |other: PathEntry<'_>| self.restricts(other, path) && !other.closes_all_of(main);
+        let protects = |other: PathEntry<'_>, url: &str| {
+            self.restricts(other, path) && !other.matches_as_whole_site(main, url)
+        };
 
         let serves_site = site.has_same_urls(own);
         let by_destination = self.has_route(path, &|other| {
             let has_destination = other.action.serves_path()
                 && Mount::of(&other).without_prefixes().has_same_urls(own);
-            (has_destination || (serves_site && other.is_in_site_of(taken))) && protects(other)
+            (has_destination || (serves_site && other.is_in_site_of(taken)))
+                && protects(other, path)
         });
         if by_destination || serves_site {
             return by_destination;
@@ -285,7 +287,7 @@ impl<R: Request> Check<'_, R> {
 
         // The request's folder may be within that of its site.
         site.any_url(own, path, &|url| {
-            self.has_route(url, &|other| other.is_in_site_of(taken) && protects(other))
+            self.has_route(url, &|other| other.is_in_site_of(taken) && protects(other, url))
         })
     }
 

@@ -160,6 +160,17 @@ impl PathEntry<'_> {
             && with_prefix(Mount::of(site).add_prefix, "/", &|root| pattern.matches_all_in(root))
     }
 
+    /// Whether the entry matches the destination's `path` only as a part of the whole site. A regex
+    /// such as `/(app|admin)/.*` also names paths beside the site's prefix, which it still protects.
+    pub(super) fn matches_as_whole_site(self, site: &Route, path: &str) -> bool {
+        let is_regex = self.pattern.is_some_and(|pattern| pattern.regex().is_some());
+        if is_regex && below(path, Mount::of(site).add_prefix).is_none() {
+            return self.matches_every_path();
+        }
+
+        self.closes_all_of(site)
+    }
+
     /// Whether the entry covers the whole site, as `/staff/**` does if `next` strips `/staff`.
     pub(super) fn is_second_url_through(self, next: &Route) -> bool {
         let mount = Mount::of(next);
