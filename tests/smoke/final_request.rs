@@ -268,6 +268,21 @@ fn a_regex_for_the_whole_site_still_protects_its_other_paths() {
 }
 
 #[test]
+fn a_guard_on_the_prefix_that_the_sites_next_route_strips_leaves_the_site_open() {
+    let world = World::new();
+    for path in ["/app/**", "~/app/.+"] {
+        let routes = [
+            &format!("when.path = '{path}', {GUARD}"),
+            "name = 'next', when.handed_over = true, pool = 'app', rewrite.strip_prefix = '/app'",
+        ];
+        let mut browser = world.serve("files.root = '{dir}'\nnext_route.404 = 'next'", &routes);
+
+        assert_eq!(browser.delivers("/x").as_deref(), Some("/x"), "{path}");
+        assert_eq!(browser.delivers("/app/x"), None, "{path}");
+    }
+}
+
+#[test]
 fn rules_for_a_query_apply_to_the_one_that_a_rewrite_or_a_front_script_makes() {
     let world = World::new();
     world.dir.write("index.php", "<?php");

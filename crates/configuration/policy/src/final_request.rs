@@ -241,6 +241,7 @@ impl<R: Request> Check<'_, R> {
                     && self.restricts(other, path)
                     && !other.matches_every_path()
                     && !other.is_second_url_through(next)
+                    && !(is_of_site && other.covers_stripped_prefix_of(next))
             };
 
             next.action.serves_path()

@@ -145,19 +145,18 @@ impl Route {
 
 impl PathEntry<'_> {
     pub(super) fn matches_every_path(self) -> bool {
-        self.pattern.is_none_or(|pattern| pattern.matches_all_in("/") && pattern.matches("/"))
+        self.matches("/") && self.matches_all_in("/")
     }
 
     /// Whether the entry names no particular path, or matches every request that `site` sends to its
     /// destination, as `/app/**` does if the site adds `/app`.
     pub(super) fn closes_all_of(self, site: &Route) -> bool {
-        let Some(pattern) = self.pattern else { return true };
         if self.matches_every_path() {
             return true;
         }
 
         !self.when.has_further_conditions()
-            && with_prefix(Mount::of(site).add_prefix, "/", &|root| pattern.matches_all_in(root))
+            && with_prefix(Mount::of(site).add_prefix, "/", &|root| self.matches_all_in(root))
     }
 
     /// Whether the entry matches the destination's `path` only as a part of the whole site. A regex
@@ -178,8 +177,18 @@ impl PathEntry<'_> {
         let of_site = Mount::of(main);
 
         with_prefix(of_site.add_prefix, "/", &|root| {
-            mount.any_url(of_site, root, &|url| self.matches(url))
+            mount.any_url(of_site, root, &|url| self.matches(url) || self.matches_all_in(url))
         })
+    }
+
+    /// Whether the entry has a URL for all that `next` delivers, as `/staff/**` has if `next` strips
+    /// `/staff`.
+    pub(super) fn covers_stripped_prefix_of(self, next: &Route) -> bool {
+        with_prefix(Mount::of(next).strip_prefix, "/", &|folder| self.matches_all_in(folder))
+    }
+
+    fn matches_all_in(self, folder: &str) -> bool {
+        folder.ends_with('/') && self.pattern.is_none_or(|pattern| pattern.matches_all_in(folder))
     }
 
     /// Whether it is a second URL for all that `taken` or its site serves. Its guards then cannot be meant
