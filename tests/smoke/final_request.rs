@@ -283,6 +283,17 @@ fn a_guard_on_the_prefix_that_the_sites_next_route_strips_leaves_the_site_open()
 }
 
 #[test]
+fn check_announces_no_rejection_for_a_guard_on_exactly_the_prefix() {
+    let world = World::new();
+    let site = "pool = 'app'\nrewrite.add_prefix = '/app'";
+    let guarded = format!("when.path = '/app', {GUARD}");
+
+    assert_eq!(world.serve(site, &[&guarded]).delivers("/").as_deref(), Some("/app/"));
+    let hints = world.hints_of_site(site, &[&guarded]);
+    assert!(!hints.contains("responds with 403"), "{hints}");
+}
+
+#[test]
 fn rules_for_a_query_apply_to_the_one_that_a_rewrite_or_a_front_script_makes() {
     let world = World::new();
     world.dir.write("index.php", "<?php");

@@ -94,6 +94,11 @@ fn describe_written_path(guarded: PathEntry<'_>, members: &[PathEntry<'_>]) -> O
         let key = skipped.find(|key| guarded.action.rejects_all() || has_role(key, Role::Guard))?;
         let url = url_for(*open, site, &path)?;
 
+        // The URL `/` leads to `/app/`, which a guard on exactly `/app` does not match.
+        if guarded.is_exact() && url.ends_with('/') && !path.ends_with('/') {
+            return None;
+        }
+
         let has_guard = members.iter().any(|other| {
             other.matches(&url) && !other.is_site() && guarded.guards_skipped_by(other).is_empty()
         });
