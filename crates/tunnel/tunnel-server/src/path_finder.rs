@@ -63,6 +63,32 @@ struct PathAttempt<'f> {
     opening: Pin<Box<dyn Future<Output = Result<Stream, Reason>> + 'f>>,
 }
 
+/// The time that a search has taken, without the stalls of its own worker.
+struct SearchClock {
+    spent: Duration,
+    round_started_at: rt::Instant,
+    stalls: u32,
+}
+
+impl SearchClock {
+    fn new(now: rt::Instant) -> Self {
+        Self { spent: Duration::ZERO, round_started_at: now, stalls: 0 }
+    }
+
+    /// Ends a round that should have taken at most `wait`. The next round starts at once, since a
+    /// worker may also stall between two waits.
+    fn end_round(&mut self, wait: Duration, now: rt::Instant) {
+        let round = now - self.round_started_at;
+        self.round_started_at = now;
+
+        if round > wait + STALL_THRESHOLD && self.stalls < MAX_EXCUSED_STALLS {
+            self.stalls += 1;
+        } else {
+            self.spent += round;
+        }
+    }
+}
+
 impl PathFinder {
     pub(crate) fn new(local_agents: LocalAgents) -> Self {
         Self { local_agents, links: NodeLinks::default(), slow: Rc::default() }
@@ -70,11 +96,10 @@ impl PathFinder {
 
     /// Opens a stream over the best path that responds. Nothing has reached the agent if it fails.
     pub(crate) async fn find(&self, search: PathSearch) -> Result<Stream, Reason> {
-        let mut started_at = rt::Instant::now();
+        let mut clock = SearchClock::new(rt::Instant::now());
         let mut attempts: Vec<PathAttempt<'_>> = Vec::new();
         let mut failed = Vec::new();
         let mut reason = Reason::AgentGone;
-        let mut stalls = 0;
         loop {
             let is_untried =
                 |path| !failed.contains(&path) && attempts.iter().all(|one| one.path != path);
@@ -82,12 +107,13 @@ impl PathFinder {
                 attempts.push(self.attempt(path, search));
             }
             if attempts.is_empty() {
-                let delay = started_at.elapsed().clamp(POOL_UPDATE_DELAY, MAX_RETRY_DELAY);
+                let delay = clock.spent.clamp(POOL_UPDATE_DELAY, MAX_RETRY_DELAY);
                 let is_over = !self.is_awaited(search.agent)
-                    || started_at.elapsed() + delay >= search.reconnect_timeout;
+                    || clock.spent + delay >= search.reconnect_timeout;
                 // Sleep after the last search too, so that the pool is up to date for the next
                 // attempt.
                 rt::sleep(delay).await;
+                clock.end_round(delay, rt::Instant::now());
                 if is_over {
                     return Err(reason);
                 }
@@ -95,14 +121,11 @@ impl PathFinder {
                 reason = Reason::AgentGone;
                 continue;
             }
-            let left = search.timeout.saturating_sub(started_at.elapsed());
+            let left = search.timeout.saturating_sub(clock.spent);
             let wait = left.min(SLOW_PATH_TIMEOUT).min(search.timeout / 4);
-            let waited_from = rt::Instant::now();
             let finished = rt::timeout(wait, first_finished(&mut attempts)).await;
-            if waited_from.elapsed() > wait + STALL_THRESHOLD && stalls < MAX_EXCUSED_STALLS {
-                stalls += 1;
-                started_at += waited_from.elapsed();
-            }
+            clock.end_round(wait, rt::Instant::now());
+
             match finished {
                 Some((index, Ok(stream))) => {
                     self.mark_slow(&attempts[..index]);
@@ -117,7 +140,7 @@ impl PathFinder {
                         reason = cause;
                     }
                 }
-                None if started_at.elapsed() >= search.timeout => {
+                None if clock.spent >= search.timeout => {
                     return Err(self.timeout_reason(&attempts));
                 }
                 None => failed.clear(),
@@ -206,4 +229,26 @@ async fn first_finished(attempts: &mut [PathAttempt<'_>]) -> (usize, Result<Stre
         Poll::Pending
     })
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_stalls_of_a_search_are_not_counted() {
+        let wait = Duration::from_millis(500);
+        let stall = Duration::from_secs(6);
+        let mut now = rt::Instant::now();
+        let mut clock = SearchClock::new(now);
+
+        for round in [stall, wait, stall, stall, wait] {
+            now += round;
+            clock.end_round(wait, now);
+        }
+        assert_eq!(clock.spent, 2 * wait);
+
+        clock.end_round(wait, now + stall);
+        assert_eq!(clock.spent, 2 * wait + stall);
+    }
 }
