@@ -16,6 +16,7 @@ use rustix::thread::set_current_timer_slack;
 
 use crate::check_client::{Transport, connect};
 use crate::machine::pin;
+use crate::priority::RaisedPriority;
 use crate::stats::histogram::LatencyHistogram;
 
 /// A response that takes longer than this is an error.
@@ -54,6 +55,9 @@ pub(crate) struct OpenLoopPlan {
     pub(crate) preconnect: bool,
     /// How many paths are requested in turn: `/r00000/x` and so on; 0 for `/` alone.
     pub(crate) routes: usize,
+    /// The sending threads have real-time priority, so that other load on their cores does not count
+    /// as latency.
+    pub(crate) has_priority: bool,
 }
 
 /// The results. Every request that was due is in exactly one of the counts.
@@ -105,6 +109,7 @@ impl OpenLoopPlan {
             close,
             preconnect: false,
             routes,
+            has_priority: false,
         }
     }
 
@@ -115,6 +120,8 @@ impl OpenLoopPlan {
 
     /// Like [`Self::run`], with the first request due at `start`.
     pub(crate) fn run_from(&self, start: Instant, cores: &[usize]) -> Result<LoadResult> {
+        let _priority = self.has_priority.then(RaisedPriority::of_this_thread);
+
         thread::scope(|scope| {
             let mut threads = Vec::new();
             for number in 0..self.connections {
@@ -352,10 +359,16 @@ fn describe_error(error: &ReadError) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::environment::output;
     use crate::machine::Cores;
     use evenkeel_testkit::ScriptedServer;
+    use procfs::FromRead;
+    use procfs::process::Stat;
+    use rustix::thread::gettid;
     use std::io::{self, ErrorKind, Read};
+    use std::process::Command;
     use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::mpsc::sync_channel;
 
     const GOOD: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nab";
 
@@ -423,6 +436,26 @@ mod tests {
         let median = result.latency.percentile_ms(0.5);
         let max = result.latency.max_ms();
         assert!(median >= 30.0 && max >= 60.0, "{median} {max}");
+    }
+
+    #[test]
+    fn only_a_plan_with_priority_raises_its_sending_threads() {
+        let is_permitted = output(Command::new("chrt").args(["--fifo", "1", "true"])).is_ok();
+
+        for has_priority in [false, true] {
+            let (sender, priorities) = sync_channel(1);
+            let caller = format!("/proc/self/task/{}/stat", gettid().as_raw_nonzero());
+            let server = ScriptedServer::start(move |call| {
+                let mut wire = call.into_reader();
+                wire.head().unwrap();
+                sender.send(Stat::from_file(&caller).unwrap().rt_priority).unwrap();
+                wire.stream().write_all(GOOD.as_bytes()).unwrap();
+            });
+
+            let plan = OpenLoopPlan { has_priority, ..plan(server.addr(), 1, 3_600_000) };
+            plan.run(&Cores::for_tests().load).unwrap();
+            assert_eq!(priorities.recv().unwrap(), Some(u32::from(has_priority && is_permitted)));
+        }
     }
 
     #[test]

@@ -19,6 +19,7 @@ mod options;
 mod origin;
 mod panics;
 mod peers;
+mod priority;
 #[allow(dead_code, reason = "shared with the command line, which uses all of it")]
 mod progress;
 mod report;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::priority::RaisedPriority;
 use crate::generator::{OpenLoopPlan, START_DELAY};
 use crate::load::{load, start_warm};
+use crate::priority::RaisedPriority;
 use crate::run_setup::{Proxy, RunSetup};
 use crate::stats::usage::Sample;
 

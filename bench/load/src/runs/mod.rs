@@ -13,7 +13,6 @@ mod latency;
 mod neighbours;
 mod packets;
 pub(crate) mod paired;
-mod priority;
 mod reload;
 mod sites;
 mod start;

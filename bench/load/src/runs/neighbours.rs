@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow};
 use evenkeel_testkit::reserve_port;
 
-use super::priority::RaisedPriority;
-use crate::generator::{LoadResult, START_DELAY};
+use crate::generator::{LoadResult, OpenLoopPlan, START_DELAY};
 use crate::load::{LoadReport, load};
 use crate::machine::pin;
 use crate::origin::Origin;
+use crate::priority::RaisedPriority;
 use crate::rows::{SecondListener, Workload};
 use crate::run_setup::{Proxy, RunSetup, check_response};
 use crate::stats::usage::Sample;
@@ -106,10 +106,10 @@ fn join<T>(thread: ScopedJoinHandle<'_, Result<T>>) -> Result<T> {
 fn send_small(setup: &RunSetup<'_>, address: SocketAddr, start: Instant) -> Result<LoadResult> {
     let cores = &setup.bench_env.cores.load;
     pin(cores)?;
-    let _priority = RaisedPriority::of_this_thread();
 
     let length = Duration::from_secs(setup.seconds.into());
-    setup.plan(address, REQUESTS_PER_SECOND, length).run_from(start, cores)
+    let plan = setup.plan(address, REQUESTS_PER_SECOND, length);
+    OpenLoopPlan { has_priority: true, ..plan }.run_from(start, cores)
 }
 
 fn run_neighbour(setup: &RunSetup<'_>, proxy: &Proxy) -> Result<Throughput> {

@@ -11,8 +11,9 @@ use crate::environment::{BenchEnv, wait_until};
 use crate::generator::{LoadResult, OpenLoopPlan, START_DELAY, list, run_concurrently};
 use crate::origin::Origin;
 use crate::peers::Peer;
+use crate::priority::RaisedPriority;
 use crate::progress::Progress;
-use crate::rows::Workload;
+use crate::rows::{OriginKind, Workload};
 use crate::run_setup::{Proxy, is_active, request, start};
 use crate::stats::usage::{ResourceUsage, measure_usage};
 
@@ -95,7 +96,13 @@ impl<'a> Deployment<'a> {
     pub(super) fn start(bench_env: &'a BenchEnv, peer: &'a Peer, work: Workload) -> Result<Self> {
         let ports: Vec<ReservedPort> = (0..=TARGETS).map(|_| reserve_port()).collect();
         let origin = |port| Origin::start(bench_env, &work, port).map(Some);
+
+        // The delay of a built-in target sets the pool's capacity. It must not grow while the target's
+        // threads wait for their core behind hundreds of clients.
+        let priority = (work.origin == OriginKind::Counting).then(RaisedPriority::of_this_thread);
         let origins = ports.iter().map(origin).collect::<Result<_>>()?;
+        drop(priority);
+
         let proxy = start(bench_env, peer, &work, &addresses(&ports))?;
         let admin = Addr::Unix(format!("{}/admin.sock", bench_env.dir()).into());
         let generation = 0;
@@ -122,7 +129,12 @@ impl<'a> Deployment<'a> {
         };
         let admin_requests =
             OpenLoopPlan::new(self.admin.clone(), ADMIN_REQUESTS_PER_SECOND, length, 1, 0);
-        let admin_requests = OpenLoopPlan { path: "/api/v1/status", body: None, ..admin_requests };
+        let admin_requests = OpenLoopPlan {
+            path: "/api/v1/status",
+            body: None,
+            has_priority: true,
+            ..admin_requests
+        };
         let group = self.proxy.process.pid();
         let cores = &self.bench_env.cores;
         let inject = || {

@@ -15,18 +15,18 @@ use crate::origin::Origin;
 
 /// Threads that have the policy `SCHED_FIFO` until this value is dropped.
 #[derive(Debug)]
-pub(super) struct RaisedPriority {
+pub(crate) struct RaisedPriority {
     threads: Vec<i32>,
 }
 
 impl RaisedPriority {
     /// Raises the calling thread. The threads and programs that it starts inherit the priority.
-    pub(super) fn of_this_thread() -> Self {
+    pub(crate) fn of_this_thread() -> Self {
         Self::of_threads(vec![gettid().as_raw_nonzero().get()])
     }
 
     /// Raises the processes of an origin. It must have served a request, so that its worker exists.
-    pub(super) fn of_origin(origin: &Origin) -> Result<Self> {
+    pub(crate) fn of_origin(origin: &Origin) -> Result<Self> {
         let mut threads = Vec::new();
         for process in all_processes()?.flatten() {
             if let Ok(stat) = process.stat()
