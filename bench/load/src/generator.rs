@@ -75,6 +75,8 @@ pub(crate) struct LoadResult {
     /// How many of the above were sent a second time because a kept connection turned out to be
     /// closed.
     pub(crate) retried: u64,
+    /// How many of the good responses arrived after the plan's length had passed.
+    pub(crate) late: u64,
     /// Latency of good responses, from when the request was due.
     pub(crate) latency: LatencyHistogram,
     /// Latency of rejections, from when the request was sent.
@@ -188,6 +190,7 @@ impl LoadResult {
         self.good += other.good;
         self.abandoned += other.abandoned;
         self.retried += other.retried;
+        self.late += other.late;
         for (mine, theirs) in
             [(&mut self.rejected, &other.rejected), (&mut self.errors, &other.errors)]
         {
@@ -296,6 +299,7 @@ impl<'a> Client<'a> {
                     && self.plan.body.is_none_or(|body| body as u64 == length) =>
             {
                 self.result.good += 1;
+                self.result.late += u64::from(self.start.elapsed() > self.plan.length);
                 return self.result.latency.record(due.elapsed());
             }
             Ok((response, _)) if response.status == 503 => {
@@ -436,6 +440,23 @@ mod tests {
         let median = result.latency.percentile_ms(0.5);
         let max = result.latency.max_ms();
         assert!(median >= 30.0 && max >= 60.0, "{median} {max}");
+    }
+
+    #[test]
+    fn only_responses_after_the_end_of_a_plan_are_late() {
+        let result = sent(3, 3_600_000, |_| {
+            sleep(Duration::from_millis(5));
+            GOOD
+        });
+        assert_eq!((result.good, result.late), (3, 3), "{result:?}");
+
+        let server = ScriptedServer::responding_with(GOOD);
+        let plan = plan(server.addr(), 3_600_000, 0);
+        let now = Instant::now();
+        let mut client = Client::new(&plan, 0, now);
+        let outcome = client.send_request();
+        client.count(outcome, now, now);
+        assert_eq!((client.result.good, client.result.late), (1, 0));
     }
 
     #[test]

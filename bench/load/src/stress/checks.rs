@@ -258,6 +258,11 @@ mod tests {
     }
 
     #[test]
+    fn responses_after_the_end_of_a_stage_are_no_goodput() {
+        assert_eq!(broken(|stages| stages[1].result.late = 100), ["beyond saturation"]);
+    }
+
+    #[test]
     fn good_run_passes_every_check() {
         let checks = all(&good_run(), &[Fault::Reload], &[], 0.5);
         assert!(checks.iter().all(|check| check.state == CheckState::Passed), "{checks:?}");

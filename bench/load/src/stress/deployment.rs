@@ -86,8 +86,10 @@ impl Phase {
 }
 
 impl Stage {
+    /// Leaves out late responses: saturated clients keep sending after the end of the stage, which
+    /// would double the rate of a stage of one second.
     pub(super) fn good_per_second(&self) -> f64 {
-        self.result.good as f64 / self.length.as_secs_f64()
+        (self.result.good - self.result.late) as f64 / self.length.as_secs_f64()
     }
 }
 

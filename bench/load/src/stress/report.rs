@@ -57,7 +57,7 @@ fn cells(stage: &Stage) -> Vec<(&'static str, String)> {
     vec![
         ("stretch", stage.phase.name()),
         ("offered/s", stage.offered.to_string()),
-        ("good/s", per_second(result.good)),
+        ("good/s", format!("{:.0}", stage.good_per_second())),
         ("refused/s", per_second(result.rejected())),
         ("errors", result.failed().to_string()),
         ("given up", result.abandoned.to_string()),
