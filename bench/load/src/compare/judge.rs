@@ -86,12 +86,20 @@ struct Difference {
     reason: String,
 }
 
+/// One measure, summed over several runs.
+#[derive(Default)]
+struct Sums {
+    ours: u64,
+    theirs: u64,
+    runs: u64,
+}
+
 /// The measures in which `ours` is clearly worse than `theirs`.
 pub(super) fn findings(ours: &Observation, theirs: &Observation, peer: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (&measure, &ours) in ours {
         if let Some(&theirs) = theirs.get(&measure)
-            && ours > measure.tolerated(theirs)
+            && ours > measure.tolerated(theirs, 1)
         {
             findings.push(Finding { measure, ours, theirs, peer: peer.to_owned() });
         }
@@ -109,6 +117,26 @@ pub(super) fn confirmed(earlier: &[Finding], mut later: Vec<Finding>) -> Vec<Fin
     later
 }
 
+/// Whether the mean of these runs exceeds the margin of `measure`, or of one with the same symptom.
+/// Each pair has what this build and a peer showed in one run.
+pub(super) fn is_worse_on_average(measure: Measure, runs: &[[&Observation; 2]]) -> bool {
+    let mut sums = BTreeMap::<Measure, Sums>::new();
+    for [ours, theirs] in runs {
+        for (&other, ours) in *ours {
+            if other.symptom() == measure.symptom()
+                && let Some(theirs) = theirs.get(&other)
+            {
+                let sums = sums.entry(other).or_default();
+                sums.ours += ours;
+                sums.theirs += theirs;
+                sums.runs += 1;
+            }
+        }
+    }
+
+    sums.iter().any(|(measure, sums)| sums.ours > measure.tolerated(sums.theirs, sums.runs))
+}
+
 impl Measure {
     /// Measures with the same symptom confirm each other. If probes are late or wrong, chance
     /// decides which part of an outage shows it.
@@ -119,8 +147,8 @@ impl Measure {
         }
     }
 
-    /// The highest value that is not clearly worse than `theirs`.
-    fn tolerated(self, theirs: u64) -> u64 {
+    /// The highest value that is not clearly worse than `theirs`. Both are sums over `runs` runs.
+    fn tolerated(self, theirs: u64, runs: u64) -> u64 {
         match self {
             Self::WrongResponses
             | Self::LostMessages
@@ -130,20 +158,20 @@ impl Measure {
             | Self::FailedDownloads
             | Self::FailedUploads => theirs,
             // TCP doubles its pauses between retransmissions, so a blackout can cost twice its length.
-            Self::LongestWaitMs => 2 * theirs + 2000,
-            Self::TargetHeldMs => theirs + 10_000,
+            Self::LongestWaitMs => 2 * theirs + 2000 * runs,
+            Self::TargetHeldMs => theirs + 10_000 * runs,
             Self::FailedRequests | Self::MovedClients => theirs + theirs / 2,
-            Self::TargetConnections => theirs + theirs / 2 + 12,
+            Self::TargetConnections => theirs + theirs / 2 + 12 * runs,
             // A peer that probes less often than configured is not better.
-            Self::ProbesPercent => theirs.max(100) * 2,
-            Self::ImbalancePercent => theirs + 40,
-            Self::BadTargetPercent | Self::UnprobedSitesPercent => theirs + 25,
+            Self::ProbesPercent => theirs.max(100 * runs) * 2,
+            Self::ImbalancePercent => theirs + 40 * runs,
+            Self::BadTargetPercent | Self::UnprobedSitesPercent => theirs + 25 * runs,
             // Above the cost of a debug build, and below the 40 ms of a delayed acknowledgement.
             Self::FirstByteMs | Self::FirstResponseMs | Self::NextResponseMs => {
-                theirs + theirs / 2 + 22
+                theirs + theirs / 2 + 22 * runs
             }
             // A change falls anywhere between two probes.
-            Self::NoticeFailureMs | Self::NoticeRecoveryMs => theirs + theirs / 4 + 2000,
+            Self::NoticeFailureMs | Self::NoticeRecoveryMs => theirs + theirs / 4 + 2000 * runs,
         }
     }
 }
@@ -221,6 +249,34 @@ mod tests {
 
         let recovery = vec![finding(NoticeRecoveryMs, 9000, "a")];
         assert_eq!(confirmed(&[finding(NoticeFailureMs, 9000, "a")], recovery.clone()), recovery);
+    }
+
+    #[test]
+    fn the_mean_has_the_margin_of_a_single_run() {
+        for (measure, ours, theirs, is_worse) in [
+            (FailedRequests, [2, 2, 2, 1, 1, 1], [1, 1, 1, 2, 3, 1], false),
+            (FailedRequests, [2; 6], [1; 6], true),
+            (FailedRequests, [1, 1, 1, 0, 0, 0], [0; 6], true),
+            (WrongResponses, [1, 1, 1, 0, 0, 0], [0; 6], true),
+            (FirstByteMs, [28; 6], [4; 6], false),
+            (FirstByteMs, [29; 6], [4; 6], true),
+            (ProbesPercent, [200; 6], [3; 6], false),
+            (ProbesPercent, [201; 6], [3; 6], true),
+        ] {
+            let [ours, theirs] = [ours, theirs]
+                .map(|values| values.map(|value| Observation::from([(measure, value)])));
+            let runs: Vec<_> = ours.iter().zip(&theirs).map(<[_; 2]>::from).collect();
+            assert_eq!(is_worse_on_average(measure, &runs), is_worse, "{runs:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_mean_of_the_same_symptom_confirms_a_finding() {
+        let ours = Observation::from([(NoticeRecoveryMs, 9000), (FailedRequests, 0)]);
+        let theirs = Observation::from([(NoticeRecoveryMs, 1000), (FailedRequests, 0)]);
+
+        assert!(is_worse_on_average(NoticeFailureMs, &[[&ours, &theirs]]));
+        assert!(!is_worse_on_average(FailedRequests, &[[&ours, &theirs]]));
     }
 
     #[test]

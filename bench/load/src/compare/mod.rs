@@ -2,7 +2,8 @@
 //! HAProxy. The method is in `bench/README.md`.
 //!
 //! The three programs run a situation at the same time, so that a busy machine slows them alike.
-//! Situations with findings run again, and only what recurs in every round is reported.
+//! Situations with findings run again. A finding is reported if it recurs in every round, and the mean
+//! of further runs confirms it.
 
 mod certificates;
 mod client;
@@ -36,6 +37,9 @@ use situation::{Feature, Situation, variant_name};
 
 /// In how many rounds a finding must occur.
 const ROUNDS: u32 = 3;
+/// How many more runs enter the mean. Among hundreds of situations, chance alone often lets one exceed
+/// a margin in every round.
+const FURTHER_RUNS: usize = 12;
 /// How many situations are in progress for each one that sends load.
 const THREADS_PER_JOB: u32 = 4;
 
@@ -91,6 +95,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         permits.forget_permits(permits.available_permits() / 2);
     }
 
+    comparison.check_means(&mut open);
+    open.retain(|case| !case.has_passed());
+
     print_cases(&open);
     let seconds = comparison.begun.elapsed().as_secs();
     println!("{} of {total} situations passed in {seconds} s", total - open.len());
@@ -132,9 +139,13 @@ struct Comparison<'c> {
     begun: Instant,
 }
 
+/// What each program showed in one run of a situation, in the order of [`Comparison::peers`].
+type Run = Vec<Observation>;
+
 /// A situation, and its results so far.
 struct Case {
     situation: Situation,
+    runs: Vec<Run>,
     /// What occurred in every round that was measured; `None` if none was.
     findings: Option<Vec<Finding>>,
     /// Why the latest round was not measured.
@@ -169,7 +180,9 @@ impl<'c> Comparison<'c> {
         let progress = Progress::counted(&format!("round {round}"), cases.len() as u64);
         let done = AtomicU64::new(0);
         let run_case = |case: &mut Case| {
-            case.update(self.judge(&case.situation));
+            let run = self.measure(&case.situation);
+            case.runs.extend(run.as_ref().ok().cloned());
+            case.update(run.map(|run| self.judge(&case.situation, &run)));
             progress.set(done.fetch_add(1, Relaxed) + 1);
         };
 
@@ -192,8 +205,29 @@ impl<'c> Comparison<'c> {
         });
     }
 
-    /// Runs a situation once, and returns the findings that are not intended.
-    fn judge(&self, situation: &Situation) -> Result<Vec<Finding>> {
+    /// Runs the situations [`FURTHER_RUNS`] more times, and drops the findings that the mean of all
+    /// their runs does not confirm.
+    fn check_means(&self, cases: &mut [Case]) {
+        // Timers decide the results of network faults, and each such run takes minutes.
+        let cases: Vec<&mut Case> = cases
+            .iter_mut()
+            .filter(|case| case.findings.is_some() && !case.situation.has_network_fault())
+            .collect();
+        let mut repeats: Vec<Case> = cases
+            .iter()
+            .flat_map(|case| std::iter::repeat_n(case.situation.clone(), FURTHER_RUNS))
+            .map(Case::new)
+            .collect();
+        self.run_round(ROUNDS + 1, &mut repeats);
+
+        let names = self.peers.each_ref().map(name_in_findings);
+        for (case, repeats) in cases.into_iter().zip(repeats.chunks_mut(FURTHER_RUNS)) {
+            case.check_means(repeats, &names);
+        }
+    }
+
+    /// Runs a situation once.
+    fn measure(&self, situation: &Situation) -> Result<Run> {
         let permit = block_on(async { Ok(Arc::clone(&self.cpu_permits).acquire_owned().await?) })?;
         let limit = Duration::from_mins(self.options.minutes);
         ensure!(self.begun.elapsed() < limit, "the time is up; on a busy machine, raise --minutes");
@@ -214,14 +248,17 @@ impl<'c> Comparison<'c> {
         if self.options.verbose {
             print_observations(situation, peers, &observations);
         }
+        Ok(observations)
+    }
 
+    /// The findings of one run that are not intended.
+    fn judge(&self, situation: &Situation, run: &Run) -> Vec<Finding> {
         let mut findings = Vec::new();
-        for (peer, theirs) in peers.iter().zip(&observations).skip(1) {
-            let name = if peer.kind == "haproxy" { "HAProxy" } else { &peer.version };
-            findings.extend(judge::findings(&observations[0], theirs, name));
+        for (peer, theirs) in self.peers.iter().zip(run).skip(1) {
+            findings.extend(judge::findings(&run[0], theirs, name_in_findings(peer)));
         }
         findings.retain(|finding| !self.intended.contains(situation, finding));
-        Ok(findings)
+        findings
     }
 
     fn observe(
@@ -249,7 +286,7 @@ impl<'c> Comparison<'c> {
 
 impl Case {
     fn new(situation: Situation) -> Self {
-        Self { situation, findings: None, error: None }
+        Self { situation, runs: Vec::new(), findings: None, error: None }
     }
 
     fn update(&mut self, round: Result<Vec<Finding>>) {
@@ -261,9 +298,36 @@ impl Case {
         }
     }
 
+    /// Keeps the findings that the mean with these repeats confirms, or all if a repeat was not
+    /// measured. `peers` has the names of the programs in a [`Run`].
+    fn check_means(&mut self, repeats: &mut [Self], peers: &[&str]) {
+        if let Some(error) = repeats.iter_mut().find_map(|repeat| repeat.error.take()) {
+            self.error = Some(error);
+            return;
+        }
+
+        let further = repeats.iter().flat_map(|repeat| &repeat.runs);
+        let runs: Vec<&Run> = self.runs.iter().chain(further).collect();
+        let is_confirmed = |finding: &Finding| {
+            let Some(peer) = peers.iter().rposition(|name| *name == finding.peer) else {
+                return true;
+            };
+            let pairs: Vec<_> = runs.iter().map(|run| [&run[0], &run[peer]]).collect();
+            judge::is_worse_on_average(finding.measure, &pairs)
+        };
+
+        if let Some(findings) = &mut self.findings {
+            findings.retain(is_confirmed);
+        }
+    }
+
     fn has_passed(&self) -> bool {
         self.findings.as_ref().is_some_and(Vec::is_empty)
     }
+}
+
+fn name_in_findings(peer: &Peer) -> &str {
+    if peer.kind == "haproxy" { "HAProxy" } else { &peer.version }
 }
 
 fn take_next<I: Iterator>(queue: &Mutex<I>) -> Option<I::Item> {
@@ -271,7 +335,7 @@ fn take_next<I: Iterator>(queue: &Mutex<I>) -> Option<I::Item> {
 }
 
 fn print_cases(cases: &[Case]) {
-    for Case { situation, findings, error } in cases {
+    for Case { situation, findings, error, .. } in cases {
         println!("{situation}");
         for Finding { measure, ours, theirs, peer } in findings.iter().flatten() {
             println!("    {:<20} {ours:>6}, but {theirs:>5} with {peer}", variant_name(measure));
@@ -311,5 +375,25 @@ mod tests {
         }
         case.update(Ok(Vec::new()));
         assert!(case.has_passed());
+    }
+
+    #[test]
+    fn a_finding_stays_unless_measured_repeats_refute_it() {
+        let measure = judge::Measure::FailedRequests;
+        let case = |failed: [u64; 3]| Case {
+            runs: vec![failed.map(|value| [(measure, value)].into()).into()],
+            ..Case::new("tcp".parse().unwrap())
+        };
+        let unmeasured = Case { error: Some(anyhow::anyhow!("the time is up")), ..case([1, 2, 0]) };
+
+        for (repeat, has_passed) in
+            [(case([1, 2, 0]), true), (case([2, 1, 9]), false), (unmeasured, false)]
+        {
+            let mut first = case([2, 1, 0]);
+            first.update(Ok(vec![Finding { measure, ours: 2, theirs: 1, peer: "old".to_owned() }]));
+
+            first.check_means(&mut [repeat], &["new", "old", "HAProxy"]);
+            assert_eq!(first.has_passed(), has_passed);
+        }
     }
 }
