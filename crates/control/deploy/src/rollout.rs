@@ -161,7 +161,8 @@ impl Rollout {
 
     async fn compare(&self, canary: Canary) -> Result<String, Failure> {
         let members = self.current_pool()?.targets.clone();
-        let at_start: Vec<_> = members.iter().map(|target| target.live.totals()).collect();
+        let at_start: Vec<_> =
+            members.iter().map(|target| target.live.begin_measurement()).collect();
         let begun = Instant::now();
         let mut checked = self.check_route(None)?;
         self.stage(canary.percent);

@@ -156,7 +156,7 @@ pub struct TargetCounters {
     pub(crate) redirects: Counter,
     /// TCP connections that were relayed to the target.
     pub(crate) relays: Counter,
-    /// Those of them on which the target has sent something.
+    /// Those of them on which the target has sent something, before the next measurement began.
     pub(crate) replied_relays: Counter,
     /// Responses whose latency counts towards the target's health.
     pub(crate) timed: Counter,
@@ -191,7 +191,8 @@ pub struct TargetTotals {
     pub failed_calls: u64,
     /// Responses that were redirects, in this process.
     pub redirects: u64,
-    /// TCP connections on which the target has sent nothing, in this process.
+    /// TCP connections on which the target has sent nothing, in this process. Only its growth since
+    /// [`TargetLive::begin_measurement`](crate::TargetLive::begin_measurement) has a meaning.
     pub unreplied: u64,
     /// Bytes sent to the target.
     pub bytes_to: u64,

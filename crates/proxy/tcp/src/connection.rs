@@ -276,6 +276,7 @@ impl ClientConnection {
         let target = relay.target();
         admitted.live.set_target(lease.map(Lease::id));
         let is_resumed = self.stats.inherited.is_some();
+        let measurement = lease.map_or(0, Lease::measurement);
         let mut has_responded = false;
         let mut count = || {
             admitted.count_bytes(client.received(), client.sent());
@@ -286,7 +287,7 @@ impl ClientConnection {
                 self.stats.outcome.end(admitted, self.stats.queued, Reason::Finished);
                 lease.set_protocol_error(None);
                 if !is_resumed {
-                    lease.record_reply(admitted.live.client.ip());
+                    lease.record_reply(admitted.live.client.ip(), measurement);
                 }
             }
         };

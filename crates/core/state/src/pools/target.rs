@@ -364,6 +364,8 @@ pub struct TargetLive {
     pub(crate) error_streak: ErrorStreak,
     pub(crate) refusals: RefusalStreak,
     pub(crate) reply_history: ReplyHistory,
+    /// How often [`Self::begin_measurement`] was called. It wraps around.
+    pub(crate) measurement: std::sync::atomic::AtomicU8,
     /// Its recent timeouts.
     pub(crate) timeouts: TimeoutHistory,
     /// Why the last attempt failed, as an index into [`Reason::ALL`].
@@ -404,6 +406,7 @@ impl TargetLive {
             error_streak: ErrorStreak::default(),
             refusals: RefusalStreak::default(),
             reply_history: ReplyHistory::default(),
+            measurement: 0.into(),
             timeouts: TimeoutHistory::default(),
             last_failure: AtomicU32::new(Reason::ConnectErrors as u32),
             last_available: AtomicU64::new(0),
@@ -532,6 +535,13 @@ impl TargetLive {
         let mut totals = TargetTotals::of(self.worker_counters());
         totals.in_flight += u64::from(self.shared.held_elsewhere());
         self.dsr.added_to(totals)
+    }
+
+    /// Like [`Self::totals`], for a comparison with later totals. Replies on older TCP connections stop
+    /// counting, or they would hide that as many newer connections still wait for theirs.
+    pub fn begin_measurement(&self) -> TargetTotals {
+        self.measurement.fetch_add(1, Relaxed);
+        self.totals()
     }
 
     pub(crate) fn worker_counters(&self) -> impl Iterator<Item = &TargetCounters> {

@@ -1,5 +1,7 @@
 //! Connections on which the target sends nothing.
 
+use std::sync::Arc;
+
 use evenkeel_types::SplitMix64;
 
 use super::*;
@@ -60,6 +62,33 @@ fn one_way_protocols_and_clients_that_send_nonsense_are_no_failures() {
             });
         }
     }
+}
+
+#[test]
+fn a_measurement_counts_the_waiting_connections_of_a_busy_target_like_those_of_a_new_one() {
+    run_scenario("targets = ['10.0.0.1:1']", async |world| {
+        let live = Arc::clone(&world.registry.snapshot().pools["app"].targets[0].live);
+        let connect = async || {
+            let client = world.connect();
+            let (_, target) = world.network.accept().await;
+            settle().await;
+            [client, target]
+        };
+        let reply = async |[_, target]: &[MemoryStream; 2]| {
+            target.write(b"pong").await.unwrap();
+            settle().await;
+        };
+
+        let older = connect().await;
+        let before = live.begin_measurement();
+        let newer = connect().await;
+
+        reply(&older).await;
+        assert_eq!(live.totals().unreplied - before.unreplied, 1);
+
+        reply(&newer).await;
+        assert_eq!(live.totals().unreplied - before.unreplied, 0);
+    });
 }
 
 #[test]

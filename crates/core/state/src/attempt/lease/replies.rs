@@ -10,9 +10,18 @@ use super::{Lease, MAX_COMPARED_TARGETS, reset_streak};
 use crate::clock::uptime;
 
 impl Lease {
-    /// The target has sent its first byte to a TCP client.
-    pub fn record_reply(&self, client: Option<IpAddr>) {
-        self.counters().replied_relays.add(1);
+    /// Identifies the target's current measurement; see [`TargetLive::begin_measurement`].
+    ///
+    /// [`TargetLive::begin_measurement`]: crate::TargetLive::begin_measurement
+    pub fn measurement(&self) -> u8 {
+        self.live().measurement.load(Relaxed)
+    }
+
+    /// The target has sent its first byte to a TCP client, whose relay began during `measurement`.
+    pub fn record_reply(&self, client: Option<IpAddr>, measurement: u8) {
+        if measurement == self.measurement() {
+            self.counters().replied_relays.add(1);
+        }
 
         let live = self.live();
         live.refusals.end();
