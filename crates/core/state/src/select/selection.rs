@@ -499,6 +499,10 @@ impl Pool {
                 if TAKES
                     && let Some(slot) = picked
                     && self.is_refusing(slot)
+                    && self.target_slots[slot.0 as usize]
+                        .live
+                        .refusals
+                        .applies_to(context.client.ip())
                 {
                     picked = self.instead_of_refusing(slot, tier, &loads, pick_context);
                 }

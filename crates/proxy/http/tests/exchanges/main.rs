@@ -18,6 +18,7 @@ mod h2_upstream;
 mod hedging;
 mod keep_alive;
 mod normalization;
+mod refusals;
 mod retries;
 mod route_timeouts;
 mod target_failures;

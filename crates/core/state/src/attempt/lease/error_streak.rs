@@ -20,10 +20,10 @@ impl Lease {
         grpc_status: Option<GrpcStatus>,
         request: &Head,
         affinity_key: Option<&AffinityKey>,
-        client: impl FnOnce() -> Option<IpAddr>,
+        client: impl Fn() -> Option<IpAddr>,
     ) {
         match AttemptOutcome::of_status(status, 0) {
-            AttemptOutcome::Failure => self.slot_state().live.refusals.extend(uptime()),
+            AttemptOutcome::Failure => self.slot_state().live.refusals.extend(client(), uptime()),
             _ => self.slot_state().live.refusals.end(),
         }
 

@@ -39,7 +39,7 @@ impl Lease {
         }
 
         let live = self.live();
-        live.refusals.extend(uptime());
+        live.refusals.extend(client, uptime());
 
         let others = self.pool.available_slots().filter(|slot| *slot != self.slot);
         let mut siblings = others

@@ -1,14 +1,19 @@
 //! Whether a target has been turning its clients away, and when it is next tested.
 
+use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
+
+use evenkeel_balance::hash_ip;
 
 /// After this many refusals in a row, the next client is likely to be refused too.
 const MIN_STREAK: u32 = 3;
 /// The time until the first test. It doubles with each further refusal.
 pub(crate) const MIN_TEST_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_DOUBLINGS: u32 = 3;
+/// In place of a client's hash: several clients, or one without an address.
+const ANY_CLIENT: u64 = 0;
 
 /// Consecutive responses with 429 or 5xx, or TCP connections without a reply.
 #[derive(Debug, Default)]
@@ -16,12 +21,22 @@ pub(crate) struct RefusalStreak {
     length: AtomicU32,
     /// The uptime at the last refusal or test.
     last_us: AtomicU64,
+    /// The hash of the address that got all these refusals, or [`ANY_CLIENT`].
+    client: AtomicU64,
 }
 
 impl RefusalStreak {
     #[inline]
     pub(crate) fn is_refusing(&self) -> bool {
         self.length.load(Relaxed) >= MIN_STREAK
+    }
+
+    /// The refusals of one client, such as one that exceeds the server's rate limit, say nothing about
+    /// other clients.
+    #[cold]
+    pub(crate) fn applies_to(&self, client: Option<IpAddr>) -> bool {
+        let refused = self.client.load(Relaxed);
+        refused == ANY_CLIENT || refused == hash_client(client)
     }
 
     #[inline]
@@ -32,8 +47,13 @@ impl RefusalStreak {
         }
     }
 
-    pub(crate) fn extend(&self, now: Duration) {
-        self.length.store(self.length.load(Relaxed).saturating_add(1), Relaxed);
+    pub(crate) fn extend(&self, client: Option<IpAddr>, now: Duration) {
+        let length = self.length.load(Relaxed);
+        let client = hash_client(client);
+        let is_only_client = length == 0 || self.client.load(Relaxed) == client;
+
+        self.client.store(if is_only_client { client } else { ANY_CLIENT }, Relaxed);
+        self.length.store(length.saturating_add(1), Relaxed);
         self.last_us.store(now.as_micros() as u64, Relaxed);
     }
 
@@ -48,19 +68,39 @@ impl RefusalStreak {
     }
 }
 
+fn hash_client(client: Option<IpAddr>) -> u64 {
+    client.map_or(ANY_CLIENT, hash_ip)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
+    fn the_refusals_of_one_client_apply_only_to_that_client() {
+        let clients = [1, 2, 3].map(|last| Some(IpAddr::from([192, 0, 2, last])));
+        let streak = RefusalStreak::default();
+        let affected_after = |refused: usize| {
+            streak.extend(clients[refused], Duration::ZERO);
+            clients.map(|client| streak.applies_to(client))
+        };
+
+        assert_eq!([0, 0, 0].map(affected_after), [[true, false, false]; 3]);
+        assert_eq!([1, 0, 0].map(affected_after), [[true; 3]; 3]);
+
+        streak.end();
+        assert_eq!(affected_after(1), [false, true, false]);
+    }
+
+    #[test]
     fn failed_tests_become_rarer_up_to_a_limit() {
         let streak = RefusalStreak::default();
-        (0..MIN_STREAK).for_each(|_| streak.extend(Duration::ZERO));
+        (0..MIN_STREAK).for_each(|_| streak.extend(None, Duration::ZERO));
 
         let mut tests_ms = Vec::new();
         for now in (0..6_000).map(Duration::from_millis) {
             if streak.take_test(now) {
-                streak.extend(now);
+                streak.extend(None, now);
                 tests_ms.push(now.as_millis());
             }
         }

@@ -5,6 +5,8 @@
 //! * The target gets no client that could wait for a working target, apart from tests.
 //! * If the algorithm goes by load, a TCP target gets only a part of the clients that it would get.
 //!   The others show whether its siblings reply to them.
+//!
+//! If all refusals went to one address, the rules apply only to that address.
 
 use std::sync::atomic::Ordering::Relaxed;
 

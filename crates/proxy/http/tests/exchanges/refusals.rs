@@ -1,0 +1,56 @@
+//! Clients of a pool in which one target is busy, and the other has lately responded with 429.
+
+use std::time::Duration;
+
+use evenkeel_test_harness::http_proxy::{
+    GET, OK_RESPONSE, Peer, accept, connect, run_scenario, start_exchange,
+};
+use evenkeel_test_support::memory::{Simulation, settle};
+
+const POOL: &str = "algorithm = 'first'\nlimits.queue_timeout = '1m'\n\
+                    targets = [{ address = '10.0.0.1:1', max_connections = 1 }, '10.0.0.1:2']";
+const REFUSAL: &str = "HTTP/1.1 429 Slow Down\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
+
+/// Sends a request, which the second target refuses.
+async fn refuse(world: &Simulation, client: &mut Peer) {
+    client.send(GET).await;
+    let mut target = accept(world).await;
+    target.read_request().await;
+    target.send(REFUSAL).await;
+    assert_eq!(client.read_response().await.status(), 429);
+}
+
+/// Returns how long the request of a new client waits until the second target serves it.
+async fn time_until_served(world: &Simulation, request: &str) -> Duration {
+    let begun = world.now();
+    let mut client = connect(world);
+    client.send(request).await;
+    settle().await;
+
+    let serve = async {
+        let mut target = accept(world).await;
+        target.read_request().await;
+        target.send(OK_RESPONSE).await;
+        std::future::pending().await
+    };
+    let response = tokio::select! {
+        response = client.read_response() => response,
+        never = serve => never,
+    };
+
+    assert_eq!(response.status_and_reason(), (200, ""));
+    world.now() - begun
+}
+
+#[test]
+fn the_refusals_of_one_client_delay_no_other_client() {
+    run_scenario(POOL, async |world| {
+        let _busy = start_exchange(world, GET).await;
+        let mut refused = connect(world);
+        for _ in 0..3 {
+            refuse(world, &mut refused).await;
+        }
+
+        assert!(time_until_served(world, GET).await < Duration::from_millis(100));
+    });
+}
