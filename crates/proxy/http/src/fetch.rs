@@ -226,6 +226,7 @@ impl Fetch<'_> {
 
             self.stats.enter(Queue);
             self.set_total_deadline();
+            self.share_time_left(selector);
             let found = if self.purpose == Purpose::Mirror {
                 selector.try_next(worker, now).map(Some)
             } else {

@@ -44,6 +44,8 @@ pub struct TargetSelector {
     /// The time that a pause of the pool has allowed it in the queue. It still applies afterwards,
     /// when all held requests compete for the targets.
     pause_s: u16,
+    /// After this time in the queue, a target that turns its clients away is better than none.
+    last_resort_ms: u32,
     bound_target: Option<TargetId>,
     affinity_addr: Option<IpAddr>,
     /// The target whose failed attempt the next lease retries.
@@ -70,6 +72,7 @@ impl TargetSelector {
             last_failure: None,
             queued: Duration::ZERO,
             pause_s: 0,
+            last_resort_ms: u32::MAX,
             bound_target: None,
             affinity_addr: client.ip(),
             repeats: None,
@@ -91,6 +94,14 @@ impl TargetSelector {
     /// See [`SelectionContext::is_upgrade`].
     pub fn set_upgrade(&mut self, is_upgrade: bool) {
         self.is_upgrade = is_upgrade;
+    }
+
+    /// Tells the selector that the request times out after `left`. The queue then avoids a failing
+    /// target for only half of that time, so that the target can still respond.
+    #[cold]
+    pub fn set_time_left(&mut self, left: Duration) {
+        let limit = self.queued.saturating_add(left / 2);
+        self.last_resort_ms = limit.as_millis().try_into().unwrap_or(u32::MAX);
     }
 
     /// Uses the affinity information from the client's request.
@@ -465,6 +476,11 @@ impl TargetSelector {
         let mut next = pin!(entry.next(&context, &self.tried));
         let mut deadline = pin!(sleep(timeout));
         let mut test_timer = pin!(sleep(MIN_TEST_INTERVAL));
+
+        let last_resort_at = Duration::from_millis(self.last_resort_ms.into());
+        let mut last_resort_timer = pin!(sleep(last_resort_at.saturating_sub(self.queued)));
+        let mut is_urgent = false;
+
         let waited = poll_fn(|cx| {
             if let Poll::Ready(next) = next.as_mut().poll(cx) {
                 return Poll::Ready(
@@ -477,6 +493,11 @@ impl TargetSelector {
             if deadline.as_mut().poll(cx).is_ready() {
                 let lease = self.pool.last_resort(&context, &self.tried);
                 return Poll::Ready(lease.map(WaitOutcome::Lease).ok_or(if_late));
+            }
+
+            is_urgent = is_urgent || last_resort_timer.as_mut().poll(cx).is_ready();
+            if is_urgent && let Some(lease) = self.pool.last_resort(&context, &self.tried) {
+                return Poll::Ready(Ok(WaitOutcome::Lease(lease)));
             }
 
             if test_timer.as_mut().poll(cx).is_ready() {

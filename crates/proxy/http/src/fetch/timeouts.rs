@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use evenkeel_net::rt::Instant;
+use evenkeel_state::TargetSelector;
 use evenkeel_types::Reason;
 
 use super::{Fetch, FetchError};
@@ -47,6 +48,20 @@ impl Fetch<'_> {
     fn apply_total_timeout(&mut self) {
         if let Some(left) = self.time_left() {
             self.requester.set_total_deadline(left);
+        }
+    }
+
+    /// Tells the selector when a configured total timeout or the client's own deadline ends its wait.
+    #[inline]
+    pub(super) fn share_time_left(&self, selector: &mut TargetSelector) {
+        let deadline = self.requester.client().and_then(|client| client.extras.deadline());
+        if deadline.is_none() && self.timeouts.total().is_none() {
+            return;
+        }
+
+        let of_client = deadline.map(|until| until.saturating_duration_since(Instant::now()));
+        if let Some(left) = of_client.into_iter().chain(self.time_left()).min() {
+            selector.set_time_left(left);
         }
     }
 

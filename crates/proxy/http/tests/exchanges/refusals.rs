@@ -54,3 +54,25 @@ fn the_refusals_of_one_client_delay_no_other_client() {
         assert!(time_until_served(world, GET).await < Duration::from_millis(100));
     });
 }
+
+#[test]
+fn a_request_with_a_deadline_avoids_the_target_for_only_half_of_its_time() {
+    let route = "[[listener.front.route]]\nwhen.path = '/short'\npool = 'app'\n\
+                 timeouts.total = '200ms'";
+
+    for request in [
+        "GET /short HTTP/1.1\r\nhost: a\r\n\r\n",
+        "POST /a.B/C HTTP/1.1\r\nhost: a\r\ncontent-type: application/grpc\r\n\
+         grpc-timeout: 200m\r\ncontent-length: 0\r\n\r\n",
+    ] {
+        run_scenario(&format!("{POOL}\n{route}"), async |world| {
+            let _busy = start_exchange(world, GET).await;
+            for _ in 0..3 {
+                refuse(world, &mut connect(world)).await;
+            }
+
+            let waited = time_until_served(world, request).await;
+            assert!(waited < Duration::from_millis(150), "{waited:?}: {request}");
+        });
+    }
+}
