@@ -14,7 +14,7 @@ pub struct ErrorDetail {
 
 impl ErrorDetail {
     /// What is known if a request fails on a connection from the pool, before any byte of a response.
-    pub const STALE_CONNECTION: &str = "the target closed a connection that had been idle";
+    pub const STALE_CONNECTION: &str = "the target closed a reused connection without a response";
 
     /// The detail of a response that was rejected for this reason.
     pub fn of_response(reason: Reason, defect: ResponseDefect) -> Self {
