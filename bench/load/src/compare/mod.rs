@@ -316,8 +316,14 @@ impl Case {
             judge::is_worse_on_average(finding.measure, &pairs)
         };
 
-        if let Some(findings) = &mut self.findings {
-            findings.retain(is_confirmed);
+        let Some(findings) = &mut self.findings else { return };
+        for Finding { measure, peer, .. } in findings.extract_if(.., |one| !is_confirmed(one)) {
+            println!(
+                "note: {}: {} was worse than with {peer} in {ROUNDS} rounds, but not in the mean of {} runs",
+                self.situation,
+                variant_name(&measure),
+                runs.len()
+            );
         }
     }
 
