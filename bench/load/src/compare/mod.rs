@@ -321,7 +321,7 @@ impl Case {
             println!(
                 "note: {}: {} was worse than with {peer} in {ROUNDS} rounds, but not in the mean of {} runs",
                 self.situation,
-                variant_name(&measure),
+                variant_name(measure),
                 runs.len()
             );
         }
