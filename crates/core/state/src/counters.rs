@@ -156,7 +156,7 @@ pub struct TargetCounters {
     pub(crate) redirects: Counter,
     /// TCP connections that were relayed to the target.
     pub(crate) relays: Counter,
-    /// Those of them on which the target has sent something, before the next measurement began.
+    /// Relayed connections on which the target has sent something before the next measurement began.
     pub(crate) replied_relays: Counter,
     /// Responses whose latency counts towards the target's health.
     pub(crate) timed: Counter,
