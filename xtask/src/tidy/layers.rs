@@ -28,6 +28,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
     ("route", "percent-encoding regex regex-automata regex-syntax"),
     ("humanize", "jiff"),
     ("http1", "memchr wide"),
+    ("http-filters", "memchr serde serde_json"),
     ("tunnel-transport", "data-encoding sha1"),
     // A resumable stream and its tunnel refer to the same bytes.
     ("mux tunnel-io", "bytes"),

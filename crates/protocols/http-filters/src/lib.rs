@@ -1,8 +1,8 @@
 //! What a route changes in requests and responses.
 //!
 //! Owns: the grammar of templates such as `https://{host}{path}`, the rules for header fields, how
-//! paths and queries are rewritten, CORS headers, which responses are compressed, and the
-//! interface for the filters of an embedding application.
+//! paths and queries are rewritten, CORS headers, which responses are compressed, the messages
+//! for application firewalls, and the interface for the filters of an embedding application.
 //!
 //! Does not know: HTTP library types, sockets, pools, how a request is parsed, or which route it
 //! takes.
@@ -10,6 +10,7 @@
 mod compression;
 mod cors;
 pub mod filter;
+pub mod firewall;
 mod header_name;
 mod headers;
 mod request_edits;

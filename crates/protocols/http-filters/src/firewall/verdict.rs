@@ -1,0 +1,47 @@
+//! What a firewall decides.
+
+use evenkeel_http1::Head;
+
+/// The decision of a firewall about one request.
+#[derive(Debug, Clone)]
+pub enum Verdict {
+    /// The request may pass.
+    Allow,
+    /// The request must be rejected with this status.
+    Deny(u16),
+    /// The client must get this response, in which the firewall tests whether it is a browser.
+    Challenge {
+        /// The status and the fields.
+        head: Head,
+        /// The page or script.
+        body: Vec<u8>,
+    },
+}
+
+/// A response that is no verdict.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidResponse {
+    /// CrowdSec has responded with 401.
+    #[error("it does not accept the key")]
+    WrongKey,
+    /// The protocol gives this status no meaning.
+    #[error("it responds with status {0}")]
+    Status(u16),
+}
+
+impl Verdict {
+    /// A rejection with the usual status.
+    pub const FORBIDDEN: Self = Self::Deny(403);
+
+    /// Reads the response to a plain copy of a request.
+    ///
+    /// # Errors
+    /// If the status is neither 2xx nor 4xx.
+    pub fn of_status(status: u16) -> Result<Self, InvalidResponse> {
+        match status {
+            200..=299 => Ok(Self::Allow),
+            400..=499 => Ok(Self::FORBIDDEN),
+            _ => Err(InvalidResponse::Status(status)),
+        }
+    }
+}
