@@ -5,6 +5,7 @@
 pub mod agents;
 pub mod browser;
 pub mod cli;
+pub mod firewall;
 pub mod guards;
 pub mod http3;
 pub mod manual;

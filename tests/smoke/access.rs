@@ -2,6 +2,7 @@
 
 use evenkeel_testkit::{Config, Origin};
 use evenkeel_tests::common::browser::Browser;
+use evenkeel_tests::common::firewall::{MockFirewall, WORD};
 use evenkeel_tests::common::guards::{
     PASSWORD, USERS, WRONG_PASSWORD, auth_service, bearer, get, received, with_jwt, with_routes,
 };
@@ -32,6 +33,18 @@ fn jwt_requires_a_token_for_its_audience() {
     assert_eq!(get(&proxy, "/", &[]).status, 401);
     assert_eq!(get(&proxy, "/", &[&bearer("eve")]).status, 401);
     assert_eq!(get(&proxy, "/", &[&bearer("anna")]).status, 200);
+    assert_eq!(origin.journal().len(), 1);
+}
+
+#[test]
+fn firewall_follows_the_verdict_of_its_service() {
+    let origin = Origin::start("a");
+    let firewall = MockFirewall::http();
+    let proxy =
+        start(firewall.add_to(guarded(&origin, "firewall.name = 'main'"), "timeout = '1h'"));
+
+    assert_eq!(get(&proxy, "/", &[]).status, 200);
+    assert_eq!(get(&proxy, &format!("/?a={WORD}"), &[]).status, 403);
     assert_eq!(origin.journal().len(), 1);
 }
 

@@ -36,9 +36,9 @@ pub use destination::{Destination, DialAddr, OriginalClient, ProxyVersion};
 pub use handover::HandoverRecord;
 pub use id_map::{IdHasher, IdMap};
 pub use name::{
-    AgentId, IssuerName, ListName, ListenerName, LoginName, MAX_ENDPOINT_BYTES, MAX_NAME_BYTES,
-    NameError, NodeId, NodeName, PoolName, RouteName, RouterName, ScriptName, TargetId, TargetName,
-    Weight, WorkerId,
+    AgentId, FirewallName, IssuerName, ListName, ListenerName, LoginName, MAX_ENDPOINT_BYTES,
+    MAX_NAME_BYTES, NameError, NodeId, NodeName, PoolName, RouteName, RouterName, ScriptName,
+    TargetId, TargetName, Weight, WorkerId,
 };
 pub use nat::{is_locally_translated, untranslated};
 pub use number::whole_number;

@@ -98,6 +98,11 @@ name! {
 }
 
 name! {
+    /// The name of an application firewall, as written in `[firewall.NAME]`.
+    FirewallName
+}
+
+name! {
     /// The name of a script, as written in `[script.NAME]`.
     ScriptName
 }

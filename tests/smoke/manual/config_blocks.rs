@@ -30,6 +30,7 @@ fn example_folder() -> TempDir {
     folder.write("token", &"0123456789abcdef".repeat(2));
     folder.write("secret", &"fedcba9876543210".repeat(2));
     folder.write("client-secret", &"0123456789abcdef".repeat(2));
+    folder.write("appsec-key", &"0123456789abcdef".repeat(2));
     folder.write("notify-url", "http://127.0.0.1:1/topic");
     folder.write("blocked.txt", "192.0.2.0/24");
 

@@ -77,7 +77,9 @@ fn explains(cause: &Finding, symptom: &Finding, pools: &[&PoolName]) -> bool {
         (Kind::RequestsRejected | Kind::RequestsFailing, _) => {
             cause.undo.is_some() && cause.undo == symptom.undo && cause.cause == symptom.cause
         }
-        (Kind::LoginFailing | Kind::LimitReached, _) => cause.cause == symptom.cause,
+        (Kind::LoginFailing | Kind::FirewallFailing | Kind::LimitReached, _) => {
+            cause.cause == symptom.cause
+        }
         (Kind::ListFailing, Cause::Reason(Reason::AddressDenied)) => {
             cause.severity == Severity::Critical
         }
@@ -104,7 +106,9 @@ fn failing_phase(finding: &Finding) -> Option<Phase> {
 
     match reason {
         Reason::AuthFailed => Some(Phase::Authentication),
-        Reason::ScriptFailed | Reason::FilterFailed => Some(Phase::Scripts),
+        Reason::ScriptFailed | Reason::FilterFailed | Reason::FirewallFailed => {
+            Some(Phase::Scripts)
+        }
         Reason::QueueFull | Reason::QueueTimeout => Some(Phase::Queue),
         Reason::ConnectTimeout => Some(Phase::Connect),
         Reason::RequestTimeout | Reason::DeadlineExceeded => Some(Phase::Target),
@@ -147,7 +151,7 @@ fn is_more_specific(symptom: &Finding, cause: &Finding) -> bool {
 
     // The timeout of a service is a key of its filter.
     if of_target == Reason::RequestTimeout {
-        return matches!(own, Reason::AuthFailed | Reason::FilterFailed);
+        return matches!(own, Reason::AuthFailed | Reason::FilterFailed | Reason::FirewallFailed);
     }
 
     let is_passive = matches!(of_target, ConnectErrors | BrokenAnswers | ErrorShare);

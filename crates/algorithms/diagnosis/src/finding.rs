@@ -189,6 +189,11 @@ fn general_fix(kind: ProblemKind) -> Option<&'static str> {
         }
         Kind::ListFailing => "Check that this machine can read the file or the URL.",
         Kind::LoginFailing => return Reason::LoginUnavailable.advice(),
+        Kind::FirewallFailing => return Reason::FirewallFailed.advice(),
+        Kind::FirewallWouldReject => {
+            "Find the rules in the firewall's log, and add exclusions for real users. Then remove \
+             `firewall.mode`."
+        }
         Kind::DiscoveryFailing => "Check the pool's `discover` or `[resolver]`, and that server.",
         Kind::NodeDegraded => "Run `evenkeel status nodes`, and add nodes if all are busy.",
         Kind::UnsavedChanges => {

@@ -70,6 +70,7 @@ pub const fn is_intended_rejection(reason: Reason) -> bool {
             | Reason::CredentialsRefused
             | Reason::LoginRequired
             | Reason::AuthRefused
+            | Reason::FirewallDenied
             | Reason::RouteResponse
             | Reason::ScriptResponded
             | Reason::FilterAnswered

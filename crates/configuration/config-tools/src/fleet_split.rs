@@ -11,7 +11,8 @@ use toml_edit::{DocumentMut, Item, Table, TableLike, Value};
 use self::references::{References, SNIPPET};
 
 /// The kinds of named tables that can move.
-const MOVABLE: [&str; 7] = ["issuer", "list", "listener", "login", "pool", "script", "site"];
+const MOVABLE: [&str; 8] =
+    ["firewall", "issuer", "list", "listener", "login", "pool", "script", "site"];
 /// An included file must not be empty.
 const EMPTIED: &str = "# The content of this file has moved; see `evenkeel fleet show`.\n";
 
@@ -217,6 +218,7 @@ mod tests {
             (SITE, "php = 'x'", "pool"),
             (SITE, "mirror.also = ['x']", "pool"),
             (SITE, "login.provider = 'x'", "login"),
+            (SITE, "firewall.name = 'x'", "firewall"),
             (SITE, "login.skip_from = 'list:x'", "list"),
             (SITE, "route = [{ forward_auth.pool = 'x' }]", "pool"),
             (SITE, "[[site.own.route]]\nexternal.pool = 'x'", "pool"),

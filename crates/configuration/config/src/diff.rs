@@ -12,8 +12,8 @@ use evenkeel_types::{ListenerName, PoolName, RouterName};
 use crate::restart::effective_config;
 use crate::sections::pool::pools::POOL;
 use crate::{
-    Action, CertificateFiles, CertificateLocation, Config, Issuer, Listener, LoginProvider, Pool,
-    Route, Script, Target, TlsFiles,
+    Action, CertificateFiles, CertificateLocation, Config, Firewall, Issuer, Listener,
+    LoginProvider, Pool, Route, Script, Target, TlsFiles,
 };
 use evenkeel_policy::route_keys::ROUTE;
 use evenkeel_schema::entries::value_text;
@@ -87,6 +87,7 @@ pub fn diff(old: &Config, new: &Config) -> Vec<Change> {
     paired(&old.issuers, &new.issuers, |issuer| issuer.name.as_str(), |pair| changes.issuer(pair));
     paired(&old.scripts, &new.scripts, |script| script.name.as_str(), |pair| changes.script(pair));
     paired(&old.logins, &new.logins, |login| login.name.as_str(), |pair| changes.login(pair));
+    paired(&old.firewalls, &new.firewalls, |own| own.name.as_str(), |pair| changes.firewall(pair));
     paired(&old.lists, &new.lists, |list| list.name.as_str(), |pair| changes.address_list(pair));
     let tls_files = |name: &ListenerName| old.tls_files_of(name).zip(new.tls_files_of(name));
     paired(
@@ -335,6 +336,22 @@ impl Changes {
             }
             (None, Some(new)) => self.push(format!("login.{} added", new.name)),
             (Some(old), None) => self.push(format!("login.{} removed", old.name)),
+            (None, None) => {}
+        }
+    }
+
+    fn firewall(&mut self, pair: (Option<&Firewall>, Option<&Firewall>)) {
+        match pair {
+            (Some(old), Some(new)) => {
+                let wanted = new.tables();
+                self.compare_tables(&old.tables(), &wanted, &wanted, 0);
+
+                if old.key_from == new.key_from && old.key != new.key {
+                    self.push(format!("firewall.{}.key changed", new.name));
+                }
+            }
+            (None, Some(new)) => self.push(format!("firewall.{} added", new.name)),
+            (Some(old), None) => self.push(format!("firewall.{} removed", old.name)),
             (None, None) => {}
         }
     }

@@ -62,6 +62,7 @@ fn parts(config: &Config) -> Vec<Part<'_>> {
     parts.extend(config.scripts.iter().map(|script| Part::Tables(script.tables())));
     parts.extend(config.lists.iter().map(|list| Part::Tables(list.tables())));
     parts.extend(config.logins.iter().map(|login| Part::Tables(login.tables())));
+    parts.extend(config.firewalls.iter().map(|firewall| Part::Tables(firewall.tables())));
     parts.extend(config.issuers.iter().map(|issuer| Part::Tables(issuer.tables())));
     parts.extend(config.routers.iter().map(|router| Part::Tables(router.tables())));
     parts

@@ -57,6 +57,9 @@ pub use policies::edit::tables::buffer::{Buffering, DEFAULT_BUFFER_BYTES};
 pub use policies::edit::tables::errors::{ErrorPages, Page};
 pub use policies::edit::tables::timeouts::RouteTimeouts;
 pub use policies::guard::tables::basic_auth::BasicAuth;
+pub use policies::guard::tables::firewall::{
+    Firewall, FirewallMode, FirewallProtocol, LargeBodies, RouteFirewall,
+};
 pub use policies::guard::tables::handshake::{ClientAuth, Handshake, HostHandshake};
 pub use policies::guard::tables::jwt::Jwt;
 pub use policies::guard::tables::jwt_keys::{
@@ -64,12 +67,13 @@ pub use policies::guard::tables::jwt_keys::{
 };
 pub use policies::guard::tables::login::{Admission, RouteLogin};
 pub use policies::guard::tables::login_provider::LoginProvider;
+pub use policies::guard::tables::on_error::OnFilterError;
 pub use policies::guard::tables::openid::OpenId;
 pub use policies::guard::tables::route_jwt::{JwtRule, WrittenJwt};
 pub use policies::guard::tables::script::{Script, ScriptCode};
 pub use policies::guard::tables::subrequests::Mirror;
 pub use policies::guard::tables::subrequests::{
-    AuthCache, AuthProtocol, ExternalFilter, ForwardAuth, OnFilterError, Subrequests,
+    AuthCache, AuthProtocol, ExternalFilter, ForwardAuth, Subrequests,
 };
 pub use policies::inheritance::InheritedSetting;
 pub use policies::limit::tables::client_key::{ClientKey, ParseClientKeyError};

@@ -22,6 +22,7 @@ use crate::policies::edit::tables::headers;
 use crate::policies::edit::tables::headers::HeadersKeys;
 use crate::policies::edit::tables::timeouts::RouteTimeouts;
 use crate::policies::guard::tables::basic_auth::BasicAuth;
+use crate::policies::guard::tables::firewall::RouteFirewall;
 use crate::policies::guard::tables::handshake::HostHandshake;
 use crate::policies::guard::tables::jwt::Jwt;
 use crate::policies::guard::tables::login::RouteLogin;
@@ -165,6 +166,8 @@ section! {
     login: Option<Arc<RouteLogin>> = one();
     forward_auth: Option<ForwardAuth> = one(),
         print |policies, out| out.put(ROUTE.forward_auth, &policies.subrequests.forward_auth);
+    firewall: Option<RouteFirewall> = one(),
+        print |policies, out| out.put(ROUTE.firewall, &policies.subrequests.firewall);
     external: Option<ExternalFilter> = one(),
         print |policies, out| out.put(ROUTE.external, &policies.subrequests.external);
     /// The [Lua scripts](../guides/scripts.md) that see its requests, each by the name of its
@@ -191,6 +194,7 @@ section! {
     /// Subrequests to other services.
     pub subrequests: Subrequests => Subrequests {
         forward_auth: reader.get(ROUTE.forward_auth),
+        firewall: reader.get(ROUTE.firewall),
         external: reader.get(ROUTE.external),
         mirror: reader.get(ROUTE.mirror),
     };
@@ -205,6 +209,7 @@ keyword_enum! {
         Jwt = "jwt",
         Login = "login",
         ForwardAuth = "forward_auth",
+        Firewall = "firewall",
         External = "external",
         Scripts = "scripts",
         Filters = "filters",

@@ -181,7 +181,7 @@ impl Route {
 }
 
 /// What decides about a request is printed before what changes it.
-const PRINTED_FIRST: [&str; 14] = [
+const PRINTED_FIRST: [&str; 15] = [
     ROUTE.allow.name(),
     ROUTE.deny.name(),
     ROUTE.rate_limit.name(),
@@ -192,6 +192,7 @@ const PRINTED_FIRST: [&str; 14] = [
     ROUTE.login.name(),
     ROUTE.timeouts.name(),
     ROUTE.forward_auth.name(),
+    ROUTE.firewall.name(),
     ROUTE.external.name(),
     ROUTE.mirror.name(),
     ROUTE.scripts.name(),

@@ -80,6 +80,10 @@ keyword_enum! {
         ListFailing "list-failing",
         /// Users cannot log in at a login provider.
         LoginFailing "login-failing",
+        /// An application firewall gives no valid responses.
+        FirewallFailing "firewall-failing",
+        /// An application firewall that only observes would have rejected requests.
+        FirewallWouldReject "firewall-would-reject",
         /// The receiver of notifications or of the heartbeat fails.
         NotificationsFailing "notifications-failing",
         /// Some targets of a pool do not work.

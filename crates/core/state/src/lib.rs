@@ -54,6 +54,7 @@ mod tests;
 mod upgrade_state;
 mod worker;
 
+pub use access::firewall::{FirewallFailure, FirewallRecord, ObservedRejections};
 pub use access::jwt::{KeySet, TokenVerifier, VerifiedToken};
 pub use access::key_refresh::{KeyFetch, KeyRefresh, KeyRefresher};
 pub use access::limits::{ConcurrencyLimit, ConcurrencyPermit, RateLimiter, rate_limit_seed};

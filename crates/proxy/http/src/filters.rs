@@ -43,6 +43,7 @@ pub(crate) use self::services::cache::{CacheRequest, cache_policy};
 pub(crate) use self::services::cgi::CgiRequest;
 pub(crate) use self::services::choices::FilterChoices;
 pub(crate) use self::services::files::FileRequest;
+pub(crate) use self::services::firewall::PartialCheck;
 pub(crate) use self::services::internal_redirect::{RedirectingResponse, with_plain_slashes};
 pub(crate) use self::services::next_route::{EarlierRoutes, KeptRequest};
 pub(crate) use self::services::scripts::{
@@ -86,6 +87,8 @@ const FILTERS: &[Compile] = &[
     edit::replace_headers::compile,
     services::forward_auth::compile,
     access::rate_limit::compile_after_waiting,
+    services::firewall::compile,
+    services::firewall::compile_verdict,
     services::external::compile,
     services::scripts::compile,
     services::library::compile,

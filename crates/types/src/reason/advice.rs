@@ -58,6 +58,7 @@ advice! {
     Internal => "Report this bug, with the lines of the log.";
     AuthFailed => "Check that the service of `forward_auth` runs and responds. If it is only slow, raise `forward_auth.timeout`.";
     FilterFailed => "Check that the service of `external` runs and responds. If it is only slow, raise `external.timeout`.";
+    FirewallFailed => "Check that the firewall runs, and run `evenkeel check --live`. If it is only slow, add replicas or raise its `timeout`.";
     ScriptFailed => "Correct the script at the line that the log names, or raise its `cpu_time` or `memory`.";
     RouteInvalid BackendInvalid => "Correct the labels or the Kubernetes object; `evenkeel status events` or the object's status names the error.";
     KeysMissing => "Check that this machine can read `jwt.jwks` or `jwt.openid`.";
@@ -107,6 +108,8 @@ advice! {
     TokenExpired => "Make clients renew their tokens, and check this machine's clock and `jwt.leeway`.";
     TokenMisdirected => "Check `jwt.issuer` and `jwt.audience` against the claims of a token.";
     ClaimsMissing => "Check `jwt.require` against the claims of a token.";
+    FirewallDenied => "Find the rule in the firewall's log. If it rejects real users, add an exclusion there.";
+    FirewallBodyTooLarge => "Raise the firewall's `body_bytes`, or set `firewall.large_bodies = \"head\"` on that route.";
     AuthRefused => "Read the log of the authentication service, and check `forward_auth.path`.";
 
     // Probes.

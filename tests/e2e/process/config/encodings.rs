@@ -37,6 +37,7 @@ fleet.ca = "ca.pem" # [fleet]: ca
 fleet.certificate = "cert.pem" # [fleet]: certificate
 fleet.key = "key.pem" # [fleet]: key
 login.a = { openid = "https://127.0.0.1:1", client_id = "a", secret.file = "secret", ca = "ca.pem" } # [login.NAME]: ca
+firewall.a = { pool = "app", protocol = "crowdsec", key.file = "secret" }
 script.a.file = "a.lua" # [script.NAME]: file
 list.a.file = "blocked.lst" # [list.NAME]: file
 list.b = { url = "https://127.0.0.1:1/", ca = "ca.pem" } # [list.NAME]: ca

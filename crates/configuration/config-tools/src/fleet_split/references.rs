@@ -15,7 +15,8 @@ const POOL: &str = "pool";
 const SITE: &str = "site";
 
 /// How the definition of a key describes a reference, and the kind of table that it leads to.
-const REFERENCE_TYPES: [(&str, &str); 8] = [
+const REFERENCE_TYPES: [(&str, &str); 9] = [
+    ("the name of a firewall", "firewall"),
     ("the name of an issuer", "issuer"),
     ("list:NAME", LIST),
     ("the name of a listener", "listener"),

@@ -17,7 +17,9 @@ use super::priority;
 use super::rejection::Rejection;
 use super::substitute::{Substitute, substitute};
 use crate::sections::top_level::{check_listener_pool, check_route_pool};
-use crate::{Action, Config, Extensions, Listener, Pool, Protocol, Route, Service, TlsFiles};
+use crate::{
+    Action, Config, Extensions, Firewall, Listener, Pool, Protocol, Route, Service, TlsFiles,
+};
 use evenkeel_policy::origin::{ObjectKind, Origin};
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::limits::{MAX_LISTENERS, MAX_POOLS, MAX_ROUTES};
@@ -29,13 +31,16 @@ type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState
 /// The contributions of all sources.
 ///
 /// An object is read once, and again only when it changes, or when the protocol or `jwt` of a
-/// route's listener does. Conflicts are found anew in each merge, by one hash lookup per name.
+/// route's listener, or a firewall, does. Conflicts are found anew in each merge, by one hash lookup
+/// per name.
 #[derive(Debug, Clone, Default)]
 pub struct Contributions {
     /// In the order in which they first contributed.
     sources: Vec<SourceObjects>,
     /// The extensions that the objects were read with.
     extensions: Extensions,
+    /// The firewalls that the routes were read with.
+    firewalls: Vec<Arc<Firewall>>,
     authorities: Option<ReadAuthorities>,
     /// How many times an object was read.
     pub(super) reads: usize,
@@ -116,12 +121,20 @@ impl Contributions {
                 source.pools.iter_mut().for_each(|(_, result)| *result = None);
             }
         }
+        if self.firewalls != base.firewalls {
+            self.firewalls.clone_from(&base.firewalls);
+            let routes = self.sources.iter_mut().flat_map(|source| &mut source.routes);
+            routes.for_each(|(_, result)| *result = None);
+        }
+
         let access = RestrictedSource {
             extensions: &base.extensions,
             authorities: self.authorities,
             files: None,
         };
         let cx = ReadContext::new(&access, crate::all_sections);
+        Firewall::offer_to_contributions(&cx, &base.firewalls);
+
         let mut merge = Merge::new(&cx, access, base);
         // Pools come first, since a route may use those of a later source.
         let mut sources = Vec::new();
@@ -239,10 +252,11 @@ impl<'m> Merge<'m> {
         if files.0.is_empty() {
             return read(self.cx);
         }
-        read(&ReadContext::new(
-            &RestrictedSource { files: Some(files), ..self.access },
-            crate::all_sections,
-        ))
+
+        let source = RestrictedSource { files: Some(files), ..self.access };
+        let cx = ReadContext::new(&source, crate::all_sections);
+        Firewall::offer_to_contributions(&cx, &self.base.firewalls);
+        read(&cx)
     }
 
     fn add_listener(

@@ -68,6 +68,24 @@ fn accepted(route: ContributedRoute) -> Arc<Route> {
 }
 
 #[test]
+fn a_route_follows_the_firewall_that_the_file_defines() {
+    let mut all = Contributions::default();
+    all.set("test", contribution([route("a").pool("app").set_word("firewall.name", "main")], []));
+    let mut timeout_with = |tables: &str| {
+        let merged = all.merge(&file(&format!("{FILE}{tables}")));
+        let route = &routes(&merged)[1];
+        let firewall = route.policies.subrequests.firewall.as_ref();
+        assert_eq!(firewall.is_none(), route.action.rejects_all());
+        firewall.map(|firewall| firewall.service.timeout.as_secs())
+    };
+
+    assert_eq!(timeout_with(""), None);
+    assert_eq!(timeout_with("[firewall.main]\npool = 'app'\ntimeout = '1s'"), Some(1));
+    assert_eq!(timeout_with("[firewall.main]\npool = 'app'\ntimeout = '2s'"), Some(2));
+    assert_eq!(timeout_with("[firewall.other]\npool = 'app'"), None);
+}
+
+#[test]
 fn objects_mean_the_same_as_in_the_file() {
     let shop = ContributedRoute::new("shop", "web")
         .object("Ingress a/shop")

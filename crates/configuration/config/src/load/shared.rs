@@ -13,8 +13,8 @@ use evenkeel_schema::tree::{Data, Member, Table, Value};
 use evenkeel_schema::values::variables::references;
 
 /// The top-level keys that can be shared. The others are about one process or machine.
-const SHARED_KEYS: [&str; 9] =
-    ["cache", "geo", "issuer", "list", "listener", "login", "pool", "script", "site"];
+const SHARED_KEYS: [&str; 10] =
+    ["cache", "firewall", "geo", "issuer", "list", "listener", "login", "pool", "script", "site"];
 /// These are privileged, but name nothing outside of a folder that is checked.
 const HARMLESS_KEYS: [&str; 8] = [
     "extensions",

@@ -326,6 +326,19 @@ fn around(path: &str, line: &str) -> String {
                  [login.a]\n{provider}{first}"
             )
         }
+        "firewall.NAME" => {
+            let named = field("pool", "pool = 'app'\n");
+            format!(
+                "{whole}{route}pool = 'app'\nfirewall.name = 'a'\n{pool}[firewall.a]\n{named}{line}"
+            )
+        }
+        "listener.NAME.route.firewall" => {
+            let named = field("name", "name = 'a', ");
+            let firewall = "[firewall.a]\npool = 'app'\n";
+            format!(
+                "{whole}{route}pool = 'app'\nfirewall = {{ {named}{inline} }}\n{pool}{firewall}"
+            )
+        }
         path if path.starts_with("listener.NAME.route.") => {
             let header = path.replace("NAME", "web");
             format!("{whole}{route}pool = \"app\"\n[{header}]\n{line}{pool}")

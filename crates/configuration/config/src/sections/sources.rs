@@ -8,7 +8,7 @@ use evenkeel_route::RouteConditions;
 use evenkeel_types::TargetAddr;
 use ipnet::IpNet;
 
-use crate::{Action, ForwardedTrust, Listener, Protocol, ProxyMode};
+use crate::{Action, Firewall, ForwardedTrust, Listener, Protocol, ProxyMode};
 use evenkeel_policy::policies::guard::tables::basic_auth::read_users;
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::prelude::*;
@@ -134,6 +134,10 @@ section! {
     /// Annotations that are treated as absent, even if they restrict access. A name without a prefix
     /// is one of ingress-nginx, and a final `*` matches any suffix.
     pub ignored_annotations: Vec<String> = one_or_list(&ValueKind::Text { what: "the name of an annotation", max: MAX_NAME_BYTES }, MAX_ENTRIES);
+    /// The `[firewall.NAME]` that checks the requests of an Ingress with `enable-modsecurity`. Without
+    /// this key, such an Ingress rejects its requests.
+    pub firewall: Option<String> = text("the name of a firewall", 64),
+        read reader.item(INGRESS.firewall).and_then(|item| Some(Firewall::named(&item)?.name.to_string()));
     /// Hosts for which all namespaces may have Ingresses; `*` stands for every host. Any other host
     /// belongs to the namespace that names it first.
     pub shared_hosts: Vec<String> = one_or_list(&ValueKind::Text { what: "a host", max: MAX_NAME_BYTES }, MAX_CERTIFICATES);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_types::{
-    IssuerName, ListName, ListenerName, LoginName, NodeName, RouterName, ScriptName,
+    FirewallName, IssuerName, ListName, ListenerName, LoginName, NodeName, RouterName, ScriptName,
 };
 
 use super::addresses;
@@ -40,6 +40,7 @@ use crate::{Action, Pool, Protocol, Route, TlsFiles};
 use evenkeel_policy::addresses::geo::Geo;
 use evenkeel_policy::addresses::group::AddressSources;
 use evenkeel_policy::addresses::list::{AddressList, ListKeys};
+use evenkeel_policy::policies::guard::tables::firewall::{Firewall, FirewallKeys};
 use evenkeel_policy::policies::guard::tables::login_provider::{LoginProvider, LoginProviderKeys};
 use evenkeel_policy::policies::guard::tables::script::{Script, ScriptKeys};
 use evenkeel_policy::reader::{self as routes, Traffic};
@@ -119,6 +120,9 @@ section! {
     let logins = reader.named(TOP.login, |named| LoginProvider::read(&named.reader, named.name(LoginName::new)));
     let login_positions = logins.iter().map(|named| (named.name, named.position.clone())).collect::<Vec<_>>();
     let logins = LoginProvider::offer(cx, logins);
+    let firewalls = reader.named(TOP.firewall, |named| Firewall::read(&named.reader, named.name(FirewallName::new)));
+    let firewall_positions = firewalls.iter().map(|named| (named.name, named.position.clone())).collect::<Vec<_>>();
+    let firewalls = Firewall::offer(cx, firewalls);
     let (listeners, additions) = reader.tables(TOP.listener).into_iter().partition::<Vec<_>, _>(defines_listener);
     let mut sites = Expansion::new(&reader.tables(TOP.site), &listeners);
     let pools = reader.tables(TOP.pool);
@@ -164,6 +168,7 @@ section! {
     /// Named sets of the keys of a route, which sites and routes in any file take with `snippets`.
     snippet: NamedTables<evenkeel_policy::route_keys::RouteKeys> = named().privileged();
     login: NamedTables<LoginProviderKeys> = named();
+    firewall: NamedTables<FirewallKeys> = named();
     list: NamedTables<ListKeys> = named();
     issuer: NamedTables<IssuerKeys> = named();
     vrrp: NamedTables<VrrpKeys> = named();
@@ -174,8 +179,9 @@ section! {
     let () = sources::check(&reader.setting(TOP.kubernetes).key_position(TOP.kubernetes), kubernetes.iter().flat_map(|own| &own.ingress).flat_map(|own| &own.listeners), cx, &listeners);
     let () = hint_at_two_names(reader.setting(TOP.fleet), fleet.as_deref(), cluster.as_deref());
     let () = check_across_tables(cx, tops, &pools, &listeners, &routers);
-    let () = listener::subrequest_pools::check(cx, &pools, &listeners, &scripts);
+    let () = listener::subrequest_pools::check(cx, &pools, &listeners, &scripts, &firewalls);
     let () = hint_at_unused_scripts(cx, &script_positions, &listeners);
+    let () = hint_at_unused_firewalls(cx, &firewall_positions, &listeners);
     let () = logins::hint(cx, &login_positions, &listeners);
     let () = addresses::check(cx, &list_positions, &listeners, geo.is_some());
     let () = addresses::check_log(&reader.setting(TOP.access_log).key_position(TOP.access_log), cx, access_log.as_ref().filter(|_| geo.is_none()));
@@ -185,6 +191,8 @@ section! {
     pub logins: Vec<Arc<LoginProvider>> => logins;
     /// In the order of the configuration. Names are unique.
     pub scripts: Vec<Arc<Script>> => scripts;
+    /// In the order of the configuration. Names are unique.
+    pub firewalls: Vec<Arc<Firewall>> => firewalls;
     /// The extensions of the embedding application, used or not. Configuration changes at run time
     /// may use them too.
     pub extensions: Extensions => cx.source().extensions().cloned().unwrap_or_default();
@@ -457,6 +465,27 @@ fn hint_at_unused_scripts(
     for (name, position) in scripts.iter().filter(|(name, _)| !used.contains(name)) {
         let advice = format!("add scripts = [{name:?}] to a site or a route, or remove it");
         cx.hint(position, format!("no listener or route uses the script {name:?}"), advice);
+    }
+}
+
+/// Labels and Kubernetes objects may name a firewall later, so there is no hint with such sources.
+fn hint_at_unused_firewalls(
+    cx: &ReadContext<'_>,
+    firewalls: &[(&str, Position)],
+    listeners: &[NamedSection<'_, Listener>],
+) {
+    if firewalls.is_empty() || cx.has_sources.get() {
+        return;
+    }
+
+    let routes =
+        listeners.iter().filter_map(|named| named.value.as_ref()).flat_map(Listener::routes);
+    let used = routes.filter_map(|route| route.policies.subrequests.firewall.as_ref());
+    let used: HashSet<_> = used.map(|firewall| firewall.service.name.as_str()).collect();
+
+    for (name, position) in firewalls.iter().filter(|(name, _)| !used.contains(name)) {
+        let advice = format!("add firewall.name = {name:?} to a site or a route, or remove it");
+        cx.hint(position, format!("no route uses the firewall {name:?}"), advice);
     }
 }
 

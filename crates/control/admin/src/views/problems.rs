@@ -20,7 +20,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::app::AppState;
 use crate::control::FileStatus;
-use crate::views::{certificates, convert, mutes, silent_targets};
+use crate::views::{certificates, convert, firewalls, mutes, silent_targets};
 
 /// While nothing happens, this many pools and routes are checked per second, so that a large
 /// configuration stays cheap when it is idle.
@@ -81,6 +81,7 @@ impl AppState {
             found.add(Critical, ProblemKind::PoolUnavailable, Some(pool.as_str()), &message);
         }
         found.listeners(snapshot);
+        found.0.extend(firewalls::find(snapshot));
         found.certificates(snapshot);
         found.renewals(self.registry.automatic_certificates());
         found.limits(self.registry.limits().list());

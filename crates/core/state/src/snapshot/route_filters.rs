@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use evenkeel_config::{HeaderPatterns, Jwt, Listener, LoginProvider, Route};
 
+use crate::access::firewall::FirewallRecord;
 use crate::access::jwt::{KeySet, KeySets, TokenVerifier};
 use crate::access::limits::{ConcurrencyLimit, RateLimiter};
 use crate::access::login::{self, LoginState};
@@ -32,6 +33,8 @@ pub struct FilterExports {
     pub key_sets: Vec<Arc<KeySet>>,
     /// The counter of `max_requests`.
     pub concurrency_limit: Option<Arc<ConcurrencyLimit>>,
+    /// The failures and observations of `firewall`.
+    pub firewall: Option<Arc<FirewallRecord>>,
 }
 
 /// A rate limit whose budgets survive an upgrade.

@@ -44,6 +44,9 @@ pub fn used_pools(config: &Config) -> HashSet<&PoolName> {
             used.extend(policies.subrequests.forward_auth.iter().map(|auth| &auth.pool));
             used.extend(policies.scripts.iter().flat_map(|script| script.all_pools()));
             used.extend(policies.subrequests.external.iter().map(|filter| &filter.pool));
+
+            let firewall = policies.subrequests.firewall.iter().filter(|own| own.fails_closed());
+            used.extend(firewall.map(|own| &own.service.pool));
         }
     }
     used

@@ -49,6 +49,8 @@ pub enum Limit {
     Spans,
     /// The mirrored requests of a worker.
     MirroredRequests,
+    /// The requests of a worker that a firewall observes.
+    ObservedRequests,
     /// The responses that a worker compresses.
     Compressors,
     /// The routes of a listener that have stats of their own.
@@ -97,6 +99,7 @@ impl Limit {
             Self::LogLines
                 | Self::Spans
                 | Self::MirroredRequests
+                | Self::ObservedRequests
                 | Self::Compressors
                 | Self::CountedRoutes
                 | Self::TrafficHistory
@@ -173,6 +176,10 @@ impl Limit {
             Self::Spans => "Spans are dropped, because the collector does not keep up".into(),
             Self::MirroredRequests => {
                 "Some requests are not mirrored, because too many copies are in progress".into()
+            }
+            Self::ObservedRequests => {
+                "A firewall does not observe some requests, because too many checks are in progress"
+                    .into()
             }
             Self::Compressors => {
                 "Some responses are not compressed, because too many are in progress".into()

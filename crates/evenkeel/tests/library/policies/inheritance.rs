@@ -139,6 +139,9 @@ fn a_key_that_weakens_a_guard_of_the_site_is_rejected() {
         ("forward_auth.pool = 'refusing'", "forward_auth.path_variants = false"),
         ("forward_auth.pool = 'refusing'", "forward_auth.protocol = 'ext-authz'"),
         ("forward_auth.pool = 'refusing'", "forward_auth.pool = 'app'"),
+        ("firewall.name = 'refusing'", "firewall.name = 'other'"),
+        ("firewall.name = 'refusing'", "firewall.mode = 'observe'"),
+        ("firewall.name = 'refusing'", "firewall.large_bodies = 'head'"),
         ("external.pool = 'refusing'", "external.on_error = 'pass'"),
         ("external = { pool = 'refusing', on_error = 'pass' }", "external.timeout = '10ms'"),
         (

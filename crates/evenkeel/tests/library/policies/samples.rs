@@ -25,6 +25,7 @@ const SAMPLES: &[[&str; 3]] = &[
     ["jwt", "jwt.secret.file = 'secret'", "jwt.require.scope = 'read'"],
     ["login", "login.provider = 'staff'\nlogin.require.groups = 'a'", "login.emails = '*@a.test'"],
     ["forward_auth", "forward_auth.pool = 'refusing'", "forward_auth.timeout = '9s'"],
+    ["firewall", "firewall.name = 'refusing'", "firewall.large_bodies = 'refuse'"],
     ["external", "external.pool = 'refusing'", "external.timeout = '9s'"],
     ["scripts", "scripts = 'refusing'", ""],
     ["filters", "filters = 'refusing'", ""],

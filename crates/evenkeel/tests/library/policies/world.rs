@@ -137,6 +137,8 @@ impl World {
             "admin.bind = 'off'
             workers.count = 2
             script.refusing.file = 'refusing.lua'
+            firewall.refusing.pool = 'refusing'
+            firewall.other.pool = 'app'
             login.staff = {{ openid = 'http://{refusing}', ca = 'ca.pem', client_id = 'a', secret.file = 'secret' }}
             pool.app.targets = ['{http}']
             pool.refusing.targets = ['{refusing}']

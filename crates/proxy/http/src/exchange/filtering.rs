@@ -6,8 +6,8 @@ use evenkeel_types::Reason;
 use super::{ConnectionNext, Exchange};
 use crate::fetch::Subrequests;
 use crate::filters::{
-    EarlierRoutes, FilterChain, FilterChoices, Interrupt, RequestBody, ResponseBodyPlan,
-    ResponseInfo, SuspendedRequest,
+    EarlierRoutes, FilterChain, FilterChoices, Interrupt, PartialCheck, RequestBody,
+    ResponseBodyPlan, ResponseInfo, SuspendedRequest,
 };
 use crate::message::request::{Request, request_limits};
 use crate::message::response::Response;
@@ -53,6 +53,9 @@ impl<'a> Exchange<'a> {
         };
         let resumed = chain.resume(&mut suspended, &mut self.stats, self.started).await;
 
+        if let Some(field) = PartialCheck::take_log_field(&mut self.request.filter_state) {
+            self.log_filter_fields(&[field]);
+        }
         if let Some(chosen) = FilterChoices::take(&mut self.request.filter_state) {
             self.log_filter_fields(&chosen.choices.log_fields);
             if resumed.is_ok() && chosen.choices.changes_forwarding() {

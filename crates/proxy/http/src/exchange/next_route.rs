@@ -177,7 +177,15 @@ impl Exchange<'_> {
             return true;
         }
 
-        // Services and scripts cannot read a body that is in a file.
+        // Firewalls, services and scripts cannot read a body that is in a file.
+        let firewall = next.policies.subrequests.firewall.as_ref().filter(|own| own.is_enforced());
+        if is_spooled
+            && firewall.is_some()
+            && firewall != first.policies.subrequests.firewall.as_ref()
+        {
+            return true;
+        }
+
         is_spooled
             && [&next.policies, &self.view.http.policies].into_iter().any(|policies| {
                 let mut guards = policies.effective(None).authentications();

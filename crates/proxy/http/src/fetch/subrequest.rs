@@ -19,7 +19,7 @@ use crate::upstream::leased_response::LeasedResponse;
 use crate::upstream::requester::{OwnRequester, Requester};
 use crate::upstream::response_sink::{BufferedBody, DiscardedBody, ResponseSink};
 use crate::upstream::subrequest::{
-    PendingSubrequest, Subrequest, SubrequestResponse, SubrequestSender,
+    PendingSubrequest, ResultHandler, Subrequest, SubrequestResponse, SubrequestSender,
 };
 use crate::worker_context::WorkerContext;
 
@@ -78,6 +78,24 @@ impl SubrequestSender for Subrequests<'_> {
         FetchTask::new(future, target).detach(entry, std::future::pending());
     }
 
+    fn send_in_background(&self, subrequest: Subrequest<'_>, on_result: ResultHandler) {
+        let Some(sender) = OwnedSubrequests::of(self) else { return };
+        let Some(mut prepared) = self.prepare(subrequest, Purpose::Subrequest) else {
+            return on_result(Err(Reason::NoTarget));
+        };
+        let target = CurrentTarget::default();
+        prepared.requester.target = Some(Rc::clone(&target));
+
+        let mut body = BufferedBody { bytes: Vec::new(), max_bytes: subrequest.max_response_bytes };
+        let future = Box::pin(async move {
+            let result = sender.borrowed().run(prepared, &mut body).await;
+            on_result(result.map(|response| SubrequestResponse { response, body: body.bytes }));
+        });
+
+        let entry = FetchEntry::new(self.admitted, FetchKind::Mirror);
+        FetchTask::new(future, target).detach(entry, std::future::pending());
+    }
+
     fn detach(&self) -> Option<Rc<dyn SubrequestSender>> {
         Some(Rc::new(OwnedSubrequests::of(self)?))
     }
@@ -115,6 +133,10 @@ impl SubrequestSender for OwnedSubrequests {
 
     fn send_and_discard(&self, subrequest: Subrequest<'_>, permit: Rc<()>) {
         self.borrowed().send_and_discard(subrequest, permit);
+    }
+
+    fn send_in_background(&self, subrequest: Subrequest<'_>, on_result: ResultHandler) {
+        self.borrowed().send_in_background(subrequest, on_result);
     }
 
     fn detach(&self) -> Option<Rc<dyn SubrequestSender>> {

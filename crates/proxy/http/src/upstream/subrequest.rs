@@ -40,6 +40,9 @@ pub(crate) struct SubrequestResponse {
 pub(crate) type PendingSubrequest<'a> =
     Pin<Box<dyn Future<Output = Result<SubrequestResponse, Reason>> + 'a>>;
 
+/// Takes the result of [`SubrequestSender::send_in_background`].
+pub(crate) type ResultHandler = Box<dyn FnOnce(Result<SubrequestResponse, Reason>)>;
+
 /// Sends subrequests for one client. A fetch runs filters, so filters can know it only as this trait.
 pub(crate) trait SubrequestSender: Debug {
     /// Sends a request, and reads its response.
@@ -48,6 +51,9 @@ pub(crate) trait SubrequestSender: Debug {
     /// Sends a request in a task, if a target is available at once, and discards the response. The
     /// task holds `permit`.
     fn send_and_discard(&self, subrequest: Subrequest<'_>, permit: Rc<()>);
+
+    /// Sends a safe request in a task. If that task is closed, `on_result` is dropped without a call.
+    fn send_in_background(&self, subrequest: Subrequest<'_>, on_result: ResultHandler);
 
     /// A sender that borrows nothing, for the filter of a body; `None` if the worker is ending.
     fn detach(&self) -> Option<Rc<dyn SubrequestSender>>;

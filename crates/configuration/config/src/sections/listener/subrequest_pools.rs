@@ -6,7 +6,7 @@ use std::sync::Arc;
 use evenkeel_types::PoolName;
 
 use crate::sections::pool::pools::Pool;
-use crate::{Listener, Script};
+use crate::{Firewall, Listener, Script};
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::prelude::*;
 
@@ -17,12 +17,14 @@ pub(crate) fn check(
     pools: &[NamedSection<'_, Arc<Pool>>],
     listeners: &[NamedSection<'_, Listener>],
     scripts: &[Arc<Script>],
+    firewalls: &[Arc<Firewall>],
 ) {
     let listeners = listeners.iter().filter_map(|listener| listener.value.as_ref());
     let subrequest_pools: HashSet<&PoolName> = listeners
         .flat_map(Listener::routes)
         .flat_map(|route| route.policies.subrequests.pools())
         .chain(scripts.iter().flat_map(|script| script.all_pools()))
+        .chain(firewalls.iter().map(|firewall| &firewall.pool))
         .collect();
     for named in pools {
         if let Some(pool) = &named.value

@@ -3,7 +3,8 @@
 use crate::model::description::{
     Authentication, Comparison, Effective, HeaderUse, Policy, Role, fill,
 };
-use crate::policies::guard::tables::subrequests::{EXTERNAL, ExternalFilter, OnFilterError};
+use crate::policies::guard::tables::on_error::OnFilterError;
+use crate::policies::guard::tables::subrequests::{EXTERNAL, ExternalFilter};
 use crate::route_keys::Policies;
 use evenkeel_schema::tree;
 

@@ -4,6 +4,7 @@ pub(crate) mod addresses;
 pub(crate) mod basic_auth;
 pub(crate) mod external;
 pub(crate) mod filters;
+pub(crate) mod firewall;
 pub(crate) mod forward_auth;
 pub(crate) mod handshake;
 pub(crate) mod internal;

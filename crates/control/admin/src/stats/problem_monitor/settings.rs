@@ -98,6 +98,9 @@ pub(super) fn needed_pools<'p>(symptom: &'p Finding, snapshot: &'p Snapshot) -> 
         Some(Cause::Reason(Reason::FilterFailed)) => {
             services().flat_map(|all| &all.external).map(|service| &service.pool).collect()
         }
+        Some(Cause::Reason(Reason::FirewallFailed)) => {
+            services().flat_map(|all| &all.firewall).map(|own| &own.service.pool).collect()
+        }
         Some(Cause::Reason(Reason::ListenerFull | Reason::Overloaded)) => Vec::new(),
         Some(Cause::Reason(reason)) if reason.is_failure() => symptom.pool().into_iter().collect(),
         Some(Cause::Phase(Phase::Queue | Phase::Connect | Phase::Target)) => {
@@ -158,6 +161,9 @@ fn filters(view: &ListenerView, route: Option<&Route>) -> Option<String> {
 
         let external = policies.subrequests.external.iter();
         names.extend(external.map(|filter| format!("`external` with pool {}", filter.pool)));
+
+        let firewall = policies.subrequests.firewall.iter().filter(|own| own.is_enforced());
+        names.extend(firewall.map(|own| format!("firewall {}", own.service.name)));
     }
     (!names.is_empty()).then(|| format!("The route has {}", names.join(" and ")))
 }

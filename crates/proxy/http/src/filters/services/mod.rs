@@ -7,6 +7,7 @@ pub(super) mod choices;
 mod ext_authz;
 pub(super) mod external;
 pub(super) mod files;
+pub(super) mod firewall;
 pub(super) mod forward_auth;
 pub(super) mod internal_redirect;
 pub(super) mod library;

@@ -117,17 +117,8 @@ impl Service {
             self.credentials.matches(name) && !is_omitted(name)
         });
 
-        // A trusted proxy passes on what its client wrote, so only our own conclusions are sent.
-        let (forwarding, _) = ctx.forwarding();
+        add_resolved_client(&mut head, ctx);
         let client = ctx.client_ip();
-        let resolved = ForwardingInfo {
-            client,
-            proto: ctx.scheme(),
-            trust: false,
-            mark: SUBREQUEST_MARK,
-            ..forwarding
-        };
-        add_forwarded(&mut head, &request.fields, &resolved);
         if let (Some(client), Some(_), None) =
             (client, edited.get(REAL_IP_HEADER), head.get(REAL_IP_HEADER))
         {
@@ -194,6 +185,20 @@ impl Service {
     pub(super) fn describe(&self) -> String {
         format!("a service in the pool {} decides; explain does not call it", self.pool)
     }
+}
+
+/// Adds the forwarding headers. A trusted proxy passes on what its client wrote, so they have only our
+/// own conclusions.
+pub(super) fn add_resolved_client(head: &mut Head, ctx: &RequestContext<'_>) {
+    let (forwarding, _) = ctx.forwarding();
+    let resolved = ForwardingInfo {
+        client: ctx.client_ip(),
+        proto: ctx.scheme(),
+        trust: false,
+        mark: SUBREQUEST_MARK,
+        ..forwarding
+    };
+    add_forwarded(head, &ctx.request.fields, &resolved);
 }
 
 /// Appends the wanted fields as the client sent them. The cookies of `login` are then removed from the

@@ -63,6 +63,33 @@ async fn next(down: &mut RecvStream) -> Option<Result<Bytes, h2::Error>> {
 }
 
 #[test]
+fn a_firewall_gets_the_handshake_while_the_stream_is_open() {
+    let tables = "[[listener.front.route]]\npool = 'app'\nfirewall.name = 'main'\n[firewall.main]\npool = 'waf'\n[pool.waf]";
+    run_scenario(
+        &h2c(&format!("{ONE_TARGET}\n{tables}\ntargets = ['10.0.0.1:9']")),
+        async |world| {
+            let mut client = connect(world).await;
+            settle().await;
+            let (response, _up) = client.begin(websocket_request("websocket"));
+
+            let mut firewall = accept(world).await;
+            let check = firewall.read_request().await;
+            assert!(
+                check.head.starts_with("GET /chat?x ") && check.field("upgrade").is_none(),
+                "{check:?}"
+            );
+            firewall.send(OK_RESPONSE).await;
+
+            let mut target = accept(world).await;
+            let forwarded = target.head().await.unwrap();
+            target.send(handshake_response(&forwarded)).await;
+            assert_eq!(response.await.unwrap().status(), 200);
+            assert_eq!(world.network.dialled(), [9, 1]);
+        },
+    );
+}
+
+#[test]
 fn extended_connect_becomes_an_http1_upgrade() {
     run_scenario(&h2c(ONE_TARGET), async |world| {
         let mut client = connect(world).await;

@@ -11,7 +11,7 @@ use evenkeel_script::{
 };
 use evenkeel_types::{PoolName, ScriptName};
 
-use super::subrequests::OnFilterError;
+use super::on_error::OnFilterError;
 use evenkeel_schema::diagnostics::suggest::nearest;
 use evenkeel_schema::prelude::*;
 use evenkeel_schema::values::secret::{self, SecretSource};

@@ -1,10 +1,12 @@
-//! A route's subrequests: `forward_auth`, `external`, `mirror`.
+//! A route's subrequests: `forward_auth`, `firewall`, `external`, `mirror`.
 
 use std::time::Duration;
 
 use evenkeel_http_filters::{FieldNameError, HeaderRules};
 use evenkeel_types::PoolName;
 
+use super::firewall::RouteFirewall;
+use super::on_error::OnFilterError;
 use evenkeel_schema::prelude::*;
 use evenkeel_schema::values::redirect_location::{RedirectLocation, location};
 
@@ -161,21 +163,13 @@ keyword_enum! {
     }
 }
 
-keyword_enum! {
-    /// What to do with a request if its filter gives no valid response.
-    pub enum OnFilterError {
-        /// Reject the request.
-        Reject = "refuse",
-        /// Forward the request unchanged.
-        Pass = "pass",
-    }
-}
-
 /// The subrequests that a route sends besides forwarding to its targets. Empty for most routes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Subrequests {
     /// The authorization service.
     pub forward_auth: Option<ForwardAuth>,
+    /// The application firewall.
+    pub firewall: Option<RouteFirewall>,
     /// A program that may change requests, or respond to them.
     pub external: Option<ExternalFilter>,
     /// The pool that receives copies of requests.
@@ -199,7 +193,8 @@ impl Subrequests {
     pub fn pools(&self) -> impl Iterator<Item = &PoolName> {
         let auth = self.forward_auth.iter().map(|auth| &auth.pool);
         let external = self.external.iter().map(|external| &external.pool);
-        auth.chain(external).chain(self.mirror.iter().flat_map(Mirror::pools))
+        let firewall = self.firewall.iter().map(|firewall| &firewall.service.pool);
+        auth.chain(firewall).chain(external).chain(self.mirror.iter().flat_map(Mirror::pools))
     }
 }
 
