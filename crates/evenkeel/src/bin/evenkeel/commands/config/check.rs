@@ -49,7 +49,7 @@ pub(crate) fn run(global: &GlobalArgs, check: &Check) -> Result<Exit, CliError> 
     }
 }
 
-/// Returns whether all lists, and the credentials of all DNS providers and login providers work.
+/// Returns whether all lists and firewalls, and the credentials of all DNS providers and login providers work.
 fn examine_live(global: &GlobalArgs, config: &Config) -> Result<bool, CliError> {
     let mut trials = Vec::new();
     for trial in evenkeel_server::try_dns_providers(config) {
@@ -59,6 +59,9 @@ fn examine_live(global: &GlobalArgs, config: &Config) -> Result<bool, CliError> 
         trials.push((trial.message, trial.has_failed));
     }
     for trial in evenkeel_server::try_login_providers(config) {
+        trials.push((trial.message, trial.has_failed));
+    }
+    for trial in evenkeel_server::try_firewalls(config) {
         trials.push((trial.message, trial.has_failed));
     }
 
