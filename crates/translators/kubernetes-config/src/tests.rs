@@ -10,6 +10,7 @@ mod changes;
 mod default_annotations;
 mod defaults;
 mod endpoints;
+mod firewalls;
 mod guards;
 mod hosts;
 mod listeners;

@@ -21,6 +21,7 @@ const MAX_PLAIN_BYTES: usize = 60;
 static PROBE: LazyLock<Config> = LazyLock::new(|| {
     let text = "
         kubernetes.ingress.class = 'probe'
+        firewall.probe.pool = 'probe'
         listener.probe = { bind = ':80', protocol = 'http' }
         pool.probe.targets = ['192.0.2.1:80']
     ";

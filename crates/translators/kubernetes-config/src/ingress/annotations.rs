@@ -101,6 +101,8 @@ pub(super) struct Annotations<'o> {
     pub(super) may_mean_regex: bool,
     /// Whether its allow list is one of the default annotations.
     pub(super) has_default_allow_list: bool,
+    /// The firewall that takes the place of ModSecurity, if the Ingress enables that.
+    pub(super) firewall: Option<&'o str>,
     values: BTreeMap<&'o str, &'o str>,
 }
 
@@ -120,6 +122,7 @@ impl<'o> Annotations<'o> {
             server_snippet: None,
             may_mean_regex: false,
             has_default_allow_list: false,
+            firewall: None,
             values: BTreeMap::new(),
         };
 
@@ -148,6 +151,10 @@ impl<'o> Annotations<'o> {
                 name == "auth-tls-verify-client" && value.eq_ignore_ascii_case("off")
             };
             if is_unneeded {
+                continue;
+            }
+
+            if is_nginx && read.read_firewall(name, value, settings) {
                 continue;
             }
 
@@ -190,6 +197,22 @@ impl<'o> Annotations<'o> {
             }
         }
         read
+    }
+
+    /// Returns `true` if the operator's firewall stands in for this annotation.
+    fn read_firewall(
+        &mut self,
+        name: &str,
+        value: &str,
+        settings: &'o evenkeel_config::Ingress,
+    ) -> bool {
+        let is_switch = matches!(name, "enable-modsecurity" | "enable-owasp-core-rules");
+        if !is_switch || boolean(value) != Some(true) {
+            return false;
+        }
+
+        self.firewall = settings.firewall.as_deref();
+        self.firewall.is_some()
     }
 
     /// Returns `false` if it is a snippet that cannot be translated.

@@ -29,6 +29,7 @@ pub(super) fn is_guarded(annotations: &Annotations<'_>) -> bool {
 pub(super) fn has_request_guard(annotations: &Annotations<'_>) -> bool {
     let mut snippets = annotations.location_snippet.iter().chain(&annotations.server_snippet);
     annotations.untranslated_guard.is_some()
+        || annotations.firewall.is_some()
         || annotations.has_any("auth-secret auth-tls-secret auth-type auth-url")
         || snippets.any(Snippet::is_guard)
 }

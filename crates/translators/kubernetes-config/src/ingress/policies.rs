@@ -27,6 +27,10 @@ pub(super) fn route(
     mut route: ContributedRoute,
     output: &mut Output<'_>,
 ) -> ContributedRoute {
+    if let Some(name) = annotations.firewall {
+        route = route.set(key!("firewall.name"), name);
+    }
+
     if let Some(size) = blocks.max_body_size(annotations.get("proxy-body-size")) {
         route = match bytes(size) {
             Some(0) => route,

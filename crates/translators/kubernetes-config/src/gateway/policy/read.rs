@@ -133,6 +133,12 @@ impl<'o> Policy<'o> {
             keys[BACKEND.table][BACKEND.key] = "probe".into();
         }
 
+        // Whether the firewall exists shows when the route is contributed.
+        let firewall = keys.get_mut("firewall").and_then(|table| table.get_mut("name"));
+        if let Some(name) = firewall.filter(|name| name.is_string()) {
+            *name = "probe".into();
+        }
+
         // The key set may come from another policy. One with HTTPS would need the system's authorities.
         let jwt = keys.entry("jwt").or_insert_with(|| json!({}));
         if combine::only_narrows(jwt) {
