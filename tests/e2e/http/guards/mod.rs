@@ -6,6 +6,7 @@ mod combinations;
 mod countries;
 mod credentials;
 mod endpoints;
+mod firewall;
 mod identity_headers;
 mod inheritance;
 mod offenders;

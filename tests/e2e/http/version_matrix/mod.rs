@@ -6,6 +6,7 @@
 mod cache;
 mod changes;
 mod faults;
+mod firewall;
 mod isolation;
 mod messages;
 mod peer;

@@ -5,6 +5,7 @@ pub(crate) mod dns;
 pub(crate) mod grpc;
 pub(crate) mod grpc_streams;
 pub(crate) mod haproxy;
+mod modsecurity;
 pub(crate) mod mysql;
 pub(crate) mod nginx;
 mod nginx_differences;

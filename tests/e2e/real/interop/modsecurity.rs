@@ -1,0 +1,163 @@
+//! ModSecurity with the Core Rule Set in nginx, configured as in the guide, and with one rule for a
+//! harmless word.
+
+use std::fs;
+use std::path::Path;
+
+use evenkeel_testkit::{
+    Evenkeel, ExternalProcess, ReadyCheck, ReservedPort, TempDir, command, need, reserve_port, skip,
+};
+use evenkeel_tests::common::cli::run_cli_on;
+use evenkeel_tests::common::firewall::{MULTIPART, WORD, upload};
+use evenkeel_tests::common::manual::{code_blocks, repository_path};
+
+use crate::http::http3::{Site, run};
+use crate::real::helpers::run_ok;
+use crate::support::start;
+
+const MODULE: &str = "/usr/lib/nginx/modules/ngx_http_modsecurity_module.so";
+const SETTINGS: &str = "/etc/nginx/modsecurity.conf";
+const RULES: &str = "/usr/share/modsecurity-crs/rules";
+
+struct ModSecurity {
+    _nginx: ExternalProcess,
+    port: ReservedPort,
+    _inner_port: ReservedPort,
+    _dir: TempDir,
+}
+
+/// A request, and the status that it must get.
+struct Case {
+    path: String,
+    field: (&'static str, String),
+    body: String,
+    status: u16,
+}
+
+impl ModSecurity {
+    fn start() -> Self {
+        let dir = TempDir::new();
+        let [port, inner_port] = [reserve_port(), reserve_port()];
+
+        let settings = fs::read_to_string(SETTINGS).unwrap();
+        let settings = settings
+            .replace("/var/log/nginx", "{dir}")
+            .replace("/tmp/", "{dir}/")
+            .replace("File unicode.mapping", "File /etc/nginx/unicode.mapping")
+            .replace("SecStatusEngine On", "SecStatusEngine Off");
+        let rule = format!(
+            "SecRule REQUEST_FILENAME|REQUEST_HEADERS|ARGS \"@contains {WORD}\" \"id:1,phase:2,deny\""
+        );
+        let settings = dir.write("modsecurity.conf", &format!("{settings}\n{rule}\n"));
+
+        let guide = fs::read_to_string(repository_path("docs/guides/firewall.md")).unwrap();
+        let block = code_blocks(&guide).into_iter().find(|block| block.language == "nginx");
+        let servers = block
+            .unwrap()
+            .text
+            .replace(SETTINGS, settings.to_str().unwrap())
+            .replace("127.0.0.1:8090", &port.addr().to_string())
+            .replace("127.0.0.1:8091", &inner_port.addr().to_string());
+
+        let folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+            .map(|kind| format!("{kind}_temp_path {{dir}}/{kind};"))
+            .concat();
+        let conf = format!(
+            "load_module {MODULE}; daemon off; master_process off; user root; pid {{dir}}/pid; events {{}}
+            http {{ access_log off; {folders}\n{servers} }}"
+        );
+
+        let mut nginx = command("nginx");
+        nginx.arg("-c").arg(dir.write("nginx.conf", &conf)).arg("-e").arg(dir.path().join("log"));
+        let nginx = ExternalProcess::spawn(nginx, &ReadyCheck::Accepts(port.addr().into()));
+        Self { _nginx: nginx, port, _inner_port: inner_port, _dir: dir }
+    }
+}
+
+/// The word in each of five places, the same requests without it, and uploads.
+fn cases() -> Vec<Case> {
+    let mut all = Vec::new();
+    for (word, status) in [(WORD, 403), ("jam", 200)] {
+        let mut add = |path: &str, name, value: &str, body: String| {
+            all.push(Case { path: path.to_owned(), field: (name, value.to_owned()), body, status });
+        };
+
+        add(&format!("/{word}"), "x-a", "a", String::new());
+        add(&format!("/?a={word}"), "x-a", "a", String::new());
+        add("/", "x-a", word, String::new());
+        add("/", "content-type", "application/x-www-form-urlencoded", format!("a={word}"));
+        add("/", "content-type", "application/json", format!("{{\"a\": \"{word}\"}}"));
+        add("/", "content-type", MULTIPART, upload(word, 100_000));
+        add("/", "content-type", MULTIPART, upload(word, 3_000_000));
+    }
+    all
+}
+
+fn status_with_curl(site: &Site, proxy: &Evenkeel, version: &str, case: &Case) -> u16 {
+    let port = proxy.web().port();
+    let mut options = format!(
+        "-s {version} -o /dev/null -w %{{http_code}} --noproxy * --cacert {{dir}}/ca.pem \
+         --resolve a.test:{port}:127.0.0.1 https://a.test:{port}{}",
+        case.path
+    );
+    if !case.body.is_empty() {
+        site.files.write("body", &case.body);
+        options.push_str(" --data-binary @{dir}/body");
+    }
+
+    let options = site.files.expand(&options);
+    let field = format!("{}: {}", case.field.0, case.field.1);
+    run_ok("curl", &options.split(' ').chain(["-H", &field]).collect::<Vec<_>>()).parse().unwrap()
+}
+
+async fn status_with_http3(site: &Site, case: &Case) -> u16 {
+    let client = site.connect().await;
+    let method = if case.body.is_empty() { "GET" } else { "POST" };
+    let fields = [(case.field.0, case.field.1.as_str()), ("user-agent", "test")];
+
+    let mut stream = client.request(method, &case.path, &fields).await.unwrap();
+    if !case.body.is_empty() {
+        // A rejection stops the upload.
+        let _ = stream.send_data(case.body.as_bytes()).await;
+    }
+    stream.finish();
+    stream.head().await.unwrap().0
+}
+
+#[test]
+#[ignore = "needs nginx"]
+fn the_word_is_found_in_five_places_and_uploads_pass_in_all_versions() {
+    need!("nginx", "curl");
+    if !Path::new(MODULE).exists() || !Path::new(RULES).exists() {
+        skip!("it needs libnginx-mod-http-modsecurity and modsecurity-crs");
+    }
+
+    let firewall = ModSecurity::start();
+    let site = Site::new();
+    let config = site
+        .config()
+        .route("path = '/**'", "pool = 'app'\nfirewall.name = 'main'")
+        .add_pool("firewall", [firewall.port.addr()], "")
+        .append("[firewall.main]\npool = 'firewall'\ntimeout = '1h'");
+    let proxy = start(config);
+
+    for case in cases() {
+        let what = format!("{} {:?} with {} bytes", case.path, case.field, case.body.len());
+        for version in ["--http1.1", "--http2"] {
+            assert_eq!(
+                status_with_curl(&site, &proxy, version, &case),
+                case.status,
+                "{version} {what}"
+            );
+        }
+        run(async { assert_eq!(status_with_http3(&site, &case).await, case.status, "{what}") });
+
+        let received: Vec<_> =
+            site.origin.journal().take().iter().map(|own| own.body_bytes).collect();
+        let copies = if case.status == 200 { 3 } else { 0 };
+        assert_eq!(received, vec![case.body.len() as u64; copies], "{what}");
+    }
+
+    let output = run_cli_on(&proxy, &["check", "--live", proxy.config_path().to_str().unwrap()]);
+    assert!(output.stderr.contains("it allows / and rejects /.env"), "{output:?}");
+}
