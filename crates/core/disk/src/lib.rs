@@ -1,8 +1,8 @@
 //! Access to files, above all for workers, which must never wait for a disk.
 //!
 //! Owns: the disk threads, opening files below a folder, reading and sending them, the list of
-//! files that are never served, queues that spill to a file, noticing that a file has changed, and
-//! replacing a file atomically.
+//! files that are never served, queues that spill to a file, noticing that a file has changed,
+//! replacing a file atomically, and a [store] of objects with a limited size.
 //!
 //! Does not know: HTTP, what a file contains, or which system calls a platform has (`evenkeel-net`).
 
@@ -14,6 +14,7 @@ mod reader;
 mod replace;
 mod spelling;
 mod spool;
+pub mod store;
 mod threads;
 mod watched;
 

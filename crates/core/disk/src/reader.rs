@@ -48,11 +48,13 @@ pub struct SharedFile {
 
 impl From<File> for SharedFile {
     fn from(file: File) -> Self {
-        Self {
-            file: Some(Arc::new(file)),
-            last_prefetched: RefCell::default(),
-            closes_quickly: false,
-        }
+        Arc::new(file).into()
+    }
+}
+
+impl From<Arc<File>> for SharedFile {
+    fn from(file: Arc<File>) -> Self {
+        Self { file: Some(file), last_prefetched: RefCell::default(), closes_quickly: false }
     }
 }
 

@@ -55,7 +55,7 @@ impl<T> Future for DiskTask<T> {
 
 type Job = Box<dyn FnOnce() + Send>;
 
-struct Threads {
+pub(crate) struct Threads {
     queue: SyncSender<Job>,
     jobs: Mutex<Receiver<Job>>,
     /// Jobs that are queued or running.
@@ -66,19 +66,33 @@ struct Threads {
     working: AtomicUsize,
 }
 
-static THREADS: LazyLock<Threads> = LazyLock::new(|| {
-    let (queue, jobs) = sync_channel(MAX_QUEUED_JOBS);
-    Threads {
-        queue,
-        jobs: Mutex::new(jobs),
-        unfinished: 0.into(),
-        finished: 0.into(),
-        started: 0.into(),
-        working: 0.into(),
-    }
-});
+static THREADS: LazyLock<Threads> = LazyLock::new(Threads::new);
+/// Stores have threads of their own, so that their disk cannot hold up other files.
+pub(crate) static STORE_THREADS: LazyLock<Threads> = LazyLock::new(Threads::new);
 
 impl Threads {
+    fn new() -> Self {
+        let (queue, jobs) = sync_channel(MAX_QUEUED_JOBS);
+        Self {
+            queue,
+            jobs: Mutex::new(jobs),
+            unfinished: 0.into(),
+            finished: 0.into(),
+            started: 0.into(),
+            working: 0.into(),
+        }
+    }
+
+    /// Like [`spawn`], but dropping the task does not cancel the work.
+    pub(crate) fn run_to_end<T: Send + 'static>(
+        &'static self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> DiskTask<T> {
+        let (sender, result) = oneshot::channel();
+        self.submit(Box::new(move || _ = sender.send(Ok(work()))));
+        DiskTask(result)
+    }
+
     fn submit(&'static self, job: Job) {
         self.unfinished.fetch_add(1, SeqCst);
 

@@ -1,0 +1,150 @@
+//! The files of a store. Everything here blocks.
+//!
+//! Only names that begin with `evenkeel-` are touched, so the folder may hold other files.
+
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::{self, ErrorKind, Read as _};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::faults::StoreError;
+use super::name::{ObjectName, shard_of};
+use crate::replace::{FileAccess, ReplaceOptions, replace_file};
+
+/// The longest journal. While it is replaced, it exists twice.
+const MAX_JOURNAL_BYTES: usize = 256 << 10;
+
+/// The right to change a folder, which one process has at a time.
+#[derive(Debug)]
+pub struct FolderLock(File);
+
+impl Drop for FolderLock {
+    /// A child process that is just starting shares the descriptor, so closing it is not enough.
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct StoreFolder(pub(super) PathBuf);
+
+impl StoreFolder {
+    pub(super) fn lock(&self) -> Result<FolderLock, StoreError> {
+        create_folder(&self.0).map_err(StoreError::Write)?;
+        let folder = File::open(&self.0).map_err(StoreError::Read)?;
+
+        match folder.try_lock() {
+            Ok(()) => Ok(FolderLock(folder)),
+            Err(TryLockError::WouldBlock) => Err(StoreError::Locked),
+            Err(TryLockError::Error(error)) => Err(StoreError::Write(error)),
+        }
+    }
+
+    /// `None` if the journal is missing or damaged.
+    pub(super) fn read_journal(&self) -> io::Result<Option<String>> {
+        let Some(file) = unless_missing(File::open(self.journal()))? else { return Ok(None) };
+        let mut bytes = Vec::new();
+        file.take(2 * MAX_JOURNAL_BYTES as u64).read_to_end(&mut bytes)?;
+
+        let parts = str::from_utf8(&bytes).ok().and_then(|all| all.rsplit_once("checksum "));
+        let intact = parts.filter(|(text, checksum)| *checksum == checksum_line(text));
+        Ok(intact.map(|(text, _)| text.to_owned()))
+    }
+
+    pub(super) fn write_journal(&self, text: &str) -> io::Result<()> {
+        if text.len() > MAX_JOURNAL_BYTES {
+            return Err(ErrorKind::FileTooLarge.into());
+        }
+
+        let options =
+            ReplaceOptions { access: FileAccess::Owner, is_durable: true, is_only_writer: true };
+        replace_file(&self.journal(), &format!("{text}checksum {}", checksum_line(text)), &options)
+    }
+
+    pub(super) fn delete_journal(&self) -> io::Result<()> {
+        unless_missing(fs::remove_file(self.journal()))?;
+        File::open(&self.0)?.sync_all()
+    }
+
+    pub(super) fn delete_objects(&self) -> io::Result<()> {
+        unless_missing(fs::remove_dir_all(self.objects()))?;
+        File::open(&self.0)?.sync_all()
+    }
+
+    /// The objects of a shard, with the lengths of their files.
+    pub(super) fn list(&self, shard: usize) -> io::Result<Vec<(ObjectName, u64)>> {
+        let mut found = Vec::new();
+        for entry in unless_missing(self.shard(shard).read_dir())?.into_iter().flatten() {
+            let entry = entry?;
+            let name = entry.file_name().to_str().and_then(ObjectName::parse);
+
+            if let Some(name) = name.filter(|name| shard_of(name.group) == shard)
+                && let Some(metadata) = unless_missing(entry.metadata())?
+            {
+                // The index takes a length of 0 for an object without a file.
+                found.push((name, metadata.len().max(1)));
+            }
+        }
+        Ok(found)
+    }
+
+    pub(super) fn create(&self, name: ObjectName) -> io::Result<File> {
+        let path = self.path(name);
+        let create =
+            || File::options().read(true).write(true).create_new(true).mode(0o600).open(&path);
+        if let Some(file) = unless_missing(create())? {
+            return Ok(file);
+        }
+
+        create_folder(&self.shard(shard_of(name.group)))?;
+        create()
+    }
+
+    /// A file system that has become read-only still serves what it has.
+    pub(super) fn open(&self, name: ObjectName) -> io::Result<File> {
+        let path = self.path(name);
+        File::options().read(true).write(true).open(&path).or_else(|_| File::open(&path))
+    }
+
+    pub(super) fn delete(&self, name: ObjectName) -> io::Result<()> {
+        unless_missing(fs::remove_file(self.path(name))).map(drop)
+    }
+
+    /// Makes the deletions in a shard durable.
+    pub(super) fn sync(&self, shard: usize) -> io::Result<()> {
+        unless_missing(File::open(self.shard(shard)))?.map_or(Ok(()), |folder| folder.sync_all())
+    }
+
+    fn journal(&self) -> PathBuf {
+        self.0.join("evenkeel-journal")
+    }
+
+    fn objects(&self) -> PathBuf {
+        self.0.join("evenkeel-objects")
+    }
+
+    fn shard(&self, shard: usize) -> PathBuf {
+        self.objects().join(format!("{shard:02x}"))
+    }
+
+    fn path(&self, name: ObjectName) -> PathBuf {
+        self.shard(shard_of(name.group)).join(name.to_string())
+    }
+}
+
+fn create_folder(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+fn checksum_line(text: &str) -> String {
+    format!("{:016x}\n", xxh3_64(text.as_bytes()))
+}
+
+fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
