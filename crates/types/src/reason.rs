@@ -250,6 +250,7 @@ reasons! {
     BufferFailed "buffer-failed" [507] "The body cannot be buffered: the disk is full or not writable, or `buffers.max_bytes` is used up.";
     BadInternalRedirect "bad-internal-redirect" [502] "The target's X-Accel-Redirect is not a path of an internal route.";
     FileFailed "file-failed" [500] "Reading the file failed or timed out, or it shrank while it was sent.";
+    CacheFailed "cache-failed" [502] "A large response from the cache cannot be completed, because the target no longer has that version, or cannot send the missing part.";
     Overloaded "overloaded" [503, api = 503] "The process has run out of memory, descriptors or another shared resource.";
     Internal "internal" [500] "A bug in Evenkeel. It aborted this request, but the process continues.";
 

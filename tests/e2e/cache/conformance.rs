@@ -47,6 +47,17 @@ fn a_response_can_forbid_its_stale_use() {
 #[test]
 #[ignore = "needs node"]
 fn all_required_cases_pass_but_the_listed_ones() {
+    run_suite("", "");
+}
+
+#[test]
+#[ignore = "needs node"]
+fn the_same_cases_pass_with_a_folder() {
+    run_suite("cache.disk = true", "[cache.disk]\nfolder = '{dir}/cache'\nsize = '64MiB'");
+}
+
+/// Runs the suite with further keys for the route, and further tables.
+fn run_suite(keys: &str, tables: &str) {
     need!("node");
     if !Path::new(FOLDER).join("node_modules").exists() {
         skip!("http-cache-tests is not installed; see its step in .ci/run");
@@ -56,7 +67,8 @@ fn all_required_cases_pass_but_the_listed_ones() {
     retry_if_stalled(std::time::Duration::from_secs(1), || {
         let port = reserve_port();
         // Without `stale_if_error`, the cases that forbid a stale response would test nothing.
-        let proxy = start(config(&port, "cache.stale_if_error = '1m'").pool("retry.attempts = 0"));
+        let keys = format!("cache.stale_if_error = '1m'\n{keys}");
+        let proxy = start(config(&port, &keys).pool("retry.attempts = 0").append(tables));
         let args = [
             format!("{FOLDER}/run.mjs"),
             port.addr().port().to_string(),

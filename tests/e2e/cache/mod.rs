@@ -3,6 +3,7 @@
 mod buffering;
 mod conformance;
 mod deployments;
+mod disk;
 mod fetches;
 mod keys;
 mod mixed;

@@ -68,6 +68,8 @@ state_dir = '{dir}'
 count = 1
 [admin]
 bind = 'unix:{dir}/admin.sock'
+[cache]
+disk = { folder = '{dir}/cache', size = '4MiB' }
 [cluster]
 node = 'lb1'
 bind = '{cluster}'

@@ -38,7 +38,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
         "annotate-snippets arc-swap aws-lc-rs data-encoding foldhash ipnet maxminddb serde serde_json strsim toml toml_edit toml_parser utoipa",
     ),
     ("bans", "arc-swap ipnet tokio xxhash-rust"),
-    ("cache", "httpdate percent-encoding quick_cache tokio"),
+    ("cache", "aws-lc-rs httpdate percent-encoding quick_cache tokio"),
     ("config-tools", "serde_json toml_edit"),
     (
         "kubernetes-config",
@@ -59,7 +59,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
         "net",
         "backtrace bytes libc libmimalloc-sys mio pin-project-lite quinn-proto rustix rustls socket2 tokio tokio-rustls",
     ),
-    ("disk", "rustix tokio"),
+    ("disk", "rustix tokio xxhash-rust"),
     ("peer-channel", "tokio tokio-rustls"),
     ("dsr", "aya ipnet libc tokio"),
     ("http", "data-encoding http httpdate mime_guess percent-encoding"),

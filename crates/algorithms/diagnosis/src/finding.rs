@@ -188,6 +188,10 @@ fn general_fix(kind: ProblemKind) -> Option<&'static str> {
             "Check `[notify]` and the receiver, and run `evenkeel notify test`."
         }
         Kind::ListFailing => "Check that this machine can read the file or the URL.",
+        Kind::CacheDiskFailing => {
+            "Check the disk of `cache.disk.folder`, its free space and its permissions. Until then, \
+             more requests go to the targets."
+        }
         Kind::LoginFailing => return Reason::LoginUnavailable.advice(),
         Kind::FirewallFailing => return Reason::FirewallFailed.advice(),
         Kind::FirewallWouldReject => {

@@ -28,7 +28,7 @@ mod target;
 
 pub use certificate::{ExportedCertificate, RevocationReason, Revoked};
 pub use change::ban::{Ban, NewBan};
-pub use change::cache::{CachePurge, CacheUsage, Purged};
+pub use change::cache::{CacheDiskUsage, CachePurge, CacheUsage, Purged};
 pub use change::deployment::{
     Deployment, DeploymentState, EditDeployment, FailedProbe, NewCanary, NewDeployment, OtherNode,
     PausePool, ResumePool, Resumed,

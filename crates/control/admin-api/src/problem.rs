@@ -92,6 +92,8 @@ keyword_enum! {
         TargetSilent "target-silent",
         /// A pool's discovery source fails, or no name server confirms its addresses.
         DiscoveryFailing "discovery-failing",
+        /// The folder of the cache is full, slow, read-only or damaged.
+        CacheDiskFailing "cache-disk-failing",
         /// A limit has recently made the balancer drop or ignore something.
         LimitReached "limit-reached",
         /// A node of the cluster is overloaded, or agents do not arrive there.

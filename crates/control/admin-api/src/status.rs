@@ -77,7 +77,7 @@ pub struct Status {
     pub access_log_dropped: u64,
     /// Resident memory of the process in bytes; null if unknown.
     pub resident_bytes: Option<u64>,
-    /// The use of the cache; omitted until a request has reached it.
+    /// The use of the cache; without `cache.disk`, omitted until a request has reached it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub cache: Option<CacheUsage>,

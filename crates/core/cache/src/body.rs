@@ -9,6 +9,8 @@
 //! Only a body of unknown length can overflow. It is not kept then, but its readers have begun their
 //! responses, and must get the rest. If one stops reading while another waits a whole window ahead, only
 //! one of them can be served, and the writer may give up the slower one.
+//!
+//! A body *in blocks* has no bytes here. They are read from its [`StoredCopy`], or fetched by range.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -20,6 +22,7 @@ use std::task::{Context, Poll, Waker};
 use evenkeel_types::{ContentCoding, Reason};
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::copy::StoredCopy;
 use crate::memory::{Memory, Reservation};
 use crate::status::CacheDetail;
 
@@ -31,6 +34,8 @@ pub struct Body {
     progress: Mutex<Progress>,
     encoded: [OnceLock<Arc<Self>>; ContentCoding::ALL.len()],
     is_encoding: [AtomicBool; ContentCoding::ALL.len()],
+    copy: OnceLock<Arc<dyn StoredCopy>>,
+    is_in_blocks: bool,
     reservation: Reservation,
 }
 
@@ -52,6 +57,53 @@ struct ReaderState {
 }
 
 impl Body {
+    fn new(declared_length: Option<u64>, progress: Progress, reservation: Reservation) -> Self {
+        Self {
+            complete: OnceLock::new(),
+            declared_length,
+            progress: Mutex::new(progress),
+            encoded: Default::default(),
+            is_encoding: Default::default(),
+            copy: OnceLock::new(),
+            is_in_blocks: false,
+            reservation,
+        }
+    }
+
+    pub(crate) fn in_blocks(length: u64, reservation: Reservation) -> Self {
+        Self { is_in_blocks: true, ..Self::new(Some(length), Progress::default(), reservation) }
+    }
+
+    /// Whether its bytes are not in memory. A cursor then only counts as a reader, and must not be read.
+    pub fn is_in_blocks(&self) -> bool {
+        self.is_in_blocks
+    }
+
+    /// Whether it can be validated, and can replace an older one.
+    pub fn is_settled(&self) -> bool {
+        self.is_in_blocks || self.complete().is_some()
+    }
+
+    /// Its copy in the second level.
+    pub fn copy(&self) -> Option<&Arc<dyn StoredCopy>> {
+        self.copy.get()
+    }
+
+    /// Gives it a copy, unless it has one.
+    pub fn set_copy(&self, copy: Arc<dyn StoredCopy>) {
+        self.copy.get_or_init(|| copy);
+    }
+
+    pub(crate) fn discard_copy(&self) {
+        if let Some(copy) = self.copy() {
+            copy.discard();
+        }
+    }
+
+    pub(crate) fn shares_copy(&self, other: &Self) -> bool {
+        self.copy().zip(other.copy()).is_some_and(|(own, other)| Arc::ptr_eq(own, other))
+    }
+
     /// All bytes, once they have arrived.
     pub fn complete(&self) -> Option<&[u8]> {
         self.complete.get().map(|bytes| &**bytes)
@@ -106,7 +158,8 @@ impl Body {
 
     pub(crate) fn weight(&self) -> u64 {
         let forms = self.encoded.iter().filter_map(OnceLock::get);
-        self.reservation.bytes() + forms.map(|form| form.weight()).sum::<u64>()
+        let copy = self.copy().map_or(0, |copy| copy.memory_bytes() as u64);
+        self.reservation.bytes() + copy + forms.map(|form| form.weight()).sum::<u64>()
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
@@ -168,14 +221,7 @@ impl BodyWriter {
         }
 
         let progress = Progress { bytes: VecDeque::with_capacity(capacity), ..Progress::default() };
-        let body = Arc::new(Body {
-            complete: OnceLock::new(),
-            declared_length: length,
-            progress: Mutex::new(progress),
-            encoded: Default::default(),
-            is_encoding: Default::default(),
-            reservation,
-        });
+        let body = Arc::new(Body::new(length, progress, reservation));
         Ok(Self {
             body,
             max_bytes: max_bytes as usize,

@@ -37,7 +37,7 @@ pub struct Entry {
     pub(crate) context: Arc<[u8]>,
     pub(crate) varying: Box<[Box<str>]>,
     /// The values that its request had for those fields.
-    selector: Box<[u8]>,
+    pub(crate) selector: Box<[u8]>,
     /// Until when it counts that a fetch for its successor has timed out.
     timed_out_until: Mutex<Option<Instant>>,
     reservation: Reservation,

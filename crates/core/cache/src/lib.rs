@@ -1,20 +1,25 @@
-//! A shared HTTP cache in memory (RFC 9111).
+//! A shared HTTP cache (RFC 9111).
 //!
 //! Owns: which responses may be stored and for how long, the store and its memory limit, bodies that
-//! are read while they grow, which request fetches for the others, and purges.
+//! are read while they grow, which request fetches for the others, purges, and what a
+//! [second level](SecondLevel) on a disk must remember.
 //!
 //! Does not know: how a response is fetched or sent, what a route derives from a request, other nodes,
-//! or the time, which is an argument.
+//! files, or the time, which is an argument.
 
 mod body;
+mod copy;
 mod directives;
+mod disk;
 mod entry;
 mod fetches;
 mod fields;
 mod memory;
 mod policy;
 mod purge;
+mod ranges;
 mod resource;
+mod second_level;
 mod status;
 mod store;
 #[cfg(test)]
@@ -22,12 +27,18 @@ mod tests;
 mod url;
 
 pub use body::{Body, BodyCursor, BodyWriter};
+pub use copy::StoredCopy;
 pub use directives::forbids_storing;
+pub use disk::journal::{Journal, Purges};
+pub use disk::record::{DiskKey, Record};
+pub use disk::transfers::{BlockClaim, Location, Transfers};
 pub use entry::{Entry, NewEntry};
 pub use fetches::{FetchEnd, FetchId, FetchWaiter};
 pub use fields::{copy_stored_fields, has_validator, make_fetch_request, updated_head};
 pub use policy::{Freshness, Privacy, Receipt, is_server_failure};
 pub use purge::{Purge, PurgeError, PurgeKind};
+pub use ranges::{Part, complete_head, range_validator, widen_range};
+pub use second_level::{DiskUsage, Removal, SecondLevel};
 pub use status::{CacheDetail, CacheResult, CacheStatus};
 pub use store::{FetchRole, FetchTicket, Lookup, RequestKey, ResponseCache};
 pub use url::{resolve_reference, split_host, without_parameters, write_url};

@@ -104,6 +104,36 @@ impl Freshness {
         }
     }
 
+    /// The same, except that the response must be validated before any use.
+    #[must_use]
+    pub fn needing_validation(self) -> Self {
+        Self {
+            initial_age: self.initial_age.max(self.lifetime),
+            lifetime: self.lifetime,
+            ..Self::expired(self.received)
+        }
+    }
+
+    /// Its age, its lifetime and both extensions in milliseconds, with `u64::MAX` for none.
+    pub(crate) fn to_millis(self, now: Instant) -> [u64; 4] {
+        let age = Some(self.age(now));
+        [age, Some(self.lifetime), self.stale_while_revalidate, self.stale_if_error]
+            .map(|time| time.map_or(u64::MAX, |time| time.as_nanos().div_ceil(1_000_000) as u64))
+    }
+
+    /// Continues what [`Freshness::to_millis`] has returned some time ago.
+    pub(crate) fn from_millis(millis: [u64; 4], elapsed: Duration, now: Instant) -> Self {
+        let [age, lifetime, stale_while_revalidate, stale_if_error] =
+            millis.map(|millis| (millis != u64::MAX).then(|| Duration::from_millis(millis)));
+        Self {
+            received: now,
+            initial_age: age.unwrap_or_default().saturating_add(elapsed),
+            lifetime: lifetime.unwrap_or_default(),
+            stale_while_revalidate,
+            stale_if_error,
+        }
+    }
+
     /// When the response has arrived.
     pub(crate) fn received(&self) -> Instant {
         self.received

@@ -5,7 +5,7 @@ use evenkeel_http1::Head;
 use evenkeel_route::HostPattern;
 
 use crate::fields::list_items;
-use crate::url::{parse_url, split_host};
+use crate::url::{escape, parse_url, split_host, unescape};
 
 const MAX_VALUE_BYTES: usize = 8192;
 
@@ -133,6 +133,31 @@ impl Purge {
         };
         self.excepted = others.into_iter().filter(is_excepted).map(Box::from).collect();
         self
+    }
+
+    /// One line of words, none of which has a space.
+    pub(crate) fn encode(&self) -> String {
+        let aliases = self.aliases.iter().map(|alias| format!("+{alias}"));
+        let excepted = self.excepted.iter().map(|name| format!("-{name}"));
+
+        let words = [self.text.clone()].into_iter().chain(aliases).chain(excepted);
+        words.fold(self.kind.as_str().to_owned(), |line, word| line + " " + &escape(&word))
+    }
+
+    pub(crate) fn decode(line: &str) -> Option<Self> {
+        let mut words = line.split(' ').map(unescape);
+        let kind = words.next()??;
+        let kind = PurgeKind::ALL.into_iter().find(|known| known.as_str() == kind)?;
+
+        let mut purge = Self::new(kind, &words.next()??).ok()?;
+        for word in words {
+            match word?.split_at_checked(1)? {
+                ("+", alias) => purge.aliases.push(alias.parse().ok()?),
+                ("-", name) => purge.excepted.push(name.into()),
+                _ => return None,
+            }
+        }
+        Some(purge)
     }
 
     /// The URLs that it selects, if they are known without a search.

@@ -85,6 +85,7 @@ impl Variants {
     }
 
     pub(crate) fn remove(&mut self, entry: &Arc<Entry>) {
+        entry.body.discard_copy();
         self.entries.retain(|own| !Arc::ptr_eq(own, entry));
     }
 
@@ -93,6 +94,10 @@ impl Variants {
         let mut is_older = false;
         self.entries.retain(|own| {
             let is_superseded = is_older && newer.supersedes(own);
+            if is_superseded && !own.body.shares_copy(&newer.body) {
+                own.body.discard_copy();
+            }
+
             is_older |= Arc::ptr_eq(own, newer);
             !is_superseded
         });

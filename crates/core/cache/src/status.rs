@@ -86,6 +86,8 @@ pub enum CacheDetail {
     TooLarge,
     /// Bodies that are being received or sent occupy the free memory.
     Memory,
+    /// The body needs the disk, which accepts nothing now.
+    Disk,
     /// The target is the emergency target, no longer listed, or not of the version that the client is bound to.
     TemporaryTarget,
     /// A purge came during the fetch.
@@ -123,6 +125,7 @@ impl CacheDetail {
             Self::AccelRedirect => "accel-redirect",
             Self::TooLarge => "too-large",
             Self::Memory => "memory",
+            Self::Disk => "disk",
             Self::TemporaryTarget => "temporary-target",
             Self::Purged => "purged",
             Self::Revalidating => "revalidating",

@@ -11,17 +11,19 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use evenkeel_http1::Head;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
 
-use crate::body::BodyWriter;
+use crate::body::{Body, BodyWriter};
+use crate::disk::transfers::Transfers;
 use crate::entry::{Entry, NewEntry};
 use crate::fetches::{FetchEnd, FetchId, FetchKey, FetchWaiter, Fetches};
 use crate::fields::write_selector;
-use crate::memory::Memory;
+use crate::memory::{Memory, Reservation};
 use crate::purge::Purge;
 use crate::resource::{Marker, Resource, Variants};
+use crate::second_level::{Removal, SecondLevel};
 use crate::status::CacheDetail;
 
 /// Few, because all variants of a URL must fit into one.
@@ -52,6 +54,9 @@ pub struct ResponseCache {
     /// See [`ResponseCache::set_available`].
     available: AtomicU64,
     hasher: RandomState,
+    second_level: RwLock<Option<Arc<dyn SecondLevel>>>,
+    /// The memory of the index of the second level.
+    second_index: Reservation,
 }
 
 /// What selects a response.
@@ -66,7 +71,7 @@ pub struct RequestKey<'r> {
 }
 
 /// What the store has for a request.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Lookup {
     resource: Option<Arc<Resource>>,
     position: Option<usize>,
@@ -111,6 +116,8 @@ impl ResponseCache {
         Self {
             index: OnceLock::new(),
             fetches: Mutex::default(),
+            second_level: RwLock::default(),
+            second_index: Reservation::new(&memory, 0),
             memory,
             configured_limit: limit.into(),
             available: u64::MAX.into(),
@@ -128,6 +135,26 @@ impl ResponseCache {
     pub fn set_available(&self, bytes: u64) {
         self.available.store(bytes, Relaxed);
         self.apply_limits();
+    }
+
+    /// Where responses are kept besides memory.
+    pub fn second_level(&self) -> Option<Arc<dyn SecondLevel>> {
+        self.second_level.read().clone()
+    }
+
+    /// Replaces the second level, which gets all later removals.
+    pub fn set_second_level(&self, level: Option<Arc<dyn SecondLevel>>) {
+        *self.second_level.write() = level;
+        self.set_second_index_bytes(0);
+    }
+
+    /// Sets how much of the memory the index of the second level takes, and evicts what no longer fits.
+    pub fn set_second_index_bytes(&self, bytes: u64) {
+        let _locked = self.lock();
+        self.second_index.resize(bytes as usize);
+        if let Some(index) = self.index.get() {
+            index.set_capacity(self.index_capacity());
+        }
     }
 
     /// Whether the available memory keeps the limit below the configured one.
@@ -236,6 +263,33 @@ impl ResponseCache {
         BodyWriter::new(&self.memory, length, max_bytes, self.max_body_bytes())
     }
 
+    /// A body whose bytes are not kept in memory.
+    pub fn new_body_in_blocks(&self, length: u64) -> Arc<Body> {
+        Arc::new(Body::in_blocks(length, Reservation::new(&self.memory, 0)))
+    }
+
+    /// The transfers of such a body, whose blocks count as memory of this cache.
+    pub fn new_transfers(&self, length: u64, block_bytes: u64) -> Arc<Transfers> {
+        Arc::new(Transfers::new(&self.memory, length, block_bytes))
+    }
+
+    /// Whether a response is stored. If so, any later removal discards the copy that its body has now.
+    pub fn contains(&self, entry: &Arc<Entry>) -> bool {
+        let _locked = self.lock();
+        let resource = self.peek(&entry.url);
+        resource.is_some_and(|own| own.variants.entries.iter().any(|own| Arc::ptr_eq(own, entry)))
+    }
+
+    /// Removes the responses of a pool from the second level, and calls `change_keys`, which must make
+    /// those in memory unreachable. No response is stored between the two steps.
+    pub fn retire_pool(&self, pool: &str, change_keys: impl FnOnce()) {
+        let _locked = self.lock();
+        if let Some(level) = self.second_level() {
+            level.remove(Removal::Pool(pool.to_owned()));
+        }
+        change_keys();
+    }
+
     /// Accounts for a body that has become complete, or has got a compressed form.
     pub fn update_body(&self, entry: &Arc<Entry>) {
         self.edit(&self.lock(), &entry.url, |variants| variants.remove_superseded(entry));
@@ -261,17 +315,32 @@ impl ResponseCache {
         let mut fetches = self.lock();
         fetches.purge_url(&url.into());
 
+        let copies = self.second_level().map_or(0, |level| level.invalidate(url));
         let removed = self.index.get().and_then(|index| index.remove(url));
-        removed.map_or(0, |(_, resource)| resource.variants.entries.len())
+        removed.map_or(0, |(_, resource)| resource.variants.entries.len()).max(copies)
     }
 
     /// Removes responses, and returns their number. It may visit all of them, but locks only for one at
-    /// a time.
+    /// a time. With a second level, it blocks until the purge is durable.
     pub fn purge(&self, purge: &Purge) -> usize {
-        if let Some(urls) = purge.listed_urls() {
-            return urls.iter().map(|url| self.invalidate(url)).sum();
+        let count = match purge.listed_urls() {
+            Some(urls) => urls.iter().map(|url| self.invalidate(url)).sum(),
+            None => self.search_and_purge(&Arc::new(purge.clone())),
+        };
+
+        if let Some(level) = self.second_level() {
+            level.flush();
         }
-        self.lock().purge(&Arc::new(purge.clone()));
+        count
+    }
+
+    fn search_and_purge(&self, purge: &Arc<Purge>) -> usize {
+        let mut fetches = self.lock();
+        fetches.purge(purge);
+        if let Some(level) = self.second_level() {
+            level.remove(Removal::Purge(Arc::clone(purge)));
+        }
+        drop(fetches);
 
         let mut count = 0;
         for (url, resource) in self.index.get().into_iter().flat_map(Index::iter) {
@@ -281,7 +350,7 @@ impl ResponseCache {
                 self.edit(&self.lock(), &url, |variants| {
                     let tagged =
                         variants.entries.extract_if(.., |entry| purge.covers_tags(&entry.head));
-                    count += tagged.count();
+                    count += tagged.inspect(|entry| entry.body.discard_copy()).count();
                 });
             }
         }
@@ -340,7 +409,9 @@ impl ResponseCache {
     }
 
     fn index_capacity(&self) -> u64 {
-        self.limit() - self.max_body_bytes()
+        // A cgroup can lower the limit, but responses from the second level still need room.
+        let second_index = self.second_index.bytes().min(self.limit() / 2);
+        (self.limit() - self.max_body_bytes()).saturating_sub(second_index)
     }
 
     fn lock(&self) -> MutexGuard<'_, Fetches> {
@@ -386,7 +457,7 @@ impl FetchTicket {
             }
 
             variants.entries.insert(0, Arc::clone(entry));
-            if entry.body.complete().is_some() {
+            if entry.body.is_settled() {
                 variants.remove_superseded(entry);
             }
         });

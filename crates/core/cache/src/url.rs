@@ -4,7 +4,7 @@
 //! tells those apart is in the [context](crate::RequestKey::context) of each response.
 
 use evenkeel_config::NamePattern;
-use percent_encoding::percent_decode;
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode, utf8_percent_encode};
 
 /// Appends the form of a host without its port, and of a path with any query.
 pub fn write_url(out: &mut Vec<u8>, host: &[u8], target: &[u8]) {
@@ -76,6 +76,16 @@ pub(crate) fn parse_url(text: &str) -> Vec<u8> {
 /// The host, and the rest from its slash on.
 pub fn split_host(url: &[u8]) -> (&[u8], &[u8]) {
     url.split_at(url.iter().position(|byte| *byte == b'/').unwrap_or(url.len()))
+}
+
+/// A text as one word of a line.
+pub(crate) fn escape(text: &str) -> String {
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
+    utf8_percent_encode(text, ESCAPED).to_string()
+}
+
+pub(crate) fn unescape(word: &str) -> Option<String> {
+    percent_decode(word.as_bytes()).decode_utf8().ok().map(String::from)
 }
 
 fn without_scheme(text: &str) -> Option<&str> {

@@ -317,9 +317,15 @@ impl Registry {
         }
 
         self.cache.set_limit(after.config.cache.memory);
-        for (name, pool) in &after.pools {
-            if before.pools.get(name).is_some_and(|old| is_replaced(&old.config, &pool.config)) {
-                pool.live.content_version.advance();
+        for (name, old) in &before.pools {
+            match after.pools.get(name) {
+                Some(pool) if is_replaced(&old.config, &pool.config) => {
+                    self.cache.retire_pool(name.as_str(), || pool.live.content_version.advance());
+                }
+                Some(_) => {}
+                None => {
+                    self.cache.retire_pool(name.as_str(), || old.live.content_version.advance());
+                }
             }
         }
     }

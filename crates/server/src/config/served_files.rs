@@ -18,7 +18,7 @@ const MAX_SEARCHED_ENTRIES: usize = 1_000;
 const MAX_HTACCESS_DEPTH: usize = 3;
 const MAX_HTACCESS_BYTES: u64 = 64 << 10;
 
-/// Marks the state and the logs of a configuration, which is in `file`.
+/// Marks the state, the cache and the logs of a configuration, which is in `file`.
 pub(crate) fn hide_own_files(config: &Config, file: Option<&Path>) {
     let certificates = certificate_folder(config, file);
     if let Some(state) = certificates.parent() {
@@ -31,6 +31,7 @@ pub(crate) fn hide_own_files(config: &Config, file: Option<&Path>) {
         Some(certificates),
         Some(ENVIRONMENT_FILE.into()),
         kubeconfig.map(|path| folder.join(path)),
+        config.cache.disk.as_ref().map(|disk| disk.folder.clone()),
         config.access_log.as_ref().and_then(|log| log.path.clone()),
         config.admin.as_ref().and_then(|admin| admin.audit_log.clone()),
     ];

@@ -67,6 +67,9 @@ fn used_paths(config: &Config, file: &Path, service: &Service) -> BTreeSet<(Path
     if let Some(path) = &config.buffers.folder {
         add(&service.resolve(path), Access::Write);
     }
+    if let Some(disk) = &config.cache.disk {
+        add(&service.resolve(&disk.folder), Access::Write);
+    }
     if let Some(path) = &config.state_dir {
         add(&folder.join(path), Access::Write);
     }

@@ -62,6 +62,19 @@ pub(crate) fn prepare_deployments_for(user: u32, config: &Config, file: Option<&
     }
 }
 
+/// Creates the folder of the cache for the user that the process is about to become. A folder that
+/// exists keeps its owner, since it may hold other files. If this fails, `status` reports it.
+pub(crate) fn prepare_cache_for(user: u32, config: &Config) {
+    let Some(disk) = &config.cache.disk else { return };
+    if let Some(parent) = disk.folder.parent() {
+        let _ = std::fs::create_dir_all(parent);
+    }
+
+    if DirBuilder::new().mode(0o700).create(&disk.folder).is_ok() {
+        let _ = std::os::unix::fs::lchown(&disk.folder, Some(user), None);
+    }
+}
+
 pub(crate) fn state_dirs(config: &Config, file: Option<&Path>) -> StateDirs {
     let variable =
         |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());

@@ -6,6 +6,7 @@ mod affinity_sync;
 mod cluster;
 mod deployments;
 mod discovery;
+mod disk_cache;
 mod docker;
 mod drift;
 #[cfg(not(portable))]
@@ -94,6 +95,7 @@ pub(crate) async fn create(
     let cluster = cluster::join(balancer, router, handover.is_some(), with.shutdown).await?;
     let endpoints = endpoints::StoredEndpoints::restore(balancer, handover.is_some());
     let notified = notifications::StoredNotifications::restore(balancer, handover.is_some());
+    let cache_folder = disk_cache::CacheFolder::open(registry(), handover.is_some()).await;
     let takeover = takeover::begin(balancer, handover, workers.clone(), with.features).await?;
     fleet.share_pool_states().await?;
     let admin = admin::Admin::new(own(), Arc::clone(&deployer), fleet.node(), with.admin);
@@ -113,6 +115,7 @@ pub(crate) async fn create(
         Box::new(cluster),
         task("shared limits and bans", sharing),
         finite_task("configuration drift", drift),
+        Box::new(cache_folder),
         task("cache purges", purges),
         task("purge requests", Arc::clone(&balancer.purger).serve_clients()),
         task("health checks", evenkeel_health_check::run(registry(), seed(), dialer)),

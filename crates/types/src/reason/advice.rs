@@ -55,6 +55,7 @@ advice! {
     BufferFailed => "Make room in `buffers.folder` and check its permissions, or raise `buffers.max_bytes`.";
     BadInternalRedirect => "Correct the application's `X-Accel-Redirect`, or add a route with `internal = true` for that path.";
     FileFailed => "Check the disk of `files.root`, and replace files by renaming them.";
+    CacheFailed => "Let all targets send the same strong `ETag` for the same file, and give a changed file a new URL or purge it.";
     Internal => "Report this bug, with the lines of the log.";
     AuthFailed => "Check that the service of `forward_auth` runs and responds. If it is only slow, raise `forward_auth.timeout`.";
     FilterFailed => "Check that the service of `external` runs and responds. If it is only slow, raise `external.timeout`.";

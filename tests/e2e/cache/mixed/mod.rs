@@ -116,9 +116,12 @@ impl World {
         let [current, other] = ["v0", "other"].map(|name| App::start(name.into(), &requests));
         let patient =
             "cache.wait = '1h'\ntimeouts = { response = '1h', body = '1h', write = '1h' }";
+        // With every other seed, all but the smallest bodies are stored in blocks on the disk.
+        let on_disk = if seed % 2 == 1 { "cache.disk = true\ncache.max_bytes = 100" } else { "" };
         let config = Config::http()
             .workers([1, 2, 16][seed as usize % 3])
             .top_level("state_dir = 'state'")
+            .top_level("cache.disk = { folder = 'cache', size = '64MiB' }")
             .bind([&site.address])
             .listener(format!(
                 "tls.certificates = '{}'\nhttp3 = true",
@@ -128,8 +131,8 @@ impl World {
             .target(&current.server)
             .pool("affinity.by = 'cookie'")
             .add_pool("other", [&other.server], "")
-            .route("path = '/app/**'", format!("pool = 'app'\n{patient}"))
-            .route("path = '/other/**'", format!("pool = 'other'\n{patient}"))
+            .route("path = '/app/**'", format!("pool = 'app'\n{patient}\n{on_disk}"))
+            .route("path = '/other/**'", format!("pool = 'other'\n{patient}\n{on_disk}"))
             .route(
                 "path = '/file/**'",
                 format!("files.root = '{}'\ntimeouts.write = '1h'", public.display()),

@@ -35,7 +35,7 @@ use super::total_limits;
 use crate::certificates::LoadedTlsFiles;
 use crate::fleet_texts::FleetTexts;
 use crate::sections::process::buffers::BufferStorage;
-use crate::sections::process::cache::CacheStorage;
+use crate::sections::process::cache::{CacheStorage, hint_at_missing_folder};
 use crate::{Action, Pool, Protocol, Route, TlsFiles};
 use evenkeel_policy::addresses::geo::Geo;
 use evenkeel_policy::addresses::group::AddressSources;
@@ -182,6 +182,7 @@ section! {
     let () = listener::subrequest_pools::check(cx, &pools, &listeners, &scripts, &firewalls);
     let () = hint_at_unused_scripts(cx, &script_positions, &listeners);
     let () = hint_at_unused_firewalls(cx, &firewall_positions, &listeners);
+    let () = hint_at_missing_folder(cx, &cache, &listeners);
     let () = logins::hint(cx, &login_positions, &listeners);
     let () = addresses::check(cx, &list_positions, &listeners, geo.is_some());
     let () = addresses::check_log(&reader.setting(TOP.access_log).key_position(TOP.access_log), cx, access_log.as_ref().filter(|_| geo.is_none()));

@@ -50,4 +50,26 @@ pub struct CacheUsage {
     pub memory_bytes: u64,
     /// `cache.memory`.
     pub max_memory_bytes: u64,
+    /// Omitted without `cache.disk`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub disk: Option<CacheDiskUsage>,
+}
+
+/// The use of the folder of the cache.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct CacheDiskUsage {
+    /// What the stored responses occupy.
+    pub bytes: u64,
+    /// `cache.disk.size`.
+    pub max_bytes: u64,
+    /// How many responses are stored, in whole or in part.
+    pub responses: u64,
+    /// Requests that got a response from the folder.
+    pub hits: u64,
+    /// Responses that were deleted to make room.
+    pub evictions: u64,
+    /// The folder is not completely read yet, so nothing is added to it.
+    pub loading: bool,
 }

@@ -1,6 +1,6 @@
 //! Metrics of the cache.
 
-use evenkeel_cache::{CacheResult, ResponseCache};
+use evenkeel_cache::{CacheResult, DiskUsage, ResponseCache};
 use evenkeel_state::Snapshot;
 use evenkeel_telemetry::metrics::{MetricSink, MetricType};
 
@@ -27,4 +27,28 @@ pub(super) fn collect(sink: &mut dyn MetricSink, snapshot: &Snapshot, cache: &Re
         "The limit on that memory.",
         cache.limit(),
     );
+
+    if let (Some(level), Some(config)) = (cache.second_level(), &snapshot.config.cache.disk) {
+        collect_disk(sink, &level.usage(), config.size);
+    }
+}
+
+fn collect_disk(sink: &mut dyn MetricSink, usage: &DiskUsage, max_bytes: u64) {
+    use MetricType::{Counter, Gauge};
+
+    let help = "What stored responses occupy in the folder of the cache.";
+    sink.single("evenkeel_cache_disk_bytes", Gauge, help, usage.bytes);
+    sink.single("evenkeel_cache_disk_max_bytes", Gauge, "The limit on that folder.", max_bytes);
+
+    let help = "Responses in that folder, in whole or in part.";
+    sink.single("evenkeel_cache_disk_responses", Gauge, help, usage.responses);
+
+    let help = "Requests that got a response from that folder.";
+    sink.single("evenkeel_cache_disk_hits_total", Counter, help, usage.hits);
+
+    let help = "Responses that were deleted from that folder to make room.";
+    sink.single("evenkeel_cache_disk_evictions_total", Counter, help, usage.evictions);
+
+    let help = "Operations on that folder that have failed or timed out.";
+    sink.single("evenkeel_cache_disk_errors_total", Counter, help, usage.errors);
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use axum::body::Bytes;
 use evenkeel_admin_api::{
-    CacheUsage, Listener, ListenerRoute, Overview, Status, Target, TargetState,
+    CacheDiskUsage, CacheUsage, Listener, ListenerRoute, Overview, Status, Target, TargetState,
 };
 use evenkeel_cache::CacheResult;
 use evenkeel_config::{Action, route_texts};
@@ -128,11 +128,25 @@ impl AppState {
 
         let cache = self.registry.cache();
         let requests = sum(&CacheResult::ALL);
-        (requests > 0).then(|| CacheUsage {
+        let disk = self.cache_disk_usage();
+        (requests > 0 || disk.is_some()).then(|| CacheUsage {
             requests,
             hits: sum(&[CacheResult::Hit, CacheResult::Stale, CacheResult::Collapsed]),
             memory_bytes: cache.used(),
             max_memory_bytes: cache.limit(),
+            disk,
+        })
+    }
+
+    fn cache_disk_usage(&self) -> Option<CacheDiskUsage> {
+        let usage = self.registry.cache().second_level()?.usage();
+        Some(CacheDiskUsage {
+            bytes: usage.bytes,
+            max_bytes: self.registry.snapshot().config.cache.disk.as_ref()?.size,
+            responses: usage.responses,
+            hits: usage.hits,
+            evictions: usage.evictions,
+            loading: usage.is_loading,
         })
     }
 

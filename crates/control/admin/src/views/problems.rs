@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use evenkeel_admin_api::Severity::{Critical, Notice, Warning};
 use evenkeel_admin_api::{FleetStatus, Problem, ProblemKind, Severity};
+use evenkeel_cache::ResponseCache;
 use evenkeel_config::edit::AdminState;
 use evenkeel_config::{Action, DiscoverySource};
 use evenkeel_diagnosis::{Finding, FindingKey};
@@ -85,6 +86,7 @@ impl AppState {
         found.certificates(snapshot);
         found.renewals(self.registry.automatic_certificates());
         found.limits(self.registry.limits().list());
+        found.cache_disk(snapshot, self.registry.cache());
         found.notifications(self.registry.notifications());
         found.notified_names(snapshot);
         found.file(&self.control.file_status());
@@ -248,6 +250,14 @@ impl Problems {
             && let Some(finding) = self.0.last_mut()
         {
             finding.ejecting_pool = Some(pool.name().clone());
+        }
+    }
+
+    fn cache_disk(&mut self, snapshot: &Snapshot, cache: &ResponseCache) {
+        let fault = cache.second_level().and_then(|level| level.usage().fault);
+        if let (Some(fault), Some(disk)) = (fault, &snapshot.config.cache.disk) {
+            let message = format!("The cache has a problem in {}: {fault}", disk.folder.display());
+            self.add(Warning, ProblemKind::CacheDiskFailing, None, &message);
         }
     }
 

@@ -36,7 +36,7 @@ impl DeploymentCommands<'_> {
 
         // A new version may run at the addresses of the old one.
         if let Some(pool) = self.0.snapshot().pools.get(pool) {
-            pool.live.content_version.advance();
+            self.0.cache.retire_pool(pool.name().as_str(), || pool.live.content_version.advance());
         }
     }
 

@@ -13,6 +13,7 @@ use evenkeel_net::rt::{self, Deadline, Either, Instant};
 use evenkeel_state::{AdmittedConnection, FetchKind, Lease};
 use evenkeel_types::Reason;
 
+use super::disk::place::DiskPlace;
 use crate::body::reader::{BodyReader, ReadOptions, TransferError};
 use crate::fetch::task::FetchEntry;
 use crate::sources::pool::PoolSource;
@@ -47,16 +48,21 @@ pub(crate) struct Download {
 }
 
 impl Download {
-    /// Takes what has arrived with the head. Returns `None` if that was all.
-    pub(crate) fn begin(
-        ctx: FetchContext<'_>,
-        mut leased: Box<LeasedResponse>,
-        writer: Option<BodyWriter>,
-    ) -> Result<Option<Self>, Reason> {
+    /// Without a writer, the body is dropped, or taken with [`Download::poll_take`].
+    pub(super) fn new(mut leased: Box<LeasedResponse>, writer: Option<BodyWriter>) -> Self {
         let LeasedResponse { lease, target, recv_buffer, response, .. } = &mut *leased;
         lease.set_awaits_head(false);
         let decoder = PoolSource::new(lease, target, recv_buffer, None).decoder(response.framing);
-        let mut download = Self { leased, reader: BodyReader::new(decoder, 0), writer };
+        Self { leased, reader: BodyReader::new(decoder, 0), writer }
+    }
+
+    /// Takes what has arrived with the head. Returns `None` if that was all.
+    pub(crate) fn begin(
+        ctx: FetchContext<'_>,
+        leased: Box<LeasedResponse>,
+        writer: Option<BodyWriter>,
+    ) -> Result<Option<Self>, Reason> {
+        let mut download = Self::new(leased, writer);
 
         // Its task polls again, with a real waker.
         let result = match download.poll_step(&mut Context::from_waker(Waker::noop())) {
@@ -70,8 +76,14 @@ impl Download {
     }
 
     /// Reads the rest of the body of `entry` in a task, which the list of connections shows.
-    /// `is_background`: no client has waited for it.
-    pub(crate) fn spawn(mut self, ctx: FetchContext<'_>, entry: Arc<Entry>, is_background: bool) {
+    /// `is_background`: no client has waited for it. `disk`: where the complete body is saved.
+    pub(crate) fn spawn(
+        mut self,
+        ctx: FetchContext<'_>,
+        entry: Arc<Entry>,
+        is_background: bool,
+        disk: Option<Box<DiskPlace>>,
+    ) {
         let Some(shared) = ctx.shared.this.upgrade() else { return };
         let admitted = ctx.admitted.clone_detached();
         let request = ctx.request.clone();
@@ -115,6 +127,9 @@ impl Download {
 
             if entry.body.complete().is_some() {
                 cache.update_body(&entry);
+            }
+            if let Some(disk) = disk {
+                disk.save(&entry);
             }
         }));
     }
@@ -161,7 +176,27 @@ impl Download {
         Poll::Ready(moved.map_err(|error| self.leased.target.body_error_reason(error)))
     }
 
-    fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Result<bool, TransferError>> {
+    /// Offers the next data to `take`, which returns how much it has used. Returns that, or 0 at the end.
+    pub(super) fn poll_take(
+        &mut self,
+        cx: &mut Context<'_>,
+        take: impl FnOnce(&[u8]) -> usize,
+    ) -> Poll<Result<usize, Reason>> {
+        let decoded = ready!(self.poll_decode(cx));
+        decoded.map_err(|error| self.leased.target.body_error_reason(error))?;
+
+        let buffer = &mut self.leased.recv_buffer;
+        let taken = take(self.reader.data(&[], buffer));
+        self.reader.consume(buffer, taken);
+        Poll::Ready(Ok(taken))
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.reader.ready() == 0 && self.reader.is_done()
+    }
+
+    /// Ready when there is data, or the body has ended.
+    fn poll_decode(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TransferError>> {
         let LeasedResponse { target, recv_buffer, .. } = &mut *self.leased;
         let from = &mut target.transport.source(recv_buffer);
         let reader = &mut self.reader;
@@ -169,7 +204,7 @@ impl Download {
         loop {
             reader.decode(from.buffer, ReadOptions::default())?;
             if reader.ready() > 0 || reader.is_done() {
-                break;
+                return Poll::Ready(Ok(()));
             }
             if from.buffer.is_empty() {
                 // The target may be waiting for the acknowledgement of its head.
@@ -180,13 +215,19 @@ impl Download {
                 ready!(filled)?;
             }
         }
+    }
 
+    fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Result<bool, TransferError>> {
+        ready!(self.poll_decode(cx))?;
+
+        let buffer = &mut self.leased.recv_buffer;
+        let reader = &mut self.reader;
         if let Some(writer) = &mut self.writer
-            && !ready!(writer.poll_write(cx, reader.data(&[], from.buffer)))
+            && !ready!(writer.poll_write(cx, reader.data(&[], buffer)))
         {
             return Poll::Ready(Err(TransferError::Filter(Reason::BodyTooLarge)));
         }
-        reader.consume(from.buffer, reader.ready());
+        reader.consume(buffer, reader.ready());
         Poll::Ready(Ok(reader.is_done()))
     }
 
@@ -195,7 +236,7 @@ impl Download {
     }
 
     /// Ends the body for a reason that says nothing about the target.
-    fn cancel(self, reason: Reason) {
+    pub(super) fn cancel(self, reason: Reason) {
         if let Some(mut writer) = self.writer {
             writer.finish(Err(reason));
         }
@@ -203,7 +244,7 @@ impl Download {
     }
 
     /// Ends the body, records the outcome for the target, and keeps its connection if possible.
-    fn finish(self, ctx: FetchContext<'_>, result: Result<(), Reason>) {
+    pub(super) fn finish(self, ctx: FetchContext<'_>, result: Result<(), Reason>) {
         if let Some(mut writer) = self.writer {
             writer.finish(result);
         }
@@ -239,7 +280,7 @@ impl Download {
 
 /// Waits until a body without clients is not worth its target's time. `patience`: how long that takes
 /// for a body of unknown length, if it never had a client.
-fn abandoned(
+pub(super) fn abandoned(
     lease: &Lease,
     entry: &Entry,
     patience: Option<Duration>,

@@ -1,11 +1,15 @@
 //! Decides about a fetched response, and stores it.
 
+mod in_blocks;
+
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use evenkeel_cache::{
-    BodyCursor, CacheDetail, CacheResult, CacheStatus, Entry, FetchTicket, Freshness, NewEntry,
-    Privacy, Receipt, copy_stored_fields, is_server_failure, updated_head,
+    Body, BodyCursor, BodyWriter, CacheDetail, CacheResult, CacheStatus, Entry, FetchTicket,
+    Freshness, NewEntry, Privacy, Receipt, complete_head, copy_stored_fields, is_server_failure,
+    updated_head,
 };
 use evenkeel_config::Caching;
 use evenkeel_http1::{Framing, Head};
@@ -13,6 +17,8 @@ use evenkeel_net::rt::Instant;
 use evenkeel_state::{Lease, TargetOrigin, Worker};
 use evenkeel_types::Reason;
 
+use super::blocks::reader::BlockAccess;
+use super::disk::place::DiskPlace;
 use super::download::{Download, FetchContext};
 use crate::message::event_stream::is_stream_type;
 use crate::message::response::Response;
@@ -27,7 +33,7 @@ pub(crate) struct Fill {
     pub(crate) ticket: FetchTicket,
     pub(crate) config: Arc<Caching>,
     pub(crate) privacy: Privacy,
-    /// The expired response, which is complete.
+    /// The expired response, which is complete or in blocks.
     pub(crate) stale: Option<Arc<Entry>>,
     /// The request has the validators of `stale` instead of its client's.
     pub(crate) is_validating: bool,
@@ -37,15 +43,21 @@ pub(crate) struct Fill {
     pub(crate) is_canary: bool,
     /// Why the previous response was not stored, if that was recently.
     pub(crate) last_refusal: Option<CacheDetail>,
+    /// `None` if the response stays in memory.
+    pub(crate) disk: Option<Box<DiskPlace>>,
+    /// The blocks that the request asks for instead of its client's range.
+    pub(crate) requested: Option<Range<u64>>,
 }
 
 /// What the client that has caused a fetch gets.
 #[derive(Debug)]
 pub(crate) enum Fetched {
-    /// The response is in memory, or on its way there.
+    /// The response is stored, or on its way there, or the client gets its own range of it.
     Entry(StoredResponse),
     /// It is not stored, and its body is still with the target.
     Passed(Box<LeasedResponse>, CacheDetail),
+    /// It is a part from which the client's range cannot be taken.
+    Unusable,
     Failed(Reason),
 }
 
@@ -57,13 +69,21 @@ pub(crate) struct StoredResponse {
     pub(crate) status: CacheStatus,
     /// The cookies that the target has set for this client alone.
     pub(crate) own_fields: Head,
+    /// Set for the client whose fetch has brought a body in blocks.
+    pub(crate) blocks: Option<Box<BlockAccess>>,
 }
 
 impl StoredResponse {
     /// `None` if its body can no longer be read.
     pub(crate) fn new(entry: &Arc<Entry>, status: CacheStatus) -> Option<Self> {
         let cursor = entry.body.cursor()?;
-        Some(Self { entry: Arc::clone(entry), cursor, status, own_fields: Head::default() })
+        Some(Self {
+            entry: Arc::clone(entry),
+            cursor,
+            status,
+            own_fields: Head::default(),
+            blocks: None,
+        })
     }
 }
 
@@ -108,26 +128,55 @@ impl Fill {
             return Fetched::Passed(leased, CacheDetail::TargetFailed);
         }
 
-        let cache = &ctx.admitted.worker.cache;
-        let length = declared_length(response);
-        let accepted = self
-            .check(ctx, &leased, receipt)
-            .and_then(|freshness| Ok((freshness, cache.new_body(length, self.config.max_bytes)?)));
-        let (freshness, writer) = match accepted {
-            Ok(accepted) => accepted,
-            Err(detail) => {
-                self.refuse(response.status, detail, receipt);
-                return Fetched::Passed(leased, detail);
+        let part = self.part(&leased);
+        let is_own_part = self.is_own_part(&leased);
+        if is_own_part && part.is_none() {
+            self.refuse_part(CacheDetail::Partial, receipt);
+            return Fetched::Unusable;
+        }
+
+        let detail = 'refused: {
+            let freshness = match self.check(ctx, &leased, receipt) {
+                Ok(freshness) => freshness,
+                Err(detail) => break 'refused detail,
+            };
+
+            let mut refusal = None;
+            if let Some(part) = part.as_ref().filter(|part| self.prefers_blocks(ctx, part)) {
+                match self.place(ctx, &leased, part, freshness) {
+                    Ok(placed) => return self.store_blocks(ctx, leased, placed),
+                    Err(detail) if part.is_whole() => refusal = Some(detail),
+                    Err(detail) => break 'refused detail,
+                }
+            }
+
+            let length = part.as_ref().map(|part| part.total);
+            match ctx.admitted.worker.cache.new_body(length, self.config.max_bytes) {
+                Ok(writer) if !is_own_part || declared_length(response) == length => {
+                    return self.store_in_memory(ctx, leased, writer, freshness);
+                }
+                Ok(_) => CacheDetail::Partial,
+                Err(detail) => refusal.unwrap_or(detail),
             }
         };
 
-        let new = NewEntry {
-            head: copy_stored_fields(&response.head),
-            body: Arc::clone(writer.body()),
-            freshness,
-            target: Arc::clone(leased.lease.target()) as _,
-        };
-        let Some(mut stored) = self.for_client(new, ctx, &response.head, CacheResult::Miss) else {
+        if let Some(part) = part.filter(|_| is_own_part) {
+            return self.pass_part(ctx, leased, &part, detail, receipt);
+        }
+        self.refuse(response.status, detail, receipt);
+        Fetched::Passed(leased, detail)
+    }
+
+    fn store_in_memory(
+        self,
+        ctx: FetchContext<'_>,
+        leased: Box<LeasedResponse>,
+        writer: BodyWriter,
+        freshness: Freshness,
+    ) -> Fetched {
+        let new = self.new_entry(&leased, Arc::clone(writer.body()), freshness);
+        let head = &leased.response.head;
+        let Some(mut stored) = self.for_client(new, ctx, head, CacheResult::Miss) else {
             return Fetched::Failed(Reason::Internal);
         };
 
@@ -138,9 +187,26 @@ impl Fill {
         };
         stored.status.detail = self.ticket.store(&stored.entry).err();
         if let Some(download) = rest {
-            download.spawn(ctx, Arc::clone(&stored.entry), self.is_background);
+            download.spawn(ctx, Arc::clone(&stored.entry), self.is_background, self.disk);
+        } else if let Some(disk) = self.disk {
+            disk.save(&stored.entry);
         }
         Fetched::Entry(stored)
+    }
+
+    fn new_entry(
+        &self,
+        leased: &LeasedResponse,
+        body: Arc<Body>,
+        freshness: Freshness,
+    ) -> NewEntry {
+        let target = Arc::clone(leased.lease.target()) as _;
+        NewEntry { head: self.stored_head(leased), body, freshness, target }
+    }
+
+    fn stored_head(&self, leased: &LeasedResponse) -> Head {
+        let head = copy_stored_fields(&leased.response.head);
+        if self.is_own_part(leased) { complete_head(&head) } else { head }
     }
 
     /// RFC 9111 §4.3.4. The client gets the result even if its new fields forbid storing it.
@@ -170,7 +236,13 @@ impl Fill {
         drop(Download::begin(ctx, leased, None));
 
         stored.status.detail = match checked {
-            Ok(_) => self.ticket.store(&stored.entry).err(),
+            Ok(_) => {
+                let result = self.ticket.store(&stored.entry);
+                if let (Ok(()), Some(disk)) = (result, &self.disk) {
+                    disk.renew(&stored.entry);
+                }
+                result.err()
+            }
             Err(detail) => {
                 self.refuse(304, detail, receipt);
                 Some(detail)
@@ -206,8 +278,10 @@ impl Fill {
         let status = if is_part { 200 } else { response.status };
         let freshness = Freshness::of(status, head, self.privacy, &self.config, receipt)?;
 
+        let max_in_memory = self.config.max_bytes.min(worker.cache.max_body_bytes());
+        let max_on_disk = self.disk.as_ref().map_or(0, |disk| disk.max_length());
         let is_too_large = match full_length(head) {
-            Some(length) => length > self.config.max_bytes.min(worker.cache.max_body_bytes()),
+            Some(length) => length > max_in_memory.max(max_on_disk),
             None => self.last_refusal == Some(CacheDetail::TooLarge),
         };
 
@@ -219,7 +293,7 @@ impl Fill {
             CacheDetail::Stream
         } else if is_too_large {
             CacheDetail::TooLarge
-        } else if is_part || ctx.request.method() == "HEAD" {
+        } else if (is_part && !self.is_own_part(leased)) || ctx.request.method() == "HEAD" {
             CacheDetail::Partial
         } else if worker.is_memory_scarce() {
             CacheDetail::Memory

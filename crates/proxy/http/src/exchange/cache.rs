@@ -9,11 +9,14 @@
 //! ```
 //!
 //! Waiters never get a response from the fetch itself. They find it in the store, so its key and its `Vary`
-//! always apply.
+//! always apply. With `cache.disk`, a lookup that finds nothing in memory first brings the response there.
 
+mod detached;
+mod disk;
 mod fetch;
 mod respond;
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +30,7 @@ use evenkeel_state::Pool;
 use evenkeel_types::{Reason, TargetId};
 
 use super::{Exchange, Served};
+use crate::cache::disk::copy::DiskCopy;
 use crate::cache::fill::{Fetched, Fill, StoredResponse};
 use crate::fetch::{FetchOutput, Purpose};
 use crate::filters::{CacheKey, CachePolicy, CacheRequest, CgiRequest, KeyInput};
@@ -43,6 +47,10 @@ pub(super) struct CacheQuery<'q> {
     assigned: Option<TargetId>,
     /// That target is a canary, whose responses are stored apart.
     is_canary: bool,
+    /// The lookup has read the response from the disk.
+    is_from_disk: Cell<bool>,
+    /// A first response was of no use, so the client's own request is forwarded.
+    is_repeated: Cell<bool>,
 }
 
 impl CacheQuery<'_> {
@@ -88,7 +96,15 @@ impl Exchange<'_> {
             is_secure: self.request.client.is_secure,
         };
         let key = CacheKey::new(policy, input, &self.shared.buffers);
-        Some(CacheQuery { policy, pool, key, assigned, is_canary })
+        Some(CacheQuery {
+            policy,
+            pool,
+            key,
+            assigned,
+            is_canary,
+            is_from_disk: Cell::new(false),
+            is_repeated: Cell::new(false),
+        })
     }
 
     fn bypass_detail(&self, request: &CacheRequest, pool: &Pool) -> Option<CacheDetail> {
@@ -112,7 +128,12 @@ impl Exchange<'_> {
             self.stats.note_pool(&self.admitted.worker.hold(query.pool));
         }
 
-        let lookup = self.look_up(&query);
+        let mut lookup = self.look_up(&query);
+        if query.policy.config.disk && lookup.entry().is_none_or(|own| DiskCopy::is_lost(&own.body))
+        {
+            lookup = Box::pin(self.look_up_on_disk(&query, &lookup)).await;
+        }
+
         let Some(stored) = self.usable_response(&query, &lookup, CacheResult::Hit) else {
             // Boxed, so that it does not enlarge the state of every request.
             return Box::pin(self.serve_miss(&query, lookup)).await;
@@ -173,6 +194,9 @@ impl Exchange<'_> {
         match self.replace_failure(query, fetched) {
             Fetched::Entry(mut stored) => {
                 stored.status.forwarded = forwarded;
+                if stored.status.detail == Some(CacheDetail::Partial) {
+                    self.fetch_in_background(query, &self.look_up(query));
+                }
 
                 // The client now reads from memory, so draining the target must not close it.
                 self.admitted.live.release_target();
@@ -190,6 +214,7 @@ impl Exchange<'_> {
                 };
                 Served::Done(Box::pin(deliver).await)
             }
+            Fetched::Unusable => Box::pin(self.serve_again(query)).await,
             Fetched::Failed(reason) if self.leave_pool(query.pool, reason) => Served::Declined,
             Fetched::Failed(reason) => {
                 self.set_cache_status(miss(CacheDetail::TargetFailed));
@@ -267,10 +292,11 @@ impl Exchange<'_> {
         let is_promising = match lookup.entry() {
             Some(entry) => !entry.freshness.lifetime().is_zero(),
             // The whole may be far too large.
-            None => self.request.outgoing.get("range").is_none(),
+            None => self.request.outgoing.get("range").is_none() || self.may_widen_range(query),
         };
 
         is_promising
+            && !query.is_repeated.get()
             && self.request.method == Method::Get
             && !query.key.privacy.forbids_storing
             && self.last_refusal(query, lookup).is_none()
@@ -278,7 +304,7 @@ impl Exchange<'_> {
 
     fn fetch_in_background(&self, query: &CacheQuery<'_>, lookup: &Lookup) {
         let is_current = lookup.entry().is_some_and(|entry| {
-            entry.freshness.is_fresh(self.started.into_std()) || entry.body.complete().is_none()
+            entry.freshness.is_fresh(self.started.into_std()) || !entry.body.is_settled()
         });
         if is_current || query.key.privacy.forbids_storing {
             return;
@@ -296,11 +322,13 @@ impl Exchange<'_> {
             ticket,
             config: Arc::clone(&query.policy.config),
             privacy: query.key.privacy,
-            stale: lookup.entry().filter(|entry| entry.body.complete().is_some()).cloned(),
+            stale: lookup.entry().filter(|entry| entry.body.is_settled()).cloned(),
             is_validating: false,
             is_background: false,
             is_canary: query.is_canary,
             last_refusal: self.last_refusal(query, lookup),
+            disk: self.disk_place(query),
+            requested: None,
         }
     }
 
@@ -312,7 +340,8 @@ impl Exchange<'_> {
     /// Applies `stale-if-error`, after a new lookup, since a purge may have come meanwhile.
     fn replace_failure(&self, query: &CacheQuery<'_>, fetched: Fetched) -> Fetched {
         match &fetched {
-            Fetched::Entry(_) | Fetched::Failed(Reason::Maintenance) => fetched,
+            _ if query.is_repeated.get() => fetched,
+            Fetched::Entry(_) | Fetched::Unusable | Fetched::Failed(Reason::Maintenance) => fetched,
             Fetched::Passed(leased, _) if !is_server_failure(leased.response.status) => fetched,
             _ => response_on_error(query, &self.look_up(query)).map_or(fetched, Fetched::Entry),
         }

@@ -45,6 +45,18 @@ impl<T: 'static> FetchTask<T> {
         polled
     }
 
+    /// Polls a fetch that has an entry of its own. `None`: that entry was closed.
+    pub(crate) fn poll_listed(
+        &mut self,
+        cx: &mut Context<'_>,
+        entry: &mut FetchEntry,
+    ) -> Poll<Option<T>> {
+        match entry.poll_closed(cx) {
+            Poll::Ready(()) => Poll::Ready(None),
+            Poll::Pending => self.poll(cx, &entry.listed).map(Some),
+        }
+    }
+
     /// Continues in a task of its own, until it ends, is closed, or `is_useless` becomes ready. Its
     /// result is dropped.
     pub(crate) fn detach(
@@ -54,10 +66,7 @@ impl<T: 'static> FetchTask<T> {
     ) {
         self.shown = None;
         drop(rt::spawn_local(async move {
-            let run = poll_fn(|cx| match entry.poll_closed(cx) {
-                Poll::Ready(()) => Poll::Ready(()),
-                Poll::Pending => self.poll(cx, &entry.listed).map(drop),
-            });
+            let run = poll_fn(|cx| self.poll_listed(cx, &mut entry));
             rt::either(run, is_useless).await;
         }));
     }

@@ -64,6 +64,7 @@ fn shares_more(own: &Caching, other: &Caching) -> bool {
         store_despite,
         stale_while_revalidate: _,
         stale_if_error: _,
+        disk: _,
         max_bytes: _,
         wait: _,
         purge_from: _,

@@ -346,6 +346,17 @@ fn summary(status: &Status) -> String {
         status.targets_up,
         plural(status.targets_total, "target"),
     ));
+    if let Some(disk) = status.cache.as_ref().and_then(|cache| cache.disk.as_ref()) {
+        text.push_str(&format!(
+            "cache on disk: {} of {}, {}, {}, {}{}\n",
+            bytes(disk.bytes),
+            bytes(disk.max_bytes),
+            plural(disk.responses as usize, "response"),
+            plural(disk.hits as usize, "hit"),
+            plural(disk.evictions as usize, "eviction"),
+            if disk.loading { ", not loaded yet" } else { "" },
+        ));
+    }
     for old in &status.old_processes {
         text.push_str(&format!(
             "old process {} finishes {}\n",

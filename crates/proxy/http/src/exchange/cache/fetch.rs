@@ -8,24 +8,21 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use evenkeel_cache::{FetchId, has_validator, make_fetch_request};
-use evenkeel_config::RequestTimeouts;
+use evenkeel_cache::{FetchId, has_validator};
 use evenkeel_http1::{Head, Method};
 use evenkeel_net::Pooled;
 use evenkeel_net::rt::{self, Either};
 use evenkeel_state::{FetchKind, Limit, Pool};
 
 use super::CacheQuery;
-use crate::cache::download::{ABANDONED_POLL_INTERVAL, FetchContext};
+use super::detached::{add_range, body_context};
+use crate::cache::download::ABANDONED_POLL_INTERVAL;
 use crate::cache::fill::{Fetched, Fill};
 use crate::exchange::Exchange;
-use crate::fetch::task::{CurrentTarget, FetchEntry, FetchTask};
+use crate::fetch::task::{FetchEntry, FetchTask};
 use crate::fetch::{Fetch, FetchError, Purpose};
-use crate::filters::{CgiRequest, FilterChain};
-use crate::message::request::Request;
 use crate::telemetry::request_stats::RequestStats;
 use crate::type_map::PerWorker;
-use crate::upstream::requester::{OwnRequester, Requester};
 
 /// The most fetches without a client per worker. No limit on clients bounds them.
 const MAX_DETACHED_FETCHES: usize = 1024;
@@ -39,7 +36,8 @@ impl PerWorker for DetachedFetches {}
 type SharedFetch = FetchTask<(Option<Fetched>, RequestStats)>;
 
 impl Exchange<'_> {
-    /// Sends the client's own request, unless there is a response to validate. `None`: the client has left.
+    /// Sends the client's own request, unless there is a response to validate or a range to widen.
+    /// `None`: the client has left.
     pub(super) async fn fetch_for_client(
         &mut self,
         query: &CacheQuery<'_>,
@@ -47,9 +45,10 @@ impl Exchange<'_> {
     ) -> Option<Fetched> {
         let mut own_head = None;
         if self.request.method == Method::Get
-            && fill.stale.as_ref().is_some_and(|stale| has_validator(&stale.head))
+            && (fill.stale.as_ref().is_some_and(|stale| has_validator(&stale.head))
+                || self.blocks_to_fetch(query, &fill).is_some())
         {
-            let head = self.fetch_head(&mut fill);
+            let head = self.fetch_head(query, &mut fill);
             own_head = Some(std::mem::replace(&mut self.request.outgoing, head));
         }
 
@@ -130,81 +129,33 @@ impl Exchange<'_> {
 
     /// A fetch with a copy of the request. `None` if the worker is stopping.
     fn shared_fetch(&self, query: &CacheQuery<'_>, mut fill: Fill) -> Option<SharedFetch> {
-        let shared = self.shared.this.upgrade()?;
-        let pool = self.admitted.worker.hold(query.pool);
-        let target = CurrentTarget::default();
-
-        let mut requester = OwnRequester::new(&shared);
-        requester.version = self.client.version();
-        requester.target = Some(Rc::clone(&target));
-        // The address takes a system call.
-        if pool.config.protocol.is_cgi()
-            || pool.targets.first().is_none_or(|target| target.destination.forwards_client_addr())
-        {
-            requester.local_addr = self.client.local_addr();
-        }
-
-        let mut request = self.fetch_request(&mut fill);
-        let admitted = self.admitted.clone_detached();
-        let view = self.view.clone();
-        let drain = self.drain.clone();
-        let preferred = query.preferred();
-        // A request that has waited for another one's fetch gets the whole total timeout.
-        let started = rt::Instant::now();
+        let mut detached = self.detached_fetch(query, self.fetch_head(query, &mut fill))?;
+        let target = Rc::clone(&detached.target);
+        let pool = detached.pool.clone();
 
         let future = Box::pin(async move {
-            let chain = FilterChain::of(request.route_match, &view);
-            let route = chain.map(|chain| &chain.timeouts);
-            let mut stats = RequestStats::default();
-            let mut fetch = Fetch {
-                shared: &shared,
-                admitted: &admitted,
-                view: &view,
-                drain: Some(&drain),
-                requester: Requester::Proxy(&mut requester),
-                purpose: Purpose::Cache,
-                request: &mut request,
-                chain,
-                timeouts: RequestTimeouts { listener: &view.http.settings, route, grpc: None },
-                pinned: None,
-                preferred,
-                has_stale_response: fill.has_stale_for_errors(),
-                started,
-                stats: &mut stats,
+            let run = async |fetch: &mut Fetch<'_>| {
+                fetch.has_stale_response = fill.has_stale_for_errors();
+                fetch_and_store(fetch, pool.shared(), fill).await
             };
-            let fetched = fetch_and_store(&mut fetch, pool.shared(), fill).await;
-
-            requester.recycle(&shared);
-            (fetched, stats)
+            detached.run(run).await
         });
         Some(FetchTask::new(future, target))
     }
 
-    fn fetch_head(&self, fill: &mut Fill) -> Pooled<Head> {
+    fn fetch_head(&self, query: &CacheQuery<'_>, fill: &mut Fill) -> Pooled<Head> {
+        fill.requested = self.blocks_to_fetch(query, fill);
         let stale = fill.stale.as_ref().map(|stale| &stale.head);
         fill.is_validating = stale.is_some_and(has_validator);
 
-        let mut head = self.shared.buffers.head();
-        make_fetch_request(&mut head, &self.request.outgoing, stale);
-        head
-    }
-
-    /// It has the client's version and persistence, since the response head is written for those.
-    fn fetch_request(&self, fill: &mut Fill) -> Request {
-        let Request { version, keep_alive, client, route_match, affinity_key, .. } = *self.request;
-        let mut request = Request {
-            version,
-            keep_alive,
-            client,
-            route_match,
-            affinity_key,
-            ..Request::new(Method::Get, self.fetch_head(fill))
-        };
-
-        if let Some(cgi) = CgiRequest::of(&self.request.filter_state) {
-            cgi.copy_to(&mut request.filter_state, self.shared);
+        let mut head = self.whole_request(stale);
+        if let Some(range) = &fill.requested {
+            add_range(&mut head, range);
+            head.append_if(&self.request.outgoing, |name| {
+                name.is("if-range") && !fill.is_background
+            });
         }
-        request
+        head
     }
 }
 
@@ -216,11 +167,5 @@ async fn fetch_and_store(fetch: &mut Fetch<'_>, pool: &Arc<Pool>, fill: Fill) ->
         Err(error) => return Some(fill.fail(error.reason())),
     };
 
-    let ctx = FetchContext {
-        shared: fetch.shared,
-        admitted: fetch.admitted,
-        request: &fetch.request.outgoing,
-        idle_timeout: fetch.timeouts.stream_idle().unwrap_or_else(|| fetch.timeouts.response()),
-    };
-    Some(fill.complete(ctx, leased, fetch.stats.waited))
+    Some(fill.complete(body_context(fetch), leased, fetch.stats.waited))
 }

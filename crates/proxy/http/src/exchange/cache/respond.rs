@@ -32,10 +32,19 @@ impl Exchange<'_> {
         stored: StoredResponse,
         query: &CacheQuery<'_>,
     ) -> Served {
-        let StoredResponse { entry, mut cursor, mut status, own_fields } = stored;
+        let StoredResponse { entry, mut cursor, mut status, own_fields, blocks } = stored;
         let mut head = self.shared.buffers.head();
         let range = select_part(&mut head, &entry, &self.request.outgoing);
         head.append(&own_fields);
+
+        let mut block_reader = None;
+        if let Some(range) = range.clone().filter(|_| entry.body.is_in_blocks()) {
+            match Box::pin(self.open_blocks(query, &entry, blocks, range)).await {
+                Ok(reader) => block_reader = Some(reader),
+                Err(served) => return served,
+            }
+        }
+        self.count_disk_use(query, &entry, status.result);
 
         // A target whose attempt has failed must not get the client's later requests.
         let is_fetched = matches!(status.result, CacheResult::Miss | CacheResult::Revalidated);
@@ -87,12 +96,14 @@ impl Exchange<'_> {
         if let Some(range) = range {
             cursor.select(range);
         }
-        let stream = StoredBody(RefCell::new(cursor));
+        let in_memory = StoredBody(RefCell::new(cursor));
+        let stream =
+            block_reader.as_deref().map_or(&in_memory as &dyn FrameSource, |reader| reader);
         let buffer = self.shared.buffers.buffer();
         let mut source = match whole {
             Some(_) if response.framing == Framing::None => ResponseBody::Whole(&[], buffer),
             Some(bytes) => ResponseBody::Whole(bytes, buffer),
-            None => ResponseBody::Stream(&stream, buffer),
+            None => ResponseBody::Stream(stream, buffer),
         };
 
         self.stats.first_byte = now - self.started;

@@ -98,6 +98,7 @@ fn route_hash(ctx: &CompileContext<'_>, policies: &Policies, config: &Caching) -
         policies.front_script(),
     );
     format!("{settings:?}").hash(&mut hasher);
+    config.disk.hash(&mut hasher);
     hasher.finish()
 }
 

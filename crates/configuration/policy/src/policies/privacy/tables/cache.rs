@@ -42,7 +42,11 @@ section! {
     /// `set-cookie`: the response is stored without it. `cache-control`: also `Expires`, so that only `ttl`
     /// counts.
     pub store_despite: Vec<CacheOverride> = one_or_list(&ValueKind::Keyword { words: keywords::<CacheOverride>, later: &[] }, MAX_ENTRIES);
-    /// The largest body to store. An eighth of `cache.memory` is the limit in any case.
+    /// Also stores the responses in the folder of `[cache.disk]`, where they survive restarts and may be
+    /// of any size.
+    /// Why this default: Responses that are written to a disk outlast the process.
+    pub disk: bool = flag(false);
+    /// The largest body to store in memory. An eighth of `cache.memory` is the limit in any case.
     /// Why this default: It covers pages, scripts and images, and one download does not displace them.
     pub max_bytes: u64 = size(1, MAX_BODY_BYTES).or(8 << 20);
     /// How long a request waits for the response head that another one has asked for, before it is

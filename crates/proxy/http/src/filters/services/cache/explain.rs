@@ -39,6 +39,9 @@ pub(super) fn describe(
 
     let mut lines = vec![match cache.last_refusal(&lookup, key.with(head), Instant::now()) {
         Some(detail) => format!("the last response was not stored ({})", detail.as_str()),
+        None if policy.config.disk && lookup.entry().is_none() => {
+            "nothing is in memory for this request, but the disk may have a response".to_owned()
+        }
         None => describe_stored(&lookup),
     }];
     lines.push(describe_rule(policy, key.privacy));

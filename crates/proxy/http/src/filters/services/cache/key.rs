@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use evenkeel_cache::{Privacy, RequestKey};
+use evenkeel_cache::{DiskKey, Privacy, RequestKey};
 use evenkeel_config::{CacheOverride, Caching, HeaderPatterns};
 use evenkeel_http1::{FieldName, Head};
 use evenkeel_net::{BufferPool, Pooled};
@@ -70,23 +70,26 @@ pub(crate) struct KeyInput<'r> {
 pub(crate) struct CacheKey {
     bytes: Pooled<Vec<u8>>,
     url_length: usize,
+    /// The content version of the pool, with which the context begins.
+    pub(crate) version: u64,
     pub(crate) privacy: Privacy,
 }
 
 impl CacheKey {
     pub(crate) fn new(policy: &CachePolicy, input: KeyInput<'_>, buffers: &BufferPool) -> Self {
         let KeyInput { request, head, cgi, pool, is_canary, is_secure } = input;
+        let version =
+            if is_canary { &pool.live.canary_version } else { &pool.live.content_version };
         let mut key = Self {
             bytes: buffers.byte_vec(),
             url_length: request.url.len(),
+            version: version.get(),
             privacy: request.privacy,
         };
         key.bytes.extend_from_slice(&request.url);
 
+        key.bytes.extend_from_slice(&key.version.to_le_bytes());
         key.bytes.extend_from_slice(&policy.route_hash.to_le_bytes());
-        let version =
-            if is_canary { &pool.live.canary_version } else { &pool.live.content_version };
-        key.bytes.extend_from_slice(&version.get().to_le_bytes());
         key.push(pool.name().as_str().as_bytes());
         key.push(head.target().as_bytes());
         for part in cgi.into_iter().flat_map(CgiRequest::parts) {
@@ -123,6 +126,12 @@ impl CacheKey {
     pub(crate) fn with<'k>(&'k self, head: &'k Head) -> RequestKey<'k> {
         let (url, context) = self.bytes.split_at(self.url_length);
         RequestKey { url, context, head }
+    }
+
+    /// The content version counts only within one process, so on the disk the journal takes its place.
+    pub(crate) fn for_disk(&self) -> DiskKey {
+        let (url, context) = self.bytes.split_at(self.url_length);
+        DiskKey::new(url, &context[size_of_val(&self.version)..])
     }
 
     /// `Forwarded` (RFC 7239) names the client and the proxies, which differ for nearly every request.

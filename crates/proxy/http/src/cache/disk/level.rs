@@ -1,0 +1,195 @@
+//! The store and the journal of one folder.
+
+use std::any::Any;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::sync_channel;
+use std::sync::{Arc, OnceLock, Weak};
+use std::thread::Thread;
+use std::time::{Duration, Instant};
+
+use evenkeel_cache::{DiskKey, DiskUsage, Journal, Purge, Removal, ResponseCache, SecondLevel};
+use evenkeel_disk::store::{Store, StoreError};
+use evenkeel_net::rt;
+use evenkeel_state::Pool;
+use parking_lot::Mutex;
+
+use super::copy::{Copies, DiskCopy};
+
+/// How long a request waits for the disk before it turns to the target.
+pub(crate) const DISK_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often those who wait for the folder to be opened look again.
+pub(crate) const OPEN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// After more removals before the folder is open, everything is removed.
+const MAX_EARLY_REMOVALS: usize = 1024;
+
+#[derive(Debug)]
+pub(crate) struct DiskLevel {
+    pub(super) store: Arc<Store>,
+    pub(super) copies: Arc<Copies>,
+    pub(super) phase: Mutex<Phase>,
+    /// Held while the journal is written. True if the last write has failed.
+    writing: Mutex<bool>,
+    pub(super) keeper: OnceLock<Thread>,
+    hits: AtomicU64,
+    this: Weak<Self>,
+}
+
+#[derive(Debug)]
+pub(super) enum Phase {
+    /// The journal has not been read yet, so removals wait here.
+    Opening(Vec<Removal>),
+    Open(Journal),
+    Closed,
+}
+
+impl DiskLevel {
+    pub(super) fn new(folder: PathBuf) -> Arc<Self> {
+        Arc::new_cyclic(|this| Self {
+            store: Store::new(folder),
+            copies: Arc::default(),
+            phase: Mutex::new(Phase::Opening(Vec::new())),
+            writing: Mutex::default(),
+            keeper: OnceLock::new(),
+            hits: AtomicU64::new(0),
+            this: Weak::clone(this),
+        })
+    }
+
+    /// `None` without `[cache.disk]`.
+    pub(crate) fn of(cache: &ResponseCache) -> Option<Arc<Self>> {
+        let level: Arc<dyn Any + Send + Sync> = cache.second_level()?;
+        level.downcast().ok()
+    }
+
+    pub(crate) fn count_hit(&self) {
+        self.hits.fetch_add(1, Relaxed);
+    }
+
+    /// `None` unless the folder is open.
+    pub(super) fn with_journal<T>(&self, work: impl FnOnce(&mut Journal) -> T) -> Option<T> {
+        if let Phase::Open(journal) = &mut *self.phase.lock() { Some(work(journal)) } else { None }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.with_journal(|_| ()).is_some()
+    }
+
+    /// Whether the folder is about to be opened, as it is just after an upgrade.
+    pub(super) fn is_opening(&self) -> bool {
+        let is_opening = matches!(*self.phase.lock(), Phase::Opening(_));
+        is_opening && self.store.usage().fault.is_none()
+    }
+
+    /// Whether no removal covers a response.
+    pub(super) fn is_valid(&self, copy: &DiskCopy) -> Result<bool, StoreError> {
+        let record = copy.record();
+        let serial = copy.object.name().serial;
+
+        let purges = self.with_journal(|journal| journal.purges_for(&record, serial));
+        Ok(purges.ok_or(StoreError::Gone)?.is_some_and(|purges| !purges.cover(&record)))
+    }
+
+    /// Writes the journal if it has changed. This blocks.
+    pub(super) fn write_journal(&self) -> Result<(), StoreError> {
+        let mut has_failed = self.writing.lock();
+        let changed =
+            self.with_journal(|own| (own.take_changes() || *has_failed).then(|| own.clone()));
+        let Some(journal) = changed.flatten() else { return Ok(()) };
+
+        let result = self.store.write_journal(&journal.encode(false));
+        *has_failed = result.is_err();
+        result
+    }
+
+    /// Ends all lookups and writes of the journal, and returns that.
+    pub(super) fn close(&self) -> Option<Journal> {
+        let _writing = self.writing.lock();
+        match std::mem::replace(&mut *self.phase.lock(), Phase::Closed) {
+            Phase::Open(journal) => Some(journal),
+            Phase::Opening(_) | Phase::Closed => None,
+        }
+    }
+
+    fn wake_keeper(&self) {
+        if let Some(thread) = self.keeper.get() {
+            thread.unpark();
+        }
+    }
+}
+
+impl SecondLevel for DiskLevel {
+    fn invalidate(&self, url: &[u8]) -> usize {
+        let count = self.store.remove_group(DiskKey::hash_of_url(url));
+        if count > 0 {
+            self.wake_keeper();
+        }
+        count
+    }
+
+    fn remove(&self, removal: Removal) {
+        match &mut *self.phase.lock() {
+            Phase::Opening(early) if early.len() < MAX_EARLY_REMOVALS => early.push(removal),
+            Phase::Opening(early) => *early = vec![Removal::Purge(Arc::new(Purge::all()))],
+            Phase::Open(journal) => journal.remove(removal),
+            Phase::Closed => {}
+        }
+        self.wake_keeper();
+    }
+
+    /// The work is left to another thread, so that a hung disk cannot hold up later purges.
+    fn flush(&self) {
+        let begun = Instant::now();
+        while self.is_opening() && begun.elapsed() < DISK_TIMEOUT {
+            std::thread::sleep(OPEN_POLL_INTERVAL);
+        }
+        let Some(this) = self.this.upgrade().filter(|_| self.is_open()) else { return };
+
+        let (done, result) = sync_channel(1);
+        drop(self.store.spawn(move || {
+            let written = this.write_journal();
+            let deleted = if this.is_open() { this.store.sync_deletions() } else { Ok(()) };
+
+            let _ = done.send(());
+            written.and(deleted)
+        }));
+
+        if result.recv_timeout(FLUSH_TIMEOUT).is_err() {
+            self.store.report(StoreError::Slow);
+        }
+    }
+
+    fn usage(&self) -> DiskUsage {
+        let usage = self.store.usage();
+        DiskUsage {
+            bytes: usage.bytes,
+            responses: usage.objects,
+            hits: self.hits.load(Relaxed),
+            evictions: usage.evictions,
+            errors: usage.errors,
+            is_loading: !usage.is_loaded || !self.is_open(),
+            fault: usage.fault.map(|error| error.to_string()),
+        }
+    }
+}
+
+/// Runs a job on a disk thread. `None` if the job has failed, or the disk is too slow.
+pub(crate) async fn run_on_disk<T: Send + 'static>(
+    store: &Arc<Store>,
+    job: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Option<T> {
+    let result = rt::timeout(DISK_TIMEOUT, store.spawn(job)?).await.and_then(Result::ok);
+    if result.is_none() {
+        store.report(StoreError::Slow);
+    }
+    result?
+}
+
+/// The targets by which the journal recognises the application of a pool.
+pub(super) fn addresses(pool: &Pool) -> BTreeSet<String> {
+    pool.config.targets.iter().map(|target| target.address.to_string()).collect()
+}

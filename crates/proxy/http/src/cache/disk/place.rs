@@ -1,0 +1,197 @@
+//! Reads and writes the response for one key.
+//!
+//! A copy gets its serial number first, and is then confirmed: its response must still be in memory, and
+//! its pool must not have been deployed. So a removal either covers that number, or undoes the copy.
+
+use std::sync::Arc;
+use std::task::{Context, Waker};
+use std::time::{Instant, SystemTime};
+
+use evenkeel_cache::{
+    Body, DiskKey, Entry, NewEntry, Record, ResponseCache, StoredCopy, range_validator,
+};
+use evenkeel_disk::store::{BLOCK_BYTES, ObjectName, OpenObject, StoreError};
+use evenkeel_http1::Head;
+use evenkeel_net::rt;
+use evenkeel_state::Pool;
+
+use super::copy::OpenCopy;
+use super::level::{DISK_TIMEOUT, DiskLevel, OPEN_POLL_INTERVAL, addresses, run_on_disk};
+
+/// Where on the disk the response to a request belongs.
+#[derive(Debug, Clone)]
+pub(crate) struct DiskPlace {
+    pub(crate) level: Arc<DiskLevel>,
+    pub(crate) cache: Arc<ResponseCache>,
+    pub(crate) key: DiskKey,
+    pub(crate) pool: Arc<Pool>,
+    /// The pool's content version in the key for memory.
+    pub(crate) version: u64,
+}
+
+impl DiskPlace {
+    /// Whether a new response would be accepted now.
+    pub(crate) fn is_writable(&self) -> bool {
+        self.level.is_open() && self.level.store.is_writable()
+    }
+
+    /// The largest body.
+    pub(crate) fn max_length(&self) -> u64 {
+        self.level.store.max_length()
+    }
+
+    /// Returns false if [`DiskPlace::load`] would find nothing. Waits if the folder is just being opened.
+    pub(crate) async fn may_have_response(&self) -> bool {
+        let begun = Instant::now();
+        while self.level.is_opening() {
+            if begun.elapsed() > DISK_TIMEOUT {
+                self.level.store.report(StoreError::Slow);
+            }
+            rt::sleep(OPEN_POLL_INTERVAL).await;
+        }
+
+        let store = &self.level.store;
+        self.level.is_open() && store.may_have(self.key.url_hash(), self.key.context_hash())
+    }
+
+    /// The newest response for a request. A body of one block and up to `max_bytes` is read into memory.
+    pub(crate) async fn load(&self, request: &Head, max_bytes: u64) -> Option<NewEntry> {
+        let place = self.clone();
+        let request = request.clone();
+        run_on_disk(&self.level.store, move || place.read(&request, max_bytes)).await?
+    }
+
+    /// Gives a new response a copy without any blocks. [`DiskPlace::confirm`] must follow.
+    pub(crate) fn create(&self, entry: &Entry) -> Option<OpenCopy> {
+        let length = entry.body.length()?;
+        let serial = self.next_serial()?;
+        let name =
+            ObjectName { group: self.key.url_hash(), variant: self.key.context_hash(), serial };
+
+        let create = |metadata| OpenObject::create(&self.level.store, name, length, metadata);
+        let open = self.level.copies.create(&self.cache, self.record(entry, serial), create)?;
+        entry.body.set_copy(Arc::clone(&open.copy) as _);
+        Some(open)
+    }
+
+    /// Discards the copy, and returns false, if its response has been removed or deployed away.
+    pub(crate) fn confirm(&self, entry: &Arc<Entry>, open: &OpenCopy) -> bool {
+        let is_current =
+            self.cache.contains(entry) && self.pool.live.content_version.get() == self.version;
+        if !is_current {
+            open.copy.discard();
+        }
+        is_current
+    }
+
+    /// Writes a response that is complete in memory, in the background.
+    pub(crate) fn save(&self, entry: &Arc<Entry>) {
+        if entry.body.complete().is_none() || entry.body.copy().is_some() {
+            return;
+        }
+        let Some(open) = self.create(entry).filter(|open| self.confirm(entry, open)) else {
+            return;
+        };
+
+        // The copy adds to the weight of the response.
+        self.cache.update_body(entry);
+
+        let body = Arc::clone(&entry.body);
+        drop(self.level.store.spawn(move || {
+            let written = write_blocks(&open.file, body.complete().unwrap_or_default());
+            written.inspect_err(|_| open.copy.discard())
+        }));
+    }
+
+    /// Writes the new head and lifetime of a response that its target has confirmed.
+    pub(crate) fn renew(&self, entry: &Arc<Entry>) {
+        // Each use of such a response needs a validation, also with its old record.
+        if entry.freshness.lifetime().is_zero() || !self.is_writable() {
+            return;
+        }
+
+        let Some(open) = OpenCopy::of(&entry.body) else { return self.save(entry) };
+        let Some(serial) = self.next_serial() else { return };
+        open.copy.set_record(self.record(entry, serial));
+
+        let write = move || open.file.write_metadata(open.copy.record().encode());
+        drop(self.level.store.spawn(write));
+    }
+
+    fn next_serial(&self) -> Option<u64> {
+        let name = self.pool.name().as_str();
+        self.level.with_journal(|journal| journal.next_serial(name, || addresses(&self.pool)))
+    }
+
+    fn record(&self, entry: &Entry, serial: u64) -> Record {
+        let pool = self.pool.name().as_str();
+        Record::new(entry, &self.key, pool, serial, Instant::now(), SystemTime::now())
+    }
+
+    /// This blocks.
+    fn read(&self, request: &Head, max_bytes: u64) -> Result<Option<NewEntry>, StoreError> {
+        let DiskLevel { store, copies, .. } = &*self.level;
+        for name in store.find(self.key.url_hash(), self.key.context_hash())? {
+            let open = match copies.open(&self.cache, store, name) {
+                Err(StoreError::Gone) => continue,
+                opened => opened?,
+            };
+
+            if !self.level.is_valid(&open.copy)? {
+                open.copy.discard();
+            } else if open.copy.record().is_for(&self.key, request) {
+                return self.read_response(&open, max_bytes);
+            }
+        }
+        Ok(None)
+    }
+
+    fn read_response(
+        &self,
+        open: &OpenCopy,
+        max_bytes: u64,
+    ) -> Result<Option<NewEntry>, StoreError> {
+        let object = &open.copy.object;
+        let record = open.copy.record();
+        if !object.is_complete() && range_validator(&record.head).is_none() {
+            open.copy.discard();
+            return Ok(None);
+        }
+
+        let body = self.read_body(open, max_bytes)?;
+        body.set_copy(Arc::clone(&open.copy) as _);
+        object.touch();
+
+        let mut freshness = record.freshness(Instant::now(), SystemTime::now());
+        if self.level.with_journal(|journal| journal.needs_validation(&record)) != Some(false) {
+            freshness = freshness.needing_validation();
+        }
+
+        // Which target has sent the response is not stored.
+        let new = NewEntry { head: record.head.clone(), body, freshness, target: Arc::new(()) };
+        Ok(object.exists().then_some(new))
+    }
+
+    fn read_body(&self, open: &OpenCopy, max_bytes: u64) -> Result<Arc<Body>, StoreError> {
+        let object = &open.copy.object;
+        let writer = self.cache.new_body(Some(object.length()), max_bytes.min(BLOCK_BYTES));
+        let Some(mut writer) = writer.ok().filter(|_| object.is_complete()) else {
+            return Ok(self.cache.new_body_in_blocks(object.length()));
+        };
+
+        // The writer has room for the whole body, so it does not wait.
+        let bytes = open.file.read_block(0)?;
+        let _ = writer.poll_write(&mut Context::from_waker(Waker::noop()), &bytes);
+        writer.finish(Ok(()));
+        Ok(Arc::clone(writer.body()))
+    }
+}
+
+fn write_blocks(file: &OpenObject, bytes: &[u8]) -> Result<(), StoreError> {
+    if bytes.is_empty() {
+        return file.write_block(0, bytes);
+    }
+
+    let mut blocks = (0..).zip(bytes.chunks(BLOCK_BYTES as usize));
+    blocks.try_for_each(|(number, block)| file.write_block(number, block))
+}

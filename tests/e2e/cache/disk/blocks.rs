@@ -1,0 +1,175 @@
+//! Large files and their ranges.
+
+use super::*;
+use crate::real::helpers::run_with;
+
+#[test]
+fn many_clients_on_many_workers_cost_the_target_one_download() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let proxy = start_loaded(on_disk(&files, folder.path(), 64, "cache.wait = '1h'").workers(16));
+
+    for path in ["/9500000/a", "/3000000/plain"] {
+        std::thread::scope(|scope| {
+            (0..6).for_each(|_| _ = scope.spawn(|| get_file(&proxy, path, 0)));
+        });
+        assert_eq!(get_file(&proxy, path, 0), "hit");
+        assert_eq!(files.take_responses(), [(200, files::length(path))]);
+    }
+
+    assert!(proxy.admin.metric("evenkeel_cache_disk_hits_total", &[]) >= 12.0);
+    wait_until("the blocks to leave memory", WAIT_TIMEOUT, || {
+        proxy.admin.metric("evenkeel_cache_memory_bytes", &[]) < 100_000.0
+    });
+    let printed = run_cli_on(&proxy, &["status"]).stdout;
+    assert!(printed.contains("cache on disk: ") && printed.contains(" 2 responses, "), "{printed}");
+    proxy.admin.assert_idle();
+}
+
+#[test]
+fn a_range_fetches_only_its_missing_blocks() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let proxy = start_loaded(on_disk(&files, folder.path(), 64, ""));
+    let path = &format!("/{}/a", 5 * MIB + 10);
+
+    let first = get_part(&proxy, path, 0, 3 * MIB + 50..3 * MIB + 150);
+    assert_eq!(first.header("content-range"), Some("bytes 3145778-3145877/5242890"));
+    assert_eq!(status(&get_part(&proxy, path, 0, 3 * MIB..4 * MIB)), "hit");
+    assert_eq!(files.take_responses(), [(206, MIB)]);
+
+    assert_eq!(
+        get(&proxy, path, &["range: bytes=-4"]).body,
+        content(path, 0, 5 * MIB + 6..5 * MIB + 10)
+    );
+    assert_eq!(get(&proxy, path, &["range: bytes=9999999-"]).status, 416);
+    assert_eq!(get(&proxy, path, &["if-none-match: \"0\""]).status, 304);
+    assert_eq!(files.take_responses(), [(206, 10)]);
+
+    wait_stored(folder.path(), 1, MIB + 10);
+    get_file(&proxy, path, 0);
+    let lengths: Vec<_> = files.take_responses().into_iter().map(|(_, length)| length).collect();
+    assert_eq!(lengths, [3 * MIB, MIB]);
+    proxy.admin.assert_idle();
+}
+
+#[test]
+fn a_head_request_stores_one_block() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let proxy = start_loaded(on_disk(&files, folder.path(), 64, ""));
+    let head = || send(&proxy, "HEAD /50000000/a", &[]).response("HEAD");
+
+    assert_eq!(status(&head()), "fwd=uri-miss; detail=partial");
+    wait_stored(folder.path(), 1, MIB);
+    assert_eq!(
+        (status(&head()).as_str(), head().header("content-length")),
+        ("hit", Some("50000000"))
+    );
+    assert_eq!(files.take_responses(), [(200, 0), (206, MIB)]);
+}
+
+#[test]
+fn a_reader_follows_the_writer_and_a_distant_range_does_not_wait() {
+    let (target, folder) = (ManualTarget::start(), TempDir::new());
+    let proxy =
+        start_loaded(on_disk(&target.server, folder.path(), 64, "timeouts.response = '1h'"));
+
+    let _download = send(&proxy, "GET /", &[]);
+    let mut whole = target.next();
+    whole.begin(&format!("etag: \"a\"\r\ncontent-length: {}", 9 * MIB + 3));
+    whole.write("0123");
+    assert_eq!(get(&proxy, "/", &["range: bytes=1-2"]).text(), "12");
+
+    let mut seek = send(&proxy, "GET /", &["range: bytes=-2"]);
+    let mut part = target.next();
+    assert_eq!(part.request.header("range"), Some("bytes=9437184-9437186"));
+    assert_eq!(part.request.header("if-range"), Some("\"a\""));
+
+    part.write("HTTP/1.1 206 X\r\nconnection: close\r\netag: \"a\"\r\ncontent-length: 3\r\n");
+    part.write("content-range: bytes 9437184-9437186/9437187\r\n\r\nend");
+    assert_eq!(seek.response("GET").text(), "nd");
+}
+
+#[test]
+fn parts_of_two_versions_never_meet() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let proxy = start_loaded(on_disk(&files, folder.path(), 64, ""));
+    for path in ["/4000000/a", "/4000000/b"] {
+        get_part(&proxy, path, 0, 0..MIB);
+    }
+    wait_stored(folder.path(), 2, 2 * MIB);
+    files.set_version(1);
+
+    // A client that has no byte yet gets the new version.
+    get_part(&proxy, "/4000000/a", 1, 3 * MIB..3 * MIB + 9);
+    get_file(&proxy, "/4000000/a", 1);
+
+    let mut client = send(&proxy, "GET /4000000/b", &[]);
+    assert_eq!(client.reader().head().unwrap().header("version"), Some("0"));
+    assert!(content("/4000000/b", 0, 0..MIB).starts_with(&client.read_to_end().0));
+    wait_until("the reason", WAIT_TIMEOUT, || proxy.admin.requests_ended("cache-failed") == 1);
+    get_file(&proxy, "/4000000/b", 1);
+}
+
+#[test]
+fn a_range_is_exact_whatever_the_target_supports_or_allows() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let proxy = start_loaded(on_disk(&files, folder.path(), 8, ""));
+
+    for (path, is_stored) in [
+        ("/3000000/whole", true),
+        ("/3000000/plain", true),
+        ("/3000/small", true),
+        ("/3000000/private", false),
+        ("/9000000/larger-than-the-folder", false),
+    ] {
+        let length = files::length(path);
+        for _ in 0..2 {
+            get_part(&proxy, path, 0, length - 2000..length - 1000);
+        }
+
+        wait_until(path, WAIT_TIMEOUT, || {
+            (status(&get_part(&proxy, path, 0, 5..9)) == "hit") == is_stored
+        });
+        assert_eq!(get_file(&proxy, path, 0) == "hit", is_stored, "{path}");
+    }
+
+    let outdated = get(&proxy, "/2000000/a", &["range: bytes=5-9", "if-range: \"old\""]);
+    assert_eq!((outdated.status, outdated.body.len()), (200, 2_000_000));
+}
+
+#[test]
+fn an_expired_file_is_validated_and_not_fetched_again() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let config = on_disk(&files, folder.path(), 64, "");
+    let proxy = start_loaded(&config);
+
+    let statuses = [(); 3].map(|()| get_file(&proxy, "/3000000/expired", 0));
+    assert_eq!(statuses, ["fwd=uri-miss; stored", "fwd=stale; fwd-status=304", "hit"]);
+
+    stop(&proxy);
+    assert_eq!(get_file(&start_loaded(&config), "/3000000/expired", 0), "hit");
+    assert_eq!(files.take_responses(), [(200, 3_000_000), (304, 0)]);
+}
+
+#[test]
+fn guards_compression_snippets_and_next_routes_apply_to_a_file_on_disk() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let tables = format!(
+        "[cache.disk]\nfolder = 'cache'\nsize = '64MiB'\n\
+         [snippet.stored]\ncache.disk = true\n\
+         [site.'a.test']\nlistener = 'web'\nfiles.root = {:?}\nnext_route.404 = 'media'\ncompress = true\n\
+         [[site.'a.test'.route]]\nname = 'media'\nwhen.handed_over = true\npool = 'app'\nsnippets = 'stored'",
+        folder.path()
+    );
+    let tables = Config::http().target(&files).append(tables).to_string();
+    let proxy = start_loaded(&tables);
+    let path = "/1100000/a";
+    assert_eq!([(); 2].map(|()| get_file(&proxy, path, 0)), ["fwd=uri-miss; stored", "hit"]);
+
+    let compressed = get(&proxy, path, &["accept-encoding: gzip"]);
+    let plain = run_with("gzip", &["-d"], &compressed.body).stdout;
+    assert!(plain == content(path, 0, 0..1_100_000) && status(&compressed) == "hit");
+
+    proxy.reload(tables.replace("compress = true", "deny = ['127.0.0.1']"));
+    assert_eq!(get(&proxy, path, &[]).status, 403);
+    assert_eq!(files.take_responses().len(), 1);
+}

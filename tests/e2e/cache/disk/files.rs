@@ -1,0 +1,118 @@
+//! A target with files of any length, ranges and validators.
+
+use std::fmt;
+use std::sync::{Arc, Mutex};
+
+use super::*;
+
+/// A prime, so that no block is like another.
+const PERIOD: usize = 4099;
+
+/// Serves `/LENGTH/WORDS`. The words `plain` (no validator), `whole` (no ranges), `private` and `expired`
+/// change the response. The whole path is its tag.
+pub(super) struct FileServer {
+    server: ScriptedServer,
+    state: Arc<State>,
+}
+
+#[derive(Default)]
+struct State {
+    version: AtomicU64,
+    /// The status and the length of the body of each response.
+    responses: Mutex<Vec<(u16, usize)>>,
+}
+
+impl FileServer {
+    pub(super) fn start() -> Self {
+        let state = Arc::<State>::default();
+        let shared = Arc::clone(&state);
+        let server = ScriptedServer::start(move |connection| {
+            let mut reader = connection.into_reader();
+            while let Ok(request) = reader.head() {
+                if reader.stream().write_all(&shared.respond(&request)).is_err() {
+                    return;
+                }
+            }
+        });
+        Self { server, state }
+    }
+
+    /// Changes all files.
+    pub(super) fn set_version(&self, version: u64) {
+        self.state.version.store(version, Ordering::SeqCst);
+    }
+
+    /// The status and the length of the body of each response since the last call.
+    pub(super) fn take_responses(&self) -> Vec<(u16, usize)> {
+        std::mem::take(&mut self.state.responses.lock().unwrap())
+    }
+}
+
+impl Display for FileServer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.server.fmt(f)
+    }
+}
+
+impl State {
+    fn respond(&self, request: &Head) -> Vec<u8> {
+        let path = request.word(1);
+        let length = length(path);
+        let version = self.version.load(Ordering::SeqCst);
+        let tag = format!("\"{version}\"");
+
+        let control = if path.contains("private") { "private" } else { "max-age=600" };
+        let mut fields = format!("cache-control: {control}\r\nversion: {version}\r\n");
+        write!(fields, "cache-tag: {path}\r\ncontent-type: text/plain\r\n").unwrap();
+        if !path.contains("plain") {
+            write!(fields, "etag: {tag}\r\n").unwrap();
+        }
+
+        let is_same = request.header("if-range").is_none_or(|value| value == tag);
+        let range = request.header("range").filter(|_| is_same && !path.contains("whole"));
+        let (status, range) = match range.map(|range| parse_range(range, length)) {
+            _ if request.header("if-none-match") == Some(&tag) => (304, 0..0),
+            Some(range) if range.is_empty() => (416, 0..0),
+            Some(range) => (206, range),
+            None => (200, 0..length),
+        };
+
+        if status == 206 {
+            write!(fields, "content-range: bytes {}-{}/{length}\r\n", range.start, range.end - 1)
+                .unwrap();
+        }
+        if status != 304 && path.contains("expired") {
+            fields += "age: 600\r\n";
+        }
+
+        let head =
+            format!("HTTP/1.1 {status} X\r\n{fields}content-length: {}\r\n\r\n", range.len());
+        let body = content(path, version, if request.word(0) == "GET" { range } else { 0..0 });
+        self.responses.lock().unwrap().push((status, body.len()));
+        [head.into_bytes(), body].concat()
+    }
+}
+
+pub(super) fn length(path: &str) -> usize {
+    path.split('/').nth(1).and_then(|digits| digits.parse().ok()).unwrap_or(0)
+}
+
+/// A part of a file. No byte is the same in two consecutive versions.
+pub(super) fn content(path: &str, version: u64, range: Range<usize>) -> Vec<u8> {
+    let seed = path.bytes().fold(7_usize, |seed, byte| (seed * 31 + usize::from(byte)) % 65_521);
+    let byte = |at: usize| (((at + seed).pow(2) % 251) as u8).wrapping_add(version as u8);
+
+    let period: Vec<u8> = (0..PERIOD).map(|at| byte((range.start + at) % PERIOD)).collect();
+    let mut bytes = period.repeat(range.len().div_ceil(PERIOD));
+    bytes.truncate(range.len());
+    bytes
+}
+
+fn parse_range(value: &str, length: usize) -> Range<usize> {
+    match value.strip_prefix("bytes=").unwrap().split_once('-').unwrap() {
+        ("", suffix) => length - suffix.parse::<usize>().unwrap()..length,
+        (first, last) => {
+            first.parse().unwrap()..last.parse().map_or(length, |last: usize| length.min(last + 1))
+        }
+    }
+}
