@@ -69,6 +69,7 @@ pub(crate) fn translate(lines: &[Line], source: &dyn Source) -> Result<DraftConf
     {
         draft.top.set(key!("access_log.format"), "combined", line);
     }
+    cache::translate_zones(lines, &mut draft.top);
     process::resolver(&mut draft);
     Ok(draft)
 }

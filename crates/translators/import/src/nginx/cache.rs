@@ -4,7 +4,7 @@
 use super::scope::Scope;
 use super::syntax::variable;
 use super::variables::{CacheTests, Variables};
-use crate::statement::{Line, Status};
+use crate::statement::{Line, Status, flattened};
 use crate::table::Table;
 use crate::values::{duration, list, milliseconds, number, size};
 
@@ -17,10 +17,13 @@ const OTHER_STATUSES: [u64; 8] = [203, 204, 300, 303, 307, 308, 404, 410];
 /// The default of `inactive`, after which nginx deletes an unused response.
 const DEFAULT_INACTIVE_MS: u64 = 600_000;
 const MAX_LIFETIME_MS: u64 = 365 * 24 * 3_600_000;
-/// The default of `cache.memory`.
-const MEMORY_MIB: u64 = 256;
-/// The largest body that a cache of that size stores.
-const MAX_BODY_MIB: u64 = MEMORY_MIB / 8;
+/// The largest body that a cache with the default `cache.memory` holds in memory.
+const MAX_BODY_MIB: u64 = 32;
+/// The packages provide this folder. Those of nginx belong to its user.
+const FOLDER: &str = "/var/cache/evenkeel";
+/// The size for a zone without `max_size`, which nginx does not limit.
+const UNLIMITED_ZONE_MIB: u64 = 10 << 10;
+const MIN_FOLDER_MIB: u64 = 4;
 
 /// The directives of the module that `pass` belongs to.
 struct Directives<'s, 'l> {
@@ -85,6 +88,35 @@ pub(super) fn translate(
         line.note(Status::Changed, "as in nginx, users with different credentials share responses; see `cache.store_despite`");
     }
     route.set_cache(&cache, line);
+}
+
+/// The zones that are in use become one folder, with the sum of their sizes.
+pub(super) fn translate_zones(lines: &[Line], top: &mut Table) {
+    let lines = flattened(lines);
+    let mut total_mib = 0_u64;
+
+    for path in lines.iter().filter(|line| line.is("proxy_cache_path, fastcgi_cache_path")) {
+        let directive = path.word(0).trim_end_matches("_path");
+        if !lines.iter().any(|line| line.is(directive) && has_zone(path, line.word(1))) {
+            continue;
+        }
+
+        let limit = path.words().into_iter().find_map(|word| size(word.strip_prefix("max_size=")?));
+        if limit.is_none() {
+            let why = "the folder needs a limit, so this zone adds 10 GiB to `cache.disk.size`";
+            path.note(Status::Changed, why);
+        }
+
+        let mib = limit.map_or(UNLIMITED_ZONE_MIB, |bytes| bytes.div_ceil(1 << 20));
+        total_mib = total_mib.saturating_add(mib);
+        top.set(key!("cache.disk.folder"), FOLDER, path);
+        top.set(key!("cache.disk.size"), format!("{}MiB", total_mib.max(MIN_FOLDER_MIB)), path);
+        path.note(Status::Changed, "all zones share one folder, which starts empty");
+    }
+}
+
+fn has_zone(path: &Line, zone: &str) -> bool {
+    path.words().iter().any(|word| word.starts_with(&format!("keys_zone={zone}:")))
 }
 
 impl<'l> Directives<'_, 'l> {
@@ -185,29 +217,33 @@ impl<'l> Directives<'_, 'l> {
     /// nginx stores bodies of any size on disk.
     fn sizes(&self, line: &Line, cache: &mut Table) {
         cache.set(key!("cache.max_bytes"), format!("{MAX_BODY_MIB}MiB"), line);
-        line.note(Status::Changed, &format!("bodies above {MAX_BODY_MIB} MiB are not stored"));
 
-        if let Some(slice) = self.scope.last("slice").filter(|slice| !slice.is("* 0")) {
-            slice.note(Status::Required, "large files are stored whole or not at all; choose `cache.memory` and `cache.max_bytes`");
-        }
-        for path in self.all("cache_path") {
-            let limit = path.words().into_iter().find_map(|word| word.strip_prefix("max_size="));
-            if limit.is_some_and(|limit| size(limit).is_none_or(|bytes| bytes > MEMORY_MIB << 20)) {
-                path.note(Status::Required, "the cache is in memory, and smaller; choose `cache.memory` and `cache.max_bytes`");
+        let which = match self.zone(line.word(1)) {
+            Some(_) => {
+                cache.set(key!("cache.disk"), true, line);
+                "bodies without a length"
             }
+            None => "bodies",
+        };
+        line.note(Status::Changed, &format!("{which} above {MAX_BODY_MIB} MiB are not stored"));
+
+        if let Some(slice) = self.scope.last("slice").filter(|slice| !slice.is("* 0"))
+            && !cache.has(key!("cache.disk"))
+        {
+            slice.note(
+                Status::Required,
+                "without a folder, large files are stored whole or not at all; set `cache.disk`",
+            );
         }
     }
 
+    /// The line that declares a zone.
+    fn zone(&self, name: &str) -> Option<&'l Line> {
+        self.all("cache_path").into_iter().find(|path| has_zone(path, name))
+    }
+
     fn stale_use(&self, zone: &str, cache: &mut Table) {
-        let is_zone = |line: &&Line| {
-            line.words().iter().any(|word| word.starts_with(&format!("keys_zone={zone}:")))
-        };
-        let options = self
-            .all("cache_path")
-            .into_iter()
-            .find(is_zone)
-            .map(|line| line.words())
-            .unwrap_or_default();
+        let options = self.zone(zone).map(|line| line.words()).unwrap_or_default();
         let inactive =
             options.iter().find_map(|word| milliseconds(word.strip_prefix("inactive=")?, 1000));
         let time = duration(inactive.unwrap_or(DEFAULT_INACTIVE_MS).clamp(1000, MAX_LIFETIME_MS));

@@ -116,8 +116,9 @@ pub(super) const REMARKS: &[NoteRule] = &[
     (
         Changed,
         "proxy_cache_path, fastcgi_cache_path",
-        "all routes share one cache in memory; see `cache.memory`",
+        "all zones share one folder, which starts empty",
     ),
+    (Unneeded, "slice", "a cache on disk always stores large files in blocks"),
     (
         Unneeded,
         "proxy_cache_lock on, proxy_cache_revalidate on, proxy_cache_background_update on, fastcgi_cache_lock on, \
@@ -131,7 +132,7 @@ pub(super) const REMARKS: &[NoteRule] = &[
     ),
     (
         Missing,
-        "proxy_cache*, fastcgi_cache*, slice",
+        "proxy_cache*, fastcgi_cache*",
         "the cache has no such setting; see docs/reference/cache.md",
     ),
     (

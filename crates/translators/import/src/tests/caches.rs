@@ -104,3 +104,23 @@ fn any_status_includes_all_redirects() {
         [200, 203, 204, 300, 301, 302, 303, 307, 308, 404, 410]
     );
 }
+
+#[test]
+fn the_zones_in_use_become_one_folder_whose_blocks_replace_slices() {
+    let text = "proxy_cache_path /a keys_zone=a:1m max_size=50g;
+        proxy_cache_path /b keys_zone=b:1m; proxy_cache_path /c keys_zone=unused:1m max_size=1g;
+        server {
+            location / { proxy_cache a; slice 1m; proxy_cache_key $uri$is_args$args$slice_range;
+                proxy_set_header Range $slice_range; proxy_cache_valid 200 206 1h; proxy_pass http://z; }
+            location /b { proxy_cache b; proxy_pass http://z; } }";
+    let (translation, config) = checked(Dialect::Nginx, text);
+
+    let disk = config.cache.disk.as_ref().unwrap();
+    assert_eq!((disk.folder.to_str(), disk.size), (Some("/var/cache/evenkeel"), 60 << 30));
+
+    let routes = config.listeners.iter().flat_map(|listener| listener.routes());
+    let on_disk: Vec<_> =
+        routes.filter_map(|route| Some(route.policies.cache.on()?.disk)).collect();
+    assert_eq!(on_disk, [true, true]);
+    assert!(!translation.notes.iter().any(|note| note.status.needs_decision()));
+}

@@ -112,7 +112,6 @@ fn what_nginx_caches_is_cached_or_needs_a_decision() {
         ("proxy_cache_key $host$uri;", "each query"),
         ("slice 1m;", "stored whole"),
         ("proxy_cache_methods POST;", "GET and HEAD"),
-        ("proxy_cache_path /a keys_zone=a:1m max_size=10g;", "in memory"),
         ("auth_request /a; location = /a { internal; proxy_pass http://a; }", "credentials"),
     ] {
         assert_decision(Nginx, &format!("{cache} {lines}"), why);
