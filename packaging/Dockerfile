@@ -23,8 +23,8 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/*
 COPY --from=build /src/target/dist/evenkeel /src/target/dist/evenkeel-kubernetes /usr/local/bin/
 COPY packaging/evenkeel.toml /etc/evenkeel/evenkeel.toml
-# For unix sockets, log files and automatic certificates, if the configuration uses any.
-RUN install -d -o 65532 -g 65532 /run/evenkeel /var/log/evenkeel /var/lib/evenkeel
+# For unix sockets, log files, automatic certificates and a cache on disk, if the configuration uses any.
+RUN install -d -o 65532 -g 65532 /run/evenkeel /var/log/evenkeel /var/lib/evenkeel /var/cache/evenkeel
 USER 65532:65532
 EXPOSE 8080
 # Every command that serves reports its health on this socket, with or without an admin API.

@@ -147,6 +147,14 @@ priorityClassName: ""
 podSecurityContext: {}
 securityContext: {}
 
+# A cache on disk, for routes with `cache.disk = true`.
+cache:
+  # The most that each pod stores, such as 20GiB. Without a size, the cache is only in memory.
+  size: ""
+  # The source of its volume, such as `hostPath` or `ephemeral`. The default is an emptyDir, which lasts as
+  # long as the pod. Each pod needs a folder of its own, which its user may write.
+  volume: {}
+
 # Further entries for the pod's volumes, and for the container's volumeMounts, env and envFrom.
 extraVolumes: []
 extraVolumeMounts: []

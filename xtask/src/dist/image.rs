@@ -20,7 +20,8 @@ pub(super) const AUTHORITIES: &str = "/usr/share/ca-certificates/mozilla";
 /// The ID of the user and group that the container runs as.
 const USER: u32 = 65532;
 /// The folders that belong to that user.
-const WRITABLE_FOLDERS: [&str; 3] = ["run/evenkeel", "var/log/evenkeel", "var/lib/evenkeel"];
+const WRITABLE_FOLDERS: [&str; 4] =
+    ["run/evenkeel", "var/log/evenkeel", "var/lib/evenkeel", "var/cache/evenkeel"];
 const SECOND_NS: u64 = 1_000_000_000;
 
 const INDEX_TYPE: &str = "application/vnd.oci.image.index.v1+json";

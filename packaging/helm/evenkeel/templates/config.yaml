@@ -11,6 +11,12 @@ data:
   evenkeel.toml: |
     grace = "{{ .Values.graceSeconds }}s"
     state_dir = "/var/lib/evenkeel"
+    {{- with (.Values.cache).size }}
+
+    [cache.disk]
+    folder = "/var/cache/evenkeel"
+    size = {{ toJson . }}
+    {{- end }}
 
     [admin]
     bind = "{{ include "evenkeel.adminHost" . }}:9900"

@@ -99,6 +99,9 @@ spec:
             - {name: config, mountPath: /etc/evenkeel, readOnly: true}
             - {name: state, mountPath: /var/lib/evenkeel}
             - {name: buffers, mountPath: /tmp}
+            {{- if (.Values.cache).size }}
+            - {name: disk-cache, mountPath: /var/cache/evenkeel}
+            {{- end }}
             {{- if .Values.cluster.agentTlsSecret }}
             - {name: agents, mountPath: /etc/evenkeel-agents, readOnly: true}
             {{- end }}
@@ -109,6 +112,9 @@ spec:
         - {name: config, configMap: {name: {{ $name }}}}
         - {name: state, emptyDir: {}}
         - {name: buffers, emptyDir: {}}
+        {{- if (.Values.cache).size }}
+        - {{ merge (dict "name" "disk-cache") (.Values.cache.volume | default (dict "emptyDir" dict)) | toJson }}
+        {{- end }}
         {{- with .Values.cluster.agentTlsSecret }}
         - {name: agents, secret: {secretName: {{ quote . }}}}
         {{- end }}
