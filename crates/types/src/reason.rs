@@ -168,6 +168,9 @@ reasons! {
     LoginMismatch "login-mismatch" [400] "The response of the login provider belongs to no login that this browser has begun. Cookies may be blocked.";
     TargetRejected "target-rejected" [401] "A target has responded with a status in the route's ban_on. This appears only as the cause of a ban.";
     RouteFull "route-full" [503] "The route has reached max_requests.";
+    QueueShed "queue-shed" [503] "The pool is full, and its fair queue serves other clients first, because this one is new or has used much of its time.";
+    Challenged "challenged" [503] "The client has no pass. A browser earns one by solving the puzzle on this page.";
+    ChallengeSolved "challenge-solved" [500] "The client has solved the puzzle of a challenge, and has got its pass.";
     AgentRefused "agent-refused" [401] "The agent's token is missing or wrong.";
     TooManyTunnels "too-many-tunnels" [409] "The agent, or its address, has reached the limit on tunnels to this process.";
     EndpointDenied "endpoint-denied" [401] "The token, its tenant or the client certificate does not permit this endpoint.";
@@ -394,6 +397,7 @@ impl Reason {
                 | Self::FilterAnswered
                 | Self::ScriptResponded
                 | Self::LoginResponded
+                | Self::ChallengeSolved
                 | Self::RouteResponse
                 | Self::NodeJoined
                 | Self::NodeLeft
@@ -418,6 +422,11 @@ impl Reason {
             || number >= Self::BadRequestLine as usize
                 && number < Self::ListenerFull as usize
                 && !self.is_normal()
+    }
+
+    /// Whether a fair queue or a challenge has rejected the request in favour of other clients.
+    pub const fn is_shed(self) -> bool {
+        matches!(self, Self::QueueShed | Self::Challenged)
     }
 
     /// Whether the proxy temporarily ran out of a resource, which must not count against the

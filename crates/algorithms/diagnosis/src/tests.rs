@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use evenkeel_admin_api::{Problem, ProblemKind, Severity};
 use evenkeel_outcomes::{
     ChangedParts, History, LatencyBucket, Observations, Outcome, Page, Phase, Progress, Redirect,
-    Reload, RequestFacts, RequestLine, RequestSample, Scope, SiteKey, WorkerLoad,
+    Reload, RequestFacts, RequestLine, RequestSample, Scope, SiteKey, UserAgent, WorkerLoad,
 };
 use evenkeel_site_state::{Requests, Sites};
 use evenkeel_types::{Reason, SplitMix64, TargetId};
@@ -35,6 +35,7 @@ fn request(path: &str, status: u16, latency_ms: u64) -> RequestSample {
         scope: Scope { route: site.name.clone(), site, pool: "app".parse().ok() },
         progress: Progress::Ended(Outcome::of_status(status)),
         latency_us: latency_ms * 1_000,
+        target_us: latency_ms * 1_000,
         longest_phase: Phase::Target,
         weight: 1,
         facts: RequestFacts {
@@ -553,4 +554,58 @@ fn an_ejection_is_a_notice_while_it_concerns_only_one_of_the_clients() {
         world.run(14, |it| it.progress = ended(500, Reason::Finished));
         assert!(world.only_problem().starts_with("critical"));
     }
+}
+
+/// For 20 s, one network gets a quarter of its requests served, and the others end for `reason`.
+fn crawl(reason: Reason, visitor: Option<Progress>) -> World {
+    let mut world = World::default();
+    for second in 0..20 {
+        for number in 0..20 {
+            let mut crawled = request("/log/17", 200, 200);
+            crawled.facts.client = format!("198.51.100.{number}").parse().ok();
+            crawled.facts.user_agent = UserAgent::of(b"ExampleBot/1.0");
+            if number % 4 != 0 {
+                slow_in(Phase::Queue, &mut crawled);
+                (crawled.progress, crawled.target_us) = (ended(503, reason), 0);
+            }
+            world.add(crawled);
+        }
+
+        if let Some(progress) = visitor {
+            let mut visit = RequestSample { progress, ..request("/", 0, 20) };
+            visit.facts.client = client(second);
+            world.add(visit);
+        }
+        world.tick();
+    }
+    world
+}
+
+#[test]
+fn shedding_is_a_notice_while_visitors_are_served_and_names_who_uses_the_time() {
+    let served = Some(ended(200, Reason::Finished));
+
+    for (reason, visitor, expected) in [
+        (Reason::QueueShed, served, "notice requests-shed: shop: the pool is full, and sheds 71 %"),
+        (Reason::Challenged, served, "notice requests-shed"),
+        (Reason::QueueShed, None, "warning requests-shed"),
+        (Reason::QueueTimeout, served, "requests-failing"),
+    ] {
+        let text = crawl(reason, visitor).only_problem();
+        assert!(text.contains(expected), "{text}");
+
+        for named in ["time: 198.51.100.0/24 (", "time: \"ExampleBot/1.0\" (", "time: GET /log/* ("]
+        {
+            assert!(text.contains(named), "{text}");
+        }
+        assert_eq!(text.contains("`limits.fair`"), reason == Reason::QueueTimeout, "{text}");
+    }
+}
+
+#[test]
+fn shedding_does_not_hide_that_visitors_fail() {
+    let open = crawl(Reason::QueueShed, Some(ended(503, Reason::QueueTimeout))).ledger.open();
+
+    let failing = open.iter().find(|problem| problem.kind == "requests-failing").unwrap();
+    assert_eq!(failing.severity, Severity::Critical);
 }

@@ -16,14 +16,14 @@ use std::net::IpAddr;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use self::order::{FairOrder, Ticket};
-pub use self::usage::ClientUsage;
+pub use self::usage::{ClientUsage, Standing};
 
 /// Whose share a request uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Consumer {
     /// The hash of a /24 or a /48.
     network: u64,
-    /// The hash of an IPv4 address or a /64.
+    /// The hash of an IPv4 address, a /64 or a pass.
     address: u64,
     /// Whether it is known from its first request on.
     is_verified: bool,
@@ -44,6 +44,19 @@ impl Consumer {
     pub fn of_identity(name: &str) -> Self {
         let [network, address] = [2, 3].map(|kind| hash(name.as_bytes(), kind));
         Self { network, address, is_verified: true }
+    }
+
+    /// The same client, known from its first request on.
+    #[must_use]
+    pub fn known(self) -> Self {
+        Self { is_verified: true, ..self }
+    }
+
+    /// The same client with a pass. The pass has one share, from however many networks it is used,
+    /// and its time also counts for the network, so further passes gain a crawler nothing there.
+    #[must_use]
+    pub fn with_pass(self, pass: &[u8]) -> Self {
+        Self { address: hash(pass, 5), is_verified: true, ..self }
     }
 }
 

@@ -18,6 +18,7 @@ mod record;
 mod redirects;
 mod request_line;
 mod tally;
+mod user_agent;
 
 pub use changed_parts::ChangedParts;
 pub use comparison::{Regression, Symptom, Timing, Verdict, compare, evidence};
@@ -33,3 +34,4 @@ pub use record::{MIN_WAIT, Outcomes};
 pub use redirects::{LoopCounter, RedirectChain, RedirectGraph};
 pub use request_line::RequestLine;
 pub use tally::Tally;
+pub use user_agent::UserAgent;

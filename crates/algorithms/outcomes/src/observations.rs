@@ -10,6 +10,7 @@ use crate::outcome::{Outcome, Phase};
 use crate::page::Page;
 use crate::period::{Period, Scope};
 use crate::request_line::RequestLine;
+use crate::user_agent::UserAgent;
 
 /// What the history does not have, for its one reader that derives problems.
 #[derive(Debug, Default)]
@@ -66,6 +67,8 @@ pub struct RequestSample {
     pub progress: Progress,
     /// The latency, as [`Outcomes::latencies`](crate::Outcomes::latencies) defines it.
     pub latency_us: u64,
+    /// The part of the latency that a target took; 0 while the request waits.
+    pub target_us: u64,
     /// The phase that took longest, apart from waiting for the client.
     pub longest_phase: Phase,
     /// How many requests the sample stands for.
@@ -85,6 +88,8 @@ pub struct RequestFacts {
     pub target: Option<TargetId>,
     /// The method and the path.
     pub line: RequestLine,
+    /// What the client calls itself.
+    pub user_agent: UserAgent,
     /// `None` without an HTTP request.
     pub page: Option<Page>,
     /// The URL or the headers suggest that the server holds the request on purpose.
@@ -116,6 +121,7 @@ impl RequestFacts {
             is_from_untrusted_proxy: false,
             target: None,
             line: RequestLine::of(b""),
+            user_agent: UserAgent::of(b""),
             page: None,
             may_be_long_poll: false,
             is_for_page: false,

@@ -31,7 +31,8 @@ pub enum OutcomeClass {
     Succeeded,
     /// Nothing went wrong, but nothing shows that the client was served.
     Unknown,
-    /// The client got a 4xx response, or its connection was not accepted because of what it sent.
+    /// The client got a 4xx response, was shed in favour of others, or its connection was not accepted
+    /// because of what it sent.
     Rejected,
     /// A target or the balancer failed.
     Failed,
@@ -63,6 +64,8 @@ impl Outcome {
             // The client has stopped reading its response.
             (Reason::WriteTimeout, 1..400) => OutcomeClass::Succeeded,
             (Reason::BackendInvalid, _) => OutcomeClass::Failed,
+            (Reason::ChallengeSolved, _) => OutcomeClass::Unknown,
+            (reason, _) if reason.is_shed() => OutcomeClass::Rejected,
             (reason, _) if reason.is_failure() => OutcomeClass::Failed,
             (reason, _) if reason.is_error() && reason.status() == 503 => OutcomeClass::Failed,
             (reason, _) if reason.is_error() => OutcomeClass::Rejected,
@@ -181,6 +184,9 @@ mod tests {
             (0, Reason::TlsFailed, Rejected),
             (505, Reason::BadVersion, Rejected),
             (404, Reason::Finished, Rejected),
+            (503, Reason::QueueShed, Rejected),
+            (503, Reason::QueueTimeout, Failed),
+            (204, Reason::ChallengeSolved, Unknown),
             (500, Reason::Finished, Failed),
             (200, Reason::TargetClosedEarly, Failed),
             (200, Reason::AuthFailed, Failed),

@@ -52,6 +52,10 @@ pub struct IdentityHeaders {
     pub all: Arc<HeaderPatterns>,
     /// The indices of its routes that have `login`. If there are any, no route passes on a login's cookies.
     pub login_routes: Vec<usize>,
+    /// The indices of its routes that have `challenge`. No route of their hosts passes on a pass.
+    pub challenge_routes: Vec<usize>,
+    /// Whether there are routes of either kind.
+    pub has_own_cookies: bool,
     of_routes: Vec<HeaderPatterns>,
     of_default: HeaderPatterns,
 }
@@ -78,11 +82,16 @@ impl IdentityHeaders {
             }
         }
 
-        let has_login = |index: &usize| routes[*index].policies.access_control.login.is_some();
-        let login_routes = (0..routes.len()).filter(has_login).collect();
+        let indices = |has: fn(&Policies) -> bool| -> Vec<usize> {
+            (0..routes.len()).filter(|index| has(&routes[*index].policies)).collect()
+        };
+        let login_routes = indices(|policies| policies.access_control.login.is_some());
+        let challenge_routes = indices(|policies| policies.challenge.is_some());
+        let has_own_cookies = !login_routes.is_empty() || !challenge_routes.is_empty();
         if all.is_empty() {
-            return Self { login_routes, ..Self::default() };
+            return Self { login_routes, challenge_routes, has_own_cookies, ..Self::default() };
         }
+
         let removed = |pools: Vec<&PoolName>, site: Option<&RouteName>| {
             let shared = if pools.is_empty() { &all } else { &common };
             let of_pools = pools.iter().filter_map(|pool| by_pool.get(*pool)).flatten();
@@ -97,6 +106,8 @@ impl IdentityHeaders {
             of_default: removed(pool.into_iter().collect(), None),
             all: Arc::new(all.iter().collect()),
             login_routes,
+            challenge_routes,
+            has_own_cookies,
         }
     }
 

@@ -76,6 +76,7 @@ pub use policies::guard::tables::subrequests::{
     AuthCache, AuthProtocol, ExternalFilter, ForwardAuth, Subrequests,
 };
 pub use policies::inheritance::InheritedSetting;
+pub use policies::limit::tables::challenge::{Challenge, ChallengeTime};
 pub use policies::limit::tables::client_key::{ClientKey, ParseClientKeyError};
 pub use policies::limit::tables::rate_limit::RateLimit;
 pub use policies::privacy::tables::cache::{CacheOverride, Caching, NamePattern, NamePatternError};

@@ -31,6 +31,7 @@ use crate::policies::guard::tables::script::{self, SCRIPT_NAME, Script};
 use crate::policies::guard::tables::subrequests::Mirror;
 use crate::policies::guard::tables::subrequests::{ExternalFilter, ForwardAuth, Subrequests};
 use crate::policies::inheritance::InheritedSetting;
+use crate::policies::limit::tables::challenge::Challenge;
 use crate::policies::limit::tables::client_key::ClientKey;
 use crate::policies::limit::tables::rate_limit::RateLimit;
 use crate::policies::privacy::tables::cache::Caching;
@@ -162,6 +163,7 @@ section! {
     /// A target's response with one of these statuses, such as 401, counts towards the listener's
     /// [`ban`](../guides/access-control.md#bans) of its client.
     pub ban_on: Vec<u16> = one_or_list(&ValueKind::Count { min: 200, max: 599 }, MAX_ENTRIES);
+    pub challenge: Option<Arc<Challenge>> = one();
     basic_auth: Option<BasicAuth> = one();
     login: Option<Arc<RouteLogin>> = one();
     forward_auth: Option<ForwardAuth> = one(),
@@ -215,6 +217,7 @@ keyword_enum! {
         Filters = "filters",
         RateLimit = "rate_limit",
         MaxRequests = "max_requests",
+        Challenge = "challenge",
     }
 }
 

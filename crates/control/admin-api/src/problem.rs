@@ -40,6 +40,8 @@ keyword_enum! {
         RequestsFailing "requests-failing",
         /// Requests of real clients get a 4xx response, or their connections are not accepted.
         RequestsRejected "requests-rejected",
+        /// A full pool rejects or challenges strangers and heavy users in favour of other clients.
+        RequestsShed "requests-shed",
         /// Redirects lead back to where they began.
         RedirectLoop "redirect-loop",
         /// Requests take long, or get no response.

@@ -103,6 +103,7 @@ impl Node {
             scope,
             progress: Progress::Ended(outcome),
             latency_us: LATENCY_US,
+            target_us: LATENCY_US,
             longest_phase: Phase::Target,
             weight: count,
             facts: RequestFacts {

@@ -67,7 +67,7 @@ pub use admission::{
 pub use attempt::lease::{AttemptClient, AttemptResult, Lease, ServerName};
 pub use attempt::queue::{Availability, LeaseGrant, QueueEntry};
 pub use attempt::retry::{AttemptFailure, RetryDecision, SendState, decide_retry};
-pub use attempt::selector::TargetSelector;
+pub use attempt::selector::{QueueClient, TargetSelector};
 pub use certificates::automatic::{
     AutomaticCertificates, AutomaticEntry, AutomaticMatch, AutomaticStatus, CertificateRequest,
     OrderCounts,
@@ -104,8 +104,9 @@ pub use counters::{
     ListenerCounters, ReasonCounters, TargetCounters, TargetTotals,
 };
 pub use evenkeel_config::edit::{AdminState, TargetEdit};
+pub use evenkeel_flow::Consumer;
 pub use evenkeel_outcomes::{
-    Progress, Redirect, RequestFacts, RequestLine, RequestSample, WorkerLoad,
+    Progress, Redirect, RequestFacts, RequestLine, RequestSample, UserAgent, WorkerLoad,
 };
 pub use events::{Event, EventKind, Events};
 pub use flight_recorder::{FlightRecorder, RecorderEntry};

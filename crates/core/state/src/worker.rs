@@ -11,10 +11,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_auth::challenge::PassKey;
 use evenkeel_bans::{Bans, Offender};
 use evenkeel_cache::{Purge, ResponseCache};
 use evenkeel_config::{Config, Country};
 use evenkeel_rate_limit::RateLimitKey;
+use evenkeel_tls::TokenKey;
 use evenkeel_types::{
     ClientAddr, IdMap, ListenerName, PoolName, Reason, SplitMix64, TargetId, WorkerId,
 };
@@ -130,6 +132,10 @@ pub struct Worker {
     swept: Cell<u64>,
     listeners: RefCell<HashMap<ListenerName, Rc<LocalListener>>>,
     token_cache: RefCell<WorkerTokenCache>,
+    /// See [`Registry::own_key`].
+    own_key: TokenKey,
+    /// The result of [`Worker::pass_key`], with the generation that it is for.
+    pass_key: RefCell<Option<(u64, Rc<PassKey>)>>,
     /// By [`Pool::number`].
     pools: RefCell<IdMap<u32, PoolRef>>,
 }
@@ -189,8 +195,27 @@ impl Worker {
             swept: Cell::new(0),
             listeners: RefCell::default(),
             token_cache: RefCell::default(),
+            own_key: registry.own_key().clone(),
+            pass_key: RefCell::default(),
             pools: RefCell::default(),
         }
+    }
+
+    /// The key for challenges without a secret of their own.
+    pub fn pass_key(&self) -> Rc<PassKey> {
+        let generation = self.published.generation();
+        if let Some((derived_at, key)) = &*self.pass_key.borrow()
+            && *derived_at == generation
+        {
+            return Rc::clone(key);
+        }
+
+        let snapshot = self.published.load();
+        let secret = snapshot.config.shared_key().unwrap_or(&self.own_key);
+        let key = Rc::new(PassKey::new(secret.reveal().as_bytes()));
+
+        self.pass_key.replace(Some((generation, Rc::clone(&key))));
+        key
     }
 
     /// Like [`RateLimiter::take`]; for a shared limit, the other nodes learn of the request.

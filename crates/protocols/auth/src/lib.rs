@@ -2,11 +2,12 @@
 //!
 //! Owns: the user file, password verification, the caches of verified credentials and of external
 //! authorization decisions, JSON Web Tokens and their verification keys, the messages and sessions of
-//! OpenID Connect, and the lines of secrets.
+//! OpenID Connect, the puzzles and passes of challenges, and the lines of secrets.
 //!
 //! Does not know: HTTP, files, threads or clocks. Verifying a password takes a long time on
 //! purpose; the caller decides where that happens.
 
+pub mod challenge;
 mod credential_cache;
 mod decision_cache;
 pub mod jwt;

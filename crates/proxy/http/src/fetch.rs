@@ -198,7 +198,7 @@ impl Fetch<'_> {
         let mut selector = TargetSelector::new(self.admitted.worker.hold(pool), self.client_addr());
         selector.set_upgrade(self.request.upgrade);
         selector.set_page(&self.request.outgoing);
-        selector.set_identity(|| crate::filters::authenticated_user(&self.request.filter_state));
+        selector.set_queue_client(|| crate::filters::queue_client(&self.request.filter_state));
         if let Some(affinity_key) = self.request.affinity_key {
             selector.set_affinity_key(affinity_key);
         }

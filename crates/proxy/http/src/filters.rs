@@ -21,9 +21,10 @@ mod trailers;
 
 use evenkeel_state::{FilterInput, RouteFilters};
 
+pub(crate) use self::access::challenge::{challenge_page, hide_passes};
 pub(crate) use self::access::final_request::served_page;
 pub(crate) use self::access::login::{hide_login_cookies, login_page, route_of_login_endpoint};
-pub(crate) use self::access::user::authenticated_user;
+pub(crate) use self::access::user::{authenticated_user, copy_queue_client, queue_client};
 pub(crate) use self::chain::FilterChain;
 use self::compile::{Compile, CompileContext};
 pub(crate) use self::context::RequestContext;
@@ -94,6 +95,8 @@ const FILTERS: &[Compile] = &[
     services::library::compile,
     access::rate_limit::compile_last,
     access::rate_limit::compile_late_delay,
+    // After all guards, since a pass satisfies none of them.
+    access::challenge::compile,
     services::mirror::compile,
     services::files::compile,
     services::cgi::compile,

@@ -43,6 +43,8 @@ advice! {
     Paused => "Run `evenkeel pool resume POOL`.";
     Drained Disabled => "When the work is done, run `evenkeel target enable` or `evenkeel pool enable`. A server that drains itself must report that it is ready.";
     QueueFull QueueTimeout => "Raise the targets' `max_connections` or the pool's `limits`, or add targets. If crawlers or a few clients use the time, `limits.fair` serves the others first.";
+    QueueShed => "If these clients are unwanted, nothing needs to be done. Otherwise, raise the pool's limit or add targets. With `challenge`, a new visitor's browser can go ahead of a crawler.";
+    Challenged => "If these clients are unwanted, nothing needs to be done. List search engines in `challenge.except`, and give the routes of git, feeds and APIs `skip_guards = \"challenge\"`.";
     RouteFull => "Raise the route's `max_requests`.";
     ListenerFull => "Raise the listener's `max_connections` or `queue_timeout`, or close idle connections sooner.";
     LocalPortsExhausted => "Let the target keep connections alive, widen `net.ipv4.ip_local_port_range`, or give the target more addresses.";

@@ -5,6 +5,7 @@ use evenkeel_outcomes::{Outcome, OutcomeClass, Outcomes};
 use evenkeel_types::Reason;
 
 use super::evidence::{self, TOLERATED_SHARE, is_significant};
+use super::{shedding, time_users};
 use crate::finding::{Finding, describe_outcome, percent};
 use crate::samples::{MIN_SAMPLES, SAMPLE_SECONDS, Sample, by_path, matching, weight};
 use crate::traffic::{RouteTraffic, Traffic};
@@ -37,6 +38,7 @@ pub(super) fn find(route: &RouteTraffic<'_>, traffic: &Traffic<'_>) -> Option<Fi
     evidence::add_common_path(&mut finding, route, &failed);
     if matches!(outcome.reason, Reason::QueueFull | Reason::QueueTimeout) {
         evidence::add_slow_clients(&mut finding, &route.recent);
+        time_users::add(&mut finding, route);
     }
     Some(finding)
 }
@@ -45,7 +47,8 @@ pub(super) fn find(route: &RouteTraffic<'_>, traffic: &Traffic<'_>) -> Option<Fi
 /// until its share is tolerable, so that it does not come and go.
 fn has_too_many(route: &RouteTraffic<'_>, others: u64, traffic: &Traffic<'_>) -> bool {
     let failed = failures(&route.recent);
-    let total = route.recent.ended.total() + others;
+    // The shed requests of a crawler must not hide the failures of visitors.
+    let total = route.recent.ended.total() - shedding::count(&route.recent) + others;
     if failed < 3 || (failed as f64) < total as f64 * TOLERATED_SHARE {
         return false;
     }

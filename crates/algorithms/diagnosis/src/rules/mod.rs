@@ -6,8 +6,10 @@ mod idle_timeouts;
 mod load;
 mod redirects;
 mod rejections;
+mod shedding;
 mod slow_phases;
 mod slow_targets;
+mod time_users;
 
 use std::collections::BTreeMap;
 
@@ -20,8 +22,14 @@ use crate::traffic::{RouteTraffic, Traffic};
 
 type Rule = fn(&RouteTraffic<'_>, &Traffic<'_>) -> Option<Finding>;
 
-const ROUTE_RULES: [Rule; 5] =
-    [rejections::find, redirects::find, slow_phases::find, slow_targets::find, idle_timeouts::find];
+const ROUTE_RULES: [Rule; 6] = [
+    rejections::find,
+    shedding::find,
+    redirects::find,
+    slow_phases::find,
+    slow_targets::find,
+    idle_timeouts::find,
+];
 
 pub(super) fn apply(traffic: &Traffic<'_>, loads: &[WorkerLoad]) -> Vec<Finding> {
     let mut by_subject = BTreeMap::<_, Vec<_>>::new();
@@ -32,7 +40,7 @@ pub(super) fn apply(traffic: &Traffic<'_>, loads: &[WorkerLoad]) -> Vec<Finding>
     let mut findings = Vec::new();
     for routes in by_subject.values() {
         let found = ROUTE_RULES.iter().filter_map(|rule| apply_to_pool(*rule, routes, traffic));
-        findings.extend(found);
+        findings.extend(shedding::without_explained_waits(found.collect()));
         findings.extend(failures_of_pool(routes, traffic));
     }
 

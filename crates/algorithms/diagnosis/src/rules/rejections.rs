@@ -25,7 +25,8 @@ pub(super) fn find(route: &RouteTraffic<'_>, traffic: &Traffic<'_>) -> Option<Fi
 
     let mut findings = Vec::new();
     for (outcome, count) in route.recent.ended.iter() {
-        if outcome.class() != OutcomeClass::Rejected || !is_significant(count, total) {
+        let is_rejection = outcome.class() == OutcomeClass::Rejected && !outcome.reason.is_shed();
+        if !is_rejection || !is_significant(count, total) {
             continue;
         }
 

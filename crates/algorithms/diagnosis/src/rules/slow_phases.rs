@@ -6,6 +6,7 @@ use evenkeel_outcomes::{Outcomes, Phase};
 use evenkeel_types::Reason;
 
 use super::evidence::{self, is_significant};
+use super::time_users;
 use crate::finding::{Cause, Finding, percent};
 use crate::traffic::{RouteTraffic, Traffic};
 
@@ -46,6 +47,7 @@ pub(super) fn find(route: &RouteTraffic<'_>, traffic: &Traffic<'_>) -> Option<Fi
     }
     if phase == Phase::Queue {
         evidence::add_slow_clients(&mut finding, recent);
+        time_users::add(&mut finding, route);
     }
     Some(finding)
 }

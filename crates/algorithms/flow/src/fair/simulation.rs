@@ -24,6 +24,10 @@ enum Crawler {
     NewAddresses,
     /// Its addresses are in the network of the first regular.
     Neighbours,
+    /// It has solved this many puzzles, and takes a new address for each request.
+    Passes(u64),
+    /// It stays in one network, and solves a puzzle for each request.
+    NewPasses,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -61,6 +65,8 @@ fn arrival(crawler: Crawler, now_ms: u64, random: &mut SplitMix64) -> Option<(Se
                 Crawler::OneNetwork => client(100, random.below(250)),
                 Crawler::NewAddresses => new_client,
                 Crawler::Neighbours => client(0, 2 + random.below(5)),
+                Crawler::Passes(count) => new_client.with_pass(&random.below(count).to_le_bytes()),
+                Crawler::NewPasses => client(100, 1).with_pass(&now_ms.to_le_bytes()),
             };
             Some((Sender::Crawler, consumer))
         }
@@ -68,7 +74,8 @@ fn arrival(crawler: Crawler, now_ms: u64, random: &mut SplitMix64) -> Option<(Se
     }
 }
 
-fn simulate(crawler: Crawler, seed: u64) -> Percentages {
+/// With `has_challenge`, new visitors have earned a pass.
+fn simulate(crawler: Crawler, has_challenge: bool, seed: u64) -> Percentages {
     let random = &mut SplitMix64::new(seed);
     let usage = ClientUsage::new(seed);
     let mut order = FairOrder::default();
@@ -88,7 +95,11 @@ fn simulate(crawler: Crawler, seed: u64) -> Percentages {
             pending -= usize::from(order.remove(ticket).is_some());
         }
 
-        if let Some((sender, consumer)) = arrival(crawler, now_ms, random) {
+        if let Some((sender, mut consumer)) = arrival(crawler, now_ms, random) {
+            if has_challenge && matches!(sender, Sender::NewVisitor) {
+                consumer = consumer.with_pass(&now_ms.to_be_bytes());
+            }
+
             sent[sender as usize] += u64::from(is_measured);
             if pending == MAX_PENDING && order.displace(consumer, &usage, now).is_some() {
                 pending -= 1;
@@ -128,11 +139,32 @@ fn visitors_are_served_and_the_application_stays_busy() {
         (Crawler::NewAddresses, 99, 5),
     ] {
         for seed in 0..5 {
-            let result = simulate(crawler, seed);
+            let result = simulate(crawler, false, seed);
             let [regulars, new_visitors, _] = result.served;
 
             assert!(regulars >= min_regulars, "{crawler:?}, seed {seed}: {result:?}");
             assert!(new_visitors >= min_new_visitors, "{crawler:?}, seed {seed}: {result:?}");
+            assert!(result.busy >= 90, "{crawler:?}, seed {seed}: {result:?}");
+        }
+    }
+}
+
+#[test]
+fn new_visitors_with_a_pass_are_served_unless_the_crawler_has_many_passes_and_networks() {
+    for (crawler, served) in [
+        (Crawler::NewAddresses, 99..=100),
+        (Crawler::NewPasses, 95..=100),
+        (Crawler::Passes(1), 95..=100),
+        (Crawler::Passes(20), 90..=100),
+        // Each of these passes stays below the share that counts, so all clients are equal.
+        (Crawler::Passes(500), 10..=50),
+    ] {
+        for seed in 0..5 {
+            let result = simulate(crawler, true, seed);
+            let [regulars, new_visitors, _] = result.served;
+
+            assert!(served.contains(&regulars), "{crawler:?}, seed {seed}: {result:?}");
+            assert!(served.contains(&new_visitors), "{crawler:?}, seed {seed}: {result:?}");
             assert!(result.busy >= 90, "{crawler:?}, seed {seed}: {result:?}");
         }
     }

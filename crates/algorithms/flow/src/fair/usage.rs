@@ -34,10 +34,21 @@ pub struct ClientUsage {
     known: KnownClients,
 }
 
+/// How a pool regards a client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Standing {
+    /// The client is known, and its share is too small to count. Nobody goes before it.
+    Light,
+    /// The client is known, and it or its network has used a share that counts.
+    Heavy,
+    /// The pool has not served the client.
+    Stranger,
+}
+
 /// A place in the order; the lowest goes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
-    /// The share of a known client's network, or that of all strangers.
+    /// The share of a known client's network or pass, or that of all strangers.
     group_percent: u8,
     goes_after_known: bool,
     /// The share of a known client's address, or that of a stranger's network.
@@ -78,6 +89,17 @@ impl ClientUsage {
         }
     }
 
+    /// How the pool regards a client at present.
+    pub fn standing(&self, consumer: Consumer, now: Duration) -> Standing {
+        if !self.is_known(consumer, now) {
+            Standing::Stranger
+        } else if self.rank(consumer, now).group_percent > 0 {
+            Standing::Heavy
+        } else {
+            Standing::Light
+        }
+    }
+
     pub(super) fn rank(&self, consumer: Consumer, now: Duration) -> Rank {
         let total = self.total.get(now).max(1);
         let percent = |time: u64| {
@@ -91,11 +113,9 @@ impl ClientUsage {
 
         let network = share(consumer.network);
         if self.is_known(consumer, now) {
-            return Rank {
-                group_percent: network,
-                goes_after_known: false,
-                own_percent: share(consumer.address),
-            };
+            let own_percent = share(consumer.address);
+            let group_percent = network.max(own_percent);
+            return Rank { group_percent, goes_after_known: false, own_percent };
         }
 
         let strangers = percent(self.of_strangers.get(now));

@@ -73,6 +73,10 @@ fn of_policy(old: PolicySecret<'_>, new: PolicySecret<'_>) -> Option<String> {
             let PolicySecret::TokenKeys(old) = old else { return None };
             of_jwt(old, new)
         }
+        PolicySecret::PassKey(new) => {
+            let PolicySecret::PassKey(old) = old else { return None };
+            (old != new).then(|| "challenge.secret changed".to_owned())
+        }
         // These are reported once, for `[login.NAME]` and `[script.NAME]`.
         PolicySecret::SessionKeys(_) | PolicySecret::Scripts(_) => None,
     }

@@ -3,6 +3,7 @@
 
 mod addresses;
 pub(crate) mod catalog;
+mod challenges;
 pub(crate) mod cluster;
 mod endpoint_guards;
 mod guard_hints;

@@ -10,6 +10,7 @@ use evenkeel_types::{
 };
 
 use super::addresses;
+use super::challenges;
 use super::cluster::affinity_sync::AffinitySyncConfig;
 use super::cluster::fleet::{FLEET, Fleet};
 use super::cluster::node::{self, Cluster};
@@ -180,6 +181,9 @@ section! {
     let () = hint_at_two_names(reader.setting(TOP.fleet), fleet.as_deref(), cluster.as_deref());
     let () = check_across_tables(cx, tops, &pools, &listeners, &routers);
     let () = listener::subrequest_pools::check(cx, &pools, &listeners, &scripts, &firewalls);
+    let has_shared_secret = sync.is_some() || has_fleet_secret || cluster.as_ref().is_some_and(|own| own.token_key.is_some());
+    let has_other_nodes = !routers.is_empty() || fleet.is_some() || cluster.is_some() || kubernetes.is_some();
+    let () = challenges::check(cx, &pools, &listeners, has_other_nodes && !has_shared_secret);
     let () = hint_at_unused_scripts(cx, &script_positions, &listeners);
     let () = hint_at_unused_firewalls(cx, &firewall_positions, &listeners);
     let () = hint_at_missing_folder(cx, &cache, &listeners);
@@ -219,6 +223,13 @@ section! {
 }
 
 impl Config {
+    /// A key that all nodes have, if they share a secret.
+    pub fn shared_key(&self) -> Option<&evenkeel_tls::TokenKey> {
+        let of_fleet = self.fleet.as_ref().and_then(|fleet| fleet.peer_channel.as_ref());
+        let of_peers = self.sync.as_ref().or(of_fleet).map(|channel| &channel.key);
+        of_peers.or_else(|| self.cluster.as_ref()?.token_key.as_ref())
+    }
+
     /// Lets its lists and databases continue those of the configuration that it replaces.
     pub fn continue_from(&self, before: &Self) {
         self.lists.iter().for_each(|list| list.continue_from(&before.lists));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::route_keys::{Policies, has_action};
 use crate::{BasicAuth, Jwt, RouteLogin, Script};
+use evenkeel_auth::challenge::PassKey;
 use evenkeel_schema::tree::{Data, Table};
 use evenkeel_types::PoolName;
 
@@ -57,6 +58,8 @@ pub enum Secret<'p> {
     TokenKeys(&'p Jwt),
     /// The keys that seal sessions.
     SessionKeys(&'p RouteLogin),
+    /// The key that signs the passes of a challenge.
+    PassKey(&'p PassKey),
     /// Code, and the secret that it gets.
     Scripts(&'p [Arc<Script>]),
 }

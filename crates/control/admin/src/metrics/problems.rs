@@ -12,9 +12,10 @@ use crate::views::convert::ordered_pools;
 use crate::views::problems::missing_endpoints;
 use crate::views::states::SiteStates;
 
-const TRAFFIC_KINDS: [ProblemKind; 6] = [
+const TRAFFIC_KINDS: [ProblemKind; 7] = [
     ProblemKind::RequestsFailing,
     ProblemKind::RequestsRejected,
+    ProblemKind::RequestsShed,
     ProblemKind::RedirectLoop,
     ProblemKind::RequestsSlow,
     ProblemKind::WorkerSaturated,

@@ -53,6 +53,9 @@ impl<'s> GuardContents<'s> {
                 PolicySecret::SessionKeys(login) => {
                     settings([("login provider or secret", Some(sealing_keys(login)))])
                 }
+                PolicySecret::PassKey(key) => {
+                    settings([("challenge.secret", Some(Digest::of_list([key.fingerprint()])))])
+                }
                 PolicySecret::Users(auth) => self.users(auth),
             });
         }

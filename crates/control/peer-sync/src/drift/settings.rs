@@ -28,6 +28,7 @@ const IGNORED: &[&str] = &[
 /// Keys that name a file or a variable. Only their presence counts; `guards` adds the content.
 const LOCATIONS: &[&str] = &[
     "basic_auth.users",
+    "challenge.secret",
     "files.allow_links_to",
     "files.root",
     "jwt.ca",
@@ -47,6 +48,7 @@ const SETS: &[&str] = &[
     "allow",
     "ban.except",
     "ban.on",
+    "challenge.except",
     "cors.origins",
     "deny",
     "http.trust_forwarded",

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use evenkeel_balance::TargetIndex;
 use evenkeel_config::{Affinity, DEFAULT_CONNECT_TIMEOUT};
-use evenkeel_flow::Consumer;
+use evenkeel_flow::{Consumer, Standing};
 use evenkeel_health::{MIN_TEST_INTERVAL, retry_delay};
 use evenkeel_http1::Head;
 use evenkeel_types::{ClientAddr, Reason, TargetId};
@@ -40,6 +40,17 @@ const MIN_REDIAL_PAUSE: Duration = Duration::from_millis(500);
 const MAX_REDIALS: u8 = 2;
 /// Together they last 400 ms, which is longer than version 0.6 takes to send a session.
 const SESSION_POLL_DELAYS_MS: [u64; 9] = [2, 3, 5, 10, 20, 60, 100, 100, 100];
+/// A stranger's browser that has queued for this long gets a challenge. A short burst causes none.
+const CHALLENGE_DELAY: Duration = Duration::from_millis(250);
+
+/// What a fair queue knows about a client besides its address.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct QueueClient {
+    /// Set if a guard, a pass or an exception makes the client known.
+    pub known: Option<Consumer>,
+    /// The client can solve a challenge, and its route has one.
+    pub can_be_challenged: bool,
+}
 
 /// The state of target selection: which targets were tried, with what result, and how long the
 /// request was queued.
@@ -74,6 +85,8 @@ pub struct TargetSelector {
     is_upgrade: bool,
     /// The attempts have begun anew after an agent was gone.
     has_restarted: bool,
+    /// See [`QueueClient::can_be_challenged`].
+    can_be_challenged: bool,
     page: Option<NonZeroU32>,
     /// Set for a pool with `limits.fair`. Boxed, so that it does not enlarge the state of every request.
     consumer: Option<Box<Consumer>>,
@@ -101,6 +114,7 @@ impl TargetSelector {
             is_budget_charged: false,
             is_upgrade: false,
             has_restarted: false,
+            can_be_challenged: false,
             page: None,
             consumer: None,
         }
@@ -125,11 +139,13 @@ impl TargetSelector {
         }
     }
 
-    /// Lets a fair queue know the client by its verified name, if it has one, instead of its address.
+    /// Describes the client to a fair queue. `client` is called only if the pool has one.
     #[inline]
-    pub fn set_identity<'n>(&mut self, name: impl FnOnce() -> Option<&'n str>) {
+    pub fn set_queue_client(&mut self, client: impl FnOnce() -> QueueClient) {
         if self.pool.config.limits.fair {
-            self.consumer = name().map(|name| Box::new(Consumer::of_identity(name)));
+            let QueueClient { known, can_be_challenged } = client();
+            self.consumer = known.map(Box::new);
+            self.can_be_challenged = can_be_challenged;
         }
     }
 
@@ -330,7 +346,7 @@ impl TargetSelector {
                     }
                     continue;
                 }
-                Err(reason) => return Err(self.last_failure.unwrap_or(reason)),
+                Err(reason) => return Err(self.rejection(reason)),
                 Ok(LeaseGrant::Now(lease)) => return Ok(Some(self.granted(lease))),
                 // Boxed: large and rarely needed, so it must not enlarge the state of every
                 // request.
@@ -345,6 +361,32 @@ impl TargetSelector {
             self.pool = worker.pool(self.pool.name()).ok_or(Reason::NoTarget)?;
             self.reset_attempts();
         }
+    }
+
+    /// What the client is told if it gets no lease for this reason. A fair queue exists in order to reject
+    /// strangers and heavy users first, so their rejections have reasons that are no failures.
+    #[cold]
+    fn rejection(&self, reason: Reason) -> Reason {
+        if let Some(failure) = self.last_failure {
+            return failure;
+        }
+        if !matches!(reason, Reason::QueueFull | Reason::QueueTimeout) {
+            return reason;
+        }
+
+        match self.standing() {
+            Some(Standing::Stranger) if self.can_be_challenged => Reason::Challenged,
+            Some(Standing::Stranger | Standing::Heavy) => Reason::QueueShed,
+            Some(Standing::Light) | None => reason,
+        }
+    }
+
+    /// `None` unless the request competes with others in a fair queue.
+    fn standing(&self) -> Option<Standing> {
+        let (queue, consumer) = self.pool.live.fair.get().zip(self.consumer.as_deref())?;
+        let is_held = self.pool.awaits_agents || self.pool.admin_state.holds_requests();
+
+        (!is_held).then(|| queue.usage.standing(*consumer, uptime()))
     }
 
     #[cold]
@@ -580,6 +622,9 @@ impl TargetSelector {
         let mut last_resort_timer = pin!(sleep(last_resort_at.saturating_sub(self.queued)));
         let mut is_urgent = false;
 
+        let mut challenge_timer = pin!(sleep(CHALLENGE_DELAY.saturating_sub(self.queued)));
+        let mut awaits_challenge = self.can_be_challenged;
+
         let waited = poll_fn(|cx| {
             if let Poll::Ready(next) = next.as_mut().poll(cx) {
                 return Poll::Ready(
@@ -592,6 +637,13 @@ impl TargetSelector {
             if deadline.as_mut().poll(cx).is_ready() {
                 let lease = self.pool.last_resort(&context, &self.tried);
                 return Poll::Ready(lease.map(WaitOutcome::Lease).ok_or(if_late));
+            }
+
+            if awaits_challenge && challenge_timer.as_mut().poll(cx).is_ready() {
+                awaits_challenge = false;
+                if self.rejection(Reason::QueueTimeout) == Reason::Challenged {
+                    return Poll::Ready(Err(Reason::Challenged));
+                }
             }
 
             is_urgent = is_urgent || last_resort_timer.as_mut().poll(cx).is_ready();
@@ -608,7 +660,7 @@ impl TargetSelector {
         })
         .await;
         self.queued += begun.elapsed();
-        waited.map_err(|reason| self.last_failure.unwrap_or(reason))
+        waited.map_err(|reason| self.rejection(reason))
     }
 
     /// Records that an attempt made outside of this selector has failed, and will be retried

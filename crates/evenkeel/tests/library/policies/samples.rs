@@ -34,6 +34,7 @@ const SAMPLES: &[[&str; 3]] = &[
     ["max_requests", "max_requests = 100", ""],
     ["max_body_bytes", "max_body_bytes = 100", ""],
     ["ban_on", "ban_on = 418", ""],
+    ["challenge", "challenge.when = 'always'", "challenge.except = '192.0.2.0/24'"],
     ["cache", "cache.session_cookies = 'user'", "cache.ttl = '1m'"],
     ["php", "", ""],
     ["files", "files.extensions = 'html'", "files.listing = true"],

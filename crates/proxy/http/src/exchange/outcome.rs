@@ -3,7 +3,7 @@
 use evenkeel_http_filters::Rewrite;
 use evenkeel_http1::{Head, Method};
 use evenkeel_outcomes::{Outcome, Page, Phase};
-use evenkeel_state::{RequestEnd, RequestFacts, RequestLine, SLOW_THRESHOLD};
+use evenkeel_state::{RequestEnd, RequestFacts, RequestLine, SLOW_THRESHOLD, UserAgent};
 use evenkeel_types::Reason;
 
 use super::Exchange;
@@ -94,6 +94,7 @@ impl Exchange<'_> {
             target: self.stats.last_target,
             page: Some(Page::of(head.get("host").unwrap_or_default(), &line)),
             line,
+            user_agent: UserAgent::of(head.get("user-agent").unwrap_or_default()),
             may_be_long_poll: may_be_long_poll(head),
             is_for_page: self.request.prefers_html,
             is_from_own_page: is_from_own_page(head),

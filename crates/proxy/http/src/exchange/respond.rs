@@ -11,7 +11,7 @@ use evenkeel_types::Reason;
 use super::{ConnectionNext, Exchange};
 use crate::body::endpoints::Message;
 use crate::body::transfer::Transfer;
-use crate::filters::{Phase, error_page, login_page};
+use crate::filters::{Phase, challenge_page, error_page, login_page};
 use crate::message::grpc::{error_trailers, is_server_error, status_from_trailers};
 use crate::message::response::{Response, UNSENT_HEADER};
 use crate::message::target::{BYPASS_DETAIL, REWRITE_DETAIL};
@@ -224,8 +224,12 @@ impl Exchange<'_> {
                 && !reason.is_local_exhaustion());
         let is_unsent = is_down && !self.stats.may_be_read && self.client.transport.is_tunnelled();
         let state = &self.request.filter_state;
-        let page =
+        let mut page =
             login_page(reason, state).or_else(|| error_page(self.chain()?, status, reason, state));
+        if reason == Reason::Challenged && self.request.prefers_html {
+            page = challenge_page(page.as_deref(), self.chain(), state, &self.admitted.worker);
+        }
+
         let responding = self.send_local_response(status, move |out, options| {
             local::write_error(out, reason, ResponseOptions { page: page.as_deref(), ..options });
             if is_unsent {

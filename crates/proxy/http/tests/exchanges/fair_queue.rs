@@ -73,7 +73,7 @@ fn a_full_queue_rejects_the_last_in_the_order() {
         let mut rejected = send_from(world, 2).await;
 
         for client in [&mut displaced, &mut rejected] {
-            assert_eq!(client.read_response().await.status_and_reason(), (503, "queue-full"));
+            assert_eq!(client.read_response().await.status_and_reason(), (503, "queue-shed"));
         }
         assert_eq!(serve_next(&mut target).await, "/1");
         target.send(OK_RESPONSE).await;
@@ -92,5 +92,21 @@ fn the_next_request_gets_the_turn_of_a_client_that_leaves() {
         assert_eq!(serve_next(&mut target).await, "/2");
         target.send(OK_RESPONSE).await;
         assert_eq!(second.read_response().await.status(), 200);
+    });
+}
+
+#[test]
+fn only_the_rejection_of_a_light_user_is_a_failure() {
+    run_scenario(&pool("fair = true"), async |world| {
+        let (_clients, target) = begin_crawl(world).await;
+        let mut waiting = Vec::new();
+        for (network, reason) in [(1, "queue-timeout"), (2, "queue-shed"), (3, "queue-shed")] {
+            waiting.push((send_from(world, network).await, reason));
+        }
+
+        for (client, reason) in &mut waiting {
+            assert_eq!(client.read_response().await.status_and_reason(), (503, *reason));
+        }
+        target.send(OK_RESPONSE).await;
     });
 }

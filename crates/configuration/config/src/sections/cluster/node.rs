@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use evenkeel_tls::{Certificate, ClusterKeys};
+use evenkeel_tls::{Certificate, ClusterKeys, TokenKey};
 use evenkeel_types::{BindAddr, CongestionControl, NodeName, TargetAddr};
 
 use crate::sections::pool::tls_files::certificate;
@@ -26,8 +26,10 @@ section! {
     CLUSTER: ClusterNodeKeys = "cluster";
     pub struct Cluster, read(reader, position: Position);
 
-    let (keys, key_source) =
-        if reader.has(CLUSTER.tls) { certificates(reader) } else { secrets(reader) }.unzip();
+    let (of_secret, token_key) = if reader.has(CLUSTER.tls) { None } else { secrets(reader) }.unzip();
+    let (keys, key_source) = if reader.has(CLUSTER.tls) { certificates(reader) } else { of_secret }.unzip();
+    /// Derived from `key`, for what all nodes sign.
+    pub token_key: Option<TokenKey> => token_key;
     /// The keys with which nodes authenticate each other.
     pub keys: ClusterKeys => keys?;
     /// Where those keys came from.
@@ -229,13 +231,17 @@ fn check_join(reader: &Reader<'_, ClusterNodeKeys>, require_join: bool) {
     }
 }
 
-fn secrets(reader: &Reader<'_, ClusterNodeKeys>) -> Option<(ClusterKeys, ClusterKeySource)> {
+fn secrets(
+    reader: &Reader<'_, ClusterNodeKeys>,
+) -> Option<((ClusterKeys, ClusterKeySource), TokenKey)> {
     reader.required(CLUSTER.key);
     let [own, other] = [CLUSTER.key, CLUSTER.other_key]
         .map(|name| secret::read(reader, name, "EVENKEEL_CLUSTER_KEY", key));
     let (other, other_from) = other.unzip();
     let (own, from) = own?;
-    Some((ClusterKeys::new(&own, other.as_deref())?, ClusterKeySource::Secrets(from, other_from)))
+
+    let keys = ClusterKeys::new(&own, other.as_deref())?;
+    Some(((keys, ClusterKeySource::Secrets(from, other_from)), TokenKey::of(own.as_bytes())))
 }
 
 fn certificates(cluster: &Reader<'_, ClusterNodeKeys>) -> Option<(ClusterKeys, ClusterKeySource)> {

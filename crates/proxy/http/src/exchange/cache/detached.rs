@@ -9,7 +9,7 @@ use evenkeel_config::RequestTimeouts;
 use evenkeel_http1::{Head, Method};
 use evenkeel_net::rt::Instant;
 use evenkeel_net::{DrainSignal, Pooled};
-use evenkeel_state::{AdmittedConnection, CachedView, PoolRef};
+use evenkeel_state::{AdmittedConnection, CachedView, Pool, PoolRef};
 use evenkeel_types::TargetId;
 
 use super::CacheQuery;
@@ -18,7 +18,7 @@ use crate::downstream::client_stream::ClientVersion;
 use crate::exchange::Exchange;
 use crate::fetch::task::CurrentTarget;
 use crate::fetch::{Fetch, Purpose};
-use crate::filters::{CgiRequest, FilterChain};
+use crate::filters::{CgiRequest, FilterChain, copy_queue_client};
 use crate::message::request::Request;
 use crate::telemetry::request_stats::RequestStats;
 use crate::upstream::requester::{OwnRequester, Requester};
@@ -58,7 +58,7 @@ impl Exchange<'_> {
 
         Some(DetachedFetch {
             shared: self.shared.this.upgrade()?,
-            request: with_head(self.request, head, self.shared),
+            request: with_head(self.request, head, &pool, self.shared),
             pool,
             admitted: self.admitted.clone_detached(),
             target: CurrentTarget::default(),
@@ -78,7 +78,7 @@ impl DetachedFetch {
         head.copy_from(&self.request.outgoing);
 
         Self {
-            request: with_head(&self.request, head, &self.shared),
+            request: with_head(&self.request, head, &self.pool, &self.shared),
             pool: self.pool.clone(),
             admitted: self.admitted.clone_detached(),
             target: CurrentTarget::default(),
@@ -142,7 +142,12 @@ pub(super) fn add_range(head: &mut Head, range: &Range<u64>) {
 }
 
 /// The copy has the client's version and persistence, since the response head is written for those.
-fn with_head(original: &Request, head: Pooled<Head>, shared: &WorkerContext) -> Request {
+fn with_head(
+    original: &Request,
+    head: Pooled<Head>,
+    pool: &Pool,
+    shared: &WorkerContext,
+) -> Request {
     let Request { version, keep_alive, client, route_match, affinity_key, .. } = *original;
     let mut request = Request {
         version,
@@ -155,6 +160,9 @@ fn with_head(original: &Request, head: Pooled<Head>, shared: &WorkerContext) -> 
 
     if let Some(cgi) = CgiRequest::of(&original.filter_state) {
         cgi.copy_to(&mut request.filter_state, shared);
+    }
+    if pool.config.limits.fair {
+        copy_queue_client(&original.filter_state, &mut request.filter_state, &shared.state);
     }
     request
 }

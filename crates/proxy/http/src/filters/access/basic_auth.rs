@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use data_encoding::BASE64;
 use evenkeel_http1::Head;
-use evenkeel_state::{ExportedRateLimit, uptime};
+use evenkeel_state::{Consumer, ExportedRateLimit, uptime};
 use evenkeel_types::Reason;
 
 use self::passwords::{CheckError, PasswordCheck, PasswordVerifier};
-use super::budget;
 use super::credentials::{self, Credentials, Schemes};
+use super::{budget, user};
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Interrupt, Phase, RequestContext,
     Resumed, Stop, SuspendedRequest,
@@ -35,13 +35,16 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
         is_configured: false,
         limiter,
     });
-    Some(Box::new(BasicAuth { passwords, schemes: Schemes::of(ctx) }))
+
+    let has_challenge = ctx.policies()?.challenge.is_some();
+    Some(Box::new(BasicAuth { passwords, schemes: Schemes::of(ctx), has_challenge }))
 }
 
 #[derive(Debug)]
 struct BasicAuth {
     passwords: Arc<PasswordVerifier>,
     schemes: Schemes,
+    has_challenge: bool,
 }
 
 /// The state of a request whose password is being verified.
@@ -68,6 +71,10 @@ impl BasicAuth {
             && passwords.config.users.has(name)
         {
             head.add(header, name);
+        }
+        // A request with a wrong password is rejected before it reaches a queue.
+        if self.has_challenge || has_fair_queue(ctx) {
+            state.insert(ctx.parse_ctx.worker_state, user::known(Consumer::of_identity(name)));
         }
         if passwords.is_cached(name, password) {
             return Ok(Flow::Continue);
@@ -165,6 +172,11 @@ impl Filter for BasicAuth {
 /// The user whom a request names.
 pub(in crate::filters) fn user_of(ctx: &RequestContext<'_>) -> Option<String> {
     split(&decode(ctx).ok()?).map(|(name, _)| name.to_owned())
+}
+
+fn has_fair_queue(ctx: &RequestContext<'_>) -> bool {
+    let pool = ctx.route_match.pool(ctx.parse_ctx.view, ctx.pool_index);
+    pool.is_some_and(|pool| pool.config.limits.fair)
 }
 
 /// The request's credentials, `NAME:PASSWORD`.

@@ -5,7 +5,7 @@ use evenkeel_state::Pool;
 
 use super::agent_hop;
 use super::routing::forwards_left;
-use crate::filters::{RequestContext, hide_login_cookies};
+use crate::filters::{RequestContext, hide_login_cookies, hide_passes};
 use crate::message::request_context::RequestTarget;
 
 /// Writes the part that filters may edit.
@@ -28,8 +28,9 @@ pub(super) fn write_end_to_end(out: &mut Head, ctx: &RequestContext<'_>) {
         out.add("host", host.as_bytes());
     }
     out.add_received(&request.fields, skip);
-    if !parse_ctx.view.identity_headers.login_routes.is_empty() {
+    if parse_ctx.view.identity_headers.has_own_cookies {
         hide_login_cookies(out, ctx);
+        hide_passes(out, ctx);
     }
     if request.kinds.has(FieldKind::MaxForwards) {
         write_max_forwards(out, request);

@@ -1,7 +1,8 @@
 //! Tests of route filters: authentication, external filters, mirroring and compression.
 
 pub(crate) mod bypass;
-pub(crate) mod compression;
+pub(crate) mod challenge;
+mod compression;
 pub(crate) mod external;
 pub(crate) mod forward_auth;
 pub(crate) mod mirror;

@@ -45,7 +45,11 @@ impl ErrorPages {
             &status.to_string(),
             &format!("{}xx", status / 100),
         ];
-        keys.iter()
+
+        // A challenge is no error, so the pages for its status would mislead.
+        let count = if reason == Some(Reason::Challenged) { 1 } else { keys.len() };
+        keys[..count]
+            .iter()
             .find_map(|key| self.pages.iter().find(|(own, _)| own == key))
             .map(|(_, page)| page)
     }

@@ -1,4 +1,5 @@
 //! The tables of policies that protect the capacity of a route.
 
+pub(crate) mod challenge;
 pub(crate) mod client_key;
 pub mod rate_limit;

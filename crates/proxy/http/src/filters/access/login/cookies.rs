@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use evenkeel_http1::{Head, remove_cookies};
 
-use super::endpoints::login_routes_of;
 use crate::filters::RequestContext;
+use crate::filters::access::host_routes::reachable;
 
 /// By whether the browser uses TLS. With `__Host-`, no other host can set or replace the cookie.
 const PREFIXES: [&str; 2] = ["evenkeel-login-", "__Host-evenkeel-login-"];
@@ -31,9 +31,10 @@ fn has_login_cookie(head: &Head) -> bool {
 fn host_has_login(ctx: &RequestContext<'_>) -> bool {
     let view = ctx.parse_ctx.view;
     let matched = ctx.route_match.route(view);
+    let logins = &view.identity_headers.login_routes;
 
     matched.is_some_and(|route| route.policies.access_control.login.is_some())
-        || login_routes_of(view, ctx.request.host_name(), matched).next().is_some()
+        || reachable(view, logins, ctx.request.host_name(), matched).next().is_some()
 }
 
 #[derive(Debug)]

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use evenkeel_config::Route;
 use evenkeel_state::ListenerView;
 
+use crate::filters::access::host_routes::reachable;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Endpoint {
     /// The provider sends browsers back here.
@@ -52,7 +54,7 @@ pub(crate) fn route_of_login_endpoint(
     let (provider, _) = Endpoint::of(path)?;
     let routes = view.config.routes();
 
-    let all = login_routes_of(view, host, matched);
+    let all = reachable(view, &view.identity_headers.login_routes, host, matched);
     let of_host = all.filter(|index| routes[*index].login_at(provider, host).is_some());
 
     // The user must not be locked out by the address list of a route that was not asked for.
@@ -62,27 +64,4 @@ pub(crate) fn route_of_login_endpoint(
         let is_denied = !route.policies.access_control.access.admits(client);
         (is_denied, route.when.host.is_none(), !route.when.has_only_hosts())
     })
-}
-
-/// The routes with a login that a request for this host can reach. `matched` is the route of one such
-/// request.
-pub(super) fn login_routes_of(
-    view: &ListenerView,
-    host: &str,
-    matched: Option<&Route>,
-) -> impl Iterator<Item = usize> {
-    let routes = view.config.routes();
-    let owner = matched.filter(|route| takes_whole_host(route, host));
-
-    view.identity_headers.login_routes.iter().copied().filter(move |index| {
-        let when = &routes[*index].when;
-        let is_for_host = when.host.as_ref().is_none_or(|pattern| pattern.matches(host));
-        is_for_host && owner.is_none_or(|owner| !owner.when.outranks(when))
-    })
-}
-
-/// Whether the route names this host exactly, and matches all of its requests.
-fn takes_whole_host(route: &Route, host: &str) -> bool {
-    let Some(hosts) = &route.when.host else { return false };
-    route.when.has_only_hosts() && hosts.entries().iter().any(|entry| entry.exact() == Some(host))
 }
