@@ -9,6 +9,7 @@
 
 mod check_client;
 mod compare;
+mod crawlers;
 mod environment;
 mod generator;
 mod h3_client;
@@ -56,6 +57,7 @@ fn main() -> ExitCode {
     let outcome = match &options.part {
         Some(BenchCommand::Stress(options)) => stress::run(options),
         Some(BenchCommand::Compare(options)) => compare::run(options),
+        Some(BenchCommand::Crawlers(options)) => crawlers::run(options),
         Some(BenchCommand::Lines(options)) => lines::run(options),
         Some(BenchCommand::Tunnels(options)) => lines::tunnels::run(options),
         None if options.list => rows::all().map(|rows| {

@@ -73,6 +73,8 @@ pub(crate) enum BenchCommand {
     /// Report where clients and servers fare worse than with the last release or HAProxy
     #[command(override_usage = "cargo xtask compare [OPTIONS]")]
     Compare(compare::Options),
+    /// Measure how many pages visitors get while a crawler overloads their application
+    Crawlers(crate::crawlers::Options),
     /// Measure how long visitors wait on emulated lines; needs root, python3, chrt and Chromium
     Lines(lines::Options),
     /// Compare an agent with a listed target on emulated lines; needs root, python3 and chrt
