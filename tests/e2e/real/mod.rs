@@ -5,6 +5,7 @@ pub(crate) mod http;
 mod interop;
 mod tls;
 
+mod challenge;
 mod dashboard;
 mod dsr;
 mod everyday_jobs;
