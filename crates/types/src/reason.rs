@@ -197,7 +197,7 @@ reasons! {
     LoginTooLarge "login-too-large" [500] "The claims that the routes use do not fit into a cookie.";
     NoTarget "no-target" [503] "The pool has no available target.";
     BreakerOpen "breaker-open" [503] "The circuit breakers of all available targets are open.";
-    Maintenance "maintenance" [503] "The pool is closed for maintenance.";
+    Maintenance "maintenance" [503] "The site or its pool is closed for maintenance.";
     Paused "paused" [503] "The pool was paused for longer than a request may wait.";
     QueueFull "queue-full" [503] "All targets are at their limits, and the queue is full.";
     QueueTimeout "queue-timeout" [503] "No target became free within queue_timeout.";

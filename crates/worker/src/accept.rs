@@ -436,6 +436,7 @@ impl WorkerContext {
     pub(crate) fn tick(&self) {
         self.worker.log.flush();
         self.worker.spans.flush();
+        self.worker.history.flush();
         self.failures_logged.set(0);
         self.recent_accepts.update(|[current, _]| [0, current]);
         self.http.tick(&|target, is_counted| self.worker.may_keep_idle(target, is_counted));

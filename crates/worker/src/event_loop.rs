@@ -318,6 +318,7 @@ async fn work(
     offers.abort();
     shared.worker.log.flush();
     shared.worker.spans.flush();
+    shared.worker.history.flush();
 }
 
 async fn tick(shared: Rc<WorkerContext>) {

@@ -356,12 +356,12 @@ fn every_key_of_a_pool_takes_effect() {
 /// Whether a key needs more than the fixture here, such as etcd, php-fpm or several clients. The tests
 /// of its feature cover such a key, and nothing checks that they are complete.
 fn needs_own_fixture(key: &str) -> bool {
-    const TABLES: &str = "buffers cache cluster docker firewall fleet geo kubernetes list login notify script site snippet";
+    const TABLES: &str = "buffers cache cluster docker firewall fleet geo history kubernetes list login notify script site snippet";
     const PARTS: &str = "listener.NAME.dsr listener.NAME.queue_timeout max_connections_per_client \
         timeouts.client_ack retry.ack_timeout retry.ping_sole_agent \
         congestion_control tunnel.via tunnel.resume tunnel.resume_requests tunnel.tokens.name \
         ban ban_on rate_limit.shared rate_limit.max_delay skip_guards serve_guarded snippets scripts filters query_string \
-        files.search files.serve_php_source route.site route.issuer route.login route.firewall route.challenge route.php route.fastcgi \
+        files.search files.serve_php_source route.site route.issuer route.login route.firewall route.challenge route.maintenance route.php route.fastcgi \
         route.next_route handed_over route.buffer route.accel_redirect route.internal route.cache discover.kubernetes discover.custom \
         pool.NAME.max_connection_age keep_port consecutive_5xx drain_status agent_check affinity.learn";
 

@@ -76,6 +76,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
         "acme",
         "aws-lc-rs data-encoding hickory-proto http http-body-util instant-acme ipnet rcgen rustix serde serde_json time tokio",
     ),
+    ("history", "rusqlite serde_json xxhash-rust"),
     ("deploy", "serde serde_json tokio"),
     ("notify", "serde serde_json tokio xxhash-rust"),
     ("fleet", "data-encoding serde serde_json tokio"),

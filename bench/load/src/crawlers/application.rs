@@ -1,5 +1,7 @@
 //! An application with a fixed number of workers, each of which takes one request at a time.
 
+#![expect(clippy::disallowed_types, reason = "targets are not part of the data plane")]
+
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;

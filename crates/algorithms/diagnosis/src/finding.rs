@@ -187,6 +187,10 @@ fn general_fix(kind: ProblemKind) -> Option<&'static str> {
         Kind::NotificationsFailing => {
             "Check `[notify]` and the receiver, and run `evenkeel notify test`."
         }
+        Kind::HistoryFailing => {
+            "Make room on the disk, and keep the folder writable. Move a damaged file away, together with \
+             its -wal and -shm files; a new one is then begun."
+        }
         Kind::ListFailing => "Check that this machine can read the file or the URL.",
         Kind::CacheDiskFailing => {
             "Check the disk of `cache.disk.folder`, its free space and its permissions. Until then, \

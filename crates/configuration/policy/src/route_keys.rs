@@ -112,6 +112,10 @@ section! {
     /// Only `X-Accel-Redirect` leads here. Clients that match the route get 404.
     /// Why this default: Most routes are for clients.
     pub internal: bool = flag(false);
+    /// Switches it off until further notice: all its requests get 503 (`maintenance`). On a site, this
+    /// covers all routes. Unlike `evenkeel maintenance`, it needs no pool, and survives a restart.
+    /// Why this default: A route is written in order to serve.
+    pub maintenance: bool = flag(false);
     rewrite: SubTable<rewrite::RewriteKeys> = one(),
         print |policies, out| out.put_table(ROUTE.rewrite.definition, false, |out| rewrite::print(&policies.rewrite, out));
     let rewrite = rewrite::read(&reader.table_or_defaults(ROUTE.rewrite), regex);

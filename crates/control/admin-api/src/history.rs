@@ -1,5 +1,7 @@
 //! What happened during the last minutes, second by second.
 
+pub(crate) mod stored;
+
 use serde::{Deserialize, Serialize};
 
 /// The traffic of one second.

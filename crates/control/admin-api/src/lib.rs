@@ -49,6 +49,10 @@ pub use fleet::{
     BusyTarget, Fleet, FleetChange, FleetChangeState, FleetConfig, FleetNode, FleetNodeState,
     FleetStatus, FleetTraffic,
 };
+pub use history::stored::{
+    HistoryFilter, HistorySites, SiteHistory, SiteTotals, StoredRequest, TopEntry, TopLists,
+    TopOrder, Totals,
+};
 pub use history::{Answers, History, Traffic};
 pub use keywords::UnknownKeyword;
 pub use log::{LogStatus, SetLogFilter};
@@ -59,7 +63,8 @@ pub use paths::{
 };
 pub use problem::{Problem, ProblemKind, ReasonClass, Severity, SiteState};
 pub use route::site::{
-    ConfigFile, EffectiveValue, FilePlan, NewSite, SavedSite, Site, SiteGuard, SiteKeys,
+    ConfigFile, EffectiveValue, FilePlan, NewPassword, NewSite, PasswordHash, SavedSite, Site,
+    SiteGuard, SiteKeys,
 };
 pub use route::{Route, RouteFigures, RouteKeys};
 pub use slow_requests::{

@@ -88,6 +88,8 @@ keyword_enum! {
         FirewallWouldReject "firewall-would-reject",
         /// The receiver of notifications or of the heartbeat fails.
         NotificationsFailing "notifications-failing",
+        /// The history cannot be written.
+        HistoryFailing "history-failing",
         /// Some targets of a pool do not work.
         TargetsDown "targets-down",
         /// A TCP target accepts connections but has stopped replying, and no probe can tell why.

@@ -32,6 +32,8 @@ const MAX_CONFIG_UPLOADS: usize = 4;
 /// The maximum number of metrics pages in memory at once. With ten thousand targets, each takes
 /// tens of megabytes.
 const MAX_CONCURRENT_SCRAPES: usize = 4;
+/// Further reports wait, so that reading the history cannot take all cores from the workers.
+const MAX_HISTORY_READERS: usize = 1;
 
 /// The state shared by all handlers.
 pub(crate) struct AppState {
@@ -49,6 +51,7 @@ pub(crate) struct AppState {
     pub(crate) event_streams: Arc<Semaphore>,
     pub(crate) config_uploads: Arc<Semaphore>,
     pub(crate) scrapes: Arc<Semaphore>,
+    pub(crate) history_readers: Arc<Semaphore>,
     pub(crate) work_limiter: WorkLimiter,
     pub(crate) unauthorized: AtomicU64,
     pub(crate) forbidden: AtomicU64,
@@ -92,6 +95,7 @@ impl AppState {
             event_streams: Arc::new(Semaphore::new(MAX_EVENT_STREAMS)),
             config_uploads: Arc::new(Semaphore::new(MAX_CONFIG_UPLOADS)),
             scrapes: Arc::new(Semaphore::new(MAX_CONCURRENT_SCRAPES)),
+            history_readers: Arc::new(Semaphore::new(MAX_HISTORY_READERS)),
             work_limiter: WorkLimiter::default(),
             unauthorized: AtomicU64::new(0),
             forbidden: AtomicU64::new(0),

@@ -141,6 +141,11 @@ pub trait ProcessControl: Send + Sync + 'static {
         false
     }
 
+    /// The stored history, which may be off.
+    fn history(&self) -> Option<&std::sync::Arc<evenkeel_history::History>> {
+        None
+    }
+
     /// The processes from before upgrades that still run.
     fn old_processes(&self) -> Vec<OldProcess> {
         Vec::new()

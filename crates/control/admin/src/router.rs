@@ -27,6 +27,7 @@ use crate::middleware::authorize;
 use crate::stats::history::TrafficHistory;
 use crate::stats::tls_rates::TlsRates;
 use crate::stats::transitions::TransitionCounters;
+use crate::views::history_notes;
 use crate::{dashboard, metrics, node_forwarding};
 
 /// The API of a registry, whether or not it is served.
@@ -56,6 +57,7 @@ impl AdminApi {
             Arc::downgrade(&app.registry),
         ));
         tokio::spawn(AppState::watch_problems(Arc::downgrade(&app)));
+        tokio::spawn(history_notes::run(Arc::downgrade(&app)));
         Self(app)
     }
 
@@ -121,6 +123,8 @@ api_routes! {
     "/metrics" => get(metrics::show);
     "/api/v1/overview" => get(history::overview);
     "/api/v1/history" => get(history::history);
+    "/api/v1/history/sites" => get(history::stored::sites);
+    "/api/v1/history/sites/{site}" => get(history::stored::site);
     "/api/v1/reasons" => get(history::reasons);
     "/api/v1/reasons/classes" => get(history::reason_classes);
     "/api/v1/status" => get(listing::status);
@@ -130,6 +134,7 @@ api_routes! {
     "/api/v1/listeners/{listener}/routes/{route}" => get(routes::show), put(routes::put), patch(routes::patch), delete(routes::remove);
     "/api/v1/sites" => get(sites::list), post(sites::add);
     "/api/v1/sites/{site}" => get(sites::show), patch(sites::patch), delete(sites::remove);
+    "/api/v1/password-hashes" => post(sites::hash_password);
     "/api/v1/certificates" => get(listing::certificates);
     "/api/v1/certificates/{certificate}/renew" => post(certificates::renew);
     "/api/v1/certificates/{certificate}/revoke" => post(certificates::revoke);

@@ -153,6 +153,7 @@ pub use stats::dsr_counters::DsrCounters;
 pub use stats::process_stats::ProcessStats;
 pub use stats::reached_limits::{Limit, ReachedLimit, ReachedLimits};
 pub use stats::request_record::{FailedAttempt, RequestRecord, RequestSampler, SLOW_THRESHOLD};
+pub use stats::route_stats::history_name;
 pub use stats::route_stats::{RouteStats, shown_label};
 pub use stats::script_stats::{ScriptCounters, ScriptStats, SharedScriptCounters};
 pub use status::discovery_status::{DiscoveryState, DiscoveryStatus};

@@ -1,4 +1,4 @@
-//! Passes requests to their watchers as they end, for `evenkeel tail`.
+//! Passes requests to their watchers as they end, for `evenkeel tail` and for the history.
 //!
 //! Without a watcher, workers only read a flag. Otherwise they apply each watcher's filter, and
 //! copy the matches into its bounded queue, or count them if that is full. Watchers poll their
@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use evenkeel_telemetry::history::HistoryQueue;
 use tokio::sync::mpsc;
 
 use filter::{TailCandidate, TailFilter};
@@ -24,24 +25,47 @@ use record::TailRecord;
 const MAX_WATCHERS: usize = 16;
 /// How many records may wait for one watcher.
 const MAX_QUEUED_RECORDS: usize = 1024;
+/// The bit of [`RequestTail::count`] that stands for the history, so that workers read one flag for both.
+const HISTORY_BIT: usize = 1 << 30;
 
 /// The watchers of a process.
 #[derive(Debug, Default)]
 pub struct RequestTail {
     count: AtomicUsize,
     watchers: ArcSwap<Vec<Arc<Watcher>>>,
+    history: Arc<HistoryQueue>,
 }
 
 impl RequestTail {
-    /// Whether there is a watcher.
+    /// Whether there is a watcher, or the history is on.
     #[inline]
     pub fn is_watched(&self) -> bool {
         self.count.load(Relaxed) != 0
     }
 
+    /// Whether the history is on.
+    #[inline]
+    pub fn has_history(&self) -> bool {
+        self.count.load(Relaxed) & HISTORY_BIT != 0
+    }
+
+    /// Turns the history on or off.
+    pub fn set_history(&self, is_on: bool) {
+        if is_on {
+            self.count.fetch_or(HISTORY_BIT, Relaxed);
+        } else {
+            self.count.fetch_and(!HISTORY_BIT, Relaxed);
+        }
+    }
+
+    /// The requests for the history.
+    pub fn history(&self) -> &Arc<HistoryQueue> {
+        &self.history
+    }
+
     /// Adds a watcher; `None` if there are too many.
     pub fn subscribe(self: &Arc<Self>, filter: TailFilter) -> Option<TailSubscription> {
-        if self.count.fetch_add(1, Relaxed) >= MAX_WATCHERS {
+        if self.count.fetch_add(1, Relaxed) & !HISTORY_BIT >= MAX_WATCHERS {
             self.count.fetch_sub(1, Relaxed);
             return None;
         }

@@ -41,6 +41,7 @@ use crate::stats::script_stats::ScriptStats;
 use crate::tail::RequestTail;
 use evenkeel_telemetry::SpanBatch;
 use evenkeel_telemetry::access_log::LogBatch;
+use evenkeel_telemetry::history::HistoryBatch;
 
 /// Counts as one shared reference per worker, so that connections clone it without an atomic.
 #[derive(Debug)]
@@ -103,6 +104,8 @@ pub struct Worker {
     pub log: LogBatch,
     /// This worker's spans of traced requests.
     pub spans: SpanBatch,
+    /// This worker's requests for the history.
+    pub history: HistoryBatch,
     /// The flight recorder of all workers.
     pub recorder: Arc<FlightRecorder>,
     /// What the clients of this worker get.
@@ -177,6 +180,7 @@ impl Worker {
             connections: Arc::clone(registry.connections()),
             log,
             spans: SpanBatch::new(Arc::clone(registry.spans())),
+            history: HistoryBatch::new(Arc::clone(registry.tail().history())),
             recorder: Arc::clone(registry.recorder()),
             outcomes: OutcomeRecorder::new(id, Arc::clone(registry.outcomes())),
             tail: Arc::clone(registry.tail()),

@@ -19,5 +19,5 @@ mod wrapped_secret;
 
 pub use credential_cache::CredentialCache;
 pub use decision_cache::DecisionCache;
-pub use users::{Users, UsersFileError};
+pub use users::{Users, UsersFileError, hash_password};
 pub use wrapped_secret::{unwrap_secret, unwrap_secrets};

@@ -109,6 +109,16 @@ impl fmt::Debug for Users {
     }
 }
 
+/// A new bcrypt hash; `None` if the password is empty, or longer than the 72 bytes that bcrypt reads.
+pub fn hash_password(password: &str, salt: [u8; 16]) -> Option<String> {
+    const COST: u32 = 10;
+
+    if !(1..=72).contains(&password.len()) {
+        return None;
+    }
+    bcrypt::hash_with_salt(password, COST, salt).ok().map(|parts| parts.to_string())
+}
+
 fn is_bcrypt(hash: &str) -> bool {
     ["$2a$", "$2b$", "$2x$", "$2y$"].iter().any(|kind| hash.starts_with(kind))
 }

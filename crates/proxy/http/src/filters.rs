@@ -70,6 +70,7 @@ const FILTERS: &[Compile] = &[
     access::handshake::compile,
     access::body_limit::compile,
     access::address::compile,
+    access::maintenance::compile,
     access::login::borrowed_route::compile,
     access::rate_limit::compile,
     access::rate_limit::compile_delay,

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use evenkeel_config::Config;
 use evenkeel_disk::{PrivatePath, mark_private};
 
-use crate::process::state_dir::certificate_folder;
+use crate::process::state_dir::{certificate_folder, history_file};
 
 /// The systemd unit reads the admin token and other variables from it.
 const ENVIRONMENT_FILE: &str = "/etc/evenkeel/environment";
@@ -23,6 +23,14 @@ pub(crate) fn hide_own_files(config: &Config, file: Option<&Path>) {
     let certificates = certificate_folder(config, file);
     if let Some(state) = certificates.parent() {
         mark_private(state, PrivatePath::ExceptRoots);
+    }
+
+    if config.history.is_some() {
+        for suffix in ["", "-wal", "-shm"] {
+            let mut name = history_file(config, file).into_os_string();
+            name.push(suffix);
+            mark_private(name.as_ref(), PrivatePath::All);
+        }
     }
 
     let folder = file.and_then(Path::parent).unwrap_or(Path::new(""));

@@ -47,6 +47,30 @@ pub(crate) fn notifications_file(config: &Config, file: Option<&Path>) -> Option
     Some(deployments_file(config, file)?.with_extension("notifications.json"))
 }
 
+/// The file for the history.
+pub(crate) fn history_file(config: &Config, file: Option<&Path>) -> PathBuf {
+    if let Some(named) = config.history.as_ref().and_then(|history| history.file.as_ref()) {
+        return file.and_then(Path::parent).unwrap_or(Path::new("")).join(named);
+    }
+
+    // In a folder that balancers share, each has the name that its deployments have.
+    let deployments = deployments_file(config, file);
+    let stem = deployments.as_deref().and_then(Path::file_stem).filter(|stem| *stem != "pools");
+    let folder = certificate_folder(config, file).with_file_name("history");
+    folder.join(stem.unwrap_or("history".as_ref())).with_extension("db")
+}
+
+/// Gives the default folder of the history to the user that the process is about to become. If this fails,
+/// a problem reports it.
+pub(crate) fn prepare_history_for(user: u32, config: &Config, file: Option<&Path>) {
+    if config.history.as_ref().is_some_and(|history| history.file.is_none())
+        && let Some(folder) = history_file(config, file).parent()
+        && std::fs::create_dir_all(folder).is_ok()
+    {
+        let _ = transfer_storage(folder, user);
+    }
+}
+
 /// Gives the folder of deployments to the user that the process is about to become. If this fails, the
 /// first deployment reports it.
 pub(crate) fn prepare_deployments_for(user: u32, config: &Config, file: Option<&Path>) {

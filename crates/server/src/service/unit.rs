@@ -55,6 +55,14 @@ impl Service {
         inline.chain(texts.flat_map(|text| environment::of_file(&text))).collect()
     }
 
+    /// Whether [`Self::variables`] may lack some, because this user cannot read their file.
+    pub(crate) fn has_unreadable_variables(&self) -> bool {
+        let files = self.values("EnvironmentFile").into_iter();
+        let mut errors =
+            files.filter_map(|file| fs::File::open(file.trim_start_matches('-')).err());
+        errors.any(|error| error.kind() != std::io::ErrorKind::NotFound)
+    }
+
     /// The folder of its automatic certificates.
     pub fn certificate_folder(&self, config: &Config) -> PathBuf {
         let name = self.words("StateDirectory").first().copied().unwrap_or("evenkeel");

@@ -13,6 +13,7 @@ mod drift;
 mod dsr;
 mod endpoints;
 mod fleet;
+mod history;
 mod listeners;
 mod logs;
 mod notifications;
@@ -24,6 +25,7 @@ mod vrrp;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
+use evenkeel_history::History;
 use evenkeel_net::{FdChannel, WorkerDialer};
 use evenkeel_peer_channel::Topic;
 use evenkeel_tunnel_server::WorkerRouter;
@@ -98,7 +100,14 @@ pub(crate) async fn create(
     let cache_folder = disk_cache::CacheFolder::open(registry(), handover.is_some()).await;
     let takeover = takeover::begin(balancer, handover, workers.clone(), with.features).await?;
     fleet.share_pool_states().await?;
-    let admin = admin::Admin::new(own(), Arc::clone(&deployer), fleet.node(), with.admin);
+    let history = History::new(Arc::clone(balancer.registry.tail().history()));
+    let admin = admin::Admin::new(
+        own(),
+        Arc::clone(&deployer),
+        fleet.node(),
+        Arc::clone(&history),
+        with.admin,
+    );
     let api = admin.api();
     Ok(vec![
         Box::new(Capabilities),
@@ -142,6 +151,7 @@ pub(crate) async fn create(
         task("signals", with.signals.run(own(), manager)),
         finite_task("health socket", health_socket::report(own(), options.service_manager)),
         Box::new(logs::LogFiles(own())),
+        Box::new(history::StoredHistory { balancer: own(), history }),
         // Last, since preparing it writes a file that other programs see.
         Box::new(with.pid_file),
     ])

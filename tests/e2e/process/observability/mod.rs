@@ -2,6 +2,7 @@
 
 pub(crate) mod debug_log;
 pub(crate) mod flight_recorder;
+mod history;
 pub(crate) mod incidents;
 mod log_files;
 pub(crate) mod logs;

@@ -26,7 +26,11 @@ pub(super) fn find(route: &RouteTraffic<'_>, traffic: &Traffic<'_>) -> Option<Fi
     let mostly = if count < failures(&route.recent) { ", most often" } else { "" };
     let how = describe_outcome(outcome);
     let text = format!("{share} of {} fail{mostly} {how}", evidence::unit(outcome));
-    let mut finding = route.finding(KIND, Severity::Critical, &text);
+
+    // The operator has ordered a maintenance.
+    let severity =
+        if outcome.reason == Reason::Maintenance { Severity::Notice } else { Severity::Critical };
+    let mut finding = route.finding(KIND, severity, &text);
 
     finding.outcome = Some(outcome);
     finding.set_reason(Reason::TargetFailed);

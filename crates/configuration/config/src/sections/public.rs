@@ -57,6 +57,7 @@ pub use crate::sections::process::access_log::{
 pub use crate::sections::process::admin::{Admin, FileMode};
 pub use crate::sections::process::buffers::BufferStorage;
 pub use crate::sections::process::cache::{CacheDisk, CacheStorage};
+pub use crate::sections::process::history::HistoryStorage;
 pub use crate::sections::process::log::{Log, LogFormat, LogTime};
 pub use crate::sections::process::notify::{
     Notify, NotifyFormat, NotifyReceiver, NotifyTemplate, NotifyVariable, SecretUrl,

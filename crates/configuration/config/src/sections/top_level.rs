@@ -24,6 +24,7 @@ use super::pool;
 use super::pool::pools::PoolKeys;
 use super::process::access_log::AccessLog;
 use super::process::admin::{self, Admin};
+use super::process::history::HistoryStorage;
 use super::process::log::Log;
 use super::process::notify::Notify;
 use super::process::privileges::Privileges;
@@ -150,6 +151,7 @@ section! {
     pub buffers: BufferStorage = one();
     pub cache: CacheStorage = one();
     pub access_log: Option<AccessLog> = switch(false);
+    pub history: Option<HistoryStorage> = switch(false);
     pub log: Log = one();
     pub tracing: Option<Arc<Tracing>> = one();
     pub metrics: Option<Arc<MetricsExport>> = one();
@@ -225,8 +227,7 @@ section! {
 impl Config {
     /// A key that all nodes have, if they share a secret.
     pub fn shared_key(&self) -> Option<&evenkeel_tls::TokenKey> {
-        let of_fleet = self.fleet.as_ref().and_then(|fleet| fleet.peer_channel.as_ref());
-        let of_peers = self.sync.as_ref().or(of_fleet).map(|channel| &channel.key);
+        let of_peers = self.peer_sync().map(|channel| &channel.key);
         of_peers.or_else(|| self.cluster.as_ref()?.token_key.as_ref())
     }
 

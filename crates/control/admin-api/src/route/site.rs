@@ -104,6 +104,28 @@ pub struct NewSite {
     pub address: String,
     /// Its keys, such as `targets`.
     pub keys: SiteKeys,
+    /// Accept the terms of Let's Encrypt, and write `[issuer.letsencrypt]` into the site's file. The first
+    /// site with a public host name needs an issuer.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_terms: bool,
+}
+
+/// The body of `POST password-hashes`.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+#[expect(missing_debug_implementations, reason = "a password must not be printed")]
+pub struct NewPassword {
+    /// From 1 to 72 bytes.
+    pub password: String,
+}
+
+/// A value for `basic_auth.hashes`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct PasswordHash {
+    /// A bcrypt hash with a random salt.
+    pub hash: String,
 }
 
 /// The main configuration file, or an included one, as it is on disk.

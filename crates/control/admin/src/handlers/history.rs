@@ -1,5 +1,7 @@
 //! The overview, the recent traffic history, and the meanings of reasons.
 
+pub(crate) mod stored;
+
 use std::collections::BTreeMap;
 
 use axum::Json;

@@ -4,6 +4,7 @@ pub(crate) mod certificates;
 pub(crate) mod cluster;
 pub(crate) mod convert;
 mod firewalls;
+pub(crate) mod history_notes;
 pub(crate) mod mutes;
 mod outcomes;
 pub(crate) mod overview;

@@ -90,6 +90,10 @@ impl AppState {
         found.notifications(self.registry.notifications());
         found.notified_names(snapshot);
         found.file(&self.control.file_status());
+        if let Some((path, fault)) = self.control.history().and_then(|history| history.fault()) {
+            let message = format!("The history in {} cannot be written: {fault}", path.display());
+            found.add(Warning, ProblemKind::HistoryFailing, None, &message);
+        }
         if let Some(fleet) = self.control.fleet() {
             found.fleet(&fleet.status());
         }

@@ -129,6 +129,16 @@ pub fn shown_label(route: &Route) -> Arc<str> {
     if may_show_secret(route) { Route::OTHER.into() } else { Arc::clone(&route.label) }
 }
 
+/// The name under which the history has the requests of a route: that of its site, or else its label. For
+/// requests without either, it is the name of their listener.
+pub fn history_name<'r>(route: Option<&'r Route>, listener: &'r str) -> &'r str {
+    match route {
+        Some(Route { site: Some(site), .. }) => site.name.as_str(),
+        Some(route) if &*route.label != "*" && !may_show_secret(route) => &route.label,
+        _ => listener,
+    }
+}
+
 /// Whether its label has values from requests, such as an API key. Metrics may be open to all, and
 /// scrapers store them.
 fn may_show_secret(Route { name, when, .. }: &Route) -> bool {

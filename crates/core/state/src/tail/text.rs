@@ -33,6 +33,18 @@ impl<'r> RedactedText<'r> {
         Self { method, host, path: without_parameters(path) }
     }
 
+    /// The method, the host and the path, which may still have any characters.
+    pub fn parts(&self) -> [&str; 3] {
+        [self.method, self.host, &self.path]
+    }
+
+    /// The host in a `Referer`. The rest of the URL may hold a token.
+    pub fn referrer(value: &[u8]) -> &str {
+        let url = str::from_utf8(value).unwrap_or_default();
+        let Some((_, rest)) = url.split_once("://") else { return "" };
+        host_name(rest.split(['/', '?', '#']).next().unwrap_or_default())
+    }
+
     /// The method, for display.
     pub fn method(&self) -> Option<String> {
         displayed(self.method)

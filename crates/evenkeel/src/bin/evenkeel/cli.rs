@@ -11,6 +11,7 @@ mod examples;
 mod explain;
 mod fleet;
 mod groups;
+mod history;
 mod import;
 mod log;
 #[cfg(test)]
@@ -46,6 +47,7 @@ pub(crate) use config_changes::{PlanArgs, ReloadArgs, ReplayArgs, RollbackArgs};
 pub(crate) use deploy::DeployArgs;
 pub(crate) use explain::ExplainArgs;
 pub(crate) use fleet::{FleetApply, FleetCommand};
+pub(crate) use history::HistoryArgs;
 pub(crate) use import::ImportArgs;
 pub(crate) use log::LogArgs;
 pub(crate) use pool::{MaintenanceCommand, PoolCommand};
@@ -211,6 +213,9 @@ pub(crate) enum CliCommand {
     /// Print the HTTP requests of the running process as they end
     #[command(after_help = tail::EXAMPLES)]
     Tail(TailArgs),
+    /// Show past traffic: totals, top lists, problems and requests
+    #[command(after_help = history::EXAMPLES)]
+    History(HistoryArgs),
     /// Switch a pool or site to new targets once they are healthy, and drain the old ones
     #[command(after_help = deploy::EXAMPLES)]
     Deploy(DeployArgs),
@@ -271,6 +276,7 @@ const API_SUBCOMMANDS: &[&str] = &[
     "health",
     "top",
     "tail",
+    "history",
     "deploy",
     "target",
     "pool",
@@ -304,6 +310,7 @@ impl CliCommand {
                 | Self::Health
                 | Self::Top
                 | Self::Tail(_)
+                | Self::History(_)
                 | Self::Deploy(_)
                 | Self::Target(_)
                 | Self::Pool(_)

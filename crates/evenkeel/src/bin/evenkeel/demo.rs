@@ -108,12 +108,13 @@ struct DemoAddresses {
 /// Changes are reported as events and not recorded anywhere else, to keep JSON out of the output.
 fn config(addrs: &DemoAddresses, state_dir: &Path, servers: &[DemoServer]) -> String {
     let DemoAddresses { web, secure, admin } = addrs;
+    let history = state_dir.join("history/demo.db");
     let targets: Vec<String> = servers
         .iter()
         .map(|server| format!("{{ name = '{}', address = '{}' }}", server.name, server.at))
         .collect();
     format!(
-        "state_dir = {state_dir:?}\ngrace = \"2s\"\n[admin]\nbind = \"{admin}\"\naudit_log = \"/dev/null\"\n\
+        "state_dir = {state_dir:?}\nhistory = {{ file = {history:?}, size = '32MiB' }}\ngrace = \"2s\"\n[admin]\nbind = \"{admin}\"\naudit_log = \"/dev/null\"\n\
          [listener.web]\nbind = \"{web}\"\nprotocol = \"http\"\npool = \"colors\"\n\
          [listener.secure]\nbind = \"{secure}\"\nprotocol = \"http\"\npool = \"colors\"\n\
          tls.automatic.names = [\"localhost\", \"127.0.0.1\"]\nhttp3 = true\n\

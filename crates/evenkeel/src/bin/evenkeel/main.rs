@@ -79,6 +79,7 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
         CliCommand::Status(status) => commands::status::run(&global, &status),
         CliCommand::Health => commands::health::run(&global),
         CliCommand::Top => commands::top::run(&global),
+        CliCommand::History(args) => commands::status::history::run(&global, &args),
         CliCommand::Tail(args) => commands::tail::run(&global, &args),
         CliCommand::Deploy(args) => commands::pool::deploy::run(&global, &args),
         CliCommand::Target(target) => commands::target::run(&global, &target),

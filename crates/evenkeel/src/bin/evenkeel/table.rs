@@ -7,6 +7,7 @@ pub(crate) mod cluster;
 pub(crate) mod errors;
 pub(crate) mod events;
 pub(crate) mod fleet;
+pub(crate) mod history;
 mod layout;
 pub(crate) mod outcomes;
 pub(crate) mod problems;

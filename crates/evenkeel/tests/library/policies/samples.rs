@@ -30,6 +30,7 @@ const SAMPLES: &[[&str; 3]] = &[
     ["scripts", "scripts = 'refusing'", ""],
     ["filters", "filters = 'refusing'", ""],
     ["internal", "internal = true", ""],
+    ["maintenance", "maintenance = true", ""],
     ["rate_limit", "rate_limit.rate = '1000/s'", "rate_limit.burst = 500"],
     ["max_requests", "max_requests = 100", ""],
     ["max_body_bytes", "max_body_bytes = 100", ""],

@@ -112,6 +112,7 @@ impl Exchange<'_> {
         let Self { request, stats, client, start_offsets, .. } = self;
         let text = request.logged.as_ref();
         let trace_id = request.trace.map(|trace| trace.id_hex());
+        let matched_route = request.route_match.route(self.view);
         use_line(&LogLine {
             client_version: client.version(),
             stream: client.stream_number,
@@ -125,7 +126,8 @@ impl Exchange<'_> {
             malformed: None,
             user: authenticated_user(&request.filter_state),
             trace_id: trace_id.as_ref().map(TraceIdHex::as_str),
-            route: request.route_match.route(self.view).map(|route| &*route.label),
+            route: matched_route.map(|route| &*route.label),
+            matched_route,
             pool: stats.pool.as_ref().map(|pool| pool.name().as_str()),
             target: stats.target.as_ref().map(|target| LoggedTarget::Address(&target.address)),
             cache: CacheRequest::of(&request.filter_state).and_then(|request| request.status),

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use evenkeel_cache::CacheStatus;
-use evenkeel_config::{LineFormat, LogField};
+use evenkeel_config::{LineFormat, LogField, Route};
 use evenkeel_state::ClientInfo;
 use evenkeel_telemetry::access_log::LineWriter;
 use evenkeel_types::{ClientAddr, HandoverRecord, Reason, TargetAddr};
@@ -33,6 +33,8 @@ pub(crate) struct LogLine<'a> {
     pub(crate) user: Option<&'a str>,
     pub(crate) trace_id: Option<&'a str>,
     pub(crate) route: Option<&'a str>,
+    /// The route with that label, if it is at hand.
+    pub(crate) matched_route: Option<&'a Route>,
     pub(crate) pool: Option<&'a str>,
     pub(crate) target: Option<LoggedTarget<'a>>,
     pub(crate) cache: Option<CacheStatus>,

@@ -1,6 +1,7 @@
 //! Access log lines, trace context and spans for requests.
 
 pub(crate) mod access_log;
+mod history;
 pub(crate) mod log_line;
 pub(crate) mod request_stats;
 pub(crate) mod request_traits;

@@ -1,4 +1,4 @@
-//! Reports requests to the watchers of `evenkeel tail`.
+//! Reports requests to the watchers of `evenkeel tail`, and to the history.
 
 use std::time::SystemTime;
 
@@ -6,12 +6,19 @@ use evenkeel_config::LogFields;
 use evenkeel_state::{ClientInfo, RedactedText, TailCandidate, TailRecord, Worker};
 use evenkeel_types::Reason;
 
+use crate::telemetry::history;
 use crate::telemetry::log_line::{LogLine, LoggedTarget};
 
 /// What to keep of a request's text for the access log and for watchers; `None`: nothing.
 #[inline]
 pub(crate) fn wanted_fields(worker: &Worker) -> Option<LogFields> {
-    worker.log.fields().or_else(|| worker.tail.is_watched().then(LogFields::default))
+    let logged = worker.log.fields();
+    if !worker.tail.is_watched() {
+        return logged;
+    }
+
+    let logged = logged.unwrap_or_default();
+    Some(if worker.tail.has_history() { history::with_own_fields(logged) } else { logged })
 }
 
 /// Reports the request of a log line, if there is a watcher. Headers are left out, and so is the
@@ -24,6 +31,10 @@ pub(crate) fn report(line: &LogLine<'_>, client_info: &ClientInfo, reason: Reaso
 
     let [method, host, path] = [line.method, line.host, line.path].map(Option::unwrap_or_default);
     let text = RedactedText::new(method, host, path);
+    if tail.has_history() {
+        history::report(line, &text, client_info, reason);
+    }
+
     let client = line.forwarded.unwrap_or(client_info.client);
     let timings = line.timings.unwrap_or_default();
     let candidate = TailCandidate {

@@ -21,6 +21,7 @@ use evenkeel_config::edit::{RouteChange, RouteKeys};
 use evenkeel_config::{Change, Check, Config, Hints, certificate_errors, effective_config};
 use evenkeel_deploy::{DeployError, Deployer};
 use evenkeel_fleet::{Node, deploy_rejection};
+use evenkeel_history::History;
 use evenkeel_peer_sync::purge::PurgeOutcome;
 use evenkeel_state::{PoolEdit, Snapshot};
 use evenkeel_types::Reason;
@@ -43,6 +44,7 @@ pub(super) struct BalancerControl {
     pub(super) balancer: Arc<Balancer>,
     pub(super) deployer: Arc<Deployer>,
     pub(super) fleet: Option<Arc<Node>>,
+    pub(super) history: Arc<History>,
 }
 
 impl BalancerControl {
@@ -93,6 +95,10 @@ fn in_fleet(advice: &str) -> ApiRejection {
 }
 
 impl ProcessControl for BalancerControl {
+    fn history(&self) -> Option<&Arc<History>> {
+        Some(&self.history)
+    }
+
     fn reload(&self, how: ReloadMode) -> ControlFuture<'_, Plan> {
         Box::pin(async move {
             let before = self.balancer.registry.snapshot();

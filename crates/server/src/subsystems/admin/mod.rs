@@ -10,6 +10,7 @@ use std::time::Duration;
 use evenkeel_admin::{AdminAccess, AdminApi, AuditLog};
 use evenkeel_deploy::Deployer;
 use evenkeel_fleet::Node;
+use evenkeel_history::History;
 use evenkeel_net::{BoundSocket, Transport};
 use evenkeel_state::Registry;
 use tokio::sync::oneshot;
@@ -35,6 +36,7 @@ pub(super) struct Admin {
     balancer: Arc<Balancer>,
     deployer: Arc<Deployer>,
     fleet: Option<Arc<Node>>,
+    history: Arc<History>,
     socket: Option<AdminSocket>,
     /// It is needed even without a socket, because it also collects the metrics for export.
     api: SharedApi,
@@ -47,9 +49,10 @@ impl Admin {
         balancer: Arc<Balancer>,
         deployer: Arc<Deployer>,
         fleet: Option<Arc<Node>>,
+        history: Arc<History>,
         socket: Option<AdminSocket>,
     ) -> Self {
-        Self { balancer, deployer, fleet, socket, api: Arc::default(), serving: None }
+        Self { balancer, deployer, fleet, history, socket, api: Arc::default(), serving: None }
     }
 
     fn serve(&mut self, api: AdminApi, socket: BoundSocket) {
@@ -77,6 +80,7 @@ impl Subsystem for Admin {
                 balancer: Arc::clone(balancer),
                 deployer: Arc::clone(&self.deployer),
                 fleet: self.fleet.clone(),
+                history: Arc::clone(&self.history),
             });
             let audit = Arc::clone(&balancer.logs) as Arc<dyn AuditLog>;
             let api =

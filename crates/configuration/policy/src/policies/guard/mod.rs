@@ -10,5 +10,6 @@ pub(crate) mod handshake;
 pub(crate) mod internal;
 pub(crate) mod jwt;
 pub(crate) mod login;
+pub(crate) mod maintenance;
 pub(crate) mod scripts;
 pub mod tables;

@@ -8,7 +8,8 @@ use std::path::Path;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::{Extension, Json};
-use evenkeel_admin_api::{NewSite, SavedSite, Site, SiteKeys};
+use evenkeel_admin_api::{NewPassword, NewSite, PasswordHash, SavedSite, Site, SiteKeys};
+use evenkeel_auth::login::Seed;
 use evenkeel_config::edit::Surroundings;
 use evenkeel_config::edit::{self, EditError, WrittenSite};
 use evenkeel_config_tools::edit::{add_site, patch_site, remove_site};
@@ -166,6 +167,28 @@ pub(crate) async fn remove(
     app.change_file(&peer, request, &headers, edit).await
 }
 
+/// Hashes a password for `basic_auth.hashes`. Nothing is changed or stored.
+#[cfg_attr(test, utoipa::path(post, path = "/api/v1/password-hashes", operation_id = "hash_password", tag = "sites",
+    request_body = NewPassword,
+    responses((status = 200, body = PasswordHash))))]
+pub(crate) async fn hash_password(
+    _: EmptyQuery,
+    JsonObject(NewPassword { password }): JsonObject<NewPassword>,
+) -> ApiResult<Json<PasswordHash>> {
+    off_thread(move || {
+        let salt = Seed::generate().and_then(|Seed(bytes)| bytes.first_chunk().copied());
+        let salt = salt.ok_or_else(|| {
+            ApiRejection::new(Reason::Internal, "the system has no random numbers")
+        })?;
+
+        let hash = evenkeel_auth::hash_password(&password, salt);
+        let hash = hash
+            .ok_or_else(|| bad_input("a password must have from 1 to 72 bytes").at("password"))?;
+        Ok(Json(PasswordHash { hash }))
+    })
+    .await
+}
+
 struct FoundSite {
     file: StoredFile,
     site: WrittenSite,
@@ -224,7 +247,10 @@ impl AppState {
         .await
     }
 
-    async fn site_addition(&self, NewSite { address, keys }: NewSite) -> ApiResult<FileEdit> {
+    async fn site_addition(
+        &self,
+        NewSite { address, keys, accept_terms }: NewSite,
+    ) -> ApiResult<FileEdit> {
         if self.control.fleet().is_some() {
             return Err(bad_input(
                 "this is a node of a fleet, and only this node would get the site; add it to the \
@@ -255,7 +281,12 @@ impl AppState {
 
             let keys = keys.0.into_iter().collect();
             let after = add_site(before.as_deref().unwrap_or_default(), &address, &keys);
-            let after = after.map_err(|error| not_edited(&name, &error))?;
+            let mut after = after.map_err(|error| not_edited(&name, &error))?;
+
+            if accept_terms {
+                let line_end = if after.contains("\r\n") { "\r\n" } else { "\n" };
+                after += &["", "[issuer.letsencrypt]", "accept_terms = true", ""].join(line_end);
+            }
             Ok(FileEdit { name, before, after: Some(after) })
         })
         .await

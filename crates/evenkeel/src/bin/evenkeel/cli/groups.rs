@@ -9,7 +9,10 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Serve", &["run", "http", "tcp", "udp", "files"]),
     ("Try it out", &["demo", "origin"]),
     ("Prepare a configuration", &["check", "explain", "replay", "import", "doctor"]),
-    ("Inspect a running balancer", &["status", "health", "top", "tail", "log", "notify"]),
+    (
+        "Inspect a running balancer",
+        &["status", "health", "top", "tail", "history", "log", "notify"],
+    ),
     (
         "Change a running balancer",
         &[

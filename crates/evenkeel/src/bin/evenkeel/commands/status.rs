@@ -2,6 +2,7 @@
 
 mod cluster;
 mod errors;
+pub(crate) mod history;
 pub(crate) mod nagios;
 
 use std::io::IsTerminal;

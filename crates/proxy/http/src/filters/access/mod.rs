@@ -13,6 +13,7 @@ mod host_routes;
 pub(super) mod identity_headers;
 pub(super) mod jwt;
 pub(super) mod login;
+pub(super) mod maintenance;
 mod permits;
 mod rate_delay;
 pub(super) mod rate_limit;

@@ -1,0 +1,204 @@
+//! Reports from the stored history.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use evenkeel_admin_api::{HistoryFilter, HistorySites, SiteHistory, TopOrder};
+use evenkeel_config::Config;
+use evenkeel_history::{HistoryError, Period, Reader, SiteQuery};
+use evenkeel_state::history_name;
+use evenkeel_types::Reason;
+use serde::Deserialize;
+
+use crate::app::{ApiResult, AppState, SharedState};
+use crate::control::ApiRejection;
+use crate::extract::{PathParams, QueryParams, bad_input};
+
+const DAY_S: u64 = 24 * 3_600;
+
+/// Which period.
+#[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, into_params(parameter_in = Query))]
+pub(crate) struct PeriodQuery {
+    /// The length of the period in seconds, from a minute to 400 days. Without it, a day.
+    last_s: Option<u64>,
+    /// The end of the period (RFC 3339). Without it, now.
+    until: Option<String>,
+}
+
+/// Which period, and which of its requests.
+#[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, into_params(parameter_in = Query))]
+pub(crate) struct ReportQuery {
+    /// The length of the period in seconds, from a minute to 400 days. Without it, a day.
+    last_s: Option<u64>,
+    /// The end of the period (RFC 3339). Without it, now.
+    until: Option<String>,
+    /// What the top lists are sorted by. Without it, `requests`.
+    #[cfg_attr(test, param(inline))]
+    by: Option<TopOrder>,
+    /// Only requests for this path.
+    page: Option<String>,
+    /// Only requests with this host in `Referer`.
+    referrer: Option<String>,
+    /// Only clients in this country.
+    country: Option<String>,
+    /// Only clients in this /24 or /48.
+    network: Option<String>,
+    /// Only the client with this address.
+    client: Option<String>,
+    /// Only requests with this `User-Agent`.
+    user_agent: Option<String>,
+    /// Only requests with this error, such as `404` or `502 target-reset`.
+    error: Option<String>,
+    /// Only requests that have failed.
+    #[serde(default)]
+    failed: bool,
+}
+
+/// The totals of each site in a period. This needs `history = true`.
+#[cfg_attr(test, utoipa::path(get, path = "/api/v1/history/sites", operation_id = "history_of_sites", tag = "traffic",
+    params(PeriodQuery),
+    responses(
+        (status = 200, body = HistorySites),
+        (status = 404, description = "The history is off.", body = evenkeel_admin_api::ErrorBody),
+        (status = 409, description = "The file cannot be read.", body = evenkeel_admin_api::ErrorBody),
+    )))]
+pub(crate) async fn sites(
+    State(app): SharedState,
+    QueryParams(query): QueryParams<PeriodQuery>,
+) -> ApiResult<Json<HistorySites>> {
+    let period = period(query.last_s, query.until.as_deref())?;
+
+    let sites = app.read_history(move |reader| reader.sites(period)).await?;
+    Ok(Json(HistorySites { node: app.node_name(), ..sites }))
+}
+
+/// The totals, top lists, requests, events and problems of a site in a period. This needs `history = true`.
+#[cfg_attr(test, utoipa::path(get, path = "/api/v1/history/sites/{site}", operation_id = "history_of_site", tag = "traffic",
+    params(("site" = String, Path, description = "The name that `GET history/sites` has"), ReportQuery),
+    responses(
+        (status = 200, body = SiteHistory),
+        (status = 404, description = "The history is off, or there is no such site.", body = evenkeel_admin_api::ErrorBody),
+        (status = 409, description = "The file cannot be read.", body = evenkeel_admin_api::ErrorBody),
+    )))]
+pub(crate) async fn site(
+    State(app): SharedState,
+    PathParams(site): PathParams<String>,
+    QueryParams(query): QueryParams<ReportQuery>,
+) -> ApiResult<Json<SiteHistory>> {
+    let ReportQuery {
+        last_s,
+        until,
+        by,
+        page,
+        referrer,
+        country,
+        network,
+        client,
+        user_agent,
+        error,
+        failed,
+    } = query;
+    let unknown = ApiRejection::not_found(format!("the history has no site {site:?}")).at("site");
+
+    let pools = pools_of(&app.registry.snapshot().config, &site);
+    let is_running = pools.is_some();
+    let query = SiteQuery {
+        site,
+        pools: pools.unwrap_or_default(),
+        period: period(last_s, until.as_deref())?,
+        filter: HistoryFilter {
+            page,
+            referrer,
+            country,
+            network,
+            client,
+            user_agent,
+            error,
+            failed,
+        },
+        order: by.unwrap_or(TopOrder::Requests),
+    };
+
+    let report = app.read_history(move |reader| {
+        let is_known = is_running || reader.has_site(&query.site)?;
+        is_known.then(|| reader.site(&query)).transpose()
+    });
+    let report = report.await?.ok_or(unknown)?;
+    Ok(Json(SiteHistory { node: app.node_name(), ..report }))
+}
+
+impl AppState {
+    async fn read_history<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Reader) -> Result<T, HistoryError> + Send + 'static,
+    ) -> ApiResult<T> {
+        let history = self.control.history().cloned().ok_or(HistoryError::Off)?;
+        let permit = Arc::clone(&self.history_readers).acquire_owned().await;
+
+        let reading = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            read(&history.reader()?)
+        });
+        let failed = |_| ApiRejection::new(Reason::Internal, "an internal error; see the log");
+        Ok(reading.await.map_err(failed)??)
+    }
+
+    fn node_name(&self) -> Option<String> {
+        match self.control.fleet() {
+            Some(fleet) => Some(fleet.status().node),
+            None => self.registry.snapshot().config.node_name().map(str::to_owned),
+        }
+    }
+}
+
+impl From<HistoryError> for ApiRejection {
+    fn from(error: HistoryError) -> Self {
+        match error {
+            HistoryError::Off => Self::not_found(error.to_string()).at("history"),
+            _ => Self::new(Reason::Conflict, format!("the history cannot be read: {error}")),
+        }
+    }
+}
+
+fn period(last_s: Option<u64>, until: Option<&str>) -> ApiResult<Period> {
+    let length_s = last_s.unwrap_or(DAY_S);
+    if !(60..=400 * DAY_S).contains(&length_s) {
+        return Err(bad_input("a period must last from a minute to 400 days").at("last_s"));
+    }
+
+    let parse = |text: &str| {
+        let time_ms = text.parse().ok().map(jiff::Timestamp::as_millisecond);
+        let invalid = || {
+            bad_input(format!("{text:?} is not a time such as 2026-01-31T06:00:00Z")).at("until")
+        };
+        time_ms.and_then(|ms| u64::try_from(ms).ok()).ok_or_else(invalid)
+    };
+    Ok(Period { length_s, until_ms: until.map(parse).transpose()? })
+}
+
+/// The pools of the routes whose requests the history has under this name; `None` if there is no such route.
+fn pools_of(config: &Config, site: &str) -> Option<Vec<String>> {
+    let mut pools: Option<Vec<String>> = None;
+
+    for listener in &config.listeners {
+        let Some(http) = listener.http() else { continue };
+        let name = listener.name.as_str();
+        if name == site {
+            pools.get_or_insert_default().extend(http.pool.iter().map(ToString::to_string));
+        }
+
+        for route in
+            listener.routes().iter().filter(|route| history_name(Some(route), name) == site)
+        {
+            pools.get_or_insert_default().extend(route.action.pools().map(ToString::to_string));
+        }
+    }
+    pools
+}

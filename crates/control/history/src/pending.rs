@@ -1,0 +1,168 @@
+//! What has happened since the last write, in bounded memory.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use evenkeel_admin_api::Totals;
+use evenkeel_telemetry::history::{RequestBatch, RequestFigures, RequestTexts};
+use evenkeel_types::{SplitMix64, is_unsafe_char};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::sampling::{Reservoir, limits};
+use crate::totals::{self, DAY_S};
+
+/// The most requests that wait for a write, at about 600 bytes each.
+const MAX_SAMPLES: usize = 20_000;
+/// While the file cannot be written, the totals of this many minutes and sites wait for it.
+const MAX_MINUTES: usize = 100_000;
+/// The visitors of a day are counted up to this number, which takes 18 MiB of memory.
+const MAX_DAILY_VISITORS: usize = 1_000_000;
+
+#[derive(Debug)]
+pub(crate) struct Pending {
+    pub(crate) sites: HashMap<Vec<u8>, PendingSite>,
+    /// The requests for which there was no room.
+    pub(crate) dropped: u64,
+    samples: usize,
+    minutes: usize,
+    /// The visitors that this process has seen on the day `today`.
+    known_visitors: HashSet<u64>,
+    today: u64,
+    random: SplitMix64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct PendingSite {
+    /// By the second at which the minute begins.
+    pub(crate) minutes: BTreeMap<u64, PendingMinute>,
+    /// The requests that have not failed, and those that have.
+    pub(crate) samples: [Reservoir<Sample>; 2],
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct PendingMinute {
+    pub(crate) totals: Totals,
+    /// These count unless another process has stored them.
+    pub(crate) visitors: Vec<u64>,
+}
+
+/// A request that may be stored.
+#[derive(Debug)]
+pub(crate) struct Sample {
+    pub(crate) figures: RequestFigures,
+    /// The method, host, path, referrer, user agent, pool and target.
+    pub(crate) texts: [Vec<u8>; 7],
+}
+
+impl Pending {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self {
+            sites: HashMap::new(),
+            dropped: 0,
+            samples: 0,
+            minutes: 0,
+            known_visitors: HashSet::new(),
+            today: 0,
+            random: SplitMix64::new(seed),
+        }
+    }
+
+    pub(crate) fn add(&mut self, batch: &RequestBatch, short_addresses: bool) {
+        for (figures, texts) in batch.iter() {
+            if self.minutes >= MAX_MINUTES {
+                self.dropped += 1;
+                continue;
+            }
+
+            let client = figures.client.map(|ip| ip.to_canonical());
+            let client = if short_addresses { client.map(network_address) } else { client };
+            self.add_request(RequestFigures { client, ..*figures }, texts);
+        }
+    }
+
+    /// Reduces the samples to about `budget` requests, and returns how many are left.
+    pub(crate) fn select(&mut self, budget: usize) -> usize {
+        let counts = [0, 1]
+            .map(|kind| self.sites.values().map(|site| site.samples[kind].items.len()).collect());
+        let limits = limits(counts, budget);
+
+        self.samples = 0;
+        for site in self.sites.values_mut() {
+            for (reservoir, limit) in site.samples.iter_mut().zip(limits) {
+                reservoir.shrink(limit, &mut self.random);
+                self.samples += reservoir.items.len();
+            }
+        }
+        self.samples
+    }
+
+    /// Forgets what has been written.
+    pub(crate) fn clear(&mut self) {
+        self.sites.clear();
+        (self.samples, self.minutes) = (0, 0);
+    }
+
+    fn add_request(&mut self, figures: RequestFigures, texts: RequestTexts<'_>) {
+        let second = figures.time_ms / 1_000;
+        let new_visitor = self.new_visitor(second / DAY_S, figures.client, texts);
+
+        let site = match self.sites.get_mut(texts.site) {
+            Some(site) => site,
+            None => self.sites.entry(texts.site.to_vec()).or_default(),
+        };
+        let minute = site.minutes.entry(second - second % 60).or_insert_with(|| {
+            self.minutes += 1;
+            PendingMinute::default()
+        });
+        totals::add(&mut minute.totals, totals::of_request(&figures));
+        minute.visitors.extend(new_visitor);
+
+        // No sample takes over half of what is left, so that a flood leaves room for other sites.
+        let reservoir = &mut site.samples[usize::from(totals::has_failed(&figures))];
+        let before = reservoir.items.len();
+        reservoir.offer(self.samples + before < MAX_SAMPLES, &mut self.random, || {
+            let RequestTexts { method, host, path, referrer, user_agent, pool, target, .. } = texts;
+            let texts =
+                [method, host, path, referrer, user_agent, pool, target].map(<[u8]>::to_vec);
+            Sample { figures, texts }
+        });
+        self.samples += reservoir.items.len() - before;
+    }
+
+    /// The hash of a request's visitor, unless this process has seen it today.
+    fn new_visitor(
+        &mut self,
+        day: u64,
+        client: Option<IpAddr>,
+        texts: RequestTexts<'_>,
+    ) -> Option<u64> {
+        if day > self.today {
+            self.today = day;
+            self.known_visitors = HashSet::new();
+        }
+
+        let address = match client {
+            Some(IpAddr::V4(v4)) => v4.to_ipv6_mapped().octets(),
+            Some(IpAddr::V6(v6)) => v6.octets(),
+            None => [0; 16],
+        };
+        let parts = [texts.site, &address, texts.user_agent];
+        let hash = parts.into_iter().fold(day, |seed, part| xxh3_64_with_seed(part, seed));
+
+        (self.known_visitors.len() < MAX_DAILY_VISITORS && self.known_visitors.insert(hash))
+            .then_some(hash)
+    }
+}
+
+/// The first address of a client's /24 or /48.
+pub(crate) fn network_address(client: IpAddr) -> IpAddr {
+    match client {
+        IpAddr::V4(v4) => Ipv4Addr::from_bits(v4.to_bits() >> 8 << 8).into(),
+        IpAddr::V6(v6) => Ipv6Addr::from_bits(v6.to_bits() >> 80 << 80).into(),
+    }
+}
+
+/// Text that is safe in a terminal, also for a user's own queries.
+pub(crate) fn printable(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).replace(is_unsafe_char, "\u{fffd}")
+}

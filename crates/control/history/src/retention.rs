@@ -1,0 +1,84 @@
+//! Removes what is too old, and what does not fit.
+
+use evenkeel_config::HistoryStorage;
+use rusqlite::Connection;
+
+use crate::database::time_text;
+use crate::totals::{DAY_S, RESOLUTIONS};
+
+/// The most rows that one statement removes, so that a transaction stays short.
+const CHUNK_ROWS: u64 = 500;
+/// The most such statements in one call. The next call continues.
+const MAX_CHUNKS: usize = 100;
+
+/// In the order in which their oldest rows are removed from a full file. Visitors go after requests,
+/// since they keep today's totals exact.
+const REMOVALS: [&str; 7] = [
+    "DELETE FROM requests WHERE id IN (SELECT id FROM requests ORDER BY id LIMIT ?1)",
+    "DELETE FROM visitors WHERE (day, hash) IN (SELECT day, hash FROM visitors ORDER BY day LIMIT ?1)",
+    "DELETE FROM events WHERE rowid IN (SELECT rowid FROM events ORDER BY time LIMIT ?1)",
+    "DELETE FROM problems WHERE rowid IN (SELECT rowid FROM problems ORDER BY since LIMIT ?1)",
+    "DELETE FROM totals WHERE (seconds, start, site) IN
+     (SELECT seconds, start, site FROM totals WHERE seconds = 60 ORDER BY start LIMIT ?1)",
+    "DELETE FROM totals WHERE (seconds, start, site) IN
+     (SELECT seconds, start, site FROM totals WHERE seconds = 3600 ORDER BY start LIMIT ?1)",
+    "DELETE FROM totals WHERE (seconds, start, site) IN
+     (SELECT seconds, start, site FROM totals ORDER BY seconds, start LIMIT ?1)",
+];
+
+/// Removes what is older than it is kept.
+pub(crate) fn expire(
+    connection: &Connection,
+    config: &HistoryStorage,
+    now_ms: u64,
+) -> rusqlite::Result<()> {
+    let oldest_ms = now_ms.saturating_sub(config.keep.as_millis() as u64);
+    let now_s = now_ms / 1_000;
+
+    // Requests are stored in the order of time, so the first ones are the oldest.
+    let sql = "DELETE FROM requests WHERE time_ms < ?2 AND id IN (SELECT id FROM requests ORDER BY id LIMIT ?1)";
+    for _ in 0..MAX_CHUNKS {
+        if connection.execute(sql, [CHUNK_ROWS * 10, oldest_ms])? == 0 {
+            break;
+        }
+    }
+
+    for resolution in RESOLUTIONS {
+        let oldest_s = now_s.saturating_sub(resolution.keep_s + resolution.seconds);
+        connection.execute(
+            "DELETE FROM totals WHERE seconds = ?1 AND start < ?2",
+            [resolution.seconds, oldest_s],
+        )?;
+    }
+
+    connection.execute("DELETE FROM visitors WHERE day < ?1", [now_s / DAY_S])?;
+    connection.execute("DELETE FROM events WHERE time < ?1", [time_text(oldest_ms)])?;
+    connection.execute("DELETE FROM problems WHERE last_seen < ?1", [time_text(oldest_ms)])?;
+    Ok(())
+}
+
+/// Keeps a tenth of `size` free for the next write, and shrinks a file that is larger than `size`.
+pub(crate) fn make_room(connection: &Connection, size: u64) -> rusqlite::Result<()> {
+    let sql = "SELECT page_count * page_size, (page_count - freelist_count) * page_size
+               FROM pragma_page_count, pragma_freelist_count, pragma_page_size";
+    let sizes = || connection.query_row(sql, [], |row| <(u64, u64)>::try_from(row));
+
+    let mut removals = REMOVALS.iter().peekable();
+    for _ in 0..MAX_CHUNKS {
+        let (_, used) = sizes()?;
+        let Some(removal) = removals.peek().filter(|_| used > size / 10 * 9) else { break };
+
+        if connection.execute(removal, [CHUNK_ROWS])? == 0 {
+            removals.next();
+        }
+    }
+
+    let (of_file, _) = sizes()?;
+    if of_file > size {
+        // The statement frees one page with each row.
+        let mut vacuum = connection.prepare("PRAGMA incremental_vacuum(4096)")?;
+        let mut rows = vacuum.query([])?;
+        while rows.next()?.is_some() {}
+    }
+    Ok(())
+}

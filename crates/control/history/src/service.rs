@@ -1,0 +1,173 @@
+//! The thread that writes the history, and what other threads may ask of it.
+
+use std::hash::{BuildHasher, RandomState};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+use std::thread;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use evenkeel_admin_api::{Event, Problem};
+use evenkeel_telemetry::history::{HistoryQueue, RequestBatch};
+use parking_lot::{Condvar, Mutex};
+
+use crate::database::HistoryError;
+use crate::reader::Reader;
+use crate::writer::{Notes, Settings, Writer};
+
+/// A kill loses the requests of this time, and of the workers' last tick.
+const WRITE_INTERVAL: Duration = Duration::from_secs(2);
+/// A hung disk delays the end of the process only this long.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(3);
+/// For how long dropped requests are a problem.
+const LOSS_MEMORY: Duration = Duration::from_mins(10);
+/// A write that takes this long is a problem.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The history of a process. It has no thread until it is turned on.
+#[derive(Debug)]
+pub struct History {
+    queue: Arc<HistoryQueue>,
+    state: Mutex<State>,
+    finished: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    settings: Option<Arc<Settings>>,
+    notes: Notes,
+    has_thread: bool,
+    is_finishing: bool,
+    error: Option<String>,
+    last_loss: Option<Instant>,
+    writing_since: Option<Instant>,
+}
+
+impl History {
+    /// A history that is off, and that will read this queue.
+    pub fn new(queue: Arc<HistoryQueue>) -> Arc<Self> {
+        Arc::new(Self { queue, state: Mutex::default(), finished: Condvar::new() })
+    }
+
+    /// Applies the settings of a configuration; `None` turns the history off, and keeps its file.
+    pub fn configure(self: &Arc<Self>, settings: Option<Settings>) {
+        let mut state = self.state.lock();
+        state.settings = settings.map(Arc::new);
+
+        if state.settings.is_some()
+            && let Some(batches) = self.queue.take_batches()
+        {
+            let history = Arc::clone(self);
+            let work = evenkeel_telemetry::log::inherit(move || history.run(&batches));
+
+            let started = thread::Builder::new().name("history".into()).spawn(work);
+            state.has_thread = started.is_ok();
+            state.error = started.err().map(|error| format!("its thread cannot start: {error}"));
+        }
+    }
+
+    /// Whether it is on.
+    pub fn is_on(&self) -> bool {
+        self.state.lock().settings.is_some()
+    }
+
+    /// Adds events, and the present form of problems. Both may have been added before.
+    pub fn add_notes(&self, events: Vec<Event>, problems: Vec<Problem>) {
+        self.state.lock().notes.add(events, problems);
+    }
+
+    /// The file and what is wrong with it, if the history is not being written whole.
+    pub fn fault(&self) -> Option<(PathBuf, String)> {
+        let state = self.state.lock();
+        let path = state.settings.as_ref()?.path.clone();
+
+        let fault = if let Some(error) = &state.error {
+            error.clone()
+        } else if state.writing_since.is_some_and(|since| since.elapsed() > STALL_TIMEOUT) {
+            "the disk does not respond".to_owned()
+        } else if state.last_loss.is_some_and(|at| at.elapsed() < LOSS_MEMORY) {
+            "the disk has not kept up, so some requests are missing from the totals".to_owned()
+        } else {
+            return None;
+        };
+        Some((path, fault))
+    }
+
+    /// Opens the file for reading. This blocks, as does the use of the result.
+    ///
+    /// # Errors
+    /// If the history is off, or its file is unusable.
+    pub fn reader(&self) -> Result<Reader, HistoryError> {
+        let settings = self.state.lock().settings.clone().ok_or(HistoryError::Off)?;
+        Reader::open(&settings.path, now_ms())
+    }
+
+    /// Writes what is pending, and ends the thread. This blocks for at most three seconds.
+    pub fn finish(&self) {
+        let mut state = self.state.lock();
+        state.is_finishing = true;
+
+        // An empty batch wakes the thread.
+        self.queue.send(RequestBatch::default());
+        self.finished.wait_while_for(&mut state, |state| state.has_thread, FINISH_TIMEOUT);
+    }
+
+    fn run(&self, batches: &Receiver<RequestBatch>) {
+        let mut writer = Writer::new(RandomState::new().hash_one(()));
+        let mut next_write = Instant::now();
+
+        loop {
+            let first = batches.recv_timeout(next_write.saturating_duration_since(Instant::now()));
+            let (settings, is_finishing) = {
+                let state = self.state.lock();
+                (state.settings.clone(), state.is_finishing)
+            };
+
+            if let Some(settings) = &settings {
+                first.iter().for_each(|batch| writer.add(batch, settings));
+                if is_finishing {
+                    batches.try_iter().for_each(|batch| writer.add(&batch, settings));
+                }
+            }
+
+            if is_finishing || Instant::now() >= next_write {
+                match &settings {
+                    Some(settings) => self.write(&mut writer, settings),
+                    None => writer = Writer::new(RandomState::new().hash_one(())),
+                }
+                next_write = Instant::now() + WRITE_INTERVAL;
+            }
+            if is_finishing {
+                break;
+            }
+        }
+
+        // Closing the connection moves the write-ahead log into the file.
+        drop(writer);
+        self.state.lock().has_thread = false;
+        self.finished.notify_all();
+    }
+
+    fn write(&self, writer: &mut Writer, settings: &Settings) {
+        let notes = {
+            let mut state = self.state.lock();
+            state.writing_since = Some(Instant::now());
+            std::mem::take(&mut state.notes)
+        };
+        writer.notes.add(notes.events, notes.problems.into_values());
+
+        let written = writer.write(settings, now_ms());
+        let dropped = self.queue.take_dropped() + std::mem::take(&mut writer.pending.dropped);
+
+        let mut state = self.state.lock();
+        state.writing_since = None;
+        state.error = written.err().map(|error| error.to_string());
+        if dropped > 0 {
+            state.last_loss = Some(Instant::now());
+        }
+    }
+}
+
+fn now_ms() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
+}

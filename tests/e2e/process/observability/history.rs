@@ -1,0 +1,160 @@
+//! The stored history, across reloads, upgrades, kills and a full disk.
+
+use std::path::Path;
+
+use evenkeel_admin_api::{SiteHistory, Totals};
+use evenkeel_testkit::{
+    Client, Config, Evenkeel, NewProcess, Origin, SmallDisk, TempDir, WAIT_TIMEOUT, need, signal,
+    skip, wait_until,
+};
+use serde_json::Value;
+
+use crate::process::helpers::run_cli_on;
+use crate::real::helpers::run_ok;
+use crate::support::start;
+
+const SECRET: &str = "s3cr3t";
+
+fn config(state: &Path, origin: &Origin) -> Config {
+    Config::http()
+        .workers(4)
+        .target(origin)
+        .listener("http.trust_forwarded = '127.0.0.1'")
+        .top_level(format!("state_dir = {state:?}\nhistory = true"))
+}
+
+fn visit(proxy: &Evenkeel, visitor: usize, path: &str) -> u16 {
+    let mut client = Client::connect(proxy.web());
+    client.send(format!(
+        "GET {path}?key={SECRET} HTTP/1.1\r\nhost: a.test\r\nx-forwarded-for: 192.0.2.{}\r\n\
+         user-agent: Mozilla/5.0 Firefox/{}.0\r\nreferer: https://anna:{SECRET}@news.test/{SECRET}\r\n\
+         cookie: id={SECRET}\r\nauthorization: Bearer {SECRET}\r\n\r\n",
+        1 + visitor % 7,
+        100 + visitor % 2,
+    ));
+    client.response("GET").status
+}
+
+#[track_caller]
+fn wait_for_requests(proxy: &Evenkeel, count: u64) -> SiteHistory {
+    let read = || proxy.admin.read::<SiteHistory>("/api/v1/history/sites/web");
+    wait_until("the history has all requests", WAIT_TIMEOUT, || read().totals.requests >= count);
+
+    let report = read();
+    assert_eq!(report.totals.requests, count);
+    report
+}
+
+#[test]
+fn the_history_outlasts_an_upgrade_a_stop_and_a_kill_and_has_no_secrets() {
+    let origin = Origin::start("a");
+    let state = TempDir::new();
+    let config = config(state.path(), &origin);
+    let visit_all = |proxy: &Evenkeel| {
+        (0..14).for_each(|visitor| assert_eq!(visit(proxy, visitor, "/page"), 200));
+    };
+
+    let first = start(&config);
+    visit_all(&first);
+    first.signal(signal::SIGTERM);
+    assert!(first.wait_exit(WAIT_TIMEOUT).success());
+
+    let second = start(&config);
+    visit_all(&second);
+    wait_for_requests(&second, 28);
+    second.signal(signal::SIGKILL);
+    second.wait_exit(WAIT_TIMEOUT);
+
+    let proxy = start(&config);
+    visit_all(&proxy);
+    let upgraded = run_cli_on(&proxy, &["upgrade"]);
+    let _successor = NewProcess::wait(&proxy.admin, proxy.pid());
+    upgraded.expect_success();
+    visit_all(&proxy);
+
+    let report = wait_for_requests(&proxy, 56);
+    assert_eq!((report.totals.status_2xx, report.requests.len()), (56, 56));
+    assert_eq!(
+        (&*report.top.referrers[0].value, &*report.requests[0].target),
+        ("news.test", &*origin.to_string())
+    );
+
+    let printed = run_cli_on(&proxy, &["history", "web", "--page", "/page"]).expect_success();
+    assert!(printed.contains("192.0.2.0/24") && printed.contains("GET /page"), "{printed}");
+
+    for file in state.path().join("history").read_dir().unwrap() {
+        let bytes = std::fs::read(file.unwrap().path()).unwrap();
+        assert!(!String::from_utf8_lossy(&bytes).contains(SECRET));
+    }
+}
+
+#[test]
+fn a_reload_turns_it_on_and_an_outage_is_in_the_report() {
+    let origin = Origin::start("a");
+    let state = TempDir::new();
+    let proxy = start(Config::http().workers(4).target(&origin));
+    assert!(run_cli_on(&proxy, &["history"]).expect_failure(1).contains("history = true"));
+
+    proxy.reload(
+        config(state.path(), &origin)
+            .pool("health = { check = 'tcp', interval = '100ms', timeout = '100ms' }"),
+    );
+    drop(origin);
+
+    wait_until("the outage is stored", WAIT_TIMEOUT, || {
+        let SiteHistory { events, problems, .. } = proxy.admin.read("/api/v1/history/sites/web");
+        events.iter().any(|event| event.target.is_some())
+            && problems.iter().any(|one| one.kind == "pool-unavailable")
+    });
+    assert_eq!(visit(&proxy, 0, "/"), 503);
+    assert!(wait_for_requests(&proxy, 1).top.errors[0].value.starts_with("503 "));
+}
+
+#[test]
+fn a_full_disk_is_a_problem_and_costs_no_request_and_no_total() {
+    let Ok(disk) = SmallDisk::mount(4 << 20) else { skip!("needs a tmpfs") };
+    let origin = Origin::start("a");
+    let proxy = start(config(disk.path(), &origin));
+    let has_problem =
+        || proxy.admin.status().problems.iter().any(|one| one.kind == "history-failing");
+
+    visit(&proxy, 0, "/");
+    wait_for_requests(&proxy, 1);
+    disk.set_full(true);
+    (0..20).for_each(|visitor| assert_eq!(visit(&proxy, visitor, "/"), 200));
+    wait_until("the problem begins", WAIT_TIMEOUT, has_problem);
+
+    disk.set_full(false);
+    wait_until("the problem ends", WAIT_TIMEOUT, || !has_problem());
+    wait_for_requests(&proxy, 21);
+}
+
+#[test]
+#[ignore = "needs goaccess"]
+fn the_totals_agree_with_goaccess() {
+    need!("goaccess");
+    let origin = Origin::start("a");
+    let state = TempDir::new();
+    let log = "[access_log]\npath = '{dir}/access.log'\nformat = 'combined'";
+    let proxy = start(config(state.path(), &origin).append(log));
+
+    // More than the history stores at once.
+    for visitor in 0..1_500 {
+        visit(&proxy, visitor, ["/", "/a", "/b"][visitor % 3]);
+    }
+    let report = wait_for_requests(&proxy, 1_500);
+    assert!(report.is_sampled);
+
+    let file = proxy.dir().join("access.log").display().to_string();
+    wait_until("the log is whole", WAIT_TIMEOUT, || {
+        std::fs::read_to_string(&file).unwrap().lines().count() == 1_500
+    });
+    let json =
+        run_ok("goaccess", &[&file, "--log-format=COMBINED", "--no-global-config", "-o", "json"]);
+    let general = &serde_json::from_str::<Value>(&json).unwrap()["general"];
+
+    let Totals { requests, visitors, bytes_out, .. } = report.totals;
+    let theirs = ["valid_requests", "unique_visitors", "bandwidth"]
+        .map(|key| general[key].as_u64().unwrap());
+    assert_eq!([requests, visitors, bytes_out], theirs);
+}
