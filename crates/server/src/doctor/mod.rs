@@ -15,6 +15,7 @@ mod lists;
 mod login;
 mod paths;
 mod portless;
+mod reload;
 mod system;
 #[cfg(not(portable))]
 mod vrrp;
