@@ -21,6 +21,12 @@ fn a_site_from_the_form_serves_https_and_survives_a_restart() {
     run_scenario("sites.mjs");
 }
 
+#[test]
+#[ignore = "needs chromium"]
+fn the_history_and_everyday_jobs_need_no_shell() {
+    run_scenario("history.mjs");
+}
+
 fn run_scenario(script: &str) {
     need!("node", "chromium");
     if !Path::new(FOLDER).join("node_modules/playwright-core").exists() {

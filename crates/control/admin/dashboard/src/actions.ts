@@ -248,8 +248,8 @@ export function saveFile(file: string, text: string, etag: string | null): Actio
   return { title: `Save ${file}`, label: "Save", ...ofFile("Your text replaces the file.", call) };
 }
 
-export function addSite(address: string, keys: SiteKeys, file: string): Action {
-  const call = { method: "POST", path: "sites", body: { address, keys } };
+export function addSite(address: string, keys: SiteKeys, file: string, acceptsTerms = false): Action {
+  const call = { method: "POST", path: "sites", body: { address, keys, ...(acceptsTerms && { accept_terms: true }) } };
   return { title: `Add ${address}`, label: "Save", ...ofFile(`The site is written to ${file}.`, call) };
 }
 
@@ -331,5 +331,20 @@ export function unmute(site: string): Action {
     call: { method: "DELETE", path: `notify/mutes/${segment(site)}` },
     line: ["notify", "unmute", ...(site === "*" ? [] : [site])],
     label: "Unmute",
+  };
+}
+
+export function ban(network: string, hours: number): Action {
+  return {
+    title: `Ban ${network}`,
+    effect: [
+      "New connections and requests from this network are rejected on all listeners and nodes, also for other sites.",
+      "If you reach this dashboard through Evenkeel from that network, you are banned too.",
+      `The ban lasts for ${hours} hours, or until "evenkeel ban remove ${network}".`,
+    ],
+    call: { method: "POST", path: "bans", body: { network, expires_in_s: hours * 3600 } },
+    line: ["ban", "add", network, "--for", `${hours}h`],
+    label: "Ban",
+    isDestructive: true,
   };
 }

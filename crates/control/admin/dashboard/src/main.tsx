@@ -15,6 +15,8 @@ import { ConnectionsPage } from "./views/connections";
 import { EventsPage } from "./views/events";
 import { ExplainPage } from "./views/explain";
 import { FleetPage } from "./views/fleet";
+import { SiteHistoryPage } from "./views/history/site";
+import { HistoryPage } from "./views/history/sites";
 import { ListenerPage, ListenersPage, PoolsPage, RoutesPage } from "./views/lists";
 import { Login } from "./views/login";
 import { OverviewPage } from "./views/overview";
@@ -33,7 +35,7 @@ function Page() {
   useEffect(() => {
     if (isKnown) read<Record<string, string>>("reasons").then(setReasons, () => {});
   }, [isKnown, session]);
-  const [view, name] = useView();
+  const [view, name, query] = useView();
   if (error?.reason === "unauthorized") {
     return <Login key={session} isWrong={hasToken()} onDone={() => { setSession(session + 1); refresh(); }} />;
   }
@@ -54,6 +56,8 @@ function Page() {
       <main id="content" tabIndex={-1}>
         {view === "" && <OverviewPage overview={overview} events={events} />}
         {view === "sites" && <SitesPage overview={overview} events={events} />}
+        {view === "history" && !name && <HistoryPage query={query} />}
+        {view === "history" && name && <SiteHistoryPage key={name} site={name} query={query} />}
         {view === "listeners" && !name && <ListenersPage overview={overview} />}
         {view === "listeners" && name && <ListenerPage key={name} name={name} overview={overview} events={events} />}
         {view === "routes" && <RoutesPage overview={overview} />}
@@ -77,11 +81,12 @@ function Page() {
   );
 }
 
-/** The view in the address, such as `#/pools/app`. */
-function useView(): [string, string] {
-  const parse = (): [string, string] => {
-    const [, view = "", name = ""] = location.hash.split("/");
-    return [view, decodeURIComponent(name)];
+/** The view, the name and the query in the address, such as `#/history/shop?failed=true`. */
+function useView(): [string, string, string] {
+  const parse = (): [string, string, string] => {
+    const [path = "", query = ""] = location.hash.split("?");
+    const [, view = "", name = ""] = path.split("/");
+    return [view, decodeURIComponent(name), query];
   };
   const [view, setView] = useState(parse);
   useEffect(() => {

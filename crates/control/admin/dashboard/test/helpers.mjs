@@ -1,8 +1,10 @@
 // What the browser tests share. Their arguments are PATH/TO/evenkeel [FOLDER FOR SCREENSHOTS].
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { createRequire } from "node:module";
+import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { chromium } from "playwright-core";
@@ -15,6 +17,9 @@ const GROUPS = {
   Activity: ["Live", "Slow requests", "Connections", "Events"],
   Nodes: ["Fleet", "Cluster", "Agents"],
 };
+export const WIDE = { width: 1280, height: 900 };
+const MEDIUM = { width: 1000, height: 900 };
+export const NARROW = { width: 375, height: 740 };
 const children = new Set();
 process.on("exit", () => {
   children.forEach((child) => child.kill("SIGKILL"));
@@ -58,6 +63,25 @@ export async function checkAccess(page, view) {
 
 export async function picture(page, name) {
   if (pictures) await page.screenshot({ path: join(pictures, `${name}.png`), fullPage: true });
+}
+
+export async function freePort() {
+  const server = createServer().listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const { port } = server.address();
+  await once(server.close(), "close");
+  return port;
+}
+
+export async function lookAtAllWidths(page, name) {
+  for (const [width, size] of [["narrow", NARROW], ["medium", MEDIUM], ["wide", WIDE]]) {
+    await page.setViewportSize(size);
+    const excess = await page.evaluate(() => Math.max(...[document.documentElement, ...document.querySelectorAll(".table, .sites td, dialog")]
+      .map((element) => element.scrollWidth - element.clientWidth)));
+    await picture(page, `${name}-${width}`);
+    assert.ok(excess <= 0, `${name} is ${excess} px too wide on a ${width} screen`);
+    await checkAccess(page, `${name}, ${width}`);
+  }
 }
 
 /** What a user does again and again. */

@@ -3,24 +3,12 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { once } from "node:events";
 import { appendFileSync, chownSync, existsSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
-import { createServer } from "node:net";
 import { join } from "node:path";
 import { promisify } from "node:util";
-import { checkAccess, folder, hands, origin, picture, program, runInBrowser, start } from "./helpers.mjs";
+import { folder, freePort, hands, lookAtAllWidths, NARROW, origin, picture, program, runInBrowser, start, WIDE } from "./helpers.mjs";
 
-const WIDE = { width: 1280, height: 900 };
-const MEDIUM = { width: 1000, height: 900 };
-const NARROW = { width: 375, height: 740 };
 const path = (name) => join(folder, name);
 const text = (name) => readFileSync(path(name), "utf8");
-
-async function freePort() {
-  const server = createServer().listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const { port } = server.address();
-  await once(server.close(), "close");
-  return port;
-}
 
 function writeFiles({ admin, port, target }) {
   mkdirSync(path("sites"));
@@ -51,17 +39,6 @@ deny = ["list:blocked"]
 route = [{ when.path = "/healthz", skip_guards = ["allow"] }]
 `);
   writeFileSync(path("sites/docs.toml"), `[site."docs.localhost:${port}"]\nredirect_from = "www.docs.localhost"\nfiles.root = "public"\n`);
-}
-
-async function lookAtAllWidths(page, name) {
-  for (const [width, size] of [["narrow", NARROW], ["medium", MEDIUM], ["wide", WIDE]]) {
-    await page.setViewportSize(size);
-    const excess = await page.evaluate(() => Math.max(...[document.documentElement, ...document.querySelectorAll(".table, .sites td, dialog")]
-      .map((element) => element.scrollWidth - element.clientWidth)));
-    await picture(page, `${name}-${width}`);
-    assert.ok(excess <= 0, `${name} is ${excess} px too wide on a ${width} screen`);
-    await checkAccess(page, `${name}, ${width}`);
-  }
 }
 
 /** Follows the link of a site, and checks who has answered. */
@@ -299,7 +276,7 @@ async function story(browser) {
   await page.goto(`http://127.0.0.1:${setup.admin}/`);
   await scene.open("Sites");
   const tabs = await page.getByRole("navigation").getByRole("link").allInnerTexts();
-  assert.deepEqual(tabs, ["Overview", "Sites", "Routing", "Activity", "Configuration"]);
+  assert.deepEqual(tabs, ["Overview", "Sites", "History", "Routing", "Activity", "Configuration"]);
 
   await makeMistakes(scene, setup.port, setup.target);
   await addSite(scene, setup.port, setup.target);

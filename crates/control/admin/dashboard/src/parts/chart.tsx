@@ -2,12 +2,11 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
 import { clock } from "../format";
-import type { Seconds } from "../polling";
 import type { Traffic } from "../types";
 
-export interface Line {
+export interface Line<T = Traffic> {
   label: string;
-  value: (traffic: Traffic) => number;
+  value: (point: T) => number;
   /** A custom property of the style sheet. */
   color: string;
   isFilled?: boolean;
@@ -16,13 +15,20 @@ export interface Line {
 export interface Mark {
   /** Unix seconds. */
   time: number;
+  /** The end of something that lasts, such as an outage. */
+  until?: number;
   color: string;
 }
 
-interface Props {
+interface Props<T> {
   title: string;
-  history: Seconds | undefined;
-  lines: Line[];
+  /** The points, each with its time in Unix seconds. */
+  history: { times: number[]; seconds: T[] } | undefined;
+  lines: Line<T>[];
+  /** What the numbers show while the pointer is elsewhere. Without it, the newest point. */
+  whole?: T;
+  /** Called with the time of the point that the user has clicked. */
+  onPick?: (time: number) => void;
   format: (value: number) => string;
   /** Whether 1024 is a round number. */
   isBinary?: boolean;
@@ -32,12 +38,13 @@ interface Props {
 }
 
 const HEIGHT = 168;
-const STEPS_S = [10, 15, 30, 60, 120, 300, 600];
+const DAY_S = 86_400;
+const STEPS_S = [10, 15, 30, 60, 120, 300, 600, 1800, 3600, 7200, 14_400, 21_600, DAY_S, 2 * DAY_S, 7 * DAY_S, 14 * DAY_S];
 /** Values are whole numbers, so a smaller step would repeat its label. */
 const DECIMAL = Array.from({ length: 13 }, (_, power) => [1, 2, 5].map((digit) => digit * 10 ** power)).flat();
 const BINARY = Array.from({ length: 44 }, (_, power) => 2 ** power);
 
-export function Chart({ title, history, lines, format, isBinary, span, marks = [] }: Props) {
+export function Chart<T>({ title, history, lines, whole, onPick, format, isBinary, span, marks = [] }: Props<T>) {
   const container = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>(undefined);
   const shown = useRef(marks);
@@ -69,7 +76,9 @@ export function Chart({ title, history, lines, format, isBinary, span, marks = [
     plot.current?.setScale("x", { min: newest - span, max: newest });
   }, [history, span, scheme]);
 
-  const at = history?.seconds[pointed ?? history.seconds.length - 1];
+  const at = pointed === null && whole ? whole : history?.seconds[pointed ?? history.seconds.length - 1];
+  const pointedTime = pointed === null ? undefined : history?.times[pointed];
+  const pick = onPick && (() => pointedTime !== undefined && onPick(pointedTime));
   return (
     <figure class="chart">
       <figcaption>
@@ -83,13 +92,13 @@ export function Chart({ title, history, lines, format, isBinary, span, marks = [
           ))}
         </dl>
       </figcaption>
-      <div ref={container} aria-hidden="true" />
+      <div ref={container} aria-hidden="true" class={pick && "pickable"} onClickCapture={pick} />
     </figure>
   );
 }
 
-function settings(
-  { lines, format, isBinary }: Pick<Props, "lines" | "format" | "isBinary">,
+function settings<T>(
+  { lines, format, isBinary }: Pick<Props<T>, "lines" | "format" | "isBinary">,
   color: (name: string) => string,
   marks: { current: Mark[] },
   point: (index: number | null) => void,
@@ -125,10 +134,13 @@ function settings(
 /** When something changed: often the reason for what a line does next. */
 function drawMark({ ctx, bbox, scales, valToPos }: uPlot, mark: Mark, color: string) {
   const { min, max } = scales.x!;
-  if (min == null || max == null || mark.time < min || mark.time > max) return;
-  const x = Math.round(valToPos(mark.time, "x", true));
+  const { time, until = time } = mark;
+  if (min == null || max == null || until < min || time > max) return;
+  const [x, end] = [Math.max(time, min), Math.min(until, max)].map((at) => Math.round(valToPos(at, "x", true))) as [number, number];
   ctx.save();
   ctx.fillStyle = color;
+  ctx.globalAlpha = 0.15;
+  ctx.fillRect(x, bbox.top, end - x, bbox.height);
   ctx.globalAlpha = 0.55;
   ctx.fillRect(x, bbox.top, devicePixelRatio, bbox.height);
   ctx.globalAlpha = 1;
@@ -142,7 +154,11 @@ function drawMark({ ctx, bbox, scales, valToPos }: uPlot, mark: Mark, color: str
 function times({ scales }: uPlot, splits: number[]): string[] {
   const { min, max } = scales.x!;
   const last = max! - (max! - min!) * 0.08;
-  return splits.map((seconds) => (seconds > last ? "" : clock(seconds * 1000)));
+  const label = (ms: number) => {
+    if (max! - min! > 2 * DAY_S) return new Date(ms).toLocaleDateString(undefined, { month: "short", day: "numeric" });
+    return max! - min! > 1800 ? clock(ms).replace(/\D\d\d$/, "") : clock(ms);
+  };
+  return splits.map((seconds) => (seconds > last ? "" : label(seconds * 1000)));
 }
 
 /** Changes when the page becomes light or dark, since a canvas keeps its colours. */

@@ -12,7 +12,7 @@ export function Events({ events, max = 200 }: { events: Change[]; max?: number }
     <>
       <ol class="events">
         {events.slice(0, max).map((event) => (
-          <li key={event.sequence} class={eventTone(event)}>
+          <li key={`${event.time} ${event.sequence}`} class={eventTone(event)}>
             <time dateTime={event.time}>{moment(event.time)}</time>
             <div>
               <b>{describeEvent(event)}</b>

@@ -20,6 +20,7 @@ const GROUPS: Group[] = [
   single({ path: "", label: "Overview" }),
   // A process that only balances TCP or UDP has no use for sites.
   single({ path: "sites", label: "Sites", isUsed: (overview) => hasHttp(overview) || overview.listeners.length === 0 }),
+  single({ path: "history", label: "History", isUsed: hasHttp }),
   {
     label: "Routing",
     views: [

@@ -47,7 +47,7 @@ export function TailPage() {
   );
 }
 
-function statusTone(status: number | null): Tone {
+export function statusTone(status: number | null): Tone {
   return status === null ? "idle" : status >= 500 ? "bad" : status >= 400 ? "warn" : "good";
 }
 

@@ -17,7 +17,14 @@ export interface Fields {
   allow: string;
   deny: string;
   users: string;
+  /** The names in `basic_auth.hashes`. */
+  names: string;
+  /** These two are checkboxes, and are empty unless they are checked. */
+  unverified: string;
+  maintenance: string;
 }
+
+export const CHECKED = "on";
 
 export type TextField = Exclude<keyof Fields, "kind">;
 
@@ -68,7 +75,23 @@ export function fieldsOf(keys?: SiteKeys): Fields {
     allow: list("allow"),
     deny: list("deny"),
     users: mainValue(keys?.basic_auth, "users"),
+    names: Object.keys(hashesOf(keys)).join("\n"),
+    unverified: isTable(keys?.tls) && keys.tls.verify === false ? CHECKED : "",
+    maintenance: keys?.maintenance === true ? CHECKED : "",
   };
+}
+
+function hashesOf(keys?: SiteKeys): SiteKeys {
+  return isTable(keys?.basic_auth) && isTable(keys.basic_auth.hashes) ? keys.basic_auth.hashes : {};
+}
+
+/** A name may have spaces, so each has a line. */
+export const namesIn = (text: string) => text.split("\n").filter(Boolean);
+
+/** The patch with a new user, or a new password for a known one. */
+export function withUser(patch: SiteKeys, name: string, hash: string): SiteKeys {
+  const others = isTable(patch.basic_auth) ? patch.basic_auth : "basic_auth" in patch ? { users: null } : {};
+  return { ...patch, basic_auth: { ...others, hashes: { ...hashesOf(patch), [name]: hash } } };
 }
 
 /** The keys of a site with what snippets and a deployment make of them. */
@@ -76,7 +99,8 @@ export function keysInEffect({ keys, effective }: SavedSite): SiteKeys {
   return { ...keys, ...Object.fromEntries(Object.entries(effective).map(([key, { value }]) => [key, value])) };
 }
 
-export const keyOf = (field: string) => (field === "root" ? "files" : field === "users" ? "basic_auth" : field);
+const KEYS: Record<string, string> = { root: "files", users: "basic_auth", names: "basic_auth", unverified: "tls" };
+export const keyOf = (field: string) => KEYS[field] ?? field;
 const addressOf = (target: unknown) => mainValue(target, "address");
 const hostOf = (address: string) => address.replace(/:\d+\/?$/, "");
 
@@ -126,6 +150,7 @@ export function patchOf(fields: Fields, keys?: SiteKeys): SiteKeys {
   if (keys && fields.kind !== before.kind) {
     for (const key of ACTION_KEYS.filter((key) => key in keys && !used.includes(key))) patch[key] = null;
     if (before.kind === "targets" && before.health) patch.health = null;
+    if (before.kind === "targets" && before.unverified) patch.tls = null;
   }
   if (used.includes("targets") && isEdited("targets")) patch.targets = withSettings(words(fields.targets), entries(keys?.targets));
   if (used.includes("targets") && isEdited("health")) {
@@ -133,6 +158,8 @@ export function patchOf(fields: Fields, keys?: SiteKeys): SiteKeys {
     const path = fields.health.trim();
     patch.health = path === "" ? null : isTable(keys?.health) ? { path } : path;
   }
+  if (used.includes("targets") && isEdited("unverified")) patch.tls = { verify: !fields.unverified };
+  if (isEdited("maintenance")) patch.maintenance = fields.maintenance ? true : null;
   if (used.includes("files") && isEdited("root")) patch.files = { root: fields.root.trim() };
   if (used.includes("php") && isEdited("php")) patch.php = fields.php.trim();
   if (used.includes("redirect") && isEdited("redirect")) patch.redirect = { to: fields.redirect.trim() };
@@ -143,6 +170,10 @@ export function patchOf(fields: Fields, keys?: SiteKeys): SiteKeys {
     // Users that are written in the configuration itself must keep the site closed.
     const hasHashes = isTable(keys?.basic_auth) && "hashes" in keys.basic_auth;
     patch.basic_auth = users ? { users } : hasHashes ? { users: null } : null;
+  }
+  if (isEdited("names")) {
+    const removed = namesIn(before.names).filter((name) => !namesIn(fields.names).includes(name));
+    patch.basic_auth = { ...(isTable(patch.basic_auth) && patch.basic_auth), hashes: Object.fromEntries(removed.map((name) => [name, null])) };
   }
   return patch;
 }
@@ -162,6 +193,8 @@ export function editedFields(fields: Fields, patch: SiteKeys): Partial<Record<Te
 export function otherKeys(keys: SiteKeys, kind: Kind): string[] {
   const shown: string[] = [...LISTS, ...(kind === "other" ? [] : ACTION_KEYS)];
   if (kind === "targets" && typeof keys.health === "string") shown.push("health");
-  if (mainValue(keys.basic_auth, "users")) shown.push("basic_auth");
+  if (mainValue(keys.basic_auth, "users") || Object.keys(hashesOf(keys)).length > 0) shown.push("basic_auth");
+  if (keys.maintenance === true) shown.push("maintenance");
+  if (kind === "targets" && isTable(keys.tls) && Object.keys(keys.tls).join() === "verify") shown.push("tls");
   return Object.keys(keys).filter((key) => !shown.includes(key));
 }

@@ -4,10 +4,11 @@ import { type ApiError, segment, send } from "../../api";
 import { type Action, addSite, editSite, removeSite } from "../../actions";
 import { Confirm, Problem } from "../../parts/confirm";
 import type { FilePlan, SavedSite, Site } from "../../types";
-import { editedFields, fieldsOf, HOST_FIELDS, inAscii, keysInEffect, type Kind, otherKeys, patchOf, type TextField, withEdits } from "./fields";
+import { CHECKED, editedFields, fieldsOf, HOST_FIELDS, inAscii, keysInEffect, type Kind, otherKeys, patchOf, type TextField, withEdits, withUser } from "./fields";
 import { checkRemovals, notesOf } from "./origins";
 import { type ByField, explainRejection, type FieldName, isNamedAfter, type Rejection } from "./problems";
 import { withAsciiHost, withAsciiHosts } from "./punycode";
+import { hashOf, NO_USER, Users } from "./users";
 
 const KINDS: [Kind, string][] = [["targets", "Servers"], ["files", "Files"], ["php", "PHP"], ["redirect", "Redirect"], ["other", "As in its file"]];
 
@@ -33,6 +34,9 @@ export function SiteForm({ name, running, onClose }: Props) {
   const [rejection, setRejection] = useState<Rejection>();
   const [isBusy, setBusy] = useState(false);
   const [action, setAction] = useState<Action>();
+  const [user, setUser] = useState(NO_USER);
+  /** Undefined until the API has said that the host needs an issuer. */
+  const [acceptsTerms, setAcceptsTerms] = useState<boolean>();
   useEffect(() => {
     dialog.current?.showModal();
     if (name === undefined) return;
@@ -62,17 +66,19 @@ export function SiteForm({ name, running, onClose }: Props) {
       setFields(current);
 
       const sent = inAscii(current);
-      const patch = isRemoval ? {} : patchOf(sent, site && keysInEffect(site));
+      let patch = isRemoval ? {} : patchOf(sent, site && keysInEffect(site));
       edited = { address: header, ...editedFields(sent, patch) };
       if (site) checkRemovals(patch, site);
+      if (user.name && !isRemoval) patch = withUser(patch, user.name.trim(), await hashOf(user.password));
 
       const actionFor = (file: string): Action => {
-        if (!site) return addSite(header, patch, file);
+        if (!site) return addSite(header, patch, file, acceptsTerms);
         return isRemoval ? removeSite(name!, file, site.etag) : editSite(name!, patch, file, site.etag);
       };
       const { file }: FilePlan = await (await send(actionFor("").dryRun!)).json();
       next = actionFor(file);
     } catch (error) {
+      if ((error as ApiError).problems.some((problem) => problem.includes("no issuer can certify"))) setAcceptsTerms((old) => old ?? false);
       setRejection(await explainRejection(error as ApiError, { edited, isOwnFile, isNew: !saved }));
     }
     setAction(next);
@@ -109,7 +115,18 @@ export function SiteForm({ name, running, onClose }: Props) {
             <Field label="Host" example="app.example.com" isRequired {...bind("address")}
               help="It gets HTTPS and a certificate. Write HOST:8443 for another port, or http://HOST for plain HTTP." />
           )}
+          {name === undefined && acceptsTerms !== undefined && (
+            <label class="check">
+              <input type="checkbox" checked={acceptsTerms} onInput={(event) => setAcceptsTerms(event.currentTarget.checked)} />
+              <span>
+                Get certificates from Let's Encrypt, and accept{" "}
+                <a href="https://letsencrypt.org/repository/" target="_blank" rel="noreferrer">its terms</a>
+              </span>
+            </label>
+          )}
           {isReady && <SiteFields kind={fields.kind} setKind={setKind} bind={bind} saved={saved} />}
+          {isReady && fields.users === "" && <Users names={fields.names} setNames={bind("names").set} user={user} setUser={setUser} />}
+          {saved && <Check label="Switch the site off" help="Visitors get 503 until you switch it on again." {...bind("maintenance")} />}
           {saved && <small>In {saved.file}.{kept.length > 0 && ` These keys stay as they are: ${kept.map(withOrigin).join(", ")}.`}</small>}
           {rejection && <Problem error={rejection.error} />}
           <footer>
@@ -158,6 +175,10 @@ function SiteFields({ kind, setKind, bind, saved }: SiteFieldsProps) {
         <Field label="Path to probe" example="None, or such as /" {...bind("health")}
           help="Without a probe, an outage is noticed only when visitors meet it. The path must work without a login." />
       )}
+      {kind === "targets" && (
+        <Check label="The servers use HTTPS with a self-signed certificate" {...bind("unverified")}
+          help="The certificate is then not verified, so the network to the servers must be trusted." />
+      )}
       {(kind === "files" || kind === "php") && <Field label="Folder" example="/var/www/app" isRequired {...bind("root")} />}
       {kind === "php" && <Field label="Address of php-fpm" example="unix:/run/php/php-fpm.sock" isRequired {...bind("php")} />}
       {kind === "redirect" && <Field label="Redirect to" example="https://example.com{path}{query}" isRequired {...bind("redirect")} />}
@@ -203,6 +224,22 @@ function Field({ label, example, help, isRequired, value, hasHosts, problems, or
         {ascii !== value && <small>Saved in punycode, as {ascii}</small>}
         {origins.map((text) => <small key={text}>{text}</small>)}
         {help && <small>{help}</small>}
+      </div>
+    </div>
+  );
+}
+
+function Check({ label, help, value, problems, origins, set }: Binding & { label: string; help: string }) {
+  const notes = useId();
+  return (
+    <div class="field">
+      <label class="check">
+        <input type="checkbox" checked={value === CHECKED} aria-describedby={notes} onInput={(event) => set(event.currentTarget.checked ? CHECKED : "")} />
+        {label}
+      </label>
+      <div id={notes}>
+        {problems?.map((text) => <small key={text} class="bad">{text}</small>)}
+        {[...origins, help].map((text) => <small key={text}>{text}</small>)}
       </div>
     </div>
   );

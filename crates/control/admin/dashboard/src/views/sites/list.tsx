@@ -49,6 +49,8 @@ function destination({ action, root, targets, routes }: Site): Note {
 }
 
 function health(site: Site, pools: Map<string, Pool>, overview: Overview): Note {
+  if (site.guards.some(({ key }) => key === "maintenance")) return { text: "Switched off", tone: "idle" };
+
   const servers = serverHealth(site, pools, overview);
   if (servers.tone === "bad") return servers;
   if (site.state === "down") return { text: "Down", detail: "Nobody is served", tone: "bad" };
@@ -90,6 +92,7 @@ const GUARDS: Record<string, string> = {
   forward_auth: "Checked by forward auth",
   external: "Checked by an external filter",
   scripts: "Checked by a script",
+  maintenance: "Nobody, while it is switched off",
   filters: "Checked by a filter",
   "tls.client_ca": "Client certificate required",
 };
