@@ -84,3 +84,15 @@ fn other_packages_are_tested_without_the_kubernetes_client() {
         assert!(!line.starts_with("kube") && !line.starts_with("k8s-"), "{line}");
     }
 }
+
+/// Without these features, the libraries run only the code for the oldest processor of their architecture.
+#[test]
+#[ignore = "downloads the crates of all packages"]
+fn libraries_choose_their_vector_code_at_run_time() {
+    let shipped = tree(&["--package=evenkeel", "--edges=no-dev"]);
+
+    for name in ["aho-corasick", "crc32fast", "memchr", "zlib-rs"] {
+        let line = shipped.iter().find(|line| line.split(' ').next() == Some(name)).unwrap();
+        assert!(line.split(['[', ',', ']']).any(|feature| feature == "std"), "{line}");
+    }
+}
