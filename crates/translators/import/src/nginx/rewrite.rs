@@ -6,6 +6,7 @@ use super::content::error_pages::passing_line;
 use super::locations::{self, parts};
 use super::scope::Scope;
 use super::syntax::{condition_words, url};
+use super::uri::NewUri;
 use super::variables::Variables;
 use crate::pattern::path_regex;
 use crate::statement::{Line, Status};
@@ -77,7 +78,7 @@ impl<'a, 'l> RewriteInterpreter<'a, 'l> {
         self.run_block(scope, block).map(drop)
     }
 
-    /// Whether the file for the current URI exists. One that the configuration names is taken to.
+    /// Whether the file for the current URI exists. A last resort with a fixed name is taken to.
     pub(super) fn file_exists(
         &mut self,
         scope: &Scope<'l>,
@@ -85,7 +86,8 @@ impl<'a, 'l> RewriteInterpreter<'a, 'l> {
         line: &'l Line,
     ) -> RuleResult<bool> {
         let Some(folder) = scope.last("root, alias") else { return Ok(false) };
-        if self.variables.uri.as_ref().is_some_and(|uri| uri.fixed_path().is_some()) {
+        let is_last_resort = |uri: &NewUri| uri.fixed_path().is_some() && !uri.line.is("rewrite");
+        if self.variables.uri.as_ref().is_some_and(is_last_resort) {
             return Ok(true);
         }
 
