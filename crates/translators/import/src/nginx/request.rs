@@ -116,7 +116,9 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
         let can_hand_over = self.internal.is_none()
             && self.script.successful_test().is_none()
             && !self.script.untested_rewrite.has_keys();
-        let passed = error_pages::translate(&self.scope, &mut self.script.variables, &mut route);
+        let guards = self.passed.iter().find(|scope| scope.has_guards()).unwrap_or(&self.scope);
+        let passed =
+            error_pages::translate(&self.scope, guards, &mut self.script.variables, &mut route);
         if can_hand_over && !self.follows_error {
             self.passed_errors = passed;
         } else if !self.follows_error || self.scope.on("recursive_error_pages").is_some() {

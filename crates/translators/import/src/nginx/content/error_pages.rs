@@ -41,21 +41,43 @@ impl PassedError<'_> {
 }
 
 /// Adds the pages of the errors that a complete route can have. Returns the errors that need another route.
+///
+/// `scope` responds to the request, and `guards` is the first scope that may have rejected it.
 pub(in crate::nginx) fn translate<'l>(
     scope: &Scope<'l>,
+    guards: &Scope<'l>,
+    variables: &mut Variables<'_, '_>,
+    route: &mut Table,
+) -> Vec<PassedError<'l>> {
+    let module = if route.has(key!("fastcgi")) { "fastcgi" } else { "proxy" };
+    let intercepts =
+        scope.on(&format!("{module}_intercept_errors")).filter(|_| route.has(key!("pool")));
+    let passed = translate_statuses(scope, intercepts, |_| true, variables, route);
+
+    if let Some(line) = intercepts.filter(|_| route.has(key!("errors.pages"))) {
+        route.set(key!("errors.replace"), true, line);
+    }
+    if !Rc::ptr_eq(guards.innermost(), scope.innermost()) {
+        translate_statuses(guards, None, |status| matches!(status, 401 | 403), variables, route);
+    }
+    passed
+}
+
+/// `intercepts` is the directive by which the pages also replace the responses of targets.
+fn translate_statuses<'l>(
+    scope: &Scope<'l>,
+    intercepts: Option<&Line>,
+    is_wanted: fn(u64) -> bool,
     variables: &mut Variables<'_, '_>,
     route: &mut Table,
 ) -> Vec<PassedError<'l>> {
     let mut passed = Vec::new();
-    let module = if route.has(key!("fastcgi")) { "fastcgi" } else { "proxy" };
-    let intercepts =
-        scope.on(&format!("{module}_intercept_errors")).filter(|_| route.has(key!("pool")));
     for line in scope.all("error_page") {
         let mut words = line.rest(1);
         let target = words.pop().unwrap_or_default();
         let new_status = words.pop_if(|word| word.starts_with('='));
         let mut statuses = Vec::new();
-        for status in words.into_iter().filter_map(number) {
+        for status in words.into_iter().filter_map(number).filter(|status| is_wanted(*status)) {
             let is_page = new_status.is_none() && target.starts_with('/') && status >= 400;
             let is_possible = intercepts.is_some() || can_occur(status, route);
             match status {
@@ -112,9 +134,6 @@ pub(in crate::nginx) fn translate<'l>(
         if !statuses.is_empty() {
             passed.push(PassedError { line, statuses, intercepts: intercepts.is_some() });
         }
-    }
-    if let Some(line) = intercepts.filter(|_| route.has(key!("errors.pages"))) {
-        route.set(key!("errors.replace"), true, line);
     }
     passed
 }
