@@ -99,7 +99,14 @@ pub(super) const REMARKS: &[NoteRule] = &[
     (Closed, "satisfy any", "clients need both an allowed address and a password"),
     (
         Required,
-        "uwsgi_pass, scgi_pass",
+        "uwsgi_pass",
+        "uWSGI also speaks FastCGI: start it with `--fastcgi-socket ADDRESS`, replace this line by \
+         `fastcgi_pass ADDRESS; include fastcgi_params; fastcgi_param PATH_INFO $uri; \
+         fastcgi_param SCRIPT_NAME \"\";`, and import again",
+    ),
+    (
+        Required,
+        "scgi_pass",
         "targets must speak HTTP or FastCGI; put a web server in front of this application",
     ),
     (Missing, "uwsgi_*, scgi_*", "Evenkeel does not speak this protocol"),
