@@ -43,7 +43,9 @@ impl Listener {
     fn needs_url_headers(&self, program: &str) -> bool {
         // A Caddy that obtains certificates and trusts no proxy is taken to face its clients.
         let is_edge = program == "caddy" && self.table.has(key!("tls.automatic"));
-        self.protocol == Protocol::Http && !self.table.has(key!("http.trust_forwarded")) && !is_edge
+        // In nginx, trust only decides the address of the client.
+        let trusts_headers = program != "nginx" && self.table.has(key!("http.trust_forwarded"));
+        self.protocol == Protocol::Http && !trusts_headers && !is_edge
     }
 }
 

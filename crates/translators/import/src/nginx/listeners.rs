@@ -265,7 +265,7 @@ impl<'l> Socket<'l> {
             lines.chain(default.on("real_ip_recursive")).for_each(|line| table.cite(line));
             line.note(
                 Status::Changed,
-                "the client is the last address that does not belong to a trusted proxy, and the other `X-Forwarded-*` headers of proxies are kept",
+                "the client is the last address that does not belong to a trusted proxy",
             );
         }
     }

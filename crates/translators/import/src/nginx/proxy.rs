@@ -166,10 +166,6 @@ pub(super) fn headers(
 
 /// nginx passes on each header that no directive sets.
 fn keep_proxy_headers(pass: &Line, scope: &Scope<'_>, route: &mut Table) {
-    if scope.trusted_by_listener.is_some() {
-        return;
-    }
-
     let lines = match pass.word(0) {
         "fastcgi_pass" => return,
         "grpc_pass" => scope.all("grpc_set_header"),

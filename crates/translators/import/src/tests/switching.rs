@@ -458,3 +458,44 @@ fn a_limit_that_must_be_lowered_needs_a_decision() {
         translated(Haproxy, &around(Haproxy, lines));
     }
 }
+
+#[test]
+fn a_rewrite_to_a_fixed_path_keeps_the_last_resort_of_try_files() {
+    let server = |rest| format!("server {{ root /srv; rewrite ^/feed$ /posts/feed last; {rest} }}");
+    let of_feed = |rest| {
+        let toml = translated(Nginx, &server(rest));
+        let route = toml.split("\n\n").find(|block| block.contains("/posts/feed"));
+        route.unwrap().to_owned()
+    };
+
+    let named =
+        of_feed("location / { try_files $uri @app; } location @app { proxy_pass http://a; }");
+    assert!(named.contains("pool = ") || named.contains("next_route"), "{named}");
+    let page = of_feed("location / { try_files $uri /index.html; }");
+    assert!(page.contains("files.fallback = \"/index.html\""), "{page}");
+}
+
+#[test]
+fn a_rejection_follows_the_error_page_of_the_location_that_rejects() {
+    let server = |guard| {
+        format!(
+            "server {{ root /srv; location = /auth {{ internal; proxy_pass http://b; }}
+            location / {{ {guard} try_files $uri @app; }}
+            location @login {{ return 302 https://sso.test/; }} location @app {{ proxy_pass http://a; }} }}"
+        )
+    };
+
+    let toml = translated(Nginx, &server("auth_request /auth; error_page 401 = @login;"));
+    assert!(toml.contains("forward_auth.login = \"https://sso.test/\""), "{toml}");
+
+    let (denied, _) = checked(Nginx, &server("deny 10.0.0.1; error_page 403 = @login;"));
+    assert!(denied.notes.iter().any(|note| note.status.needs_decision()), "{}", denied.toml);
+}
+
+#[test]
+fn trust_in_one_proxy_does_not_drop_the_scheme_of_another() {
+    let lines = "set_real_ip_from 0.0.0.0/32; real_ip_header X-Forwarded-For;";
+    for name in ["x-forwarded-proto", "x-forwarded-port"] {
+        assert_has(Nginx, lines, &format!("{name} = \"{{header:{name}}}\""));
+    }
+}

@@ -295,7 +295,7 @@ fn connect(
     scope.last("fastcgi_split_path_info").inspect(|line| route.cite(line));
 
     // Scripts get no forwarding headers, but behind a TLS proxy they would redirect for ever.
-    if !variables.connection.is_tls && scope.trusted_by_listener.is_none() {
+    if !variables.connection.is_tls {
         route.set(parameter("HTTP_X_FORWARDED_PROTO"), "{header:x-forwarded-proto}", pass);
     }
 
