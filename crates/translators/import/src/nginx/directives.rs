@@ -100,9 +100,8 @@ pub(super) const REMARKS: &[NoteRule] = &[
     (
         Required,
         "uwsgi_pass",
-        "uWSGI also speaks FastCGI: start it with `--fastcgi-socket ADDRESS`, replace this line by \
-         `fastcgi_pass ADDRESS; include fastcgi_params; fastcgi_param PATH_INFO $uri; \
-         fastcgi_param SCRIPT_NAME \"\";`, and import again",
+        "start uWSGI with `--fastcgi-socket ADDRESS`, add `[pool.app]` with `protocol = \"fastcgi\"` \
+         and `targets = [\"ADDRESS\"]`, and give this route `pool = \"app\"` in place of `respond`",
     ),
     (
         Required,
