@@ -38,6 +38,11 @@ async function startNode(name) {
     listener = "web"
     pool = "app"
     challenge = { when = "always", secret.file = "secret" }
+    [site."staff.localhost"]
+    listener = "web"
+    pool = "app"
+    challenge.when = "always"
+    basic_auth.hashes.anna = "{SHA}qUqP5cyxm6YcTAhz05Hph5gvu9M="
     [site."own.localhost"]
     listener = "web"
     pool = "app"
@@ -48,7 +53,7 @@ async function startNode(name) {
   return line.match(/127\.0\.0\.1:(\d+)/)[1];
 }
 const [port, otherPort] = [await startNode("a"), await startNode("b")];
-const run = (...args) => promisify(execFile)(program, [...args, "--admin", `unix:${join(folder, "a")}.sock`]);
+const run = (...args) => promisify(execFile)(program, [...args, "--api", `unix:${join(folder, "a")}.sock`]);
 
 await runInBrowser(async (browser) => {
   async function newPage(address, options = {}) {
@@ -79,6 +84,10 @@ await runInBrowser(async (browser) => {
   await shows(visitor, "Page / with cookies: none");
   assert.equal((await visitor.goto(`http://always.localhost:${otherPort}/other`)).status(), 200);
 
+  // A user with a password needs no pass.
+  const asAnna = { host: "staff.localhost", authorization: `Basic ${btoa("anna:test")}` };
+  assert.equal((await regular.request.get(`http://127.0.0.1:${port}/`, { headers: asAnna })).status(), 200);
+
   // The page can be replaced. Without a secret, the pass holds after an upgrade.
   const ownPage = await visitor.context().request.get(`http://127.0.0.1:${port}/`, { headers: { host: "own.localhost", accept: "text/html" } });
   assert.match(await ownPage.text(), /Our own page.*data-puzzle/);
@@ -103,5 +112,5 @@ await runInBrowser(async (browser) => {
 
   const plain = await newPage("198.51.100.3", { javaScriptEnabled: false });
   await plain.goto(`http://always.localhost:${port}/`);
-  assert.match(await plain.locator("main").ariaSnapshot(), /needs JavaScript/);
+  assert.match(await plain.locator("main").innerText(), /needs JavaScript/);
 });

@@ -25,6 +25,9 @@ targets = ["${target}"]
 when.path = "/cart"
 targets = ["127.0.0.1:1"]
 
+[site."secure.localhost:${securePort}"]
+respond.status = 200
+
 [site."http://docs.localhost:${port}"]
 files.root = "public"
 `);

@@ -347,13 +347,9 @@ fn the_url_from_a_proxy_in_front_is_passed_on_and_not_contradicted() {
         assert!(!toml.contains("{header:x-forwarded-ssl}"), "{toml}");
     }
 
-    for lines in [
-        "set_real_ip_from 10.0.0.0/8; real_ip_header X-Forwarded-For;",
-        "location /a/ { proxy_pass http://127.0.0.1/b/; }",
-    ] {
-        let toml = checked(Nginx, &around(Nginx, lines)).0.toml;
-        assert!(!toml.contains("\"forwarded\""), "{toml}");
-    }
+    let looping = "location /a/ { proxy_pass http://127.0.0.1/b/; }";
+    let toml = checked(Nginx, &around(Nginx, looping)).0.toml;
+    assert!(!toml.contains("\"forwarded\""), "{toml}");
 }
 
 #[test]

@@ -12,7 +12,6 @@ use tokio::time::Instant;
 const BROWSER: &str = "accept: text/html\r\nsec-fetch-dest: document\r\n";
 const CHALLENGED: (u16, &str) = (503, "challenged");
 const PASSWORD_KEYS: &str = "basic_auth.hashes.anna = '{SHA}qUqP5cyxm6YcTAhz05Hph5gvu9M='";
-const PASSWORD: &str = "authorization: Basic YW5uYTp0ZXN0\r\n";
 
 /// `keys` are those of the route for the host `a`, whose `/open` has none.
 fn config(keys: &str) -> String {
@@ -21,7 +20,7 @@ fn config(keys: &str) -> String {
          [listener.front.http]\ntrust_forwarded = ['0.0.0.0/0']\n\
          [[listener.front.route]]\nwhen.host = 'a'\npool = 'app'\n{keys}\n\
          [[listener.front.route]]\nwhen = {{ host = 'a', path = '/open' }}\npool = 'app'\n\
-         [[listener.front.route]]\nname = 'sorry'\nwhen.host = 'b'\nrespond.body = 'sorry'\nrespond.status = 200"
+         [[listener.front.route]]\nname = 'sorry'\nwhen.handed_over = true\nrespond.body = 'sorry'\nrespond.status = 200"
     )
 }
 
@@ -163,7 +162,7 @@ fn always_needs_a_pass_which_no_target_of_its_host_sees() {
 }
 
 #[test]
-fn guards_run_first_and_their_users_need_no_pass() {
+fn guards_run_first() {
     run_scenario(&config(&format!("challenge.when = 'always'\n{PASSWORD_KEYS}")), async |world| {
         for fields in [BROWSER, "x-evenkeel-solution: a\r\n"] {
             assert_eq!(
@@ -171,6 +170,5 @@ fn guards_run_first_and_their_users_need_no_pass() {
                 (401, "credentials-missing")
             );
         }
-        forward(world, 1, "GET a/", PASSWORD).await;
     });
 }
