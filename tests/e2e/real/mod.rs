@@ -14,6 +14,7 @@ mod identity;
 mod import;
 mod import_balancing;
 mod import_guards;
+mod import_kept;
 mod login;
 mod models;
 mod otel_collector;

@@ -23,6 +23,6 @@ mod tls;
 mod tokens;
 mod uri;
 
-pub(crate) use listeners::translate;
-pub(crate) use sandbox::sandboxed_copy;
-pub(crate) use syntax::read;
+pub(crate) use listeners::{Endpoint, endpoints, translate};
+pub(crate) use sandbox::{added, block, sandboxed_copy, write};
+pub(crate) use syntax::{read, sites};

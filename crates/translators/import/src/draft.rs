@@ -43,6 +43,8 @@ pub(crate) struct DraftConfig {
     pub(crate) pools: Vec<Pool>,
     /// The names that the pools have in the original.
     pub(crate) original_pool_names: BTreeSet<String>,
+    /// The ports of the original on loopback, by the names of the addresses that lead there.
+    pub(crate) original_ports: BTreeMap<String, u16>,
     listener_names: Names,
     pool_names: Names,
     /// The names of the pools, by their wanted name, keys and targets.

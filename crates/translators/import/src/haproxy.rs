@@ -18,13 +18,20 @@ mod syntax;
 mod users;
 
 pub(crate) use sandbox::{Checks, sandboxed_copy};
-pub(crate) use syntax::read;
+pub(crate) use syntax::{options, read};
 
 use crate::draft::DraftConfig;
 use crate::process;
 use crate::statement::{Error, Line, Source, Status};
 use crate::values::{duration, milliseconds, number};
 use sections::{GLOBAL_NOTES, Sections};
+
+/// The enabled sections that accept clients, and whether each is for HTTP.
+pub(crate) fn frontends(lines: &[Line], source: &dyn Source) -> Result<Vec<(Line, bool)>, Error> {
+    let mut proxies = Sections::new(lines, source)?.proxies;
+    proxies.retain(|proxy| proxy.head.is("frontend, listen"));
+    Ok(proxies.iter().map(|proxy| (proxy.head.clone(), proxy.is_http())).collect())
+}
 
 pub(crate) fn translate(lines: &[Line], source: &dyn Source) -> Result<DraftConfig, Error> {
     let sections = Sections::new(lines, source)?;

@@ -1,8 +1,8 @@
 //! Translates configurations of pen, HAProxy, nginx, Caddy and Traefik into ours.
 //!
 //! Owns: their syntax and meaning (`pen`, `haproxy`, `nginx`, `caddy`, `compose`), turning ordered rules into routes
-//! (`routes`), the status of every line (`statement`, `draft`), and a sandboxed copy of the
-//! original that runs on loopback, with requests to compare both by (`comparison`).
+//! (`routes`), the status of every line (`statement`, `draft`), a copy of the original that serves
+//! behind us (`kept`), and a sandboxed copy, with requests to compare both by (`comparison`).
 //!
 //! Does not know: files, processes or sockets.
 //!
@@ -19,6 +19,7 @@ mod comparison;
 mod compose;
 mod draft;
 mod haproxy;
+mod kept;
 mod networks;
 mod nginx;
 mod output;
@@ -38,12 +39,13 @@ mod values;
 
 pub use comparison::{
     Aspect, AspectComparison, ComparedPool, Comparison, Invocation, LoopbackProvider,
-    ProbeComparison, SessionNames,
+    PageComparison, ProbeComparison, SessionNames,
 };
 pub use compose::ComposeImport;
 pub use draft::Translation;
 pub use evenkeel_docker_labels::LabelReport;
 pub use evenkeel_translation::{Note, Status};
+pub use kept::{COPY_HEADER, KeptOriginal, KeptServer};
 pub use nginx::snippet::{
     HeaderChange, LocationPath, Snippet, SnippetHeader, SnippetLocation, SnippetResponse,
 };
@@ -98,16 +100,22 @@ impl SourceConfig<'_> {
     /// If the text or an included file cannot be read, its rules need too many routes, or a
     /// setting of a listener or of the process has a value that we reject.
     pub fn translate(&self) -> Result<Translation, Error> {
-        let lines = self.read()?;
-        let draft = self.draft(&lines)?;
-        validation::blockers::note_hidden(&lines, &|copy| drop(self.draft(copy)));
+        let (_, translation) = self.translate_lines(&self.read()?)?;
+        Ok(translation)
+    }
+
+    fn translate_lines(&self, lines: &[Line]) -> Result<(DraftConfig, Translation), Error> {
+        let draft = self.draft(lines)?;
+        validation::blockers::note_hidden(lines, &|copy| drop(self.draft(copy)));
         draft.note_loops();
         draft.note_links(self.source);
         draft.note_hidden_files(self.source);
         if self.dialect == Dialect::Haproxy {
             draft.note_encoded_slashes();
         }
-        Ok(draft.finish(self.dialect.program(), &lines))
+
+        let translation = draft.finish(self.dialect.program(), lines);
+        Ok((draft, translation))
     }
 
     /// Moves the original to loopback, translates that copy, and chooses requests to compare both
@@ -169,6 +177,39 @@ impl SourceConfig<'_> {
         let (copy, invocations) = self.sandboxed_copy(&lines, &mut sandbox)?;
         let toml = self.draft(&copy)?.tables();
         Ok(Some(AspectComparison { invocations, toml, names: SessionNames::new(&lines) }))
+    }
+
+    /// The paths of the documents that [`SourceConfig::page_comparison`] needs. `None` unless the
+    /// original is nginx, and tries files or has error pages.
+    ///
+    /// # Errors
+    /// Like [`SourceConfig::translate`].
+    pub fn pages(&self) -> Result<Option<Vec<String>>, Error> {
+        let lines = self.read()?;
+        Ok(nginx::pages(&lines).filter(|_| self.dialect == Dialect::Nginx))
+    }
+
+    /// A copy whose root is `folder`, with its `try_files` and error pages. `None` if the
+    /// translation of that copy needs a decision.
+    ///
+    /// # Errors
+    /// Like [`SourceConfig::comparison`].
+    pub fn page_comparison(
+        &self,
+        folder: &str,
+        earlier: &Comparison,
+        loopback: &mut dyn LoopbackProvider,
+    ) -> Result<Option<PageComparison>, Error> {
+        let lines = self.read()?;
+        // The translation records the destinations that variables name, which the copy needs.
+        self.draft(&lines)?;
+
+        let mut sandbox = Sandbox::new(loopback, &lines)?.for_pages(folder, earlier);
+        let (copy, invocations) = self.sandboxed_copy(&lines, &mut sandbox)?;
+        let toml = self.draft(&copy)?.tables();
+
+        let is_complete = collect_notes(&copy).iter().all(|note| !note.status.needs_decision());
+        Ok(is_complete.then_some(PageComparison { invocations, toml }))
     }
 
     fn sandboxed_copy(

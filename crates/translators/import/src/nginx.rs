@@ -22,7 +22,8 @@ mod upstream;
 mod uri;
 mod variables;
 
-pub(crate) use sandbox::sandboxed_copy;
+pub(crate) use sandbox::{pages, sandboxed_copy};
+pub(crate) use syntax::{is_implied, listen_address};
 
 use crate::draft::DraftConfig;
 use crate::process;

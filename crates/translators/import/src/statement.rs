@@ -7,6 +7,8 @@ use std::rc::Rc;
 pub(crate) use evenkeel_translation::{Note, Status};
 use evenkeel_types::is_unsafe_char;
 
+use crate::kept::Forwarding;
+
 /// How deep blocks and included files may be nested; a file that includes itself ends here.
 pub(crate) const MAX_DEPTH: usize = 32;
 /// The most text in all included files together.
@@ -90,12 +92,25 @@ pub(crate) struct Statement {
     is_cited: Cell<bool>,
     /// The destinations that its variables were found to name.
     pub(crate) destinations: RefCell<BTreeSet<String>>,
+    /// Set for a block whose requests are left to the original.
+    pub(crate) forwarding: Option<Forwarding>,
 }
 
 impl Statement {
     pub(crate) fn new(location: &str, words: &[impl AsRef<str>], block: Option<Vec<Line>>) -> Line {
         let words = words.iter().map(|word| word.as_ref().to_owned()).collect();
         Rc::new(Self { location: location.to_owned(), words, block, ..Self::default() })
+    }
+
+    /// A block that is left to the original, with only these of its lines.
+    pub(crate) fn forwarded(block: &Self, lines: Vec<Line>, forwarding: Forwarding) -> Line {
+        Rc::new(Self { forwarding: Some(forwarding), ..block.with_lines(lines) })
+    }
+
+    /// The same block with other lines, and without notes.
+    pub(crate) fn with_lines(&self, lines: Vec<Line>) -> Self {
+        let (location, words) = (self.location.clone(), self.words.clone());
+        Self { location, words, block: Some(lines), forwarding: self.forwarding, ..Self::default() }
     }
 
     pub(crate) fn words(&self) -> Vec<&str> {

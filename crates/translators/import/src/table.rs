@@ -32,6 +32,9 @@ use crate::values::strings;
 /// The part of a path that [`Key::name`] replaces.
 pub(crate) const NAME: &str = "NAME";
 
+/// Stands for "unlimited", which routes have no keyword for.
+pub(crate) const UNLIMITED_BYTES: u64 = 1 << 53;
+
 /// `Err` is a local response that ends processing.
 pub(crate) type RuleResult<T = ()> = Result<T, Table>;
 

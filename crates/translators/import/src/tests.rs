@@ -5,6 +5,7 @@ mod access;
 mod balancing;
 mod caches;
 mod completeness;
+mod kept;
 mod notes;
 mod set_ups;
 mod settings;

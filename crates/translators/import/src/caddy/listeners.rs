@@ -14,6 +14,7 @@ use super::request::{Request, SiteContext};
 use super::syntax::sites;
 use super::tls::TlsContext;
 use crate::draft::{DraftConfig, Listener, Protocol};
+use crate::kept::Entrance;
 use crate::routes::{RequestCase, Route, explore};
 use crate::site::{self, Site};
 use crate::statement::{Error, Line, Source, Statement, Status, flattened};
@@ -95,6 +96,25 @@ pub(crate) fn translate(lines: &[Line], source: &dyn Source) -> Result<DraftConf
         draft.listen(listener);
     }
     Ok(draft)
+}
+
+/// Where clients reach a site.
+pub(crate) struct Endpoint {
+    /// Empty for any host.
+    pub(crate) host: String,
+    pub(crate) binds: Vec<String>,
+    pub(crate) is_tls: bool,
+}
+
+/// Those of a site in a configuration that has been translated.
+pub(crate) fn endpoints(site: &Line, lines: &[Line]) -> Vec<Endpoint> {
+    let options = GlobalOptions::new(lines);
+    let endpoint = |Address { host, port, is_tls }| Endpoint {
+        host,
+        binds: binds(site, port, &options),
+        is_tls,
+    };
+    Address::all(site, &options).into_iter().flatten().map(endpoint).collect()
 }
 
 /// In our syntax.
@@ -187,6 +207,12 @@ impl Server<'_> {
                 .flatten();
             let routes = match of_tls.as_ref().or(rejection.as_ref()) {
                 Some(rejection) => explore(block, &mut |_| rejection.clone())?,
+                None if let Some(forwarding) = block.forwarding => {
+                    let Listener { binds, table, .. } = &listener;
+                    let name = binds.join(" ");
+                    let entrance = Entrance { name: &name, binds, table, is_tls: address.is_tls };
+                    explore(block, &mut |_| forwarding.route(block, &entrance, draft))?
+                }
                 None => self.routes(
                     member,
                     &hosts,

@@ -188,15 +188,15 @@ impl Copier<'_, '_> {
     }
 }
 
-fn added(text: &str) -> Line {
+pub(crate) fn added(text: &str) -> Line {
     Statement::new("--prove", &Vec::from_iter(text.split_whitespace()), None)
 }
 
-fn block(head: &str, inner: Vec<Line>) -> Line {
+pub(crate) fn block(head: &str, inner: Vec<Line>) -> Line {
     Statement::new("--prove", &Vec::from_iter(head.split_whitespace()), Some(inner))
 }
 
-fn write(lines: &[Line], out: &mut String) {
+pub(crate) fn write(lines: &[Line], out: &mut String) {
     for line in lines {
         for word in line.words() {
             let needs_quotes = matches!(word, "" | "{" | "}" | "{}")

@@ -55,7 +55,7 @@ pub(crate) fn read(
     Ok([blocks, expander.variables].concat())
 }
 
-pub(super) fn sites(lines: &[Line]) -> impl Iterator<Item = &Line> {
+pub(crate) fn sites(lines: &[Line]) -> impl Iterator<Item = &Line> {
     lines.iter().filter(|line| line.block.is_some() && !line.words().is_empty())
 }
 

@@ -8,6 +8,7 @@ use super::rules::RuleInterpreter;
 use super::sections::{Proxy, Sections};
 use super::syntax::{bind_address, options, ports};
 use crate::draft::{DraftConfig, Listener, Protocol};
+use crate::kept::Entrance;
 use crate::networks::AccessRules;
 use crate::request_set::MAX_NETWORKS;
 use crate::routes::explore;
@@ -64,6 +65,12 @@ pub(super) fn translate(
         listener.routes = explore(&proxy.head, &mut |case| {
             if let Some(rejection) = &closed {
                 return rejection.clone();
+            }
+            if let Some(forwarding) = proxy.head.forwarding {
+                let Listener { binds: addresses, table, .. } = &listener;
+                let entrance =
+                    Entrance { name: &binds[0].location, binds: addresses, table, is_tls };
+                return forwarding.route(&proxy.head, &entrance, draft);
             }
             if is_selected_by_routes
                 && let Err(rejection) = access.apply(case, &mut Table::default())
@@ -173,6 +180,10 @@ fn limits(sections: &Sections<'_>, proxy: &Proxy, table: &mut Table) {
         key!("idle_timeout"),
         &backends.iter().filter_map(idle_ms).collect::<Vec<_>>(),
     );
+    if proxy.head.forwarding.is_some() {
+        // The original applies the timeouts of its backends.
+        table.set(key!("idle_timeout"), duration(MAX_TIMEOUT_MS), &proxy.head);
+    }
     if let Some(line) = backends.iter().find_map(|back| back.last("option abortonclose")) {
         table.set(key!("abort_on_close"), true, line);
     }

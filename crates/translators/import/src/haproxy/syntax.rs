@@ -165,7 +165,7 @@ fn split(line: &str, source: &dyn Source) -> Result<Vec<String>, String> {
 }
 
 /// The options of a `bind` or `server` with their values. All but the listed ones have one.
-pub(super) fn options<'w>(words: &[&'w str]) -> Vec<(&'w str, &'w str)> {
+pub(crate) fn options<'w>(words: &[&'w str]) -> Vec<(&'w str, &'w str)> {
     const FLAGS: &str = "ssl check backup disabled enabled send-proxy send-proxy-v2 send-proxy-v2-ssl send-proxy-v2-ssl-cn \
         check-ssl check-send-proxy check-via-socks4 agent-check accept-proxy defer-accept v4v6 v6only tfo transparent \
         strict-sni allow-0rtt prefer-client-ciphers non-stick stick ssl-reuse tls-tickets generate-certificates";

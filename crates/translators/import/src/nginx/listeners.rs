@@ -7,11 +7,12 @@ use super::locations::ServerNames;
 use super::request::{self, DEFAULT_BODY_BYTES};
 use super::scope::{Scope, Site};
 use super::sites;
-use super::syntax::address;
+use super::syntax::listen_address;
 use super::upstream::{self, Destination};
 use super::variables::{Connection, Variables};
 use crate::certbot;
 use crate::draft::{DraftConfig, Listener, Protocol};
+use crate::kept::Entrance;
 use crate::routes::{RequestCase, explore, explore_within};
 use crate::statement::{Error, Line, Status, flattened};
 use crate::table::{RuleResult, Table};
@@ -53,8 +54,7 @@ fn sockets(top: &Line) -> Vec<Socket<'_>> {
             if options.contains(&"quic") {
                 continue;
             }
-            let address = address(if line.is("listen") { line.word(1) } else { "80" }, 80)
-                .replace("localhost:", "127.0.0.1:");
+            let address = listen_address(line);
             let at = *positions
                 .entry((address.clone(), options.contains(&"udp")))
                 .or_insert(single.len());
@@ -127,6 +127,9 @@ impl<'l> Socket<'l> {
                 if site.top.is("stream") {
                     return self.relay(case, &scope, table, draft);
                 }
+                if let Some(route) = self.forward(&scope, table, draft) {
+                    return Ok(route);
+                }
                 Ok(request::decide(case, &scope, self.connection(), draft))
             };
             evaluate().unwrap_or_else(|rejection| rejection)
@@ -150,6 +153,22 @@ impl<'l> Socket<'l> {
             decide(case, server)
         })?;
         Ok(())
+    }
+
+    /// The only route of a server that is left to the original.
+    fn forward(&self, scope: &Scope<'_>, table: &Table, draft: &mut DraftConfig) -> Option<Table> {
+        let server = scope.innermost();
+        let forwarding = server.forwarding?;
+        if let Some(line) = scope.real_ip() {
+            let why = "behind a proxy, nginx cannot take the client's address from a header that \
+                       Evenkeel does not read; see `http.trust_forwarded`";
+            return Some(Table::closed(line, why));
+        }
+
+        let name = listen_address(self.lines[0]);
+        let is_tls = self.has("ssl").is_some();
+        let entrance = Entrance { name: &name, binds: &self.addresses, table, is_tls };
+        Some(forwarding.route(server, &entrance, draft))
     }
 
     /// The `listen` with this option.

@@ -18,7 +18,7 @@ use crate::draft::DraftConfig;
 use crate::request_set::RequestSet;
 use crate::routes::RequestCase;
 use crate::statement::{Line, Status};
-use crate::table::{HeaderChange, RuleResult, Side, Table};
+use crate::table::{HeaderChange, RuleResult, Side, Table, UNLIMITED_BYTES};
 use crate::values::{duration, list, number, size, verbatim};
 
 /// nginx's limit without `client_max_body_size`.
@@ -26,8 +26,6 @@ pub(super) const DEFAULT_BODY_BYTES: u64 = 1 << 20;
 /// nginx responds with 500 after so many changes of the location.
 const MAX_REDIRECTS: usize = 10;
 const HANDLERS: &str = "proxy_pass, grpc_pass, fastcgi_pass, uwsgi_pass, scgi_pass, stub_status";
-/// Stands for "unlimited", which routes have no keyword for.
-const UNLIMITED_BYTES: u64 = 1 << 53;
 
 struct PhaseInterpreter<'a, 'l> {
     scope: Scope<'l>,

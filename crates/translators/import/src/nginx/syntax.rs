@@ -34,7 +34,7 @@ pub(crate) fn read(
 }
 
 /// Whether [`read`] has put this block around a single site. It then has no line number.
-pub(super) fn is_implied(http: &Line) -> bool {
+pub(crate) fn is_implied(http: &Line) -> bool {
     http.location.rsplit_once(':').is_none_or(|(_, line)| line.parse::<usize>().is_err())
 }
 
@@ -178,6 +178,12 @@ pub(super) fn address(word: &str, default_port: u16) -> String {
     } else {
         format!("{}:{default_port}", word.replace('*', "0.0.0.0"))
     }
+}
+
+/// The address of a `listen`, or of a server that has none.
+pub(crate) fn listen_address(line: &Line) -> String {
+    let word = if line.is("listen") { line.word(1) } else { "80" };
+    address(word, 80).replace("localhost:", "127.0.0.1:")
 }
 
 /// The scheme, host and path of a `proxy_pass`; the first and the last may be empty.

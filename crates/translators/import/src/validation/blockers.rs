@@ -33,8 +33,9 @@ fn is_removable(line: &Line) -> bool {
 
 fn without_closed(lines: &[Line]) -> Vec<Line> {
     let kept = lines.iter().filter(|line| !is_removable(line));
-    kept.map(|line| {
-        Statement::new(&line.location, &line.words(), line.block.as_deref().map(without_closed))
+    kept.map(|line| match &line.block {
+        Some(inner) => Line::new(line.with_lines(without_closed(inner))),
+        None => Statement::new(&line.location, &line.words(), None),
     })
     .collect()
 }

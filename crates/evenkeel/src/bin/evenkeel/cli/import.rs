@@ -9,6 +9,7 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   evenkeel import haproxy /etc/haproxy/haproxy.cfg > evenkeel.toml
   evenkeel import nginx /etc/nginx/nginx.conf --prove > evenkeel.toml
+  evenkeel import nginx /etc/nginx/nginx.conf --keep-original /etc/nginx/kept.conf > evenkeel.toml
   evenkeel import caddy /etc/caddy/Caddyfile --prove > evenkeel.toml
   evenkeel import pen -- -r -F /etc/pen.cfg 80 www1:8000 www2:8000
   evenkeel import compose compose.yaml --config evenkeel.toml
@@ -32,6 +33,9 @@ pub(crate) struct ImportArgs {
     /// Start both balancers on loopback, send them the same requests, and show the differences
     #[arg(long)]
     pub(crate) prove: bool,
+    /// Forward each server that needs a decision to the original, and write its configuration to FILE
+    #[arg(long, value_name = "FILE", conflicts_with = "prove", value_hint = clap::ValueHint::FilePath)]
+    pub(crate) keep_original: Option<PathBuf>,
     /// Quote each line of the original beside its translation, and list all notes in the result
     #[arg(long)]
     pub(crate) annotate: bool,

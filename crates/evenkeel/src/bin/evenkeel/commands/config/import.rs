@@ -5,10 +5,12 @@ mod aspects;
 mod compose;
 mod experiments;
 mod hidden_files;
+mod kept;
 mod links;
 mod message;
 mod observe;
 mod original;
+mod pages;
 mod probes;
 mod prove;
 mod retries;
@@ -29,6 +31,9 @@ use crate::output::{self, CliError};
 
 /// Prints the result even if it has problems, so that the user can fix them there.
 pub(crate) fn run(import: &ImportArgs) -> Result<Exit, CliError> {
+    if import.keep_original.is_some() && matches!(import.dialect(), None | Some(Dialect::Pen)) {
+        return Err(CliError::usage("--keep-original is only for nginx, haproxy and caddy"));
+    }
     let Some(dialect) = import.dialect() else { return compose::run(import) };
     if !import.more_files.is_empty() {
         return Err(CliError::usage(
@@ -41,7 +46,13 @@ pub(crate) fn run(import: &ImportArgs) -> Result<Exit, CliError> {
 
     let (folder, name, text) = read(import)?;
     let original = SourceConfig { dialect, name: &name, text: &text, source: &folder };
-    let translation = original.translate().map_err(|error| bad(error.to_string()))?;
+    let kept = import.keep_original.as_ref().map(|_| original.keep_original());
+    let kept = kept.transpose().map_err(|error| bad(error.to_string()))?;
+    let translation = match &kept {
+        Some(kept) => kept.translation.clone(),
+        None => original.translate().map_err(|error| bad(error.to_string()))?,
+    };
+
     let toml = if import.annotate { &translation.toml } else { &translation.brief_toml };
     output::print(toml)?;
     output::eprint(&report(&translation.notes));
@@ -50,6 +61,9 @@ pub(crate) fn run(import: &ImportArgs) -> Result<Exit, CliError> {
         Err(problems) => return output::config_error(LoadError::Problems(problems)),
     };
     output::eprint(&format!("the result is valid: {}\n", summary(&config)));
+    if let Some((kept, path)) = kept.as_ref().zip(import.keep_original.as_ref()) {
+        kept::finish(kept, dialect, &folder.0, path)?;
+    }
     if import.prove {
         prove::run(&original, &folder.0)?;
     }

@@ -1,0 +1,112 @@
+//! HAProxy behind Evenkeel. The copy is the text of the original with few lines changed, so it still
+//! reads its lists and its environment itself.
+
+use std::collections::BTreeMap;
+
+use super::{Forwarding, Selection, Server, only};
+use crate::haproxy::{frontends, options};
+use crate::statement::{Error, Line, Source, Statement};
+
+/// The keywords that a listener needs.
+const OF_CONNECTIONS: &str = "bind, mode, maxconn, backlog, disabled, enabled, timeout client, timeout http-request, \
+    timeout http-keep-alive, timeout tunnel, option httplog";
+const OF_PROCESS: &str = "user, uid, group, gid, nbthread, maxconn, hard-stop-after, tune.bufsize, ca-base, crt-base, \
+    ssl-default-bind-options";
+/// These rules run before HAProxy has read the PROXY header.
+const CONNECTION_RULE: &str = "tcp-request connection";
+
+pub(super) fn servers(lines: &[Line], source: &dyn Source) -> Result<Vec<Server>, Error> {
+    let server =
+        |(head, is_http): (Line, bool)| Server::new(&head, &head.words().join(" "), is_http);
+    Ok(frontends(lines, source)?.into_iter().map(server).collect())
+}
+
+pub(super) fn reduced(sections: &[Line], selection: &Selection) -> Vec<Line> {
+    let with_only = |head: &Line, phrases| {
+        Statement::new(&head.location, &head.words(), Some(only(head, phrases)))
+    };
+    let reduce = |head: &Line| match head.word(0) {
+        "frontend" | "listen" if selection.has(head) => {
+            let forwarding = Forwarding::new(selection.first_port, obstacle(head, sections));
+            let is_forwarded = !selection.with_own_port.contains(&head.location);
+            is_forwarded.then(|| Statement::forwarded(head, only(head, OF_CONNECTIONS), forwarding))
+        }
+        "global" if selection.is_all => Some(with_only(head, OF_PROCESS)),
+        "defaults" if selection.is_all => Some(with_only(head, OF_CONNECTIONS)),
+        _ => (!selection.is_all && !selection.has(head)).then(|| head.clone()),
+    };
+    sections.iter().filter_map(reduce).collect()
+}
+
+fn obstacle(frontend: &Line, sections: &[Line]) -> Option<&'static str> {
+    let blocks = || sections.iter().filter(|head| head.is("defaults")).chain([frontend]);
+    let has_rule = |phrase| blocks().any(|block| !block.all(phrase).is_empty());
+    let has_option = |word| frontend.all("bind").iter().any(|line| line.rest(2).contains(&word));
+
+    if has_option("h2") && has_option("proto") {
+        return Some("HTTP/2 without TLS would reach it as HTTP/1.1");
+    }
+
+    let backends = sections.iter().filter(|head| head.is("backend"));
+    let mut words =
+        blocks().chain(backends).flat_map(|head| head.children()).flat_map(|line| line.words());
+    if words.any(|word| word.to_ascii_lowercase().contains("hdr_ip(x-forwarded-for")) {
+        return Some("its rules would see only the first line of X-Forwarded-For");
+    }
+
+    let needs_own_phase = has_option("accept-proxy")
+        || has_rule("tcp-request session, tcp-request connection expect-*");
+    (has_rule(CONNECTION_RULE) && needs_own_phase)
+        .then_some("its `tcp-request connection` rules would see 127.0.0.1")
+}
+
+pub(super) fn copy(
+    text: &str,
+    sections: &[Line],
+    selection: &Selection,
+    ports: &BTreeMap<String, u16>,
+) -> String {
+    let mut texts: Vec<String> = text.lines().map(str::to_owned).collect();
+
+    for head in sections.iter().filter(|head| head.is("defaults, frontend, listen")) {
+        let keeps_port = selection.has(head) && selection.with_own_port.contains(&head.location);
+        if keeps_port {
+            continue;
+        }
+
+        // A `listen` may still serve as a backend.
+        let is_replaced = head.is("frontend") && !selection.has(head);
+        for line in [head].into_iter().chain(head.children()) {
+            let Some(text) = index(line).and_then(|at| texts.get_mut(at)) else { continue };
+
+            if let Some(port) = ports.get(&line.location) {
+                *text = moved_bind(line, *port);
+            } else if is_replaced || line.is("bind") {
+                text.insert_str(0, "# Evenkeel has taken this over: ");
+            } else if line.is(CONNECTION_RULE) {
+                *text = text.replacen("connection", "session", 1);
+            }
+        }
+    }
+    texts.join("\n") + "\n"
+}
+
+/// The position of a line in the text.
+fn index(line: &Line) -> Option<usize> {
+    let (_, number) = line.location.rsplit_once(':')?;
+    number.parse::<usize>().ok()?.checked_sub(1)
+}
+
+fn moved_bind(line: &Line, port: u16) -> String {
+    let mut text = format!("    bind 127.0.0.1:{port} accept-proxy");
+    for (name, value) in options(&line.rest(2)) {
+        match name {
+            "ssl" => text += " ssl",
+            "crt" | "crt-list" | "alpn" | "name" | "id" => {
+                text.extend([" ", name, " '", &value.replace('\'', r"'\''"), "'"]);
+            }
+            _ => {}
+        }
+    }
+    text
+}

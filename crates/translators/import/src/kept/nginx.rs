@@ -1,0 +1,207 @@
+//! nginx behind Evenkeel. The copy has all included files, and every server of a forwarded address,
+//! so that the default server and the TLS settings of that address stay the same.
+
+use std::collections::BTreeMap;
+
+use super::route::CLIENT_HEADER;
+use super::{Forwarding, Selection, Server, only};
+use crate::nginx::{is_implied, listen_address};
+use crate::statement::{Line, Statement, flattened};
+
+/// The directives that a listener needs.
+const OF_CONNECTIONS: &str = "listen, server_name, ssl_certificate, ssl_certificate_key, ssl_protocols, ssl_verify_client, \
+    ssl_client_certificate, ssl_crl, ssl_reject_handshake, http2 on, set_real_ip_from, real_ip_*, keepalive_timeout, \
+    client_header_timeout, client_body_timeout, send_timeout, client_header_buffer_size, large_client_header_buffers, \
+    proxy_read_timeout, access_log";
+const REAL_IP: &str = "set_real_ip_from, real_ip_*";
+/// The blocks that are not for HTTP.
+const OTHER_SERVICES: &str = "stream, mail";
+
+/// The variables about the connection, and those that have their values behind a proxy.
+const VARIABLES: [(&str, &str); 4] = [
+    ("server_port", "proxy_protocol_server_port"),
+    ("server_addr", "proxy_protocol_server_addr"),
+    ("realip_remote_addr", "proxy_protocol_addr"),
+    ("realip_remote_port", "proxy_protocol_port"),
+];
+
+pub(super) fn is_partial(lines: &[Line]) -> bool {
+    lines.iter().any(|line| line.is("http") && is_implied(line))
+}
+
+pub(super) fn servers(lines: &[Line]) -> Vec<Server> {
+    let mut servers = Vec::new();
+    for top in lines {
+        if top.is(OTHER_SERVICES) {
+            servers.push(Server::new(top, top.word(0), false));
+        }
+        for server in top.all("server").into_iter().filter(|_| top.is("http")) {
+            let names = server.all("server_name").into_iter().flat_map(|line| line.rest(1));
+            let name = ["server"].into_iter().chain(names).collect::<Vec<_>>().join(" ");
+            servers.push(Server::new(server, &name, true));
+        }
+    }
+    servers
+}
+
+pub(super) fn reduced(lines: &[Line], selection: &Selection) -> Vec<Line> {
+    let reduce = |top: &Line| match top.word(0) {
+        "http" => Some(reduced_http(top, selection)),
+        "stream" | "mail" => (!selection.has(top)).then(|| top.clone()),
+        "user" | "worker_processes" => Some(top.clone()),
+        _ => (!selection.is_all).then(|| top.clone()),
+    };
+    lines.iter().filter_map(reduce).collect()
+}
+
+fn reduced_http(http: &Line, selection: &Selection) -> Line {
+    let mut lines = Vec::new();
+    for line in http.children() {
+        if line.is("server") && selection.has(line) {
+            lines.push(forwarded(line, http, selection));
+        } else if !selection.is_all || line.is(OF_CONNECTIONS) {
+            lines.push(line.clone());
+        }
+    }
+    Statement::new(&http.location, &http.words(), Some(lines))
+}
+
+fn forwarded(server: &Line, http: &Line, selection: &Selection) -> Line {
+    let blocks = server.children().iter();
+    let nested: Vec<_> = blocks.flat_map(|block| flattened(block.children())).collect();
+    let has_plain_port = server.all("listen").iter().any(|line| !line.words().contains(&"ssl"));
+    let verifies = last(server, http, "ssl_verify_client").is_some_and(|line| !line.is("* off"));
+
+    let obstacle = if nested.iter().any(|line| line.is(REAL_IP)) {
+        Some("a location takes the client's address from a header")
+    } else if has_plain_port && nested.iter().any(|line| line.is("grpc_pass")) {
+        Some("gRPC without TLS would reach it as HTTP/1.1")
+    } else {
+        verifies.then_some("it would not see client certificates")
+    };
+    let forwarding = Forwarding {
+        reads_client_header: reads_header(server, http),
+        ..Forwarding::new(selection.first_port, obstacle)
+    };
+
+    // The longest of these timeouts also applies to WebSockets.
+    let timeouts = nested.into_iter().filter(|line| line.is("proxy_read_timeout")).cloned();
+    Statement::forwarded(server, timeouts.chain(only(server, OF_CONNECTIONS)).collect(), forwarding)
+}
+
+fn last<'l>(server: &'l Line, http: &'l Line, name: &str) -> Option<&'l Line> {
+    server.all(name).pop().or_else(|| http.all(name).pop())
+}
+
+/// Whether the server takes the addresses of clients from an HTTP header.
+fn reads_header(server: &Line, http: &Line) -> bool {
+    last(server, http, "set_real_ip_from").is_some()
+        && last(server, http, "real_ip_header").is_none_or(|line| !line.is("* proxy_protocol"))
+}
+
+pub(super) fn copy(lines: &[Line], selection: &Selection, ports: &BTreeMap<String, u16>) -> String {
+    let mut text = String::new();
+    for top in lines {
+        if top.is("http") {
+            let inner = moved_servers(top, selection, ports);
+            let whole = [Statement::new("", &["http"], Some(inner.clone()))];
+            write(if is_implied(top) { &inner } else { &whole }, 0, &mut text);
+        } else if !top.is(OTHER_SERVICES) || selection.has(top) {
+            write(std::slice::from_ref(top), 0, &mut text);
+        }
+    }
+    text
+}
+
+/// The content of `http`.
+fn moved_servers(http: &Line, selection: &Selection, ports: &BTreeMap<String, u16>) -> Vec<Line> {
+    let added = |words: &[&str]| Statement::new("", words, None);
+    let mut lines = Vec::new();
+
+    for line in http.children().iter().filter(|line| !line.is(REAL_IP)) {
+        if !line.is("server") {
+            lines.push(with_outer_variables(line));
+            continue;
+        }
+
+        let own = Some(only(line, "listen")).filter(|own| !own.is_empty());
+        let own = own.unwrap_or_else(|| vec![added(&["listen", "80"])]);
+        let mut inner: Vec<_> = own.iter().filter_map(|own| moved_listen(own, ports)).collect();
+        if inner.is_empty() {
+            continue;
+        }
+
+        // Only the routes of a forwarded server overwrite a client's own header.
+        let has_header = selection.has(line) && reads_header(line, http);
+        let source = if has_header { CLIENT_HEADER } else { "proxy_protocol" };
+        inner.push(added(&["set_real_ip_from", "127.0.0.1"]));
+        inner.push(added(&["real_ip_header", source]));
+
+        let rest = line.children().iter().filter(|own| !own.is("listen") && !own.is(REAL_IP));
+        inner.extend(rest.map(with_outer_variables));
+        lines.push(Statement::new("", &["server"], Some(inner)));
+    }
+    lines
+}
+
+/// `None` if nothing is forwarded from this address.
+fn moved_listen(line: &Line, ports: &BTreeMap<String, u16>) -> Option<Line> {
+    let options = line.rest(2);
+    let port = ports.get(&listen_address(line)).filter(|_| !options.contains(&"quic"))?;
+    let is_kept = |option: &&str| match *option {
+        "default" | "default_server" | "ssl" => true,
+        "http2" => options.contains(&"ssl"),
+        _ => false,
+    };
+
+    let address = format!("127.0.0.1:{port}");
+    let mut words = vec!["listen", &address, "proxy_protocol"];
+    words.extend(options.iter().copied().filter(is_kept));
+    Some(Statement::new("", &words, None))
+}
+
+fn with_outer_variables(line: &Line) -> Line {
+    let words: Vec<_> = line.words().into_iter().map(with_outer_names).collect();
+    let block = line.block.as_ref().map(|inner| inner.iter().map(with_outer_variables).collect());
+    Statement::new("", &words, block)
+}
+
+fn with_outer_names(word: &str) -> String {
+    let mut parts = word.split('$');
+    let mut result = parts.next().unwrap_or_default().to_owned();
+
+    for part in parts {
+        let mut pieces =
+            part.trim_start_matches('{').split(|c: char| !c.is_alphanumeric() && c != '_');
+        let name = pieces.next().unwrap_or_default();
+        let known = VARIABLES.iter().find(|(inner, _)| inner.eq_ignore_ascii_case(name));
+
+        result.push('$');
+        result += &known.map_or(part.to_owned(), |(_, outer)| part.replacen(name, outer, 1));
+    }
+    result
+}
+
+fn write(lines: &[Line], depth: usize, out: &mut String) {
+    let indent = "    ".repeat(depth);
+    for line in lines {
+        let words: Vec<_> = line.words().into_iter().map(quoted).collect();
+        out.extend([&indent, &words.join(" ")].map(String::as_str));
+
+        if line.block.is_some() {
+            out.push_str(" {\n");
+            write(line.children(), depth + 1, out);
+            out.extend([&indent, "}\n"]);
+        } else {
+            out.push_str(";\n");
+        }
+    }
+}
+
+fn quoted(word: &str) -> String {
+    let is_special = |c: char| c.is_whitespace() || ";{}\"'#\\".contains(c);
+    if word.is_empty() || word.contains(is_special) {
+        return format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\""));
+    }
+    word.to_owned()
+}

@@ -1,0 +1,103 @@
+//! The route that forwards a whole server to the original.
+
+use crate::draft::forwarded::URL_HEADERS;
+use crate::draft::{DraftConfig, Pool};
+use crate::statement::Line;
+use crate::table::{HeaderChange, MAX_TIMEOUT_MS, Side, Table, UNLIMITED_BYTES};
+
+/// Names the client to an nginx that has trusted a proxy in front. A PROXY header names that proxy.
+pub(super) const CLIENT_HEADER: &str = "x-evenkeel-client";
+
+/// The original decides for itself whose values it believes.
+const PROXY_HEADERS: [&str; 2] = ["x-forwarded-host", "x-forwarded-proto"];
+
+/// Marks a block as left to the original.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Forwarding {
+    /// The first port of the original on loopback.
+    pub(super) first_port: u16,
+    /// Why its rules would not work behind a proxy.
+    pub(super) obstacle: Option<&'static str>,
+    /// The original takes the client's address from [`CLIENT_HEADER`].
+    pub(super) reads_client_header: bool,
+}
+
+/// The listener that takes over some addresses of the original.
+pub(crate) struct Entrance<'a> {
+    /// What the copy calls these addresses.
+    pub(crate) name: &'a str,
+    pub(crate) binds: &'a [String],
+    pub(crate) table: &'a Table,
+    pub(crate) is_tls: bool,
+}
+
+impl Forwarding {
+    pub(super) fn new(first_port: u16, obstacle: Option<&'static str>) -> Self {
+        Self { first_port, obstacle, reads_client_header: false }
+    }
+
+    /// The only route of `block`. Gives the original a port for this listener.
+    pub(crate) fn route(self, block: &Line, from: &Entrance<'_>, draft: &mut DraftConfig) -> Table {
+        if let Some(why) = self.obstacle.or_else(|| from.obstacle()) {
+            return Table::closed(block, &format!("this cannot be left to the original: {why}"));
+        }
+
+        let taken = u16::try_from(draft.original_ports.len()).unwrap_or(u16::MAX);
+        let next_port = self.first_port.saturating_add(taken);
+        let port = *draft.original_ports.entry(from.name.to_owned()).or_insert(next_port);
+
+        let mut route = Table::default();
+        route.cite(block);
+        route.set(key!("pool"), draft.pool(pool(port, from.is_tls, block)), block);
+        route.set(key!("max_body_bytes"), UNLIMITED_BYTES, block);
+        route.set_response_timeout(Some((MAX_TIMEOUT_MS, block.clone())));
+
+        // A rule copies only the first line of a header. Of a trusted proxy, all lines are kept.
+        let addresses =
+            (!from.table.has(key!("http.trust_forwarded"))).then_some("x-forwarded-for");
+        for name in PROXY_HEADERS.into_iter().chain(URL_HEADERS).chain(addresses) {
+            route.header(
+                Side::Request,
+                name,
+                HeaderChange::Set(format!("{{header:{name}}}")),
+                block,
+            );
+        }
+        route.header(Side::Request, "forwarded", HeaderChange::Remove, block);
+        if self.reads_client_header {
+            let address = HeaderChange::Set("{client_ip}".to_owned());
+            route.header(Side::Request, CLIENT_HEADER, address, block);
+        }
+
+        let inner_url = format!("^https?://[^/]+:{port}/");
+        route.replace_in_response("location", &inner_url, "{scheme}://{header:host}/", block);
+        route
+    }
+}
+
+impl Entrance<'_> {
+    fn obstacle(&self) -> Option<&'static str> {
+        if self.binds.iter().any(|address| address.starts_with("unix:")) {
+            return Some("it would take the clients of a unix socket for 127.0.0.1");
+        }
+
+        let keys = [key!("tls.client_ca"), key!("tls.client_certificate")];
+        self.table.part(&keys).has_keys().then_some("it would not see client certificates")
+    }
+}
+
+/// With TLS, the original knows the client's scheme and server name without any rule.
+fn pool(port: u16, is_tls: bool, line: &Line) -> Pool {
+    let mut table = Table::default();
+    table.set(key!("send_proxy_protocol"), "v2", line);
+    if is_tls {
+        table.set(key!("protocol"), "auto", line);
+        table.set(key!("tls.server_name_from_host"), true, line);
+        // The connection does not leave the machine.
+        table.set(key!("tls.verify"), false, line);
+    }
+
+    let mut target = Table::default();
+    target.set(key!("address"), format!("127.0.0.1:{port}"), line);
+    Pool { name: format!("original-{port}"), table, targets: vec![target], ..Pool::default() }
+}

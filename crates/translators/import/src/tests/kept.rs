@@ -1,0 +1,120 @@
+//! Servers that need a decision are left to the original, and no others.
+
+use super::{AnyFolder, Files};
+use crate::Dialect::{self, Caddy, Haproxy, Nginx};
+use crate::{KeptOriginal, SourceConfig, Status};
+
+const PLAIN: &str = "server { server_name plain.test; location / { proxy_pass http://a; } }";
+
+fn kept(dialect: Dialect, text: &str) -> KeptOriginal {
+    let kept = SourceConfig { dialect, name: "f", text, source: &Files }.keep_original().unwrap();
+    let toml = &kept.translation.brief_toml;
+    if kept.copy.is_some() {
+        evenkeel_config::load(toml, "result", &AnyFolder)
+            .unwrap_or_else(|why| panic!("{toml}\n{why}"));
+    }
+    kept
+}
+
+fn names(kept: &KeptOriginal) -> Vec<&str> {
+    kept.servers.iter().map(|server| server.name.split_once(' ').unwrap().1).collect()
+}
+
+fn nginx(shared: &str, own: &str) -> KeptOriginal {
+    kept(Nginx, &format!("http {{ {shared}\n{PLAIN}\nserver {{ server_name odd.test; {own} }}\n}}"))
+}
+
+#[track_caller]
+fn assert_fails(kept: &KeptOriginal, why: &str) {
+    let notes = &kept.translation.notes;
+    assert!(
+        notes.iter().any(|one| one.status == Status::Closed && one.why.contains(why)),
+        "{notes:#?}"
+    );
+    assert_eq!(kept.copy, None);
+}
+
+#[test]
+fn without_a_decision_the_result_is_that_of_a_plain_import() {
+    let kept = kept(Nginx, PLAIN);
+    assert_eq!((kept.copy, kept.servers), (None, Vec::new()));
+    assert_eq!(kept.translation, super::translate(Nginx, PLAIN).unwrap());
+}
+
+#[test]
+fn a_server_is_forwarded_for_its_own_lines_and_for_those_that_it_uses() {
+    let own = nginx("", "secure_link $arg_a;");
+    assert_eq!(names(&own), ["server odd.test"]);
+    assert!(own.servers[0].decisions[0].quote.contains("secure_link"));
+    assert!(own.translation.notes.iter().all(|note| !note.status.needs_decision()));
+
+    let shared = nginx("secure_link $arg_a;", "");
+    assert_eq!(names(&shared), ["server plain.test", "server odd.test"]);
+    assert!(shared.translation.notes.iter().all(|note| !note.status.needs_decision()));
+}
+
+#[test]
+fn the_copy_of_nginx_listens_only_on_loopback_and_knows_the_public_port() {
+    let lines = "listen 28100; listen [::]:80; secure_link $arg_a; return 200 '${server_port}$server_ports';";
+    let copy = nginx("", lines).copy.unwrap();
+
+    let listens: Vec<_> = copy.lines().filter(|line| line.contains("listen")).collect();
+    assert_eq!(listens, ["        listen 127.0.0.1:28200 proxy_protocol;"]);
+    assert!(copy.contains("\"${proxy_protocol_server_port}$server_ports\""), "{copy}");
+}
+
+#[test]
+fn a_server_that_would_not_know_its_client_is_not_forwarded() {
+    let odd = "secure_link $arg_a;";
+    let tls = "listen 443 ssl; ssl_certificate a; ssl_certificate_key b; ssl_client_certificate c;";
+
+    assert_fails(&nginx("", &format!("{odd} listen unix:/run/a;")), "unix socket");
+    assert_fails(&nginx("", &format!("{odd} {tls} ssl_verify_client on;")), "client certificates");
+    assert_fails(&nginx("set_real_ip_from 10.0.0.1; real_ip_header X-A;", odd), "from a header");
+    assert_fails(
+        &nginx("", &format!("{odd} location / {{ set_real_ip_from ::1; }}")),
+        "from a header",
+    );
+
+    let rules = "tcp-request connection accept if { src ::1 }\ntcp-request session reject";
+    let text = format!("listen web\nbind :80\nmode http\nhttp-request lua.a\n{rules}");
+    assert_fails(&kept(Haproxy, &text), "would see 127.0.0.1");
+}
+
+#[test]
+fn a_proxy_that_nginx_trusts_still_names_the_client() {
+    let kept =
+        nginx("set_real_ip_from 10.0.0.1; real_ip_header X-Forwarded-For;", "secure_link $a;");
+    assert!(kept.translation.brief_toml.contains("x-evenkeel-client = \"{client_ip}\""));
+    assert_eq!(kept.copy.unwrap().matches("real_ip_header x-evenkeel-client;").count(), 1);
+}
+
+#[test]
+fn haproxy_keeps_the_frontends_of_a_backend_and_its_tcp_ports() {
+    let text = "defaults\nmode http\n\
+        frontend plain\nbind :81\ndefault_backend first\nbackend first\nserver a a:80\n\
+        frontend odd\nbind :82\ntcp-request connection reject if { src 10.0.0.1 }\ndefault_backend second\n\
+        backend second\nhttp-request lua.a\nserver b b:80\n\
+        listen relay\nmode tcp\nbind :83\ntcp-request content lua.b\nserver c c:80\n";
+    let kept = kept(Haproxy, text);
+    assert_eq!(names(&kept), ["frontend odd", "listen relay"]);
+    assert!(!kept.translation.brief_toml.contains(":83"));
+
+    let copy = kept.copy.unwrap();
+    let binds: Vec<_> =
+        copy.lines().map(str::trim).filter(|line| line.starts_with("bind")).collect();
+    assert_eq!(binds, ["bind 127.0.0.1:28100 accept-proxy", "bind :83"]);
+    assert!(copy.contains("tcp-request session reject"), "{copy}");
+}
+
+#[test]
+fn caddy_keeps_its_site_but_not_its_public_certificate() {
+    let kept =
+        kept(Caddy, "plain.test {\nreverse_proxy a\n}\nodd.test {\ntls a@b.test\ntemplates\n}");
+    assert_eq!(names(&kept), ["odd.test"]);
+    assert!(kept.translation.brief_toml.contains("a@b.test"));
+
+    let copy = kept.copy.unwrap();
+    assert!(copy.contains("https://odd.test:28100") && copy.contains("local_certs"), "{copy}");
+    assert!(!copy.contains("plain.test") && !copy.contains("a@b.test"), "{copy}");
+}

@@ -1,0 +1,159 @@
+//! `evenkeel import --keep-original` with the real nginx, HAProxy and Caddy behind it.
+
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::process::Command;
+
+use evenkeel_testkit::{
+    ExternalProcess, ReadyCheck, TempDir, TestCa, WAIT_TIMEOUT, command, need, reserve_port,
+    wait_until,
+};
+
+use crate::real::helpers::{run_ok, stderr_of, stdout_of};
+use crate::support::{binary, start};
+
+const NGINX: &str = r#"user root; daemon off; pid {dir}/nginx.pid; events {}
+http {
+  access_log off; root {dir}; ssl_certificate {dir}/site.pem; ssl_certificate_key {dir}/site.key;
+  server { listen {plain}; server_name simple.test; return 200 simple; }
+  server {
+    listen {plain}; listen {secure} ssl; server_name odd.test;
+    sub_filter a b;
+    location /who { return 200 "$remote_addr $scheme $server_port [$http_x_forwarded_for]"; }
+    location /local { allow 127.0.0.1; deny all; try_files /site.pem =404; }
+  }
+}"#;
+
+const HAPROXY: &str = r#"defaults
+  mode http
+  timeout client 5s
+  timeout server 5s
+  timeout connect 5s
+frontend odd
+  bind {plain}
+  bind {secure} ssl crt {dir}/both.pem
+  tcp-request connection reject if { src 127.0.0.3 }
+  http-request deny if { rand(1) eq 7 }
+  http-request deny if { path /local } !{ src 127.0.0.1 }
+  http-request redirect location /folder/ if { path /folder }
+  http-request return status 200 content-type text/plain lf-string "%[src] %[ssl_fc,iif(https,http)] %[dst_port] [%[req.hdr(x-forwarded-for)]]"
+"#;
+
+const CADDY: &str = r#"{
+  auto_https disable_redirects
+  default_bind 127.0.0.1
+}
+http://simple.test:{plain_port} {
+  respond simple
+}
+(rules) {
+  templates
+  @outside {
+    path /local
+    not remote_ip 127.0.0.1
+  }
+  respond @outside 403
+  redir /folder /folder/
+  respond "{remote_host} {scheme} {port} [{header.x-forwarded-for}]"
+}
+http://odd.test:{plain_port} {
+  import rules
+}
+https://odd.test:{secure_port} {
+  tls {dir}/site.pem {dir}/site.key
+  import rules
+}"#;
+
+/// The status, the location and the body.
+fn get(url: &str, client: &str, more: &[&str]) -> String {
+    let fixed = ["-sk", "--noproxy", "*", "--connect-to", "::127.0.0.1:", "--interface", client];
+    let shown = ["-w", " %{http_code} %{redirect_url}", url];
+    run_ok("curl", &[&fixed[..], more, &shown].concat()).trim().to_owned()
+}
+
+fn start_original(program: &str, copy: &Path, dir: &TempDir) -> ExternalProcess {
+    let mut original = command(program);
+    match program {
+        "nginx" => original.args(["-e", "stderr", "-c"]),
+        "haproxy" => original.args(["-db", "-f"]),
+        _ => {
+            // Its admin API would have a fixed port.
+            let text = fs::read_to_string(copy).unwrap();
+            fs::write(copy, text.replacen("{\n", "{\nadmin off\n", 1)).unwrap();
+            original.envs(["XDG_DATA_HOME", "XDG_CONFIG_HOME"].map(|name| (name, dir.path())));
+            original.args(["run", "--adapter", "caddyfile", "--config"])
+        }
+    };
+    original.arg(copy);
+
+    let second_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 28_101));
+    ExternalProcess::spawn(original, &ReadyCheck::Accepts(second_port.into()))
+}
+
+fn assert_sees_its_clients(program: &str, template: &str) {
+    let dir = TempDir::new();
+    let certificate = TestCa::new("kept").issue(&["odd.test"]);
+    certificate.write_separately(dir.path(), "site");
+    certificate.write(&dir.path().join("both.pem"));
+    fs::create_dir(dir.path().join("folder")).unwrap();
+
+    let ports = [reserve_port(), reserve_port()];
+    let mut text = dir.expand(template);
+    for (name, port) in ["plain", "secure"].into_iter().zip(&ports) {
+        text = text.replace(&format!("{{{name}}}"), &port.to_string());
+        text = text.replace(&format!("{{{name}_port}}"), &port.addr().port().to_string());
+    }
+    let original = dir.write("original", &text);
+    let import = |copy: &Path| {
+        let mut import = Command::new(binary());
+        import.args(["import", program]).arg(&original).arg("--keep-original").arg(copy);
+        import.output().unwrap()
+    };
+
+    assert_eq!(import(&original).status.code(), Some(1));
+    assert_eq!(fs::read_to_string(&original).unwrap(), text);
+
+    let copy = dir.path().join("copy");
+    let result = import(&copy);
+    assert!(result.status.success(), "{}", stderr_of(&result));
+    assert!(stderr_of(&result).contains("to go back:"));
+    let _original = start_original(program, &copy, &dir);
+    let _proxy = start(stdout_of(&result));
+
+    for (scheme, port) in ["http", "https"].into_iter().zip(&ports) {
+        let port = port.addr().port();
+        let url = |path| format!("{scheme}://odd.test:{port}{path}");
+        // Caddy issues its certificate after it has begun to listen.
+        wait_until("the original to respond", WAIT_TIMEOUT, || {
+            get(&url("/who"), "127.0.0.2", &[]).ends_with("200")
+        });
+
+        assert_eq!(
+            get(&url("/who"), "127.0.0.2", &[]),
+            format!("127.0.0.2 {scheme} {port} [] 200")
+        );
+        let forged = ["-H", "X-Forwarded-For: 127.0.0.1", "-H", "X-Evenkeel-Client: 127.0.0.1"];
+        assert!(get(&url("/who"), "127.0.0.2", &forged).contains("[127.0.0.1]"));
+        assert!(get(&url("/local"), "127.0.0.2", &forged).ends_with("403"), "{program}");
+        assert!(get(&url("/local"), "127.0.0.1", &[]).ends_with("200"), "{program}");
+        assert!(get(&url("/folder"), "127.0.0.2", &[]).ends_with(&url("/folder/")), "{program}");
+    }
+
+    let simple = format!("http://simple.test:{}/", ports[0].addr().port());
+    if program == "haproxy" {
+        assert!(get(&simple, "127.0.0.3", &[]).ends_with("502"));
+    } else {
+        assert_eq!(get(&simple, "127.0.0.2", &[]), "simple 200");
+    }
+}
+
+/// One after the other, since all copies listen on the same ports.
+#[test]
+#[ignore = "needs nginx, haproxy, caddy and curl"]
+fn a_kept_original_sees_the_address_the_scheme_and_the_port() {
+    need!("nginx", "haproxy", "caddy", "curl");
+    assert_sees_its_clients("nginx", NGINX);
+    assert_sees_its_clients("haproxy", HAPROXY);
+    assert_sees_its_clients("caddy", CADDY);
+}
