@@ -80,6 +80,16 @@ pub struct AspectComparison {
     pub names: SessionNames,
 }
 
+/// Two balancers with documents and error pages, on the addresses of a [`Comparison`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PageComparison {
+    /// The original.
+    pub invocations: Vec<Invocation>,
+    /// Our listeners and pools.
+    pub toml: String,
+}
+
 /// A pool that the requests of a comparison should reach.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ComparedPool {
@@ -112,6 +122,8 @@ pub(crate) struct Sandbox<'a> {
     /// The targets of an earlier copy that this one has not used yet.
     spare_targets: BTreeMap<SocketAddr, String>,
     pub(crate) aspect: Option<Aspect>,
+    /// The folder that stands for every root, if the copy has documents.
+    pub(crate) documents: Option<String>,
     shortest_timeout_ms: Option<u64>,
     /// The IPv6 wildcard addresses that also accept IPv4, in our syntax.
     pub(crate) dual_stack: BTreeMap<String, Line>,
@@ -154,6 +166,7 @@ impl<'a> Sandbox<'a> {
             targets: BTreeMap::new(),
             spare_targets: BTreeMap::new(),
             aspect: None,
+            documents: None,
             shortest_timeout_ms: flattened(lines).into_iter().filter_map(response_timeout_ms).min(),
             dual_stack: BTreeMap::new(),
             omitted: BTreeSet::new(),
@@ -167,8 +180,16 @@ impl<'a> Sandbox<'a> {
 
     /// Makes a copy for one aspect, to which the requests of `earlier` can be sent.
     pub(crate) fn for_aspect(self, aspect: Aspect, earlier: &Comparison) -> Self {
+        Self { aspect: Some(aspect), ..self.with_addresses_of(earlier) }
+    }
+
+    /// The same for a copy that serves the files of this folder.
+    pub(crate) fn for_pages(self, folder: &str, earlier: &Comparison) -> Self {
+        Self { documents: Some(folder.to_owned()), ..self.with_addresses_of(earlier) }
+    }
+
+    fn with_addresses_of(self, earlier: &Comparison) -> Self {
         Self {
-            aspect: Some(aspect),
             listeners: earlier.listeners.clone(),
             spare_targets: earlier.targets.clone(),
             ..self

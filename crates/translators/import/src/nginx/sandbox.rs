@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use super::content::files::is_page;
 use super::syntax::{address, url, without_path};
 use crate::comparison::{Aspect, Invocation, Sandbox, SandboxedConfig, delays_requests};
 use crate::statement::{Error, Line, Statement, flattened};
@@ -16,11 +17,12 @@ const ALLOWED_DIRECTIVES: &str = "server_name, return, rewrite, break, set, inte
 const CACHE_DIRECTIVES: &str = "proxy_cache, proxy_cache_valid, proxy_cache_key, proxy_cache_bypass, \
     proxy_no_cache, proxy_ignore_headers, proxy_buffering";
 
+const PAGE_DIRECTIVES: &str = "try_files, index, error_page, proxy_intercept_errors";
+
 /// Directives that the copy lacks, and how a report names them.
-const OMITTED: [(&str, &str); 6] = [
+const OMITTED: [(&str, &str); 5] = [
     ("proxy_cache", "sizes and lifetimes in the cache"),
-    ("root, alias", "files"),
-    ("error_page", "error pages"),
+    ("root, alias", "the folders of files"),
     ("fastcgi_pass", "scripts"),
     ("grpc_pass", "gRPC"),
     ("stub_status", "the status page"),
@@ -30,7 +32,7 @@ const STREAM_MODULE: &str = "ngx_stream_module.so";
 
 const MAIN: &str =
     "daemon off;\nmaster_process off;\npid nginx.pid;\nerror_log stderr;\nevents {}\n";
-const HTTP: &str = "access_log off; root empty; client_body_temp_path temp; proxy_temp_path temp; fastcgi_temp_path temp; \
+const HTTP: &str = "access_log off; client_body_temp_path temp; proxy_temp_path temp; fastcgi_temp_path temp; \
     uwsgi_temp_path temp; scgi_temp_path temp;\n";
 
 pub(crate) fn sandboxed_copy(
@@ -59,11 +61,25 @@ pub(crate) fn sandboxed_copy(
             Copier { to, is_http: top.is("http"), upstreams, script_upstreams, maps: Vec::new() };
         let mut lines = copier.children(top)?;
         lines.append(&mut copier.maps);
+        if let Some(folder) = to.documents.as_deref().filter(|_| top.is("http")) {
+            lines.push(Statement::new(&top.location, &["root", folder], None));
+        }
         copy.push(Statement::new(&top.location, &top.words(), Some(lines)));
     }
     write(copy.iter(), &mut text);
     let arguments = ["-p", "{folder}", "-e", "stderr", "-c", "{file}"].map(str::to_owned).into();
     Ok((copy, vec![Invocation { arguments, text, module: lacks_module.then_some(STREAM_MODULE) }]))
+}
+
+/// The HTML pages that directives name. `None` if no directive selects a page.
+pub(crate) fn pages(lines: &[Line]) -> Option<Vec<String>> {
+    let mut selecting = flattened(lines);
+    selecting.retain(|line| line.is("try_files, error_page"));
+
+    let is_plain = |path: &&str| path.starts_with('/') && is_page(path) && !path.contains("/.");
+    let named = selecting.iter().flat_map(|line| line.rest(1)).filter(is_plain);
+    let all: BTreeSet<_> = named.chain(["/index.html"]).map(str::to_owned).collect();
+    (!selecting.is_empty()).then(|| Vec::from_iter(all))
 }
 
 /// Whether an `error_page` only leads from a `return` to a named location, which needs no document.
@@ -153,6 +169,7 @@ impl Copier<'_, '_> {
                 .map_or(line.clone(), |network| with(&network.to_string(), &[])),
             // The comparison's client also acts as the proxy in front.
             "set_real_ip_from" => return Ok(vec![with("127.0.0.0/8", &[]), with("::1", &[])]),
+            _ if self.to.documents.is_some() && line.is(PAGE_DIRECTIVES) => line.clone(),
             // The copy has no documents, so every request goes on to the named location.
             "try_files" if options.last().is_some_and(|last| last.starts_with('@')) => line.clone(),
             "error_page" if is_jump(line) => line.clone(),
@@ -242,7 +259,10 @@ fn write<'l>(lines: impl Iterator<Item = &'l Line>, out: &mut String) {
             continue;
         }
         out.push_str("{\n");
-        out.extend(line.is("http").then_some(HTTP));
+        if line.is("http") {
+            out.push_str(HTTP);
+            out.extend(line.all("root").is_empty().then_some("root empty;\n"));
+        }
         write(line.children().iter(), out);
         out.push_str("}\n");
     }

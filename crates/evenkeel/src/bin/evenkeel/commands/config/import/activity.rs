@@ -14,9 +14,29 @@ pub(super) struct Activity {
     /// The target's port for each request that is being delayed.
     busy_ports: Mutex<Vec<u16>>,
     probe_status: Mutex<Option<&'static str>>,
+    condition: Mutex<Condition>,
+}
+
+/// How all stub targets treat every request.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Condition {
+    #[default]
+    Working,
+    /// They respond with 401.
+    Rejecting,
+    /// They close each connection without a response.
+    Failing,
 }
 
 impl Activity {
+    pub(super) fn set_condition(&self, condition: Condition) {
+        *self.condition.lock() = condition;
+    }
+
+    pub(super) fn condition(&self) -> Condition {
+        *self.condition.lock()
+    }
+
     pub(super) fn set_probe_status(&self, status: Option<&'static str>) {
         *self.probe_status.lock() = status;
     }
@@ -24,6 +44,7 @@ impl Activity {
     /// During an experiment, each request without a delay is a probe.
     pub(super) fn status<'r>(&self, request: &'r Message) -> &'r str {
         match *self.probe_status.lock() {
+            _ if self.condition() == Condition::Rejecting => "401",
             Some(status) if request.values(DELAY_HEADER).next().is_none() => status,
             _ => request.values(STATUS_HEADER).next().unwrap_or("200"),
         }

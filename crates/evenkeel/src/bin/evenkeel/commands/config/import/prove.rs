@@ -12,6 +12,7 @@ use evenkeel_telemetry::humanize::plural;
 use super::aspects::AspectRunner;
 use super::observe::{Observation, observe, pool_requests};
 use super::original::{OriginalProcesses, find_program};
+use super::pages::{self, PageReport};
 use super::probes::{self, ProbeDifference, ProbeReport};
 use super::retries::FailingRequests;
 use super::targets::{StubTargets, is_missing};
@@ -78,17 +79,18 @@ pub(super) fn run(original: &SourceConfig<'_>, folder: &Path) -> Result<(), CliE
     }
     check_reached(&trial.pools, &visits)?;
     compare_attempts(name, &their_attempts, &our_attempts)?;
-    check_aspects(
-        name,
-        AspectRunner {
-            original,
-            program: &program,
-            folder,
-            trial: &trial,
-            requests: &requests,
-            targets,
-        },
-    )?;
+
+    let mut runner = AspectRunner {
+        original,
+        program: &program,
+        folder,
+        trial: &trial,
+        requests: &requests,
+        targets,
+    };
+    check_pages(name, &mut runner)?;
+    check_aspects(name, runner)?;
+
     let report = probes::compare(original, &program, folder, load)
         .map_err(|why| CliError::failed(format!("the probes were not compared: {why}")))?;
     report.map_or(Ok(()), |report| check_probes(name, &report))
@@ -153,6 +155,26 @@ fn compare_attempts(
     }
     let requests = plural(different, "failing request");
     Err(CliError::failed(format!("{name} and evenkeel retry {requests} differently")))
+}
+
+fn check_pages(name: &str, runner: &mut AspectRunner<'_>) -> Result<(), CliError> {
+    let report = pages::compare(runner, load)
+        .map_err(|why| CliError::failed(format!("cannot compare the pages: {why}")))?;
+
+    match report {
+        PageReport::NoPages => {}
+        PageReport::NotCompared => output::eprint("not compared: which page a browser gets\n"),
+        PageReport::Compared(differences) if differences.is_empty() => {
+            output::eprint(&format!("{name} and evenkeel show the same pages\n"));
+        }
+        PageReport::Compared(differences) => {
+            for ((theirs, ours), request) in differences.iter().take(MAX_SHOWN) {
+                print_difference(name, request, theirs, ours);
+            }
+            return Err(CliError::failed(format!("{name} and evenkeel show different pages")));
+        }
+    }
+    Ok(())
 }
 
 fn check_aspects(name: &str, mut runner: AspectRunner<'_>) -> Result<(), CliError> {

@@ -12,7 +12,7 @@ use evenkeel_telemetry::humanize::cause;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use super::activity::Activity;
+use super::activity::{Activity, Condition};
 use super::message::{ECHO_HEADER, IO_TIMEOUT, MAX_BYTES, Message, TARGET_HEADER};
 use super::visits::{RecordingReader, SharedVisit, VisitLog};
 
@@ -191,6 +191,10 @@ impl StubTarget {
 
     fn respond(&self, stream: &mut dyn Read, visit: &SharedVisit) -> Option<String> {
         let request = Message::read(&mut RecordingReader { stream, visit }, true)?;
+        if self.activity.condition() == Condition::Failing {
+            return None;
+        }
+
         let transport = visit.update(|visit| visit.transport.clone());
         let Self { name, headers: own, .. } = self;
         let request_line = request.start.get(..2)?.join(" ");
