@@ -603,6 +603,24 @@ fn shedding_is_a_notice_while_visitors_are_served_and_names_who_uses_the_time() 
 }
 
 #[test]
+fn a_pool_that_sheds_everything_is_critical_despite_an_earlier_success() {
+    let mut world = World::default();
+    world.add(request("/", 0, 20));
+    for _ in 0..40 {
+        for number in 0..10 {
+            let mut shed =
+                RequestSample { progress: ended(503, Reason::QueueShed), ..request("/", 0, 0) };
+            shed.facts.client = format!("198.51.{number}.1").parse().ok();
+            world.add(shed);
+        }
+        world.tick();
+    }
+
+    let text = world.only_problem();
+    assert!(text.starts_with("critical") && !text.contains("nothing needs to be done"), "{text}");
+}
+
+#[test]
 fn shedding_does_not_hide_that_visitors_fail() {
     let open = crawl(Reason::QueueShed, Some(ended(503, Reason::QueueTimeout))).ledger.open();
 

@@ -15,6 +15,11 @@ use crate::finding::{Cause, Finding, describe_outcome, percent};
 use crate::samples::{Sample, matching};
 use crate::traffic::{RouteTraffic, Traffic};
 
+const TOO_SMALL: &str = "Find out whether the application hangs. If these are its ordinary clients, raise the \
+    pool's limit or add targets.";
+/// An older success does not show that clients are being served.
+const SUCCESS_SECONDS: u64 = 10;
+
 pub(super) fn find(route: &RouteTraffic<'_>, traffic: &Traffic<'_>) -> Option<Finding> {
     let recent = &route.recent;
     let (outcome, _) = recent.ended.most_frequent(|outcome| outcome.reason.is_shed())?;
@@ -30,18 +35,23 @@ pub(super) fn find(route: &RouteTraffic<'_>, traffic: &Traffic<'_>) -> Option<Fi
     let how = describe_outcome(outcome);
     let text = format!("the pool is full, and sheds {share} of {} {how}", evidence::unit(outcome));
 
-    let mut finding = if serves_others(route) {
+    let is_intended = serves_others(route, traffic.now);
+    let mut finding = if is_intended {
         route.finding(
             ProblemKind::RequestsShed,
             Severity::Notice,
             &format!("{text}; other clients are served"),
         )
     } else {
-        route.finding(ProblemKind::RequestsShed, Severity::Warning, &text)
+        let is_total = count(recent) == recent.ended.total();
+        let severity = if is_total { Severity::Critical } else { Severity::Warning };
+        route.finding(ProblemKind::RequestsShed, severity, &text)
     };
     evidence::add_episode(&mut finding, episode, outcome.reason, traffic.now);
     finding.set_reason(Reason::QueueShed);
-    if outcome.reason == Reason::Challenged {
+    if !is_intended {
+        finding.fix = Some(TOO_SMALL.to_owned());
+    } else if outcome.reason == Reason::Challenged {
         finding.fix = Reason::Challenged.advice().map(str::to_owned);
     }
 
@@ -66,11 +76,12 @@ pub(super) fn without_explained_waits(mut findings: Vec<Finding>) -> Vec<Finding
     findings
 }
 
-/// Returns true if a client has been served from whose network no request was shed.
-fn serves_others(route: &RouteTraffic<'_>) -> bool {
+/// Returns true if a client has just been served from whose network no request was shed.
+fn serves_others(route: &RouteTraffic<'_>, now: u64) -> bool {
     let is_shed = |sample: &Sample| sample.outcome().is_some_and(|it| it.reason.is_shed());
     let shed: HashSet<_> = matching(&route.samples, is_shed).into_iter().map(network_of).collect();
 
-    let mut served = route.samples.iter().filter(|sample| sample.is(OutcomeClass::Succeeded));
+    let recent = route.samples.iter().filter(|sample| sample.second + SUCCESS_SECONDS > now);
+    let mut served = recent.filter(|sample| sample.is(OutcomeClass::Succeeded));
     served.any(|sample| !shed.contains(&network_of(sample)))
 }
