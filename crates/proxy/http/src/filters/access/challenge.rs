@@ -105,26 +105,20 @@ impl ChallengeFilter {
         }
     }
 
-    /// The response that sets the pass for a solution.
+    /// The value of `Set-Cookie` with the pass for a solution.
     fn redeem(
         &self,
         ctx: &RequestContext<'_>,
         solution: &[u8],
         context: Context,
-    ) -> Option<GeneratedResponse> {
+    ) -> Option<String> {
         let cookie = self.with_key(ctx.parse_ctx.worker, |key| {
             let pass = key.redeem(solution, context)?;
             Some(format!("{COOKIE_PREFIX}{}={pass}", key.fingerprint()))
         })?;
-        let secure = if ctx.client.is_secure { "; Secure" } else { "" };
-        let attributes =
-            format!("Path=/; Max-Age={PASS_LIFETIME_S}; HttpOnly; SameSite=Lax{secure}");
 
-        let mut head = Head::default();
-        head.start_response(200, b"OK");
-        head.add("set-cookie", format!("{cookie}; {attributes}"));
-        head.add(REASON_HEADER, Reason::ChallengeSolved.as_str());
-        Some(GeneratedResponse { head, body: Vec::new() })
+        let secure = if ctx.client.is_secure { "; Secure" } else { "" };
+        Some(format!("{cookie}; Path=/; Max-Age={PASS_LIFETIME_S}; HttpOnly; SameSite=Lax{secure}"))
     }
 }
 
@@ -143,12 +137,18 @@ impl Filter for ChallengeFilter {
         let context = Context { host: hash_host(ctx.request.host_name()), now_s: unix_time() };
 
         if let Some(solution) = ctx.request.fields.find(SOLUTION_HEADER) {
-            let response = self.redeem(ctx, solution, context).ok_or(Reason::Challenged)?;
-            state.insert(worker_state, Box::new(response));
+            let cookie = self.redeem(ctx, solution, context).ok_or(Reason::Challenged)?;
+            // These fields follow the header rules, so no rule removes the cookie.
+            state.response_fields(ctx.parse_ctx.buffers).add("set-cookie", cookie);
+
+            let mut head = Head::default();
+            head.start_response(200, b"OK");
+            head.add(REASON_HEADER, Reason::ChallengeSolved.as_str());
+            state.insert(worker_state, Box::new(GeneratedResponse { head, body: Vec::new() }));
             return Err(Stop::Generated(Reason::ChallengeSolved));
         }
 
-        if user::queue_client(state).known.is_some() {
+        if user::is_authenticated(state) {
             return Ok(Flow::Continue);
         }
         if let Some(consumer) = self.recognize(ctx, context) {
@@ -179,8 +179,13 @@ impl Filter for ChallengeFilter {
         }
 
         let own_reasons = [Reason::Challenged, Reason::ChallengeSolved];
-        let reason = head.get(REASON_HEADER).unwrap_or_default();
-        if own_reasons.iter().any(|own| own.as_str().as_bytes() == reason) {
+        let is_own = match head.get(REASON_HEADER) {
+            Some(reason) => own_reasons.iter().any(|own| own.as_str().as_bytes() == reason),
+            // A header rule has removed the reason.
+            None => head.status() == 503 || head.get("set-cookie").is_some(),
+        };
+
+        if is_own {
             head.remove_if(|name| SITE_HEADERS.iter().any(|header| name.is(header)));
             head.set("cache-control", "no-store");
         }

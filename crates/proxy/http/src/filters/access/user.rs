@@ -21,6 +21,11 @@ pub(crate) fn queue_client(state: &FilterState) -> QueueClient {
     }
 }
 
+/// Also true for a verified token without a subject, which has no place of its own in a queue.
+pub(super) fn is_authenticated(state: &FilterState) -> bool {
+    queue_client(state).known.is_some() || state.get::<Rc<VerifiedToken>>().is_some()
+}
+
 /// Gives a request of the cache the place in a fair queue that its client has.
 pub(crate) fn copy_queue_client(from: &FilterState, to: &mut FilterState, worker: &WorkerState) {
     to.insert(worker, queue_client(from));

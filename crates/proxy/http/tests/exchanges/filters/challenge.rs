@@ -162,6 +162,22 @@ fn always_needs_a_pass_which_no_target_of_its_host_sees() {
 }
 
 #[test]
+fn header_rules_remove_neither_the_pass_nor_the_permission_for_the_script() {
+    let keys = "challenge.when = 'always'\nheaders.response.set.content-security-policy = 'a'";
+
+    run_scenario(
+        &config(&format!("{keys}\nheaders.response.remove = 'set-cookie'")),
+        async |world| {
+            let cookie = solve(world, &ask(world, 1, "GET a/", BROWSER).await).await;
+            forward(world, 1, "GET a/", &cookie).await;
+        },
+    );
+    run_scenario(&config(&format!("{keys}\nheaders.response.remove = 'x-*'")), async |world| {
+        assert_eq!(ask(world, 1, "GET a/", BROWSER).await.field("content-security-policy"), None);
+    });
+}
+
+#[test]
 fn guards_run_first() {
     run_scenario(&config(&format!("challenge.when = 'always'\n{PASSWORD_KEYS}")), async |world| {
         for fields in [BROWSER, "x-evenkeel-solution: a\r\n"] {
