@@ -55,7 +55,7 @@ pub(crate) fn open_for_writing(path: &Path) -> Result<Connection, HistoryError> 
 
     // With a write-ahead log, a loss of power can undo the last transactions, but damages nothing.
     connection.execute_batch(
-        "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; PRAGMA secure_delete = FAST;
+        "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; PRAGMA secure_delete = ON;
          PRAGMA journal_size_limit = 4194304;",
     )?;
     Ok(connection)

@@ -21,6 +21,7 @@ mod totals;
 mod writer;
 
 pub use database::HistoryError;
+pub use pending::network_text;
 pub use reader::{Period, Reader, SiteQuery};
 pub use service::History;
 pub use writer::Settings;

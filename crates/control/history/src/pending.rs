@@ -162,6 +162,12 @@ pub(crate) fn network_address(client: IpAddr) -> IpAddr {
     }
 }
 
+/// A client's /24 or /48, as it is stored.
+pub fn network_text(client: IpAddr) -> String {
+    let prefix_length = if client.is_ipv4() { 24 } else { 48 };
+    format!("{}/{prefix_length}", network_address(client))
+}
+
 /// Text that is safe in a terminal, also for a user's own queries.
 pub(crate) fn printable(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).replace(is_unsafe_char, "\u{fffd}")

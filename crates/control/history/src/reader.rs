@@ -72,7 +72,9 @@ impl Reader {
     /// If the file is damaged.
     pub fn sites(&self, period: Period) -> Result<HistorySites, HistoryError> {
         // With thousands of sites, the finest rows of a long period would be too many.
-        let steps = self.steps(period, period.length_s / 7);
+        let steps = self.steps(period, period.length_s / 24);
+        // The last row counts as a whole.
+        let until_ms = steps.until_ms.next_multiple_of(steps.row_s * 1_000).min(self.now_ms);
 
         let mut statement = self.connection.prepare(&format!(
             "SELECT site, {} FROM totals WHERE seconds = ?1 AND start >= ?2 AND start * 1000 < ?3
@@ -86,7 +88,7 @@ impl Reader {
         Ok(HistorySites {
             node: None,
             from: time_text(steps.from_s * 1_000),
-            until: time_text(steps.until_ms),
+            until: time_text(until_ms),
             sites: sites.collect::<Result<_, _>>()?,
         })
     }

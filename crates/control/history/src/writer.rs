@@ -12,7 +12,7 @@ use evenkeel_types::{Reason, SplitMix64};
 use rusqlite::{Connection, ToSql, TransactionBehavior, params, params_from_iter};
 
 use crate::database::{self, HistoryError, time_text};
-use crate::pending::{Pending, PendingSite, Sample, network_address, printable};
+use crate::pending::{Pending, PendingSite, Sample, network_text, printable};
 use crate::retention;
 use crate::sampling::Budget;
 use crate::totals::{self, COLUMNS, DAY_S, RESOLUTIONS};
@@ -237,11 +237,10 @@ fn write_notes(connection: &Connection, notes: &Notes, now_ms: u64) -> rusqlite:
 fn client_texts(client: Option<IpAddr>, geo: Option<&Geo>) -> [String; 3] {
     let Some(client) = client else { return Default::default() };
 
-    let prefix_length = if client.is_ipv4() { 24 } else { 48 };
     let country = geo.and_then(|geo| geo.country(client).ok()?);
     [
         client.to_string(),
-        format!("{}/{prefix_length}", network_address(client)),
+        network_text(client),
         country.map(|code| code.as_str().to_owned()).unwrap_or_default(),
     ]
 }

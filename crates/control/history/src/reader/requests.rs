@@ -13,7 +13,8 @@ const MAX_SEARCHED: usize = 200_000;
 pub(super) const MATCHES: &str = "site = ?1 AND time_ms >= ?2 AND time_ms < ?3
     AND path = coalesce(?4, path) AND referrer = coalesce(?5, referrer) AND country = coalesce(?6, country)
     AND network = coalesce(?7, network) AND client = coalesce(?8, client)
-    AND user_agent = coalesce(?9, user_agent) AND error = coalesce(?10, error) AND failed >= ?11";
+    AND user_agent = coalesce(?9, user_agent) AND (?10 IS NULL OR error = ?10 OR status = ?10)
+    AND failed >= ?11";
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Selection<'s> {

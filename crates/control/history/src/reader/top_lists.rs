@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
-use evenkeel_admin_api::{TopEntry, TopLists, TopOrder, Totals};
+use evenkeel_admin_api::{HistoryFilter, TopEntry, TopLists, TopOrder, Totals};
 use evenkeel_telemetry::history::RequestFigures;
 use evenkeel_types::Reason;
 use rusqlite::{Connection, Row, ToSql, params, params_from_iter};
@@ -16,6 +16,8 @@ use crate::writer::MAX_LEVEL;
 
 /// About the most failures that a report reads, and as many other requests.
 const MAX_READ: u64 = 25_000;
+/// A filter skips most rows cheaply, and a small sample would miss a rare value.
+const MAX_READ_WITH_FILTER: u64 = 100_000;
 const MAX_ENTRIES: usize = 10;
 
 /// The first six are the values of the lists. A site's links to itself are no referrers.
@@ -92,12 +94,15 @@ fn lowest_level(
          WHERE site = ?1 AND failed = ?2 AND level = ?3 AND time_ms >= ?4 AND time_ms < ?5",
     )?;
 
+    let has_filter = *selection.filter != HistoryFilter::default();
+    let limit = if has_filter { MAX_READ_WITH_FILTER } else { MAX_READ };
+
     let mut found = 0;
     for level in (1..=MAX_LEVEL).rev() {
         found += count.query_row(params![site, has_failed, level, from_ms, until_ms], |row| {
             row.get::<_, u64>(0)
         })?;
-        if found * 2 > MAX_READ {
+        if found * 2 > limit {
             return Ok(level);
         }
     }

@@ -1,12 +1,13 @@
 //! Reports from the stored history.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
 use evenkeel_admin_api::{HistoryFilter, HistorySites, SiteHistory, TopOrder};
 use evenkeel_config::Config;
-use evenkeel_history::{HistoryError, Period, Reader, SiteQuery};
+use evenkeel_history::{HistoryError, Period, Reader, SiteQuery, network_text};
 use evenkeel_state::history_name;
 use evenkeel_types::Reason;
 use serde::Deserialize;
@@ -117,8 +118,8 @@ pub(crate) async fn site(
             page,
             referrer,
             country,
-            network,
-            client,
+            network: network.as_deref().map(stored_network).transpose()?,
+            client: client.as_deref().map(stored_address).transpose()?,
             user_agent,
             error,
             failed,
@@ -183,6 +184,21 @@ fn period(last_s: Option<u64>, until: Option<&str>) -> ApiResult<Period> {
     Ok(Period { length_s, until_ms: until.map(parse).transpose()? })
 }
 
+fn stored_address(text: &str) -> ApiResult<String> {
+    let invalid = |_| bad_input(format!("{text:?} is not an IP address")).at("client");
+    Ok(text.parse::<IpAddr>().map_err(invalid)?.to_canonical().to_string())
+}
+
+fn stored_network(text: &str) -> ApiResult<String> {
+    let (address, length) = text.split_once('/').unwrap_or((text, ""));
+    let stored = address.parse().ok().map(network_text);
+    let fits = |stored: &String| length.is_empty() || stored.ends_with(&format!("/{length}"));
+
+    let invalid =
+        || bad_input(format!("{text:?} is not a /24 of IPv4 or a /48 of IPv6")).at("network");
+    stored.filter(fits).ok_or_else(invalid)
+}
+
 /// The pools of the routes whose requests the history has under this name; `None` if there is no such route.
 fn pools_of(config: &Config, site: &str) -> Option<Vec<String>> {
     let mut pools: Option<Vec<String>> = None;
@@ -201,4 +217,16 @@ fn pools_of(config: &Config, site: &str) -> Option<Vec<String>> {
         }
     }
     pools
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_compared_in_their_stored_form() {
+        assert_eq!(stored_address("2001:DB8:0::5").ok().unwrap(), "2001:db8::5");
+        assert_eq!(stored_network("192.0.2.77/24").ok().unwrap(), "192.0.2.0/24");
+        assert!(stored_address("garbage").is_err() && stored_network("192.0.0.0/16").is_err());
+    }
 }

@@ -20,7 +20,7 @@ pub(crate) struct HistoryArgs {
     /// The site; without it, the totals of all sites
     pub(crate) site: Option<String>,
     /// The length of the period
-    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = values::duration)]
+    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = values::period)]
     pub(crate) last: Duration,
     /// The end of the period, such as 2026-01-31T06:00:00Z [default: now]
     #[arg(long, value_name = "TIME")]

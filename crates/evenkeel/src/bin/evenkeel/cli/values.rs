@@ -274,9 +274,14 @@ pub(super) fn milliseconds(text: &str) -> Result<u32, String> {
 }
 
 /// A time as in a configuration; a number without a unit is in seconds.
-pub(super) fn duration(text: &str) -> Result<Duration, String> {
+pub(super) fn period(text: &str) -> Result<Duration, String> {
     let is_bare = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-    let time = read_duration(&if is_bare { format!("{text}s") } else { text.to_owned() })?;
+    read_duration(&if is_bare { format!("{text}s") } else { text.to_owned() })
+}
+
+/// A [`period`] that a clock can wait for.
+pub(super) fn duration(text: &str) -> Result<Duration, String> {
+    let time = period(text)?;
     // A longer time is a mistake, and could overflow the clock.
     if time > limits::MAX_IDLE_TIMEOUT {
         Err("this is too long; write at most 30d".to_owned())

@@ -63,6 +63,12 @@ pub(crate) fn report(report: &SiteHistory, table_style: TableStyle) -> String {
             table_style,
         ));
     }
+    if let Some(until) =
+        report.earlier_until.as_ref().filter(|_| report.requests.len() < MAX_REQUESTS)
+    {
+        parts
+            .push(table_style.wrapped(&format!("To search earlier requests, add --until {until}")));
+    }
     parts.join("\n")
 }
 
