@@ -1,6 +1,8 @@
 //! Checks that `systemctl reload` reaches the admin API. The unit's command does not read the configuration,
 //! so it needs the address and the token in its environment.
 
+use std::net::SocketAddr;
+
 use evenkeel_config::{Admin, Config, with_default_host};
 use evenkeel_types::BindAddr;
 
@@ -42,15 +44,25 @@ pub(super) fn examine(config: &Config, service: &Service) -> Option<MissingRequi
     None
 }
 
-/// A name may resolve to any address, so only the ports of TCP are compared.
+/// A name may resolve to any address, so only its port is compared.
 fn reaches(variable: Option<&str>, bind: &BindAddr) -> bool {
     let port = |address: &str| {
         with_default_host(address).trim_end_matches('/').rsplit(':').next().map(str::to_owned)
+    };
+    let address = |text: &str| {
+        let authority = text.rsplit("//").next()?.trim_end_matches('/');
+        authority.parse::<SocketAddr>().ok()
     };
     let used = variable.map_or_else(|| Admin::default().bind.to_string(), str::to_owned);
 
     match bind {
         BindAddr::Unix(_) => used == bind.to_string(),
+        BindAddr::Ip(own)
+            if !own.ip().is_unspecified()
+                && let Some(other) = address(&used) =>
+        {
+            *own == other
+        }
         _ => port(&used) == port(&bind.to_string()),
     }
 }
@@ -73,6 +85,7 @@ mod tests {
                 "Environment=EVENKEEL_ADMIN=http://localhost:9901/",
                 None,
             ),
+            ("admin.bind = '127.0.0.2:9900'", "", Some("EVENKEEL_ADMIN=127.0.0.2:9900")),
             (SOCKET, "", Some("EVENKEEL_ADMIN=unix:/run/evenkeel/admin.sock")),
             (SOCKET, "Environment=EVENKEEL_ADMIN=unix:/run/evenkeel/admin.sock", None),
             (SOCKET, "ExecReload=\nExecReload=kill -HUP $MAINPID", None),
