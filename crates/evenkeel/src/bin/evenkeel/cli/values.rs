@@ -276,7 +276,7 @@ pub(super) fn milliseconds(text: &str) -> Result<u32, String> {
 /// A time as in a configuration; a number without a unit is in seconds.
 pub(super) fn period(text: &str) -> Result<Duration, String> {
     let is_bare = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-    read_duration(&if is_bare { format!("{text}s") } else { text.to_owned() })
+    Ok(read_duration(&if is_bare { format!("{text}s") } else { text.to_owned() })?)
 }
 
 /// A [`period`] that a clock can wait for.
