@@ -107,7 +107,9 @@ impl<'a> RuleInterpreter<'a> {
                 Status::Changed,
                 "its frontend has `mode tcp`, so connections are relayed unchanged",
             );
-            if let Some((rule, _)) = back.rules.first() {
+            // HAProxy then reads HTTP, and also applies the frontend's rules for it.
+            let mut of_front = front.rules.iter().filter(|(rule, _)| rule.is("http-*, redirect"));
+            if let Some((rule, _)) = back.rules.first().or_else(|| of_front.next()) {
                 return Err(Table::closed(rule, "the frontend needs `mode http` for this"));
             }
         }

@@ -495,3 +495,11 @@ fn trust_in_one_proxy_does_not_drop_the_scheme_of_another() {
         assert_has(Nginx, lines, &format!("{name} = \"{{header:{name}}}\""));
     }
 }
+
+#[test]
+fn a_tcp_frontend_keeps_its_http_rules_before_an_http_backend() {
+    let text = "frontend f\nbind :80\nmode tcp\nhttp-request deny unless { src 127.0.0.1 }\n\
+        default_backend b\nbackend b\nmode http\nserver s a:80";
+    let notes = checked(Haproxy, text).0.notes;
+    assert!(notes.iter().any(|note| note.status.needs_decision() && note.quote.contains("deny")));
+}
