@@ -20,7 +20,7 @@ http {
   server {
     listen {plain}; listen {secure} ssl; server_name odd.test;
     sub_filter a b;
-    location /who { return 200 "$remote_addr $scheme $server_port [$http_x_forwarded_for]"; }
+    location /who { return 200 "$remote_addr $scheme $server_port [$http_x_real_ip]"; }
     location /local { allow 127.0.0.1; deny all; try_files /site.pem =404; }
   }
 }"#;
@@ -37,7 +37,7 @@ frontend odd
   http-request deny if { rand(1) eq 7 }
   http-request deny if { path /local } !{ src 127.0.0.1 }
   http-request redirect location /folder/ if { path /folder }
-  http-request return status 200 content-type text/plain lf-string "%[src] %[ssl_fc,iif(https,http)] %[dst_port] [%[req.hdr(x-forwarded-for)]]"
+  http-request return status 200 content-type text/plain lf-string "%[src] %[ssl_fc,iif(https,http)] %[dst_port] [%[req.hdr(x-real-ip)]]"
 "#;
 
 const CADDY: &str = r#"{
@@ -55,7 +55,7 @@ http://simple.test:{plain_port} {
   }
   respond @outside 403
   redir /folder /folder/
-  respond "{remote_host} {scheme} {port} [{header.x-forwarded-for}]"
+  respond "{remote_host} {scheme} {port} [{header.x-real-ip}]"
 }
 http://odd.test:{plain_port} {
   import rules
@@ -133,7 +133,14 @@ fn assert_sees_its_clients(program: &str, template: &str) {
             get(&url("/who"), "127.0.0.2", &[]),
             format!("127.0.0.2 {scheme} {port} [] 200")
         );
-        let forged = ["-H", "X-Forwarded-For: 127.0.0.1", "-H", "X-Evenkeel-Client: 127.0.0.1"];
+        let forged = [
+            "-H",
+            "X-Forwarded-For: 127.0.0.1",
+            "-H",
+            "X-Real-IP: 127.0.0.1",
+            "-H",
+            "X-Evenkeel-Client: 127.0.0.1",
+        ];
         assert!(get(&url("/who"), "127.0.0.2", &forged).contains("[127.0.0.1]"));
         assert!(get(&url("/local"), "127.0.0.2", &forged).ends_with("403"), "{program}");
         assert!(get(&url("/local"), "127.0.0.1", &[]).ends_with("200"), "{program}");

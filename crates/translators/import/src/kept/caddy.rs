@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use super::route::header_obstacle;
 use super::{Forwarding, Selection, Server, only};
 use crate::caddy::{Endpoint, added, block, endpoints, sites, write};
-use crate::statement::{Line, Statement};
+use crate::statement::{Line, Statement, flattened};
 
 /// The global options about ports and certificates.
 const OF_CONNECTIONS: &str = "http_port, https_port, default_bind, servers, auto_https, email, acme_*, cert_issuer, local_certs, \
@@ -37,7 +38,8 @@ pub(super) fn reduced(lines: &[Line], selection: &Selection) -> Vec<Line> {
             return line.clone();
         }
 
-        let forwarding = Forwarding::new(selection.first_port, None);
+        let obstacle = header_obstacle(&flattened(line.children()));
+        let forwarding = Forwarding::new(selection.first_port, obstacle);
         Statement::forwarded(line, only(line, "bind, tls, log"), forwarding)
     };
     lines.iter().map(reduce).collect()

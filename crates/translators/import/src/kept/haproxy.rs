@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::route::header_obstacle;
 use super::{Forwarding, Selection, Server, only};
 use crate::haproxy::{frontends, options};
 use crate::statement::{Error, Line, Source, Statement};
@@ -48,10 +49,9 @@ fn obstacle(frontend: &Line, sections: &[Line]) -> Option<&'static str> {
     }
 
     let backends = sections.iter().filter(|head| head.is("backend"));
-    let mut words =
-        blocks().chain(backends).flat_map(|head| head.children()).flat_map(|line| line.words());
-    if words.any(|word| word.to_ascii_lowercase().contains("hdr_ip(x-forwarded-for")) {
-        return Some("its rules would see only the first line of X-Forwarded-For");
+    let lines: Vec<_> = blocks().chain(backends).flat_map(|head| head.children()).collect();
+    if let Some(why) = header_obstacle(&lines) {
+        return Some(why);
     }
 
     let needs_own_phase = has_option("accept-proxy")
@@ -74,14 +74,13 @@ pub(super) fn copy(
             continue;
         }
 
-        // A `listen` may still serve as a backend.
-        let is_replaced = head.is("frontend") && !selection.has(head);
-        for line in [head].into_iter().chain(head.children()) {
+        // The section itself stays, since others may use it as a backend or read its table.
+        for line in head.children() {
             let Some(text) = index(line).and_then(|at| texts.get_mut(at)) else { continue };
 
             if let Some(port) = ports.get(&line.location) {
                 *text = moved_bind(line, *port);
-            } else if is_replaced || line.is("bind") {
+            } else if line.is("bind") {
                 text.insert_str(0, "# Evenkeel has taken this over: ");
             } else if line.is(CONNECTION_RULE) {
                 *text = text.replacen("connection", "session", 1);

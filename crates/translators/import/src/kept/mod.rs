@@ -164,12 +164,13 @@ impl SourceConfig<'_> {
         };
 
         let selection = self.select(&servers, first_port(&lines, self.name)?)?;
-        let reduced = self.reduced(&selection)?;
-        let (draft, translation) = self.translate_lines(&reduced)?;
-        if draft.listeners.is_empty() {
+        let keeps_port =
+            |one: &Server| !one.is_http && selection.blocks.contains_key(&one.location);
+        if !servers.is_empty() && servers.iter().all(keeps_port) {
             return Err(Error::at(self.name, "every port would stay with the original"));
         }
 
+        let (draft, translation) = self.translate_lines(&self.reduced(&selection)?)?;
         let is_closed = translation.notes.iter().any(|note| note.status == Status::Closed);
         let is_needed = servers.iter().any(|one| selection.blocks.contains_key(&one.location));
         let ports = &draft.original_ports;

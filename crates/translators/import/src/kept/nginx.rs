@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::route::CLIENT_HEADER;
+use super::route::{CLIENT_HEADER, header_obstacle};
 use super::{Forwarding, Selection, Server, only};
 use crate::nginx::{is_implied, listen_address};
 use crate::statement::{Line, Statement, flattened};
@@ -76,8 +76,13 @@ fn forwarded(server: &Line, http: &Line, selection: &Selection) -> Line {
         Some("a location takes the client's address from a header")
     } else if has_plain_port && nested.iter().any(|line| line.is("grpc_pass")) {
         Some("gRPC without TLS would reach it as HTTP/1.1")
+    } else if verifies {
+        Some("it would not see client certificates")
     } else {
-        verifies.then_some("it would not see client certificates")
+        let shared = http.children().iter().filter(|line| !line.is("server")).chain([server]);
+        header_obstacle(&Vec::from_iter(
+            shared.flat_map(|line| flattened(std::slice::from_ref(line))),
+        ))
     };
     let forwarding = Forwarding {
         reads_client_header: reads_header(server, http),

@@ -1,5 +1,7 @@
 //! The route that forwards a whole server to the original.
 
+use std::collections::BTreeSet;
+
 use crate::draft::forwarded::URL_HEADERS;
 use crate::draft::{DraftConfig, Pool};
 use crate::statement::Line;
@@ -9,7 +11,12 @@ use crate::table::{HeaderChange, MAX_TIMEOUT_MS, Side, Table, UNLIMITED_BYTES};
 pub(super) const CLIENT_HEADER: &str = "x-evenkeel-client";
 
 /// The original decides for itself whose values it believes.
-const PROXY_HEADERS: [&str; 2] = ["x-forwarded-host", "x-forwarded-proto"];
+const PROXY_HEADERS: [&str; 3] = ["x-forwarded-host", "x-forwarded-proto", "x-real-ip"];
+
+/// The directives that only record a header or pass it on.
+const COPYING: &str = "log*, capture, access_log, proxy_set_header, grpc_set_header, fastcgi_param, uwsgi_param, \
+    scgi_param, real_ip_header, header_up, client_ip_headers, http-request capture, http-request set-header, \
+    http-request add-header, http-request del-header";
 
 /// Marks a block as left to the original.
 #[derive(Debug, Clone, Copy)]
@@ -69,13 +76,40 @@ impl Forwarding {
             route.header(Side::Request, CLIENT_HEADER, address, block);
         }
 
-        let inner_url = format!("^https?://[^/]+:{port}/");
-        route.replace_in_response("location", &inner_url, "{scheme}://{header:host}/", block);
+        let inner_url = format!("^(https?://[^/]+):{port}/");
+        route.replace_in_response("location", &inner_url, &from.public_url(), block);
         route
     }
 }
 
+/// Finds a rule about a header of proxies that the original would not get as the client has sent it.
+pub(super) fn header_obstacle(lines: &[&Line]) -> Option<&'static str> {
+    let rules = lines.iter().filter(|line| !line.is(COPYING));
+    let words = rules.flat_map(|line| line.words());
+    let mut names = words.map(|word| word.to_ascii_lowercase().replace('_', "-"));
+
+    let is_changed = |word: &str| {
+        let others = PROXY_HEADERS.into_iter().chain(URL_HEADERS);
+        others.fold(word.to_owned(), |rest, name| rest.replace(name, "")).contains("x-forwarded-")
+    };
+    let trusts_proxy = lines.iter().any(|line| line.is("geo") && !line.all("proxy").is_empty());
+
+    (trusts_proxy || names.any(|word| is_changed(&word)))
+        .then_some("a rule reads an X-Forwarded header that Evenkeel would change")
+}
+
 impl Entrance<'_> {
+    /// What replaces the start of a URL with the original's port. `$1` is its scheme and host.
+    fn public_url(&self) -> String {
+        let ports = self.binds.iter().filter_map(|address| address.rsplit(':').next());
+
+        match (&Vec::from_iter(BTreeSet::from_iter(ports))[..], self.is_tls) {
+            (["80"], false) | (["443"], true) => "${1}/".to_owned(),
+            ([port], _) if !port.contains('-') => format!("${{1}}:{port}/"),
+            _ => "{scheme}://{header:host}/".to_owned(),
+        }
+    }
+
     fn obstacle(&self) -> Option<&'static str> {
         if self.binds.iter().any(|address| address.starts_with("unix:")) {
             return Some("it would take the clients of a unix socket for 127.0.0.1");

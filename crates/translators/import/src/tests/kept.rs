@@ -76,6 +76,12 @@ fn a_server_that_would_not_know_its_client_is_not_forwarded() {
         "from a header",
     );
 
+    let by_header = format!("{odd} if ($http_x_forwarded_for) {{ return 403; }}");
+    assert_fails(&nginx("", &by_header), "X-Forwarded");
+    assert_fails(&nginx("geo $a { proxy 10.0.0.1; }", odd), "X-Forwarded");
+    let text = "listen web\nbind :80\nmode http\nhttp-request set-src hdr(X-Forwarded-For)";
+    assert_fails(&kept(Haproxy, text), "X-Forwarded");
+
     let rules = "tcp-request connection accept if { src ::1 }\ntcp-request session reject";
     let text = format!("listen web\nbind :80\nmode http\nhttp-request lua.a\n{rules}");
     assert_fails(&kept(Haproxy, &text), "would see 127.0.0.1");
