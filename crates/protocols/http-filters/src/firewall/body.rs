@@ -2,7 +2,7 @@
 //!
 //! A body within the limit is checked whole. Of a larger upload in a multipart form, the beginning is
 //! checked. A larger form, JSON or XML cannot be checked, because a firewall takes a cut one for a
-//! syntax error. Any other large body is left out, and so is that of a gRPC call.
+//! syntax error. Any other large body is left out, and so is a gRPC stream.
 
 use evenkeel_http1::{Head, is_grpc};
 
@@ -11,7 +11,7 @@ use super::multipart;
 /// How a body is checked, according to its `Content-Type`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BodyKind {
-    /// Messages of gRPC. The client may wait for a response before it ends the body.
+    /// Messages of gRPC without a declared length. The client may wait for a response before it ends the body.
     Stream,
     /// A form, JSON or XML, which applications parse into parameters.
     Structured,
@@ -46,19 +46,20 @@ impl BodyKind {
         }
 
         let text = String::from_utf8_lossy(value);
-        let essence = text.split([';', ',', ' ', '\t']).next().unwrap_or_default();
-        let essence = essence.to_ascii_lowercase();
-        let (main_type, subtype) = essence.split_once('/').unwrap_or_default();
-        let is_structured = subtype.starts_with("x-www-form-urlencoded")
-            || subtype.contains("json")
-            || subtype == "xml"
-            || subtype.ends_with("+xml");
+        let mut types = text.split(',').map(essence);
+        let first = types.next().unwrap_or_default();
 
-        match main_type {
-            "multipart" => multipart::boundary(&text).map_or(Self::Structured, Self::Multipart),
-            "application" | "text" if is_structured => Self::Structured,
-            _ if is_grpc(value) => Self::Stream,
-            _ => Self::Opaque,
+        // A comma may also be part of a parameter, as in `codecs=vp8,opus`.
+        let has_further_type = types.any(|other| is_structured(&other) || is_multipart(&other));
+
+        if has_further_type || is_structured(&first) {
+            Self::Structured
+        } else if is_multipart(&first) {
+            multipart::boundary(&text).map_or(Self::Structured, Self::Multipart)
+        } else if is_grpc(value) && head.get("content-length").is_none() {
+            Self::Stream
+        } else {
+            Self::Opaque
         }
     }
 
@@ -77,15 +78,33 @@ impl BodyKind {
     /// The excerpt of a body that has not ended after these first bytes.
     pub fn excerpt_of_cut(&self, beginning: Vec<u8>, max_bytes: usize) -> Excerpt {
         match self {
-            Self::Stream | Self::Opaque => Excerpt::Omitted,
             // With fewer bytes, the framing of the body was padded.
-            Self::Multipart(boundary) if beginning.len() >= max_bytes => {
-                multipart::close(beginning, boundary, max_bytes)
-                    .map_or(Excerpt::TooLarge, Excerpt::Beginning)
-            }
-            Self::Multipart(_) | Self::Structured => Excerpt::TooLarge,
+            _ if beginning.len() < max_bytes => Excerpt::TooLarge,
+            Self::Stream | Self::Opaque => Excerpt::Omitted,
+            Self::Multipart(boundary) => multipart::close(beginning, boundary, max_bytes)
+                .map_or(Excerpt::TooLarge, Excerpt::Beginning),
+            Self::Structured => Excerpt::TooLarge,
         }
     }
+}
+
+/// A media type without its parameters, in lower case.
+fn essence(media_type: &str) -> String {
+    let essence = media_type.trim_start().split([';', ' ', '\t']).next().unwrap_or_default();
+    essence.to_ascii_lowercase()
+}
+
+fn is_structured(essence: &str) -> bool {
+    let Some(("application" | "text", subtype)) = essence.split_once('/') else { return false };
+
+    subtype.starts_with("x-www-form-urlencoded")
+        || subtype.contains("json")
+        || subtype == "xml"
+        || subtype.ends_with("+xml")
+}
+
+fn is_multipart(essence: &str) -> bool {
+    essence.starts_with("multipart/")
 }
 
 #[cfg(test)]
@@ -108,6 +127,8 @@ mod tests {
             &["application/vnd.api+json"],
             &["application/grpc+json"],
             &["text/xml"],
+            &["text/plain, application/x-www-form-urlencoded"],
+            &["text/plain;a=b,multipart/form-data; boundary=b"],
             &["application/soap+xml"],
             &["multipart/form-data"],
             &["application/grpc", "application/json"],
@@ -122,13 +143,26 @@ mod tests {
         for types in [&[][..], &["image/svg+xml"], &["application/octet-stream"], &[document]] {
             assert_eq!(kind(types), BodyKind::Opaque, "{types:?}");
         }
+        assert_eq!(kind(&["video/webm;codecs=vp8,opus"]), BodyKind::Opaque);
         for value in ["application/grpc", "application/grpc+proto", "application/grpc-web"] {
             assert_eq!(kind(&[value]), BodyKind::Stream, "{value}");
         }
     }
 
     #[test]
-    fn a_multipart_body_that_was_cut_early_is_too_large() {
+    fn a_grpc_body_with_a_declared_length_is_checked() {
+        let mut head = Head::default();
+        head.start_request("POST", "/");
+        head.add("content-type", "application/grpc-web");
+        head.add("content-length", "20");
+        assert_eq!(BodyKind::of(&head).excerpt_by_length(Some(20), 1000), None);
+    }
+
+    #[test]
+    fn a_body_that_was_cut_early_is_too_large() {
+        assert_eq!(BodyKind::Opaque.excerpt_of_cut(vec![0; 999], 1000), Excerpt::TooLarge);
+        assert_eq!(BodyKind::Opaque.excerpt_of_cut(vec![0; 1000], 1000), Excerpt::Omitted);
+
         let kind = kind(&["multipart/form-data; boundary=b"]);
         let body = b"--b\r\ncontent-disposition: form-data; filename=a\r\n\r\n".to_vec();
         assert_eq!(kind.excerpt_of_cut(body, 1000), Excerpt::TooLarge);

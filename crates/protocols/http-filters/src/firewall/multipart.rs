@@ -3,6 +3,8 @@
 use memchr::memmem;
 
 const MAX_BOUNDARY_BYTES: usize = 70;
+/// Bounds the search in a body that consists of delimiters.
+const MAX_PART_HEADERS: usize = 16;
 const CLOSING: &[u8] = b"--\r\n";
 
 /// The boundary in a `Content-Type`, if it has exactly one.
@@ -33,10 +35,32 @@ pub(super) fn close(mut body: Vec<u8>, boundary: &str, max_bytes: usize) -> Opti
         body.truncate(last_part);
     }
 
-    memmem::find(&body, b"filename")?;
+    let later_parts = memmem::find_iter(&body, &delimiter).map(|start| start + delimiter.len());
+    let has_file = std::iter::once(0).chain(later_parts).any(|start| is_file(&body[start..]));
+    if !has_file {
+        return None;
+    }
+
     body.extend_from_slice(&delimiter);
     body.extend_from_slice(CLOSING);
     Some(body)
+}
+
+/// Returns true if the part that begins in the first line of `rest` names a file. Browsers send an
+/// empty name if the user has chosen no file.
+fn is_file(rest: &[u8]) -> bool {
+    let lines = rest.trim_ascii_start().split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    let mut headers = lines.take_while(|line| !line.is_empty()).take(MAX_PART_HEADERS);
+
+    headers.any(|line| {
+        let line = String::from_utf8_lossy(line).to_ascii_lowercase();
+        let Some(value) = line.strip_prefix("content-disposition:") else { return false };
+
+        let mut parameters = value.split(';').filter_map(|parameter| parameter.split_once('='));
+        parameters.any(|(name, value)| {
+            matches!(name.trim(), "filename" | "filename*") && !matches!(value, "" | "\"\"")
+        })
+    })
 }
 
 #[cfg(test)]
@@ -66,8 +90,11 @@ mod tests {
 
     #[test]
     fn a_form_without_a_file_is_not_closed() {
-        let body = format!("{}{}", &FIELD[2..], "a".repeat(200));
-        assert_eq!(close(body.into_bytes(), "edge", 200), None);
+        let no_file = FILE.replace("filename=a", "filename=\"\"");
+        for first in [format!("{}filename=a", &FIELD[2..]), no_file] {
+            let body = format!("{first}{FIELD}{}", "a".repeat(300));
+            assert_eq!(close(body.into_bytes(), "edge", 300), None, "{first}");
+        }
     }
 
     #[test]
