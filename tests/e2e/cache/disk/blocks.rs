@@ -92,21 +92,63 @@ fn a_reader_follows_the_writer_and_a_distant_range_does_not_wait() {
 fn parts_of_two_versions_never_meet() {
     let (files, folder) = (FileServer::start(), TempDir::new());
     let proxy = start_loaded(on_disk(&files, folder.path(), 64, ""));
-    for path in ["/4000000/a", "/4000000/b"] {
+    let long = "/19000000/c";
+    for path in ["/4000000/a", "/4000000/b", long] {
         get_part(&proxy, path, 0, 0..MIB);
     }
-    wait_stored(folder.path(), 2, 2 * MIB);
+    get_part(&proxy, long, 0, 16 * MIB..17 * MIB);
+    wait_stored(folder.path(), 3, 4 * MIB);
+
+    // The socket buffers are full before this client reaches its second gap.
+    let mut client = send(&proxy, &format!("GET {long}"), &[]);
+    assert_eq!(client.reader().head().unwrap().header("version"), Some("0"));
     files.set_version(1);
 
-    // A client that has no byte yet gets the new version.
+    assert!(content(long, 0, 0..17 * MIB).starts_with(&client.read_to_end().0));
+    wait_until("the reason", WAIT_TIMEOUT, || proxy.admin.requests_ended("cache-failed") == 1);
+    get_part(&proxy, long, 1, 0..9);
+
+    // A client that has no byte yet gets the new version, also if its first block is stored.
     get_part(&proxy, "/4000000/a", 1, 3 * MIB..3 * MIB + 9);
     get_file(&proxy, "/4000000/a", 1);
-
-    let mut client = send(&proxy, "GET /4000000/b", &[]);
-    assert_eq!(client.reader().head().unwrap().header("version"), Some("0"));
-    assert!(content("/4000000/b", 0, 0..MIB).starts_with(&client.read_to_end().0));
-    wait_until("the reason", WAIT_TIMEOUT, || proxy.admin.requests_ended("cache-failed") == 1);
     get_file(&proxy, "/4000000/b", 1);
+}
+
+#[test]
+fn a_304_with_another_date_confirms_no_blocks() {
+    let (target, folder) = (ManualTarget::start(), TempDir::new());
+    let proxy = start_loaded(on_disk(&target.server, folder.path(), 64, ""));
+    let head = |status: u16, year: u16| {
+        format!(
+            "HTTP/1.1 {status} X\r\nconnection: close\r\ndate: Fri, 01 Jan 2021 00:00:00 GMT\r\n\
+             cache-control: no-cache\r\nlast-modified: Sat, 01 Jan {year} 00:00:00 GMT\r\n"
+        )
+    };
+    let part = "content-range: bytes 2097152-2097154/2097155\r\ncontent-length: 3\r\n\r\n";
+
+    let mut first = send(&proxy, "GET /", &["range: bytes=2097152-"]);
+    target.next().write(&format!("{}{part}new", head(206, 2011)));
+    assert_eq!(first.response("GET").text(), "new");
+    wait_stored(folder.path(), 1, 3);
+
+    let mut second = send(&proxy, "GET /", &["range: bytes=2097152-"]);
+    target.next().write(&format!("{}\r\n", head(304, 2005)));
+    target.next().write(&format!("{}{part}old", head(206, 2005)));
+    assert_eq!(second.response("GET").text(), "old");
+}
+
+#[test]
+fn a_target_that_rejects_a_widened_range_gets_that_of_the_client() {
+    let (target, folder) = (ManualTarget::start(), TempDir::new());
+    let proxy = start_loaded(on_disk(&target.server, folder.path(), 64, ""));
+
+    let mut client = send(&proxy, "GET /", &["range: bytes=0-1"]);
+    target.next().write("HTTP/1.1 416 X\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+
+    let mut repeated = target.next();
+    assert_eq!(repeated.request.header("range"), Some("bytes=0-1"));
+    repeated.write("HTTP/1.1 206 X\r\ncontent-range: bytes 0-1/9\r\ncontent-length: 2\r\n\r\nab");
+    assert_eq!(client.response("GET").text(), "ab");
 }
 
 #[test]

@@ -130,7 +130,9 @@ impl Fill {
 
         let part = self.part(&leased);
         let is_own_part = self.is_own_part(&leased);
-        if is_own_part && part.is_none() {
+        // Some targets reject a range that ends beyond the body, which the client's may not do.
+        let is_rejected = self.requested.is_some() && response.status == 416;
+        if is_rejected || (is_own_part && part.is_none()) {
             self.refuse_part(CacheDetail::Partial, receipt);
             return Fetched::Unusable;
         }
@@ -212,12 +214,21 @@ impl Fill {
     /// RFC 9111 §4.3.4. The client gets the result even if its new fields forbid storing it.
     fn revalidate(
         self,
-        stale: &Entry,
+        stale: &Arc<Entry>,
         ctx: FetchContext<'_>,
         leased: Box<LeasedResponse>,
         receipt: Receipt,
     ) -> Fetched {
         let head = updated_head(&stale.head, &leased.response.head);
+        // Missing blocks would be fetched with the new date, which may be that of an older version.
+        let has_new_validator = head.get("etag").is_none()
+            && head.get("last-modified") != stale.head.get("last-modified");
+        if has_new_validator && stale.body.is_in_blocks() {
+            drop(Download::begin(ctx, leased, None));
+            ctx.admitted.worker.cache.remove(stale);
+            return Fetched::Unusable;
+        }
+
         let checked = self.check_target(&ctx.admitted.worker, &leased.lease).and_then(|()| {
             Freshness::of(head.status(), &head, self.privacy, &self.config, receipt)
         });

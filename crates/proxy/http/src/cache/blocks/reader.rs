@@ -6,7 +6,7 @@ use std::future::poll_fn;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use evenkeel_cache::{BlockClaim, Entry, Location, ResponseCache};
 use evenkeel_disk::store::{BLOCK_BYTES, StoreError};
@@ -89,10 +89,16 @@ impl BlockReader {
         }))
     }
 
-    /// Waits until the first bytes are checked or on their way, so that a failure can still be replaced
-    /// by another response.
+    /// Waits until the first bytes are checked, and the first missing ones are on their way, so that a
+    /// failure can still be replaced by another response.
     pub(crate) async fn prepare(&self) -> Result<(), Reason> {
-        poll_fn(|cx| self.0.borrow_mut().poll_source(cx)).await
+        poll_fn(|cx| self.0.borrow_mut().poll_source(cx)).await?;
+
+        let fetching = self.0.borrow().fetch_first_gap()?;
+        if let Some(Source::Preparing(fetching)) = fetching {
+            fetching.await?;
+        }
+        Ok(())
     }
 }
 
@@ -249,6 +255,29 @@ impl Reader {
             }
             Location::Missing(_) => self.fetch_directly().map(Some),
         })
+    }
+
+    /// Fetches the first missing blocks behind stored ones, unless a transfer is about to reach them.
+    fn fetch_first_gap(&self) -> Result<Option<Source>, Reason> {
+        let (Source::File { .. }, Some(open)) = (&self.source, &self.access.open) else {
+            return Ok(None);
+        };
+        if open.copy.object.is_complete() || !open.store().is_writable() {
+            return Ok(None);
+        }
+
+        let is_stored = |block| open.copy.object.has_block(block);
+        let mut blocks = self.left.start / BLOCK_BYTES..self.left.end.div_ceil(BLOCK_BYTES);
+        let Some(missing) = blocks.find(|block| !is_stored(*block)) else { return Ok(None) };
+
+        let wanted = missing * BLOCK_BYTES..self.left.end;
+        let cx = Context::from_waker(Waker::noop());
+        match open.copy.transfers.poll_locate(&cx, wanted, is_stored) {
+            Poll::Ready(Location::Missing(Some(claim))) => {
+                self.fetch_blocks(open.clone(), claim).map(Some)
+            }
+            _ => Ok(None),
+        }
     }
 
     fn check_blocks(&self, open: OpenCopy) -> Source {

@@ -138,6 +138,11 @@ struct Sweep {
 impl Keeper {
     fn run(mut self, start: DiskStart) {
         let Some(_lock) = self.open_with_retries(start) else {
+            if self.level.has_early_removals() {
+                tracing::warn!(
+                    "the folder of the cache has missed purges; repeat them once it can be used"
+                );
+            }
             self.level.close();
             return;
         };

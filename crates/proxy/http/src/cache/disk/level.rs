@@ -85,6 +85,11 @@ impl DiskLevel {
         is_opening && self.store.usage().fault.is_none()
     }
 
+    /// Whether removals wait for the folder to be opened.
+    pub(super) fn has_early_removals(&self) -> bool {
+        matches!(&*self.phase.lock(), Phase::Opening(early) if !early.is_empty())
+    }
+
     /// Whether no removal covers a response.
     pub(super) fn is_valid(&self, copy: &DiskCopy) -> Result<bool, StoreError> {
         let record = copy.record();
