@@ -22,7 +22,7 @@ mod space;
 mod tests;
 
 pub use faults::StoreError;
-pub use folder::FolderLock;
+pub use folder::{FolderLock, OWN_NAMES};
 pub use layout::BLOCK_BYTES;
 pub use name::{ObjectName, SHARDS};
 pub use object::{Extent, Object, OpenObject};

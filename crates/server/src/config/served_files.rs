@@ -33,13 +33,18 @@ pub(crate) fn hide_own_files(config: &Config, file: Option<&Path>) {
         }
     }
 
+    if let Some(disk) = &config.cache.disk {
+        for name in evenkeel_disk::store::OWN_NAMES {
+            mark_private(&disk.folder.join(name), PrivatePath::All);
+        }
+    }
+
     let folder = file.and_then(Path::parent).unwrap_or(Path::new(""));
     let kubeconfig = config.kubernetes.as_ref().and_then(|own| own.kubeconfig.as_ref());
     let paths = [
         Some(certificates),
         Some(ENVIRONMENT_FILE.into()),
         kubeconfig.map(|path| folder.join(path)),
-        config.cache.disk.as_ref().map(|disk| disk.folder.clone()),
         config.access_log.as_ref().and_then(|log| log.path.clone()),
         config.admin.as_ref().and_then(|admin| admin.audit_log.clone()),
     ];

@@ -177,14 +177,21 @@ fn another_format_is_discarded_and_other_files_stay() {
 #[test]
 fn files_never_serves_the_folder() {
     let (files, root) = (FileServer::start(), TempDir::new());
-    root.write("page.txt", "public");
+    fs::create_dir(root.path().join("cache")).unwrap();
+    root.write("cache/page.txt", "public");
     let served = format!("files.root = {:?}", root.path());
     let proxy = start_loaded(
         on_disk(&files, &root.path().join("cache"), 64, "").route("host = 'files.test'", served),
     );
     assert!(root.path().join("cache/evenkeel-journal").exists());
 
-    let statuses = ["/page.txt", "/cache/evenkeel-journal"]
+    let statuses = ["/cache/page.txt", "/cache/evenkeel-journal"]
         .map(|path| get(&proxy, path, &["host: files.test"]).status);
     assert_eq!(statuses, [200, 404]);
+
+    get_file(&proxy, "/10/a", 0);
+    wait_stored(&root.path().join("cache"), 1, 10);
+    let (object, _) = objects(&root.path().join("cache")).remove(0);
+    let path = format!("/{}", object.strip_prefix(root.path()).unwrap().display());
+    assert_eq!(get(&proxy, &path, &["host: files.test"]).status, 404);
 }

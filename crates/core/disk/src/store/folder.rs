@@ -13,6 +13,12 @@ use super::faults::StoreError;
 use super::name::{ObjectName, shard_of};
 use crate::replace::{FileAccess, ReplaceOptions, replace_file};
 
+/// All that a store creates in its folder, with the temporary file of the journal.
+pub const OWN_NAMES: [&str; 3] = [JOURNAL, "evenkeel-journal.new", OBJECTS];
+
+const JOURNAL: &str = "evenkeel-journal";
+const OBJECTS: &str = "evenkeel-objects";
+
 /// The longest journal. While it is replaced, it exists twice.
 const MAX_JOURNAL_BYTES: usize = 256 << 10;
 
@@ -118,11 +124,11 @@ impl StoreFolder {
     }
 
     fn journal(&self) -> PathBuf {
-        self.0.join("evenkeel-journal")
+        self.0.join(JOURNAL)
     }
 
     fn objects(&self) -> PathBuf {
-        self.0.join("evenkeel-objects")
+        self.0.join(OBJECTS)
     }
 
     fn shard(&self, shard: usize) -> PathBuf {
