@@ -1,7 +1,5 @@
 //! What happened during the last minutes, second by second.
 
-pub(crate) mod stored;
-
 use serde::{Deserialize, Serialize};
 
 /// The traffic of one second.

@@ -23,6 +23,7 @@ mod problem;
 mod route;
 mod slow_requests;
 mod status;
+mod stored_history;
 mod tail;
 mod target;
 
@@ -49,10 +50,6 @@ pub use fleet::{
     BusyTarget, Fleet, FleetChange, FleetChangeState, FleetConfig, FleetNode, FleetNodeState,
     FleetStatus, FleetTraffic,
 };
-pub use history::stored::{
-    HistoryFilter, HistorySites, SiteHistory, SiteTotals, StoredRequest, TopEntry, TopLists,
-    TopOrder, Totals,
-};
 pub use history::{Answers, History, Traffic};
 pub use keywords::UnknownKeyword;
 pub use log::{LogStatus, SetLogFilter};
@@ -73,6 +70,10 @@ pub use slow_requests::{
 pub use status::{
     Certificate, CertificateRenewal, Discovery, Health, Listener, ListenerTls, OldProcess, Pool,
     Status, TokenKeys, Upgrade, VirtualRouter,
+};
+pub use stored_history::{
+    HistoryFilter, HistorySites, SiteHistory, SiteTotals, StoredRequest, TopEntry, TopLists,
+    TopOrder, Totals,
 };
 pub use tail::{EndedRequest, TailMessage};
 pub use target::{Latency, Target, TargetOrder, TargetState};

@@ -6,6 +6,7 @@ mod encoded_slashes;
 pub(crate) mod forwarded;
 pub(crate) mod hidden_files;
 mod loops;
+pub(crate) mod original_route;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

@@ -7,8 +7,6 @@ use std::rc::Rc;
 pub(crate) use evenkeel_translation::{Note, Status};
 use evenkeel_types::is_unsafe_char;
 
-use crate::kept::Forwarding;
-
 /// How deep blocks and included files may be nested; a file that includes itself ends here.
 pub(crate) const MAX_DEPTH: usize = 32;
 /// The most text in all included files together.
@@ -94,6 +92,23 @@ pub(crate) struct Statement {
     pub(crate) destinations: RefCell<BTreeSet<String>>,
     /// Set for a block whose requests are left to the original.
     pub(crate) forwarding: Option<Forwarding>,
+}
+
+/// Marks a block as left to the original.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Forwarding {
+    /// The first port of the original on loopback.
+    pub(crate) first_port: u16,
+    /// Why its rules would not work behind a proxy.
+    pub(crate) obstacle: Option<&'static str>,
+    /// The original takes the client's address from a header of ours.
+    pub(crate) reads_client_header: bool,
+}
+
+impl Forwarding {
+    pub(crate) fn new(first_port: u16, obstacle: Option<&'static str>) -> Self {
+        Self { first_port, obstacle, reads_client_header: false }
+    }
 }
 
 impl Statement {

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use super::route::header_obstacle;
-use super::{Forwarding, Selection, Server, only};
+use super::{Selection, Server, only};
 use crate::caddy::{Endpoint, added, block, endpoints, sites, write};
-use crate::statement::{Line, Statement, flattened};
+use crate::draft::original_route::header_obstacle;
+use crate::statement::{Forwarding, Line, Statement, flattened};
 
 /// The global options about ports and certificates.
 const OF_CONNECTIONS: &str = "http_port, https_port, default_bind, servers, auto_https, email, acme_*, cert_issuer, local_certs, \

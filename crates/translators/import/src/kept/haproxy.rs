@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use super::route::header_obstacle;
-use super::{Forwarding, Selection, Server, only};
+use super::{Selection, Server, only};
+use crate::draft::original_route::header_obstacle;
 use crate::haproxy::{frontends, options};
-use crate::statement::{Error, Line, Source, Statement};
+use crate::statement::{Error, Forwarding, Line, Source, Statement};
 
 /// The keywords that a listener needs.
 const OF_CONNECTIONS: &str = "bind, mode, maxconn, backlog, disabled, enabled, timeout client, timeout http-request, \

@@ -1,17 +1,15 @@
 //! Keeps the original behind Evenkeel, for the servers that need a decision.
 //!
 //! Such a server is reduced to the lines about its connections, and translated into one route to
-//! the original (`route`). A copy of the original's configuration listens on loopback, and reads
+//! the original (`draft::original_route`). A copy of the original's configuration listens on loopback, and reads
 //! the client's address from a PROXY header. A server that is not for HTTP stays on its own port.
 
 mod caddy;
 mod haproxy;
 mod nginx;
-mod route;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(crate) use self::route::{Entrance, Forwarding};
 use crate::statement::{Error, Line, Note, Status, collect_notes, flattened};
 use crate::{Dialect, SourceConfig, Translation};
 

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use super::route::{CLIENT_HEADER, header_obstacle};
-use super::{Forwarding, Selection, Server, only};
+use super::{Selection, Server, only};
+use crate::draft::original_route::{CLIENT_HEADER, header_obstacle};
 use crate::nginx::{is_implied, listen_address};
-use crate::statement::{Line, Statement, flattened};
+use crate::statement::{Forwarding, Line, Statement, flattened};
 
 /// The directives that a listener needs.
 const OF_CONNECTIONS: &str = "listen, server_name, ssl_certificate, ssl_certificate_key, ssl_protocols, ssl_verify_client, \

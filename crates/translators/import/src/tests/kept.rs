@@ -82,7 +82,7 @@ fn a_server_that_would_not_know_its_client_is_not_forwarded() {
     let text = "listen web\nbind :80\nmode http\nhttp-request set-src hdr(X-Forwarded-For)";
     assert_fails(&kept(Haproxy, text), "X-Forwarded");
 
-    let rules = "tcp-request connection accept if { src ::1 }\ntcp-request session reject";
+    let rules = "tcp-request connection accept if { src ::1 }\ntcp-request session reject if { src 10.0.0.1 }";
     let text = format!("listen web\nbind :80\nmode http\nhttp-request lua.a\n{rules}");
     assert_fails(&kept(Haproxy, &text), "would see 127.0.0.1");
 }

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use crate::draft::forwarded::URL_HEADERS;
 use crate::draft::{DraftConfig, Pool};
-use crate::statement::Line;
+use crate::statement::{Forwarding, Line};
 use crate::table::{HeaderChange, MAX_TIMEOUT_MS, Side, Table, UNLIMITED_BYTES};
 
 /// Names the client to an nginx that has trusted a proxy in front. A PROXY header names that proxy.
-pub(super) const CLIENT_HEADER: &str = "x-evenkeel-client";
+pub(crate) const CLIENT_HEADER: &str = "x-evenkeel-client";
 
 /// The original decides for itself whose values it believes.
 const PROXY_HEADERS: [&str; 3] = ["x-forwarded-host", "x-forwarded-proto", "x-real-ip"];
@@ -17,17 +17,6 @@ const PROXY_HEADERS: [&str; 3] = ["x-forwarded-host", "x-forwarded-proto", "x-re
 const COPYING: &str = "log*, capture, access_log, proxy_set_header, grpc_set_header, fastcgi_param, uwsgi_param, \
     scgi_param, real_ip_header, header_up, client_ip_headers, http-request capture, http-request set-header, \
     http-request add-header, http-request del-header";
-
-/// Marks a block as left to the original.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Forwarding {
-    /// The first port of the original on loopback.
-    pub(super) first_port: u16,
-    /// Why its rules would not work behind a proxy.
-    pub(super) obstacle: Option<&'static str>,
-    /// The original takes the client's address from [`CLIENT_HEADER`].
-    pub(super) reads_client_header: bool,
-}
 
 /// The listener that takes over some addresses of the original.
 pub(crate) struct Entrance<'a> {
@@ -39,10 +28,6 @@ pub(crate) struct Entrance<'a> {
 }
 
 impl Forwarding {
-    pub(super) fn new(first_port: u16, obstacle: Option<&'static str>) -> Self {
-        Self { first_port, obstacle, reads_client_header: false }
-    }
-
     /// The only route of `block`. Gives the original a port for this listener.
     pub(crate) fn route(self, block: &Line, from: &Entrance<'_>, draft: &mut DraftConfig) -> Table {
         if let Some(why) = self.obstacle.or_else(|| from.obstacle()) {
@@ -83,7 +68,7 @@ impl Forwarding {
 }
 
 /// Finds a rule about a header of proxies that the original would not get as the client has sent it.
-pub(super) fn header_obstacle(lines: &[&Line]) -> Option<&'static str> {
+pub(crate) fn header_obstacle(lines: &[&Line]) -> Option<&'static str> {
     let rules = lines.iter().filter(|line| !line.is(COPYING));
     let words = rules.flat_map(|line| line.words());
     let mut names = words.map(|word| word.to_ascii_lowercase().replace('_', "-"));
