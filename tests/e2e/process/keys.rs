@@ -365,7 +365,8 @@ fn needs_own_fixture(key: &str) -> bool {
         route.next_route handed_over route.buffer route.accel_redirect route.internal route.cache discover.kubernetes discover.custom \
         pool.NAME.max_connection_age keep_port consecutive_5xx drain_status agent_check affinity.learn";
 
-    TABLES.split(' ').any(|table| key.starts_with(&format!("{table}.")))
+    key == "history"
+        || TABLES.split(' ').any(|table| key.starts_with(&format!("{table}.")))
         || PARTS.split(' ').any(|part| format!(".{key}.").contains(&format!(".{part}.")))
 }
 

@@ -116,7 +116,7 @@ health.key = "key.pem" # [pool.NAME.health]: key
 "#;
 
 /// Keys that name something that is written, or that only a running process reads.
-const OTHER_KEYS: [&str; 18] = [
+const OTHER_KEYS: [&str; 20] = [
     // It has the same reader as `ca` in `[notify]`.
     "[notify.receiver]: ca",
     // It is no text.
@@ -131,6 +131,8 @@ const OTHER_KEYS: [&str; 18] = [
     "Top-level keys: state_dir",
     "fastcgi = { … } in [[listener.NAME.route]]: root",
     "[buffers]: folder",
+    "[cache.disk]: folder",
+    "[history]: file",
     "[fleet]: files",
     "[admin]: audit_log",
     "[privileges]: chroot",
@@ -144,9 +146,11 @@ const OTHER_KEYS: [&str; 18] = [
 
 /// Source files that read only what the kernel or a child process wrote, or systemd's unit files,
 /// or that pass the bytes on to the PEM reader or to a client.
-const OTHER_READERS: [&str; 13] = [
+const OTHER_READERS: [&str; 15] = [
     // Reads only what it has written itself.
     "control/access-sources/src/address_lists/stored.rs",
+    "core/disk/src/store/folder.rs",
+    "evenkeel/src/bin/evenkeel/commands/config/import/kept.rs",
     // Reads the recorded files of releases, in tests.
     "control/fleet/src/released.rs",
     "control/vrrp/src/addresses/virtual_mac.rs",

@@ -352,6 +352,6 @@ fn every_request_in_a_fair_queue_follows_a_reload() {
 
     proxy.reload(config("10ms"));
     for mut client in clients {
-        assert_eq!(client.response("GET").status_and_reason(), (503, "queue-timeout"));
+        assert_eq!(client.response("GET").status_and_reason(), (503, "queue-shed"));
     }
 }

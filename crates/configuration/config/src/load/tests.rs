@@ -326,6 +326,10 @@ fn around(path: &str, line: &str) -> String {
                  [login.a]\n{provider}{first}"
             )
         }
+        "listener.NAME.route.challenge" => {
+            let fair = "limits = { fair = true, max_connections = 8 }\n";
+            format!("{whole}{route}pool = 'app'\nchallenge = {{ {inline} }}\n{pool}{fair}")
+        }
         "firewall.NAME" => {
             let named = field("pool", "pool = 'app'\n");
             format!(

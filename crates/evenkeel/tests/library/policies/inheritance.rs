@@ -2,7 +2,7 @@
 
 use evenkeel_config::{Config, JwtRule, Policies, Role};
 
-use super::samples::{samples, samples_of};
+use super::samples::{is_rejection, samples, samples_of};
 use super::world::{Content, World, site};
 
 /// Those of the site's last route, or of the site itself if it has none.
@@ -84,7 +84,7 @@ async fn the_protection_of_a_site_covers_all_its_routes() {
         for path in ["/", "/plain", "/changed", "/own", "/on"] {
             // This comes first, since the page of an anonymous client would hide the leak.
             assert!(!world.shares(path), "{} {path}", sample.key);
-            let is_rejected = (400..500).contains(&world.get(path, "").status);
+            let is_rejected = is_rejection(sample.value, world.get(path, "").status);
             assert_eq!(is_rejected, sample.role == Role::Guard, "{} {path}", sample.key);
         }
     }

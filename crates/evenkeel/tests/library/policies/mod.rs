@@ -10,7 +10,7 @@ use evenkeel::contribute::{ContributedRoute, Contribution};
 use evenkeel_config::Role;
 use evenkeel_config::contribution::GuardPrecedence;
 
-use self::samples::samples_of;
+use self::samples::{is_rejection, samples_of};
 use self::world::{Content, World, site};
 
 /// Other spellings of `/secret/file`.
@@ -81,7 +81,7 @@ async fn no_path_leads_past_a_guard() {
             world.serve(&site_with_detours(content, "cache = true", guard)).await;
             for path in secret_paths(content).iter().chain(SPELLINGS) {
                 let status = world.get(path, "").status;
-                assert!((400..500).contains(&status), "{content:?} {guard}: {path} got {status}");
+                assert!(is_rejection(guard, status), "{content:?} {guard}: {path} got {status}");
             }
             for path in ["/open", "/two/open"] {
                 assert_eq!(world.get(path, "").status, 200, "{content:?} {guard}: {path}");
@@ -107,7 +107,8 @@ async fn no_spelling_avoids_a_limit() {
     let mut world = World::new();
     for sample in samples_of(&[Role::Limit]) {
         world.serve(&site_with_detours(Content::Pool, "", sample.value)).await;
-        assert_eq!(world.get("/secret/file", "").status, 200);
+        let expected = if sample.key == "challenge" { 503 } else { 200 };
+        assert_eq!(world.get("/secret/file", "").status, expected, "{}", sample.key);
         for path in SPELLINGS {
             assert_eq!(
                 world.get(path, "").status_and_reason(),

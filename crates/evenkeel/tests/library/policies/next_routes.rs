@@ -2,7 +2,7 @@
 
 use evenkeel_config::Role;
 
-use super::samples::samples_of;
+use super::samples::{is_rejection, samples_of};
 use super::world::{Content, World, site};
 
 /// Three ways to hand every request over: a missing file, a status, and a pool without targets.
@@ -43,7 +43,7 @@ async fn the_guards_of_both_routes_apply_and_so_do_those_of_the_final_path() {
                 world.serve(&chain(content, keys)).await;
 
                 let status = world.get("/first/secret/file", "").status;
-                assert!((400..500).contains(&status), "{keys:?}: {status}");
+                assert!(is_rejection(guard, status), "{keys:?}: {status}");
                 assert_eq!(world.get("/open", "").status, 200, "{keys:?}");
             }
         }

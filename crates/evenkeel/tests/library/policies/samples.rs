@@ -84,3 +84,8 @@ pub(super) fn samples() -> Vec<Sample> {
 pub(super) fn samples_of(roles: &[Role]) -> Vec<Sample> {
     samples().into_iter().filter(|sample| roles.contains(&sample.role)).collect()
 }
+
+/// Whether a status rejects a request to a route with these keys. Only maintenance does so with a 5xx.
+pub(super) fn is_rejection(keys: &str, status: u16) -> bool {
+    (400..500).contains(&status) || (status == 503 && keys == "maintenance = true")
+}

@@ -9,7 +9,7 @@ const DAY_S: u64 = 24 * 3_600;
 
 section! {
     /// Keeps a [history](../operations/history.md) of HTTP traffic, events and problems in an SQLite file.
-    /// Enabled by this table or by `history = true`.
+    /// Enabled by this table or by `history = true`. It is off by default because it stores the addresses of clients.
     HISTORY: HistoryKeys = "history";
     pub struct HistoryStorage: Default;
 
