@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// The type of the control stream, and an empty SETTINGS frame (RFC 9114 §6.2.1).
-pub(crate) const CONTROL: &[u8] = b"\0\x04\0";
+const CONTROL: &[u8] = b"\0\x04\0";
 /// A HEADERS frame for `GET https://localhost/`, from QPACK's static table (RFC 9204 §4.5).
 const REQUEST: &[u8] = b"\x01\x10\0\0\xd1\xd7\xc1\x50\x09localhost";
 /// The beginning of a field section with `:status: 200`.

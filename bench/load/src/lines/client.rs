@@ -18,13 +18,15 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::h3_client::{CONTROL, DATA, HEADERS, STATUS_200};
+use super::qpack::Decoder;
+use crate::h3_client::{DATA, HEADERS, STATUS_200};
 
 pub(super) const HOST: &str = "site.test";
 pub(super) const ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(EmulatedLine::NEAR), 443);
 
 const STREAM_WINDOW: u32 = 6 << 20;
 const CONNECTION_WINDOW: u32 = 15 << 20;
+const H3_NO_ERROR: u32 = 0x100;
 const MAX_HTTP1_CONNECTIONS: usize = 6;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -86,7 +88,7 @@ impl Request {
 pub(super) enum Client {
     H1(Http1Pool),
     H2(h2::client::SendRequest<Bytes>),
-    H3 { connection: quinn::Connection, _control: quinn::SendStream },
+    H3 { connection: quinn::Connection, decoder: Arc<Decoder> },
 }
 
 impl Client {
@@ -109,9 +111,8 @@ impl Client {
             }
             Version::H3 => {
                 let connection = connect_quic(tls).await?;
-                let mut control = connection.open_uni().await?;
-                control.write_all(CONTROL).await?;
-                Self::H3 { connection, _control: control }
+                let decoder = Decoder::start(&connection).await?;
+                Self::H3 { connection, decoder }
             }
         };
         Ok(Arc::new(client))
@@ -122,7 +123,7 @@ impl Client {
         let body = match self {
             Self::H1(pool) => pool.fetch(request).await?,
             Self::H2(sender) => fetch_h2(sender.clone(), request).await?,
-            Self::H3 { connection, .. } => fetch_h3(connection, request).await?,
+            Self::H3 { connection, decoder } => fetch_h3(connection, decoder, request).await?,
         };
         ensure!(body.bytes == request.response_bytes, "a body of {} bytes", body.bytes);
         body.first_byte.context("an empty body")
@@ -143,6 +144,15 @@ impl Client {
         // This request waits behind the data in the socket's buffer.
         self.fetch(Request::get(1)).await?;
         Ok(PausedUpload { response, upload })
+    }
+}
+
+impl Drop for Client {
+    /// The decoder's tasks would keep the connection open.
+    fn drop(&mut self) {
+        if let Self::H3 { connection, .. } = self {
+            connection.close(H3_NO_ERROR.into(), b"");
+        }
     }
 }
 
@@ -303,7 +313,11 @@ async fn read_h2_response(response: ResponseFuture) -> Result<Body> {
     Ok(body)
 }
 
-async fn fetch_h3(connection: &quinn::Connection, request: Request) -> Result<Body> {
+async fn fetch_h3(
+    connection: &quinn::Connection,
+    decoder: &Decoder,
+    request: Request,
+) -> Result<Body> {
     // `:scheme`, `:method`, `:authority`, `:path` and `content-length` are in QPACK's static table.
     let mut fields = b"\0\0\xd7".to_vec();
     push_field(&mut fields, b"\x5f\0", request.method());
@@ -329,7 +343,10 @@ async fn fetch_h3(connection: &quinn::Connection, request: Request) -> Result<Bo
 
         let mut payload = vec![0; length];
         response.read_exact(&mut payload).await?;
-        ensure!(kind != HEADERS || payload.starts_with(STATUS_200), "the status is not 200");
+        if kind == HEADERS {
+            ensure!(payload.get(2) == STATUS_200.last(), "the status is not 200");
+            decoder.handle_section(response.id().into(), &payload).await?;
+        }
     }
     Ok(body)
 }

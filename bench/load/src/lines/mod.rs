@@ -5,6 +5,7 @@ mod browser;
 mod client;
 mod line;
 mod origin;
+mod qpack;
 mod rows;
 mod site;
 mod ssh;

@@ -2,7 +2,7 @@
 
 use std::task::{Poll, ready};
 
-use crate::{Code, Error, Input, StreamInput, qpack};
+use crate::{Code, EncoderTable, Error, Input, StreamInput, qpack};
 
 pub(crate) const DATA: u64 = 0;
 pub(crate) const HEADERS: u64 = 1;
@@ -27,6 +27,7 @@ pub fn write_data_header(out: &mut Vec<u8>, length: usize) {
 /// Appends a HEADERS frame: a response head, or without a status, trailers.
 pub fn write_fields<'f>(
     out: &mut Vec<u8>,
+    table: &mut EncoderTable,
     status: Option<u16>,
     fields: impl Iterator<Item = (&'f [u8], &'f [u8])>,
 ) {
@@ -34,7 +35,7 @@ pub fn write_fields<'f>(
     // A length need not have its shortest form, so it can be filled in afterwards.
     let at = out.len();
     out.extend_from_slice(&[0; 4]);
-    qpack::encode_fields(out, status, fields);
+    qpack::encode_fields(out, table, status, fields);
     let length = (out.len() - at - 4) as u32;
     out[at..at + 4].copy_from_slice(&(0x8000_0000 | length).to_be_bytes());
 }

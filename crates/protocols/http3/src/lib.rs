@@ -2,10 +2,11 @@
 //!
 //! Owns: frames, field sections, and the client's control streams. The readers pull bytes from a QUIC
 //! stream only as they need them, so a body stays in QUIC's receive buffer, under its flow control.
-//! There is no dynamic table and no server push.
+//! Only responses use a dynamic table, and there is no server push.
 //!
 //! Does not know: QUIC itself, tasks, or what a request means.
 
+mod encoder_table;
 mod frame;
 mod qpack;
 mod request;
@@ -15,6 +16,7 @@ mod tests;
 
 use evenkeel_types::Reason;
 
+pub use encoder_table::EncoderTable;
 pub use frame::{write_data_header, write_fields, write_goaway};
 pub use qpack::decode_fields;
 pub use request::{BodyPart, RequestReader};

@@ -1,10 +1,10 @@
-//! QPACK with only its static table (RFC 9204). Our settings allow no dynamic one, so no stream ever
-//! waits for another.
+//! The field sections of QPACK (RFC 9204). Our settings allow clients no dynamic table, so no request
+//! ever waits for another stream.
 
 use evenkeel_http2::shared::{MAX_FIELDS, decode_integer, encode_integer, encode_value, huffman};
 use evenkeel_http2::{FieldIter, FieldList};
 
-use crate::{Code, Error};
+use crate::{Code, EncoderTable, Error};
 
 /// Decodes a field section. `None` if it has more than `max` bytes, as RFC 9114 §4.2.2 counts them.
 ///
@@ -69,28 +69,54 @@ fn decode_string(section: &mut &[u8], bits: u32, out: &mut Vec<u8>) -> Option<()
 
 pub(crate) fn encode_fields<'f>(
     out: &mut Vec<u8>,
+    table: &mut EncoderTable,
     status: Option<u16>,
     fields: impl Iterator<Item = (&'f [u8], &'f [u8])>,
 ) {
+    let prefix_at = out.len();
     out.extend_from_slice(&[0, 0]);
     if let Some(status) = status {
         encode_field(out, b":status", &[100, 10, 1].map(|unit| b'0' + (status / unit % 10) as u8));
     }
+
+    let base = table.acknowledged();
+    let mut required_inserts = 0;
     for (name, value) in fields {
-        encode_field(out, name, value);
+        if let Some(index) = table.find(name, value) {
+            encode_integer(out, 0b1000_0000, 6, base - 1 - index);
+            required_inserts = required_inserts.max(index + 1);
+        } else if encode_field(out, name, value) == Representation::Literal {
+            table.offer(name, value);
+        }
+    }
+
+    // The count never wraps around (RFC 9204 §4.5.1.1), because nothing is evicted.
+    if required_inserts > 0 {
+        out[prefix_at] = required_inserts as u8 + 1;
+        out[prefix_at + 1] = (base - required_inserts) as u8;
+        table.handle_section_sent();
     }
 }
 
-fn encode_field(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
+#[derive(Debug, PartialEq, Eq)]
+enum Representation {
+    Indexed,
+    Literal,
+}
+
+/// Appends a field without the help of the dynamic table.
+fn encode_field(out: &mut Vec<u8>, name: &[u8], value: &[u8]) -> Representation {
     let mut name_index = None;
     for (index, (known, known_value)) in STATIC_TABLE.iter().enumerate() {
         if known.as_bytes().eq_ignore_ascii_case(name) {
             if known_value.as_bytes() == value {
-                return encode_integer(out, 0b1100_0000, 6, index);
+                encode_integer(out, 0b1100_0000, 6, index);
+                return Representation::Indexed;
             }
             name_index.get_or_insert(index);
         }
     }
+
     if let Some(index) = name_index {
         encode_integer(out, 0b0101_0000, 4, index);
     } else {
@@ -98,6 +124,7 @@ fn encode_field(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
         out.extend(name.iter().map(u8::to_ascii_lowercase));
     }
     encode_value(out, value);
+    Representation::Literal
 }
 
 /// RFC 9204, Appendix A.

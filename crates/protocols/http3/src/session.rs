@@ -6,6 +6,7 @@ use std::time::Duration;
 use evenkeel_http2::SendScheduler;
 use evenkeel_http2::shared::{FloodLimits, FrameClass};
 
+use crate::encoder_table::{ENCODER_STREAM, EncoderTable};
 use crate::frame::{
     self, CANCEL_PUSH, FrameReader, GOAWAY, MAX_PUSH_ID, PRIORITY_UPDATE, SETTINGS, take_varint,
 };
@@ -13,9 +14,9 @@ use crate::{Code, Error, Input, STREAM_STEP, StreamInput};
 
 const CONTROL_STREAM: u64 = 0;
 const PUSH_STREAM: u64 = 1;
-const ENCODER_STREAM: u64 = 2;
 const DECODER_STREAM: u64 = 3;
 
+const QPACK_MAX_TABLE_CAPACITY: u64 = 1;
 const MAX_FIELD_SECTION_SIZE: u64 = 6;
 /// Clients send less than 100.
 const MAX_CONTROL_FRAME_BYTES: u64 = 1024;
@@ -31,6 +32,8 @@ const MAX_CONTINUATION_BYTES: u8 = 9;
 pub struct Session {
     /// Orders the responses, and receives the client's PRIORITY_UPDATE frames.
     pub scheduler: SendScheduler,
+    /// The fields that responses need not repeat.
+    pub table: EncoderTable,
     pub(crate) max_head_bytes: usize,
     floods: FloodLimits,
     /// The open unidirectional streams.
@@ -58,6 +61,7 @@ impl Session {
     pub fn new(max_head_bytes: usize, max_streams: u16) -> Self {
         Self {
             scheduler: SendScheduler::default(),
+            table: EncoderTable::default(),
             max_head_bytes,
             floods: FloodLimits::new(max_streams),
             streams: Vec::new(),
@@ -196,13 +200,17 @@ impl Session {
     fn handle_settings(&mut self, mut payload: &[u8]) -> Result<(), Error> {
         let mut seen = Vec::new();
         while !payload.is_empty() {
-            let (id, _) =
+            let (id, value) =
                 take_varint(&mut payload).zip(take_varint(&mut payload)).ok_or(Code::Frame)?;
             // These are reserved, because HTTP/2 has them.
             if matches!(id, 0 | 2..=5) || seen.contains(&id) {
                 return Err(Code::Settings.into());
             }
             seen.push(id);
+
+            if id == QPACK_MAX_TABLE_CAPACITY {
+                self.table.handle_max_capacity(value);
+            }
         }
         self.has_settings = true;
         Ok(())
@@ -245,20 +253,34 @@ impl Session {
                 return Poll::Ready(Err(Code::ClosedCriticalStream.into()));
             }
         }
-        // Without a dynamic table, a decoder can only cancel streams (RFC 9204 §4.4).
-        stream.continuation =
-            match (stream.kind == Some(ENCODER_STREAM), stream.continuation, byte[0]) {
-                (true, _, SET_CAPACITY_ZERO) | (false, 0, 0x40..0x7f) | (false, 1.., ..0x80) => 0,
-                (true, ..) => return Poll::Ready(Err(Code::QpackEncoderStream.into())),
-                (false, 0, 0x7f) => MAX_CONTINUATION_BYTES,
-                (false, left @ 2.., _) => left - 1,
-                (false, ..) => return Poll::Ready(Err(Code::QpackDecoderStream.into())),
-            };
-        Poll::Ready(if stream.continuation == 0 {
-            self.charge(FrameClass::Ignored)
-        } else {
-            Ok(())
-        })
+
+        let [byte] = byte;
+        if stream.kind == Some(ENCODER_STREAM) {
+            return Poll::Ready(match byte {
+                SET_CAPACITY_ZERO => self.charge(FrameClass::Ignored),
+                _ => Err(Code::QpackEncoderStream.into()),
+            });
+        }
+
+        stream.continuation = match (stream.continuation, byte) {
+            (0, _) => self.handle_decoder_instruction(byte)?,
+            (_, ..0x80) => 0,
+            (1, _) => return Poll::Ready(Err(Code::QpackDecoderStream.into())),
+            (left, _) => left - 1,
+        };
+        Poll::Ready(Ok(()))
+    }
+
+    /// Handles an instruction of RFC 9204 §4.4 by its first byte, and returns how many more bytes it
+    /// may have. Those belong to a stream ID, which does not matter, since no entry is evicted.
+    fn handle_decoder_instruction(&mut self, first: u8) -> Result<u8, Error> {
+        match first {
+            ..0x40 => self.table.handle_increment(first.into())?,
+            // Stream Cancellation.
+            0x40..0x80 => self.charge(FrameClass::Ignored)?,
+            0x80.. => self.table.handle_section_ack()?,
+        }
+        Ok(if matches!(first, 0x7f | 0xff) { MAX_CONTINUATION_BYTES } else { 0 })
     }
 
     /// Skips frames of unknown types.

@@ -8,6 +8,8 @@ use evenkeel_types::{Reason, SplitMix64};
 use crate::frame::{take_varint, write_numbers, write_varint};
 use crate::*;
 
+mod dynamic_table;
+
 /// Delivers its bytes in pieces of random sizes, with pauses.
 struct Pieces<'b> {
     bytes: &'b [u8],
@@ -38,7 +40,12 @@ const GREASE: &[u8] = &[0x21, 2, 7, 7];
 fn headers(fields: &str) -> Vec<u8> {
     let mut out = Vec::new();
     let pairs = fields.split(' ').filter_map(|field| field.split_once('='));
-    write_fields(&mut out, None, pairs.map(|(name, value)| (name.as_bytes(), value.as_bytes())));
+    write_fields(
+        &mut out,
+        &mut EncoderTable::default(),
+        None,
+        pairs.map(|(name, value)| (name.as_bytes(), value.as_bytes())),
+    );
     out
 }
 
@@ -260,6 +267,7 @@ fn random_fields_and_integers_survive_encoding() {
         let mut out = Vec::new();
         write_fields(
             &mut out,
+            &mut EncoderTable::default(),
             Some(status),
             fields.iter().map(|(name, value)| (*name, value.as_slice())),
         );
@@ -307,6 +315,7 @@ fn long_values_are_huffman_coded() {
     let mut out = Vec::new();
     write_fields(
         &mut out,
+        &mut EncoderTable::default(),
         None,
         [(&b"content-security-policy"[..], policy.as_bytes())].into_iter(),
     );

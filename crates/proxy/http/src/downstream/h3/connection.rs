@@ -63,6 +63,8 @@ pub(crate) struct H3Connection<F> {
     control_stream: Option<u64>,
     /// What waits to be sent on it.
     control_output: Vec<u8>,
+    /// QPACK's encoder stream, once the dynamic table has an entry.
+    encoder_stream: Option<u64>,
     /// The drains of the listener and of the socket.
     drains: [DrainWatch; 2],
     lifetime: Lifetime,
@@ -98,6 +100,7 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
             stream_limit: LAST_STREAM,
             control_stream: None,
             control_output: session.preface(),
+            encoder_stream: None,
             drains: drains.map(DrainSignal::watch),
             lifetime: Lifetime::new(begun),
             deadline: Deadline::after(settings.keep_alive_timeout),
@@ -174,7 +177,11 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
 
         self.update_window(cx);
         self.advance_lifetime(cx, now, closing_due)?;
-        self.send_control_output()
+
+        let quic = &self.transport.quic;
+        send_critical(quic, &mut self.control_stream, &mut self.control_output)?;
+        let table = &mut self.transport.session.borrow_mut().table;
+        send_critical(quic, &mut self.encoder_stream, &mut table.output)
     }
 
     fn accept_streams(&mut self, now: Instant) -> Result<(), Error> {
@@ -200,7 +207,7 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
     }
 
     fn handle_stream_event(&mut self, id: u64) -> Result<(), Error> {
-        if Some(id) == self.control_stream {
+        if self.critical_streams().any(|critical| critical == id) {
             return if self.transport.quic.is_stopped(id) {
                 Err(Code::ClosedCriticalStream.into())
             } else {
@@ -390,7 +397,7 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
         let has_closing = !self.transport.closing.borrow().is_empty();
         let activity = if !self.tasks.is_empty() || !self.new_streams.is_empty() || has_closing {
             Activity::Requests
-        } else if quic.sending_streams() > usize::from(self.control_stream.is_some()) {
+        } else if quic.sending_streams() > self.critical_streams().count() {
             Activity::Delivery
         } else {
             Activity::Idle
@@ -435,16 +442,26 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
         Ok(())
     }
 
-    fn send_control_output(&mut self) -> Result<(), Error> {
-        let quic = &self.transport.quic;
-        self.control_stream = self.control_stream.or_else(|| quic.open_control_stream());
-
-        if let Some(id) = self.control_stream
-            && !self.control_output.is_empty()
-        {
-            let written = quic.write(id, &self.control_output).ok_or(Code::ClosedCriticalStream)?;
-            self.control_output.drain(..written);
-        }
-        Ok(())
+    /// Our unidirectional streams, which stay open as long as the connection.
+    fn critical_streams(&self) -> impl Iterator<Item = u64> {
+        self.control_stream.into_iter().chain(self.encoder_stream)
     }
+}
+
+/// Sends what flow control allows of `output`, on a unidirectional stream that is opened for it.
+fn send_critical(
+    quic: &QuicConnection,
+    stream: &mut Option<u64>,
+    output: &mut Vec<u8>,
+) -> Result<(), Error> {
+    if output.is_empty() {
+        return Ok(());
+    }
+
+    *stream = stream.or_else(|| quic.open_control_stream());
+    if let Some(id) = *stream {
+        let written = quic.write(id, output).ok_or(Code::ClosedCriticalStream)?;
+        output.drain(..written);
+    }
+    Ok(())
 }

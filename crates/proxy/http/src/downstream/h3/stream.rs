@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use evenkeel_http1::{Head, Method, response_fields_for_h2};
-use evenkeel_http3::{self as h3, BodyPart, Code, Error, RequestReader};
+use evenkeel_http3::{self as h3, BodyPart, Code, EncoderTable, Error, RequestReader, Session};
 use evenkeel_net::quic::StreamEnd;
 use evenkeel_net::rt::Instant;
 use evenkeel_net::{Buffer, Pooled};
@@ -288,10 +288,14 @@ impl FrameSink for H3Stream {
         self.has_final_head.set(head.status() >= 200);
         self.counts.add_sent(head.as_bytes().len());
 
-        let fields = response_fields_for_h2(head, "").inspect(|(name, value)| {
-            self.transport.scheduler().handle_response_field(self.handle, name, value);
-        });
-        Poll::Ready(self.send(|out| h3::write_fields(out, Some(head.status()), fields), is_last))
+        let write = |out: &mut Vec<u8>| {
+            let Session { scheduler, table, .. } = &mut *self.transport.session.borrow_mut();
+            let fields = response_fields_for_h2(head, "").inspect(|(name, value)| {
+                scheduler.handle_response_field(self.handle, name, value);
+            });
+            h3::write_fields(out, table, Some(head.status()), fields);
+        };
+        Poll::Ready(self.send(write, is_last))
     }
 
     fn poll_send_frame(&self, _: &mut Context<'_>, frame: Frame<'_>) -> Poll<io::Result<usize>> {
@@ -309,7 +313,9 @@ impl FrameSink for H3Stream {
             Frame::Trailers(trailers) => {
                 self.counts.add_sent(trailers.field_text().len());
                 let fields = response_fields_for_h2(trailers, "");
-                self.send(|out| h3::write_fields(out, None, fields), true)?;
+                // Trailers rarely repeat, so they get a table without capacity.
+                let table = &mut EncoderTable::default();
+                self.send(|out| h3::write_fields(out, table, None, fields), true)?;
             }
             Frame::End => self.send(|_| {}, true)?,
         }
