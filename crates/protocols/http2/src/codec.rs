@@ -322,7 +322,13 @@ impl Codec {
         {
             self.output.frame(WINDOW_UPDATE, 0, stream.id, &more.to_be_bytes());
         }
-        self.release_connection_window(bytes);
+
+        if stream.is_receiving {
+            return self.release_connection_window(bytes);
+        }
+        // The credit for the end of a body shares a write with the end of its response.
+        let increment = self.recv_window.release_lazily(bytes, self.window);
+        self.send_connection_credit(increment);
     }
 
     /// Resets a request's stream, unless that is closed.
@@ -354,7 +360,13 @@ impl Codec {
     /// Returns credit for the connection.
     #[inline]
     fn release_connection_window(&mut self, bytes: u32) {
-        if let Some(more) = self.recv_window.release(bytes, self.window)
+        let increment = self.recv_window.release(bytes, self.window);
+        self.send_connection_credit(increment);
+    }
+
+    #[inline]
+    fn send_connection_credit(&mut self, increment: Option<u32>) {
+        if let Some(more) = increment
             && self.shutdown != ShutdownState::Aborted
         {
             self.output.frame(WINDOW_UPDATE, 0, 0, &more.to_be_bytes());

@@ -34,8 +34,17 @@ impl RecvWindow {
     /// Counts bytes that no longer take memory. Returns the increment of a WINDOW_UPDATE, if it is
     /// time for one.
     pub(crate) fn release(&mut self, bytes: u32, window: u32) -> Option<u32> {
+        self.release_in_steps(bytes, window, WINDOW_UPDATE_THRESHOLD)
+    }
+
+    /// Like [`Self::release`], but a WINDOW_UPDATE is due only if the sender is running out.
+    pub(crate) fn release_lazily(&mut self, bytes: u32, window: u32) -> Option<u32> {
+        self.release_in_steps(bytes, window, u32::MAX)
+    }
+
+    fn release_in_steps(&mut self, bytes: u32, window: u32, step: u32) -> Option<u32> {
         self.released = self.released.saturating_add(bytes).min(self.used);
-        if self.released < window.saturating_sub(self.used).clamp(1, WINDOW_UPDATE_THRESHOLD) {
+        if self.released < window.saturating_sub(self.used).clamp(1, step) {
             return None;
         }
         self.take_released()

@@ -439,3 +439,29 @@ fn random_window_changes_lose_no_data() {
         assert_eq!(missing, [0; 8], "seed {seed}");
     }
 }
+
+#[test]
+fn credit_for_a_complete_body_waits_for_its_response_unless_the_client_runs_out() {
+    let mut client = Client::new();
+    client.codec.grow_window(5 * 32_768);
+
+    let mut updates = Vec::new();
+    for stream in [1, 3, 5] {
+        let handle = client.open_stream(END_HEADERS, stream, &[]);
+        client.send(DATA, 0, stream, &[0; 16_384]).unwrap();
+        client.send(DATA, END_STREAM, stream, &[0; 16_384]).unwrap();
+        client.codec.consume_body(handle, 32_768);
+        updates.push(client.frame_summaries());
+    }
+    assert_eq!(updates, [vec![], vec![], vec![(WINDOW_UPDATE, 0, 3 * 32_768)]]);
+
+    let handle = client.open_stream(END_HEADERS, 7, &[]);
+    client.send(DATA, 0, 7, &[0; 16_384]).unwrap();
+    client.send(DATA, END_STREAM, 7, &[0; 16_384]).unwrap();
+    client.codec.consume_body(handle, 32_768);
+    client.codec.send_fields(handle, None, std::iter::empty(), true);
+    client.frames();
+
+    client.codec.release(handle, ErrorCode::Cancel);
+    assert_eq!(client.frame_summaries(), [(WINDOW_UPDATE, 0, 32_768)]);
+}
