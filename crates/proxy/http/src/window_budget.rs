@@ -18,7 +18,7 @@ const INITIAL_WINDOWS_BYTES: u32 = MAX_WINDOW_BYTES / 4;
 /// One connection may have this fraction of what the others have left of the rest.
 const SHARE_DIVISOR: u32 = 5;
 /// What one connection at a time may have beyond it: the windows of 100 uploads in HTTP/3.
-const MAX_EXCESS_BYTES: u32 = 100 << 20;
+const MAX_EXCESS_BYTES: u32 = 200 << 20;
 
 /// The remaining budget, and the connections that could return some or need more.
 #[derive(Debug, Clone)]

@@ -18,7 +18,7 @@ use crate::TlsServer;
 /// What a client may send on all streams together, until the window is raised.
 pub const INITIAL_RECEIVE_WINDOW: u32 = 256 << 10;
 /// What a client may send on one stream before it is read. It cannot change during a connection.
-pub const STREAM_RECEIVE_WINDOW: u32 = 1 << 20;
+pub const STREAM_RECEIVE_WINDOW: u32 = 2 << 20;
 /// The most data that is kept until it is acknowledged, unless the window is raised.
 pub const INITIAL_SEND_WINDOW: u32 = 2_560 << 10;
 /// HTTP/3 needs three, and clients add some of reserved types.
