@@ -40,7 +40,8 @@ pub(crate) async fn expire_affinity(registry: &Registry) {
     loop {
         ticks.tick().await;
         let snapshot = registry.snapshot();
-        for clients in snapshot.pools.values().filter_map(|pool| pool.clients.as_ref()) {
+        let pools = snapshot.pools_with_affinity_table();
+        for clients in pools.iter().filter_map(|pool| pool.clients.as_ref()) {
             clients.expire(uptime(), MAX_EXPIRED_PER_SHARD);
         }
     }

@@ -55,11 +55,9 @@ fn exceeded(snapshot: &Snapshot) -> Vec<(Limit, String)> {
         }
     }
 
-    let skipping = snapshot
-        .pools
-        .iter()
-        .filter(|(_, pool)| pool.config.discover.is_some() && pool.live.discovery.skips_entries());
-    found.extend(skipping.map(|(name, _)| (Limit::SkippedEntries, name.to_string())));
+    let discovering = snapshot.pools_with_discovery().iter();
+    let skipping = discovering.filter(|pool| pool.live.discovery.skips_entries());
+    found.extend(skipping.map(|pool| (Limit::SkippedEntries, pool.name().to_string())));
     found
 }
 
@@ -81,9 +79,9 @@ fn losses(registry: &Registry, snapshot: &Snapshot) -> Losses {
         add(Limit::RateLimitClients, name.as_str(), view.forgotten_clients());
         add(Limit::FlowAffinity, name.as_str(), view.live.forgotten_addresses());
     }
-    for (name, pool) in &snapshot.pools {
+    for pool in snapshot.pools_with_affinity_table() {
         let evictions = pool.clients.as_ref().map_or(0, |clients| clients.evictions());
-        add(Limit::AffinityTable, name.as_str(), evictions);
+        add(Limit::AffinityTable, pool.name().as_str(), evictions);
     }
     losses
 }

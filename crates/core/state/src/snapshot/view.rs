@@ -60,9 +60,26 @@ pub struct Snapshot {
     /// The targets that are neither draining nor disabled, and whether each has `max_connections`. It
     /// is built on first use.
     pub(crate) in_service: OnceLock<IdMap<TargetId, bool>>,
+    /// Both are built on first use, so that periodic tasks need not visit thousands of pools.
+    pub(crate) with_affinity_table: OnceLock<Vec<Arc<Pool>>>,
+    pub(crate) with_discovery: OnceLock<Vec<Arc<Pool>>>,
 }
 
 impl Snapshot {
+    /// The pools that have [`Pool::clients`].
+    pub fn pools_with_affinity_table(&self) -> &[Arc<Pool>] {
+        self.with_affinity_table.get_or_init(|| self.pools_where(|pool| pool.clients.is_some()))
+    }
+
+    /// The pools that discover their targets.
+    pub fn pools_with_discovery(&self) -> &[Arc<Pool>] {
+        self.with_discovery.get_or_init(|| self.pools_where(|pool| pool.config.discover.is_some()))
+    }
+
+    fn pools_where(&self, is_wanted: fn(&Pool) -> bool) -> Vec<Arc<Pool>> {
+        self.pools.values().filter(|pool| is_wanted(pool)).cloned().collect()
+    }
+
     /// See [`Worker::may_keep_idle`](crate::Worker::may_keep_idle).
     pub(crate) fn may_keep_idle(&self, target: TargetId, is_counted: bool) -> bool {
         use TargetStatus::{Disabled, Draining, Leaving};
@@ -123,6 +140,8 @@ impl Snapshot {
             logins: Vec::new(),
             certificates: CertificateStore::default(),
             in_service: OnceLock::new(),
+            with_affinity_table: OnceLock::new(),
+            with_discovery: OnceLock::new(),
         }
     }
 

@@ -114,6 +114,8 @@ impl RoutingState {
             logins: self.logins.clone(),
             certificates: self.certificates.clone(),
             in_service: std::sync::OnceLock::new(),
+            with_affinity_table: std::sync::OnceLock::new(),
+            with_discovery: std::sync::OnceLock::new(),
         }
     }
 
