@@ -43,6 +43,7 @@ impl GuardTable {
         }
 
         let next_routes = NextRoutes::new(routes);
+        table.by_site.reserve(sites.len());
         for (name, members) in sites {
             table.by_site.insert(name.clone(), map_site(&members, routes, &next_routes));
         }

@@ -45,10 +45,11 @@ struct HistoryData {
     /// The number of the newest second.
     newest: u64,
     ended: Option<SystemTime>,
-    series: HashMap<SeriesKey, Series>,
+    /// The values are boxed, because a table has up to twice as many slots as entries.
+    series: HashMap<SeriesKey, Box<Series>>,
     /// How many of them keep more than their newest second.
     long_series: usize,
-    targets: HashMap<TargetId, LatestSample>,
+    targets: HashMap<TargetId, Box<LatestSample>>,
     routes: HashMap<(ListenerName, String), LatestSample>,
     /// That of the snapshot which `pools` are from.
     generation: Option<u64>,
@@ -229,7 +230,8 @@ impl HistoryData {
 
     fn add(&mut self, subject: SeriesKey, sample: Sample, elapsed: Duration, passed: u64) {
         let has_room = self.long_series < MAX_SERIES || subject == SeriesKey::All;
-        let new = || Series { last: LatestSample::new(&sample), seconds: VecDeque::new() };
+        let new =
+            || Box::new(Series { last: LatestSample::new(&sample), seconds: VecDeque::new() });
         let series = self.series.entry(subject).or_insert_with(new);
         series.last.advance(sample, self.newest, elapsed);
 
@@ -251,7 +253,7 @@ impl HistoryData {
         let is_full = self.targets.len() >= MAX_TARGETS;
         match self.targets.entry(id) {
             Entry::Vacant(_) if is_full => {}
-            entry => entry.or_insert_with(|| LatestSample::new(&sample)).advance(
+            entry => entry.or_insert_with(|| Box::new(LatestSample::new(&sample))).advance(
                 sample,
                 self.newest,
                 elapsed,

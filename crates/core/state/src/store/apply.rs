@@ -25,7 +25,10 @@ use crate::snapshot::view::ListenerLive;
 impl RoutingState {
     /// `config` includes the contributions.
     pub(super) fn apply_merged(&mut self, config: Config, now: Duration) {
+        // A growing map would move the large states of the pools again and again.
         let mut old_pools = std::mem::take(&mut self.pools);
+        self.pools.reserve(config.pools.len());
+
         let mut site_hosts = hosts_by_pool(&config);
         let mut script_routes = script_routes_by_pool(&config);
         for pool in &config.pools {
