@@ -323,9 +323,10 @@ impl Codec {
             self.output.frame(WINDOW_UPDATE, 0, stream.id, &more.to_be_bytes());
         }
 
-        if stream.is_receiving {
+        if stream.is_receiving && bytes > 0 {
             return self.release_connection_window(bytes);
         }
+
         // The credit for the end of a body shares a write with the end of its response.
         let increment = self.recv_window.release_lazily(bytes, self.window);
         self.send_connection_credit(increment);

@@ -453,7 +453,7 @@ fn credit_for_a_complete_body_waits_for_its_response_unless_the_client_runs_out(
         client.codec.consume_body(handle, 32_768);
         updates.push(client.frame_summaries());
     }
-    assert_eq!(updates, [vec![], vec![], vec![(WINDOW_UPDATE, 0, 3 * 32_768)]]);
+    assert_eq!(updates, [vec![], vec![], vec![(WINDOW_UPDATE, 0, 2 * 32_768)]]);
 
     let handle = client.open_stream(END_HEADERS, 7, &[]);
     client.send(DATA, 0, 7, &[0; 16_384]).unwrap();
@@ -463,5 +463,5 @@ fn credit_for_a_complete_body_waits_for_its_response_unless_the_client_runs_out(
     client.frames();
 
     client.codec.release(handle, ErrorCode::Cancel);
-    assert_eq!(client.frame_summaries(), [(WINDOW_UPDATE, 0, 32_768)]);
+    assert_eq!(client.frame_summaries(), [(WINDOW_UPDATE, 0, 2 * 32_768)]);
 }
