@@ -327,7 +327,7 @@ fn around(path: &str, line: &str) -> String {
             )
         }
         "listener.NAME.route.challenge" => {
-            let fair = "limits = { fair = true, max_connections = 8 }\n";
+            let fair = "limits = { fair = true, connections = 8 }\n";
             format!("{whole}{route}pool = 'app'\nchallenge = {{ {inline} }}\n{pool}{fair}")
         }
         "firewall.NAME" => {
