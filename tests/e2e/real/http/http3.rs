@@ -46,6 +46,29 @@ fn ngtcp2_is_served_with_loss_key_updates_and_new_addresses() {
 }
 
 #[test]
+#[ignore = "needs gtlsclient"]
+fn ngtcp2_reads_a_repeated_field_from_the_dynamic_table() {
+    need!("gtlsclient");
+    let site = Site::new();
+    let policy = "default-src https://a.test; ".repeat(50) + "img-src *";
+    let rule = format!("pool = 'app'\nheaders.response.set.content-security-policy = '{policy}'");
+    let proxy = start(site.config().route("path = '/'", rule));
+
+    let port = proxy.web().port();
+    let line = format!(
+        "gtlsclient --no-quic-dump --no-http-dump --exit-on-all-streams-close --nstreams=500 \
+         127.0.0.1 {port} https://a.test:{port}/ 2>&1"
+    );
+    let output = run_ok("sh", &["-c", &line]);
+    assert_eq!(output.matches(&format!("[content-security-policy: {policy}]")).count(), 500);
+
+    // The first 100 requests are sent before any entry is acknowledged.
+    let sent = || proxy.admin.listener("web").bytes_out;
+    wait_until("the bytes to be counted", WAIT_TIMEOUT, || sent() > 0);
+    assert!(sent() < 250 * policy.len() as u64, "{}", sent());
+}
+
+#[test]
 #[ignore = "needs python3"]
 fn aioquic_is_served() {
     let Some(python) = python_with("aioquic") else { skip!("no Python has aioquic") };
