@@ -22,6 +22,10 @@ const N_RTT_SAMPLE: u32 = 8;
 const CSS_GROWTH_DIVISOR: u64 = 4;
 const CSS_ROUNDS: u32 = 5;
 
+/// Twenty packets, twice what RFC 9002 §7.2 recommends. A line of 2 Mbit/s and 50 ms holds that many
+/// with its queue, and loses packets with more.
+const INITIAL_WINDOW_BYTES: u64 = 20 * 1200;
+
 /// A queue is long if it adds half a round trip, and at least this much. Less may be jitter.
 const MIN_LONG_QUEUE: Duration = Duration::from_millis(30);
 
@@ -31,8 +35,11 @@ pub(super) struct HyStartFactory;
 
 impl ControllerFactory for HyStartFactory {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
+        let mut config = CubicConfig::default();
+        config.initial_window(INITIAL_WINDOW_BYTES);
+
         Box::new(HyStartCubic {
-            cubic: Cubic::new(Arc::default(), now, mtu),
+            cubic: Cubic::new(Arc::new(config), now, mtu),
             slow_start: Some(SlowStart::new(now)),
             newest_acked: None,
             mtu,
