@@ -139,12 +139,16 @@ pub(crate) struct Workload {
     pub(crate) streams: u32,
     /// One log line per request.
     pub(crate) access_log: bool,
+    /// The format of Evenkeel's access log.
+    pub(crate) log_format: String,
     /// The proxy itself serves the body, from a file.
     pub(crate) files: bool,
     /// With `files`: clients request so many files of different sizes instead.
     pub(crate) site_files: usize,
     /// The origin lets its responses be stored, and the proxy has a cache of this size.
     pub(crate) cache_mib: u32,
+    /// That cache keeps its responses only in files, which HAProxy cannot.
+    pub(crate) cache_on_disk: bool,
     /// No URL is requested twice; only Evenkeel takes part.
     pub(crate) distinct_urls: bool,
     /// Targets are probed.
@@ -265,9 +269,11 @@ impl Default for Workload {
             http3: None,
             streams: 1,
             access_log: false,
+            log_format: "text".to_owned(),
             files: false,
             site_files: 0,
             cache_mib: 0,
+            cache_on_disk: false,
             distinct_urls: false,
             probes: true,
             body: 128,

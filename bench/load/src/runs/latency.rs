@@ -51,6 +51,7 @@ pub(super) fn measure(setup: &RunSetup<'_>) -> Result<Sample> {
         ("p99.9 ms", 3, through_ms(0.999)),
         ("origin p50 ms", 3, direct_ms(0.5)),
         ("origin p99 ms", 3, direct_ms(0.99)),
+        ("CPU µs/request", 2, used.cpu_us / (plan.per_second as f64 * plan.length.as_secs_f64())),
     ];
     Ok(Sample {
         figures: stats,
