@@ -44,7 +44,8 @@ fn is_minor(line: &[u8]) -> bool {
 }
 
 fn is_listed(word: &[u8], list: &str) -> bool {
-    list.split(' ').any(|known| known.as_bytes().eq_ignore_ascii_case(word))
+    let mut known_words = list.as_bytes().split(|byte| *byte == b' ');
+    !word.is_empty() && known_words.any(|known| known.eq_ignore_ascii_case(word))
 }
 
 #[cfg(test)]

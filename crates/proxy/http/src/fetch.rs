@@ -193,7 +193,7 @@ impl Fetch<'_> {
     }
 
     /// A selector that knows the request's affinity.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn selector(&self, pool: &Arc<Pool>) -> TargetSelector {
         let mut selector = TargetSelector::new(self.admitted.worker.hold(pool), self.client_addr());
         selector.set_upgrade(self.request.upgrade);

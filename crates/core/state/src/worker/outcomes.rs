@@ -181,7 +181,7 @@ impl OutcomeRecorder {
     }
 
     /// Ends a request. A long response that was counted as a success is counted again if it fails.
-    #[inline]
+    #[inline(always)]
     pub fn end(
         &self,
         request: Rc<OpenRequest>,

@@ -268,7 +268,7 @@ impl<'t> ClassifiedText<'t> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn write(self, out: &mut Vec<u8>) {
         if self.classes & QUOTABLE != 0 {
             out.extend_from_slice(self.text.as_bytes());
@@ -277,7 +277,7 @@ impl<'t> ClassifiedText<'t> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn write_token_or_quoted(self, out: &mut Vec<u8>) {
         if !self.text.is_empty() && self.classes & TOKEN != 0 {
             return out.extend_from_slice(self.text.as_bytes());

@@ -131,7 +131,7 @@ impl Connector<'_> {
 impl WorkerContext {
     /// Puts a reusable connection into the matching idle pool. `client` is the client that it
     /// served, or `None` for a subrequest. `reuse_check` is the check that the request needed.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn release_upstream(
         &self,
         lease: &Lease,

@@ -145,6 +145,7 @@ impl Upstream {
 
     /// Prepares the connection for another request, if it suits this lease. With `check_socket`,
     /// checks with a system call that it is still open, not only by the runtime's readiness.
+    #[inline(always)]
     pub(crate) fn try_reuse(mut self, lease: &Lease, check_socket: bool) -> Option<Self> {
         (self.reused, self.reusable) = (true, false);
         self.is_usable(lease, check_socket).then(|| {

@@ -55,6 +55,7 @@ impl IdleConnection {
 
 impl IdlePool {
     /// A usable connection; closed ones are dropped on the way.
+    #[inline(always)]
     pub(crate) fn take(&self, lease: &Lease, reuse_check: ReuseCheck) -> Option<Upstream> {
         let mut by_target = self.by_target.borrow_mut();
         let idle = by_target.get_mut(&lease.id())?;
@@ -78,6 +79,7 @@ impl IdlePool {
     }
 
     /// Keeps a connection until it expires, unless there are already `max`.
+    #[inline(always)]
     pub(crate) fn put(&self, target: TargetId, connection: IdleConnection, max: u16) {
         let mut by_target = self.by_target.borrow_mut();
         let idle = by_target.entry(target).or_default();
