@@ -29,7 +29,12 @@ impl Site {
     pub(crate) fn new() -> Self {
         let (authority, files) = (TestCa::new("Test Authority"), TempDir::new());
         files.write("ca.pem", &authority.pem());
-        authority.issue(&["a.test"]).write(&files.path().join("a.pem"));
+
+        // aioquic rejects a certificate that does not name the key of its issuer.
+        let certificate = authority
+            .issue_with(&["a.test"], |params| params.use_authority_key_identifier_extension = true);
+        certificate.write(&files.path().join("a.pem"));
+
         Self { origin: Origin::start("a"), authority, files, address: non_ephemeral_address() }
     }
 
