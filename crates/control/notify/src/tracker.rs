@@ -121,7 +121,12 @@ impl Tracker {
         // During an outage, the requests of one site may fail and be rejected by turns.
         let mut unserved = HashSet::new();
         problems.retain(|problem| {
-            !is_unserved(problem) || unserved.insert((group_of(problem), problem.sites.clone()))
+            let key = || (group_of(problem), problem.sites.clone());
+            match problem.severity {
+                _ if !is_of_requests(problem) => true,
+                Severity::Critical => unserved.insert(key()),
+                _ => !unserved.contains(&key()),
+            }
         });
 
         // An outage absorbs the other problems of its pool, which are not over for that.
@@ -396,11 +401,10 @@ pub(crate) fn is_of_service(problem: &Problem) -> bool {
     )
 }
 
-fn is_unserved(problem: &Problem) -> bool {
+fn is_of_requests(problem: &Problem) -> bool {
     use ProblemKind::{RequestsFailing, RequestsRejected};
 
-    problem.severity == Severity::Critical
-        && matches!(problem.kind.parse(), Ok(RequestsFailing | RequestsRejected))
+    matches!(problem.kind.parse(), Ok(RequestsFailing | RequestsRejected))
 }
 
 /// An outage changes its kind when its cause is found. So a problem that takes the place of another
