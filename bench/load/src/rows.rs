@@ -147,7 +147,7 @@ pub(crate) struct Workload {
     pub(crate) site_files: usize,
     /// The origin lets its responses be stored, and the proxy has a cache of this size.
     pub(crate) cache_mib: u32,
-    /// That cache keeps its responses only in files, which HAProxy cannot.
+    /// The cache of `cache_mib` keeps its responses only in files. HAProxy has no such cache.
     pub(crate) cache_on_disk: bool,
     /// No URL is requested twice; only Evenkeel takes part.
     pub(crate) distinct_urls: bool,
