@@ -90,9 +90,9 @@ impl Exchange<'_> {
             let mut space = vec![0; 64 * 1024];
             let mut target = None;
             for round in 0..times {
-                // A POST reuses a connection once that has stayed open.
-                if round == 1 {
-                    std::thread::sleep(std::time::Duration::from_millis(150));
+                // A POST reuses a connection once that has stayed open for 100 ms.
+                if round == 1 && !self.request[0].starts_with(b"GET ") {
+                    std::thread::sleep(std::time::Duration::from_millis(500));
                 }
 
                 for piece in self.request {

@@ -1,5 +1,7 @@
 //! The order in which queued requests get a target, with `limits.fair`.
 
+use std::time::Instant;
+
 use evenkeel_test_harness::http_proxy::{
     OK_RESPONSE, Peer, SINGLE_SLOT_TARGET, accept, connect, run_scenario,
 };
@@ -29,16 +31,19 @@ async fn serve_next(target: &mut Peer) -> String {
 
 /// Network 1 is served once. Network 2 then uses far more time, and has a request in progress.
 async fn begin_crawl(world: &Simulation) -> (Vec<Peer>, Peer) {
+    let begun = Instant::now();
     let mut clients = vec![send_from(world, 1).await];
     let mut target = accept(world).await;
     target.read_request().await;
 
-    for _ in 0..2 {
-        clients.push(send_from(world, 2).await);
-        serve_next(&mut target).await;
-        // Shares are measured by the real clock.
-        std::thread::sleep(std::time::Duration::from_millis(300));
-    }
+    clients.push(send_from(world, 2).await);
+    serve_next(&mut target).await;
+
+    // Shares are measured by the real clock. That of network 1 stays below 2 %, however slow the machine is.
+    std::thread::sleep(60 * begun.elapsed());
+
+    clients.push(send_from(world, 2).await);
+    serve_next(&mut target).await;
     (clients, target)
 }
 
