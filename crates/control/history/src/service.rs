@@ -35,6 +35,8 @@ pub struct History {
 #[derive(Debug, Default)]
 struct State {
     settings: Option<Arc<Settings>>,
+    /// The last settings of a history that was turned off, until its pending requests are written.
+    ending: Option<Arc<Settings>>,
     notes: Notes,
     has_thread: bool,
     is_finishing: bool,
@@ -52,7 +54,11 @@ impl History {
     /// Applies the settings of a configuration; `None` turns the history off, and keeps its file.
     pub fn configure(self: &Arc<Self>, settings: Option<Settings>) {
         let mut state = self.state.lock();
-        state.settings = settings.map(Arc::new);
+        let previous = std::mem::replace(&mut state.settings, settings.map(Arc::new));
+        if state.settings.is_none() && previous.is_some() {
+            state.ending = previous;
+            self.wake_thread();
+        }
 
         if state.settings.is_some()
             && let Some(batches) = self.queue.take_batches()
@@ -107,9 +113,12 @@ impl History {
         let mut state = self.state.lock();
         state.is_finishing = true;
 
-        // An empty batch wakes the thread.
-        self.queue.send(RequestBatch::default());
+        self.wake_thread();
         self.finished.wait_while_for(&mut state, |state| state.has_thread, FINISH_TIMEOUT);
+    }
+
+    fn wake_thread(&self) {
+        self.queue.send(RequestBatch::default());
     }
 
     fn run(&self, batches: &Receiver<RequestBatch>) {
@@ -118,32 +127,36 @@ impl History {
 
         loop {
             let first = batches.recv_timeout(next_write.saturating_duration_since(Instant::now()));
-            let (settings, is_finishing) = {
-                let state = self.state.lock();
-                (state.settings.clone(), state.is_finishing)
+            let (settings, is_ending, is_finishing) = {
+                let mut state = self.state.lock();
+                let ending = state.ending.take();
+                let is_ending = ending.is_some() || state.is_finishing;
+                (state.settings.clone().or(ending), is_ending, state.is_finishing)
             };
 
+            let is_due = is_ending || Instant::now() >= next_write;
             if let Some(settings) = &settings {
                 first.iter().for_each(|batch| writer.add(batch, settings));
-                if is_finishing {
+                if is_ending {
                     batches.try_iter().for_each(|batch| writer.add(&batch, settings));
+                }
+                if is_due {
+                    self.write(&mut writer, settings);
                 }
             }
 
-            if is_finishing || Instant::now() >= next_write {
-                match &settings {
-                    Some(settings) => self.write(&mut writer, settings),
-                    None => writer = Writer::new(RandomState::new().hash_one(())),
-                }
+            if is_due {
                 next_write = Instant::now() + WRITE_INTERVAL;
+            }
+            if is_ending {
+                // Closing the connection moves the write-ahead log into the file.
+                writer = Writer::new(RandomState::new().hash_one(()));
             }
             if is_finishing {
                 break;
             }
         }
 
-        // Closing the connection moves the write-ahead log into the file.
-        drop(writer);
         self.state.lock().has_thread = false;
         self.finished.notify_all();
     }

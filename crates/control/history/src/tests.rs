@@ -1,18 +1,19 @@
 //! The writer and the reader on a real file, in virtual time.
 
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use evenkeel_admin_api::{HistoryFilter, Problem, SiteHistory, TopEntry, TopOrder};
 use evenkeel_config::HistoryStorage;
-use evenkeel_telemetry::history::{RequestBatch, RequestFigures, RequestTexts};
-use evenkeel_testkit::TempDir;
+use evenkeel_telemetry::history::{HistoryQueue, RequestBatch, RequestFigures, RequestTexts};
+use evenkeel_testkit::{TempDir, WAIT_TIMEOUT, wait_until};
 use evenkeel_types::Reason;
 use serde_json::json;
 
 use crate::database::time_text;
 use crate::totals::DAY_S;
 use crate::writer::Writer;
-use crate::{HistoryError, Period, Reader, Settings, SiteQuery};
+use crate::{History, HistoryError, Period, Reader, Settings, SiteQuery};
 
 /// Noon of some day.
 const START_MS: u64 = (20_000 * DAY_S + DAY_S / 2) * 1_000;
@@ -42,6 +43,10 @@ impl World {
     }
 
     fn add(&mut self, count: usize, request: Request<'_>) {
+        self.writer.add(&self.batch(count, request), &self.settings);
+    }
+
+    fn batch(&self, count: usize, request: Request<'_>) -> RequestBatch {
         let figures = RequestFigures {
             time_ms: self.now_ms,
             client: request.client.parse().ok(),
@@ -64,7 +69,7 @@ impl World {
 
         let mut batch = RequestBatch::default();
         (0..count).for_each(|_| batch.push(figures, texts));
-        self.writer.add(&batch, &self.settings);
+        batch
     }
 
     fn write_after(&mut self, seconds: u64) {
@@ -259,6 +264,28 @@ fn an_unusable_file_stays_as_it_is_and_the_totals_wait_for_a_new_one() {
     std::fs::remove_file(&path).unwrap();
     world.write_after(1);
     assert_eq!(world.day().totals.requests, 2);
+}
+
+#[test]
+fn a_history_that_is_turned_off_writes_its_pending_requests() {
+    let mut world = World::new(HistoryStorage::default());
+    world.now_ms = UNIX_EPOCH.elapsed().unwrap().as_millis() as u64 - 1_000;
+    let queue = Arc::new(HistoryQueue::default());
+    let history = History::new(Arc::clone(&queue));
+
+    let path = world.settings.path.clone();
+    history.configure(Some(Settings { path, config: HistoryStorage::default(), geo: None }));
+    queue.send(world.batch(3, PAGE));
+    history.configure(None);
+
+    world.now_ms += 1_000;
+    wait_until("the requests to be written", WAIT_TIMEOUT, || {
+        let period = Period { length_s: DAY_S, until_ms: None };
+        let report =
+            Reader::open(&world.settings.path, world.now_ms).and_then(|it| it.sites(period));
+        report.is_ok_and(|report| report.sites.iter().any(|site| site.totals.requests == 3))
+    });
+    history.finish();
 }
 
 #[test]
