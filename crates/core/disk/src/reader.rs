@@ -79,8 +79,9 @@ impl SharedFile {
 impl Drop for SharedFile {
     /// Closing a deleted file, or one on a network file system, can block.
     fn drop(&mut self) {
-        let file = self.file.take();
-        if !self.closes_quickly {
+        // Only the last owner closes it.
+        let file = self.file.take().and_then(Arc::into_inner);
+        if file.is_some() && !self.closes_quickly {
             drop(spawn(move || Ok(file.is_some())));
         }
     }
