@@ -4,7 +4,7 @@ use std::cell::{Cell, LazyCell};
 use std::future::Future;
 use std::rc::{Rc, Weak};
 
-use evenkeel_net::quic::QuicConnection;
+use evenkeel_net::quic::{QuicConnection, StreamWindow};
 use evenkeel_net::{
     BufferPool, Dial, DrainSignal, ResumedRelay, Stream, rt, take_wanted_descriptor,
 };
@@ -50,6 +50,11 @@ impl HttpProxy {
     ) -> impl Future<Output = ()> + use<> {
         let connection = Connection::new(Rc::clone(&self.shared), admitted, client, drain);
         ConnectionTask::of(ClientConnection { connection, slots: self.slots.clone() })
+    }
+
+    /// The window for the streams of the next HTTP/3 client.
+    pub fn http3_stream_window(&self) -> StreamWindow {
+        self.shared.window_budget.http3_stream_window()
     }
 
     /// Serves a client over HTTP/3, until it closes or one of the drains ends it.

@@ -11,12 +11,16 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::task::Waker;
 
+use evenkeel_net::quic::StreamWindow;
+
 /// The limit for all connections of a worker, in addition to their initial windows.
 const MAX_WINDOW_BYTES: u32 = 64 << 20;
 /// The part of it that is left for the initial windows of streams.
 const INITIAL_WINDOWS_BYTES: u32 = MAX_WINDOW_BYTES / 4;
 /// One connection may have this fraction of what the others have left of the rest.
 const SHARE_DIVISOR: u32 = 5;
+/// New HTTP/3 connections get large windows while less than this is in use.
+const LARGE_WINDOWS_BYTES: u32 = MAX_WINDOW_BYTES / 8;
 /// What one connection at a time may have beyond it: the windows of 100 uploads in HTTP/3.
 const MAX_EXCESS_BYTES: u32 = 200 << 20;
 
@@ -203,6 +207,13 @@ impl WindowBudget {
     /// Whether at least half of the limit is available.
     pub(crate) fn is_half_free(&self) -> bool {
         self.available() >= MAX_WINDOW_BYTES / 2
+    }
+
+    /// The window for the streams of a new HTTP/3 connection. An upload that its target does not read
+    /// holds all of it, so large windows for everyone would halve the number of those that fit.
+    pub(crate) fn http3_stream_window(&self) -> StreamWindow {
+        let used = MAX_WINDOW_BYTES - self.available();
+        if used < LARGE_WINDOWS_BYTES { StreamWindow::Large } else { StreamWindow::Small }
     }
 
     /// What is left, or can be reclaimed.

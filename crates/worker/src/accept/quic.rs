@@ -174,7 +174,7 @@ impl WorkerContext {
                 endpoint.refuse(incoming);
                 Err(reason)
             }
-            None => endpoint.accept(incoming),
+            None => endpoint.accept_with(incoming, self.http.http3_stream_window()),
         };
         match accepted {
             Ok(connection) => {

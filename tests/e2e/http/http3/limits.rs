@@ -1,6 +1,7 @@
 //! Clients that flood, stall, or do not prove their address.
 
 use std::net::UdpSocket;
+use std::time::Duration;
 
 use evenkeel_testkit::wait_until;
 use evenkeel_types::SplitMix64;
@@ -130,6 +131,37 @@ fn a_malformed_or_stalled_head_fails_alone_and_idle_connections_close() {
         assert_eq!(stalled.aborted().await, Failure::Stream(0x10d));
         assert_eq!(proxy.admin.requests_ended("header-timeout"), 1);
         assert_eq!(client.close_code().await, NO_ERROR);
+    });
+}
+
+#[test]
+fn new_connections_get_small_windows_once_waiting_uploads_hold_an_eighth_of_the_budget() {
+    let site = Site::new();
+    site.origin.set(|origin| origin.delay_head = 6 * WAIT_TIMEOUT);
+    let config = site.config().pool("limits = { connections = 1, queue_timeout = '1m' }");
+    let _proxy = start(config.workers(1));
+
+    run(async {
+        let first = site.connect().await;
+        let mut waiting = vec![first.request("GET", "/", &[]).await.unwrap()];
+        waiting[0].finish();
+        site.origin.wait_requests(1);
+
+        for _ in 0..5 {
+            let mut upload = first.request("POST", "/", &[]).await.unwrap();
+            let sent =
+                tokio::time::timeout(WAIT_TIMEOUT, upload.send_data(&vec![0; 1_900_000])).await;
+            sent.unwrap().unwrap();
+            waiting.push(upload);
+        }
+
+        let second = site.connect().await;
+        let mut upload = second.request("POST", "/", &[]).await.unwrap();
+        let body = vec![0; 900_000];
+        tokio::time::timeout(WAIT_TIMEOUT, upload.send_data(&body)).await.unwrap().unwrap();
+        assert!(
+            tokio::time::timeout(Duration::from_secs(1), upload.send_data(&body)).await.is_err()
+        );
     });
 }
 

@@ -31,15 +31,20 @@ const MIN_LONG_QUEUE: Duration = Duration::from_millis(30);
 
 /// Builds the controller of each path.
 #[derive(Debug)]
-pub(super) struct HyStartFactory;
+pub(super) struct HyStartFactory(Arc<CubicConfig>);
+
+impl HyStartFactory {
+    pub(super) fn new() -> Self {
+        let mut config = CubicConfig::default();
+        config.initial_window(INITIAL_WINDOW_BYTES);
+        Self(Arc::new(config))
+    }
+}
 
 impl ControllerFactory for HyStartFactory {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
-        let mut config = CubicConfig::default();
-        config.initial_window(INITIAL_WINDOW_BYTES);
-
         Box::new(HyStartCubic {
-            cubic: Cubic::new(Arc::new(config), now, mtu),
+            cubic: Cubic::new(Arc::clone(&self.0), now, mtu),
             slow_start: Some(SlowStart::new(now)),
             newest_acked: None,
             mtu,
@@ -271,7 +276,7 @@ mod tests {
     /// Acknowledges one round for each of these round trips, and returns whether the window shrank.
     fn ends_after(rounds_ms: &[u64], app_limited: bool) -> bool {
         let mut now = Instant::now();
-        let controller = Arc::new(HyStartFactory).build(now, PACKET_BYTES as u16);
+        let controller = Arc::new(HyStartFactory::new()).build(now, PACKET_BYTES as u16);
         let mut controller = controller.into_any().downcast::<HyStartCubic>().unwrap();
 
         for round_ms in rounds_ms {

@@ -17,6 +17,7 @@ use quinn_proto::{
 use rustls::pki_types::CertificateDer;
 
 use super::credit::{self, ReceiveWindow};
+use super::settings::StreamWindow;
 use super::unacked::UnackedBytes;
 use crate::budget::{self, Work};
 use crate::datagram::{self, Batch, DatagramListener};
@@ -107,6 +108,7 @@ pub struct QuicConnection {
     is_handshaking: Cell<bool>,
     client: SocketAddr,
     receive_window: ReceiveWindow,
+    stream_window: StreamWindow,
 }
 
 impl std::fmt::Debug for QuicConnection {
@@ -128,6 +130,7 @@ impl QuicConnection {
         endpoint: &Rc<EndpointState>,
         handle: ConnectionHandle,
         quic: Connection,
+        stream_window: StreamWindow,
     ) -> Self {
         let client = quic.remote_address();
         let state =
@@ -143,7 +146,13 @@ impl QuicConnection {
             is_handshaking: Cell::new(true),
             client,
             receive_window: ReceiveWindow::new(),
+            stream_window,
         }
+    }
+
+    /// What the client may send on one stream before it is read.
+    pub fn stream_window(&self) -> StreamWindow {
+        self.stream_window
     }
 
     /// The address of its handshake. A later one is reported before it is validated, so rules must

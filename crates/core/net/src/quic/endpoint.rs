@@ -21,10 +21,10 @@ use std::time::Instant;
 use std::{fmt, io};
 
 use evenkeel_types::Reason;
-use quinn_proto::{DatagramEvent, Endpoint, EndpointConfig, Incoming, ServerConfig, Transmit};
+use quinn_proto::{DatagramEvent, Endpoint, EndpointConfig, Incoming, Transmit};
 
 use super::connection::{EndpointState, QuicConnection, reason_of};
-use super::settings::QuicSettings;
+use super::settings::{QuicSettings, ServerConfigs, StreamWindow};
 use super::sockets::QuicShare;
 use super::steering::{IdGenerator, Steering};
 use crate::budget::{self, Work};
@@ -36,7 +36,7 @@ pub struct QuicEndpoint {
     state: Rc<EndpointState>,
     share: QuicShare,
     steering: Steering,
-    config: Option<Arc<ServerConfig>>,
+    configs: Option<ServerConfigs>,
     received: Option<Batch>,
     /// The slots of `received` that wait for the next turn.
     unhandled: Range<usize>,
@@ -93,7 +93,7 @@ impl QuicEndpoint {
             state,
             share,
             steering,
-            config: None,
+            configs: None,
             received: None,
             unhandled: 0..0,
             incoming: VecDeque::new(),
@@ -103,8 +103,10 @@ impl QuicEndpoint {
 
     /// Applies to the clients that are accepted from now on.
     pub fn configure(&mut self, settings: QuicSettings<'_>) {
-        self.config = settings.build(self.config.as_deref().cloned()).map(Arc::new);
-        self.state.endpoint.borrow_mut().set_server_config(self.config.clone());
+        self.configs = settings.build(self.configs.as_ref());
+
+        let config = self.configs.as_ref().map(|configs| configs.with(StreamWindow::Small));
+        self.state.endpoint.borrow_mut().set_server_config(config);
     }
 
     /// The number of its connections whose handshake is not complete.
@@ -215,20 +217,32 @@ impl QuicEndpoint {
         }
     }
 
-    /// Begins the handshake.
+    /// Begins the handshake, with the small window.
     ///
     /// # Errors
     /// Why the client's first packet is not acceptable.
     pub fn accept(&mut self, incoming: QuicIncoming) -> Result<QuicConnection, Reason> {
+        self.accept_with(incoming, StreamWindow::Small)
+    }
+
+    /// Begins the handshake, with this window.
+    ///
+    /// # Errors
+    /// Why the client's first packet is not acceptable.
+    pub fn accept_with(
+        &mut self,
+        incoming: QuicIncoming,
+        window: StreamWindow,
+    ) -> Result<QuicConnection, Reason> {
         self.response.clear();
         let accepted = self.state.endpoint.borrow_mut().accept(
             incoming.0,
             Instant::now(),
             &mut self.response,
-            self.config.clone(),
+            self.configs.as_ref().map(|configs| configs.with(window)),
         );
         match accepted {
-            Ok((handle, connection)) => Ok(QuicConnection::new(&self.state, handle, connection)),
+            Ok((handle, quic)) => Ok(QuicConnection::new(&self.state, handle, quic, window)),
             Err(error) => {
                 error.response.iter().for_each(|transmit| self.respond(transmit));
                 Err(reason_of(&error.cause))

@@ -19,7 +19,7 @@ pub use connection::{QuicConnection, QuicEvent, StreamEnd};
 pub use endpoint::{QuicEndpoint, QuicIncoming};
 pub use settings::{
     CertificateOverride, INITIAL_RECEIVE_WINDOW, INITIAL_SEND_WINDOW, QuicSettings,
-    STREAM_RECEIVE_WINDOW,
+    STREAM_RECEIVE_WINDOW, StreamWindow,
 };
 pub use sockets::{QuicShare, QuicSockets};
 pub use unacked::UnackedBytes;

@@ -17,8 +17,8 @@ use crate::TlsServer;
 
 /// What a client may send on all streams together, until the window is raised.
 pub const INITIAL_RECEIVE_WINDOW: u32 = 256 << 10;
-/// What a client may send on one stream before it is read. It cannot change during a connection.
-pub const STREAM_RECEIVE_WINDOW: u32 = 2 << 20;
+/// What a client may send on one stream before it is read, with [`StreamWindow::Small`].
+pub const STREAM_RECEIVE_WINDOW: u32 = 1 << 20;
 /// The most data that is kept until it is acknowledged, unless the window is raised.
 pub const INITIAL_SEND_WINDOW: u32 = 2_560 << 10;
 /// HTTP/3 needs three, and clients add some of reserved types.
@@ -32,6 +32,40 @@ const MAX_HANDSHAKE_BYTES: usize = 32 << 10;
 
 /// Chooses a certificate for a server name before the listener's own ones. It cannot wait.
 pub type CertificateOverride = Arc<dyn Fn(Option<&str>) -> Option<Arc<Certificate>> + Send + Sync>;
+
+/// What a client may send on one stream before it is read. It cannot change during a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StreamWindow {
+    /// 1 MiB.
+    Small,
+    /// 2 MiB, which fills 100 Mbit/s at a round trip of 150 ms.
+    Large,
+}
+
+impl StreamWindow {
+    /// Its size.
+    pub const fn bytes(self) -> u32 {
+        match self {
+            Self::Small => STREAM_RECEIVE_WINDOW,
+            Self::Large => 2 * STREAM_RECEIVE_WINDOW,
+        }
+    }
+}
+
+/// A listener's configuration for each [`StreamWindow`].
+pub(super) struct ServerConfigs {
+    small: Arc<ServerConfig>,
+    large: Arc<ServerConfig>,
+}
+
+impl ServerConfigs {
+    pub(super) fn with(&self, window: StreamWindow) -> Arc<ServerConfig> {
+        match window {
+            StreamWindow::Small => Arc::clone(&self.small),
+            StreamWindow::Large => Arc::clone(&self.large),
+        }
+    }
+}
 
 /// A listener's settings.
 pub struct QuicSettings<'s> {
@@ -55,34 +89,46 @@ impl fmt::Debug for QuicSettings<'_> {
 
 impl QuicSettings<'_> {
     /// Keeps the key of `previous`, so that a reload invalidates no Retry token.
-    pub(super) fn build(self, previous: Option<ServerConfig>) -> Option<ServerConfig> {
+    pub(super) fn build(self, previous: Option<&ServerConfigs>) -> Option<ServerConfigs> {
         let mut tls = (*self.tls.config).clone();
         tls.alpn_protocols = vec![self.protocol.into()];
-        tls.cert_resolver =
-            Arc::new(Resolver { first: self.certificates, own: Arc::clone(&tls.cert_resolver) });
+        let first = Arc::clone(&self.certificates);
+        tls.cert_resolver = Arc::new(Resolver { first, own: Arc::clone(&tls.cert_resolver) });
+
         // Initial packets use this suite, even if the listener does not allow it.
         let initial = TLS13_AES_128_GCM_SHA256.tls13()?.quic_suite()?;
         let crypto = Arc::new(QuicServerConfig::with_initial(Arc::new(tls), initial).ok()?);
-        let mut config =
-            previous.unwrap_or_else(|| ServerConfig::with_crypto(Arc::clone(&crypto) as _));
+
+        let mut config = match previous {
+            Some(previous) => ServerConfig::clone(&previous.small),
+            None => ServerConfig::with_crypto(Arc::clone(&crypto) as _),
+        };
         config.crypto = crypto;
+        config
+            .max_incoming(MAX_INCOMING)
+            .incoming_buffer_size(INCOMING_BYTES)
+            .incoming_buffer_size_total(ALL_INCOMING_BYTES);
+
+        let [small, large] = [StreamWindow::Small, StreamWindow::Large].map(|window| {
+            config.transport_config(Arc::new(self.transport(window)));
+            Arc::new(config.clone())
+        });
+        Some(ServerConfigs { small, large })
+    }
+
+    fn transport(&self, window: StreamWindow) -> TransportConfig {
         let mut transport = TransportConfig::default();
         transport
             .max_concurrent_bidi_streams(self.max_streams.into())
             .max_concurrent_uni_streams(MAX_UNIDIRECTIONAL_STREAMS.into())
             .max_idle_timeout(self.idle_timeout.try_into().ok())
             .receive_window(INITIAL_RECEIVE_WINDOW.into())
-            .stream_receive_window(STREAM_RECEIVE_WINDOW.into())
+            .stream_receive_window(window.bytes().into())
             .send_window(INITIAL_SEND_WINDOW.into())
-            .congestion_controller_factory(Arc::new(HyStartFactory))
+            .congestion_controller_factory(Arc::new(HyStartFactory::new()))
             .crypto_buffer_size(MAX_HANDSHAKE_BYTES)
             .datagram_receive_buffer_size(None);
-        config
-            .transport_config(Arc::new(transport))
-            .max_incoming(MAX_INCOMING)
-            .incoming_buffer_size(INCOMING_BYTES)
-            .incoming_buffer_size_total(ALL_INCOMING_BYTES);
-        Some(config)
+        transport
     }
 }
 

@@ -368,7 +368,7 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
         let usage = WindowUsage { shares, received, read: quic.bytes_read() };
 
         let mut grown = self.reservation.grow_to(usage.wanted(), cx.waker());
-        if usage.may_deadlock(self.reservation.bytes()) {
+        if usage.may_deadlock(self.reservation.bytes(), quic.stream_window()) {
             grown = self.reservation.exceed_budget(usage.wanted()).or(grown);
         }
         if let Some(reserved) = grown {

@@ -72,7 +72,7 @@ impl H3Stream {
         receiver: Receiver,
     ) -> Self {
         let share = if receiver.end.is_none() {
-            upload_share(receiver.reader.declared_length())
+            upload_share(receiver.reader.declared_length(), transport.quic.stream_window())
         } else {
             0
         };

@@ -5,7 +5,7 @@
 //! covers what all uploads can hold together. It comes from the worker's budget and cannot be taken
 //! back, so it grows only as data arrives.
 
-use evenkeel_net::quic::{INITIAL_RECEIVE_WINDOW, STREAM_RECEIVE_WINDOW};
+use evenkeel_net::quic::{INITIAL_RECEIVE_WINDOW, StreamWindow};
 
 /// The part of the initial window that uploads may hold. The rest stays free for new requests.
 const FREE_UPLOAD_BYTES: u64 = INITIAL_RECEIVE_WINDOW as u64 / 2;
@@ -16,10 +16,10 @@ const MAX_HEADROOM_BYTES: u64 = 3 << 20;
 const GROWTH_STEP_BYTES: u64 = 64 << 10;
 
 /// How much of the window a body with this `content-length` can hold.
-pub(super) fn upload_share(declared_length: Option<u64>) -> u64 {
+pub(super) fn upload_share(declared_length: Option<u64>, window: StreamWindow) -> u64 {
     // An eighth is added for the headers of its frames.
     let framed = declared_length.map_or(u64::MAX, |length| length.saturating_add(length / 8));
-    framed.min(STREAM_RECEIVE_WINDOW.into())
+    framed.min(window.bytes().into())
 }
 
 /// The use of a connection's window, in bytes.
@@ -44,8 +44,8 @@ impl WindowUsage {
     }
 
     /// Whether several uploads may have filled a window with this much more than its initial size.
-    pub(super) fn may_deadlock(self, reserved: u32) -> bool {
-        let has_several = self.shares > STREAM_RECEIVE_WINDOW.into();
+    pub(super) fn may_deadlock(self, reserved: u32, window: StreamWindow) -> bool {
+        let has_several = self.shares > window.bytes().into();
         has_several && self.max_unread() >= u64::from(reserved) + FREE_UPLOAD_BYTES
     }
 
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn unread_uploads_never_fill_the_window() {
-        let shares = 100 * upload_share(None);
+        let shares = 100 * upload_share(None, StreamWindow::Large);
         for received in (0..=shares).step_by(10_000) {
             let wanted = WindowUsage { shares, received, read: 0 }.wanted();
             assert!(u64::from(INITIAL_RECEIVE_WINDOW + wanted) >= received + FREE_UPLOAD_BYTES);
@@ -70,11 +70,11 @@ mod tests {
 
     #[test]
     fn only_unread_data_takes_much_of_the_budget() {
-        let shares = 100 * upload_share(Some(u64::MAX));
+        let shares = 100 * upload_share(Some(u64::MAX), StreamWindow::Large);
         assert_eq!(WindowUsage { shares, received: 20_000, read: 10_000 }.wanted(), 0);
         assert!(WindowUsage { shares, received: 1 << 30, read: 1 << 30 }.wanted() < 3 << 20);
 
-        let shares = 100 * upload_share(Some(1_000));
+        let shares = 100 * upload_share(Some(1_000), StreamWindow::Large);
         assert_eq!(WindowUsage { shares, received: 1 << 30, read: 0 }.wanted(), 0);
     }
 }
