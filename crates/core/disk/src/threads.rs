@@ -8,17 +8,15 @@
 //! allocator. So beyond the first two, a new thread watches the others, and joins them only if they are
 //! slow. Then the next one watches.
 
-use std::cell::Cell;
-use std::collections::VecDeque;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{LazyLock, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
 const MAX_THREADS: usize = 32;
@@ -58,8 +56,8 @@ impl<T> Future for DiskTask<T> {
 type Job = Box<dyn FnOnce() + Send>;
 
 pub(crate) struct Threads {
-    queue: Mutex<VecDeque<Job>>,
-    queued: Condvar,
+    queue: SyncSender<Job>,
+    jobs: Mutex<Receiver<Job>>,
     /// Jobs that are queued or running.
     unfinished: AtomicUsize,
     finished: AtomicUsize,
@@ -72,20 +70,12 @@ static THREADS: LazyLock<Threads> = LazyLock::new(Threads::new);
 /// Stores have threads of their own, so that their disk cannot hold up other files.
 pub(crate) static STORE_THREADS: LazyLock<Threads> = LazyLock::new(Threads::new);
 
-thread_local! {
-    static IS_DISK_THREAD: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Whether the present thread may wait for a disk.
-pub(crate) fn may_block() -> bool {
-    IS_DISK_THREAD.get()
-}
-
 impl Threads {
     fn new() -> Self {
+        let (queue, jobs) = sync_channel(MAX_QUEUED_JOBS);
         Self {
-            queue: Mutex::default(),
-            queued: Condvar::new(),
+            queue,
+            jobs: Mutex::new(jobs),
             unfinished: 0.into(),
             finished: 0.into(),
             started: 0.into(),
@@ -104,23 +94,13 @@ impl Threads {
     }
 
     fn submit(&'static self, job: Job) {
-        match self.enqueue(job) {
-            Ok(()) => _ = self.queued.notify_one(),
-            // This fails its task. It may submit another job, so the queue must not be locked.
-            Err(rejected) => drop(rejected),
+        self.unfinished.fetch_add(1, SeqCst);
+
+        // Dropping a rejected job fails its task.
+        if self.queue.try_send(job).is_err() {
+            self.unfinished.fetch_sub(1, SeqCst);
         }
         self.start_thread();
-    }
-
-    fn enqueue(&self, job: Job) -> Result<(), Job> {
-        let mut queue = self.queue.lock();
-        if queue.len() >= MAX_QUEUED_JOBS {
-            return Err(job);
-        }
-
-        self.unfinished.fetch_add(1, SeqCst);
-        queue.push_back(job);
-        Ok(())
     }
 
     /// Starts another thread if all are busy and none watches. If that fails, the next job tries again.
@@ -164,23 +144,17 @@ impl Threads {
         }
     }
 
-    fn next_job(&self) -> Job {
-        let mut queue = self.queue.lock();
-        loop {
-            match queue.pop_front() {
-                Some(job) => return job,
-                None => self.queued.wait(&mut queue),
-            }
-        }
+    /// One idle thread waits for the queue, and the others for its lock.
+    fn next_job(&self) -> Option<Job> {
+        self.jobs.lock().ok()?.recv().ok()
     }
 
     fn work(&self) {
         // Clients cause this work, so it must leave the reserved descriptors alone.
         evenkeel_net::mark_worker_thread();
-        IS_DISK_THREAD.set(true);
 
-        loop {
-            let _ = catch_unwind(AssertUnwindSafe(self.next_job()));
+        while let Some(job) = self.next_job() {
+            let _ = catch_unwind(AssertUnwindSafe(job));
             self.unfinished.fetch_sub(1, SeqCst);
             self.finished.fetch_add(1, SeqCst);
         }
@@ -189,8 +163,6 @@ impl Threads {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc::sync_channel;
-
     use super::*;
 
     #[tokio::test]

@@ -17,7 +17,7 @@ use super::faults::StoreError;
 use super::layout::{BLOCK_BYTES, Layout, PREFIX_BYTES, Slot};
 use super::name::ObjectName;
 use super::space::Store;
-use crate::threads::{STORE_THREADS, may_block};
+use crate::threads::STORE_THREADS;
 
 const CHECK_LIFETIME: Duration = Duration::from_secs(60);
 const MAX_EXTENT_BLOCKS: u64 = 16;
@@ -326,7 +326,7 @@ impl Drop for OpenObject {
     /// Closing a deleted file can block.
     fn drop(&mut self) {
         let closing = Closing { file: self.file.take(), object: Arc::clone(&self.object) };
-        if closing.file.is_some() && !may_block() {
+        if closing.file.is_some() {
             drop(STORE_THREADS.run_to_end(move || drop(closing)));
         }
     }
