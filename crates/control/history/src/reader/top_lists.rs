@@ -17,7 +17,7 @@ use crate::writer::MAX_LEVEL;
 /// About the most failures that a report reads, and as many other requests.
 const MAX_READ: u64 = 25_000;
 /// A filter skips most rows cheaply, and a small sample would miss a rare value.
-const MAX_READ_WITH_FILTER: u64 = 100_000;
+const MAX_READ_WITH_FILTER: u64 = 50_000;
 const MAX_ENTRIES: usize = 10;
 
 /// The first six are the values of the lists. A site's links to itself are no referrers.
