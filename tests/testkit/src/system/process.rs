@@ -210,7 +210,7 @@ impl ChildProcess {
         // Once the first process is reaped, its id may be reused.
         let group = if self.exited().is_none() { self.pid } else { 0 };
         let ours = |pid: &u32| {
-            let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+            let environment = environment_of(*pid);
             let marked =
                 environment.split(|&byte| byte == 0).any(|variable| variable == mark.as_bytes());
             // Some servers overwrite the mark with their title, but are still in the group.
@@ -259,12 +259,37 @@ impl Drop for ChildProcess {
     }
 }
 
+/// The environment of a process. While that replaces its program, the kernel shows none or only a
+/// part, so this waits for the new one.
+fn environment_of(pid: u32) -> Vec<u8> {
+    let deadline = Instant::now() + Duration::from_secs(1);
+    loop {
+        let Ok(bytes) = fs::read(format!("/proc/{pid}/environ")) else { return Vec::new() };
+
+        // Threads of the kernel and processes that have ended have no memory.
+        let [memory, start, end] = stat_fields(pid, [23, 50, 51]).map(Option::unwrap_or_default);
+        let is_missing = memory > 0 && end == 0 && bytes.is_empty();
+        let is_cut = (bytes.len() as u64) < end.saturating_sub(start);
+
+        if !(is_missing || is_cut) || Instant::now() >= deadline {
+            return bytes;
+        }
+        thread::sleep(Duration::from_micros(200));
+    }
+}
+
 /// Field `n` of `/proc/pid/stat`, counted from 1 as in proc(5). Works only from 4 on, after the
 /// name.
 fn stat_field(pid: u32, n: usize) -> Option<u64> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    stat_fields(pid, [n])[0]
+}
+
+/// Several such fields, from the same moment.
+fn stat_fields<const N: usize>(pid: u32, numbers: [usize; N]) -> [Option<u64>; N] {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+
     // The name in parentheses may contain anything. The state, field 3, follows it.
-    stat.rsplit_once(')')?.1.split_whitespace().nth(n - 3)?.parse().ok()
+    numbers.map(|n| stat.rsplit_once(')')?.1.split_whitespace().nth(n - 3)?.parse().ok())
 }
 
 /// Whether it is running, and not a zombie waiting for its parent.

@@ -51,14 +51,13 @@ fn dropping_the_handle_kills_all_descendants() {
     drop(running);
     let alive = |pid: &u32| {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        !stat.is_empty() && !stat.contains(") Z ")
+        !stat.is_empty() && !stat.contains(") Z ") && !stat.contains(") X ")
     };
     assert!(!family.iter().any(alive));
     let left = shell("sleep 1000 & exit 0");
     left.wait_exit(Duration::from_secs(5));
-    // While a process is replacing its program, it has no environment, and so cannot be recognised.
-    wait_until("the orphan", Duration::from_secs(5), || left.process_tree().len() == 1);
     let family = left.process_tree();
+    assert_eq!(family.len(), 1);
     drop(left);
     assert!(!family.iter().any(alive));
 }
