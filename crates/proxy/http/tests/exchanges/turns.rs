@@ -1,5 +1,9 @@
 //! How many bytes pass before another task runs, between a client and a target that are always ready.
 
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::rc::Rc;
+
 use evenkeel_config::{EmptySource, Files, ServedFolder, Source, load};
 use evenkeel_http::HttpProxy;
 use evenkeel_net::{BufferPool, Drain, rt};
@@ -42,6 +46,16 @@ fn longest_turn(
     total: usize,
     moved: impl Fn() -> usize,
 ) -> usize {
+    measure(keys, [client, target], total, moved).0
+}
+
+/// Returns that, and the most that the peers have sent and received in one turn of the proxy's task.
+fn measure(
+    keys: &str,
+    [client, target]: [&ReadyPeer; 2],
+    total: usize,
+    moved: impl Fn() -> usize,
+) -> (usize, usize) {
     run_virtual(async {
         let world = world(ONE_TARGET);
         let text =
@@ -51,9 +65,20 @@ fn longest_turn(
         let proxy = HttpProxy::new(BufferPool::default(), target.clone());
         let drain = Drain::default();
         let (_, admitted, _) = world.admit();
-        rt::spawn_local(proxy.serve(admitted, client.stream(), drain.signal()));
+        let mut serving = Box::pin(proxy.serve(admitted, client.stream(), drain.signal()));
 
-        most_per_turn(total, moved).await
+        let peers = [client.clone(), target.clone()];
+        let traffic = move || peers.iter().map(|peer| peer.sent() + peer.received()).sum::<usize>();
+        let own_turn = Rc::new(Cell::new(0));
+        let recorded = Rc::clone(&own_turn);
+        rt::spawn_local(poll_fn(move |cx| {
+            let before = traffic();
+            let polled = serving.as_mut().poll(cx);
+            recorded.set(recorded.get().max(traffic() - before));
+            polled
+        }));
+
+        (most_per_turn(total, moved).await, own_turn.get())
     })
 }
 
@@ -88,23 +113,30 @@ fn a_cache_hit_yields() {
 #[test]
 fn an_upload_yields() {
     let body = pattern(BODY_BYTES);
-    for (keys, field, body) in [
-        ("", format!("content-length: {BODY_BYTES}"), body.clone()),
-        ("buffer = true", format!("content-length: {BODY_BYTES}"), body.clone()),
-        ("", "transfer-encoding: chunked".to_owned(), chunked(&body, &[1000])),
+    for (field, body) in [
+        (format!("content-length: {BODY_BYTES}"), body.clone()),
+        ("transfer-encoding: chunked".to_owned(), chunked(&body, &[1000])),
     ] {
         let client =
             ReadyPeer::new(format!("PUT / HTTP/1.1\r\nhost: a\r\n{field}\r\n\r\n"), &body, 0);
         let target = ReadyPeer::new(OK_RESPONSE, &[], BODY_BYTES);
         let moved = || client.sent() + target.received();
-        let longest = longest_turn(
-            &format!("pool = 'app'\n{keys}"),
-            [&client, &target],
-            2 * BODY_BYTES,
-            moved,
-        );
-        assert!(longest <= MAX_PLAIN_BYTES, "{keys} {field}: {longest}");
+        let longest = longest_turn("pool = 'app'", [&client, &target], 2 * BODY_BYTES, moved);
+        assert!(longest <= MAX_PLAIN_BYTES, "{field}: {longest}");
     }
+}
+
+/// A disk thread may wake the task again before the runtime has turned to others, so the test measures
+/// the task's own turns.
+#[test]
+fn a_buffered_upload_ends_its_turns() {
+    let head = format!("PUT / HTTP/1.1\r\nhost: a\r\ncontent-length: {BODY_BYTES}\r\n\r\n");
+    let client = ReadyPeer::new(head, &pattern(BODY_BYTES), 0);
+    let target = ReadyPeer::new(OK_RESPONSE, &[], BODY_BYTES);
+
+    let keys = "pool = 'app'\nbuffer = true";
+    let (_, longest) = measure(keys, [&client, &target], BODY_BYTES, || target.received());
+    assert!((1..=MAX_PLAIN_BYTES).contains(&longest), "{longest}");
 }
 
 #[test]
