@@ -117,6 +117,7 @@ impl History {
         self.finished.wait_while_for(&mut state, |state| state.has_thread, FINISH_TIMEOUT);
     }
 
+    /// The thread waits for batches, so an empty one wakes it.
     fn wake_thread(&self) {
         self.queue.send(RequestBatch::default());
     }

@@ -79,7 +79,7 @@ impl SharedFile {
 impl Drop for SharedFile {
     /// Closing a deleted file, or one on a network file system, can block.
     fn drop(&mut self) {
-        // Only the last owner closes it.
+        // Only the last owner closes the file.
         let file = self.file.take().and_then(Arc::into_inner);
         if file.is_some() && !self.closes_quickly {
             drop(spawn(move || Ok(file.is_some())));

@@ -43,7 +43,7 @@ pub enum StreamWindow {
 }
 
 impl StreamWindow {
-    /// Its size.
+    /// The size of the window.
     pub const fn bytes(self) -> u32 {
         match self {
             Self::Small => STREAM_RECEIVE_WINDOW,

@@ -49,7 +49,8 @@ fn longest_turn(
     measure(keys, [client, target], total, moved).0
 }
 
-/// Returns that, and the most that the peers have sent and received in one turn of the proxy's task.
+/// Returns the result of [`longest_turn`], and the most that the peers have sent and received in one
+/// turn of the proxy's task.
 fn measure(
     keys: &str,
     [client, target]: [&ReadyPeer; 2],
