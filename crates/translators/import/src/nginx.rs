@@ -23,6 +23,7 @@ mod uri;
 mod variables;
 
 pub(crate) use sandbox::{pages, sandboxed_copy};
+pub(crate) use scope::real_ip;
 pub(crate) use syntax::{is_implied, listen_address};
 
 use crate::draft::DraftConfig;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{Selection, Server, only};
 use crate::draft::original_route::{CLIENT_HEADER, header_obstacle};
+use crate::nginx::real_ip::{FORGEABLE_NOTE, skips_clients, tests_address};
 use crate::nginx::{is_implied, listen_address};
 use crate::statement::{Forwarding, Line, Statement, flattened};
 
@@ -71,6 +72,8 @@ fn forwarded(server: &Line, http: &Line, selection: &Selection) -> Line {
     let nested: Vec<_> = blocks.flat_map(|block| flattened(block.children())).collect();
     let has_plain_port = server.all("listen").iter().any(|line| !line.words().contains(&"ssl"));
     let verifies = last(server, http, "ssl_verify_client").is_some_and(|line| !line.is("* off"));
+    let shared = http.children().iter().filter(|line| !line.is("server")).chain([server]);
+    let in_scope: Vec<_> = shared.flat_map(|line| flattened(std::slice::from_ref(line))).collect();
 
     let obstacle = if nested.iter().any(|line| line.is(REAL_IP)) {
         Some("a location takes the client's address from a header")
@@ -78,11 +81,10 @@ fn forwarded(server: &Line, http: &Line, selection: &Selection) -> Line {
         Some("gRPC without TLS would reach it as HTTP/1.1")
     } else if verifies {
         Some("it would not see client certificates")
+    } else if skips_clients(&[http, server]) && in_scope.iter().copied().any(tests_address) {
+        Some(FORGEABLE_NOTE)
     } else {
-        let shared = http.children().iter().filter(|line| !line.is("server")).chain([server]);
-        header_obstacle(&Vec::from_iter(
-            shared.flat_map(|line| flattened(std::slice::from_ref(line))),
-        ))
+        header_obstacle(&in_scope)
     };
     let forwarding = Forwarding {
         reads_client_header: reads_header(server, http),

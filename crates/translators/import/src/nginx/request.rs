@@ -188,7 +188,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
     /// The phases of one location, or of a server for the requests without one.
     fn location(&mut self, draft: &mut DraftConfig, route: &mut Table) -> RuleResult<Step<'l>> {
         let location = self.scope.innermost();
-        self.script.variables.has_real_ip |= self.scope.real_ip().is_some();
+        self.script.variables.has_real_ip |= !self.scope.knows_client();
         let limited = location.all("limit_except").pop().filter(|block| !self.is_exempt(block));
         limited.iter().for_each(|block| self.scope.enter(block));
         self.scope.check_known()?;

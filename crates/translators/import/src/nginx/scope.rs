@@ -1,11 +1,14 @@
 //! Which directives apply to a block.
 
+pub(crate) mod real_ip;
+
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use evenkeel_config::Value;
 
+use self::real_ip::{FORGEABLE_NOTE, skips_clients};
 use super::directives::note_untranslated;
 use super::locations::{IndexFolder, Locations, index_folders, parts};
 use super::map::MapTest;
@@ -272,9 +275,15 @@ impl<'l> Scope<'l> {
         (is_header && !is_translated).then(|| header.unwrap_or(from))
     }
 
+    /// Whether a rule about the client's address would see the same address as in nginx.
+    pub(super) fn knows_client(&self) -> bool {
+        self.real_ip().is_none() && !skips_clients(&self.blocks)
+    }
+
     pub(super) fn access(&self) -> RuleResult<AccessRules> {
         let mut access = AccessRules::default();
         let is_from_header = self.real_ip().is_some();
+        let is_forgeable = skips_clients(&self.blocks);
         for line in self.all("allow, deny") {
             match (line.word(1), network(line.word(1))) {
                 ("all", _) => access.push(line.is("allow"), None, line),
@@ -285,6 +294,7 @@ impl<'l> Scope<'l> {
                          `http.trust_forwarded`",
                     ));
                 }
+                _ if is_forgeable => return Err(Table::closed(line, FORGEABLE_NOTE)),
                 (_, Some(network)) => access.push(line.is("allow"), Some(&[network]), line),
                 (_, None) => return Err(Table::closed(line, "this is not a network")),
             }

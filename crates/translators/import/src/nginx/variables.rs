@@ -40,7 +40,7 @@ pub(super) struct Connection<'l> {
 pub(super) struct Variables<'a, 'l> {
     pub(super) case: &'a mut RequestCase,
     pub(super) connection: Connection<'l>,
-    /// Whether nginx takes the client's address from a header, and we do not.
+    /// Whether nginx takes the client's address from a header, and we may take another one.
     pub(super) has_real_ip: bool,
     /// The expression that `$1` refers to.
     pub(super) groups: Option<Pattern>,
@@ -89,7 +89,7 @@ impl<'a, 'l> Variables<'a, 'l> {
         Self {
             case,
             connection,
-            has_real_ip: scope.real_ip().is_some(),
+            has_real_ip: !scope.knows_client(),
             groups: None,
             has_inexact_test: false,
             uri: None,

@@ -113,7 +113,7 @@ fn variables_subrequests_and_proxies_of_nginx_are_translated() {
             ][..],
         ),
         (
-            "set_real_ip_from 10.0.0.0/8; real_ip_header X-Forwarded-For; deny 192.0.2.1;",
+            "set_real_ip_from 10.0.0.0/8; real_ip_header X-Forwarded-For; real_ip_recursive on; deny 192.0.2.1;",
             &["trust_forwarded = [\"10.0.0.0/8\"]", "deny = [\"192.0.2.1/32\"]"],
         ),
         ("proxy_redirect http://z/ /;", &["name = \"location\""]),

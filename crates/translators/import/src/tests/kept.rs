@@ -95,6 +95,55 @@ fn a_proxy_that_nginx_trusts_still_names_the_client() {
     assert_eq!(kept.copy.unwrap().matches("real_ip_header x-evenkeel-client;").count(), 1);
 }
 
+/// Rules that admit only 127.0.0.1.
+const ADDRESS_RULES: [&str; 4] = [
+    "allow 127.0.0.1; deny all;",
+    "location /admin { allow 127.0.0.1; deny all; }",
+    "if ($remote_addr != 127.0.0.1) { return 403; }",
+    "if ($outside) { return 403; }",
+];
+
+/// The shared settings for one of [`ADDRESS_RULES`].
+fn trusting(proxies: &str, rule: &str) -> String {
+    let geo =
+        if rule.contains("$outside") { "geo $outside { default 1; 127.0.0.1 0; }" } else { "" };
+    format!("real_ip_header X-Forwarded-For; {proxies} {geo}")
+}
+
+#[test]
+fn a_rule_is_closed_if_a_client_of_a_trusted_network_could_forge_its_address() {
+    for rule in ADDRESS_RULES {
+        let shared = trusting("set_real_ip_from 10.0.0.0/8;", rule);
+        assert_fails(&nginx(&shared, &format!("secure_link $a; {rule}")), "could forge");
+
+        let recursive = format!("{shared} real_ip_recursive on;");
+        assert_fails(&nginx(&recursive, &format!("real_ip_recursive off; {rule}")), "could forge");
+
+        let text = format!("{shared} server {{ {rule} location / {{ proxy_pass http://a; }} }}");
+        let notes = super::translate(Nginx, &text).unwrap().notes;
+        assert!(notes.iter().any(|note| note.status == Status::Closed), "{rule}: {notes:#?}");
+    }
+}
+
+#[test]
+fn a_trusted_network_needs_no_decision_if_no_rule_would_see_a_forged_address() {
+    let network = "set_real_ip_from 10.0.0.0/8;";
+    let recursive = format!("{network} real_ip_recursive on;");
+    let mut cases = vec![(network, "location /hidden { deny all; }")];
+    for rule in ADDRESS_RULES {
+        cases.extend([(recursive.as_str(), rule), ("set_real_ip_from 10.0.0.1;", rule)]);
+    }
+
+    for (proxies, rule) in cases {
+        let shared = trusting(proxies, rule);
+        let translated = nginx(&shared, &format!("{rule} location / {{ proxy_pass http://a; }}"));
+        assert_eq!(names(&translated), [""; 0], "{proxies} {rule}");
+
+        let forwarded = nginx(&shared, &format!("secure_link $a; {rule}"));
+        assert!(forwarded.copy.is_some(), "{proxies} {rule}");
+    }
+}
+
 #[test]
 fn haproxy_keeps_the_frontends_of_a_backend_and_its_tcp_ports() {
     let text = "defaults\nmode http\n\
