@@ -155,6 +155,30 @@ fn assert_sees_its_clients(program: &str, template: &str) {
     }
 }
 
+#[test]
+fn a_second_import_keeps_the_ports_of_its_copy_and_reloads_evenkeel() {
+    let dir = TempDir::new();
+    let import = |of_shop: &str| {
+        let text = format!(
+            "server {{ listen 8080; {of_shop} return 200 shop; }}\n\
+             server {{ listen 127.0.0.1:8081; sub_filter a b; return 200 private; }}"
+        );
+        let mut import = Command::new(binary());
+        import.args(["import", "nginx"]).arg(dir.write("original", &text));
+
+        let result = import.arg("--keep-original").arg(dir.path().join("copy")).output().unwrap();
+        assert!(result.status.success(), "{}", stderr_of(&result));
+        result
+    };
+
+    assert!(stdout_of(&import("sub_filter a b;")).contains("127.0.0.1:28100"));
+
+    let second = import("");
+    let copy = fs::read_to_string(dir.path().join("copy")).unwrap();
+    assert!(copy.contains("127.0.0.1:28101") && !copy.contains("127.0.0.1:28100"), "{copy}");
+    assert!(stderr_of(&second).contains("systemctl reload-or-restart evenkeel"));
+}
+
 /// One after the other, since all copies listen on the same ports.
 #[test]
 #[ignore = "needs nginx, haproxy, caddy and curl"]

@@ -14,6 +14,7 @@ use crate::output::{self, route_blocks};
 use crate::request_set::{Field, RequestSet};
 use crate::routes::{Route, next_routes, rate_limits};
 use crate::site::Site;
+use crate::statement::inner_ports::InnerPorts;
 use crate::statement::{Line, Note, Source, Status, collect_notes};
 use crate::table::{Block, Content, Header, Item, Key, Origin, Style, Table};
 use crate::values::{is_bare, list, replacement, text};
@@ -44,8 +45,8 @@ pub(crate) struct DraftConfig {
     pub(crate) pools: Vec<Pool>,
     /// The names that the pools have in the original.
     pub(crate) original_pool_names: BTreeSet<String>,
-    /// The ports of the original on loopback, by the names of the addresses that lead there.
-    pub(crate) original_ports: BTreeMap<String, u16>,
+    /// The ports of the original on loopback.
+    pub(crate) original_ports: InnerPorts,
     listener_names: Names,
     pool_names: Names,
     /// The names of the pools, by their wanted name, keys and targets.

@@ -1,11 +1,15 @@
 //! The statements of the original configuration, and the status of each.
 
+pub(crate) mod inner_ports;
+
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 pub(crate) use evenkeel_translation::{Note, Status};
 use evenkeel_types::is_unsafe_char;
+
+use self::inner_ports::PortRules;
 
 /// How deep blocks and included files may be nested; a file that includes itself ends here.
 pub(crate) const MAX_DEPTH: usize = 32;
@@ -95,10 +99,10 @@ pub(crate) struct Statement {
 }
 
 /// Marks a block as left to the original.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct Forwarding {
-    /// The first port of the original on loopback.
-    pub(crate) first_port: u16,
+    /// Which ports the original may get on loopback.
+    pub(crate) ports: Rc<PortRules>,
     /// Why its rules would not work behind a proxy.
     pub(crate) obstacle: Option<&'static str>,
     /// The original takes the client's address from a header of ours.
@@ -106,8 +110,8 @@ pub(crate) struct Forwarding {
 }
 
 impl Forwarding {
-    pub(crate) fn new(first_port: u16, obstacle: Option<&'static str>) -> Self {
-        Self { first_port, obstacle, reads_client_header: false }
+    pub(crate) fn new(ports: &Rc<PortRules>, obstacle: Option<&'static str>) -> Self {
+        Self { ports: Rc::clone(ports), obstacle, reads_client_header: false }
     }
 }
 
@@ -125,7 +129,13 @@ impl Statement {
     /// The same block with other lines, and without notes.
     pub(crate) fn with_lines(&self, lines: Vec<Line>) -> Self {
         let (location, words) = (self.location.clone(), self.words.clone());
-        Self { location, words, block: Some(lines), forwarding: self.forwarding, ..Self::default() }
+        Self {
+            location,
+            words,
+            block: Some(lines),
+            forwarding: self.forwarding.clone(),
+            ..Self::default()
+        }
     }
 
     pub(crate) fn words(&self) -> Vec<&str> {

@@ -207,7 +207,7 @@ impl Server<'_> {
                 .flatten();
             let routes = match of_tls.as_ref().or(rejection.as_ref()) {
                 Some(rejection) => explore(block, &mut |_| rejection.clone())?,
-                None if let Some(forwarding) = block.forwarding => {
+                None if let Some(forwarding) = &block.forwarding => {
                     let Listener { binds, table, .. } = &listener;
                     let name = binds.join(" ");
                     let entrance = Entrance { name: &name, binds, table, is_tls: address.is_tls };

@@ -29,14 +29,17 @@ pub(crate) struct Entrance<'a> {
 
 impl Forwarding {
     /// The only route of `block`. Gives the original a port for this listener.
-    pub(crate) fn route(self, block: &Line, from: &Entrance<'_>, draft: &mut DraftConfig) -> Table {
+    pub(crate) fn route(
+        &self,
+        block: &Line,
+        from: &Entrance<'_>,
+        draft: &mut DraftConfig,
+    ) -> Table {
         if let Some(why) = self.obstacle.or_else(|| from.obstacle()) {
             return Table::closed(block, &format!("this cannot be left to the original: {why}"));
         }
 
-        let taken = u16::try_from(draft.original_ports.len()).unwrap_or(u16::MAX);
-        let next_port = self.first_port.saturating_add(taken);
-        let port = *draft.original_ports.entry(from.name.to_owned()).or_insert(next_port);
+        let port = draft.original_ports.assign(from.name, from.binds, &self.ports);
 
         let mut route = Table::default();
         route.cite(block);

@@ -66,7 +66,7 @@ pub(super) fn translate(
             if let Some(rejection) = &closed {
                 return rejection.clone();
             }
-            if let Some(forwarding) = proxy.head.forwarding {
+            if let Some(forwarding) = &proxy.head.forwarding {
                 let Listener { binds: addresses, table, .. } = &listener;
                 let entrance =
                     Entrance { name: &binds[0].location, binds: addresses, table, is_tls };

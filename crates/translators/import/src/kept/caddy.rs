@@ -39,7 +39,7 @@ pub(super) fn reduced(lines: &[Line], selection: &Selection) -> Vec<Line> {
         }
 
         let obstacle = header_obstacle(&flattened(line.children()));
-        let forwarding = Forwarding::new(selection.first_port, obstacle);
+        let forwarding = Forwarding::new(&selection.ports, obstacle);
         Statement::forwarded(line, only(line, "bind, tls, log"), forwarding)
     };
     lines.iter().map(reduce).collect()

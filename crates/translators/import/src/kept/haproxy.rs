@@ -28,7 +28,7 @@ pub(super) fn reduced(sections: &[Line], selection: &Selection) -> Vec<Line> {
     };
     let reduce = |head: &Line| match head.word(0) {
         "frontend" | "listen" if selection.has(head) => {
-            let forwarding = Forwarding::new(selection.first_port, obstacle(head, sections));
+            let forwarding = Forwarding::new(&selection.ports, obstacle(head, sections));
             let is_forwarded = !selection.with_own_port.contains(&head.location);
             is_forwarded.then(|| Statement::forwarded(head, only(head, OF_CONNECTIONS), forwarding))
         }

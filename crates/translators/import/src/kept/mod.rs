@@ -9,19 +9,15 @@ mod haproxy;
 mod nginx;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
+use crate::statement::inner_ports::PortRules;
 use crate::statement::{Error, Line, Note, Status, collect_notes, flattened};
 use crate::{Dialect, SourceConfig, Translation};
 
 /// The first line of every copy.
 pub const COPY_HEADER: &str =
     "# Written by `evenkeel import --keep-original`. The next import replaces this file.\n";
-
-/// The copy listens on ports from here on. They are below the range of ephemeral ports.
-const FIRST_PORT: u16 = 28_100;
-/// How many ports in a row the original must not name.
-const PORT_RANGE: u16 = 100;
-const MAX_PORT_RANGES: u16 = 40;
 
 /// A translation that leaves some servers to the original.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,7 +66,7 @@ struct Selection {
     with_own_port: BTreeSet<String>,
     /// Also the settings that all servers share.
     is_all: bool,
-    first_port: u16,
+    ports: Rc<PortRules>,
 }
 
 impl Server {
@@ -148,9 +144,11 @@ impl Selection {
 impl SourceConfig<'_> {
     /// Like [`SourceConfig::translate`], but each server that needs a decision is left to the original.
     ///
+    /// `earlier_copy` is the copy that the result replaces, or empty. Its ports keep their addresses.
+    ///
     /// # Errors
     /// Like [`SourceConfig::translate`], for pen, and if nothing would be left for Evenkeel.
-    pub fn keep_original(&self) -> Result<KeptOriginal, Error> {
+    pub fn keep_original(&self, earlier_copy: &str) -> Result<KeptOriginal, Error> {
         let lines = self.read()?;
         let servers = match self.dialect {
             Dialect::Nginx => nginx::servers(&lines),
@@ -161,7 +159,11 @@ impl SourceConfig<'_> {
             }
         };
 
-        let selection = self.select(&servers, first_port(&lines, self.name)?)?;
+        let rules = PortRules::new(named_ports(&lines), earlier_copy).ok_or_else(|| {
+            Error::at(self.name, "no range of ports is left for the original on loopback")
+        })?;
+
+        let selection = self.select(&servers, &Rc::new(rules))?;
         let keeps_port =
             |one: &Server| !one.is_http && selection.blocks.contains_key(&one.location);
         if !servers.is_empty() && servers.iter().all(keeps_port) {
@@ -171,7 +173,8 @@ impl SourceConfig<'_> {
         let (draft, translation) = self.translate_lines(&self.reduced(&selection)?)?;
         let is_closed = translation.notes.iter().any(|note| note.status == Status::Closed);
         let is_needed = servers.iter().any(|one| selection.blocks.contains_key(&one.location));
-        let ports = &draft.original_ports;
+        let ports = &draft.original_ports.by_name;
+        let record = draft.original_ports.record(&selection.ports);
         let copy = (is_needed && !is_closed).then(|| match self.dialect {
             Dialect::Nginx => nginx::copy(&lines, &selection, ports),
             Dialect::Haproxy => haproxy::copy(self.text, &lines, &selection, ports),
@@ -187,20 +190,20 @@ impl SourceConfig<'_> {
         };
         Ok(KeptOriginal {
             translation,
-            copy: copy.map(|text| format!("{COPY_HEADER}{text}")),
+            copy: copy.map(|text| format!("{COPY_HEADER}{record}{text}")),
             is_partial: self.dialect == Dialect::Nginx && nginx::is_partial(&lines),
             servers: servers.into_iter().filter_map(kept).collect(),
         })
     }
 
     /// Leaves more and more to the original, until that settles no further decision.
-    fn select(&self, servers: &[Server], first_port: u16) -> Result<Selection, Error> {
+    fn select(&self, servers: &[Server], ports: &Rc<PortRules>) -> Result<Selection, Error> {
         let not_http = servers.iter().filter(|server| !server.is_http);
         let empty = || Selection {
             blocks: BTreeMap::new(),
             with_own_port: not_http.clone().map(|server| server.location.clone()).collect(),
             is_all: false,
-            first_port,
+            ports: Rc::clone(ports),
         };
 
         // These decisions are about Evenkeel itself, such as its access to certificates.
@@ -248,15 +251,11 @@ impl SourceConfig<'_> {
     }
 }
 
-/// The start of a range of ports that the original does not name.
-fn first_port(lines: &[Line], name: &str) -> Result<u16, Error> {
+/// All numbers in the original that could be ports.
+fn named_ports(lines: &[Line]) -> BTreeSet<u16> {
     let words = flattened(lines).into_iter().flat_map(|line| line.words());
     let numbers = words.flat_map(|word| word.split(|c: char| !c.is_ascii_digit()));
-    let named: BTreeSet<u16> = numbers.filter_map(|digits| digits.parse().ok()).collect();
-
-    let mut starts = (0..MAX_PORT_RANGES).map(|range| FIRST_PORT + range * PORT_RANGE);
-    let start = starts.find(|start| named.range(start..&(start + PORT_RANGE)).next().is_none());
-    start.ok_or_else(|| Error::at(name, "no range of ports is left for the original on loopback"))
+    numbers.filter_map(|digits| digits.parse().ok()).collect()
 }
 
 /// The lines of a block that begin with one of these phrases.

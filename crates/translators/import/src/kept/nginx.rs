@@ -88,7 +88,7 @@ fn forwarded(server: &Line, http: &Line, selection: &Selection) -> Line {
     };
     let forwarding = Forwarding {
         reads_client_header: reads_header(server, http),
-        ..Forwarding::new(selection.first_port, obstacle)
+        ..Forwarding::new(&selection.ports, obstacle)
     };
 
     // The longest of these timeouts also applies to WebSockets.

@@ -158,7 +158,7 @@ impl<'l> Socket<'l> {
     /// The only route of a server that is left to the original.
     fn forward(&self, scope: &Scope<'_>, table: &Table, draft: &mut DraftConfig) -> Option<Table> {
         let server = scope.innermost();
-        let forwarding = server.forwarding?;
+        let forwarding = server.forwarding.as_ref()?;
         if let Some(line) = scope.real_ip() {
             let why = "behind a proxy, nginx cannot take the client's address from a header that \
                        Evenkeel does not read; see `http.trust_forwarded`";

@@ -7,7 +7,12 @@ use crate::{KeptOriginal, SourceConfig, Status};
 const PLAIN: &str = "server { server_name plain.test; location / { proxy_pass http://a; } }";
 
 fn kept(dialect: Dialect, text: &str) -> KeptOriginal {
-    let kept = SourceConfig { dialect, name: "f", text, source: &Files }.keep_original().unwrap();
+    kept_after("", dialect, text)
+}
+
+fn kept_after(earlier_copy: &str, dialect: Dialect, text: &str) -> KeptOriginal {
+    let original = SourceConfig { dialect, name: "f", text, source: &Files };
+    let kept = original.keep_original(earlier_copy).unwrap();
     let toml = &kept.translation.brief_toml;
     if kept.copy.is_some() {
         evenkeel_config::load(toml, "result", &AnyFolder)
@@ -172,4 +177,79 @@ fn caddy_keeps_its_site_but_not_its_public_certificate() {
     let copy = kept.copy.unwrap();
     assert!(copy.contains("https://odd.test:28100") && copy.contains("local_certs"), "{copy}");
     assert!(!copy.contains("plain.test") && !copy.contains("a@b.test"), "{copy}");
+}
+
+/// A server on a port of its own. It needs a decision, and so is forwarded, if `is_odd`.
+fn server(dialect: Dialect, port: u16, is_odd: bool) -> String {
+    let (text, odd) = match dialect {
+        Nginx => ("server { listen PORT; ODD return 200 a; }\n", "secure_link $a;"),
+        Haproxy => {
+            ("listen sPORT\nmode http\nbind :PORT\nODD\nserver a a:80\n", "http-request lua.a")
+        }
+        _ => (":PORT {\nODD\nrespond a\n}\n", "templates"),
+    };
+    text.replace("PORT", &port.to_string()).replace("ODD", if is_odd { odd } else { "" })
+}
+
+/// The port on loopback that the listener on a public port forwards to. The copy must listen there.
+fn inner_port(kept: &KeptOriginal, public: u16) -> u16 {
+    let toml = &kept.translation.brief_toml;
+    let (_, listener) = toml.split_once(&format!(":{public}\"")).unwrap();
+    let (_, pool) = listener.split_once("original-").unwrap();
+    let port = pool[..5].parse().unwrap();
+
+    assert!(kept.copy.as_ref().unwrap().contains(&format!("127.0.0.1:{port}")));
+    port
+}
+
+#[test]
+fn a_further_import_gives_no_port_to_other_addresses() {
+    for dialect in [Nginx, Haproxy, Caddy] {
+        let import = |earlier: Option<&KeptOriginal>, odd: &[u16]| {
+            let servers = [81, 82, 83].map(|port| server(dialect, port, odd.contains(&port)));
+            let earlier_copy = earlier.map_or("", |kept| kept.copy.as_ref().unwrap());
+            kept_after(earlier_copy, dialect, &servers.concat())
+        };
+
+        let first = import(None, &[81, 82]);
+        assert_eq!([81, 82].map(|port| inner_port(&first, port)), [28_100, 28_101]);
+        assert_eq!(import(Some(&first), &[81, 82]), first);
+
+        let second = import(Some(&first), &[82]);
+        assert_eq!(inner_port(&second, 82), 28_101, "{dialect:?}");
+
+        // Evenkeel may still run with the first result.
+        let third = import(Some(&second), &[82, 83]);
+        assert_eq!([82, 83].map(|port| inner_port(&third, port)), [28_101, 28_102]);
+
+        let fourth = import(Some(&third), &[81]);
+        assert_eq!(inner_port(&fourth, 81), 28_100, "{dialect:?}");
+    }
+}
+
+#[test]
+fn an_address_that_gets_servers_of_its_own_gets_another_port() {
+    let first = kept(Nginx, "server { listen 127.0.0.1:82; listen 81; secure_link $a; }");
+    let apart =
+        "server { listen 127.0.0.1:82; secure_link $a; }\nserver { listen 81; secure_link $a; }";
+
+    let second = kept_after(&first.copy.unwrap(), Nginx, apart);
+    assert_eq!([82, 81].map(|port| inner_port(&second, port)), [28_101, 28_102]);
+}
+
+#[test]
+fn the_ports_of_a_copy_without_a_known_record_are_not_used_again() {
+    for dialect in [Nginx, Haproxy, Caddy] {
+        let text = server(dialect, 81, true);
+        let copy = kept(dialect, &text).copy.unwrap();
+        let (_, without_record) = copy.split_once("\n#\n").unwrap();
+
+        for earlier in [without_record, &copy.replace("version 1", "version 2")] {
+            let second = kept_after(earlier, dialect, &text);
+            assert_eq!(inner_port(&second, 81), 28_101, "{dialect:?}");
+
+            let third = kept_after(&second.copy.unwrap(), dialect, &server(dialect, 82, true));
+            assert_eq!(inner_port(&third, 82), 28_102, "{dialect:?}");
+        }
+    }
 }

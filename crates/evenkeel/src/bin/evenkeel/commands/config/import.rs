@@ -46,7 +46,8 @@ pub(crate) fn run(import: &ImportArgs) -> Result<Exit, CliError> {
 
     let (folder, name, text) = read(import)?;
     let original = SourceConfig { dialect, name: &name, text: &text, source: &folder };
-    let kept = import.keep_original.as_ref().map(|_| original.keep_original());
+    let earlier_copy = import.keep_original.as_deref().map(kept::earlier_copy);
+    let kept = earlier_copy.map(|earlier| original.keep_original(&earlier));
     let kept = kept.transpose().map_err(|error| bad(error.to_string()))?;
     let translation = match &kept {
         Some(kept) => kept.translation.clone(),

@@ -14,6 +14,13 @@ use crate::output::{self, CliError};
 /// The copy has the content of included files, which may be secret.
 const MODE: u32 = 0o600;
 
+/// The copy that an earlier import has written to `path`, or an empty text. [`finish`] reports a file
+/// that is unreadable or not a copy.
+pub(super) fn earlier_copy(path: &Path) -> String {
+    let bytes = fs::read(path).ok().filter(|bytes| bytes.starts_with(COPY_HEADER.as_bytes()));
+    String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
+}
+
 /// Writes the copy to `path`, and prints what the user has to do.
 pub(super) fn finish(
     kept: &KeptOriginal,
@@ -82,7 +89,8 @@ fn remaining_work(kept: &KeptOriginal, program: &str) -> String {
 
 /// For the systemd units of the usual packages.
 fn commands(dialect: Dialect, is_partial: bool, copy: &str) -> String {
-    const START: &str = "systemctl enable --now evenkeel";
+    // After an earlier import, Evenkeel is already running, and needs a reload.
+    const START: &str = "systemctl enable evenkeel && systemctl reload-or-restart evenkeel";
     const STOP: &str = "systemctl disable --now evenkeel";
 
     let program = dialect.program();
