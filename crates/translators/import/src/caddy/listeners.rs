@@ -15,6 +15,7 @@ use super::syntax::sites;
 use super::tls::TlsContext;
 use crate::draft::original_route::Entrance;
 use crate::draft::{DraftConfig, Listener, Protocol};
+use crate::networks::network;
 use crate::routes::{RequestCase, Route, explore};
 use crate::site::{self, Site};
 use crate::statement::{Error, Line, Source, Statement, Status, flattened};
@@ -213,12 +214,7 @@ impl Server<'_> {
                     let entrance = Entrance { name: &name, binds, table, is_tls: address.is_tls };
                     explore(block, &mut |_| forwarding.route(block, &entrance, draft))?
                 }
-                None => self.routes(
-                    member,
-                    &hosts,
-                    listener.table.has(key!("http.trust_forwarded")),
-                    draft,
-                )?,
+                None => self.routes(member, &hosts, &listener.table, draft)?,
             };
 
             if address.host.is_empty() {
@@ -350,15 +346,25 @@ impl Server<'_> {
         &self,
         member: &Member,
         hosts: &BTreeSet<&str>,
-        trusts_proxies: bool,
+        listener: &Table,
         draft: &mut DraftConfig,
     ) -> Result<Vec<Route>, Error> {
         let Member { block, address } = member;
+        let proxies = listener.value(key!("http.trust_forwarded"));
+        let trusts_proxies = proxies.is_some();
+
+        let servers = self.options.all("servers");
+        let is_strict = servers.iter().any(|block| !block.all("trusted_proxies_strict").is_empty());
+        let strict_words =
+            proxies.filter(|_| is_strict).into_iter().flat_map(|list| list.data.strings());
+        let strict_proxies: Vec<_> = strict_words.filter_map(network).collect();
+
         let facts = SiteFacts {
             host: &address.host,
             listener_hosts: hosts,
             is_tls: address.is_tls,
             trusts_proxies,
+            strict_proxies: &strict_proxies,
         };
         let steps = Compiler { order: &self.options.order, facts: &facts }.site(block)?;
 

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ipnet::IpNet;
+
 use super::addresses::{host_pattern, wildcard_of};
 use super::expression::{self, Expression};
 use super::request::Request;
@@ -35,6 +37,21 @@ pub(super) struct SiteFacts<'a> {
     pub(super) listener_hosts: &'a BTreeSet<&'a str>,
     pub(super) is_tls: bool,
     pub(super) trusts_proxies: bool,
+    /// The trusted networks, if Caddy has `trusted_proxies_strict`.
+    pub(super) strict_proxies: &'a [IpNet],
+}
+
+impl SiteFacts<'_> {
+    /// Whether these networks have some of the strict proxies, but not all. If a request names only
+    /// trusted addresses, Caddy takes that of the peer, and Evenkeel the first one, which can be forged.
+    fn divides_proxies(&self, networks: &[IpNet]) -> bool {
+        let networks = IpNet::aggregate(&networks.to_vec());
+        let is_covered = |proxy: &IpNet| networks.iter().any(|one| one.contains(proxy));
+        let overlaps =
+            |proxy: &IpNet| is_covered(proxy) || networks.iter().any(|one| proxy.contains(one));
+
+        self.strict_proxies.iter().any(overlaps) && !self.strict_proxies.iter().all(is_covered)
+    }
 }
 
 impl Matcher {
@@ -196,6 +213,9 @@ impl Compiler<'_> {
             ["remote_ip" | "client_ip", ref networks @ ..] => {
                 let networks: Vec<_> =
                     networks.iter().map(|word| network(word)).collect::<Option<_>>()?;
+                if self.facts.divides_proxies(&networks) {
+                    return None;
+                }
                 Matcher::Sets(RequestSet::networks(&networks))
             }
             _ => return None,

@@ -14,7 +14,7 @@ pub(crate) const CLIENT_HEADER: &str = "x-evenkeel-client";
 const PROXY_HEADERS: [&str; 3] = ["x-forwarded-host", "x-forwarded-proto", "x-real-ip"];
 
 /// The directives that only record a header or pass it on.
-const COPYING: &str = "log*, capture, access_log, proxy_set_header, grpc_set_header, fastcgi_param, uwsgi_param, \
+pub(crate) const COPYING: &str = "log*, capture, access_log, proxy_set_header, grpc_set_header, fastcgi_param, uwsgi_param, \
     scgi_param, real_ip_header, header_up, client_ip_headers, http-request capture, http-request set-header, \
     http-request add-header, http-request del-header";
 

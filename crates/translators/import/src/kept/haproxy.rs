@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::{Selection, Server, only};
-use crate::draft::original_route::header_obstacle;
+use crate::draft::original_route::{COPYING, header_obstacle};
 use crate::haproxy::{frontends, options};
 use crate::statement::{Error, Forwarding, Line, Source, Statement};
 
@@ -15,6 +15,8 @@ const OF_PROCESS: &str = "user, uid, group, gid, nbthread, maxconn, hard-stop-af
     ssl-default-bind-options";
 /// These rules run before HAProxy has read the PROXY header.
 const CONNECTION_RULE: &str = "tcp-request connection";
+/// A proxy in front may add its line after a client's own, and only the first line is passed on.
+const ADDRESS_HEADERS: [&str; 2] = ["x-forwarded-for", "x-real-ip"];
 
 pub(super) fn servers(lines: &[Line], source: &dyn Source) -> Result<Vec<Server>, Error> {
     let server =
@@ -53,11 +55,45 @@ fn obstacle(frontend: &Line, sections: &[Line]) -> Option<&'static str> {
     if let Some(why) = header_obstacle(&lines) {
         return Some(why);
     }
+    if reads_address_header(&lines) {
+        return Some(
+            "a rule reads the client's address from a header whose last line it would not get",
+        );
+    }
 
     let needs_own_phase = has_option("accept-proxy")
         || has_rule("tcp-request session, tcp-request connection expect-*");
     (has_rule(CONNECTION_RULE) && needs_own_phase)
         .then_some("its `tcp-request connection` rules would see 127.0.0.1")
+}
+
+/// Whether a rule reads one of [`ADDRESS_HEADERS`], or a header that is derived from one.
+fn reads_address_header(lines: &[&Line]) -> bool {
+    let reads = |words: &[&str], headers: &[String]| {
+        let text = words.join(" ").to_ascii_lowercase();
+        let mut arguments =
+            text.split('(').skip(1).filter_map(|rest| rest.split([',', ')']).next());
+        arguments.any(|name| headers.iter().any(|header| header == name))
+    };
+
+    let mut headers = Vec::from(ADDRESS_HEADERS.map(str::to_owned));
+    for line in lines {
+        if line.is("http-request set-header, http-request add-header")
+            && reads(&line.words(), &headers)
+        {
+            headers.push(line.word(2).to_ascii_lowercase());
+        }
+    }
+
+    lines.iter().any(|line| {
+        let mut words = line.words();
+        // These lines only repeat a value, so only their conditions decide anything.
+        if line.is(COPYING) || line.is("http-request return") {
+            let condition = words.iter().position(|word| matches!(*word, "if" | "unless"));
+            words.drain(..condition.unwrap_or(words.len()));
+        }
+        reads(&words, &headers)
+    })
 }
 
 pub(super) fn copy(

@@ -150,6 +150,41 @@ fn a_trusted_network_needs_no_decision_if_no_rule_would_see_a_forged_address() {
 }
 
 #[test]
+fn haproxy_is_not_forwarded_if_a_rule_needs_the_last_line_of_an_address_header() {
+    let import = |rules: &str| {
+        kept(Haproxy, &format!("listen web\nbind :80\nmode http\nhttp-request lua.a\n{rules}"))
+    };
+    let derived = "http-request set-header X-Client %[req.hdr_ip(X-Forwarded-For,-1)]";
+
+    assert_fails(&import("http-request set-src hdr_ip(X-Real-IP)"), "last line");
+    let rule = "http-request deny unless { req.hdr_ip(x-client) 127.0.0.1 }";
+    assert_fails(&import(&format!("{derived}\n{rule}")), "last line");
+
+    assert_fails(&import("http-request return if { req.hdr_ip(x-real-ip) ::1 }"), "last line");
+
+    let echo = "http-request return content-type text/plain lf-string %[req.hdr(x-real-ip)]";
+    for harmless in [derived, rule, echo, "option forwardfor header X-Real-IP"] {
+        assert!(import(harmless).copy.is_some(), "{harmless}");
+    }
+}
+
+#[test]
+fn caddy_keeps_a_rule_that_tells_its_strict_proxies_apart() {
+    for (strict, admitted, is_kept) in [
+        ("trusted_proxies_strict", "10.1.1.1", true),
+        ("trusted_proxies_strict", "10.0.0.0/8", false),
+        ("trusted_proxies_strict", "192.0.2.1", false),
+        ("", "10.1.1.1", false),
+    ] {
+        let text = format!(
+            "{{\nservers {{\ntrusted_proxies static 10.0.0.0/8\n{strict}\n}}\n}}\n\
+             :80 {{\n@others not client_ip {admitted}\nrespond @others 403\nreverse_proxy a\n}}"
+        );
+        assert_eq!(kept(Caddy, &text).copy.is_some(), is_kept, "{text}");
+    }
+}
+
+#[test]
 fn haproxy_keeps_the_frontends_of_a_backend_and_its_tcp_ports() {
     let text = "defaults\nmode http\n\
         frontend plain\nbind :81\ndefault_backend first\nbackend first\nserver a a:80\n\
