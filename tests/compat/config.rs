@@ -188,7 +188,7 @@ fn check_examples(release: Release, checked: &mut HashSet<String>) {
     let expected = match release {
         Release::V0_1_0 | Release::V0_2_0 | Release::V0_3_0 => 57,
         Release::V0_4_0 | Release::V0_5_0 => 60,
-        Release::V0_6_0 | Release::V0_7_0 => 61,
+        Release::V0_6_0 | Release::V0_7_0 | Release::V0_8_0 => 61,
     };
     assert_eq!(examples.len(), expected);
     for example in examples {

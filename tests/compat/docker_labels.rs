@@ -14,6 +14,8 @@ use crate::release::Release;
 use crate::surface::{assert_contains, elements, members, plain};
 
 const DOCKER: &str = "
+[firewall.main]
+pool = 'app'
 [docker]
 address = 'unix:{dir}/docker.sock'
 traefik_labels = true

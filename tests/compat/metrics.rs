@@ -48,6 +48,7 @@ fn metrics_keep_their_names_types_and_labels() {
          jwt = {{ jwks = '{{files}}/jwks.json', issuer = 'test', audience = 'test' }}\n\
          [listener.sites]\nbind = '127.0.0.1:0'\nprotocol = 'http'\n\
          [site.localhost]\nlistener = 'sites'\npool = 'app'\n\
+         [cache.disk]\nfolder = '{{files}}/cache'\nsize = '4MiB'\n\
          [pool.agents]\ndiscover.agents = '*'\n\
          [pool.file]\ndiscover.file = '{{files}}/targets.toml'\n{AUTOMATIC_HTTPS}"
     );
@@ -60,6 +61,9 @@ fn metrics_keep_their_names_types_and_labels() {
     assert_eq!(visitor.response("GET").status, 200);
     wait_until("the state of the site", WAIT_TIMEOUT, || {
         scrape(&traffic.proxy).contains("site=\"localhost\",state=\"working\"")
+    });
+    wait_until("the cache on disk", WAIT_TIMEOUT, || {
+        scrape(&traffic.proxy).contains("\nevenkeel_cache_disk_bytes")
     });
     for family in [
         "pool_hedge_after_seconds",

@@ -12,10 +12,11 @@ pub(crate) enum Release {
     V0_5_0,
     V0_6_0,
     V0_7_0,
+    V0_8_0,
 }
 
 impl Release {
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::V0_1_0,
         Self::V0_2_0,
         Self::V0_3_0,
@@ -23,6 +24,7 @@ impl Release {
         Self::V0_5_0,
         Self::V0_6_0,
         Self::V0_7_0,
+        Self::V0_8_0,
     ];
 
     /// `first`, and all later releases.
@@ -39,6 +41,7 @@ impl Release {
             Self::V0_5_0 => "v0.5.0",
             Self::V0_6_0 => "v0.6.0",
             Self::V0_7_0 => "v0.7.0",
+            Self::V0_8_0 => "v0.8.0",
         }
     }
 
@@ -107,6 +110,11 @@ macro_rules! test_each_release {
             #[test]
             fn v0_7_0() {
                 super::$test(crate::release::Release::V0_7_0);
+            }
+
+            #[test]
+            fn v0_8_0() {
+                super::$test(crate::release::Release::V0_8_0);
             }
         }
     )+};

@@ -8,7 +8,8 @@ use crate::release::Release;
 /// The script asserts the results of its calls, and an error in it would give the status 503.
 #[test]
 fn released_script_api_is_kept() {
-    for release in Release::since(Release::V0_5_0) {
+    // Release 0.8.0 added nothing.
+    for release in Release::since(Release::V0_5_0).filter(|release| *release != Release::V0_8_0) {
         let [first, other] = ["first", "other"].map(Origin::start);
         let dir = TempDir::new();
         dir.write("api.lua", &release.read("api.lua"));

@@ -18,7 +18,7 @@ use self::world::World;
 fn configurations_behave_as_in_the_releases() {
     let replay = Replay {
         prefix: "",
-        releases: &["0.5.0", "0.6.0", "0.7.0"],
+        releases: &["0.5.0", "0.6.0", "0.7.0", "0.8.0"],
         seed: cases::other_seed(),
         kinds: differences::KINDS,
     };
@@ -31,7 +31,7 @@ fn configurations_behave_as_in_the_releases() {
 fn probes_behave_as_in_the_releases() {
     let replay = Replay {
         prefix: "probes-",
-        releases: &["0.6.0", "0.7.0"],
+        releases: &["0.6.0", "0.7.0", "0.8.0"],
         seed: None,
         kinds: probes::KINDS,
     };
@@ -41,15 +41,23 @@ fn probes_behave_as_in_the_releases() {
 #[test]
 #[ignore = "takes long"]
 fn lists_behave_as_in_the_releases() {
-    let replay =
-        Replay { prefix: "lists-", releases: &["0.6.0", "0.7.0"], seed: None, kinds: lists::KINDS };
+    let replay = Replay {
+        prefix: "lists-",
+        releases: &["0.6.0", "0.7.0", "0.8.0"],
+        seed: None,
+        kinds: lists::KINDS,
+    };
     replay.check(&lists::run_all());
 }
 
 #[test]
 #[ignore = "takes long"]
 fn edits_behave_as_in_the_releases() {
-    let replay =
-        Replay { prefix: "edits-", releases: &["0.6.0", "0.7.0"], seed: None, kinds: edits::KINDS };
+    let replay = Replay {
+        prefix: "edits-",
+        releases: &["0.6.0", "0.7.0", "0.8.0"],
+        seed: None,
+        kinds: edits::KINDS,
+    };
     replay.check(&edits::run_all());
 }

@@ -14,12 +14,13 @@ use crate::BINARY;
 use crate::chart::render;
 use crate::requests::{http, outcome};
 
-const RELEASES: [&str; 5] = [
+const RELEASES: [&str; 6] = [
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/v0.3.0/kubernetes"),
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/v0.4.0/kubernetes"),
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/v0.5.0/kubernetes"),
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/v0.6.0/kubernetes"),
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/v0.7.0/kubernetes"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/v0.8.0/kubernetes"),
 ];
 /// Release 0.3.0 stored no owners.
 const RELEASES_WITH_OWNERS: &[&str] = RELEASES.split_at(1).1;
