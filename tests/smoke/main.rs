@@ -14,4 +14,5 @@ mod final_request;
 mod manual;
 mod operation;
 mod protocols;
+mod response_rules;
 mod targets;

@@ -1,6 +1,5 @@
 //! One stored response.
 
-use std::any::Any;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -11,6 +10,7 @@ use crate::body::Body;
 use crate::fields::{varying_names, write_selector};
 use crate::memory::{Memory, Reservation};
 use crate::policy::Freshness;
+use crate::sender::Sender;
 
 /// What the index of a head and a small allocation take, roughly.
 const BYTES_PER_FIELD: usize = 16;
@@ -25,8 +25,8 @@ pub struct NewEntry {
     pub body: Arc<Body>,
     /// For how long it may be used.
     pub freshness: Freshness,
-    /// The target that has sent it, whose type only the proxy knows.
-    pub target: Arc<dyn Any + Send + Sync>,
+    /// The target that has sent it.
+    pub sender: Arc<Sender>,
 }
 
 /// A response, and the requests that it is for.
@@ -59,7 +59,8 @@ impl Entry {
         let head = response.head.capacity() + response.head.iter().len() * BYTES_PER_FIELD;
         let names: usize = varying.iter().map(|name| name.len() + 2 * BYTES_PER_FIELD).sum();
         let key = url.len() + context.len() + selector.len() + names;
-        let reservation = Reservation::new(memory, fixed + head + key);
+        let reservation =
+            Reservation::new(memory, fixed + head + key + response.sender.memory_bytes());
 
         let selector = selector[..].into();
         Self {

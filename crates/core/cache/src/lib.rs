@@ -20,6 +20,7 @@ mod purge;
 mod ranges;
 mod resource;
 mod second_level;
+mod sender;
 mod status;
 mod store;
 #[cfg(test)]
@@ -39,6 +40,7 @@ pub use policy::{Freshness, Privacy, Receipt, is_server_failure};
 pub use purge::{Purge, PurgeError, PurgeKind};
 pub use ranges::{Part, complete_head, range_validator, widen_range};
 pub use second_level::{DiskUsage, Removal, SecondLevel};
+pub use sender::Sender;
 pub use status::{CacheDetail, CacheResult, CacheStatus};
 pub use store::{FetchRole, FetchTicket, Lookup, RequestKey, ResponseCache};
 pub use url::{resolve_reference, split_host, without_parameters, write_url};

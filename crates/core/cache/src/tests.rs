@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use evenkeel_config::Caching;
 use evenkeel_http1::Head;
-use evenkeel_types::SplitMix64;
+use evenkeel_types::{SplitMix64, TargetId};
 
 use super::*;
 
@@ -179,7 +179,7 @@ fn nothing_that_was_requested_before_a_purge_is_found_after_it() {
                         )),
                         body: Arc::clone(writer.body()),
                         freshness: Freshness::expired(Instant::now()),
-                        target: Arc::new(begun),
+                        sender: Arc::new(Sender { id: Some(TargetId(begun)), ..Sender::default() }),
                     };
                     let entry = ticket.entry(new, &request);
                     assert_eq!(
@@ -197,7 +197,7 @@ fn nothing_that_was_requested_before_a_purge_is_found_after_it() {
             }
 
             if let Some(entry) = cache.lookup(key(page), &mut Vec::new()).entry() {
-                assert!(entry.target.downcast_ref::<u32>() > Some(&purged_at[page]), "seed {seed}");
+                assert!(entry.sender.id > Some(TargetId(purged_at[page])), "seed {seed}");
                 found += 1;
             }
         }

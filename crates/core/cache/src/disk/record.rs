@@ -3,6 +3,7 @@
 //! The context and the selector can hold credentials and cookies, so only their SHA-256 is written.
 //! The version in the [journal](super::journal) covers this format.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use aws_lc_rs::digest::{SHA256, digest};
@@ -11,6 +12,7 @@ use evenkeel_http1::Head;
 use crate::entry::Entry;
 use crate::fields::{varying_names, write_selector};
 use crate::policy::Freshness;
+use crate::sender::Sender;
 
 type Digest = [u8; 32];
 
@@ -48,6 +50,8 @@ impl DiskKey {
 pub struct Record {
     /// Its stored fields.
     pub head: Head,
+    /// The target that has sent it. The records of release 0.8.0 have none.
+    pub sender: Option<Arc<Sender>>,
     pub(super) pool: String,
     /// The journal's serial number when it was fetched or last validated.
     pub(super) validated: u64,
@@ -70,6 +74,7 @@ impl Record {
     ) -> Self {
         Self {
             head: entry.head.clone(),
+            sender: Some(Arc::clone(&entry.sender)),
             pool: pool.to_owned(),
             validated,
             key: key.clone(),
@@ -79,14 +84,17 @@ impl Record {
         }
     }
 
-    /// Six numbers, two digests, and three texts, each of which follows its length.
+    /// Six numbers, two digests, and three or four texts, each of which follows its length. A reader
+    /// ignores what follows the texts that it knows.
     pub fn encode(&self) -> Vec<u8> {
         let numbers = [self.validated, self.written_ms].into_iter().chain(self.freshness);
         let mut out: Vec<u8> = numbers.flat_map(u64::to_le_bytes).collect();
         out.extend(self.key.context);
         out.extend(self.selector);
 
-        for text in [&self.key.url, self.pool.as_bytes(), self.head.as_bytes()] {
+        let sender = self.sender.as_deref().map(Sender::encode);
+        let texts = [&self.key.url, self.pool.as_bytes(), self.head.as_bytes()];
+        for text in texts.into_iter().chain(sender.as_deref().map(str::as_bytes)) {
             out.extend((text.len() as u64).to_le_bytes());
             out.extend_from_slice(text);
         }
@@ -105,7 +113,12 @@ impl Record {
         let key = DiskKey { url: input.text()?.into(), context };
         let pool = str::from_utf8(input.text()?).ok()?.to_owned();
         let head = Head::from_text(input.text()?);
-        Some(Self { head, pool, validated, key, selector, written_ms, freshness })
+
+        let mut sender = None;
+        if !input.0.is_empty() {
+            sender = Some(Arc::new(Sender::decode(str::from_utf8(input.text()?).ok()?)?));
+        }
+        Some(Self { head, sender, pool, validated, key, selector, written_ms, freshness })
     }
 
     /// Whether it is the response for this request.

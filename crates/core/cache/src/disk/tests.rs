@@ -24,6 +24,11 @@ fn request(cookie: &str) -> Head {
     Head::from_text(format!("GET / HTTP/1.1\r\ncookie: {cookie}\r\n"))
 }
 
+fn sender() -> Sender {
+    let addresses = ["10.0.0.3:80", "[fd00::3]:80"].map(|address| address.parse().unwrap());
+    Sender { id: None, names: ["shop.svc".into()].into(), addresses: addresses.into() }
+}
+
 /// The record of a response that is fresh for a minute, and has its URL as a tag.
 fn record(url: &str, pool: &str, serial: u64, date: SystemTime) -> Record {
     let text = format!("cache-control: max-age=60\r\nvary: cookie\r\ncache-tag: {url}\r\n");
@@ -33,7 +38,7 @@ fn record(url: &str, pool: &str, serial: u64, date: SystemTime) -> Record {
 
     let cache = new_cache();
     let body = cache.new_body_in_blocks(1);
-    let new = NewEntry { head, body, freshness: freshness.unwrap(), target: Arc::new(()) };
+    let new = NewEntry { head, body, freshness: freshness.unwrap(), sender: Arc::new(sender()) };
     let request = request("secret");
     let key = RequestKey { url: url.as_bytes(), context: b"", head: &request };
     let entry = cache.own_fetch(key).entry(new, &request);
@@ -57,9 +62,13 @@ fn a_record_keeps_its_key_and_its_age_but_no_secret() {
     let written = DATE + Duration::from_secs(100);
     let bytes = record("a/", "app", 1, written).encode();
     assert!(!bytes.windows(6).any(|window| window == b"secret"));
-    assert!((0..bytes.len()).all(|length| Record::decode(&bytes[..length]).is_none()));
+
+    // The only shorter record is the one without a sender.
+    let shorter = (0..bytes.len()).filter_map(|length| Record::decode(&bytes[..length]));
+    assert_eq!(shorter.map(|record| record.sender).collect::<Vec<_>>(), [None]);
 
     let record = Record::decode(&bytes).unwrap();
+    assert_eq!(record.sender.as_deref(), Some(&sender()));
     let is_for =
         |url, context, cookie| record.is_for(&DiskKey::new(url, context), &request(cookie));
     assert!(is_for(b"a/", b"secret", "secret"));

@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime};
 
 use evenkeel_cache::{
     Body, BodyCursor, BodyWriter, CacheDetail, CacheResult, CacheStatus, Entry, FetchTicket,
-    Freshness, NewEntry, Privacy, Receipt, complete_head, copy_stored_fields, is_server_failure,
-    updated_head,
+    Freshness, NewEntry, Privacy, Receipt, Sender, complete_head, copy_stored_fields,
+    is_server_failure, updated_head,
 };
 use evenkeel_config::Caching;
 use evenkeel_http1::{Framing, Head};
@@ -22,6 +22,7 @@ use super::disk::place::DiskPlace;
 use super::download::{Download, FetchContext};
 use crate::message::event_stream::is_stream_type;
 use crate::message::response::Response;
+use crate::sources::origin::Dialled;
 use crate::upstream::leased_response::LeasedResponse;
 
 /// For how long after a timeout an expired response is sent without waiting for the next fetch.
@@ -202,8 +203,13 @@ impl Fill {
         body: Arc<Body>,
         freshness: Freshness,
     ) -> NewEntry {
-        let target = Arc::clone(leased.lease.target()) as _;
-        NewEntry { head: self.stored_head(leased), body, freshness, target }
+        let Dialled { names, addresses } = Dialled::of(leased.lease.target());
+        let sender = Sender {
+            id: Some(leased.lease.id()),
+            names: names.into(),
+            addresses: addresses.into(),
+        };
+        NewEntry { head: self.stored_head(leased), body, freshness, sender: Arc::new(sender) }
     }
 
     fn stored_head(&self, leased: &LeasedResponse) -> Head {
@@ -237,7 +243,7 @@ impl Fill {
             head: copy_stored_fields(&head),
             body: Arc::clone(&stale.body),
             freshness: checked.unwrap_or(Freshness::expired(receipt.at)),
-            target: Arc::clone(&stale.target),
+            sender: Arc::clone(&stale.sender),
         };
         let Some(mut stored) = self.for_client(new, ctx, &head, CacheResult::Revalidated) else {
             return Fetched::Failed(Reason::Internal);

@@ -21,6 +21,7 @@ use crate::message::event_stream::is_stream_type;
 use crate::message::request::request_limits;
 use crate::message::response::Response;
 use crate::sources::delivery::ResponseBody;
+use crate::sources::origin::NotedOrigin;
 use crate::sources::pool::PoolSource;
 use crate::upstream::peer_checks::receive_from_client;
 
@@ -142,7 +143,7 @@ impl Exchange<'_> {
     ) -> ConnectionNext {
         let body = self.spool(pool.decoder(response.framing), max_bytes);
         pool.lease.set_awaits_head(false);
-        self.stats.replaced = Some(Arc::clone(pool.lease.target()));
+        self.stats.origin = Some(NotedOrigin::Target(Arc::clone(pool.lease.target())));
         if response.is_close_delimited() {
             response.mode = FramingMode::Reframe { chunked: false };
         }

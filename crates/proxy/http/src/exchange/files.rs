@@ -17,6 +17,7 @@ use crate::files::lookup::{Found, FoundScript, Representation, Role};
 use crate::filters::{CgiRequest, FileRequest, Phase};
 use crate::message::request::Request;
 use crate::sources::file::{write_file, write_folder_redirect, write_listing};
+use crate::sources::origin::NotedOrigin;
 
 impl Exchange<'_> {
     /// Declines if there is no such file, or it is a script, which the pool then runs.
@@ -99,6 +100,7 @@ impl Exchange<'_> {
         let selection = Selection::of(head, file.validators.as_ref(), file.length);
         let has_filters = self.chain().is_some_and(|chain| chain.has(Phase::ResponseBody));
 
+        self.stats.origin.get_or_insert(NotedOrigin::File);
         Served::Done(
             self.send_local_response(selection.status(), |out, options| {
                 write_file(out, variant, selection, has_filters, options);
@@ -112,6 +114,7 @@ impl Exchange<'_> {
         let (Some(folder), Some(route)) = (&request.folder, route) else { return Served::Declined };
 
         let page = listing_page::render(listing, folder, self.view, route).await;
+        self.stats.origin.get_or_insert(NotedOrigin::File);
         Served::Done(
             self.send_local_response(200, |out, options| write_listing(out, page, options)).await,
         )

@@ -13,6 +13,7 @@ use crate::message::request::{Request, request_limits};
 use crate::message::response::Response;
 use crate::sources::delivery::ResponseBody;
 use crate::sources::local;
+use crate::sources::origin::Origin;
 
 impl<'a> Exchange<'a> {
     /// The filters of the request's route, if it has any.
@@ -103,19 +104,23 @@ impl<'a> Exchange<'a> {
     /// Applies the route's filters to a response head, whether local or from a target.
     #[inline]
     pub(super) fn edit_response(&self, head: &mut Head, source: &ResponseBody<'_>) {
-        if let Some(chain) = self.chain() {
-            let is_secure = self.request.client.is_secure;
-            let target = match source {
-                ResponseBody::Pool(pool) => Some(&**pool.lease.target()),
-                _ => self.stats.replaced.as_deref(),
-            };
-            let info = ResponseInfo { is_secure, target };
-            chain.response_head(head, info, &self.request.filter_state);
-        }
-
         let Request { filter_state, client, .. } = &*self.request;
+        let info = || ResponseInfo { is_secure: client.is_secure, origin: self.origin(source) };
+
+        if let Some(chain) = self.chain() {
+            chain.response_head(head, info(), filter_state);
+        }
         if filter_state.is_handed_over {
-            EarlierRoutes::edit_response(head, client.is_secure, filter_state, self.view);
+            EarlierRoutes::edit_response(head, info(), filter_state, self.view);
+        }
+    }
+
+    #[inline]
+    fn origin<'o>(&'o self, source: &'o ResponseBody<'_>) -> Origin<'o> {
+        match (source, &self.stats.origin) {
+            (ResponseBody::Pool(pool), _) => Origin::Target(pool.lease.target()),
+            (_, Some(noted)) => noted.as_origin(),
+            (_, None) => Origin::Evenkeel(self.stats.reason.unwrap_or(Reason::RouteResponse)),
         }
     }
 

@@ -35,7 +35,7 @@ impl Exchange<'_> {
             && let ResponseBody::Pool(pool) = source
         {
             let route = || self.request.route_match.route(self.view);
-            if (self.stats.replaced.is_none() || route().is_some_and(|own| own.policies.internal))
+            if (self.stats.origin.is_none() || route().is_some_and(|own| own.policies.internal))
                 && let Some(other) =
                     chain.replacement(&response.head, &mut self.request.filter_state)
             {

@@ -17,6 +17,7 @@ use crate::filters::{BodyLength, Interrupt, Peer, Phase, ResponseScripts, Waitin
 use crate::message::response::{Response, write_persistence};
 use crate::sources::delivery::{DeliveryError, ResponseBody};
 use crate::sources::in_memory::{BodyDownload, MemoryBody};
+use crate::sources::origin::NotedOrigin;
 use crate::upstream::subrequest::SubrequestSender;
 
 impl Exchange<'_> {
@@ -127,7 +128,7 @@ impl Exchange<'_> {
                 pool.discard(&self.request.outgoing, response).await;
             }
             close |= !pool.is_request_sent();
-            self.stats.replaced = Some(Arc::clone(pool.lease.target()));
+            self.stats.origin = Some(NotedOrigin::Target(Arc::clone(pool.lease.target())));
             pool.release(&self.admitted.live);
         }
 

@@ -12,6 +12,7 @@ use evenkeel_types::Reason;
 use super::{ConnectionNext, Exchange, Served};
 use crate::filters::{Stop, cache_policy};
 use crate::message::response::Response;
+use crate::sources::origin::NotedOrigin;
 use crate::sources::pool::PoolSource;
 use crate::sources::source::Source;
 use crate::sources::{file, local};
@@ -71,7 +72,7 @@ impl Exchange<'_> {
         pool: &mut PoolSource<'_>,
         source: Source<'_>,
     ) -> ConnectionNext {
-        self.stats.replaced = Some(pool.lease.target().clone());
+        self.stats.origin = Some(NotedOrigin::Target(pool.lease.target().clone()));
         if pool.is_request_sent() {
             // Nothing of the body is left to read, so the client can keep its connection.
             self.request.framing = Framing::None;

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::fmt::Debug;
 
 use evenkeel_http1::{FieldName, Head, Method};
-use evenkeel_state::{AdmittedConnection, CachedView, Pool, Target};
+use evenkeel_state::{AdmittedConnection, CachedView, Pool};
 use evenkeel_types::Reason;
 
 use super::context::RequestContext;
@@ -12,6 +12,7 @@ use super::state::{FilterState, Stop};
 use super::suspended::{Resumed, SuspendedRequest};
 use crate::body::filter::BodyFilter;
 use crate::body::filter_chain::BodyFilters;
+use crate::sources::origin::Origin;
 use crate::sources::source::Source;
 use crate::upstream::subrequest::SubrequestSender;
 use crate::worker_context::WorkerContext;
@@ -201,8 +202,7 @@ impl ResponseBodyPlan<'_> {
 pub(crate) struct ResponseInfo<'a> {
     /// The client uses TLS, to the listener or to a trusted proxy.
     pub(crate) is_secure: bool,
-    /// `None` if it is from the proxy, or from a service that a filter has asked.
-    pub(crate) target: Option<&'a Target>,
+    pub(crate) origin: Origin<'a>,
 }
 
 /// A request that a target has received.

@@ -7,6 +7,7 @@ pub(crate) mod delivery;
 pub(crate) mod file;
 pub(crate) mod in_memory;
 pub(crate) mod local;
+pub(crate) mod origin;
 pub(crate) mod pool;
 pub(crate) mod source;
 #[cfg(test)]

@@ -10,6 +10,8 @@ use evenkeel_state::{
 };
 use evenkeel_types::{Reason, TargetId};
 
+use crate::sources::origin::NotedOrigin;
+
 /// The outcome and timings of a request, for the access log and the flight recorder.
 #[derive(Debug, Default)]
 pub(crate) struct RequestStats {
@@ -32,8 +34,8 @@ pub(crate) struct RequestStats {
     /// A target may have read some of the request.
     pub(crate) may_be_read: bool,
     pub(crate) last_target: Option<TargetId>,
-    /// The target whose response is being replaced by that of another source, or was buffered.
-    pub(crate) replaced: Option<Arc<Target>>,
+    /// `None` for a response that a target is still sending, and for one of Evenkeel.
+    pub(crate) origin: Option<NotedOrigin>,
     pub(crate) failed_attempts: Vec<FailedAttempt>,
     /// The entry among the worker's open requests. A request of the proxy's own has none.
     pub(crate) open: Option<Rc<OpenRequest>>,
@@ -125,7 +127,7 @@ impl RequestStats {
     pub(crate) fn add_fetch(&mut self, fetch: Self) {
         *self = Self {
             pool: self.pool.take(),
-            replaced: self.replaced.take(),
+            origin: self.origin.take(),
             open: self.open.take(),
             filter_times: self.filter_times,
             attempts: self.attempts + fetch.attempts,

@@ -8,7 +8,7 @@ use std::task::{Context, Waker};
 use std::time::{Instant, SystemTime};
 
 use evenkeel_cache::{
-    Body, DiskKey, Entry, NewEntry, Record, ResponseCache, StoredCopy, range_validator,
+    Body, DiskKey, Entry, NewEntry, Record, ResponseCache, Sender, StoredCopy, range_validator,
 };
 use evenkeel_disk::store::{BLOCK_BYTES, ObjectName, OpenObject, StoreError};
 use evenkeel_http1::Head;
@@ -17,6 +17,7 @@ use evenkeel_state::Pool;
 
 use super::copy::OpenCopy;
 use super::level::{DISK_TIMEOUT, DiskLevel, OPEN_POLL_INTERVAL, addresses, run_on_disk};
+use crate::sources::origin::Dialled;
 
 /// Where on the disk the response to a request belongs.
 #[derive(Debug, Clone)]
@@ -112,7 +113,11 @@ impl DiskPlace {
 
         let Some(open) = OpenCopy::of(&entry.body) else { return self.save(entry) };
         let Some(serial) = self.next_serial() else { return };
-        open.copy.set_record(self.record(entry, serial));
+
+        // A file whose record has no sender may have no room for one.
+        let mut record = self.record(entry, serial);
+        record.sender.clone_from(&open.copy.record().sender);
+        open.copy.set_record(record);
 
         let write = move || open.file.write_metadata(open.copy.record().encode());
         drop(self.level.store.spawn(write));
@@ -167,8 +172,8 @@ impl DiskPlace {
             freshness = freshness.needing_validation();
         }
 
-        // Which target has sent the response is not stored.
-        let new = NewEntry { head: record.head.clone(), body, freshness, target: Arc::new(()) };
+        let sender = record.sender.clone().unwrap_or_else(|| Arc::new(any_sender(&self.pool)));
+        let new = NewEntry { head: record.head.clone(), body, freshness, sender };
         Ok(object.exists().then_some(new))
     }
 
@@ -184,6 +189,16 @@ impl DiskPlace {
         let _ = writer.poll_write(&mut Context::from_waker(Waker::noop()), &bytes);
         writer.finish(Ok(()));
         Ok(Arc::clone(writer.body()))
+    }
+}
+
+/// Stands for the sender of a record that names none, which may be any target of the pool.
+fn any_sender(pool: &Pool) -> Sender {
+    let all = || pool.targets.iter().map(|target| Dialled::of(target));
+    Sender {
+        id: None,
+        names: all().flat_map(|dialled| dialled.names).cloned().collect(),
+        addresses: all().flat_map(|dialled| dialled.addresses).copied().collect(),
     }
 }
 

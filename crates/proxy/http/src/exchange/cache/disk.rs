@@ -9,7 +9,7 @@ use evenkeel_cache::{CacheResult, Entry, Lookup, range_validator, widen_range};
 use evenkeel_disk::store::BLOCK_BYTES;
 use evenkeel_http1::Method;
 use evenkeel_net::rt::{self, Either};
-use evenkeel_state::{FetchKind, Target};
+use evenkeel_state::FetchKind;
 use evenkeel_types::Reason;
 
 use super::CacheQuery;
@@ -169,9 +169,8 @@ impl Exchange<'_> {
         head.add("if-range", range_validator(&entry.head)?);
 
         // Other targets may have other validators for the same file.
-        let sender = entry.target.downcast_ref::<Target>().map(|target| target.id);
         let mut template = self.detached_fetch(query, head)?;
-        template.preferred = template.preferred.or(sender);
+        template.preferred = template.preferred.or(entry.sender.id);
 
         let entry = Arc::clone(entry);
         Some(Box::new(move |range| {

@@ -25,6 +25,7 @@ use crate::filters::{Phase, buffering, negotiated_compression};
 use crate::message::response::{Response, write_persistence};
 use crate::sources::delivery::ResponseBody;
 use crate::sources::local::reason_phrase;
+use crate::sources::origin::NotedOrigin;
 
 impl Exchange<'_> {
     pub(super) async fn send_stored(
@@ -67,7 +68,7 @@ impl Exchange<'_> {
         }
 
         let chain = self.chain();
-        self.stats.replaced = Arc::clone(&entry.target).downcast().ok();
+        self.stats.origin = Some(NotedOrigin::Store(Arc::clone(&entry.sender)));
         if let Some(other) =
             chain.and_then(|chain| chain.replacement(&head, &mut self.request.filter_state))
         {

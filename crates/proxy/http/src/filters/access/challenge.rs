@@ -20,6 +20,7 @@ use crate::filters::{
     CompileContext, Explanation, Filter, FilterChain, FilterState, Flow, Phase, RequestContext,
     ResponseInfo, Stop,
 };
+use crate::sources::origin::Origin;
 use crate::sources::source::GeneratedResponse;
 
 const SOLUTION_HEADER: &str = "x-evenkeel-solution";
@@ -174,18 +175,7 @@ impl Filter for ChallengeFilter {
     }
 
     fn final_response_head(&self, head: &mut Head, response: ResponseInfo<'_>) {
-        if response.target.is_some() {
-            return;
-        }
-
-        let own_reasons = [Reason::Challenged, Reason::ChallengeSolved];
-        let is_own = match head.get(REASON_HEADER) {
-            Some(reason) => own_reasons.iter().any(|own| own.as_str().as_bytes() == reason),
-            // A header rule has removed the reason.
-            None => head.status() == 503 || head.get("set-cookie").is_some(),
-        };
-
-        if is_own {
+        if let Origin::Evenkeel(Reason::Challenged | Reason::ChallengeSolved) = response.origin {
             head.remove_if(|name| SITE_HEADERS.iter().any(|header| name.is(header)));
             head.set("cache-control", "no-store");
         }

@@ -134,7 +134,7 @@ impl Filter for ErrorPagesFilter {
     }
 
     fn response_head(&self, head: &mut Head, response: ResponseInfo<'_>, _: &FilterState) {
-        if response.target.is_some() && self.find(head.status(), None).is_some() {
+        if response.origin.is_from_target() && self.find(head.status(), None).is_some() {
             head.add("vary", "accept");
         }
     }

@@ -45,7 +45,10 @@ impl Filter for ReplaceHeaders {
     }
 
     fn response_head(&self, head: &mut Head, response: ResponseInfo<'_>, state: &FilterState) {
-        let (Some(SavedValues(saved)), Some(_)) = (state.get(), response.target) else { return };
+        let Some(SavedValues(saved)) = state.get() else { return };
+        if !response.origin.is_from_target() {
+            return;
+        }
 
         for (rule, saved) in self.0.iter().zip(saved.split(|byte| *byte == b'\n')) {
             head.map_values(&rule.name, |value| replaced(rule, value, saved));

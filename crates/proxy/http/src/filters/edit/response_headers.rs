@@ -83,8 +83,8 @@ impl Filter for HeadersByStatus {
     fn response_head(&self, head: &mut Head, response: ResponseInfo<'_>, state: &FilterState) {
         let status = head.status();
         let entries = self.0.iter().zip(0..=u8::MAX);
-        let entries =
-            entries.filter(|(entry, _)| entry.from_target != Some(response.target.is_none()));
+        let is_from_target = response.origin.is_from_target();
+        let entries = entries.filter(|(entry, _)| entry.from_target != Some(!is_from_target));
 
         for (entry, position) in entries.filter(|(entry, _)| entry.covers(status)) {
             head.remove_if(|name| entry.rules.drops(|dropped| HeaderRules::matches(dropped, name)));

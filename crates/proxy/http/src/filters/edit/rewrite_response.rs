@@ -7,13 +7,13 @@ use evenkeel_config::{AffinitySource, Pool, ResponseRewrite};
 use evenkeel_http_filters::{TemplateValues as _, Variable, without_prefix};
 use evenkeel_http1::{Head, Method};
 use evenkeel_net::Pooled;
-use evenkeel_types::TargetAddr;
 
 use self::mapping::{Mapping, map_bracketed};
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Phase, RequestContext, ResponseInfo,
     Stop,
 };
+use crate::sources::origin::Dialled;
 
 const FORWARDED_PREFIX: &str = "x-forwarded-prefix";
 /// The response headers whose value is one URL.
@@ -133,13 +133,9 @@ impl Filter for ResponseRewriteFilter {
     }
 
     fn response_head(&self, head: &mut Head, response: ResponseInfo<'_>, state: &FilterState) {
-        let (Some(saved), Some(target)) = (state.get(), response.target) else { return };
-        let mut mapping = self.mapping(saved, response.is_secure);
-        (mapping.dial_name, mapping.dial_addresses) = match &target.address {
-            TargetAddr::Ip(address) => ("", std::slice::from_ref(address)),
-            TargetAddr::Name { host, .. } => (&**host, target.resolved()),
-            TargetAddr::Unix(_) | TargetAddr::Agent(_) => ("", &[][..]),
-        };
+        let (Some(saved), Some(dialled)) = (state.get(), response.origin.dialled()) else { return };
+        let mapping = Mapping { dialled, ..self.mapping(saved, response.is_secure) };
+
         if self.config.location {
             URL_HEADERS.iter().for_each(|name| head.map_values(name, |url| mapping.url(url)));
             head.map_values("link", |links| map_bracketed(links, |url| mapping.url(url)));
@@ -191,8 +187,7 @@ impl ResponseRewriteFilter {
             client_host: &saved.client_host,
             target_host: &saved.target_host,
             target_path: &saved.target_path,
-            dial_name: "",
-            dial_addresses: &[],
+            dialled: Dialled::default(),
             is_client_secure,
             is_target_secure: saved.is_target_secure,
         }

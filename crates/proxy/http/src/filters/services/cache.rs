@@ -253,7 +253,7 @@ impl Filter for Cache {
 
         // RFC 9111 §4.4.
         if let Some(cache) = &request.invalidates
-            && response.target.is_some()
+            && response.origin.is_from_target()
             && head.status() < 400
         {
             self.invalidate(cache, &request.url);

@@ -89,7 +89,7 @@ impl EarlierRoutes {
     #[cold]
     pub(crate) fn edit_response(
         head: &mut Head,
-        is_secure: bool,
+        info: ResponseInfo<'_>,
         state: &FilterState,
         view: &ListenerView,
     ) {
@@ -104,7 +104,7 @@ impl EarlierRoutes {
 
         for index in hand_over.earlier() {
             if let Some(chain) = FilterChain::of(RouteMatch::Route(*index), view) {
-                private_responses::mark_for(chain, head, ResponseInfo { is_secure, target: None });
+                private_responses::mark_for(chain, head, info);
             }
         }
     }

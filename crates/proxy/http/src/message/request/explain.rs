@@ -23,6 +23,7 @@ use crate::message::hand_over::HandOver;
 use crate::message::request_context::{ParseContext, RequestTarget, Reread};
 use crate::message::route_input::RouteInput;
 use crate::sources::local::ErrorFormat;
+use crate::sources::origin::Origin;
 use crate::sources::source::Source;
 use crate::type_map::WorkerState;
 
@@ -159,7 +160,8 @@ fn explain_route(
         filters = chain.explain(&ctx, &parsed.outgoing, &parsed.filter_state);
         filters.requirements.append(&mut scripted.lines);
         filters.requirements.extend(next_routes::explain(input, &mut parsed));
-        let info = ResponseInfo { is_secure: parsed.client.is_secure, target: None };
+        let origin = Origin::Evenkeel(Reason::RouteResponse);
+        let info = ResponseInfo { is_secure: parsed.client.is_secure, origin };
         chain.response_head(&mut response, info, &parsed.filter_state);
     }
     Ok(RequestExplanation {

@@ -1,8 +1,10 @@
 //! Translates URLs and cookies between a target's view and its client's.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use evenkeel_http1::without_port;
+
+use crate::sources::origin::Dialled;
 
 /// How the target's view of one request differs from the client's. Each method returns `None` if
 /// its input stays as it is.
@@ -15,14 +17,12 @@ pub(super) struct Mapping<'m> {
     pub(super) target_host: &'m [u8],
     /// The path that the target got.
     pub(super) target_path: &'m [u8],
-    /// The name, if any, and the addresses by which we reach the target.
-    pub(super) dial_name: &'m str,
-    pub(super) dial_addresses: &'m [SocketAddr],
+    pub(super) dialled: Dialled<'m>,
     pub(super) is_client_secure: bool,
     pub(super) is_target_secure: bool,
 }
 
-impl Mapping<'_> {
+impl<'m> Mapping<'m> {
     /// Maps an absolute path, with any query and fragment.
     fn path(self, path: &[u8]) -> Option<Vec<u8>> {
         let unmapped = below(path, self.target_prefix);
@@ -78,10 +78,10 @@ impl Mapping<'_> {
             host.get(own.len() + 1..).map_or(Some(default_port), |port| text(port).parse().ok());
         let ip = ip_address(own);
         let is_known_name = is(self.client_host)
-            || !self.dial_name.is_empty() && is(self.dial_name.trim_end_matches('.').as_bytes())
+            || self.dialled_names().any(is)
             || is(b"localhost")
             || ip.is_some_and(|ip| ip.is_loopback() || ip.is_unspecified());
-        let is_dialled = self.dial_addresses.iter().any(|address| {
+        let is_dialled = self.dialled.addresses.iter().any(|address| {
             Some(address.port()) == port && (is_known_name || Some(address.ip()) == ip)
         });
         // Many servers add their own port to the name that they got. Behind an agent or a port
@@ -159,13 +159,16 @@ impl Mapping<'_> {
         // Some applications copy a whole authority, with its brackets and port.
         let bare = name(domain);
         let is_own_address = ip_address(domain).or_else(|| ip_address(bare)).is_some_and(|ip| {
-            let is_dialled = self.dial_addresses.iter().any(|address| address.ip() == ip);
+            let is_dialled = self.dialled.addresses.iter().any(|address| address.ip() == ip);
             is_dialled || ip.is_loopback() || ip.is_unspecified()
         });
 
-        let names =
-            [self.target_host, self.dial_name.trim_end_matches('.').as_bytes(), b"localhost"];
-        is_own_address || names.iter().any(|host| is_in_domain(host, bare))
+        let mut names = self.dialled_names().chain([self.target_host, b"localhost"]);
+        is_own_address || names.any(|host| is_in_domain(host, bare))
+    }
+
+    fn dialled_names(self) -> impl Iterator<Item = &'m [u8]> {
+        self.dialled.names.iter().map(|name| name.trim_end_matches('.').as_bytes())
     }
 }
 
@@ -260,8 +263,7 @@ mod tests {
         client_host: b"www.example:8443",
         target_host: b"app.internal",
         target_path: b"/docs",
-        dial_name: "",
-        dial_addresses: &[],
+        dialled: Dialled { names: &[], addresses: &[] },
         is_client_secure: true,
         is_target_secure: false,
     };
@@ -362,7 +364,8 @@ mod tests {
     #[test]
     fn a_cookie_domain_by_which_we_reach_the_target_is_removed() {
         let addresses = ["10.0.0.3:80", "[fd00::3]:80"].map(|address| address.parse().unwrap());
-        let dialled = Mapping { dial_name: "shop.svc.", dial_addresses: &addresses, ..SHOP };
+        let names = ["shop.svc.".into()];
+        let dialled = Mapping { dialled: Dialled { names: &names, addresses: &addresses }, ..SHOP };
         let is_removed = |mapping: Mapping<'_>, domain: &str| {
             mapped(&format!("a=1; Domain={domain}"), |cookie| mapping.cookie(cookie, b"")) == "a=1"
         };
