@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use evenkeel_config::Caching;
 use evenkeel_http1::Head;
 use parking_lot::Mutex;
 
 use crate::body::Body;
 use crate::fields::{varying_names, write_selector};
 use crate::memory::{Memory, Reservation};
-use crate::policy::Freshness;
+use crate::policy::{Freshness, Privacy, Receipt};
 use crate::sender::Sender;
+use crate::status::CacheDetail;
 
 /// What the index of a head and a small allocation take, roughly.
 const BYTES_PER_FIELD: usize = 16;
@@ -83,6 +85,24 @@ impl Entry {
     pub fn has_timed_out(&self, now: Instant) -> bool {
         let until = *self.timed_out_until.lock();
         until.is_some_and(|until| now < until)
+    }
+
+    /// Whether the bytes in a further response of the same version may be added to its body, and so reach
+    /// all its clients. A target can restrict some ranges of a file, so that response must allow it itself.
+    pub fn accepts_part(
+        &self,
+        part: &Head,
+        privacy: Privacy,
+        config: &Caching,
+        receipt: Receipt,
+    ) -> bool {
+        let is_allowed = match Freshness::of(200, part, privacy, config, receipt) {
+            Ok(own) => !own.lifetime().is_zero() || self.freshness.lifetime().is_zero(),
+            // The stored lifetime then stays (RFC 9111 §3.4), unless a session may have opened the part.
+            Err(CacheDetail::NoLifetime) => !privacy.has_cookie,
+            Err(_) => false,
+        };
+        is_allowed && varying_names(part).iter().all(|name| self.varying.contains(name))
     }
 
     pub(crate) fn is_selected_by(&self, request: &Head, scratch: &mut Vec<u8>) -> bool {

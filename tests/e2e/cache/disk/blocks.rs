@@ -115,6 +115,66 @@ fn parts_of_two_versions_never_meet() {
 }
 
 #[test]
+fn a_later_part_is_stored_only_if_its_own_response_allows_that() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let proxy = start_loaded(on_disk(&files, folder.path(), 64, ""));
+
+    let rules = [
+        "cache-control: private, no-store",
+        "cache-control: no-cache",
+        "cache-control: max-age=600|vary: cookie",
+        "cache-control: max-age=600|set-cookie: user=anna",
+        "x-lifetime: none",
+    ];
+    for (number, rule) in rules.into_iter().enumerate() {
+        let path = &format!("/3000000/{number}");
+        get_part(&proxy, path, 0, 0..9);
+
+        // The subscriber gets the target's fields too, which keep the part out of other caches.
+        let subscriber = get(
+            &proxy,
+            path,
+            &[&format!("x-rule: {rule}"), "cookie: user=anna", "range: bytes=2500000-"],
+        );
+        assert!(subscriber.body == content(path, 0, 2_500_000..3_000_000), "{rule}");
+        let (name, value) = rule.rsplit('|').next().unwrap().split_once(": ").unwrap();
+        assert_eq!(subscriber.header(name), Some(value));
+
+        files.take_responses();
+        get_part(&proxy, path, 0, 2_500_000..2_500_009);
+        assert_eq!(files.take_responses().len(), 1, "{rule}");
+    }
+}
+
+#[test]
+fn a_private_part_completes_a_response_that_has_begun_and_reaches_no_other_client() {
+    let (target, folder) = (ManualTarget::start(), TempDir::new());
+    let proxy = start_loaded(on_disk(&target.server, folder.path(), 64, ""));
+    let part = |control: &str, range: Range<usize>| {
+        format!(
+            "HTTP/1.1 206 X\r\nconnection: close\r\netag: \"a\"\r\ncache-control: {control}\r\n\
+             content-range: bytes {}-{}/{}\r\ncontent-length: {}\r\n\r\n{}",
+            range.start,
+            range.end - 1,
+            MIB + 3,
+            range.len(),
+            digits(range.len())
+        )
+    };
+
+    let mut subscriber = send(&proxy, "GET /", &["range: bytes=1048570-"]);
+    target.next().write(&part("max-age=600", 0..MIB));
+    target.next().write(&part("private", MIB..MIB + 3));
+    assert_eq!(subscriber.response("GET").text(), "012345012");
+
+    let mut visitor = send(&proxy, "GET /", &["range: bytes=-2"]);
+    for _ in 0..2 {
+        target.next().write("HTTP/1.1 403 X\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+    }
+    assert_eq!(visitor.response("GET").status, 403);
+}
+
+#[test]
 fn a_304_with_another_date_confirms_no_blocks() {
     let (target, folder) = (ManualTarget::start(), TempDir::new());
     let proxy = start_loaded(on_disk(&target.server, folder.path(), 64, ""));

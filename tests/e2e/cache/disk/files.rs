@@ -9,7 +9,8 @@ use super::*;
 const PERIOD: usize = 4099;
 
 /// Serves `/LENGTH/WORDS`. The words `plain` (no validator), `whole` (no ranges), `private` and `expired`
-/// change the response. The whole path is its tag.
+/// change the response, and `x-rule` replaces its `Cache-Control` by other fields, which `|` separates.
+/// The whole path is its tag.
 pub(super) struct FileServer {
     server: ScriptedServer,
     state: Arc<State>,
@@ -62,7 +63,9 @@ impl State {
         let tag = format!("\"{version}\"");
 
         let control = if path.contains("private") { "private" } else { "max-age=600" };
-        let mut fields = format!("cache-control: {control}\r\nversion: {version}\r\n");
+        let rule = request.header("x-rule").map(|rule| rule.replace('|', "\r\n"));
+        let rule = rule.unwrap_or(format!("cache-control: {control}"));
+        let mut fields = format!("{rule}\r\nversion: {version}\r\n");
         write!(fields, "cache-tag: {path}\r\ncontent-type: text/plain\r\n").unwrap();
         if !path.contains("plain") {
             write!(fields, "etag: {tag}\r\n").unwrap();

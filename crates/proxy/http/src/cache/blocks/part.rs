@@ -22,6 +22,14 @@ use crate::worker_context::WorkerContext;
 /// A future of one worker.
 pub(crate) type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 
+/// A further part of a stored response.
+pub(crate) enum FetchedPart {
+    /// It may be stored.
+    Shared(PartStream),
+    /// It is only for the client that has asked for it.
+    Private(PartStream),
+}
+
 /// The body of a response, which the list of connections shows.
 pub(crate) struct PartStream {
     /// `None` once it has ended.

@@ -16,7 +16,7 @@ use evenkeel_net::Stream;
 use evenkeel_net::rt::{self, Deadline};
 use evenkeel_types::Reason;
 
-use super::part::{LocalFuture, PartStream};
+use super::part::{FetchedPart, LocalFuture, PartStream};
 use super::writer::{BlockWriter, DirectPart, Handover};
 use crate::body::endpoints::FrameSource;
 use crate::body::filter::Frame;
@@ -24,7 +24,7 @@ use crate::cache::disk::copy::OpenCopy;
 use crate::cache::disk::level::{DISK_TIMEOUT, run_on_disk};
 
 /// Requests a range of the same version of the body.
-pub(crate) type FetchRange = Box<dyn Fn(Range<u64>) -> LocalFuture<Result<PartStream, Reason>>>;
+pub(crate) type FetchRange = Box<dyn Fn(Range<u64>) -> LocalFuture<Result<FetchedPart, Reason>>>;
 
 /// What a client has of a body before it reads.
 #[derive(Default)]
@@ -304,12 +304,17 @@ impl Reader {
 
     fn fetch_blocks(&self, open: OpenCopy, mut claim: BlockClaim) -> Result<Source, Reason> {
         let fetching = self.fetch.as_ref().ok_or(Reason::CacheFailed)?(claim.range());
+        let position = self.left.start;
+        let is_committed = self.is_committed;
         let entry = Arc::clone(&self.entry);
         let cache = Arc::clone(&self.cache);
         let handover = Rc::clone(&self.access.handover);
 
         Ok(Source::Preparing(Box::pin(async move {
-            let part = fetching.await?;
+            let part = match fetching.await? {
+                FetchedPart::Shared(part) => part,
+                FetchedPart::Private(part) => return private_source(part, position, is_committed),
+            };
             if claim.set_range(part.left()) {
                 BlockWriter { part, claim, open, entry, cache, handover }.spawn();
             }
@@ -320,15 +325,31 @@ impl Reader {
     fn fetch_directly(&self) -> Result<Source, Reason> {
         let position = self.left.start;
         let fetching = self.fetch.as_ref().ok_or(Reason::CacheFailed)?(self.left.clone());
+        let is_committed = self.is_committed;
 
         Ok(Source::Preparing(Box::pin(async move {
-            let part = fetching.await?;
-            if !part.left().contains(&position) {
-                return Err(Reason::CacheFailed);
+            match fetching.await? {
+                FetchedPart::Shared(part) => direct_source(part, position),
+                FetchedPart::Private(part) => private_source(part, position, is_committed),
             }
-            Ok(Source::Direct(DirectPart::new(part)))
         })))
     }
+}
+
+fn direct_source(part: PartStream, position: u64) -> Result<Source, Reason> {
+    if !part.left().contains(&position) {
+        return Err(Reason::CacheFailed);
+    }
+    Ok(Source::Direct(DirectPart::new(part)))
+}
+
+/// The stored head would let other caches share a private part. So a client that has no head yet gets
+/// the target's own response instead.
+fn private_source(part: PartStream, position: u64, is_committed: bool) -> Result<Source, Reason> {
+    if !is_committed {
+        return Err(Reason::CacheFailed);
+    }
+    direct_source(part, position)
 }
 
 impl fmt::Debug for BlockReader {

@@ -4,8 +4,10 @@ use std::future::poll_fn;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::SystemTime;
 
-use evenkeel_cache::{CacheResult, Entry, Lookup, range_validator, widen_range};
+use evenkeel_cache::{CacheResult, Entry, Lookup, Privacy, Receipt, range_validator, widen_range};
+use evenkeel_config::Caching;
 use evenkeel_disk::store::BLOCK_BYTES;
 use evenkeel_http1::Method;
 use evenkeel_net::rt::{self, Either};
@@ -14,7 +16,7 @@ use evenkeel_types::Reason;
 
 use super::CacheQuery;
 use super::detached::{DetachedFetch, add_range, body_context};
-use crate::cache::blocks::part::PartStream;
+use crate::cache::blocks::part::{FetchedPart, PartStream};
 use crate::cache::blocks::reader::{BlockAccess, BlockReader, FetchRange};
 use crate::cache::disk::copy::{DiskCopy, OpenCopy};
 use crate::cache::disk::level::DiskLevel;
@@ -23,6 +25,7 @@ use crate::cache::fill::Fill;
 use crate::exchange::{Exchange, Served};
 use crate::fetch::task::{FetchEntry, FetchTask};
 use crate::fetch::{Fetch, FetchError, Purpose};
+use crate::upstream::leased_response::LeasedResponse;
 
 impl Exchange<'_> {
     /// `None` if the request does not use the disk. The responses of a canary stay in memory.
@@ -172,18 +175,43 @@ impl Exchange<'_> {
         let mut template = self.detached_fetch(query, head)?;
         template.preferred = template.preferred.or(entry.sender.id);
 
-        let entry = Arc::clone(entry);
-        Some(Box::new(move |range| {
-            Box::pin(fetch_part(template.copy(), Arc::clone(&entry), range))
-        }))
+        let request = PartRequest {
+            entry: Arc::clone(entry),
+            privacy: query.key.privacy,
+            config: Arc::clone(&query.policy.config),
+        };
+        Some(Box::new(move |range| Box::pin(fetch_part(template.copy(), request.clone(), range))))
+    }
+}
+
+/// What decides about the response to one client's request for more of a body.
+#[derive(Clone)]
+struct PartRequest {
+    entry: Arc<Entry>,
+    privacy: Privacy,
+    config: Arc<Caching>,
+}
+
+impl PartRequest {
+    fn complete(&self, fetch: &Fetch<'_>, leased: LeasedResponse) -> Result<FetchedPart, Reason> {
+        let receipt = Receipt {
+            at: leased.arrived.into_std(),
+            date: SystemTime::now(),
+            delay: fetch.stats.waited,
+        };
+        let is_shared =
+            self.entry.accepts_part(&leased.response.head, self.privacy, &self.config, receipt);
+
+        let part = PartStream::continuing(body_context(fetch), Box::new(leased), &self.entry)?;
+        Ok(if is_shared { FetchedPart::Shared(part) } else { FetchedPart::Private(part) })
     }
 }
 
 async fn fetch_part(
     mut detached: DetachedFetch,
-    entry: Arc<Entry>,
+    request: PartRequest,
     range: Range<u64>,
-) -> Result<PartStream, Reason> {
+) -> Result<FetchedPart, Reason> {
     add_range(&mut detached.request.outgoing, &range);
     let pool = Arc::clone(detached.pool.shared());
     let target = Rc::clone(&detached.target);
@@ -192,7 +220,7 @@ async fn fetch_part(
     let future = Box::pin(async move {
         let run = async |fetch: &mut Fetch<'_>| {
             let leased = fetch.run_to_head(&pool).await.map_err(FetchError::reason)?;
-            PartStream::continuing(body_context(fetch), Box::new(leased), &entry)
+            request.complete(fetch, leased)
         };
         detached.run(run).await.0
     });
