@@ -38,7 +38,7 @@ pub(super) const ALLOWED_EXTERNAL: &[(&str, &str)] = &[
         "annotate-snippets arc-swap aws-lc-rs data-encoding foldhash ipnet maxminddb serde serde_json strsim toml toml_edit toml_parser utoipa",
     ),
     ("bans", "arc-swap ipnet tokio xxhash-rust"),
-    ("cache", "aws-lc-rs httpdate percent-encoding quick_cache tokio"),
+    ("cache", "aws-lc-rs httpdate percent-encoding quick_cache siphasher tokio"),
     ("config-tools", "serde_json toml_edit"),
     (
         "kubernetes-config",

@@ -19,6 +19,7 @@ mod policy;
 mod purge;
 mod ranges;
 mod resource;
+mod route_key;
 mod second_level;
 mod sender;
 mod status;
@@ -39,6 +40,7 @@ pub use fields::{copy_stored_fields, has_validator, make_fetch_request, updated_
 pub use policy::{Freshness, Privacy, Receipt, is_server_failure};
 pub use purge::{Purge, PurgeError, PurgeKind};
 pub use ranges::{Part, complete_head, range_validator, widen_range};
+pub use route_key::RouteKey;
 pub use second_level::{DiskUsage, Removal, SecondLevel};
 pub use sender::Sender;
 pub use status::{CacheDetail, CacheResult, CacheStatus};

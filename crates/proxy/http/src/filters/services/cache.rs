@@ -6,12 +6,11 @@ mod explain;
 pub(in crate::filters) mod key;
 mod purge;
 
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use evenkeel_cache::{
-    CacheDetail, CacheStatus, Privacy, Purge, ResponseCache, forbids_storing, resolve_reference,
-    split_host, without_parameters, write_url,
+    CacheDetail, CacheStatus, Privacy, Purge, ResponseCache, RouteKey, forbids_storing,
+    resolve_reference, split_host, without_parameters, write_url,
 };
 use evenkeel_config::{Caching, HeaderPatterns, NamePattern, Policies};
 use evenkeel_http_filters::filter::WrittenFields;
@@ -78,28 +77,19 @@ fn is_request_id(value: &Template) -> bool {
     !value.is_fixed() && value.variables().all(is_id)
 }
 
-/// A reload that changes any of these makes the route's responses unreachable.
 fn route_hash(ctx: &CompileContext<'_>, policies: &Policies, config: &Caching) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    ctx.input.listener.name.hash(&mut hasher);
-    if let FilterScope::Route(route) = ctx.input.scope {
-        route.label.hash(&mut hasher);
-    }
-
-    let Caching { ttl, ttl_statuses, session_cookies, ignore_headers, store_despite, .. } = config;
-    let removed = &policies.request.remove;
-    let settings = (
-        ttl,
-        ttl_statuses,
-        session_cookies,
-        ignore_headers,
-        store_despite,
-        removed,
-        policies.front_script(),
-    );
-    format!("{settings:?}").hash(&mut hasher);
-    config.disk.hash(&mut hasher);
-    hasher.finish()
+    let route = match ctx.input.scope {
+        FilterScope::Route(route) => Some(&*route.label),
+        _ => None,
+    };
+    let key = RouteKey {
+        listener: ctx.input.listener.name.as_str(),
+        route,
+        config,
+        removed_headers: &policies.request.remove,
+        front_script: policies.front_script(),
+    };
+    key.hash()
 }
 
 /// The settings of a route that has a cache.

@@ -2,6 +2,17 @@
 //!
 //! A target can name the client's fields in `Vary`, but does not know which ones the proxy has derived,
 //! or by which route it was reached. So all of that is always part of the key.
+//!
+//! The disk finds its responses by the SHA-256 of the context, so these bytes must stay as they are.
+//! Numbers have their lowest byte first, and each text follows its length, which has 32 bits.
+//!
+//! | Part of the context | Bytes |
+//! |---|---|
+//! | The route | The 64 bits of its [`RouteKey`](evenkeel_cache::RouteKey) |
+//! | The pool's name, the request target, and the CGI parameters | One text each |
+//! | Each field in the key, in the order of the request | Its name in lower case, `:`, and its value as a text |
+//! | Each pair of `Forwarded` that names no node | `forwarded:`, the number of its element in 32 bits, and a text |
+//! | TLS, credentials, and a cookie beside a `ttl` | One byte each, 1 or 0 |
 
 use std::sync::Arc;
 
