@@ -37,10 +37,12 @@ impl Check {
 }
 
 impl MockFirewall {
-    /// Responds with 200 or 403, and with 500 for the path `/broken`.
+    /// Responds with 200 or 403, and with 500 for the path `/broken`. Like the official containers, it
+    /// checks no path that begins with `/healthz`.
     pub fn http() -> Self {
         Self::start(|check| match check.head.word(1) {
             "/broken" => (500, ""),
+            path if path.starts_with("/healthz") => (200, ""),
             _ if check.has(WORD) => (403, ""),
             _ => (200, ""),
         })

@@ -1,8 +1,9 @@
 //! Tries the application firewalls of a configuration, for `evenkeel check --live`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use evenkeel_config::{Config, Firewall, FirewallProtocol};
+use evenkeel_config::{Check, Config, Firewall, FirewallProtocol, Pool};
 use evenkeel_discovery::{NameResolver, RemoteService};
 use evenkeel_http_client::{Bytes, Client, Request};
 use evenkeel_http_filters::firewall::{InvalidResponse, Verdict, appsec};
@@ -12,6 +13,10 @@ use evenkeel_state::Registry;
 /// An address for documentation (RFC 5737), so that the rejected request gets no real client banned.
 const CLIENT: std::net::Ipv4Addr = std::net::Ipv4Addr::new(192, 0, 2, 1);
 const MAX_RESPONSE_BYTES: usize = 2 << 20;
+
+/// The official containers of the Core Rule Set respond to every path that begins like this before their
+/// rules run.
+const UNCHECKED_PREFIXES: [&str; 2] = ["/healthz", "/metrics/nginx"];
 
 /// One finding about a firewall.
 #[derive(Debug)]
@@ -65,16 +70,26 @@ async fn try_all(config: &Config) -> Vec<FirewallTrial> {
             let result = async {
                 let mut client = RemoteService::at(address, names.clone()).client().await?;
                 client.tls = pool.tls.as_ref().map(|tls| tls.tls_connector(address));
-                try_target(firewall, &client).await
+                try_target(firewall, &client).await?;
+                Ok::<_, TrialError>(unchecked_prefixes(firewall, pool, &client).await)
             };
 
             let result = result.await;
             let text = match &result {
-                Ok(()) => format!("it allows / and rejects {test_path}"),
+                Ok(_) => format!("it allows / and rejects {test_path}"),
                 Err(error) => error.to_string(),
             };
             let message = format!("firewall {name} at {address}: {text}");
             trials.push(FirewallTrial { message, has_failed: result.is_err() });
+
+            for prefix in result.unwrap_or_default() {
+                let message = format!(
+                    "warning: firewall {name} at {address}: it allows {prefix}-x{test_path}, so requests \
+                     whose paths begin with {prefix} reach the application unchecked; remove that \
+                     location from the firewall's server, or move it to another port"
+                );
+                trials.push(FirewallTrial { message, has_failed: false });
+            }
         }
     }
     trials
@@ -89,6 +104,35 @@ async fn try_target(firewall: &Firewall, client: &Client) -> Result<(), TrialErr
         Verdict::Deny(_) => Ok(()),
         _ => Err(TrialError::AllowsTest(firewall.test_path.clone())),
     }
+}
+
+/// The paths of the firewall's own server behind which it allows its `test_path`.
+async fn unchecked_prefixes(firewall: &Firewall, pool: &Pool, client: &Client) -> Vec<String> {
+    let is_allowed = async |prefix: &str| {
+        let path = format!("{prefix}-x{}", firewall.test_path);
+        matches!(ask(firewall, client, &path).await, Ok(Verdict::Allow))
+    };
+
+    // A rule for exactly the test path applies behind no prefix, which shows nothing about these.
+    if is_allowed("/evenkeel").await {
+        return Vec::new();
+    }
+
+    let mut unchecked = Vec::new();
+    for prefix in BTreeSet::from_iter(UNCHECKED_PREFIXES.into_iter().chain(probed_paths(pool))) {
+        if is_allowed(prefix).await {
+            unchecked.push(prefix.to_owned());
+        }
+    }
+    unchecked
+}
+
+fn probed_paths(pool: &Pool) -> impl Iterator<Item = &str> {
+    let probes = pool.health.iter().flat_map(|health| &health.probes);
+    probes.filter_map(|probe| match &probe.check {
+        Check::Http(http) => http.path.split('?').next().filter(|path| *path != "/"),
+        _ => None,
+    })
 }
 
 async fn ask(firewall: &Firewall, client: &Client, path: &str) -> Result<Verdict, TrialError> {

@@ -93,6 +93,40 @@ fn the_firewall_gets_the_request_as_the_client_wrote_it() {
 }
 
 #[test]
+fn the_firewall_also_gets_each_header_as_an_application_may_read_it() {
+    let origin = Origin::start("a");
+    let firewall = MockFirewall::http();
+    let proxy = start(firewall.add_to(config(&origin, &[("/**", ENFORCE)]), ""));
+
+    let fields = ["User_Agent: a", "X.Note: b", "Content_Length: 7", "Transfer_Encoding: chunked"];
+    assert_eq!(get(&proxy, "/", &fields).status, 200);
+
+    let check = firewall.last();
+    for (name, value) in [
+        ("user_agent", Some("a")),
+        ("user-agent", Some("a")),
+        ("x-note", Some("b")),
+        ("content-length", None),
+        ("transfer-encoding", None),
+    ] {
+        assert_eq!(check.head.header(name), value, "{name}");
+    }
+}
+
+#[test]
+fn check_live_warns_of_a_prefix_that_the_firewall_does_not_check() {
+    let origin = Origin::start("a");
+    let firewall = MockFirewall::http();
+    let keys = "test_path = '/?a=marmalade'";
+    let proxy = start(firewall.add_to(config(&origin, &[("/**", ENFORCE)]), keys));
+
+    let output = run_cli_on(&proxy, &["check", "--live", proxy.config_path().to_str().unwrap()]);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    assert!(output.stderr.contains("it allows /healthz-x/?a=marmalade"), "{output:?}");
+    assert_eq!(output.stderr.matches("reach the application unchecked").count(), 1);
+}
+
+#[test]
 fn appsec_gets_its_headers_and_neither_side_gets_those_of_a_client() {
     let origin = Origin::start("a");
     let firewall = MockFirewall::appsec();

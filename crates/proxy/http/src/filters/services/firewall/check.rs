@@ -191,9 +191,25 @@ fn copy_head(ctx: &RequestContext<'_>) -> Head {
         }
     }
 
+    add_plain_spellings(&mut head);
     add_resolved_client(&mut head, ctx);
     if let Some(client) = ctx.client_ip() {
         head.add_with("x-real-ip", |out| write_ip(out, client.to_canonical()));
     }
     head
+}
+
+/// Repeats a field such as `User_Agent` as `user-agent`, which is how many applications read it. nginx drops
+/// the first spelling before its rules run. The parser has removed such spellings of the framing fields.
+fn add_plain_spellings(head: &mut Head) {
+    let plain =
+        |byte: &u8| if byte.is_ascii_alphanumeric() { byte.to_ascii_lowercase() } else { b'-' };
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'-';
+
+    let mut repeated = Head::default();
+    for (name, value) in head.iter().filter(|(name, _)| !name.as_bytes().iter().all(is_plain)) {
+        let spelling: String = name.as_bytes().iter().map(plain).map(char::from).collect();
+        repeated.add(&spelling, value);
+    }
+    head.append(&repeated);
 }
