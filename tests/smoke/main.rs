@@ -15,4 +15,5 @@ mod manual;
 mod operation;
 mod protocols;
 mod response_rules;
+mod secrets;
 mod targets;

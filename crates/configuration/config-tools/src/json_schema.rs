@@ -1,7 +1,8 @@
 //! Generates the JSON schema of a configuration from the definitions of its keys.
 
 use evenkeel_config::{
-    DefaultValue, KeyDefinition, Section, ValueKind, all_sections, duration_text, size_text,
+    DefaultValue, KeyDefinition, SECRET_TABLE, Section, ValueKind, all_sections, duration_text,
+    size_text,
 };
 use serde_json::{Map, Value, json};
 
@@ -92,6 +93,10 @@ fn kind(of: &ValueKind) -> Value {
         }
         ValueKind::ListMap => {
             let value = json!({ "type": ["string", "array"], "items": { "type": "string" } });
+            json!({ "type": "object", "additionalProperties": value })
+        }
+        ValueKind::SecretMap => {
+            let value = json!({ "anyOf": [{ "type": "string" }, kind(&SECRET_TABLE)] });
             json!({ "type": "object", "additionalProperties": value })
         }
         ValueKind::Map => json!({ "type": "object", "additionalProperties": { "type": "string" } }),

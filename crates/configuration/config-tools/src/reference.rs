@@ -155,6 +155,7 @@ fn value(kind: &ValueKind) -> String {
         }
         ValueKind::CustomSyntaxOr { what, .. } => format!("{what}, or a table"),
         ValueKind::ListMap => "a table of names and strings or lists".into(),
+        ValueKind::SecretMap => "a table of names and strings or secrets".into(),
         ValueKind::Map => "a table of names and strings".into(),
         ValueKind::Counts { what, min, max } => {
             format!("{what}, {} to {}", grouped(*min), grouped(*max))

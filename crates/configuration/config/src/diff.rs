@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use evenkeel_types::{ListenerName, PoolName, RouterName};
 
+use crate::hidden_values::without_secrets;
 use crate::restart::effective_config;
 use crate::sections::pool::pools::POOL;
 use crate::{
@@ -266,6 +267,7 @@ impl Changes {
         {
             self.push("fleet.password changed");
         }
+        secrets::of_fleet_token(old, new).iter().for_each(|line| self.push(line));
         let table = if new.sync.is_some() { "sync" } else { "fleet" };
         let (Some(old), Some(new)) = (old.peer_sync(), new.peer_sync()) else { return };
         if old.key != new.key && old.secret_from == new.secret_from {
@@ -493,6 +495,7 @@ impl Changes {
             } else {
                 format!("{table}.{}", key.name)
             };
+            let keys: Vec<_> = new.path.iter().map(String::as_str).chain([key.name]).collect();
             match (entry(old, key.name), entry(new, key.name)) {
                 (
                     Some(Entry { value: Value::List(old), .. }),
@@ -500,7 +503,7 @@ impl Changes {
                 ) => {
                     let next = entry(next, key.name).map(|entry| entry.value);
                     let is_applied = matches!(next, Some(Value::List(next)) if next == new);
-                    self.lists(&name, &old, &new, !is_applied);
+                    self.lists(&name, &keys, &old, &new, !is_applied);
                 }
                 // Its values include password hashes and tokens.
                 (old, new) if name.ends_with("traefik_middlewares") => {
@@ -517,25 +520,31 @@ impl Changes {
                     let new = value(new);
                     let next = value(entry(next, key.name));
                     if old != new {
-                        let what =
-                            format!("{name} {} → {}", shown(old.as_ref()), shown(new.as_ref()));
-                        self.add(&what, next != new);
+                        let what = transition(&keys, old.as_ref(), new.as_ref(), "none");
+                        self.add(&format!("{name} {what}"), next != new);
                     }
                 }
             }
         }
     }
 
-    fn lists(&mut self, name: &str, old: &[Value], new: &[Value], needs_restart: bool) {
+    fn lists(
+        &mut self,
+        name: &str,
+        keys: &[&str],
+        old: &[Value],
+        new: &[Value],
+        needs_restart: bool,
+    ) {
         if old == new {
             return;
         }
         let before = self.list.len();
         for value in new.iter().filter(|value| !old.contains(value)) {
-            self.add(&format!("{name} {} added", shown(Some(value))), needs_restart);
+            self.add(&format!("{name} {} added", shown(keys, value)), needs_restart);
         }
         for value in old.iter().filter(|value| !new.contains(value)) {
-            self.add(&format!("{name} {} removed", shown(Some(value))), needs_restart);
+            self.add(&format!("{name} {} removed", shown(keys, value)), needs_restart);
         }
         if self.list.len() == before {
             self.add(&format!("{name} reordered"), needs_restart);
@@ -546,9 +555,9 @@ impl Changes {
         let before: HashMap<_, _> = old.iter().map(|route| (&route.label, route)).collect();
         let after: HashSet<_> = new.iter().map(|route| &route.label).collect();
         for route in new {
-            let label = &route.label;
+            let label = route.shown_label();
             let first = self.list.len();
-            match before.get(label) {
+            match before.get(&route.label) {
                 None => self.push(format!("route {label} → {} added", behavior_text(route))),
                 // Printing thousands of unchanged routes would take most of a reload's time.
                 Some(old) if *old == route => {}
@@ -557,7 +566,7 @@ impl Changes {
             self.assign_to_route(first, route);
         }
         for route in old.iter().filter(|route| !after.contains(&route.label)) {
-            self.push(format!("route {} removed", route.label));
+            self.push(format!("route {} removed", route.shown_label()));
             self.assign_to_route(self.list.len() - 1, route);
         }
         let stay = |all: &[Arc<Route>]| -> Vec<_> {
@@ -648,14 +657,23 @@ fn extras(target: &Target) -> String {
     text
 }
 
-fn shown(value: Option<&Value>) -> String {
-    match value {
-        None => "none".into(),
-        Some(Value::Text(text)) if !text.is_empty() && !text.contains(char::is_whitespace) => {
-            text.clone()
-        }
-        Some(value) => value_text(value),
+/// The value at the path `keys`, without its secrets.
+fn shown(keys: &[&str], value: &Value) -> String {
+    match without_secrets(keys, value) {
+        Value::Text(text) if !text.is_empty() && !text.contains(char::is_whitespace) => text,
+        value => value_text(&value),
     }
+}
+
+/// `old → new` for two different values, or `changed` if they differ only in secrets. `absent` is
+/// the word for no value.
+fn transition(keys: &[&str], old: Option<&Value>, new: Option<&Value>, absent: &str) -> String {
+    let [old, new] = [old, new].map(|value| value.map(|value| shown(keys, value)));
+    if old == new {
+        return "changed".to_owned();
+    }
+
+    format!("{} → {}", old.as_deref().unwrap_or(absent), new.as_deref().unwrap_or(absent))
 }
 
 /// A route in two texts for people: its conditions (`{}` for every request), and its action.
@@ -666,7 +684,12 @@ pub fn route_texts(route: &Route) -> (String, String) {
 fn when_text(route: &Route) -> String {
     let block = route.table("");
     let when = block.entries.iter().find(|entry| entry.key.name == ROUTE.when.name());
-    when.map_or(String::new(), |entry| value_text(&entry.value))
+    when.map_or(String::new(), entry_text)
+}
+
+/// The value of a route's key as TOML, without its secrets.
+fn entry_text(entry: &Entry) -> String {
+    value_text(&without_secrets(&[entry.key.name], &entry.value))
 }
 
 /// What a route does: its action, and its policies as they are written.
@@ -684,7 +707,7 @@ fn behavior_text(route: &Route) -> String {
     for entry in
         entries.iter().filter(|entry| !entry.is_default && !actions.contains(&entry.key.name))
     {
-        text.push_str(&format!(", {} {}", entry.key.name, value_text(&entry.value)));
+        text.push_str(&format!(", {} {}", entry.key.name, entry_text(entry)));
     }
     text
 }

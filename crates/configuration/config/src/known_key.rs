@@ -58,7 +58,9 @@ const fn kind_at(kind: ValueKind, path: &[u8]) -> Option<ValueKind> {
     let rest = if let [_, rest @ ..] = rest { rest } else { rest };
 
     match kind {
-        ValueKind::Map | ValueKind::ListMap | ValueKind::Counts { .. } => Some(ValueKind::Map),
+        ValueKind::Map | ValueKind::ListMap | ValueKind::SecretMap | ValueKind::Counts { .. } => {
+            Some(ValueKind::Map)
+        }
         ValueKind::Named(section) => kind_at(ValueKind::Table(section), rest),
         _ => match kind.section() {
             Some(section) if let Some(key) = find(section, name) => kind_at(key.kind, rest),

@@ -19,6 +19,7 @@ pub mod edit;
 mod export_files;
 mod fleet_texts;
 mod from_args;
+mod hidden_values;
 mod inherited_files;
 mod json_budget;
 mod known_key;
@@ -53,10 +54,14 @@ pub use evenkeel_schema::values::certificate_name::{
     CertificateName, LOCAL_DOMAINS, LOCAL_NETWORKS,
 };
 pub use evenkeel_schema::values::command::{is_script_argument, is_shell_safe};
+pub use evenkeel_schema::values::credentials::{
+    HIDDEN, before_credential, url_without_credentials,
+};
 pub use evenkeel_schema::values::expiry::{EXPIRY_WARNING_DAYS, ExpiryWarning};
 pub use evenkeel_schema::values::log_filter::{LogFilter, LogLevel};
 pub use evenkeel_schema::values::percentage::Percentage;
 pub use evenkeel_schema::values::redirect_location::RedirectLocation;
+pub use evenkeel_schema::values::secret::SECRET_TABLE;
 pub use evenkeel_schema::values::units::{
     duration_text, grouped, read_duration, read_size, size_text,
 };

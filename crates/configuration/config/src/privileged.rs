@@ -12,6 +12,7 @@ use crate::{Config, parse_tree, to_tree};
 use evenkeel_policy::route_keys;
 use evenkeel_schema::definition::{Section, Table as _, ValueKind};
 use evenkeel_schema::tree::{Data, Table};
+use evenkeel_schema::values::secret::SECRET_TABLE;
 use evenkeel_schema::values::variables::references;
 
 /// The first such key of a configuration that would replace `running`. Text that is not TOML has
@@ -110,6 +111,7 @@ impl<'t> Walk<'t> {
                 (ValueKind::Named(section), _) => {
                     self.value(value, &ValueKind::Table(section), is_privileged, false);
                 }
+                (ValueKind::SecretMap, _) => self.value(value, &SECRET_TABLE, is_privileged, false),
                 (_, Some(section)) if let Some(key) = section.key(&member.name) => {
                     let is_url = key.name == "jwks"
                         && value.as_str().is_some_and(|text| text.contains("://"));
@@ -183,6 +185,12 @@ mod tests {
             ("pool.b.targets = ['${SECRET}']", Some("pool.b.targets")),
             ("pool.a.health = [{ ca = 'x' }]", Some("pool.a.health.ca")),
             ("listener.b.tls.certificates = 'x'", Some("listener.b.tls.certificates")),
+            ("site.a.headers.response.set.file = 'x'", None),
+            (
+                "site.a.headers.response.set.a.file = 'x'",
+                Some("site.a.headers.response.set.a.file"),
+            ),
+            ("pool.a.health.headers.a.env = 'X'", Some("pool.a.health.headers.a.env")),
             ("[docker]", Some("docker")),
         ] {
             assert_eq!(key_in_config(&format!("{text}{added}"), &running).as_deref(), expected);

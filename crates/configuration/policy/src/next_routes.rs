@@ -171,7 +171,7 @@ fn check_route(
         let Some(next) = next_routes.find(route, *status) else {
             let message = format!(
                 "the route {:?} hands over, but this listener has no route {:?}",
-                route.label,
+                route.shown_label(),
                 name.as_str()
             );
             return Err(Problem(message, "give the route that is to respond this `name`"));
@@ -195,7 +195,8 @@ fn check_route(
 
     let is_in_cycle = |at: usize| next_routes.all_after(&routes[at], routes).contains(&at);
     if is_in_cycle(index) {
-        let message = format!("`next_route` leads back to the route {:?}, in a cycle", route.label);
+        let message =
+            format!("`next_route` leads back to the route {:?}, in a cycle", route.shown_label());
         return Err(Problem(message, "let the last route respond by itself"));
     }
 

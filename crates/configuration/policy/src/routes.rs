@@ -14,6 +14,7 @@ use crate::policies::guard::tables::login::RouteLogin;
 use crate::policies::limit::tables::rate_limit::RateLimit;
 use crate::route_keys::{Policies, ROUTE, SiteGuard};
 use evenkeel_schema::prelude::*;
+use evenkeel_schema::values::credentials::before_credential;
 
 /// One rule of `[[listener.NAME.route]]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,6 +66,11 @@ impl Route {
     pub const NONE: &str = "default";
     /// The stats label for all routes beyond the maximum number that have stats of their own.
     pub const OTHER: &str = "other";
+
+    /// Its label for plans and logs, which ends before the first credential among its conditions.
+    pub fn shown_label(&self) -> &str {
+        before_credential(&self.label).unwrap_or(&self.label)
+    }
 
     /// Whether it is the main route of a site, from which the others inherit.
     pub fn is_site(&self) -> bool {

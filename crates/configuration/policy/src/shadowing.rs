@@ -18,8 +18,8 @@ pub(crate) fn hint(cx: &ReadContext<'_>, routes: &[Arc<Route>], positions: &[Pos
     for (guard, taken) in shadowed_routes(&whens, guarded, matters) {
         let message = format!(
             "route {:?} is shadowed by route {:?}: requests that match both skip its `{}`",
-            routes[guard].label,
-            routes[taken].label,
+            routes[guard].shown_label(),
+            routes[taken].shown_label(),
             skipped(guard, taken).join("`, `"),
         );
         let first = match routes[taken].when.order {

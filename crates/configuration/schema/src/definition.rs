@@ -140,6 +140,8 @@ pub enum ValueKind {
     Map,
     /// Arbitrary names, each with a text or a list of texts.
     ListMap,
+    /// Arbitrary names, each with a text, or with a table that says where a secret is stored.
+    SecretMap,
     /// Arbitrary names, each with a whole number; `what` is a phrase for the table.
     Counts {
         what: &'static str,
@@ -242,7 +244,7 @@ impl ValueKind {
             Self::CustomSyntaxOr { what, .. } => format!("{what}, or a table"),
             Self::MultilineText { .. } => "a string".into(),
             Self::ListMap => "a table of names and strings or lists".into(),
-            Self::Map => "a table of names and strings".into(),
+            Self::Map | Self::SecretMap => "a table of names and strings".into(),
             Self::Counts { what, .. } => (*what).into(),
             Self::Table(_) | Self::Named(_) => "a table".into(),
             Self::Switch { or: Some(what), .. } => format!("{what}, true, false or a table"),

@@ -283,6 +283,11 @@ pub const fn map<V>() -> ValueSpec<V> {
     ValueSpec::new(ValueKind::Map, DefaultValue::Absent)
 }
 
+/// Names, each with a text or with the place of a secret.
+pub const fn secret_map<V>() -> ValueSpec<V> {
+    ValueSpec::new(ValueKind::SecretMap, DefaultValue::Absent)
+}
+
 /// Names and numbers; `what` is a phrase such as "a table of pools and their shares".
 pub const fn counts<V>(what: &'static str, min: u64, max: u64) -> ValueSpec<V> {
     ValueSpec::new(ValueKind::Counts { what, min, max }, DefaultValue::Absent)

@@ -59,7 +59,7 @@ pub(super) async fn get(
             let advice = advice(&url, &error);
             match redirects {
                 0 => format!("{error}{advice}"),
-                _ => format!("it redirects to {}; {error}{advice}", url.url),
+                _ => format!("it redirects to {}; {error}{advice}", url.shown()),
             }
         };
 

@@ -156,6 +156,7 @@ fn http_check(path: &str, max_status: u16) -> HealthCheck {
         path: path.into(),
         host: None,
         headers: Vec::new(),
+        secret_headers: Vec::new(),
         status: vec![(200, max_status)],
         body: None,
         regex: None,

@@ -26,4 +26,6 @@ pub use header_name::{FieldNameError, field_name};
 pub use headers::{HeaderReplacement, HeaderRules, StatusRules, add_security_headers};
 pub use request_edits::RequestEdits;
 pub use rewrite::{QueryRules, Rewrite, without_prefix, write_path_and_query};
-pub use template::{Template, TemplateError, TemplatePart, TemplateValues, Variable};
+pub use template::{
+    Template, TemplateError, TemplatePart, TemplateSource, TemplateValues, Variable,
+};

@@ -7,10 +7,20 @@ use evenkeel_http1::Head;
 use evenkeel_types::Regex;
 
 /// A text with variables, parsed once.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Template {
     written: Arc<str>,
     parts: Arc<[TemplatePart]>,
+    source: Option<Arc<TemplateSource>>,
+}
+
+/// Where the text of a secret template is stored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TemplateSource {
+    /// In this environment variable.
+    Env(String),
+    /// In this file.
+    File(String),
 }
 
 /// A piece of a template.
@@ -145,6 +155,16 @@ impl Template {
         Self {
             written: format!("{{{name}}}").into(),
             parts: Arc::new([TemplatePart::Variable(variable)]),
+            source: None,
+        }
+    }
+
+    /// A secret, in which no character has a special meaning. `Debug` and `Display` leave it out.
+    pub fn secret(text: &str, source: TemplateSource) -> Self {
+        Self {
+            written: text.into(),
+            parts: Arc::new([TemplatePart::Text(text.into())]),
+            source: Some(Arc::new(source)),
         }
     }
 
@@ -193,10 +213,15 @@ impl Template {
         if !fixed.is_empty() {
             parts.push(TemplatePart::Text(fixed.into()));
         }
-        Ok(Self { written: text.into(), parts: parts.into() })
+        Ok(Self { written: text.into(), parts: parts.into(), source: None })
     }
 
-    /// As written.
+    /// Where it is stored, if it is a secret.
+    pub fn source(&self) -> Option<&TemplateSource> {
+        self.source.as_deref()
+    }
+
+    /// As written, in the configuration or in its [source](Self::source).
     pub fn as_str(&self) -> &str {
         &self.written
     }
@@ -243,7 +268,17 @@ impl Template {
 
 impl fmt::Display for Template {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.written)
+        f.write_str(if self.source.is_some() { "…" } else { &self.written })
+    }
+}
+
+impl fmt::Debug for Template {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = f.debug_struct("Template");
+        match &self.source {
+            Some(source) => fields.field("source", source).finish_non_exhaustive(),
+            None => fields.field("written", &self.written).field("parts", &self.parts).finish(),
+        }
     }
 }
 

@@ -5,7 +5,9 @@ mod routes;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use evenkeel_admin_api::{Effect, EffectKind};
-use evenkeel_config::{AffinitySource, ClientKey, Config, Listener, Pool, duration_text};
+use evenkeel_config::{
+    AffinitySource, ClientKey, Config, Listener, Pool, before_credential, duration_text,
+};
 use evenkeel_state::{ListenerView, Snapshot};
 use evenkeel_telemetry::humanize::plural;
 use evenkeel_types::{ListenerName, TargetAddr};
@@ -90,6 +92,7 @@ impl ImpactReport {
     fn limits(&mut self, old: Option<&Listener>, new: &Listener) {
         let before: HashMap<_, _> = old.into_iter().flat_map(rate_limits).collect();
         for (place, _) in rate_limits(new).filter(|(place, key)| before.get(place) != Some(key)) {
+            let place = before_credential(&place).unwrap_or(&place).to_owned();
             let text =
                 format!("the rate limit of {place} is reset: every client has a full budget");
             self.add(EffectKind::LimitResets, place, text);

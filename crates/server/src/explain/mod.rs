@@ -8,6 +8,7 @@ mod find_listener;
 mod head_diff;
 mod input;
 mod pool;
+mod secrets;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
@@ -129,6 +130,7 @@ fn explain_in(
         match &requested {
             ExplainInput::Http(request) => {
                 context.http(request, &explain_request.alpn, &mut explanation);
+                secrets::hide(&context.view.config, &mut explanation);
             }
             ExplainInput::Tls { host, .. } => {
                 context.stream(Some(host), &explain_request.alpn, &mut explanation);

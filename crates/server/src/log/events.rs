@@ -57,7 +57,7 @@ fn log_startup_errors(snapshot: &Snapshot) {
     }
     for set in &snapshot.key_sets {
         if let Some(error) = set.live.status().and_then(|status| status.error.clone())
-            && let Some(source) = set.source.location.watched_name()
+            && let Some(source) = set.source.location.shown_name()
         {
             log_keys(&source, Some(&error.what), error.reason);
         }

@@ -471,7 +471,8 @@ impl<'m> ListenerRoutes<'m> {
         let is_decided = priority.zip(other_priority).is_some_and(|(own, other)| own != other);
         if !std::ptr::eq(other, &**route) && !is_decided {
             let owner = owner(other.origin.as_ref());
-            let message = format!("the route {:?} of {owner} has the same conditions", other.label);
+            let message =
+                format!("the route {:?} of {owner} has the same conditions", other.shown_label());
             return Err(("when", message));
         }
         self.by_label.insert(&route.label, route);

@@ -164,7 +164,7 @@ fn is_decided_earlier(entries: &[Entry<'_>], position: usize, guard: &RouteCondi
 fn message(guard: &Entry<'_>, open: &Entry<'_>, common: &RouteConditions) -> String {
     let owner = match &guard.route.origin {
         Some(origin) => origin.to_string(),
-        None => format!("route {:?} of the configuration file", guard.route.label),
+        None => format!("route {:?} of the configuration file", guard.route.shown_label()),
     };
     let advice = match guard.route.action {
         Action::Reject(_) => "that route is invalid",
@@ -175,6 +175,6 @@ fn message(guard: &Entry<'_>, open: &Entry<'_>, common: &RouteConditions) -> Str
     format!(
         "requests for {} are rejected, since {:?} would serve them without the guard of {owner}; {advice}",
         conditions_text(common),
-        open.route.label,
+        open.route.shown_label(),
     )
 }

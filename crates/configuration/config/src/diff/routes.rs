@@ -3,7 +3,7 @@
 use std::mem::discriminant;
 use std::slice;
 
-use super::{Changes, action_text, shown};
+use super::{Changes, action_text, transition};
 use crate::Route;
 use evenkeel_policy::route_keys::ROUTE;
 use evenkeel_schema::entries::{Value, key_text};
@@ -22,7 +22,7 @@ type Members = [(String, Value)];
 impl Changes {
     /// Adds one line for each key that has changed.
     pub(super) fn route(&mut self, old: &Route, new: &Route) {
-        let prefix = format!("route {}: ", new.label);
+        let prefix = format!("route {}: ", new.shown_label());
         let mut old_keys = written_keys(old);
         let mut new_keys = written_keys(new);
 
@@ -35,23 +35,25 @@ impl Changes {
             }
         }
 
-        self.members(&prefix, &old_keys, &new_keys);
+        self.members(&prefix, &[], &old_keys, &new_keys);
     }
 
-    fn members(&mut self, prefix: &str, old: &Members, new: &Members) {
+    /// `keys` lead from the route to the table.
+    fn members(&mut self, prefix: &str, keys: &[&str], old: &Members, new: &Members) {
         let removed = old.iter().filter(|(name, _)| member(new, name).is_none());
         for (name, _) in new.iter().chain(removed) {
             let path = format!("{prefix}{}", key_text(name));
-            self.value(&path, member(old, name), member(new, name));
+            let keys = [keys, &[name.as_str()]].concat();
+            self.value(&path, &keys, member(old, name), member(new, name));
         }
     }
 
-    fn value(&mut self, path: &str, old: Option<&Value>, new: Option<&Value>) {
+    fn value(&mut self, path: &str, keys: &[&str], old: Option<&Value>, new: Option<&Value>) {
         match (old, new) {
             _ if old == new => {}
             (Some(Value::Table(old)), Some(Value::Table(new))) => {
                 let before = self.list.len();
-                self.members(&format!("{path}."), old, new);
+                self.members(&format!("{path}."), keys, old, new);
                 if self.list.len() == before {
                     self.push(format!("{path} reordered"));
                 }
@@ -60,16 +62,10 @@ impl Changes {
             (Some(old), Some(new))
                 if matches!(old, Value::List(_)) || matches!(new, Value::List(_)) =>
             {
-                self.lists(path, entries(old), entries(new), false);
+                self.lists(path, keys, entries(old), entries(new), false);
             }
-            _ => {
-                // `allow none` would read as a rule.
-                let text = |value: Option<&Value>| match value {
-                    Some(_) => shown(value),
-                    None => "unset".to_owned(),
-                };
-                self.push(format!("{path} {} → {}", text(old), text(new)));
-            }
+            // `allow none` would read as a rule.
+            _ => self.push(format!("{path} {}", transition(keys, old, new, "unset"))),
         }
     }
 }

@@ -7,14 +7,20 @@ use evenkeel_tls::TlsClient;
 
 use crate::{
     AffinityCookie, AffinitySource, Check, Config, HealthCheck, HealthTls, JwksLocation, Jwt,
-    Listener, Login, Notify, Page, PolicySecret, Pool, Secret, SecretSource, SecretUrl, ServiceUrl,
-    StaticToken,
+    Listener, Login, Notify, Page, Policies, PolicySecret, Pool, Secret, SecretSource, SecretUrl,
+    ServiceUrl, StaticToken,
 };
 
 pub(super) fn of_docker(old: &Config, new: &Config) -> Option<&'static str> {
     let (old, new) = old.docker.as_ref().zip(new.docker.as_ref())?;
     let is_changed = old.middlewares == new.middlewares && old.users_files != new.users_files;
     is_changed.then_some("docker.traefik_middlewares: users changed")
+}
+
+pub(super) fn of_fleet_token(old: &Config, new: &Config) -> Option<&'static str> {
+    let (old, new) = old.fleet.as_ref().zip(new.fleet.as_ref())?;
+    let is_changed = old.token_from == new.token_from && old.url()?.token != new.url()?.token;
+    is_changed.then_some("fleet.token changed")
 }
 
 /// All URLs and tokens.
@@ -28,6 +34,9 @@ pub(super) fn of_notify(notify: &Notify) -> Vec<(Option<SecretUrl>, Option<Secre
 pub(super) fn of_listener(old: &Listener, new: &Listener) -> Vec<String> {
     let mut lines = Vec::new();
     lines.extend(old.jwt().zip(new.jwt()).and_then(|(old, new)| of_jwt(old, new)));
+    if let (Some(old), Some(new)) = (old.http(), new.http()) {
+        lines.extend(of_headers(&old.policies, &new.policies));
+    }
     if proxy(old).zip(proxy(new)).is_some_and(|(old, new)| has_other_token(old, new)) {
         lines.push("agent.proxy_credentials changed".to_owned());
     }
@@ -50,7 +59,7 @@ pub(super) fn of_listener(old: &Listener, new: &Listener) -> Vec<String> {
         let Some(old) = before.get(&route.label) else { continue };
         for secret in route.policies.secrets() {
             let line = old.secrets().find_map(|earlier| of_policy(earlier, secret));
-            lines.extend(line.map(|line| format!("route {}: {line}", route.label)));
+            lines.extend(line.map(|line| format!("route {}: {line}", route.shown_label())));
         }
     }
     let before = pages(old);
@@ -77,9 +86,24 @@ fn of_policy(old: PolicySecret<'_>, new: PolicySecret<'_>) -> Option<String> {
             let PolicySecret::PassKey(old) = old else { return None };
             (old != new).then(|| "challenge.secret changed".to_owned())
         }
+        PolicySecret::HeaderValues(new) => {
+            let PolicySecret::HeaderValues(old) = old else { return None };
+            of_headers(old, new)
+        }
         // These are reported once, for `[login.NAME]` and `[script.NAME]`.
         PolicySecret::SessionKeys(_) | PolicySecret::Scripts(_) => None,
     }
+}
+
+fn of_headers(old: &Policies, new: &Policies) -> Option<String> {
+    let changed = new.secret_headers().filter(|(name, value)| {
+        old.secret_headers().any(|(earlier_name, earlier)| {
+            earlier_name == name && earlier.source() == value.source() && earlier != value
+        })
+    });
+
+    let names: Vec<_> = changed.map(|(name, _)| &**name).collect();
+    (!names.is_empty()).then(|| format!("headers: the secret of {} changed", names.join(", ")))
 }
 
 /// Error pages and the files of `respond`, by name.
@@ -105,8 +129,15 @@ pub(super) fn of_pool(old: &Pool, new: &Pool) -> Vec<String> {
         logins(old)
             .any(|old| old.password_from == new.password_from && old.password != new.password)
     });
-    let keys =
-        [("affinity.secret", affinity), ("discover.token", token), ("health.password", password)];
+    let headers = secret_probe_headers(new).any(|(source, value)| {
+        secret_probe_headers(old).any(|old| old.0 == source && old.1 != value)
+    });
+    let keys = [
+        ("affinity.secret", affinity),
+        ("discover.token", token),
+        ("health.password", password),
+        ("health.headers", headers),
+    ];
     let changed = keys.into_iter().filter(|(_, is_changed)| *is_changed);
     let mut lines: Vec<String> = changed.map(|(key, _)| format!("{key} changed")).collect();
     lines.extend(discovery_sources.and_then(|(old, new)| of_endpoint("discover", old, new)));
@@ -195,6 +226,15 @@ fn logins(pool: &Pool) -> impl Iterator<Item = &Login> {
         }
         _ => None,
     })
+}
+
+fn secret_probe_headers(pool: &Pool) -> impl Iterator<Item = (&SecretSource, &Secret)> {
+    let probes = pool.health.iter().flat_map(|health| &health.probes);
+    let headers = probes.flat_map(|probe| match &probe.check {
+        Check::Http(check) => check.secret_headers.as_slice(),
+        _ => &[],
+    });
+    headers.map(|header| (&header.source, &header.value))
 }
 
 fn checks_by_tls(pool: &Pool) -> impl Iterator<Item = &HealthTls> {

@@ -185,6 +185,22 @@ fn a_changed_route_shows_only_the_keys_that_changed() {
     }
 }
 
+#[test]
+fn only_credentials_are_hidden() {
+    for (keys, expected) in [
+        ("headers.request.set.x-api-key = '@'", "headers.request.set.x-api-key changed"),
+        ("headers.request.set.x-a = 'Bearer @'", "headers.request.set.x-a changed"),
+        ("headers.request.set.x-a = '@'", "headers.request.set.x-a 1 → 2"),
+        ("timeouts.send = '@s'", "timeouts.send 1s → 2s"),
+    ] {
+        let route = format!("{BASE}[[listener.web.route]]\nname = 'a'\npool = 'app'\n{keys}");
+        let [old, new] = ["1", "2"].map(|value| config(&route.replace('@', value)));
+
+        let lines: Vec<_> = diff(&old, &new).into_iter().map(|change| change.what).collect();
+        assert_eq!(lines, [format!("route a: {expected}")]);
+    }
+}
+
 /// Checks that changes which need a restart are reported as such, now and at every later reload,
 /// and that the rest is in force.
 #[track_caller]

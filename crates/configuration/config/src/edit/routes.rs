@@ -287,7 +287,7 @@ fn takes_text(json: &Json, section: &Section) -> bool {
     match (&key.kind, inner) {
         (ValueKind::List { of, .. }, Json::String(word)) => is_text(of) && !word.starts_with('['),
         (kind, Json::String(_)) => is_text(kind),
-        (ValueKind::Map, _) => true,
+        (ValueKind::Map | ValueKind::SecretMap, _) => true,
         (ValueKind::ListMap, Json::Object(map)) => {
             !map.values().filter_map(Json::as_str).any(|word| word.starts_with('['))
         }

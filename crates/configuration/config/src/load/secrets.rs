@@ -1,11 +1,11 @@
-//! Finds secrets that were written into the configuration by mistake, so that no problem shows
-//! their lines.
+//! Finds secrets that are written in the configuration, so that no problem shows their lines.
 //!
 //! This does not depend on the checks: one that gives up early, or is about another key in the same
 //! line, never sees them.
 
 use std::ops::Range;
 
+use crate::hidden_values::visible_start;
 use crate::sections::listener::tunnel::{STATIC_TOKEN, StaticTokenKeys, TUNNEL};
 use crate::sections::pool::affinity::AffinitySecretKeys;
 use crate::sections::top_level::TopKeys;
@@ -18,7 +18,10 @@ type Spans = Vec<Range<usize>>;
 
 /// The values of a file that may be secrets.
 pub(super) fn find(file: usize, top: &tree::Table) -> Vec<Position> {
-    in_table(TopKeys::SECTION, top).into_iter().map(|span| Position { file, span }).collect()
+    let mut spans = in_table(TopKeys::SECTION, top);
+    add_hidden_values(&mut Vec::new(), top, &mut spans);
+
+    spans.into_iter().map(|span| Position { file, span }).collect()
 }
 
 /// Marks the findings that share their line with one of `secrets`. `files` are names and texts.
@@ -53,6 +56,24 @@ fn assigns_secret(line: &str) -> bool {
         ["token", "secret", "password", "api_key"].into_iter().any(ends_with)
             && !line[at + 1..].trim_start().starts_with('{')
     })
+}
+
+/// Adds the values that plans hide. `path` leads to the table.
+fn add_hidden_values<'t>(path: &mut Vec<&'t str>, table: &'t tree::Table, spans: &mut Spans) {
+    for member in table.members() {
+        path.push(&member.name);
+        add_if_hidden(path, &member.value, spans);
+        path.pop();
+    }
+}
+
+fn add_if_hidden<'t>(path: &mut Vec<&'t str>, value: &'t Value, spans: &mut Spans) {
+    match &value.data {
+        Data::Table(table) => add_hidden_values(path, table, spans),
+        Data::Array(entries) => entries.iter().for_each(|entry| add_if_hidden(path, entry, spans)),
+        Data::String(text) if visible_start(path, text).is_some() => spans.push(value.span.clone()),
+        _ => {}
+    }
 }
 
 fn in_table(section: &Section, table: &tree::Table) -> Spans {
@@ -106,6 +127,19 @@ fn suspects(section: Option<&Section>, value: &Value) -> Spans {
 #[cfg(test)]
 mod tests {
     use crate::{EmptySource, load};
+
+    #[test]
+    fn a_problem_quotes_no_credential_of_its_line() {
+        for keys in [
+            "headers.request.set.authorization = 'Bearer a$good7f3a'",
+            "headers.request = { set.x-api-key = 'good-7f3a', unknown = 1 }",
+            "basic_auth.hashes.anna = 'good-7f3a'",
+        ] {
+            let text = format!("[site.'http://a.test']\nrespond.status = 200\n{keys}");
+            let problems = load(&text, "a.toml", &EmptySource).unwrap_err();
+            assert!(!format!("{problems} {:?}", problems.lines()).contains("7f3a"), "{problems}");
+        }
+    }
 
     #[test]
     fn a_pasted_token_is_not_printed() {

@@ -10,6 +10,7 @@ use evenkeel_schema::definition::{KeyDefinition, Table as _, ValueKind};
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::read::ReadContext;
 use evenkeel_schema::tree::{Data, Member, Table, Value};
+use evenkeel_schema::values::secret::SECRET_TABLE;
 use evenkeel_schema::values::variables::references;
 
 /// The top-level keys that can be shared. The others are about one process or machine.
@@ -68,6 +69,7 @@ impl Check<'_> {
             (ValueKind::Named(section), _) => {
                 self.value(&member.value, &ValueKind::Table(section), Meaning::Plain);
             }
+            (ValueKind::SecretMap, _) => self.value(&member.value, &SECRET_TABLE, meaning),
             (_, Some(section)) if let Some(key) = section.key(&member.name) => {
                 if let Some(meaning) = self.meaning_of(key, member) {
                     self.value(&member.value, &key.kind, meaning);
@@ -214,6 +216,9 @@ mod tests {
             (route("basic_auth.users = 'users'"), "does not allow the path"),
             (route("errors.pages.404 = '/etc/passwd'"), "does not allow the path"),
             (route("headers.request.set.x = '${HOME}'"), "variable \"HOME\""),
+            (route("headers.request.set.x.env = 'HOME'"), "variable \"HOME\""),
+            (route("headers.response.add.x.file = '/etc/x'"), "path \"/etc/x\""),
+            ("pool.a.health.headers.x.file = 'x'".into(), "path \"x\""),
             (route("php = true"), "fleet.php"),
             ("site.'a.test'.files.root = '/'".into(), "path \"/\""),
             ("site.'a.test'.route = [{ respond.file = 'x' }]".into(), "path \"x\""),

@@ -77,7 +77,7 @@ fn check_listener(
         && let Some(route) = listener.routes().iter().find(|own| !own.policies.ban_on.is_empty())
     {
         let message =
-            format!("the route {:?} has `ban_on`, but nobody is ever banned", route.label);
+            format!("the route {:?} has `ban_on`, but nobody is ever banned", route.shown_label());
         let mut advice = format!("add ban.after = \"10/m\" to [listener.{}]", listener.name);
         if route.site.is_some() {
             advice += "; if your file has no such table, copy it from `evenkeel check --expand`";

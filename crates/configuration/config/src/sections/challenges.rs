@@ -26,7 +26,7 @@ pub(crate) fn check(
         for route in routes.iter().filter(|route| is_never_busy(route, &unfair)) {
             let message = format!(
                 "the route {:?} challenges when it is busy, but has no fair queue",
-                route.label
+                route.shown_label()
             );
             let advice = "give its pool `limits.fair = true` and a limit, or write `challenge.when = \"always\"`";
             cx.problem(position, message, Some(advice.to_owned()));

@@ -16,7 +16,7 @@ pub(super) fn hint_at_shared_responses(
             if route.leaves_sharing_open(&http.policies, listener.jwt()) {
                 let message = format!(
                     "the `cache-control` in `headers.response` lets a CDN give the guarded responses of route {:?} to anyone",
-                    route.label
+                    route.shown_label()
                 );
                 cx.hint(position, message, "add `private` or `public` to that value");
             }

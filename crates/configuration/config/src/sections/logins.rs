@@ -33,7 +33,10 @@ pub(super) fn hint(
         {
             cx.hint(
                 position,
-                format!("the route {:?} has no TLS, so its sessions can be stolen", route.label),
+                format!(
+                    "the route {:?} has no TLS, so its sessions can be stolen",
+                    route.shown_label()
+                ),
                 "serve the route over HTTPS, or set `http.trust_forwarded` if a proxy in front \
                  terminates TLS",
             );

@@ -37,7 +37,7 @@ pub use crate::sections::pool::discovery::{Discovery, DiscoverySource};
 pub use crate::sections::pool::hash_input::HashInput;
 pub use crate::sections::pool::health::agent_check::AgentCheck;
 pub use crate::sections::pool::health::checks::{
-    Check, HealthTls, HttpCheck, Login, ProbeSpec, ReplicationRole,
+    Check, HealthTls, HttpCheck, Login, ProbeSpec, ReplicationRole, SecretHeader,
 };
 pub use crate::sections::pool::health::dns_types::{DnsCode, DnsRecord};
 pub use crate::sections::pool::health::script::ScriptStep;

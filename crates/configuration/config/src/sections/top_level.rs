@@ -521,7 +521,7 @@ pub(crate) fn check_route_pool(
         listener::subrequest_pools::check_pool(cx, position, pool);
     }
     if matches!(&route.action, Action::Endpoint { pool: name, .. } if *name == pool.name) {
-        listener::tunnel::check_endpoint_pool(cx, position, &route.label, pool);
+        listener::tunnel::check_endpoint_pool(cx, position, route.shown_label(), pool);
     }
 }
 

@@ -26,7 +26,7 @@ pub(crate) fn hint(
     for other in other_urls(routes, jwt, false) {
         let OtherUrl { url, path, key, .. } = &other;
         let [guarded, route] = [other.guarded, other.route].map(|index| &*routes[index]);
-        let label = &route.label;
+        let label = route.shown_label();
 
         let message = match other.effect {
             Effect::Open(OpenCause::ServeGuarded | OpenCause::Exception) => continue,

@@ -62,6 +62,8 @@ pub enum Secret<'p> {
     PassKey(&'p PassKey),
     /// Code, and the secret that it gets.
     Scripts(&'p [Arc<Script>]),
+    /// The rules that have [secret values of headers](Policies::secret_headers).
+    HeaderValues(&'p Policies),
 }
 
 /// How two values of a key, from owners who must not overrule each other, become one.

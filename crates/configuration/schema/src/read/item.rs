@@ -47,6 +47,7 @@ impl<'a> Item<'a> {
             // Their values are entries, too.
             ValueKind::Map
             | ValueKind::ListMap
+            | ValueKind::SecretMap
             | ValueKind::Counts { .. }
             | ValueKind::Named(_)
             | ValueKind::Tables(_) => false,
@@ -76,13 +77,26 @@ impl<'a> Item<'a> {
         let Data::String(text) = self.value else { return self.mismatch() };
         if !matches!(
             self.kind,
-            ValueKind::MultilineText { .. } | ValueKind::Map | ValueKind::ListMap
+            ValueKind::MultilineText { .. }
+                | ValueKind::Map
+                | ValueKind::ListMap
+                | ValueKind::SecretMap
         ) && let Err(value_error) = reject_unsafe_chars(format_args!("`{}`", self.name), text)
         {
             self.report(value_error);
             return None;
         }
         Some(text)
+    }
+
+    /// [`Item::text`] for the entry of a map that has this name.
+    pub fn text_of_entry(&self, name: &str) -> Option<&'a str> {
+        if !matches!(self.value, Data::String(_)) {
+            let advice = Some("write it in quotes".to_owned());
+            self.problem(format!("the value of {name:?} must be a string"), advice);
+            return None;
+        }
+        self.text()
     }
 
     /// The text, if it is within the limit of its key.

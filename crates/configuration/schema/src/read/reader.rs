@@ -153,6 +153,11 @@ impl<'a, T: Table> Reader<'a, T> {
         self.pairs_of(key.definition)
     }
 
+    /// Like [`map`](Self::map), and reports a map with too many entries.
+    pub fn limited_map<K>(&self, key: Key<T, K>) -> Vec<(&'a str, Item<'a>)> {
+        self.limited_pairs_of(key.definition)
+    }
+
     /// What `read` makes of each name and text of a map.
     pub fn texts<K, V>(
         &self,

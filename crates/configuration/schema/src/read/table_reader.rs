@@ -140,6 +140,15 @@ impl<'a> TableReader<'a> {
         key: &'static KeyDefinition,
         visit: &mut dyn FnMut(&str, &Item<'a>, &str),
     ) {
+        for (name, item) in self.limited_pairs_of(key) {
+            if let Some(text) = item.text_of_entry(name) {
+                visit(name, &item, text);
+            }
+        }
+    }
+
+    /// The entries of a map that has at most [`MAX_ENTRIES`].
+    pub(super) fn limited_pairs_of(&self, key: &'static KeyDefinition) -> Vec<(&'a str, Item<'a>)> {
         let mut written = Vec::new();
         for (name, item) in self.pairs_of(key) {
             match (item.kind, item.value) {
@@ -158,15 +167,7 @@ impl<'a> TableReader<'a> {
             let message = format!("`{}` has {} entries", key.name, written.len());
             self.problem_at(key.name, message, format!("it can have at most {MAX_ENTRIES}"));
         }
-
-        for (name, item) in written {
-            if !matches!(item.value, Data::String(_)) {
-                let advice = Some("write it in quotes".to_owned());
-                item.problem(format!("the value of {name:?} must be a string"), advice);
-            } else if let Some(text) = item.text() {
-                visit(name, &item, text);
-            }
-        }
+        written
     }
 
     pub(super) fn inner(

@@ -5,6 +5,7 @@ pub mod address;
 mod address_advice;
 pub mod certificate_name;
 pub mod command;
+pub mod credentials;
 pub mod expiry;
 pub mod library_types;
 pub mod lists;

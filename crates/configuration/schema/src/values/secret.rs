@@ -22,6 +22,9 @@ table! {
     file: Text = text("a file name", MAX_PATH_BYTES).privileged();
 }
 
+/// The table that an entry of a [`ValueKind::SecretMap`] may be.
+pub const SECRET_TABLE: ValueKind = ValueKind::Table(SecretKeys::SECTION);
+
 /// A value that is never printed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(pub String);
@@ -98,6 +101,34 @@ pub fn token<T: Table, V: Holds<One = SecretKeys>>(
     example: &str,
 ) -> Option<(Secret, SecretSource)> {
     read(reader, key, example, header_safe)
+}
+
+/// Whether an entry of a [`ValueKind::SecretMap`] refers to a secret. A contributed object cannot,
+/// because a header would reveal the files that it may otherwise only use.
+pub fn is_reference(item: &Item<'_>) -> bool {
+    item.value.is_table() && item.cx.source().has_environment()
+}
+
+/// The whole value of the header `name`, from the place that `item` refers to.
+pub fn header_value(name: &str, item: &Item<'_>) -> Option<(Secret, SecretSource)> {
+    let (text, source) = secret(item, name.to_owned(), SECRET.env, SECRET.file, "API_KEY")?;
+
+    let value = match text.trim().split_once(' ') {
+        Some((scheme, credentials)) if credentials.contains('\n') => {
+            format!("{scheme} {}", unwrap_secret(credentials))
+        }
+        Some(_) => text.trim().to_owned(),
+        None => unwrap_secret(&text),
+    };
+
+    if value.is_empty() || !value.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic()) {
+        item.problem(
+            "the secret is empty, or has characters that are not allowed in an HTTP header",
+            Some("write the whole value of the header on one line, in ASCII".into()),
+        );
+        return None;
+    }
+    Some((Secret(value), source))
 }
 
 /// Accepts a password, which may also have spaces and characters outside of ASCII.

@@ -1,11 +1,14 @@
 //! The URL of an HTTP service that the control plane calls.
 
+use std::borrow::Cow;
+
 use evenkeel_tls::{ClientTlsConfig, TlsClient, TlsConnector};
 use evenkeel_types::TargetAddr;
 
 use crate::diagnostics::problem::Position;
 use crate::prelude::*;
 use crate::values::address;
+use crate::values::credentials::url_without_credentials;
 use crate::values::secret::{Secret, SecretSource};
 use crate::values::tls_client::{authorities, default_server_name};
 
@@ -48,6 +51,11 @@ impl ServiceUrl {
             token: None,
             token_from: None,
         })
+    }
+
+    /// The URL for messages, without the credentials in its query.
+    pub fn shown(&self) -> Cow<'_, str> {
+        url_without_credentials(&self.url)
     }
 
     /// The `Host` of a request. A default port is included only if the URL spells it out.

@@ -9,6 +9,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::{Extension, Json};
 use evenkeel_admin_api::{Plan, Route, RouteFigures, RouteKeys};
+use evenkeel_config::before_credential;
 use evenkeel_config::edit::{self, RouteChange};
 use evenkeel_config::privileged::key_in_route;
 use evenkeel_types::Reason;
@@ -209,7 +210,8 @@ impl AppState {
         save: bool,
         headers: &HeaderMap,
     ) -> ApiResult<(bool, Plan)> {
-        let subject = format!("{} {}", locator.listener, locator.route);
+        let label = before_credential(&locator.route).unwrap_or(&locator.route);
+        let subject = format!("{} {label}", locator.listener);
         let result = self.apply_route_change(peer, locator, change, save, headers).await;
         let (was_there, result) = match result {
             Ok((was_there, plan)) => (was_there, Ok(plan)),

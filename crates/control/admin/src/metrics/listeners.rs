@@ -173,12 +173,12 @@ pub(super) fn certificates(sink: &mut dyn MetricSink, snapshot: &Snapshot) {
     sink.family("evenkeel_token_keys_broken", MetricType::Gauge, help);
     let mut by_source = BTreeMap::new();
     for set in &snapshot.key_sets {
-        if let Some(source) = set.source.location.watched_name() {
+        if let Some(source) = set.source.location.shown_name() {
             *by_source.entry(source).or_insert(false) |=
                 set.live.status().is_some_and(|heard| heard.error.is_some());
         }
     }
     for (source, is_broken) in by_source {
-        sink.sample(&[("source", source)], is_broken);
+        sink.sample(&[("source", &source)], is_broken);
     }
 }

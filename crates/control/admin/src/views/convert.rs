@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use evenkeel_admin_api as api;
 use evenkeel_config::edit::RouteKeys;
+use evenkeel_config::url_without_credentials;
 use evenkeel_config::{Discovery, Route};
 use evenkeel_state::{
     ConnectionView, Event, EventKind, ListenerCounters, ListenerView, Pool, ReasonCounters,
@@ -177,7 +178,7 @@ fn discovery(pool: &Pool, discover: &Discovery) -> api::Discovery {
     let (kind, place) = discover.discovery_source.key_and_value();
     let discovery_status = pool.live.discovery.status();
     api::Discovery {
-        source: format!("{kind} {place}"),
+        source: format!("{kind} {}", url_without_credentials(&place)),
         targets: pool
             .targets
             .iter()
@@ -250,12 +251,12 @@ fn keys(view: &ListenerView) -> Vec<api::TokenKeys> {
     let of_routes = parts.flat_map(|parts| &parts.exports.key_sets);
     let of_listener = view.tokens.iter().chain(&*view.tenants).map(|tokens| tokens.keys());
     for set in of_routes.chain(of_listener) {
-        if let Some(source) = set.source.location.watched_name()
+        if let Some(source) = set.source.location.shown_name()
             && !all.iter().any(|known| known.source == source)
         {
             let discovery_status = set.live.status();
             all.push(api::TokenKeys {
-                source: source.to_owned(),
+                source,
                 known: set.is_known(),
                 adopted: discovery_status
                     .as_ref()

@@ -65,12 +65,12 @@ fn of_rejections(
     rejections: &ObservedRejections,
     now: Duration,
 ) -> Finding {
-    let mut key = FindingKey::new(ProblemKind::FirewallWouldReject, Some(&route.label));
+    let mut key = FindingKey::new(ProblemKind::FirewallWouldReject, Some(route.shown_label()));
     key.variant = view.config.name.to_string();
 
     let message = format!(
         "On route {}, the firewall {} would have rejected {}{} of {}",
-        route.label,
+        route.shown_label(),
         firewall.service.name,
         if rejections.is_truncated { "at least " } else { "" },
         plural(rejections.requests as usize, "request"),

@@ -422,9 +422,9 @@ impl Problems {
         let mut seen = HashSet::new();
         for set in &snapshot.key_sets {
             let status = set.live.status();
-            if let Some(source) = set.source.location.watched_name()
+            if let Some(source) = set.source.location.shown_name()
                 && let Some(error) = status.as_ref().and_then(|status| status.error.as_ref())
-                && seen.insert(source)
+                && seen.insert(source.clone())
             {
                 let (severity, effect) = if set.is_known() {
                     (Warning, "may be out of date")
@@ -432,7 +432,7 @@ impl Problems {
                     (Critical, "are missing")
                 };
                 let message = format!("The keys for tokens from {source} {effect}: {}", error.what);
-                self.add(severity, ProblemKind::KeysFailing, Some(source), &message);
+                self.add(severity, ProblemKind::KeysFailing, Some(&source), &message);
             }
         }
 

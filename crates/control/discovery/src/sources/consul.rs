@@ -53,7 +53,8 @@ impl ConsulSource {
             // recovered.
             Err(_) => self.index = 0,
         }
-        let url = self.service.endpoint.as_ref().map_or("", |endpoint| &endpoint.url);
+        let url =
+            self.service.endpoint.as_ref().map(|endpoint| endpoint.shown()).unwrap_or_default();
         response.map_err(|why| format!("{url}: {why}"))
     }
 

@@ -53,8 +53,8 @@ impl HttpSource {
         }
     }
 
-    fn url(&self) -> &str {
-        self.service.endpoint.as_ref().map_or("", |endpoint| &endpoint.url)
+    fn url(&self) -> String {
+        self.service.endpoint.as_ref().map(|endpoint| endpoint.shown().into()).unwrap_or_default()
     }
 
     /// The targets, unless they have not changed.

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use evenkeel_config::limits::{MAX_FILE_BYTES, MAX_VALUES};
-use evenkeel_config::parse_json;
 use evenkeel_config::{DiscoverySource, Target, TargetList, targets_of_json, targets_to_json};
+use evenkeel_config::{parse_json, url_without_credentials};
 use evenkeel_disk::{ReplaceOptions, WatchedFile, describe_io_error, replace_file};
 use evenkeel_types::PoolName;
 use serde_json::Value as Json;
@@ -42,7 +42,7 @@ impl TargetStore {
         let (key, value) = source.key_and_value();
         Self {
             file: format!("{pool}.targets.json"),
-            source: format!("{key} {value}"),
+            source: format!("{key} {}", url_without_credentials(&value)),
             last_error: None,
             last_written: None,
             retry_at: None,
@@ -60,7 +60,10 @@ impl TargetStore {
         let (cause, fate) =
             match loaded.unwrap_or_else(|error| Err(LoadError::Io(io::Error::other(error)))) {
                 Ok(None) => return Ok(Vec::new()),
-                Ok(Some(stored)) if stored.source == self.source => return Ok(stored.targets),
+                // Releases up to 0.8.0 have stored the credentials too.
+                Ok(Some(stored)) if url_without_credentials(&stored.source) == self.source => {
+                    return Ok(stored.targets);
+                }
                 Ok(Some(_)) => {
                     ("they are from another discovery source".to_owned(), "will be replaced")
                 }

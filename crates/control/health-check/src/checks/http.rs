@@ -120,12 +120,15 @@ fn request(host: &str, check: &HttpCheck) -> String {
 /// The headers of a probe. Configured ones replace ours.
 pub(crate) fn headers(check: &HttpCheck) -> impl Iterator<Item = (&str, &str)> {
     let ours = [("User-Agent", PROBE_USER_AGENT), ("Accept", "*/*")];
-    let is_free = |(name, _): &(&str, &str)| {
-        !check.headers.iter().any(|(known, _)| known.eq_ignore_ascii_case(name))
+    let written = check.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    let secrets = check.secret_headers.iter().map(|header| (&*header.name, &*header.value.0));
+    let configured = written.chain(secrets);
+
+    let taken = configured.clone();
+    let is_free = move |(name, _): &(&str, &str)| {
+        !taken.clone().any(|(known, _)| known.eq_ignore_ascii_case(name))
     };
-    ours.into_iter()
-        .filter(is_free)
-        .chain(check.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())))
+    ours.into_iter().filter(is_free).chain(configured)
 }
 
 /// Matches a body against the expected text and regular expression.
@@ -313,6 +316,7 @@ mod tests {
             path: path.into(),
             host: None,
             headers: Vec::new(),
+            secret_headers: Vec::new(),
             status: Vec::new(),
             body: None,
             regex: None,

@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use evenkeel_config::{
-    BasicAuth, JwksLocation, Jwt, Listener, PolicySecret, Route, RouteLogin, Script, StaticToken,
+    BasicAuth, JwksLocation, Jwt, Listener, Policies, PolicySecret, Route, RouteLogin, Script,
+    StaticToken,
 };
 use evenkeel_state::Snapshot;
 
@@ -37,6 +38,7 @@ impl<'s> GuardContents<'s> {
             ("tunnel.token", token.map(|token| Digest::of_list([&token.0]))),
             ("tunnel.tokens", tokens.map(|all| Digest::of_set(all.iter().map(static_token)))),
             ("script code", listener.http().and_then(|http| scripts(&http.policies.scripts))),
+            ("secrets of headers", listener.http().and_then(|http| header_values(&http.policies))),
             ("tunnel.tenant keys", Some(Digest::of_set(tenants))),
         ])
     }
@@ -55,6 +57,9 @@ impl<'s> GuardContents<'s> {
                 }
                 PolicySecret::PassKey(key) => {
                     settings([("challenge.secret", Some(Digest::of_list([key.fingerprint()])))])
+                }
+                PolicySecret::HeaderValues(policies) => {
+                    settings([("secrets of headers", header_values(policies))])
                 }
                 PolicySecret::Users(auth) => self.users(auth),
             });
@@ -101,6 +106,11 @@ fn scripts(all: &[Arc<Script>]) -> Option<Digest> {
         program.texts().chain(settings.map(|text| text.as_deref().unwrap_or_default()))
     });
     (!all.is_empty()).then(|| Digest::of_list(parts))
+}
+
+fn header_values(policies: &Policies) -> Option<Digest> {
+    let values: Vec<_> = policies.secret_headers().map(|(_, value)| value.as_str()).collect();
+    (!values.is_empty()).then(|| Digest::of_list(values))
 }
 
 fn sealing_keys(login: &RouteLogin) -> Digest {

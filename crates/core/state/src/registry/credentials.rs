@@ -41,7 +41,7 @@ impl CredentialCommands<'_> {
     /// Applies the keys that were read from a set's source, or records why they cannot be read.
     /// Each change of status is reported once. Returns whether the keys are new.
     pub fn record_keys(self, set: &KeySet, read: Result<VerifyingKeys, &dyn Error>) -> bool {
-        let Some(source) = set.source.location.watched_name() else { return false };
+        let Some(source) = set.source.location.shown_name() else { return false };
         let was_known = set.is_known();
         let (error, is_new) = match read {
             Ok(keys) => (None, set.put(Arc::new(keys))),
@@ -52,14 +52,14 @@ impl CredentialCommands<'_> {
         let what = error.as_ref().map(|error| error.what.clone());
         if set.live.record(error) || is_new && was_known {
             let reason = if what.is_some() { Reason::KeysFailed } else { Reason::KeysRenewed };
-            self.0.events.emit(EventKind::Keys { source: source.to_owned(), error: what }, reason);
+            self.0.events.emit(EventKind::Keys { source, error: what }, reason);
         }
         is_new
     }
 
     /// Reports the keys that were left out of a set that has just been applied.
     pub fn report_skipped_keys(self, set: &KeySet, skipped: String) {
-        let source = set.source.location.watched_name().unwrap_or_default().to_owned();
+        let source = set.source.location.shown_name().unwrap_or_default();
         self.0.events.emit(EventKind::Keys { source, error: Some(skipped) }, Reason::KeysSkipped);
     }
 }

@@ -34,9 +34,10 @@ impl Exchange<'_> {
             (Some(request), Some(route)) if route.policies.internal => request,
             (_, route) => {
                 let problem = match route {
-                    Some(route) => {
-                        &format!("leads to the route {:?}, which is not internal", route.label)
-                    }
+                    Some(route) => &format!(
+                        "leads to the route {:?}, which is not internal",
+                        route.shown_label()
+                    ),
                     None => "is invalid or matches no route",
                 };
                 self.warn_of_bad_redirect(pool, problem);

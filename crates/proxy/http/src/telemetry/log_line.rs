@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use evenkeel_cache::CacheStatus;
-use evenkeel_config::{LineFormat, LogField, Route};
+use evenkeel_config::{LineFormat, LogField, Route, before_credential};
 use evenkeel_state::ClientInfo;
 use evenkeel_telemetry::access_log::LineWriter;
 use evenkeel_types::{ClientAddr, HandoverRecord, Reason, TargetAddr};
@@ -102,8 +102,8 @@ impl<'a> LogLine<'a> {
                     line.append_raw(&headers);
                 }
             }
-            for (key, value) in
-                [("trace_id", self.trace_id), ("route", self.route), ("pool", self.pool)]
+            let route = self.route.map(|label| before_credential(label).unwrap_or(label));
+            for (key, value) in [("trace_id", self.trace_id), ("route", route), ("pool", self.pool)]
             {
                 match value {
                     Some(value) => line.text(key, value),

@@ -78,7 +78,8 @@ fn span(exchange: &Exchange<'_>, trace: &Trace, text: &LoggedRequest, reason: Re
         text.field(LogField::UserAgent).map(|agent| ("user_agent.original", text_of(agent))),
     );
     attributes.extend(
-        chosen.map(|route| ("evenkeel.route", AttributeValue::Text(route.label.to_string()))),
+        chosen
+            .map(|route| ("evenkeel.route", AttributeValue::Text(route.shown_label().to_owned()))),
     );
     attributes.extend(route.clone().map(|route| ("http.route", AttributeValue::Text(route))));
     attributes.extend(

@@ -39,7 +39,7 @@ pub(super) fn moves<'l>(old: &'l Listener, new: &'l Listener) -> Vec<(&'l str, S
             (false, true) => Some(format!("{} may move to {}", rule.requests(), rule.action)),
             (false, false) => Some(format!("{} may leave {}", rule.requests(), rule.action)),
         };
-        moves.extend(text.map(|text| (&*rule.route.label, text)));
+        moves.extend(text.map(|text| (rule.route.shown_label(), text)));
     }
 
     // A route without conditions leaves no request for the default, and has its own sentence above.

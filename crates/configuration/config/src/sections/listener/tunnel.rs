@@ -439,7 +439,7 @@ pub(crate) fn check(
             if let Action::Endpoint { pool: name, .. } = &route.action
                 && let Some(pool) = pools().find(|pool| pool.name == *name)
             {
-                check_endpoint_pool(cx, position, &route.label, pool);
+                check_endpoint_pool(cx, position, route.shown_label(), pool);
             }
         }
     }

@@ -46,7 +46,10 @@ pub(crate) fn hint_at_missing_folder(
         {
             return cx.hint(
                 position,
-                format!("route {:?} has `cache.disk`, but the cache has no folder", route.label),
+                format!(
+                    "route {:?} has `cache.disk`, but the cache has no folder",
+                    route.shown_label()
+                ),
                 "set `folder` and `size` in [cache.disk]; until then, only memory is used",
             );
         }

@@ -1,6 +1,8 @@
 //! `headers` as a policy.
 
-use crate::model::description::{Comparison, Effective, HeaderUse, Policy, Role};
+use evenkeel_http_filters::Template;
+
+use crate::model::description::{Comparison, Effective, HeaderUse, Policy, Role, Secret};
 use crate::route_keys::Policies;
 
 /// The route's rules follow those of its site.
@@ -35,5 +37,20 @@ impl Policy for HeadersPolicy {
 
     fn is_inherited_from_listener(&self) -> bool {
         true
+    }
+
+    fn secret<'p>(&self, policies: &'p Policies) -> Option<Secret<'p>> {
+        policies.secret_headers().next().map(|_| Secret::HeaderValues(policies))
+    }
+}
+
+impl Policies {
+    /// The headers of requests and responses whose values come from files or variables.
+    pub fn secret_headers(&self) -> impl Iterator<Item = &(Box<str>, Template)> {
+        let by_status = self.response.by_status.iter().map(|entry| &entry.rules);
+        let rules = [&self.request, &self.response].into_iter().chain(by_status);
+
+        let values = rules.flat_map(|rules| rules.set.iter().chain(&rules.add));
+        values.filter(|(_, value)| value.source().is_some())
     }
 }

@@ -137,7 +137,10 @@ fn check_routes(
 fn route_problem(route: &Route, selector: Option<&IssuerSelector<'_>>) -> Option<(String, String)> {
     let issuer = route.issuer.as_deref()?;
     let unused = |advice: &str| {
-        Some((format!("the `issuer` of {:?} has no effect", route.label), advice.to_owned()))
+        Some((
+            format!("the `issuer` of {:?} has no effect", route.shown_label()),
+            advice.to_owned(),
+        ))
     };
 
     let Some(selector) = selector else {

@@ -129,12 +129,25 @@ pub struct HttpCheck {
     pub host: Option<Arc<str>>,
     /// Further headers, sorted by name.
     pub headers: Vec<(String, String)>,
+    /// Further headers whose values come from files or variables, sorted by name.
+    pub secret_headers: Vec<SecretHeader>,
     /// Inclusive ranges of accepted statuses.
     pub status: Vec<(u16, u16)>,
     /// Text that must appear in the first 64 KiB of the body.
     pub body: Option<Arc<str>>,
     /// A regex that must match in the same part of the body.
     pub regex: Option<Regex>,
+}
+
+/// A header of a probe whose value is a secret.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SecretHeader {
+    /// In lower case.
+    pub name: String,
+    /// Its whole value.
+    pub value: Secret,
+    /// Where the value is stored.
+    pub source: SecretSource,
 }
 
 /// The credentials of a probe.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use evenkeel_http1::is_token;
 
-use super::checks::{Check, CheckKind, HttpCheck, Login, ProbeSpec};
+use super::checks::{Check, CheckKind, HttpCheck, Login, ProbeSpec, SecretHeader};
 use super::payload::regex;
 use super::script::ScriptStep;
 use super::settings::{EXPECT, ExpectKeys, HEALTH, HealthCheck, HealthKeys};
@@ -17,7 +17,7 @@ use evenkeel_schema::extension;
 use evenkeel_schema::prelude::*;
 use evenkeel_schema::tree::Data;
 use evenkeel_schema::values::command::is_script_argument;
-use evenkeel_schema::values::secret;
+use evenkeel_schema::values::secret::{self, Secret};
 use evenkeel_schema::values::units::statuses;
 
 /// The most checks per pool.
@@ -281,25 +281,35 @@ fn http_check(reader: &HealthReader<'_>, path: &str) -> HttpCheck {
         );
     }
     let regex = regex(&expect, EXPECT.regex);
+    let (headers, secret_headers) = headers(reader);
     HttpCheck {
         method: method.into(),
         path: path.into(),
         host,
-        headers: headers(reader),
+        headers,
+        secret_headers,
         status: expected_statuses(&expect),
         body: body.map(Into::into),
         regex,
     }
 }
 
-/// Further headers, sorted by name.
-fn headers(reader: &HealthReader<'_>) -> Vec<(String, String)> {
+/// Further headers with written values, and those with secrets, each sorted by name.
+fn headers(reader: &HealthReader<'_>) -> (Vec<(String, String)>, Vec<SecretHeader>) {
     /// Headers that the probe sets itself, or that would change the request's framing.
     const RESERVED_HEADERS: [&str; 6] =
         ["host", "connection", "content-length", "transfer-encoding", "te", "upgrade"];
     let mut headers = Vec::new();
+    let mut secrets = Vec::new();
     for (name, item) in reader.map(HEALTH.headers) {
-        let Some(value) = item.text() else { continue };
+        let (value, source) = if secret::is_reference(&item) {
+            let Some((value, source)) = secret::header_value(name, &item) else { continue };
+            (value.0, Some(source))
+        } else {
+            let Some(value) = item.text() else { continue };
+            (value.to_owned(), None)
+        };
+
         let is_text = value.bytes().all(|b| b == b'\t' || (b' '..=b'~').contains(&b))
             && value.trim() == value;
         if !is_token(name.as_bytes()) || !is_text {
@@ -312,10 +322,17 @@ fn headers(reader: &HealthReader<'_>) -> Vec<(String, String)> {
             };
             item.problem(format!("the header {name:?} cannot be set"), Some(advice.into()));
         }
-        headers.push((name.to_ascii_lowercase(), value.to_owned()));
+
+        let name = name.to_ascii_lowercase();
+        match source {
+            Some(source) => secrets.push(SecretHeader { name, value: Secret(value), source }),
+            None => headers.push((name, value)),
+        }
     }
+
     headers.sort();
-    headers
+    secrets.sort_by(|one, other| one.name.cmp(&other.name));
+    (headers, secrets)
 }
 
 fn is_path(path: &str) -> bool {

@@ -38,8 +38,8 @@ section! {
     /// HTTP: the method of the request.
     /// Why this default: Every server supports it, and the response has a body to check.
     method: Text = text("a method such as \"HEAD\"", 32).or_text("GET");
-    /// HTTP: further headers of the request.
-    headers: Map = map();
+    /// HTTP: further headers of the request. A value may be a [secret](routing.md#secrets-in-headers).
+    headers: Map = secret_map();
     /// HTTP and gRPC: the host to request. In a pool without TLS, also the name that the
     /// certificate must have if the probe uses TLS; other checks require TLS with this key. Without
     /// this key, the target's address, but a pool within a site requests the site's host.
@@ -325,7 +325,11 @@ fn http(out: &mut TableEntries, check: &HttpCheck) {
     out.text(HEALTH.method, &check.method);
     let headers =
         check.headers.iter().map(|(name, value)| (name.clone(), Value::Text(value.clone())));
-    out.push(HEALTH.headers, Value::Table(headers.collect()), check.headers.is_empty());
+    let secrets =
+        check.secret_headers.iter().map(|header| (header.name.clone(), header.source.to_value()));
+    let headers: Vec<_> = headers.chain(secrets).collect();
+    let is_empty = headers.is_empty();
+    out.push(HEALTH.headers, Value::Table(headers), is_empty);
     out.maybe_text(HEALTH.host, check.host.as_ref());
     let mut expect = TableEntries::inline();
     expect.text(EXPECT.status, &statuses_text(&check.status));

@@ -1,9 +1,13 @@
 //! `headers`: rules for the header fields of requests and responses.
 
-use evenkeel_http_filters::{HeaderReplacement, HeaderRules, StatusRules, Template};
+use evenkeel_http_filters::{
+    HeaderReplacement, HeaderRules, StatusRules, Template, TemplateSource,
+};
 use evenkeel_types::Regex;
 
 use evenkeel_schema::prelude::*;
+use evenkeel_schema::values::credentials::is_credential_name;
+use evenkeel_schema::values::secret::{self, SECRET, SecretSource};
 use evenkeel_schema::values::units::{statuses, statuses_text};
 
 /// The values of all of them are computed for each request.
@@ -19,7 +23,8 @@ table! {
     /// `{method}`, `{host}` (without its port), `{path}` (in canonical form), `{query}` (with its
     /// `?`), `{request_id}`, `{new_request_id}`, `{tls_version}`, `{tls_server_name}`, `{country}`, `{asn}` and `{header:NAME}`, all of them
     /// of the client's request, in which only verified identity headers count; write `{{`, `}}` and `$$` for the characters themselves. A field
-    /// whose value comes out empty is left out.
+    /// whose value comes out empty is left out. In a configuration file, `{ file = "PATH" }` or `{ env = "NAME" }`
+    /// takes the whole value from a [secret](routing.md#secrets-in-headers).
     HEADERS: HeadersKeys = "listener.NAME.route.headers";
 
     /// Rules for requests sent to targets.
@@ -33,9 +38,9 @@ table! {
     REQUEST_HEADERS: RequestHeadersKeys = "listener.NAME.route.headers.request";
 
     /// These fields get this value, whatever the client has sent.
-    set: Map = map();
+    set: Map = secret_map();
     /// These fields are added, even if the client has sent others of the same name.
-    add: Map = map();
+    add: Map = secret_map();
     /// These fields are removed; `x-debug-*` stands for all that begin like this.
     remove: List = one_or_list(&HEADER, MAX_ENTRIES);
 }
@@ -45,9 +50,9 @@ table! {
     RESPONSE_HEADERS: ResponseHeadersKeys = "listener.NAME.route.headers.response";
 
     /// These fields get this value, whatever the target has sent.
-    set: Map = map();
+    set: Map = secret_map();
     /// These fields are added, even if the target has sent others of the same name.
-    add: Map = map();
+    add: Map = secret_map();
     /// These fields are removed; `x-debug-*` stands for all that begin like this.
     remove: List = one_or_list(&HEADER, MAX_ENTRIES);
     by_status: TableArray<StatusHeadersKeys> = many();
@@ -77,9 +82,9 @@ table! {
     /// `true`: only the responses of targets. `false`: only files and Evenkeel's other responses.
     from_target: Option<bool> = inherited_flag();
     /// These fields get this value, whatever the target or an earlier rule has given them.
-    set: Map = map();
+    set: Map = secret_map();
     /// These fields are added, even if there are others of the same name.
-    add: Map = map();
+    add: Map = secret_map();
     /// These fields are removed; `x-debug-*` stands for all that begin like this.
     remove: List = one_or_list(&HEADER, MAX_ENTRIES);
 }
@@ -111,8 +116,10 @@ pub fn print<T, V>(
 }
 
 fn print_rules(rules: &HeaderRules, out: &mut TableEntries) {
-    out.pairs(REQUEST_HEADERS.set, &rules.set);
-    out.pairs(REQUEST_HEADERS.add, &rules.add);
+    for (key, values) in [(REQUEST_HEADERS.set, &rules.set), (REQUEST_HEADERS.add, &rules.add)] {
+        let printed = values.iter().map(|(name, value)| (name.to_string(), printed_value(value)));
+        out.push(key, Value::Table(printed.collect()), values.is_empty());
+    }
     out.texts(REQUEST_HEADERS.remove, &rules.remove);
 
     if !rules.replace.is_empty() {
@@ -133,6 +140,14 @@ fn print_rules(rules: &HeaderRules, out: &mut TableEntries) {
             print_rules(&entry.rules, out);
         });
         out.push(RESPONSE_HEADERS.by_status, entries, false);
+    }
+}
+
+fn printed_value(value: &Template) -> Value {
+    match value.source() {
+        Some(TemplateSource::Env(name)) => Value::inline(|out| out.text(SECRET.env, name)),
+        Some(TemplateSource::File(path)) => Value::inline(|out| out.text(SECRET.file, path)),
+        None => Value::Text(value.to_string()),
     }
 }
 
@@ -229,11 +244,44 @@ fn rules<T: Table>(
         written => name(&item, written),
     });
     HeaderRules {
-        set: values(reader, set, regex, name),
-        add: values(reader, add, regex, name),
+        set: header_values(reader, set, regex),
+        add: header_values(reader, add, regex),
         remove: names.collect(),
         ..HeaderRules::default()
     }
+}
+
+fn header_values<T: Table>(
+    reader: &Reader<'_, T>,
+    key: Key<T, Map>,
+    regex: Option<&Regex>,
+) -> Vec<(Box<str>, Template)> {
+    let entries = reader.limited_map(key).into_iter();
+    entries
+        .filter_map(|(written, item)| name(&item, written).zip(header_value(written, &item, regex)))
+        .collect()
+}
+
+fn header_value(name: &str, item: &Item<'_>, regex: Option<&Regex>) -> Option<Template> {
+    if secret::is_reference(item) {
+        let (value, source) = secret::header_value(name, item)?;
+        let source = match source {
+            SecretSource::Env(name) => TemplateSource::Env(name),
+            SecretSource::File(path) => TemplateSource::File(path.display().to_string()),
+        };
+        return Some(Template::secret(&value.0, source));
+    }
+
+    // The usual message quotes the text after the `$` or `{`.
+    let text = item.text_of_entry(name)?;
+    if is_credential_name(name)
+        && let Err(error) = Template::parse(text, regex)
+    {
+        let message = format!("the value of {name:?} has a `$` or a brace that is no variable");
+        item.problem(message, Some(error.advice()));
+        return None;
+    }
+    template(item, regex)
 }
 
 /// Names with their templates.

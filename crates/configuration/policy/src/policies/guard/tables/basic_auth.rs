@@ -22,8 +22,8 @@ section! {
     /// it. Hashes may be bcrypt, Argon2 or SHA-crypt; apr1, MD5-crypt and SHA-1 are accepted with a
     /// hint. Changes take effect with a reload. Required without `hashes`.
     pub users as file: Option<String> = text("a file name", MAX_PATH_BYTES).privileged();
-    /// The users with their hashes, instead of a file. Unlike a file's content, the admin API and `plan`
-    /// show them.
+    /// The users with their hashes, instead of a file. Unlike a file's content, they are part of the
+    /// configuration that the admin API shows. Plans and logs hide them.
     pub hashes: Vec<(String, String)> = map(),
         read reader.texts(BASIC_AUTH.hashes, |name, _, hash| Some((name.to_owned(), hash.to_owned()))),
         print |auth, out| out.pairs(BASIC_AUTH.hashes, &auth.hashes);

@@ -57,12 +57,12 @@ pub enum JwksLocation {
 }
 
 impl JwksLocation {
-    /// The file or the URL, if it is watched for changes.
-    pub fn watched_name(&self) -> Option<&str> {
+    /// The file or the URL for messages, if it is watched for changes.
+    pub fn shown_name(&self) -> Option<String> {
         match self {
             Self::Secret(_) => None,
-            Self::PublicKey(name) | Self::JwksFile(name) => Some(name),
-            Self::Url(endpoint) => Some(&endpoint.url),
+            Self::PublicKey(name) | Self::JwksFile(name) => Some(name.clone()),
+            Self::Url(endpoint) => Some(endpoint.shown().into_owned()),
         }
     }
 

@@ -181,7 +181,7 @@ impl ReplayedRequest<'_> {
             route.policies.cors.or(of_listener).on().is_some()
                 && route.when.host.as_ref().is_none_or(|host| host.matches(self.host()))
                 && route.when.path.as_ref().is_none_or(|path| path.matches(self.path()))
-                && *route.label == *self.logged.text("route")
+                && [&*route.label, route.shown_label()].contains(&self.logged.text("route"))
         };
         if self.method() == "OPTIONS"
             && from == "respond 204"
