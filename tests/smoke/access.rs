@@ -2,6 +2,7 @@
 
 use evenkeel_testkit::{Config, Origin};
 use evenkeel_tests::common::browser::Browser;
+use evenkeel_tests::common::cli::run_cli_on;
 use evenkeel_tests::common::firewall::{MockFirewall, WORD};
 use evenkeel_tests::common::guards::{
     PASSWORD, USERS, WRONG_PASSWORD, auth_service, bearer, get, received, with_jwt, with_routes,
@@ -94,4 +95,23 @@ fn a_rate_limit_rejects_requests_beyond_its_burst() {
 
     let statuses: Vec<_> = (0..3).map(|_| get(&proxy, "/", &[]).status).collect();
     assert_eq!(statuses, [200, 200, 429]);
+}
+
+#[test]
+fn a_plan_says_that_removing_the_last_user_opens_a_site() {
+    let hash = "$2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW";
+    let config = |keys: &str| {
+        let site = "[site.'notes.test']\nlistener = 'web'\nrespond.status = 200";
+        Config::http().without_default_pool().append(format!("{site}\n{keys}"))
+    };
+    let proxy = start(config(&format!("basic_auth.hashes = {{ a = '{hash}', b = '{hash}' }}")));
+
+    proxy.write_config(config(&format!("basic_auth.hashes.a = '{hash}'")));
+    let plan = run_cli_on(&proxy, &["plan"]).expect_success();
+    assert!(plan.contains("hashes.b") && !plan.contains("may enter"), "{plan}");
+
+    proxy.write_config(config(""));
+    let plan = run_cli_on(&proxy, &["plan"]).expect_success();
+    let expected = "route notes.test: everyone may enter, because `basic_auth` no longer applies";
+    assert!(plan.contains(expected), "{plan}");
 }

@@ -48,6 +48,7 @@ pub use model::description::{
     Authentication, Combination, Effective, HeaderUse, Role, Secret as PolicySecret,
 };
 pub use model::list::policy_roles;
+pub use model::wider_access::GuardChange;
 pub use next_routes::{MAX_CHAIN_ROUTES, NextRoutes};
 pub use path_bypass::RouteSet;
 pub use policies::action::tables::files::StaticFiles;

@@ -129,6 +129,9 @@ pub struct Plan {
     /// What clients would notice of the changes; only in a dry run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub effects: Vec<Effect>,
+    /// Where clients may enter that are rejected now, in one sentence each; only in a dry run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub wider_access: Vec<String>,
     /// In how many seconds it is undone, unless it is confirmed; omitted if it needs no
     /// confirmation.
     #[serde(default, skip_serializing_if = "Option::is_none")]

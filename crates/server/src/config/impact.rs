@@ -1,5 +1,6 @@
 //! What a new configuration would do to the traffic of a running balancer.
 
+mod access;
 mod routes;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -12,6 +13,8 @@ use evenkeel_state::{ListenerView, Snapshot};
 use evenkeel_telemetry::humanize::plural;
 use evenkeel_types::{ListenerName, TargetAddr};
 use evenkeel_worker::ListenAddr;
+
+pub(crate) use access::wider_access;
 
 /// The effects in the order in which a request meets them: addresses, listeners, pools.
 pub(crate) fn effects(now: &Snapshot, new: &Config) -> Vec<Effect> {

@@ -113,6 +113,12 @@ pub(crate) trait Policy: Sync {
     /// Whether `taken` lacks something that `other` has: a check, a limit, or a destination.
     fn is_weaker(&self, comparison: Comparison<'_>) -> bool;
 
+    /// For a guard that a reload keeps: whether its new value, `taken`, may admit a client that its old
+    /// value rejects.
+    fn admits_more(&self, comparison: Comparison<'_>) -> bool {
+        self.is_weaker(comparison)
+    }
+
     /// For a guard of `other` that `taken` lacks: whether it could reject a request of this client.
     fn may_reject(&self, _: Comparison<'_>, _client: Option<IpAddr>) -> bool {
         true

@@ -9,3 +9,4 @@ pub mod description;
 pub(crate) mod inherit;
 pub mod list;
 pub mod merge;
+pub mod wider_access;

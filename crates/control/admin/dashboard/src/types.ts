@@ -248,6 +248,7 @@ export interface Plan {
   needs_restart: boolean;
   hints: string[];
   effects?: { text: string }[];
+  wider_access?: string[];
   warnings?: string[];
   fleet_revision?: number;
 }

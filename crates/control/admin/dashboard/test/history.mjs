@@ -79,19 +79,26 @@ async function readHistory({ page, open, press, agree }) {
 /** All of them at the width of a phone. */
 async function doJobs({ page, open, press, dialog, agree }) {
   const field = (label) => dialog.getByLabel(label, { exact: true });
-  const edit = async (site, change) => {
+  /** `opening` is what the plan says if the change admits more clients. */
+  const edit = async (site, change, opening) => {
     await press(`Edit ${site}`);
     await field("Switch the site off").waitFor();
     await change();
     await press("Show the plan");
-    await agree([], "Save", "edit-site", true);
+    if (!opening) return agree([], "Save", "edit-site", true);
+
+    await dialog.getByText(opening).waitFor();
+    await press("Save", dialog);
+    await dialog.getByText("Are you sure?").waitFor();
+    assert.notEqual(await status(site, "/"), 200);
+    await agree([], "Save anyway", "edit-site", true);
   };
   await open("Sites");
 
   await edit("docs.localhost", () => field("Switch the site off").check());
   await page.getByText("Switched off", { exact: true }).waitFor();
   assert.equal(await status("docs.localhost", "/"), 503);
-  await edit("docs.localhost", () => field("Switch the site off").uncheck());
+  await edit("docs.localhost", () => field("Switch the site off").uncheck(), "`maintenance` no longer applies");
   assert.equal(await status("docs.localhost", "/"), 200);
 
   await edit("docs.localhost", async () => {
@@ -103,7 +110,7 @@ async function doJobs({ page, open, press, dialog, agree }) {
   const asAnna = (password) => status("docs.localhost", "/", { authorization: `Basic ${btoa(`anna:${password}`)}` });
   assert.deepEqual([await asAnna("wrong"), await asAnna("open sesame")], [401, 200]);
   for (const file of ["evenkeel.toml", "audit.log"]) assert.doesNotMatch(readFileSync(path(file), "utf8"), /sesame/);
-  await edit("docs.localhost", () => press("Remove the user anna", dialog));
+  await edit("docs.localhost", () => press("Remove the user anna", dialog), "everyone may enter");
   assert.equal(await status("docs.localhost", "/"), 200);
 
   await start(["http", `127.0.0.1:${proxyPort}`, target, "--tls", "self-signed", "--admin", "off"], `${proxyPort}`);

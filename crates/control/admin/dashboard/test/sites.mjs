@@ -132,7 +132,9 @@ async function editSite({ page, press, dialog, agree, row }, target) {
   await dialog.getByLabel("Server addresses").fill(`${target} 127.0.0.1:1`);
   await dialog.getByLabel("Allow only").fill("127.0.0.0/8, 10.0.0.0/8");
   await press("Show the plan");
-  await agree(["route wiki.localhost: allow 10.0.0.0/8 added"], "Save", "edit-site", true);
+  await dialog.getByText("route wiki.localhost: more clients may enter").waitFor();
+  await press("Save", dialog);
+  await agree(["route wiki.localhost: allow 10.0.0.0/8 added", "Are you sure?"], "Save anyway", "edit-site", true);
 
   assert.equal(text("sites/wiki.toml"), before.replace("2 }]", '2 }, "127.0.0.1:1"]').replace('/8"]', '/8", "10.0.0.0/8"]'));
   await row("wiki.localhost").getByRole("cell", { name: "1 of 2 up", exact: true }).waitFor();

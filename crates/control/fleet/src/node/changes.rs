@@ -333,6 +333,7 @@ impl Node {
         let Some(document) = self.commit(draft).await? else { return Err(conflict()) };
 
         plan.effects.clear();
+        plan.wider_access.clear();
         plan.warnings = self.confirm(document.written_ms).await;
         plan.fleet_revision = Some(document.revision);
         Ok(plan)

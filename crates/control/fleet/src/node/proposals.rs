@@ -152,6 +152,7 @@ impl Node {
 
         self.reconciled().await;
         plan.effects.clear();
+        plan.wider_access.clear();
         plan.warnings.extend(self.confirm(self.document().unwrap_or_default().written_ms).await);
         plan.fleet_revision = Some(now.revision);
         Ok(Some(plan))

@@ -13,7 +13,7 @@ use evenkeel_config::{Listener, Route, route_texts};
 use evenkeel_route::RouteConditions;
 
 /// Each changed rule is compared with all others. Beyond this, a plan only says that traffic may move.
-const MAX_COMPARISONS: usize = 1_000_000;
+pub(super) const MAX_COMPARISONS: usize = 1_000_000;
 
 /// The label of each route whose traffic moves, with a sentence about it.
 pub(super) fn moves<'l>(old: &'l Listener, new: &'l Listener) -> Vec<(&'l str, String)> {
@@ -54,14 +54,11 @@ pub(super) fn moves<'l>(old: &'l Listener, new: &'l Listener) -> Vec<(&'l str, S
 
 /// Says where the requests of a rule in `own` go in `other`; `None` if none of them moves.
 fn describe(rule: &Rule<'_>, own: &Rules<'_>, other: &Rules<'_>, is_added: bool) -> Option<String> {
-    let rivals =
-        own.rules.iter().filter(|rival| rival.when.may_overlap(&rule.when) && rival.precedes(rule));
-    let rivals: Vec<_> = rivals.collect();
-    if rivals.iter().any(|rival| rival.when.covers(&rule.when)) {
-        return None;
-    }
-
-    let mut actions = other.actions_for(rule, &rivals);
+    let rivals = own.rivals_of(rule)?;
+    let receivers = other.receivers_of(rule, &rivals).into_iter();
+    let mut actions: BTreeSet<_> = receivers
+        .map(|receiver| receiver.map_or(&other.default, |receiver| &receiver.action).as_str())
+        .collect();
     let part = if actions.remove(rule.action.as_str()) { "a part of " } else { "" };
     if actions.is_empty() {
         return None;
@@ -74,24 +71,24 @@ fn describe(rule: &Rule<'_>, own: &Rules<'_>, other: &Rules<'_>, is_added: bool)
 }
 
 /// The routing of a listener.
-struct Rules<'l> {
-    rules: Vec<Rule<'l>>,
+pub(super) struct Rules<'l> {
+    pub(super) rules: Vec<Rule<'l>>,
     /// The action for requests that match no rule.
     default: String,
 }
 
 /// A route with at most one host and one path.
-struct Rule<'l> {
-    route: &'l Route,
-    index: usize,
-    when: Cow<'l, RouteConditions>,
+pub(super) struct Rule<'l> {
+    pub(super) route: &'l Route,
+    pub(super) index: usize,
+    pub(super) when: Cow<'l, RouteConditions>,
     action: String,
     /// The other configuration has a rule with the same conditions and action.
     is_kept: bool,
 }
 
 impl<'l> Rules<'l> {
-    fn of(listener: &'l Listener) -> Self {
+    pub(super) fn of(listener: &'l Listener) -> Self {
         let mut rules = Vec::new();
         let mut seen = HashSet::new();
         for route in listener.routes() {
@@ -108,7 +105,7 @@ impl<'l> Rules<'l> {
         Self { rules, default }
     }
 
-    fn has_catch_all(&self) -> bool {
+    pub(super) fn has_catch_all(&self) -> bool {
         self.rules.iter().any(|rule| rule.when.matches_all())
     }
 
@@ -120,29 +117,43 @@ impl<'l> Rules<'l> {
         }
     }
 
-    /// The actions that the requests of `rule` can get here, apart from those that its `rivals` take.
-    fn actions_for(&self, rule: &Rule<'_>, rivals: &[&Rule<'_>]) -> BTreeSet<&str> {
+    /// The rules that take some requests of one of its own rules; `None` if one takes them all.
+    pub(super) fn rivals_of(&self, rule: &Rule<'_>) -> Option<Vec<&Rule<'l>>> {
+        let overlapping = self.rules.iter().filter(|rival| rival.when.may_overlap(&rule.when));
+        let rivals: Vec<_> = overlapping.filter(|rival| rival.precedes(rule)).collect();
+
+        let is_shadowed = rivals.iter().any(|rival| rival.when.covers(&rule.when));
+        (!is_shadowed).then_some(rivals)
+    }
+
+    /// The rules that can get the requests of `rule` here, apart from those that its `rivals` take.
+    /// `None` stands for the listener's default.
+    pub(super) fn receivers_of(
+        &self,
+        rule: &Rule<'_>,
+        rivals: &[&Rule<'_>],
+    ) -> Vec<Option<&Rule<'l>>> {
         let mut candidates: Vec<_> =
             self.rules.iter().filter(|own| own.when.may_overlap(&rule.when)).collect();
         candidates.sort_by(|one, other| other.precedes(one).cmp(&one.precedes(other)));
 
         let mut earlier: Vec<&RouteConditions> = rivals.iter().map(|rival| &*rival.when).collect();
         let taken: HashSet<_> = earlier.iter().copied().collect();
-        let mut actions = BTreeSet::new();
+        let mut receivers = Vec::new();
         for candidate in
             candidates.into_iter().filter(|candidate| !taken.contains(&*candidate.when))
         {
             if !earlier.iter().any(|first| first.covers_common(&candidate.when, &rule.when)) {
-                actions.insert(candidate.action.as_str());
+                receivers.push(Some(candidate));
             }
             if candidate.when.covers(&rule.when) {
-                return actions;
+                return receivers;
             }
             earlier.push(&candidate.when);
         }
 
-        actions.insert(&self.default);
-        actions
+        receivers.push(None);
+        receivers
     }
 }
 

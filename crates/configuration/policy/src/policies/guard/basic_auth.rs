@@ -35,6 +35,14 @@ impl Policy for BasicAuthPolicy {
         !has_same_users || admits_tokens || admits_logins
     }
 
+    /// A new password or a removed user admits nobody else.
+    fn admits_more(&self, Comparison { taken, other, .. }: Comparison<'_>) -> bool {
+        let [new, old] = [taken, other].map(|policies| &policies.access_control.basic_auth);
+        let (Some(new), Some(old)) = (new, old) else { return false };
+
+        new.users.entries().any(|(name, _)| !old.users.has(name))
+    }
+
     fn inherit(&self, route: &mut Policies, site: &Policies) {
         fill(&mut route.access_control.basic_auth, site.access_control.basic_auth.as_ref());
     }

@@ -27,6 +27,10 @@ impl Policy for Scripts {
         missing(comparison).any(|script| script.code.may_reject)
     }
 
+    fn admits_more(&self, comparison: Comparison<'_>) -> bool {
+        self.may_reject(comparison, None)
+    }
+
     fn inherit(&self, route: &mut Policies, site: &Policies) {
         route.scripts = joined(&site.scripts, &route.scripts);
     }

@@ -33,17 +33,20 @@ export function Confirm({ action, children, renew, onClose }: Props) {
 
   const showNewPlan = async () => {
     setPreview(undefined);
+    setAskedFor(undefined);
     await showPlan(renew ? await renew() : action);
     setError(new ApiError("conflict", "The configuration has changed meanwhile, so nothing was saved. This is the new plan."));
   };
 
   // Applies to one action: choosing another asks again.
   const [askedFor, setAskedFor] = useState<string>();
-  const isAsked = action.warning !== undefined && askedFor === action.label;
+  const admitsMore = preview?.plan.wider_access !== undefined;
+  const mustAsk = action.warning !== undefined || admitsMore;
+  const isAsked = mustAsk && askedFor === action.label;
 
   const act = async (event: Event) => {
     event.preventDefault();
-    if (action.warning && !isAsked) return setAskedFor(action.label);
+    if (mustAsk && !isAsked) return setAskedFor(action.label);
     setBusy(true);
     setError(undefined);
     try {
@@ -76,7 +79,7 @@ export function Confirm({ action, children, renew, onClose }: Props) {
         <footer>
           <button type="button" onClick={() => dialog.current?.close()}>{isDone ? "Close" : "Cancel"}</button>
           {!isDone && (
-            <button class={action.isDestructive || action.warning ? "destructive" : "main"} disabled={isBusy || isAsked || (action.dryRun && !preview)}>
+            <button class={action.isDestructive || mustAsk ? "destructive" : "main"} disabled={isBusy || isAsked || (action.dryRun && !preview)}>
               {action.label}
             </button>
           )}
@@ -84,7 +87,7 @@ export function Confirm({ action, children, renew, onClose }: Props) {
         {/* Elsewhere than the first button, so that a double click does not confirm. */}
         {isAsked && (
           <footer>
-            <p role="alert">Are you sure?</p>
+            <p role="alert">{admitsMore && "This admits more clients. "}Are you sure?</p>
             <button type="button" class="destructive" disabled={isBusy} onClick={act}>{action.label} anyway</button>
           </footer>
         )}
@@ -103,6 +106,7 @@ export async function readPlan(response: Response): Promise<Plan> {
 export function Changes({ plan }: { plan: Plan }) {
   return (
     <div class="plan" role="status">
+      {plan.wider_access && <div class="problem"><h3>This admits more clients</h3><Lines lines={plan.wider_access} /></div>}
       <h3>{plan.changes.length ? "This would change" : "Nothing would change"}</h3>
       <Lines lines={plan.changes} />
       {plan.effects && <><h3>With this effect</h3><Lines lines={plan.effects.map(({ text }) => text)} /></>}

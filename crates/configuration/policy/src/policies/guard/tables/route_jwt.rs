@@ -31,6 +31,11 @@ impl JwtRule {
         if let Self::Own(own, _) = self { Some(own) } else { None }
     }
 
+    /// A rule that requires these tokens, for comparisons. It has no keys to print.
+    pub(crate) fn requiring(jwt: &Arc<Jwt>) -> Self {
+        Self::Own(Arc::clone(jwt), WrittenJwt(Value::Table(Vec::new())))
+    }
+
     /// `has_passwords`: the route has `basic_auth` or `login`.
     pub fn read<T: Table, V>(
         route: &Reader<'_, T>,

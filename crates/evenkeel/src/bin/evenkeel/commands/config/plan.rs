@@ -48,9 +48,15 @@ pub(crate) fn render(plan: &Plan) -> String {
     let item = |line: &String| format!("  {}\n", sanitize(line));
     let changes: String = plan.changes.iter().map(item).collect();
     let effects: String = plan.effects.iter().map(|effect| item(&effect.text)).collect();
-    match (changes.is_empty(), effects.is_empty()) {
+    let mut text = match (changes.is_empty(), effects.is_empty()) {
         (true, true) => "nothing would change\n".to_owned(),
         (false, true) => format!("This would change:\n{changes}"),
         (_, false) => format!("This would change:\n{changes}\nWith this effect:\n{effects}"),
+    };
+
+    if !plan.wider_access.is_empty() {
+        text.push_str("\nThis admits more clients:\n");
+        text.extend(plan.wider_access.iter().map(item));
     }
+    text
 }

@@ -70,11 +70,12 @@ fn execute(client: &mut ApiClient, action: Action) -> Result<PollerResponse, Api
 }
 
 fn plan_reload(client: &mut ApiClient) -> Result<Action, ApiError> {
-    let Plan { mut changes, effects, hints, .. } =
+    let Plan { mut changes, effects, wider_access, hints, .. } =
         client.submit(ChangeRequest::post(&format!("{PREFIX}/reload?dry_run=1")))?;
     if changes.is_empty() {
         changes.push("Nothing would change.".to_owned());
     }
+    changes.extend(wider_access);
     changes.extend(effects.into_iter().map(|effect| format!("→ {}", effect.text)).chain(hints));
     Ok(Action::reload(changes))
 }
