@@ -63,9 +63,13 @@ impl IdlePool {
         if reuse_check == ReuseCheck::RecentlyUsed {
             // The last one was used most recently.
             let until = Instant::now() + lease.pool().config.keep_alive_timeout;
-            idle.iter()
-                .rfind(|idle| fits(idle))
-                .filter(|last| until < last.expires + RECENT_USE_WINDOW)?;
+            let last = idle.iter().rposition(fits)?;
+
+            // The new connection replaces it, since some servers serve only one at a time.
+            if until >= idle[last].expires + RECENT_USE_WINDOW {
+                idle.remove(last);
+                return None;
+            }
         }
         while let Some(at) = idle.iter().rposition(fits) {
             let candidate = if at + 1 == idle.len() { idle.pop()? } else { idle.remove(at) };

@@ -215,7 +215,7 @@ fn a_target_that_closes_after_each_response_loses_no_post() {
 fn posts_reuse_connections_once_one_has_stayed_open() {
     let limited = "targets = [{ address = '10.0.0.1:1', max_connections = 1 }]";
 
-    for (pool, pause_ms) in [(ONE_TARGET, 100), (limited, 100), (limited, 0)] {
+    for (pool, pause_ms) in [(ONE_TARGET, 100), (ONE_TARGET, 0), (limited, 100), (limited, 0)] {
         run_scenario(pool, async |world| {
             let (mut client, mut target) = start_exchange(world, POST).await;
 
@@ -230,4 +230,19 @@ fn posts_reuse_connections_once_one_has_stayed_open() {
             assert_eq!(world.network.dialled(), [1], "{pool}");
         });
     }
+}
+
+/// A server that serves one connection at a time accepts the new one only then.
+#[test]
+fn a_large_upload_closes_the_idle_connection_that_it_does_not_use() {
+    run_scenario(ONE_TARGET, async |world| {
+        let (mut client, mut target) = start_exchange(world, GET).await;
+        target.send(OK_RESPONSE).await;
+        client.read_response().await;
+
+        sleep(secs(10)).await;
+        client.send("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 100000000\r\n\r\nx").await;
+        let _second = accept(world).await;
+        assert_eq!((target.wait_for_close().await, world.now().as_secs()), (CloseKind::Closed, 10));
+    });
 }
