@@ -183,6 +183,22 @@ fn gets_leave_a_target_without_power_but_a_post_is_not_repeated() {
 
 #[test]
 #[ignore = "needs nft"]
+fn a_put_leaves_a_target_without_power_before_its_timeout() {
+    in_namespace(|drop_packets| {
+        let origins = ["a", "b"].map(Origin::start);
+        let config = Config::http().workers(1).targets(&origins).pool("algorithm = 'first'");
+        let proxy = start(config.listener("timeouts.response = '10s'"));
+        let mut client = Client::connect(proxy.web()).with_timeout(2 * WAIT_TIMEOUT);
+        assert_eq!(client.get("/").origin(), "a");
+
+        drop_packets(&format!("tcp dport {}", port_of(&origins[0])));
+        client.send_request("PUT", "/", b"");
+        assert_eq!(client.response("PUT").origin(), "b");
+    });
+}
+
+#[test]
+#[ignore = "needs nft"]
 fn a_short_pause_repeats_no_delete() {
     for has_second_target in [false, true] {
         in_namespace(|drop_packets| {
