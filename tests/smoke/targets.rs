@@ -34,6 +34,36 @@ fn a_refused_request_is_retried_on_another_target() {
 }
 
 #[test]
+fn a_request_that_keeps_failing_goes_to_the_backup_while_its_client_stays() {
+    let [primary, backup] = ["primary", "backup"].map(Origin::start);
+    let config = Config::http().target(&primary).target_with(&backup, "priority = 1");
+    let proxy = start(config.pool("affinity.by = 'cookie'"));
+
+    let first = get(&proxy, "/", &[]);
+    let cookie =
+        format!("cookie: {}", first.header("set-cookie").unwrap().split(';').next().unwrap());
+    let visit = |path| get(&proxy, path, &[&cookie]);
+    let state = || proxy.admin.target("app", &primary).state;
+    assert_eq!(visit("/hook").origin(), "primary");
+
+    primary.set(|origin| origin.status = 500);
+    wait_until("the backup", WAIT_TIMEOUT, || {
+        let response = visit("/hook");
+        assert_eq!(response.header("set-cookie"), None);
+        response.origin() == "backup"
+    });
+    wait_until("the state", WAIT_TIMEOUT, || {
+        visit("/hook").origin() == "backup" && state() == TargetState::Failing
+    });
+
+    primary.reset_behaviour();
+    assert_eq!(
+        [visit("/"), visit("/hook")].map(|response| response.origin().to_owned()),
+        ["primary"; 2]
+    );
+}
+
+#[test]
 fn a_route_selects_its_pool_and_rewrites_the_path() {
     let [app, api] = ["app", "api"].map(Origin::start);
     let config = Config::http().target(&app).add_pool("api", [&api], "");

@@ -4,8 +4,18 @@
 //!
 //! | Cause | It is ruled out once |
 //! |---|---|
-//! | The client | A second client fails there, it succeeds again, or it is the only one. |
-//! | The page | A second page fails there, it works on another target, or it is the only one. |
+//! | The client | A second client fails there. |
+//! | | It succeeds on another target. |
+//! | | It succeeds on this target, and its URL has worked. That finds a target that fails in part. |
+//! | | It is the only one, or is unknown. |
+//! | The page | A second page fails there. A URL that fails repeatedly and is not known to work is none. |
+//! | | Its URL works on another target. |
+//! | | Its path works on another target, and its URL has failed on none. |
+//! | | It is the only one. |
+//!
+//! [`FaultPolicy::max_streak`] rules out both for a URL that has failed on no other target.
+//!
+//! If no other traffic decides, a long [`Streak`] sends the failing requests elsewhere.
 //!
 //! A success takes no lock, unless its client or page is still in doubt.
 
@@ -16,13 +26,14 @@ mod served;
 pub(crate) mod silence;
 #[cfg(test)]
 mod simulation;
+pub(crate) mod streak;
 #[cfg(test)]
 mod tests;
 pub(crate) mod unreplied;
 
 use std::num::NonZeroU32;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -33,6 +44,7 @@ use self::refusals::RefusalStreak;
 use self::replies::ReplyHistory;
 use self::served::Served;
 use self::silence::Silence;
+use self::streak::Streak;
 
 /// The hashes of what a request asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,8 +84,10 @@ pub enum FailureClass {
 /// The keys of a pool that bear on a verdict.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct FaultPolicy {
-    /// The targets take turns, so a page that fails on only one of them is probably not the cause.
-    pub takes_turns: bool,
+    /// From so many 5xx responses or gRPC failures on, a [`Streak`] is long; 0: never.
+    pub long_error_streak: u16,
+    /// The same for missing and broken responses.
+    pub long_broken_streak: u16,
     /// The operator has chosen that this many failures in a row suffice.
     pub max_streak: Option<u16>,
 }
@@ -104,10 +118,12 @@ pub struct FaultRecord {
 #[derive(Debug, Default)]
 pub struct TargetRecord {
     /// The failures since the last good response head.
-    failed_heads: AtomicU8,
+    failed_heads: Streak,
     /// The failures after a head since the last complete response.
-    failed_bodies: AtomicU8,
+    failed_bodies: Streak,
     is_at_fault: AtomicBool,
+    /// Its responses in place of another target since the last sample, if they are no evidence.
+    pub substitutions: AtomicU64,
     /// Whether it has been turning its clients away.
     pub refusals: RefusalStreak,
     /// On which TCP connections it has replied.
@@ -148,10 +164,9 @@ impl FaultRecord {
 
         let streak =
             if failure.class.is_after_head() { &own.failed_bodies } else { &own.failed_heads };
-        let length = streak.load(Relaxed).saturating_add(1);
-        streak.store(length, Relaxed);
+        let length = streak.extend(failure, policy, now);
 
-        let fault = failures.add(failure, length.into(), &self.served, policy, now);
+        let fault = failures.add(failure, length, &self.served, policy, now);
         self.suspects.store(failures.suspects(), Relaxed);
 
         if failure.class == FailureClass::Error && fault != Fault::Unknown {
@@ -177,12 +192,36 @@ impl TargetRecord {
         self.is_at_fault.load(Relaxed)
     }
 
+    /// Whether some requests avoid the target.
+    #[inline]
+    pub fn has_long_streak(&self) -> bool {
+        self.failed_heads.is_long() || self.failed_bodies.is_long()
+    }
+
+    /// The streak because of which this request avoids the target.
+    pub fn streak_for(&self, client: Option<NonZeroU32>, page: Page) -> Option<&Streak> {
+        self.streaks().into_iter().find(|streak| streak.applies_to(client, page))
+    }
+
+    /// Records that another target has served a request which has avoided this one.
+    /// `is_evidence`: that success counts like any other.
+    pub fn record_substitute(&self, is_evidence: bool) {
+        self.streaks().into_iter().for_each(|streak| streak.record_substitute(is_evidence));
+    }
+
+    /// Whether it goes on failing requests that another target serves.
+    pub fn is_avoided(&self) -> bool {
+        self.streaks().into_iter().any(Streak::is_confirmed)
+    }
+
+    fn streaks(&self) -> [&Streak; 2] {
+        [&self.failed_heads, &self.failed_bodies]
+    }
+
     /// Records a response head that is no failure.
     #[inline]
     pub fn record_good_head(&self) {
-        // Read first, so that the cache line stays shared between workers.
-        if self.failed_heads.load(Relaxed) != 0 {
-            self.failed_heads.store(0, Relaxed);
+        if self.failed_heads.end() {
             self.is_at_fault.store(false, Relaxed);
         }
     }
@@ -190,9 +229,7 @@ impl TargetRecord {
     /// Records a complete response that is no failure.
     #[inline]
     pub fn record_good_body(&self) {
-        if self.failed_bodies.load(Relaxed) != 0 {
-            self.failed_bodies.store(0, Relaxed);
-        }
+        self.failed_bodies.end();
     }
 
     /// Forgets the streaks, so that their failures are not counted later.

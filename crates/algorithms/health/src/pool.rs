@@ -127,7 +127,7 @@ impl<K: Copy + Ord> PoolHealth<K> {
             // Check the breaker first: a target with an open breaker need not be ejected.
             _ => self
                 .update_target(key, |target, policy| target.trip(policy, now))
-                .or_else(|| self.evaluate(key, now)),
+                .or_else(|| self.evaluate(key, outcome, now)),
         };
         Transition::join(Transition::join(settled, taken), evaluated)
     }
@@ -207,7 +207,7 @@ impl<K: Copy + Ord> PoolHealth<K> {
 
     /// Ejects the target if its traffic justifies that, or marks it as failing if the pool cannot
     /// spare it.
-    fn evaluate(&mut self, key: K, now: Duration) -> Option<Transition<K>> {
+    fn evaluate(&mut self, key: K, outcome: Outcome, now: Duration) -> Option<Transition<K>> {
         let passive = self.policy.passive?;
         let spare = self.count.available >= 2
             && self.count.ejected < passive.max_ejected(self.targets.len());
@@ -225,11 +225,12 @@ impl<K: Copy + Ord> PoolHealth<K> {
             ejection_reason.get_or_insert(Reason::ErrorShare);
         }
 
+        let avoided = matches!(outcome, Outcome::Avoided).then_some(Reason::ErrorShare);
         self.update_target(key, |target, policy| match ejection_reason {
             Some(reason) if spare && passive.ejects_for(reason) => {
                 target.eject(reason, policy, now)
             }
-            ejection_reason => target.suppress_ejection(ejection_reason, policy, now),
+            reason => target.suppress_ejection(reason.or(avoided), policy, now),
         })
     }
 

@@ -137,6 +137,12 @@ pub enum Outcome {
     /// The target's consecutive 5xx responses are not due to one client or one page. Only then do they
     /// eject it. Report this after the `Responses` that count them.
     AtFault,
+    /// Like `Responses` without an error, but all in place of another target, against which they are
+    /// no evidence.
+    Substitutions(u64),
+    /// The target goes on failing requests that another target serves in its place. That makes it
+    /// failing, but does not eject it, since the other target may be a maintenance page.
+    Avoided,
     /// Response latencies since the last such report.
     Latencies {
         /// How many there were.

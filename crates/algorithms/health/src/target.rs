@@ -132,6 +132,10 @@ impl TargetHealth {
                 self.breaker.as_mut()?.record_responses(requests, failures_5xx, now);
                 None
             }
+            Outcome::Substitutions(requests) => {
+                self.handle_outcome(Outcome::Responses { requests, failures_5xx: 0 }, policy, now)
+            }
+            Outcome::Avoided => None,
             Outcome::AtFault => {
                 self.ejector.confirm_fault();
                 None

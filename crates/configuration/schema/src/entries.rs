@@ -234,6 +234,13 @@ impl TableEntries {
         self.entries.iter_mut().find(|entry| entry.key.name == key.name())
     }
 
+    /// Lets a key that has been added be printed even with its default, if writing it has a meaning.
+    pub fn keep_written<T, V>(&mut self, key: Key<T, V>, is_written: bool) {
+        if is_written && let Some(entry) = self.entry_mut(key) {
+            entry.is_default = false;
+        }
+    }
+
     /// Calls `print`; this gives its parameters their types.
     pub fn put_with<S>(&mut self, section: &S, print: impl FnOnce(&S, &mut Self)) {
         print(section, self);

@@ -81,7 +81,7 @@ impl Needs {
 }
 
 /// Failing targets that have since served a request. The data plane reports only failures, so that
-/// a success costs nothing.
+/// a success costs nothing. A target that requests avoid has few failures, but has not recovered.
 fn recovering(snapshot: &Snapshot) -> impl Iterator<Item = (PoolName, Vec<(TargetId, Outcome)>)> {
     snapshot.pools.values().filter_map(|pool| {
         let limit = u32::from(pool.config.failures_in_a_row());
@@ -90,6 +90,10 @@ fn recovering(snapshot: &Snapshot) -> impl Iterator<Item = (PoolName, Vec<(Targe
             .iter()
             .filter(|target| matches!(target.status(), TargetStatus::Failing(_)));
         let outcomes = failing.filter_map(|target| {
+            if target.live.is_avoided() {
+                return Some((target.id, Outcome::Avoided));
+            }
+
             let streak = target.live.failures_in_a_row();
             (streak < limit).then_some((target.id, Outcome::ConnectErrors(streak)))
         });
@@ -267,7 +271,11 @@ impl Sampler {
             let id = sampled.target.id;
             let Some(last) = self.last.insert(id, now) else { continue };
 
-            let responses = response_outcome(last, now);
+            let mut responses = response_outcome(last, now);
+            if let Some(Outcome::Responses { requests, failures_5xx }) = responses {
+                responses = Some(sampled.target.live.outcome_of_responses(requests, failures_5xx));
+            }
+
             let has_errors =
                 matches!(responses, Some(Outcome::Responses { failures_5xx: 1.., .. }));
             // Missing UDP replies are only counted, so they have no client or page to rule out.

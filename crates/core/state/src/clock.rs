@@ -3,6 +3,13 @@
 use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+#[cfg(test)]
+thread_local! {
+    /// If it is set, this is the uptime on the thread of a test.
+    pub(crate) static VIRTUAL_UPTIME: std::cell::Cell<Option<Duration>> =
+        const { std::cell::Cell::new(None) };
+}
+
 /// Time since the process started.
 pub fn uptime() -> Duration {
     uptime_at(Instant::now())
@@ -18,5 +25,10 @@ pub fn unix_time() -> i64 {
 #[inline]
 pub(crate) fn uptime_at(now: Instant) -> Duration {
     static START: OnceLock<Instant> = OnceLock::new();
+
+    #[cfg(test)]
+    if let Some(uptime) = VIRTUAL_UPTIME.get() {
+        return uptime;
+    }
     now.saturating_duration_since(*START.get_or_init(|| now))
 }

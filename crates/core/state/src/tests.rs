@@ -1,5 +1,7 @@
 //! The registry together with target selection, as the proxies use them.
 
+mod outages;
+
 use std::collections::HashSet;
 use std::future::Future;
 use std::net::IpAddr;

@@ -1,4 +1,6 @@
 //! Ejection by the record, on seeded mixtures of clients, pages and faults.
+//!
+//! A target that fails all requests also changes the selection, so the grid in `evenkeel-state` has that case.
 
 use evenkeel_types::SplitMix64;
 
@@ -23,9 +25,8 @@ const DEFAULT_POLICY: PassivePolicy = PassivePolicy {
     max_ejected_percent: 50,
 };
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Broken {
-    Target,
     /// The target fails two of three requests.
     TargetPartly,
     Client,
@@ -65,13 +66,12 @@ impl Record {
     }
 
     /// Returns how many errors count now.
-    fn fail(&self, Attempt { target, client, page, now }: Attempt, scenario: Scenario) -> u64 {
+    fn fail(&self, Attempt { target, client, page, now }: Attempt) -> u64 {
         let id = TargetId(target as u32);
         let failure =
             Failure { target: id, class: FailureClass::Error, client: Some(client), page };
-        let policy = FaultPolicy { takes_turns: !scenario.is_sticky, max_streak: None };
 
-        match self.0.record_failure(failure, &self.1[target], policy, now) {
+        match self.0.record_failure(failure, &self.1[target], FaultPolicy::default(), now) {
             Fault::Unknown => 0,
             Fault::Target { earlier } => u64::from(earlier) + 1,
         }
@@ -143,7 +143,6 @@ fn run(scenario: Scenario, random: &mut SplitMix64) -> Harm {
         let attempt = Attempt { target, client: hash(client), page, now };
 
         let fails = match scenario.broken {
-            Broken::Target => target == 0,
             Broken::TargetPartly => random.below(3) > 0 && target == 0,
             Broken::Client => client == 0,
             Broken::Page => path == 0,
@@ -151,9 +150,9 @@ fn run(scenario: Scenario, random: &mut SplitMix64) -> Harm {
         };
         let (requests, errors) = &mut counts[target];
         if is_faulty && fails {
-            let counted = record.fail(attempt, scenario);
+            let counted = record.fail(attempt);
             (*requests, *errors) = (*requests + counted, *errors + counted);
-            harm.failed_requests += u64::from(scenario.broken <= Broken::TargetPartly);
+            harm.failed_requests += u64::from(scenario.broken == Broken::TargetPartly);
         } else {
             record.succeed(attempt, totals[target] < 64 || totals[target].is_multiple_of(64));
             *requests += 1;
@@ -164,7 +163,7 @@ fn run(scenario: Scenario, random: &mut SplitMix64) -> Harm {
             sampled_at = now;
             if let Some(ejected) = sample(&mut health, std::mem::take(&mut counts), &record, now) {
                 harm.wrong_ejections =
-                    (scenario.broken > Broken::TargetPartly || ejected != 0).into();
+                    (scenario.broken != Broken::TargetPartly || ejected != 0).into();
                 break;
             }
         }
@@ -199,7 +198,6 @@ fn sample(
 #[test]
 fn neither_wrong_ejections_nor_failed_requests_rise() {
     for (broken, max_wrong_ejections, max_failed_requests) in [
-        (Broken::Target, 0, 5_817),
         (Broken::TargetPartly, 0, 7_461),
         (Broken::Client, 37, 0),
         (Broken::Page, 4, 0),

@@ -58,8 +58,18 @@ pub struct Lease {
 struct LeaseClient {
     /// See [`Selection::returning`].
     returning: Option<IpAddr>,
+    /// See [`Selection::avoided`].
+    avoided: Option<TargetIndex>,
     /// Whose share of a fair queue it uses, and since when.
     consumer: Option<(Consumer, Duration)>,
+}
+
+impl LeaseClient {
+    #[inline]
+    fn of(Selection { returning, avoided, .. }: Selection) -> Option<Box<Self>> {
+        let is_needed = returning.is_some() || avoided.is_some();
+        is_needed.then(|| Box::new(Self { returning, avoided, consumer: None }))
+    }
 }
 
 /// A host name to request by TLS (SNI), in lower case. A thin pointer keeps leases small.
@@ -92,9 +102,7 @@ impl Lease {
         Self {
             pool,
             slot: choice.slot,
-            client: choice
-                .returning
-                .map(|ip| Box::new(LeaseClient { returning: Some(ip), consumer: None })),
+            client: LeaseClient::of(choice),
             worker,
             flags,
             stage: Cell::new(Stage::Waiting),
@@ -162,6 +170,14 @@ impl Lease {
     #[inline]
     pub fn id(&self) -> TargetId {
         self.slot_state().id
+    }
+
+    /// The target that the client's next requests belong to. That is not this one if it only stands in
+    /// for the client's own.
+    #[inline]
+    pub fn bound_id(&self) -> TargetId {
+        let avoided = self.client.as_ref().and_then(|client| client.avoided);
+        self.pool.target_slots[avoided.unwrap_or(self.slot).0 as usize].id
     }
 
     /// The target. [`Lease::id`] and [`Lease::counters`] need fewer memory accesses.
@@ -267,10 +283,18 @@ impl Lease {
         if live.is_unproved() {
             live.serve_first(|| self.notify(Observation::FirstSuccess));
         }
-        if let Some(LeaseClient { returning: Some(ip), .. }) = self.client.as_deref()
-            && let Some(clients) = &self.pool.clients
-        {
-            clients.remember(*ip, self.id(), uptime());
+        if let Some(client) = &self.client {
+            self.record_success_for(client);
+        }
+    }
+
+    #[cold]
+    fn record_success_for(&self, client: &LeaseClient) {
+        if let Some((ip, clients)) = client.returning.zip(self.pool.clients.as_ref()) {
+            clients.remember(ip, self.id(), uptime());
+        }
+        if !self.is_evidence() {
+            self.live().record.substitutions.fetch_add(1, Relaxed);
         }
     }
 

@@ -2,7 +2,6 @@
 
 use std::future::{Future, poll_fn};
 use std::net::IpAddr;
-use std::num::NonZeroU32;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,7 +20,7 @@ use crate::attempt::queue::{Availability, LeaseGrant, QueueEntry};
 use crate::attempt::retry::{AttemptFailure, RetryDecision, SendState, decide_retry};
 use crate::clock::uptime;
 use crate::pools::fair_queue::FairQueue;
-use crate::pools::hashes::hash_method_and_path;
+use crate::pools::hashes::RequestedPage;
 use crate::pools::pool::{AGENT_RECONNECT_TIMEOUT, Pool};
 use crate::pools::restart::hold_timeout;
 use crate::pools::target::{Target, TargetLive, TargetStatus};
@@ -87,7 +86,7 @@ pub struct TargetSelector {
     has_restarted: bool,
     /// See [`QueueClient::can_be_challenged`].
     can_be_challenged: bool,
-    page: Option<NonZeroU32>,
+    page: Option<RequestedPage>,
     /// Set for a pool with `limits.fair`. Boxed, so that it does not enlarge the state of every request.
     consumer: Option<Box<Consumer>>,
 }
@@ -134,8 +133,8 @@ impl TargetSelector {
     /// See [`SelectionContext::page`].
     #[inline]
     pub fn set_page(&mut self, request: &Head) {
-        if self.pool.live.has_had_refusals.load(Relaxed) {
-            self.page = Some(hash_method_and_path(request));
+        if self.pool.live.needs_pages.load(Relaxed) {
+            self.page = Some(RequestedPage::of(request));
         }
     }
 

@@ -8,6 +8,20 @@ use evenkeel_health::Page;
 use evenkeel_http1::Head;
 use evenkeel_types::TargetId;
 
+/// The hashes of what a request asks for.
+#[derive(Debug, Clone, Copy)]
+pub struct RequestedPage {
+    pub(crate) method_and_path: NonZeroU32,
+    pub(crate) page: Page,
+}
+
+impl RequestedPage {
+    #[cold]
+    pub(crate) fn of(request: &Head) -> Self {
+        Self { method_and_path: hash_method_and_path(request), page: hash_page(request) }
+    }
+}
+
 pub(crate) fn hash_client(address: IpAddr) -> NonZeroU32 {
     non_zero(hash_ip(address))
 }
@@ -17,7 +31,6 @@ pub(crate) fn hash_bound_client(address: IpAddr, target: TargetId) -> NonZeroU32
     non_zero(hash_ip(address) ^ hash_bytes(&target.0.to_ne_bytes()))
 }
 
-/// The part of a page that is known before a target is selected, which may change the host.
 pub(crate) fn hash_method_and_path(request: &Head) -> NonZeroU32 {
     let (method, target) = request.request_line();
     let path = target.split_once('?').map_or(target, |(path, _)| path);

@@ -441,8 +441,8 @@ pub struct PoolLive {
     pub(crate) faults: evenkeel_health::FaultRecord,
     /// The slot of the TCP target that gets the next connections out of turn, or `u32::MAX`.
     pub(crate) unreplied_suspect: AtomicU32,
-    /// A target has turned several requests away. Only then does selection need a request's page.
-    pub(crate) has_had_refusals: std::sync::atomic::AtomicBool,
+    /// A target has failed or turned away several requests in a row. Only then does selection need a request's page.
+    pub(crate) needs_pages: std::sync::atomic::AtomicBool,
     /// The uptime at which a client was last kept from a target that turns its clients away; 0 if
     /// the queue has been woken since.
     pub(crate) held_back_us: std::sync::atomic::AtomicU64,
@@ -474,7 +474,7 @@ impl PoolLive {
             fair: std::sync::OnceLock::new(),
             faults: evenkeel_health::FaultRecord::default(),
             unreplied_suspect: AtomicU32::new(u32::MAX),
-            has_had_refusals: false.into(),
+            needs_pages: false.into(),
             held_back_us: 0.into(),
             restart: RestartWindow::default(),
             waiting: CachePadded::default(),

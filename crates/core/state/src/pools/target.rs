@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use arc_swap::ArcSwapOption;
 use evenkeel_balance::ResponseHistory;
 use evenkeel_config::edit::AdminState;
-use evenkeel_health::{Activity, HealthState, ServerReport, TargetRecord};
+use evenkeel_health::{Activity, HealthState, Outcome, ServerReport, TargetRecord};
 use evenkeel_tls::TlsConnector;
 use evenkeel_types::{Destination, Reason, TargetAddr, TargetId, TargetName, Weight, WorkerId};
 
@@ -568,6 +568,20 @@ impl TargetLive {
     /// Whether its latest responses are errors that neither one client nor one page explains.
     pub fn is_at_fault(&self) -> bool {
         self.record.is_at_fault()
+    }
+
+    /// The outcome for its responses since the last call, of which so many were errors.
+    pub fn outcome_of_responses(&self, requests: u64, failures_5xx: u64) -> Outcome {
+        let substitutions = self.record.substitutions.swap(0, Relaxed);
+        if failures_5xx == 0 && substitutions >= requests {
+            return Outcome::Substitutions(requests);
+        }
+        Outcome::Responses { requests, failures_5xx }
+    }
+
+    /// Whether it goes on failing requests that another target serves in its place.
+    pub fn is_avoided(&self) -> bool {
+        self.record.is_avoided()
     }
 
     /// How many TCP connections in a row have had no reply, if the target has stopped replying.

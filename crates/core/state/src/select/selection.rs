@@ -1,9 +1,9 @@
 //! Selects a target for a request: by affinity first, then by the algorithm, tier by tier.
 
 mod refusing;
+mod substitute;
 
 use std::net::IpAddr;
-use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use evenkeel_config::AffinitySource;
 use evenkeel_http1::{Fields, cookie};
 use evenkeel_types::{ClientAddr, SplitMix64, TargetId, Weight, WorkerId};
 
-use crate::pools::hashes::hash_client;
+use crate::pools::hashes::{RequestedPage, hash_client};
 use crate::pools::pool::{Canary, Pool, TargetSlot};
 use crate::pools::target::{Target, TargetStatus};
 
@@ -38,8 +38,8 @@ pub struct SelectionContext {
     pub affinity_addr: Option<IpAddr>,
     /// The request is for an upgraded connection, such as a WebSocket.
     pub is_upgrade: bool,
-    /// The hash of an HTTP request's method and path, if the pool needs it.
-    pub page: Option<NonZeroU32>,
+    /// What an HTTP request asks for, if the pool needs that.
+    pub page: Option<RequestedPage>,
 }
 
 /// The affinity information in a request, for pools whose affinity depends on the request.
@@ -207,6 +207,8 @@ pub(crate) struct Selection {
     /// A client returning to its original target, which goes back into the affinity table if the
     /// attempt succeeds.
     pub(crate) returning: Option<IpAddr>,
+    /// The failing target that this one stands in for.
+    pub(crate) avoided: Option<TargetIndex>,
 }
 
 impl Pool {
@@ -308,18 +310,30 @@ impl Pool {
             return Err(SelectError::Saturated);
         }
         let is_retry = !tried.is_empty();
-        let plain = |by| move |slot| Selection { slot, by, is_retry, returning: None };
+        let plain =
+            |by| move |slot| Selection { slot, by, is_retry, returning: None, avoided: None };
         let wanted = context.bound_target.and_then(|id| self.select_bound::<TAKES>(id, tried));
         let remembered = || self.select_by_affinity::<TAKES>(context, tried);
-        let chosen = match wanted.map(plain(SelectionCause::Binding)).or_else(remembered) {
+        let mut chosen = match wanted.map(plain(SelectionCause::Binding)).or_else(remembered) {
             Some(choice) => Ok(choice),
             None if self.waits_for_own_target(context, tried) => Err(SelectError::Saturated),
             None => {
                 self.by_algorithm::<TAKES>(context, tried).map(plain(SelectionCause::Algorithm))
             }
         };
+
+        if TAKES
+            && let Ok(own) = chosen
+            && self.target_slots[own.slot.0 as usize].live.record.has_long_streak()
+            && let Some(substitute) = self.substitute(own, context, tried)
+        {
+            chosen = Ok(substitute);
+        }
+
         match chosen {
             _ if !TAKES => {}
+            // The other requests of a client may still work at its own target, so it keeps that.
+            Ok(Selection { avoided: Some(own), .. }) => self.remember(context, own),
             // A returning client stays assigned to its current target until the original one is
             // known to work, so that a retry finds it.
             Ok(Selection { slot, returning: None, .. }) => self.remember(context, slot),
@@ -338,7 +352,8 @@ impl Pool {
         let clients = self.clients.as_ref()?;
         let ip = context.affinity_addr?;
         let is_retry = !tried.is_empty();
-        let plain = |by| move |slot| Selection { slot, by, is_retry, returning: None };
+        let plain =
+            |by| move |slot| Selection { slot, by, is_retry, returning: None, avoided: None };
         let by_number = || {
             self.select_by_header_hash::<TAKES>(ip, context, tried)
                 .map(plain(SelectionCause::Header))
@@ -356,6 +371,7 @@ impl Pool {
                 by: SelectionCause::FailBack,
                 is_retry,
                 returning: Some(ip),
+                avoided: None,
             });
         }
 
@@ -509,11 +525,10 @@ impl Pool {
                 } else if TAKES
                     && let Some(slot) = picked
                     && self.is_refusing(slot)
-                    && self.target_slots[slot.0 as usize]
-                        .live
-                        .record
-                        .refusals
-                        .applies_to(context.client.ip().map(hash_client), context.page)
+                    && self.target_slots[slot.0 as usize].live.record.refusals.applies_to(
+                        context.client.ip().map(hash_client),
+                        context.page.map(|own| own.method_and_path),
+                    )
                 {
                     picked = self.instead_of_refusing(slot, tier, &loads, pick_context);
                 }

@@ -6,6 +6,7 @@ use std::future::poll_fn;
 use evenkeel_http1::{Framing, Method, Version};
 use evenkeel_net::Stream;
 use evenkeel_net::rt::Instant;
+use evenkeel_state::AttemptClient;
 use evenkeel_types::Reason;
 
 use super::{ConnectionNext, Exchange};
@@ -149,7 +150,11 @@ impl Exchange<'_> {
             return if response.close { ConnectionNext::Linger } else { ConnectionNext::KeepAlive };
         };
         let grpc_trailers = download.trailers().filter(|_| self.request.grpc.is_some());
-        pool.finish(&self.request.outgoing, response, grpc_trailers, self.ended);
+        let client = || AttemptClient {
+            address: self.client_addr().ip(),
+            affinity_key: self.request.affinity_key.as_ref(),
+        };
+        pool.finish_for(client, &self.request.outgoing, response, grpc_trailers, self.ended);
         if self.request.grpc.is_some() {
             let status = grpc_trailers.and_then(status_from_trailers).or(response.grpc_status);
             self.stats.has_grpc_failed = status.is_some_and(is_server_error);

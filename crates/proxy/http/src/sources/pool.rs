@@ -102,6 +102,19 @@ impl<'s> PoolSource<'s> {
         grpc_trailers: Option<&Head>,
         now: Instant,
     ) {
+        self.finish_for(AttemptClient::default, request, response, grpc_trailers, now);
+    }
+
+    /// The same for a known client, which may be the cause of a failure in the trailers.
+    #[inline]
+    pub(crate) fn finish_for<'c>(
+        &mut self,
+        client: impl Fn() -> AttemptClient<'c>,
+        request: &Head,
+        response: &Response,
+        grpc_trailers: Option<&Head>,
+        now: Instant,
+    ) {
         self.lease.record_served(now.into_std());
         self.target.mark_response_complete();
 
@@ -109,7 +122,7 @@ impl<'s> PoolSource<'s> {
             is_success: response.status < 400 && response.grpc_status.is_none(),
             grpc_status: grpc_trailers.and_then(status_from_trailers),
         };
-        self.lease.report(result, request, AttemptClient::default);
+        self.lease.report(result, request, client);
         // After the gRPC status, which decides whether it was a success.
         self.lease.finished();
         self.target.reusable =

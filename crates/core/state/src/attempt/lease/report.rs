@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::sync::atomic::Ordering::Relaxed;
 
-use evenkeel_balance::{Algorithm, AttemptOutcome};
-use evenkeel_health::{Failure, FailureClass, Fault, FaultPolicy};
+use evenkeel_balance::AttemptOutcome;
+use evenkeel_health::{Failure, FailureClass, Fault, FaultPolicy, Outcome};
 use evenkeel_http1::{GrpcStatus, Head};
 use evenkeel_types::Reason;
 
@@ -13,6 +13,8 @@ use super::Lease;
 use super::flags::Flag;
 use crate::clock::uptime;
 use crate::pools::hashes::{hash_bound_client, hash_client, hash_method_and_path, hash_page};
+use crate::pools::pool::Observation;
+use crate::pools::target::{Target, TargetStatus};
 use crate::select::selection::AffinityKey;
 
 /// A worker records this many first successes of a target, and then one in this many.
@@ -150,7 +152,7 @@ impl Lease {
             uptime(),
         );
         if refusals.is_refusing() {
-            self.pool.live.has_had_refusals.store(true, Relaxed);
+            self.pool.live.needs_pages.store(true, Relaxed);
         }
     }
 
@@ -201,6 +203,13 @@ impl Lease {
             self.fault_policy(),
             uptime(),
         );
+        if live.record.has_long_streak() {
+            self.pool.live.needs_pages.store(true, Relaxed);
+        }
+        if live.is_avoided() && !matches!(self.target().status(), TargetStatus::Failing(_)) {
+            self.notify(Observation::Outcome(Outcome::Avoided));
+        }
+
         let Fault::Target { earlier } = fault else { return false };
 
         self.counters().own_failures.add(earlier.into());
@@ -213,26 +222,51 @@ impl Lease {
     }
 
     fn fault_policy(&self) -> FaultPolicy {
-        let config = &self.pool.config;
-        let alternates =
-            matches!(config.algorithm, Algorithm::RoundRobin | Algorithm::LeastConnections);
+        let Some(passive) = &self.pool.config.passive else { return FaultPolicy::default() };
 
+        // An ejection goes first if the evidence for it comes in time.
+        let errors = passive.max_consecutive_5xx();
         FaultPolicy {
-            takes_turns: alternates && config.affinity.is_none(),
-            max_streak: config.passive.as_ref().and_then(|passive| passive.consecutive_5xx),
+            long_error_streak: errors.saturating_add(errors / 2),
+            long_broken_streak: passive.connect_errors,
+            max_streak: passive.consecutive_5xx,
         }
     }
 
     #[cold]
     fn record_served_client(&self, client: AttemptClient<'_>) {
-        if let Some(client) = self.identify(client) {
+        if self.is_evidence()
+            && let Some(client) = self.identify(client)
+        {
             self.pool.live.faults.record_served_client(self.id(), client);
         }
     }
 
     #[cold]
     fn record_served_page(&self, request: &Head) {
-        self.pool.live.faults.record_served_page(self.id(), hash_page(request));
+        if self.is_evidence() {
+            self.pool.live.faults.record_served_page(self.id(), hash_page(request));
+        }
+        if let Some(avoided) = self.avoided() {
+            avoided.live.record.record_substitute(self.is_evidence());
+        }
+    }
+
+    /// Whether a success says something about other targets. A substitute that is a standby may be a
+    /// maintenance page, and one without the client's session may send it to the login.
+    pub(super) fn is_evidence(&self) -> bool {
+        self.avoided().is_none_or(|avoided| {
+            let own = self.target();
+            own.priority == avoided.priority
+                && !own.emergency
+                && self.pool.config.affinity.is_none()
+        })
+    }
+
+    /// The target that this one stands in for.
+    fn avoided(&self) -> Option<&Target> {
+        let slot = self.client.as_ref()?.avoided?;
+        Some(&self.pool.targets[slot.0 as usize])
     }
 
     fn identify(&self, client: AttemptClient<'_>) -> Option<NonZeroU32> {
