@@ -341,6 +341,7 @@ fn the_only_target_is_dialled_again_unless_the_timeout_is_chosen() {
     for (config, keys, tries) in [
         (Config::http(), "", Some("3")),
         (Config::http(), "connect_timeout = '1s'", Some("1")),
+        (Config::http(), "connect_timeout = '2s'", Some("1")),
         (Config::tcp(), "", None),
     ] {
         in_namespace(|drop_packets| {

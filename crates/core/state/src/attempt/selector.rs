@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use evenkeel_balance::TargetIndex;
-use evenkeel_config::{Affinity, DEFAULT_CONNECT_TIMEOUT};
+use evenkeel_config::Affinity;
 use evenkeel_flow::{Consumer, Standing};
 use evenkeel_health::{MIN_TEST_INTERVAL, retry_delay};
 use evenkeel_http1::Head;
@@ -398,12 +398,12 @@ impl TargetSelector {
     /// timed out and no other target is left, the next attempt then dials the same targets again.
     ///
     /// The default timeout is short for the sake of a failover, and a full accept queue or a paused machine
-    /// outlasts it. Another `connect_timeout` is the operator's choice of when to give up.
+    /// outlasts it. A written `connect_timeout` is the operator's choice of when to give up.
     #[cold]
     pub fn allow_redial(&mut self) {
         self.may_redial = self.last_failure == Some(Reason::ConnectTimeout)
             && self.failed <= MAX_REDIALS
-            && self.pool.config.connect_timeout == DEFAULT_CONNECT_TIMEOUT;
+            && !self.pool.config.has_written_connect_timeout;
     }
 
     /// Returns whether the client has disconnected meanwhile.

@@ -8,13 +8,12 @@ use crate::table::{Block, Origin};
 use crate::values::{duration, list, text};
 
 /// Writing any other key may turn its table on, or override an inherited value.
-const OMITTED: [&str; 9] = [
+const OMITTED: [&str; 8] = [
     key!("workers"),
     key!("timeouts"),
     key!("http"),
     key!("idle_timeout"),
     key!("tls.min_version"),
-    key!("connect_timeout"),
     key!("retry"),
     key!("passive"),
     key!("algorithm"),

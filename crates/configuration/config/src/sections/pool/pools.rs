@@ -98,11 +98,17 @@ section! {
     /// The TCP [congestion control](../operations/tuning.md#congestion-control) for what is sent to
     /// targets. For clients, set the listener's key. Without this key, the system's choice.
     pub congestion_control: Option<CongestionControl> = form("an algorithm such as \"bbr\" or \"cubic\", or \"system\"");
-    /// The longest time to connect to a target, including any TLS handshake. With the default, the
+    /// The longest time to connect to a target, including any TLS handshake. Without this key, the
     /// remaining attempts [dial the last target again](../guides/retries.md#retries).
     /// Why this default: It allows one retransmission of a lost SYN, after 1 s. A longer timeout
     /// slows every failover.
-    pub connect_timeout: Duration = wait(DEFAULT_CONNECT_TIMEOUT);
+    pub connect_timeout: Duration = wait(DEFAULT_CONNECT_TIMEOUT),
+        print |pool, out| {
+            out.put(POOL.connect_timeout, &pool.connect_timeout);
+            out.keep_written(POOL.connect_timeout, pool.has_written_connect_timeout);
+        };
+    /// `connect_timeout` is written, and so also ends the attempts at an only target.
+    pub has_written_connect_timeout: bool => reader.has(POOL.connect_timeout);
     /// HTTP: idle connections to targets are closed after this time.
     /// Why this default: It is below the 60 to 75 s of many servers, so the balancer closes first.
     /// If a server closes earlier (Node.js and Apache after 5 s), the `stale` retry applies.
