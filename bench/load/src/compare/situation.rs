@@ -55,6 +55,8 @@ pub(super) enum Feature {
     RefusingTarget,
     /// A third target passes its probes, but drops requests without a response.
     FailingTarget,
+    /// Such a target is the only primary, and the other two are idle backups.
+    FailingPrimary,
     /// Further pools use the first target, each under its own host name.
     ManyPools,
     /// 16 workers instead of one.
@@ -75,7 +77,7 @@ pub(super) enum Feature {
 
 const PROTOCOLS: &[Feature] = &[Http1, Tcp, Http2, Http2Targets, Udp];
 const PROBES: &[Feature] = &[TcpProbe, TlsProbe, HttpProbe, SlowProbe];
-const THIRD_TARGETS: &[Feature] = &[SlowTarget, RefusingTarget, FailingTarget];
+const THIRD_TARGETS: &[Feature] = &[SlowTarget, RefusingTarget, FailingTarget, FailingPrimary];
 const LINES: &[Feature] = &[ClientLine, TargetLine];
 /// These take a minute or two each, so they are no factor: each runs once with each protocol and line.
 const NETWORK_FAULTS: &[Feature] = &[PowerLoss, ForgetfulNat, Blackout5s, Blackout20s, Blackout40s];
@@ -153,6 +155,10 @@ impl Situation {
 
     pub(super) fn has_network_fault(&self) -> bool {
         self.has_any(NETWORK_FAULTS)
+    }
+
+    pub(super) fn has_failing_target(&self) -> bool {
+        self.has_any(&[FailingTarget, FailingPrimary])
     }
 
     pub(super) fn has_affinity(&self) -> bool {
@@ -239,7 +245,7 @@ impl Feature {
             CookieAffinity => !matches!(protocol, Tcp | Udp),
             // Our UDP peers exchange plain datagrams, and do not resend those that are dropped.
             ClientTls | TargetTls | ClientProxyHeader | TargetProxyHeader | ClientSplit
-            | TargetSplit | Limit | FailingTarget => protocol != Udp,
+            | TargetSplit | Limit | FailingTarget | FailingPrimary => protocol != Udp,
             _ => true,
         }
     }

@@ -308,7 +308,8 @@ impl Connection {
             sleep(pause(&server.situation)).await;
         }
         server.counters().end_request();
-        ensure!(!server.is_bad(Feature::FailingTarget), "this target drops all requests");
+        let is_failing = server.index == BAD_TARGET && server.situation.has_failing_target();
+        ensure!(!is_failing, "this target drops all requests");
 
         let client = self.client.unwrap_or(Ipv4Addr::UNSPECIFIED);
         Ok(Response { status: 200, body: format!("{} {path} {client}", server.index) })

@@ -311,7 +311,7 @@ impl Trial<'_> {
             let is_affected = match self.next_target(0).await {
                 Some(target) => target == 0,
                 // A failing third target causes errors with or without the outage.
-                None => !self.situation.has(Feature::FailingTarget),
+                None => !self.situation.has_failing_target(),
             };
             misses += 1;
             if is_affected {
