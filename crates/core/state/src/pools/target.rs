@@ -378,6 +378,7 @@ pub struct TargetLive {
     error: ArcSwapOption<ErrorDetail>,
     report: ArcSwapOption<ServerReport>,
     has_new_report: AtomicBool,
+    has_failed_probe: AtomicBool,
     /// The uptime in seconds from which a bad response is an event again.
     next_bad_response_event_s: AtomicU64,
     pub(crate) down_signal: DownSignal,
@@ -411,6 +412,7 @@ impl TargetLive {
             error: ArcSwapOption::empty(),
             report: ArcSwapOption::empty(),
             has_new_report: AtomicBool::new(false),
+            has_failed_probe: AtomicBool::new(false),
             next_bad_response_event_s: AtomicU64::new(0),
             inherited: OnceLock::new(),
             down_signal: DownSignal::default(),
@@ -418,6 +420,16 @@ impl TargetLive {
             activity: ActivityFlag::default(),
             own_counters: PerWorker::new(workers),
         }
+    }
+
+    /// Whether its latest probe has failed. It counts as down only after several have.
+    pub fn has_failed_probe(&self) -> bool {
+        self.has_failed_probe.load(Relaxed)
+    }
+
+    /// Records the result of its latest probe.
+    pub fn set_failed_probe(&self, has_failed: bool) {
+        self.has_failed_probe.store(has_failed, Relaxed);
     }
 
     /// Reports a probe that gets no prompt response. `None` if no connections are counted.
