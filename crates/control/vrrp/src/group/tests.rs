@@ -12,8 +12,15 @@ fn names() -> [RouterName; 2] {
 }
 
 fn report(availability: Availability) -> Report {
-    let preemption = Preemption::default();
-    Report { tally: Tally::default(), preemption, availability, group_size: 2, drains: true }
+    let tally = Tally::default();
+    Report {
+        tally,
+        is_untested: false,
+        availability,
+        silent_since: None,
+        group_size: 2,
+        drains: true,
+    }
 }
 
 fn advertisement(priority: u8, is_higher: bool) -> PeerAdvertisement {
@@ -32,7 +39,7 @@ fn assert_action(group: &mut Group, advertise: Option<u8>, role: Option<Election
 fn active() -> Group {
     let config =
         ElectionConfig { version: Version::V3, priority: 100, preempt: true, interval: SECOND };
-    let mut group = Group::new(Election::new(config, Tally::default().score(), Duration::ZERO));
+    let mut group = Group::new(Election::new(config, Tally::default(), Duration::ZERO));
     for name in names() {
         group.join(name, ElectionRole::Backup, report(Availability::Available), Duration::ZERO);
     }
