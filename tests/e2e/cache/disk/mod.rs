@@ -4,6 +4,7 @@ mod blocks;
 mod faults;
 mod files;
 mod restarts;
+mod viewers;
 
 use std::fs;
 use std::ops::Range;

@@ -257,8 +257,24 @@ fn only_parts_of_the_same_version_are_combined() {
     }
 
     let modified = "last-modified: Thu, 01 Jan 1970 00:00:00 GMT\r\ndate: Thu, 01 Jan 1970 00:00:0";
-    let is_strong = |rest| range_validator(&head(200, &format!("{modified}{rest}"))).is_some();
+    let is_strong =
+        |rest: &str| range_validator(&head(200, &format!("{modified}{rest}"))).is_some();
     assert_eq!(["0 GMT", "1 GMT", "1 GMT\r\netag: W/\"a\""].map(is_strong), [false, true, false]);
+
+    let offered = "GMT\r\netag: W/\"a\"\r\naccept-ranges: bytes";
+    let fields = [
+        format!("0 {offered}"),
+        format!("1 {offered}"),
+        format!("1 {offered}\r\ncontent-encoding: br"),
+    ];
+    assert_eq!(fields.each_ref().map(|own| is_strong(own)), [false, true, false]);
+
+    let weak = |tag: &str, date: &str| format!("etag: W/\"{tag}\"\r\nlast-modified: {date}");
+    let is_same = |(tag, date)| {
+        let part = head(206, &format!("{}\r\ncontent-range: bytes 2-4/9", weak(tag, date)));
+        Part::of_version(&part, &head(200, &weak("a", "1")), 9).is_some()
+    };
+    assert_eq!([("a", "1"), ("a", "2"), ("b", "1")].map(is_same), [true, false, false]);
 }
 
 #[test]

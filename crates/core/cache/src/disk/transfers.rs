@@ -29,7 +29,7 @@ struct State {
     transfers: Vec<Transfer>,
     last_id: u64,
     waiting: Vec<Waker>,
-    /// A further transfer would have to begin at the first byte, or cannot be made at all.
+    /// A further transfer would have to begin at the first byte.
     is_sequential: bool,
 }
 
@@ -40,6 +40,16 @@ struct Transfer {
     range: Range<u64>,
     /// What has arrived of that block.
     bytes: Arc<Vec<u8>>,
+    /// Each [`Follower`] has a reference.
+    followers: Arc<()>,
+}
+
+/// Keeps a transfer going that another client has begun.
+#[derive(Debug)]
+pub struct Follower {
+    /// Where the transfer ends.
+    pub end: u64,
+    _reference: Arc<()>,
 }
 
 /// Where the next bytes for a reader are.
@@ -91,12 +101,7 @@ impl Transfers {
             return Poll::Ready(Location::Stored);
         }
 
-        let is_coming = |own: &Transfer| {
-            own.range.contains(&wanted.start)
-                && (state.is_sequential
-                    || block - own.range.start / self.block_bytes <= MAX_AWAITED_BLOCKS)
-        };
-        if state.transfers.iter().any(is_coming) {
+        if self.coming(&state, wanted.start).is_some() {
             if !state.waiting.iter().any(|waker| waker.will_wake(cx.waker())) {
                 state.waiting.push(cx.waker().clone());
             }
@@ -111,6 +116,13 @@ impl Transfers {
         Poll::Ready(Location::Missing(self.add(&mut state, range)))
     }
 
+    /// Relies on the transfer that is about to reach this position, if there is one.
+    pub fn follow(&self, position: u64) -> Option<Follower> {
+        let state = self.state.lock();
+        let transfer = self.coming(&state, position)?;
+        Some(Follower { end: transfer.range.end, _reference: Arc::clone(&transfer.followers) })
+    }
+
     /// Copies the bytes at a position from the block of a transfer, and returns their number.
     pub fn copy(&self, position: u64, space: &mut [u8]) -> usize {
         let state = self.state.lock();
@@ -122,6 +134,13 @@ impl Transfers {
         length
     }
 
+    fn coming<'s>(&self, state: &'s State, position: u64) -> Option<&'s Transfer> {
+        state.transfers.iter().filter(|own| own.range.contains(&position)).find(|own| {
+            let distance = position / self.block_bytes - own.range.start / self.block_bytes;
+            state.is_sequential || distance <= MAX_AWAITED_BLOCKS
+        })
+    }
+
     fn add(self: &Arc<Self>, state: &mut State, range: Range<u64>) -> Option<BlockClaim> {
         let reservation = Reservation::new(&self.memory, 0);
         let capacity = self.block_bytes.min(self.length) as usize;
@@ -131,7 +150,12 @@ impl Transfers {
 
         state.last_id += 1;
         let id = state.last_id;
-        state.transfers.push(Transfer { id, range: range.clone(), bytes: Arc::default() });
+        state.transfers.push(Transfer {
+            id,
+            range: range.clone(),
+            bytes: Arc::default(),
+            followers: Arc::default(),
+        });
         Some(BlockClaim { transfers: Arc::clone(self), id, range, _reservation: reservation })
     }
 }
@@ -212,6 +236,12 @@ impl BlockClaim {
             }
         });
         is_free
+    }
+
+    /// Whether a [`Follower`] relies on it.
+    pub fn has_followers(&self) -> bool {
+        let state = self.transfers.state.lock();
+        state.transfers.iter().any(|own| own.id == self.id && Arc::strong_count(&own.followers) > 1)
     }
 
     /// Ends the claim for all readers. Its memory stays reserved until it is dropped.

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use evenkeel_cache::{
     Body, BodyCursor, BodyWriter, CacheDetail, CacheResult, CacheStatus, Entry, FetchTicket,
     Freshness, NewEntry, Privacy, Receipt, Sender, complete_head, copy_stored_fields,
-    is_server_failure, updated_head,
+    is_server_failure, strong_tag, updated_head,
 };
 use evenkeel_config::Caching;
 use evenkeel_http1::{Framing, Head};
@@ -227,7 +227,7 @@ impl Fill {
     ) -> Fetched {
         let head = updated_head(&stale.head, &leased.response.head);
         // Missing blocks would be fetched with the new date, which may be that of an older version.
-        let has_new_validator = head.get("etag").is_none()
+        let has_new_validator = strong_tag(&head).is_none()
             && head.get("last-modified") != stale.head.get("last-modified");
         if has_new_validator && stale.body.is_in_blocks() {
             drop(Download::begin(ctx, leased, None));

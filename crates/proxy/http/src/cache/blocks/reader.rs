@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
-use evenkeel_cache::{BlockClaim, Entry, Location, ResponseCache};
+use evenkeel_cache::{BlockClaim, Entry, Follower, Location, ResponseCache};
 use evenkeel_disk::store::{BLOCK_BYTES, StoreError};
 use evenkeel_disk::{FileReader, SendFile};
 use evenkeel_http1::Head;
@@ -49,6 +49,8 @@ struct Reader {
     is_committed: bool,
     /// The block with which its last claim has begun.
     last_claimed: Option<u64>,
+    /// The transfers of other clients that it relies on.
+    followed: Vec<Follower>,
     /// Set while a read of the file is pending.
     disk_deadline: Option<Deadline>,
 }
@@ -85,6 +87,7 @@ impl BlockReader {
             source: Source::Undecided,
             is_committed: false,
             last_claimed: None,
+            followed: Vec::new(),
             disk_deadline: None,
         }))
     }
@@ -92,9 +95,10 @@ impl BlockReader {
     /// Waits until the first bytes are checked, and the first missing ones are on their way, so that a
     /// failure can still be replaced by another response.
     pub(crate) async fn prepare(&self) -> Result<(), Reason> {
+        self.0.borrow_mut().follow_to_first_gap();
         poll_fn(|cx| self.0.borrow_mut().poll_source(cx)).await?;
 
-        let fetching = self.0.borrow().fetch_first_gap()?;
+        let fetching = self.0.borrow_mut().fetch_first_gap()?;
         if let Some(Source::Preparing(fetching)) = fetching {
             fetching.await?;
         }
@@ -257,19 +261,48 @@ impl Reader {
         })
     }
 
-    /// Fetches the first missing blocks behind stored ones, unless a transfer is about to reach them.
-    fn fetch_first_gap(&self) -> Result<Option<Source>, Reason> {
-        let (Source::File { .. }, Some(open)) = (&self.source, &self.access.open) else {
+    /// Returns the first block that is neither stored nor about to arrive, and follows the transfers of
+    /// those before it.
+    fn follow_to_first_gap(&mut self) -> Option<u64> {
+        let copy = &self.access.open.as_ref()?.copy;
+        if copy.object.is_complete() {
+            return None;
+        }
+
+        let mut followed = Vec::new();
+        let mut blocks = self.left.start / BLOCK_BYTES..self.left.end.div_ceil(BLOCK_BYTES);
+        let gap = loop {
+            let Some(missing) = blocks.find(|block| !copy.object.has_block(*block)) else {
+                break None;
+            };
+            match copy.transfers.follow(missing * BLOCK_BYTES) {
+                Some(follower) => {
+                    blocks.start = follower.end.div_ceil(BLOCK_BYTES);
+                    followed.push(follower);
+                }
+                // Its transfer may just have stored it.
+                None if copy.object.has_block(missing) => {}
+                None => break Some(missing),
+            }
+        };
+
+        self.followed = followed;
+        gap
+    }
+
+    /// Fetches the first missing blocks, unless the client has a fetch already.
+    fn fetch_first_gap(&mut self) -> Result<Option<Source>, Reason> {
+        if self.last_claimed.is_some() || matches!(self.source, Source::Direct(_)) {
+            return Ok(None);
+        }
+        let (Some(missing), Some(open)) = (self.follow_to_first_gap(), &self.access.open) else {
             return Ok(None);
         };
-        if open.copy.object.is_complete() || !open.store().is_writable() {
+        if self.fetch.is_some() && !open.store().is_writable() {
             return Ok(None);
         }
 
         let is_stored = |block| open.copy.object.has_block(block);
-        let mut blocks = self.left.start / BLOCK_BYTES..self.left.end.div_ceil(BLOCK_BYTES);
-        let Some(missing) = blocks.find(|block| !is_stored(*block)) else { return Ok(None) };
-
         let wanted = missing * BLOCK_BYTES..self.left.end;
         let cx = Context::from_waker(Waker::noop());
         match open.copy.transfers.poll_locate(&cx, wanted, is_stored) {
@@ -316,7 +349,7 @@ impl Reader {
                 FetchedPart::Private(part) => return private_source(part, position, is_committed),
             };
             if claim.set_range(part.left()) {
-                BlockWriter { part, claim, open, entry, cache, handover }.spawn();
+                BlockWriter { part, claim, open, entry, cache, handover, is_small: false }.spawn();
             }
             Ok(Source::Undecided)
         })))

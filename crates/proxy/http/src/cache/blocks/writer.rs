@@ -29,6 +29,8 @@ pub(crate) struct BlockWriter {
     pub(crate) entry: Arc<Entry>,
     pub(crate) cache: Arc<ResponseCache>,
     pub(crate) handover: Handover,
+    /// The cache in memory would complete a body of this size without a client, too.
+    pub(crate) is_small: bool,
 }
 
 impl BlockWriter {
@@ -63,11 +65,24 @@ impl BlockWriter {
 
             drop(bytes);
             let is_free = self.claim.advance() && !copy.object.has_block(number + 1);
-            let is_wanted = is_free && self.entry.body.has_readers();
-            if self.claim.range().is_empty() || !(is_wanted || copy.transfers.is_sequential()) {
+            if self.claim.range().is_empty() || !self.is_wanted(is_free) {
                 return None;
             }
         }
+    }
+
+    /// A fetch that nobody reads would take the line from those that have clients. `is_free`: the next
+    /// block is neither stored nor being fetched.
+    fn is_wanted(&self, is_free: bool) -> bool {
+        if self.open.copy.transfers.is_sequential() {
+            return true;
+        }
+        if range_validator(&self.entry.head).is_none() {
+            return self.is_small || self.entry.body.has_readers();
+        }
+
+        let has_own_client = Rc::strong_count(&self.handover) > 1;
+        is_free && (has_own_client || self.claim.has_followers())
     }
 
     /// `None` if the part ends or fails first.

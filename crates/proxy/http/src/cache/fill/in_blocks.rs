@@ -72,7 +72,7 @@ impl Fill {
         let ignores_ranges = self.requested.is_some()
             && !self.is_own_part(leased)
             && ctx.request.get("if-range").is_none();
-        if !has_validator || ignores_ranges {
+        if ignores_ranges {
             open.copy.transfers.set_sequential();
         }
         Ok(Placed { stored, open, claim })
@@ -99,7 +99,8 @@ impl Fill {
         let access = BlockAccess { open: Some(open.clone()), ..BlockAccess::default() };
         let handover = access.handover.clone();
         let cache = Arc::clone(&ctx.admitted.worker.cache);
-        BlockWriter { part, claim, open, entry, cache, handover }.spawn();
+        let is_small = part.left().end <= self.config.max_bytes;
+        BlockWriter { part, claim, open, entry, cache, handover, is_small }.spawn();
 
         stored.blocks = Some(Box::new(access));
         Fetched::Entry(stored)

@@ -125,15 +125,15 @@ impl Exchange<'_> {
         widen_range(request.get("range").filter(|_| may_change)?, BLOCK_BYTES)
     }
 
-    /// The reader for a range of a body in blocks. If the first bytes cannot be had, the request is
-    /// served in another way, with the result as the error.
+    /// The reader for a range of a body in blocks. `Ok(None)` if the first bytes cannot be had. The
+    /// error is the end of a request whose client has left.
     pub(super) async fn open_blocks(
         &mut self,
         query: &CacheQuery<'_>,
         entry: &Arc<Entry>,
         fetched: Option<Box<BlockAccess>>,
         range: Range<u64>,
-    ) -> Result<Box<BlockReader>, Served> {
+    ) -> Result<Option<Box<BlockReader>>, Served> {
         let is_being_stored = fetched.as_ref().is_some_and(|access| access.open.is_some());
         let access = match fetched {
             Some(access) => *access,
@@ -144,20 +144,17 @@ impl Exchange<'_> {
         let fetch = self.range_fetcher(query, entry);
         let reader = Box::new(BlockReader::new(Arc::clone(entry), cache, access, fetch, range));
         if is_being_stored || query.is_repeated.get() || self.request.method == Method::Head {
-            return Ok(reader);
+            return Ok(Some(reader));
         }
 
         self.fetch(Purpose::Cache).set_total_deadline();
         let prepared = rt::either(reader.prepare(), self.client.disconnected()).await;
-        if let Either::Left(Ok(())) = prepared {
-            return Ok(reader);
+        if let Either::Left(result) = prepared {
+            return Ok(result.is_ok().then_some(reader));
         }
 
         drop(reader);
-        Err(match prepared {
-            Either::Left(_) => self.serve_again(query).await,
-            Either::Right(()) => Served::Done(self.handle_client_abort().await),
-        })
+        Err(Served::Done(self.handle_client_abort().await))
     }
 
     /// Forwards the client's own request, after a response has turned out to be of no use.

@@ -41,7 +41,12 @@ impl Exchange<'_> {
         let mut block_reader = None;
         if let Some(range) = range.clone().filter(|_| entry.body.is_in_blocks()) {
             match Box::pin(self.open_blocks(query, &entry, blocks, range)).await {
-                Ok(reader) => block_reader = Some(reader),
+                Ok(Some(reader)) => block_reader = Some(reader),
+                Ok(None) => {
+                    // With its cursor, the client would count as a reader.
+                    drop(cursor);
+                    return Box::pin(self.serve_again(query)).await;
+                }
                 Err(served) => return served,
             }
         }

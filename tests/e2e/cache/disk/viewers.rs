@@ -1,0 +1,214 @@
+//! With the disk, no client waits longer or gets less than without it.
+
+use std::cell::RefCell;
+
+use super::*;
+use crate::pair::helpers::upgrade;
+
+const LENGTH: usize = 200 * MIB;
+const WEAK: &str = "etag: W/\"a\"";
+const STRONG: &str = "etag: \"a\"";
+
+fn start_patient(target: &ManualTarget, folder: &TempDir) -> Evenkeel {
+    start_loaded(on_disk(&target.server, folder.path(), 1024, "timeouts.response = '1h'"))
+}
+
+/// Sends the head of the part that begins with this block.
+fn begin_part(fetch: &mut Fetch, validator: &str, block: usize) {
+    let first = block * MIB;
+    fetch.write(&format!(
+        "HTTP/1.1 206 X\r\ncache-control: max-age=600\r\n{validator}\r\n\
+         content-range: bytes {first}-{}/{LENGTH}\r\ncontent-length: {}\r\n\r\n0",
+        LENGTH - 1,
+        LENGTH - first
+    ));
+}
+
+/// Lets a client leave, and waits until the balancer has noticed that.
+fn leave(proxy: &Evenkeel, client: Client, fetch: &mut Fetch) {
+    let before = proxy.admin.requests_ended("client-reset");
+    let fetch = RefCell::new(fetch);
+    drop(client);
+    wait_until("the client's end", WAIT_TIMEOUT, || {
+        fetch.borrow_mut().write("0");
+        proxy.admin.requests_ended("client-reset") > before
+    });
+}
+
+/// Whether the balancer closes the fetch long before the end of its body.
+fn is_given_up(mut fetch: Fetch) -> bool {
+    let block = vec![b'0'; MIB];
+    (0..50).any(|_| fetch.stream.write_all(&block).is_err())
+}
+
+#[test]
+fn without_a_strong_validator_a_distant_range_passes_and_an_unread_fetch_ends() {
+    let (target, folder) = (ManualTarget::start(), TempDir::new());
+    let proxy = start_patient(&target, &folder);
+
+    let mut player = send(&proxy, "GET /", &["range: bytes=0-"]);
+    let mut whole = target.next();
+    begin_part(&mut whole, WEAK, 0);
+    player.reader().head().unwrap();
+
+    let mut seek = send(&proxy, "GET /", &["range: bytes=208666624-"]);
+    let mut index = target.next();
+    assert_eq!(index.request.header("range"), Some("bytes=208666624-"));
+    begin_part(&mut index, WEAK, 199);
+    assert_eq!(seek.reader().head().unwrap().word(1), "206");
+
+    leave(&proxy, player, &mut whole);
+    assert!(is_given_up(whole));
+}
+
+#[test]
+fn a_fetch_ends_with_its_own_readers_although_the_file_has_others() {
+    let (target, folder) = (ManualTarget::start(), TempDir::new());
+    let proxy = start_patient(&target, &folder);
+    let seek = |block: usize| {
+        let mut client = send(&proxy, "GET /", &[&format!("range: bytes={}-", block * MIB)]);
+        let mut fetch = target.next();
+        begin_part(&mut fetch, STRONG, block);
+        client.reader().head().unwrap();
+        (client, fetch)
+    };
+
+    // The viewer seeks backwards, so its range includes that of the first fetch.
+    let (first, mut first_fetch) = seek(100);
+    let (second, mut second_fetch) = seek(0);
+    leave(&proxy, first, &mut first_fetch);
+    assert!(is_given_up(first_fetch));
+
+    let mut follower = send(&proxy, "GET /", &["range: bytes=0-"]);
+    follower.reader().head().unwrap();
+    leave(&proxy, second, &mut second_fetch);
+    assert!(!is_given_up(second_fetch));
+}
+
+#[test]
+fn an_upgrade_cuts_no_client_of_a_shared_download() {
+    for sent_before in [10, 2 * MIB + 10] {
+        let (target, folder) = (ManualTarget::start(), TempDir::new());
+        let proxy = start_patient(&target, &folder);
+        let body = digits(5 * MIB);
+
+        let first = send(&proxy, "GET /", &["connection: close"]);
+        let mut fetch = target.next();
+        fetch.begin(&format!("{WEAK}\r\ncontent-length: {}", body.len()));
+        fetch.write(&body[..sent_before]);
+        let mut clients = [first, send(&proxy, "GET /", &["connection: close"])];
+        clients.iter_mut().for_each(|client| _ = client.reader().head().unwrap());
+
+        let _new = upgrade(&proxy);
+        wait_loaded(&proxy);
+        fetch.write(&body[sent_before..]);
+
+        for mut client in clients {
+            assert!(client.read_to_end().0 == body.as_bytes(), "{sent_before}");
+        }
+        assert_eq!(objects(folder.path()).len(), 0);
+    }
+}
+
+#[test]
+fn a_download_is_completed_by_the_target_that_has_the_stored_version() {
+    let (servers, folder) = ([(); 3].map(|()| FileServer::start()), TempDir::new());
+    let config = on_disk(&servers[0], folder.path(), 64, "").targets(&servers[1..]);
+    (0..).zip(&servers).for_each(|(version, server)| server.set_version(version));
+    let paths = ["a", "b", "c"].map(|name| format!("/7000000/{name}"));
+
+    let proxy = start_loaded(&config);
+    let versions = paths.each_ref().map(|path| {
+        let version =
+            get(&proxy, path, &["range: bytes=0-1"]).header("version").unwrap().parse().unwrap();
+        [2, 4]
+            .iter()
+            .for_each(|block| _ = get_part(&proxy, path, version, block * MIB..block * MIB + 9));
+        version
+    });
+    wait_stored(folder.path(), 3, 9 * MIB);
+    stop(&proxy);
+
+    let proxy = start_loaded(&config);
+    for (path, version) in paths.iter().zip(versions) {
+        assert_eq!(get_file(&proxy, path, version), "hit");
+    }
+}
+
+#[test]
+fn a_plain_file_is_continued_for_a_client_that_accepts_gzip() {
+    let (target, folder) = (ManualTarget::start(), TempDir::new());
+    let proxy = start_patient(&target, &folder);
+
+    let mut first = send(&proxy, "GET /", &["range: bytes=208666624-"]);
+    let mut fetch = target.next();
+    begin_part(&mut fetch, STRONG, 199);
+    first.reader().head().unwrap();
+
+    let _browser = send(&proxy, "GET /", &["accept-encoding: gzip"]);
+    assert_eq!(target.next().request.header("accept-encoding"), Some("identity"));
+}
+
+#[test]
+fn the_signed_ranges_of_an_sdk_are_stored_and_follow_a_new_version() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let proxy =
+        start_loaded(on_disk(&files, folder.path(), 64, "cache.store_despite = 'credentials'"));
+    let path = "/5000000/a";
+
+    // Returns the statuses, and the bytes that the target has sent.
+    let download = |version: u64| {
+        send(&proxy, &format!("HEAD {path}"), &["authorization: HEAD"]).response("HEAD");
+        let parts = [("0-2097151", 0..2 * MIB), ("2097152-", 2 * MIB..5_000_000)];
+        let statuses = parts.map(|(written, range)| {
+            let fields = format!(
+                "range: bytes={written}\r\nauthorization: GET bytes={written}\r\nif-match: \"{version}\""
+            );
+            let response = get(&proxy, path, &[&fields]);
+            assert!(response.status == 412 || response.body == content(path, version, range));
+            response.status
+        });
+
+        proxy.admin.assert_idle();
+        (statuses, files.take_responses().iter().map(|(_, length)| length).sum::<usize>())
+    };
+
+    assert_eq!([0, 0].map(download), [([206; 2], 5_000_000), ([206; 2], 0)]);
+    assert_eq!([7, 0].map(download), [([412; 2], 0), ([206; 2], 0)]);
+
+    files.set_version(1);
+    assert_eq!([0, 1, 1].map(download), [([206; 2], 0), ([206; 2], 5_000_000), ([206; 2], 0)]);
+}
+
+#[test]
+fn a_large_script_is_compressed_once_also_after_a_restart() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let config = on_disk(&files, folder.path(), 64, "compress.level = 'fastest'");
+    let path = "/2500000/a";
+
+    for _ in 0..2 {
+        // Only a compressed form that is stored has a length.
+        let proxy = start_loaded(&config);
+        wait_until("the compressed form", WAIT_TIMEOUT, || {
+            let response = get(&proxy, path, &["accept-encoding: gzip"]);
+            response.header("content-encoding").and(response.header("content-length")).is_some()
+        });
+
+        get_file(&proxy, path, 0);
+        wait_stored(folder.path(), 1, 2_500_000);
+        stop(&proxy);
+    }
+    assert_eq!(files.take_responses().len(), 1);
+}
+
+#[test]
+fn a_large_file_is_stored_although_memory_has_no_room_for_a_block() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let tables = "[cache]\nmemory = '1MiB'\n[cache.disk]\nsize = '64MiB'";
+    let config = config(&files, "cache.disk = true");
+    let proxy = start_loaded(config.append(format!("{tables}\nfolder = {:?}", folder.path())));
+
+    get_file(&proxy, "/90000/a", 0);
+    let statuses = [(); 2].map(|()| get_file(&proxy, "/3000000/a", 0));
+    assert_eq!(statuses, ["fwd=uri-miss; stored", "hit"]);
+}
