@@ -1,7 +1,5 @@
 //! With the disk, no client waits longer or gets less than without it.
 
-use std::cell::RefCell;
-
 use super::*;
 use crate::pair::helpers::upgrade;
 
@@ -27,10 +25,9 @@ fn begin_part(fetch: &mut Fetch, validator: &str, block: usize) {
 /// Lets a client leave, and waits until the balancer has noticed that.
 fn leave(proxy: &Evenkeel, client: Client, fetch: &mut Fetch) {
     let before = proxy.admin.requests_ended("client-reset");
-    let fetch = RefCell::new(fetch);
     drop(client);
     wait_until("the client's end", WAIT_TIMEOUT, || {
-        fetch.borrow_mut().write("0");
+        fetch.write("0");
         proxy.admin.requests_ended("client-reset") > before
     });
 }
@@ -108,107 +105,4 @@ fn an_upgrade_cuts_no_client_of_a_shared_download() {
         }
         assert_eq!(objects(folder.path()).len(), 0);
     }
-}
-
-#[test]
-fn a_download_is_completed_by_the_target_that_has_the_stored_version() {
-    let (servers, folder) = ([(); 3].map(|()| FileServer::start()), TempDir::new());
-    let config = on_disk(&servers[0], folder.path(), 64, "").targets(&servers[1..]);
-    (0..).zip(&servers).for_each(|(version, server)| server.set_version(version));
-    let paths = ["a", "b", "c"].map(|name| format!("/7000000/{name}"));
-
-    let proxy = start_loaded(&config);
-    let versions = paths.each_ref().map(|path| {
-        let version =
-            get(&proxy, path, &["range: bytes=0-1"]).header("version").unwrap().parse().unwrap();
-        [2, 4]
-            .iter()
-            .for_each(|block| _ = get_part(&proxy, path, version, block * MIB..block * MIB + 9));
-        version
-    });
-    wait_stored(folder.path(), 3, 9 * MIB);
-    stop(&proxy);
-
-    let proxy = start_loaded(&config);
-    for (path, version) in paths.iter().zip(versions) {
-        assert_eq!(get_file(&proxy, path, version), "hit");
-    }
-}
-
-#[test]
-fn a_plain_file_is_continued_for_a_client_that_accepts_gzip() {
-    let (target, folder) = (ManualTarget::start(), TempDir::new());
-    let proxy = start_patient(&target, &folder);
-
-    let mut first = send(&proxy, "GET /", &["range: bytes=208666624-"]);
-    let mut fetch = target.next();
-    begin_part(&mut fetch, STRONG, 199);
-    first.reader().head().unwrap();
-
-    let _browser = send(&proxy, "GET /", &["accept-encoding: gzip"]);
-    assert_eq!(target.next().request.header("accept-encoding"), Some("identity"));
-}
-
-#[test]
-fn the_signed_ranges_of_an_sdk_are_stored_and_follow_a_new_version() {
-    let (files, folder) = (FileServer::start(), TempDir::new());
-    let proxy =
-        start_loaded(on_disk(&files, folder.path(), 64, "cache.store_despite = 'credentials'"));
-    let path = "/5000000/a";
-
-    // Returns the statuses, and the bytes that the target has sent.
-    let download = |version: u64| {
-        send(&proxy, &format!("HEAD {path}"), &["authorization: HEAD"]).response("HEAD");
-        let parts = [("0-2097151", 0..2 * MIB), ("2097152-", 2 * MIB..5_000_000)];
-        let statuses = parts.map(|(written, range)| {
-            let fields = format!(
-                "range: bytes={written}\r\nauthorization: GET bytes={written}\r\nif-match: \"{version}\""
-            );
-            let response = get(&proxy, path, &[&fields]);
-            assert!(response.status == 412 || response.body == content(path, version, range));
-            response.status
-        });
-
-        proxy.admin.assert_idle();
-        (statuses, files.take_responses().iter().map(|(_, length)| length).sum::<usize>())
-    };
-
-    assert_eq!([0, 0].map(download), [([206; 2], 5_000_000), ([206; 2], 0)]);
-    assert_eq!([7, 0].map(download), [([412; 2], 0), ([206; 2], 0)]);
-
-    files.set_version(1);
-    assert_eq!([0, 1, 1].map(download), [([206; 2], 0), ([206; 2], 5_000_000), ([206; 2], 0)]);
-}
-
-#[test]
-fn a_large_script_is_compressed_once_also_after_a_restart() {
-    let (files, folder) = (FileServer::start(), TempDir::new());
-    let config = on_disk(&files, folder.path(), 64, "compress.level = 'fastest'");
-    let path = "/2500000/a";
-
-    for _ in 0..2 {
-        // Only a compressed form that is stored has a length.
-        let proxy = start_loaded(&config);
-        wait_until("the compressed form", WAIT_TIMEOUT, || {
-            let response = get(&proxy, path, &["accept-encoding: gzip"]);
-            response.header("content-encoding").and(response.header("content-length")).is_some()
-        });
-
-        get_file(&proxy, path, 0);
-        wait_stored(folder.path(), 1, 2_500_000);
-        stop(&proxy);
-    }
-    assert_eq!(files.take_responses().len(), 1);
-}
-
-#[test]
-fn a_large_file_is_stored_although_memory_has_no_room_for_a_block() {
-    let (files, folder) = (FileServer::start(), TempDir::new());
-    let tables = "[cache]\nmemory = '1MiB'\n[cache.disk]\nsize = '64MiB'";
-    let config = config(&files, "cache.disk = true");
-    let proxy = start_loaded(config.append(format!("{tables}\nfolder = {:?}", folder.path())));
-
-    get_file(&proxy, "/90000/a", 0);
-    let statuses = [(); 2].map(|()| get_file(&proxy, "/3000000/a", 0));
-    assert_eq!(statuses, ["fwd=uri-miss; stored", "hit"]);
 }

@@ -248,6 +248,25 @@ impl OpenObject {
         result
     }
 
+    /// Adds a whole block after the store was closed. The file leaves the folder, which now belongs to
+    /// another process, and lasts only as long as it is open.
+    pub fn write_unlisted_block(&self, block: u64, bytes: &[u8]) -> Result<(), StoreError> {
+        let Object { store, layout, unwritten, .. } = &*self.object;
+        let _only_writer = unwritten.lock();
+
+        let file = match self.file() {
+            Err(StoreError::Gone) => {
+                let created = store.folder.create(layout.name).map_err(StoreError::Write)?;
+                self.file.get_or_init(|| Arc::new(created))
+            }
+            opened => opened?,
+        };
+        store.folder.delete(layout.name).map_err(StoreError::Write)?;
+
+        let end = file.metadata().map_err(StoreError::Write)?.len();
+        self.write_at(end.max(layout.header_bytes()), block, bytes)
+    }
+
     /// Replaces the metadata. If that has grown too much, the old one stays.
     pub fn write_metadata(&self, metadata: Vec<u8>) -> Result<(), StoreError> {
         let Object { store, layout, unwritten, .. } = &*self.object;
@@ -263,11 +282,17 @@ impl OpenObject {
     }
 
     fn append(&self, block: u64, bytes: &[u8]) -> Result<(), StoreError> {
-        let Object { store, layout, table, .. } = &*self.object;
+        let Object { store, layout, .. } = &*self.object;
         self.create_file()?;
-        let file = self.file()?;
 
         let offset = store.reserve(layout.name, bytes.len() as u64)?;
+        self.write_at(offset, block, bytes)
+    }
+
+    fn write_at(&self, offset: u64, block: u64, bytes: &[u8]) -> Result<(), StoreError> {
+        let Object { layout, table, .. } = &*self.object;
+        let file = self.file()?;
+
         let slot = Slot { offset, checksum: layout.checksum(block, bytes) };
         let write = || {
             let before = file_version(file)?;

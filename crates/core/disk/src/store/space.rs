@@ -181,7 +181,8 @@ impl Store {
         self.faults.lock().is_stalled(self.has_jobs(), Instant::now())
     }
 
-    pub(super) fn is_closed(&self) -> bool {
+    /// Whether [`Store::close`] was called.
+    pub fn is_closed(&self) -> bool {
         self.is_closed.load(SeqCst)
     }
 

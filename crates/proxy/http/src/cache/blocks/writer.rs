@@ -101,10 +101,17 @@ impl BlockWriter {
     async fn write(&self, number: u64, bytes: &Arc<Vec<u8>>) -> Option<()> {
         let open = self.open.clone();
         let bytes = Arc::clone(bytes);
+        let is_only_source = range_validator(&self.entry.head).is_none();
         let write = move || {
             // The copy must outlive the write, so the closure takes both fields.
             let OpenCopy { file, copy: _copy } = open;
-            file.write_block(number, &bytes)
+            match file.write_block(number, &bytes) {
+                // After an upgrade, the other clients of this fetch could get the rest nowhere else.
+                Err(_) if is_only_source && file.object().store().is_closed() => {
+                    file.write_unlisted_block(number, &bytes)
+                }
+                result => result,
+            }
         };
         run_on_disk(self.open.store(), write).await
     }
