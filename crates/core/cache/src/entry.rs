@@ -105,6 +105,11 @@ impl Entry {
         is_allowed && varying_names(part).iter().all(|name| self.varying.contains(name))
     }
 
+    /// Whether it is only for requests with the same value of this field, whose name is in lower case.
+    pub fn varies_by(&self, name: &str) -> bool {
+        self.varying.iter().any(|own| **own == *name)
+    }
+
     pub(crate) fn is_selected_by(&self, request: &Head, scratch: &mut Vec<u8>) -> bool {
         write_selector(scratch, &self.varying, request);
         **scratch == *self.selector

@@ -106,3 +106,42 @@ fn an_upgrade_cuts_no_client_of_a_shared_download() {
         assert_eq!(objects(folder.path()).len(), 0);
     }
 }
+
+#[test]
+fn a_download_is_completed_by_the_target_that_has_the_stored_version() {
+    let (servers, folder) = ([(); 3].map(|()| FileServer::start()), TempDir::new());
+    let config = on_disk(&servers[0], folder.path(), 64, "").targets(&servers[1..]);
+    (0..).zip(&servers).for_each(|(version, server)| server.set_version(version));
+    let paths = ["a", "b", "c"].map(|name| format!("/7000000/{name}"));
+
+    let proxy = start_loaded(&config);
+    let versions = paths.each_ref().map(|path| {
+        let version =
+            get(&proxy, path, &["range: bytes=0-1"]).header("version").unwrap().parse().unwrap();
+        [2, 4]
+            .iter()
+            .for_each(|block| _ = get_part(&proxy, path, version, block * MIB..block * MIB + 9));
+        version
+    });
+    wait_stored(folder.path(), 3, 9 * MIB);
+    stop(&proxy);
+
+    let proxy = start_loaded(&config);
+    for (path, version) in paths.iter().zip(versions) {
+        assert_eq!(get_file(&proxy, path, version), "hit");
+    }
+}
+
+#[test]
+fn a_plain_file_is_continued_for_a_client_that_accepts_gzip() {
+    let (target, folder) = (ManualTarget::start(), TempDir::new());
+    let proxy = start_patient(&target, &folder);
+
+    let mut first = send(&proxy, "GET /", &["range: bytes=208666624-"]);
+    let mut fetch = target.next();
+    begin_part(&mut fetch, STRONG, 199);
+    first.reader().head().unwrap();
+
+    let _browser = send(&proxy, "GET /", &["accept-encoding: gzip"]);
+    assert_eq!(target.next().request.header("accept-encoding"), Some("identity"));
+}

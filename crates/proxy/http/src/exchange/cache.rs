@@ -14,6 +14,7 @@
 mod detached;
 mod disk;
 mod fetch;
+mod parts;
 mod respond;
 
 use std::cell::Cell;

@@ -7,13 +7,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use evenkeel_cache::{Entry, Part};
+use evenkeel_cache::Entry;
 use evenkeel_http1::Head;
 use evenkeel_net::rt::Deadline;
 use evenkeel_state::{AdmittedConnection, FetchKind, Lease};
 use evenkeel_types::Reason;
 
-use crate::cache::disk::copy::DiskCopy;
 use crate::cache::download::{Download, FetchContext, abandoned};
 use crate::fetch::task::FetchEntry;
 use crate::upstream::leased_response::LeasedResponse;
@@ -72,30 +71,6 @@ impl PartStream {
             is_waiting: false,
             listed,
         })
-    }
-
-    /// Accepts the response to a request for more of `entry`, if that is of the same version. If it
-    /// shows that the target has another version or none, the entry is removed.
-    pub(crate) fn continuing(
-        ctx: FetchContext<'_>,
-        leased: Box<LeasedResponse>,
-        entry: &Arc<Entry>,
-    ) -> Result<Self, Reason> {
-        let head = &leased.response.head;
-        let total = entry.body.length().unwrap_or_default();
-        let Some(part) = Part::of_version(head, &entry.head, total) else {
-            if matches!(head.status(), ..400 | 404 | 410 | 412 | 416 | 451) {
-                ctx.admitted.worker.cache.remove(entry);
-            }
-            return Err(Reason::CacheFailed);
-        };
-
-        if head.status() == 200
-            && let Some(copy) = DiskCopy::of(&entry.body)
-        {
-            copy.transfers.set_sequential();
-        }
-        Self::new(ctx, leased, part.range, entry)
     }
 
     /// The place of its remaining bytes in the whole body.

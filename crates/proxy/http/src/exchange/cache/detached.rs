@@ -135,10 +135,10 @@ pub(super) fn body_context<'c>(fetch: &'c Fetch<'_>) -> FetchContext<'c> {
     }
 }
 
-/// Asks for a range, which is open if it ends with `u64::MAX`.
-pub(super) fn add_range(head: &mut Head, range: &Range<u64>) {
+/// The value of `Range` for a range, which is open if it ends with `u64::MAX`.
+pub(super) fn range_value(range: &Range<u64>) -> String {
     let last = if range.end == u64::MAX { String::new() } else { (range.end - 1).to_string() };
-    head.add("range", format!("bytes={}-{last}", range.start));
+    format!("bytes={}-{last}", range.start)
 }
 
 /// The copy has the client's version and persistence, since the response head is written for those.

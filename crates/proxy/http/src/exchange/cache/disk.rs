@@ -1,31 +1,22 @@
 //! What a route with `cache.disk` adds to the steps of a request.
 
-use std::future::poll_fn;
 use std::ops::Range;
-use std::rc::Rc;
 use std::sync::Arc;
-use std::time::SystemTime;
 
-use evenkeel_cache::{CacheResult, Entry, Lookup, Privacy, Receipt, range_validator, widen_range};
-use evenkeel_config::Caching;
+use evenkeel_cache::{CacheResult, Entry, Lookup, range_validator, widen_range};
 use evenkeel_disk::store::BLOCK_BYTES;
 use evenkeel_http1::Method;
 use evenkeel_net::rt::{self, Either};
-use evenkeel_state::FetchKind;
-use evenkeel_types::Reason;
 
 use super::CacheQuery;
-use super::detached::{DetachedFetch, add_range, body_context};
-use crate::cache::blocks::part::{FetchedPart, PartStream};
-use crate::cache::blocks::reader::{BlockAccess, BlockReader, FetchRange};
+use super::detached::range_value;
+use crate::cache::blocks::reader::{BlockAccess, BlockReader};
 use crate::cache::disk::copy::{DiskCopy, OpenCopy};
 use crate::cache::disk::level::DiskLevel;
 use crate::cache::disk::place::DiskPlace;
 use crate::cache::fill::Fill;
 use crate::exchange::{Exchange, Served};
-use crate::fetch::task::{FetchEntry, FetchTask};
-use crate::fetch::{Fetch, FetchError, Purpose};
-use crate::upstream::leased_response::LeasedResponse;
+use crate::fetch::Purpose;
 
 impl Exchange<'_> {
     /// `None` if the request does not use the disk. The responses of a canary stay in memory.
@@ -115,14 +106,20 @@ impl Exchange<'_> {
         is_one_block_enough.then(|| start..start.saturating_add(BLOCK_BYTES))
     }
 
-    /// A signature in `Authorization` may cover the range, as it does for S3.
+    /// A signature in `Authorization` may cover the range, as it does for S3. So such a range must
+    /// consist of whole blocks already, as those of the SDKs do.
     fn widened_range(&self, query: &CacheQuery<'_>) -> Option<Range<u64>> {
+        if !query.policy.config.disk || query.is_repeated.get() || query.key.privacy.forbids_storing
+        {
+            return None;
+        }
+
         let request = &self.request.outgoing;
-        let may_change = query.policy.config.disk
-            && !query.is_repeated.get()
-            && !query.key.privacy.forbids_storing
-            && request.get("authorization").is_none();
-        widen_range(request.get("range").filter(|_| may_change)?, BLOCK_BYTES)
+        let written = request.get("range")?;
+        let widened = widen_range(written, BLOCK_BYTES)?;
+        let is_allowed =
+            request.get("authorization").is_none() || range_value(&widened).as_bytes() == written;
+        is_allowed.then_some(widened)
     }
 
     /// The reader for a range of a body in blocks. `Ok(None)` if the first bytes cannot be had. The
@@ -141,7 +138,7 @@ impl Exchange<'_> {
         };
 
         let cache = Arc::clone(&self.admitted.worker.cache);
-        let fetch = self.range_fetcher(query, entry);
+        let fetch = self.range_fetcher(query, entry, &range);
         let reader = Box::new(BlockReader::new(Arc::clone(entry), cache, access, fetch, range));
         if is_being_stored || query.is_repeated.get() || self.request.method == Method::Head {
             return Ok(Some(reader));
@@ -162,67 +159,4 @@ impl Exchange<'_> {
         query.is_repeated.set(true);
         Box::pin(self.serve_miss(query, Lookup::default())).await
     }
-
-    /// `None` if no other response can be combined with this one.
-    fn range_fetcher(&self, query: &CacheQuery<'_>, entry: &Arc<Entry>) -> Option<FetchRange> {
-        let mut head = self.whole_request(None);
-        head.add("if-range", range_validator(&entry.head)?);
-
-        // Other targets may have other validators for the same file.
-        let mut template = self.detached_fetch(query, head)?;
-        template.preferred = template.preferred.or(entry.sender.id);
-
-        let request = PartRequest {
-            entry: Arc::clone(entry),
-            privacy: query.key.privacy,
-            config: Arc::clone(&query.policy.config),
-        };
-        Some(Box::new(move |range| Box::pin(fetch_part(template.copy(), request.clone(), range))))
-    }
-}
-
-/// What decides about the response to one client's request for more of a body.
-#[derive(Clone)]
-struct PartRequest {
-    entry: Arc<Entry>,
-    privacy: Privacy,
-    config: Arc<Caching>,
-}
-
-impl PartRequest {
-    fn complete(&self, fetch: &Fetch<'_>, leased: LeasedResponse) -> Result<FetchedPart, Reason> {
-        let receipt = Receipt {
-            at: leased.arrived.into_std(),
-            date: SystemTime::now(),
-            delay: fetch.stats.waited,
-        };
-        let is_shared =
-            self.entry.accepts_part(&leased.response.head, self.privacy, &self.config, receipt);
-
-        let part = PartStream::continuing(body_context(fetch), Box::new(leased), &self.entry)?;
-        Ok(if is_shared { FetchedPart::Shared(part) } else { FetchedPart::Private(part) })
-    }
-}
-
-async fn fetch_part(
-    mut detached: DetachedFetch,
-    request: PartRequest,
-    range: Range<u64>,
-) -> Result<FetchedPart, Reason> {
-    add_range(&mut detached.request.outgoing, &range);
-    let pool = Arc::clone(detached.pool.shared());
-    let target = Rc::clone(&detached.target);
-    let mut listed = FetchEntry::new(&detached.admitted, FetchKind::Cache);
-
-    let future = Box::pin(async move {
-        let run = async |fetch: &mut Fetch<'_>| {
-            let leased = fetch.run_to_head(&pool).await.map_err(FetchError::reason)?;
-            request.complete(fetch, leased)
-        };
-        detached.run(run).await.0
-    });
-
-    let mut task = FetchTask::new(future, target);
-    let result = poll_fn(|cx| task.poll_listed(cx, &mut listed)).await;
-    result.ok_or(Reason::ClosedByAdmin)?
 }

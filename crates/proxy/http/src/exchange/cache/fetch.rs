@@ -15,7 +15,7 @@ use evenkeel_net::rt::{self, Either};
 use evenkeel_state::{FetchKind, Limit, Pool};
 
 use super::CacheQuery;
-use super::detached::{add_range, body_context};
+use super::detached::{body_context, range_value};
 use crate::cache::download::ABANDONED_POLL_INTERVAL;
 use crate::cache::fill::{Fetched, Fill};
 use crate::exchange::Exchange;
@@ -150,7 +150,7 @@ impl Exchange<'_> {
 
         let mut head = self.whole_request(stale);
         if let Some(range) = &fill.requested {
-            add_range(&mut head, range);
+            head.add("range", range_value(range));
             head.append_if(&self.request.outgoing, |name| {
                 name.is("if-range") && !fill.is_background
             });
