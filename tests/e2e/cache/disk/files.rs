@@ -10,7 +10,7 @@ const PERIOD: usize = 4099;
 
 /// Serves `/LENGTH/WORDS`. The words `plain` (no validator), `whole` (no ranges), `private` and `expired`
 /// change the response, and `x-rule` replaces its `Cache-Control` by other fields, which `|` separates.
-/// The whole path is its tag.
+/// The whole path is its tag. An `Authorization` must repeat the method and the range, like a signature.
 pub(super) struct FileServer {
     server: ScriptedServer,
     state: Arc<State>,
@@ -71,9 +71,17 @@ impl State {
             write!(fields, "etag: {tag}\r\n").unwrap();
         }
 
+        let signed = format!("{} {}", request.word(0), request.header("range").unwrap_or_default());
+        let is_forged = request.header("authorization").is_some_and(|own| own != signed.trim_end());
+        if is_forged {
+            fields.clear();
+        }
+
         let is_same = request.header("if-range").is_none_or(|value| value == tag);
         let range = request.header("range").filter(|_| is_same && !path.contains("whole"));
         let (status, range) = match range.map(|range| parse_range(range, length)) {
+            _ if is_forged => (403, 0..0),
+            _ if request.header("if-match").is_some_and(|value| value != tag) => (412, 0..0),
             _ if request.header("if-none-match") == Some(&tag) => (304, 0..0),
             Some(range) if range.is_empty() => (416, 0..0),
             Some(range) => (206, range),

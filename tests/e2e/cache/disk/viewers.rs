@@ -145,3 +145,34 @@ fn a_plain_file_is_continued_for_a_client_that_accepts_gzip() {
     let _browser = send(&proxy, "GET /", &["accept-encoding: gzip"]);
     assert_eq!(target.next().request.header("accept-encoding"), Some("identity"));
 }
+
+#[test]
+fn the_signed_ranges_of_an_sdk_are_stored_and_follow_a_new_version() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let proxy =
+        start_loaded(on_disk(&files, folder.path(), 64, "cache.store_despite = 'credentials'"));
+    let path = "/5000000/a";
+
+    // Returns the statuses, and the bytes that the target has sent.
+    let download = |version: u64| {
+        send(&proxy, &format!("HEAD {path}"), &["authorization: HEAD"]).response("HEAD");
+        let parts = [("0-2097151", 0..2 * MIB), ("2097152-", 2 * MIB..5_000_000)];
+        let statuses = parts.map(|(written, range)| {
+            let fields = format!(
+                "range: bytes={written}\r\nauthorization: GET bytes={written}\r\nif-match: \"{version}\""
+            );
+            let response = get(&proxy, path, &[&fields]);
+            assert!(response.status == 412 || response.body == content(path, version, range));
+            response.status
+        });
+
+        proxy.admin.assert_idle();
+        (statuses, files.take_responses().iter().map(|(_, length)| length).sum::<usize>())
+    };
+
+    assert_eq!([0, 0].map(download), [([206; 2], 5_000_000), ([206; 2], 0)]);
+    assert_eq!([7, 0].map(download), [([412; 2], 0), ([206; 2], 0)]);
+
+    files.set_version(1);
+    assert_eq!([0, 1, 1].map(download), [([206; 2], 0), ([206; 2], 5_000_000), ([206; 2], 0)]);
+}

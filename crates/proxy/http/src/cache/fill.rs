@@ -129,6 +129,13 @@ impl Fill {
             return Fetched::Passed(leased, CacheDetail::TargetFailed);
         }
 
+        // The signature of a client's request does not cover the block that we ask for in its place.
+        let is_own_request = self.is_background && self.requested.is_some() && self.stale.is_none();
+        if is_own_request && response.status >= 400 && ctx.request.get("authorization").is_some() {
+            self.ticket.withdraw();
+            return Fetched::Passed(leased, CacheDetail::Status);
+        }
+
         let part = self.part(&leased);
         let is_own_part = self.is_own_part(&leased);
         // Some targets reject a range that ends beyond the body, which the client's may not do.
@@ -324,7 +331,8 @@ impl Fill {
         // must expire.
         let is_still_too_large =
             detail == CacheDetail::TooLarge && self.last_refusal == Some(detail);
-        let is_exception = matches!(detail, CacheDetail::Partial | CacheDetail::TemporaryTarget);
+        let is_exception =
+            matches!(detail, CacheDetail::Partial | CacheDetail::TemporaryTarget) || status == 412;
         // One client's bad request must not remove what keeps the site up for the others.
         let is_outdated = status < 400 || matches!(status, 401 | 403 | 404 | 410 | 451);
 

@@ -309,7 +309,7 @@ impl Cache {
             privacy.has_credentials |= is_credential(name);
             privacy.forbids_storing |= name.is("cache-control") && forbids_storing(field.value);
 
-            if name.is("if-match") || name.is("if-unmodified-since") {
+            if !self.0.config.disk && (name.is("if-match") || name.is("if-unmodified-since")) {
                 request.bypass.get_or_insert(CacheDetail::Precondition);
             } else if name.is("cookie")
                 && has_name(field.value, b";, \t", &self.0.config.session_cookies)
