@@ -31,6 +31,8 @@ pub enum Removal {
     Purge(Arc<Purge>),
     /// Those of the pool with this name.
     Pool(String),
+    /// Those of purges that could not be kept. Every response then needs a validation.
+    Unknown,
 }
 
 /// The figures of a second level.

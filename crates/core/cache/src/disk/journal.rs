@@ -23,7 +23,7 @@ use crate::url::{escape, unescape};
 const VERSION_LINE: &str = "evenkeel cache 1";
 /// Each process has so many serial numbers, so they need not be written as they are used.
 const SERIALS_PER_PROCESS: u64 = 1 << 40;
-/// If the purges that are kept take more than this as text, everything is purged.
+/// If the purges that are kept take more than this as text, validations replace the oldest ones.
 const MAX_PURGE_BYTES: usize = 128 << 10;
 
 /// The removals that apply to the responses on a disk.
@@ -39,6 +39,7 @@ pub struct Journal {
     unswept: Option<u64>,
     was_closed: bool,
     has_changes: bool,
+    has_overflowed: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -127,6 +128,7 @@ impl Journal {
         match removal {
             Removal::Pool(name) if self.pools.remove(&name).is_some() => {}
             Removal::Purge(purge) if !self.pools.is_empty() => self.add_purge(purge),
+            Removal::Unknown => self.replace_by_validation(self.serial),
             Removal::Pool(_) | Removal::Purge(_) => return,
         }
 
@@ -183,17 +185,35 @@ impl Journal {
         std::mem::take(&mut self.has_changes)
     }
 
+    /// Returns true once after validations have replaced a purge.
+    pub fn take_overflow(&mut self) -> bool {
+        std::mem::take(&mut self.has_overflowed)
+    }
+
+    /// For a purge with this number, whose selection is not kept.
+    fn replace_by_validation(&mut self, serial: u64) {
+        self.validate_before = self.validate_before.max(serial);
+        self.has_overflowed = true;
+    }
+
     fn add_purge(&mut self, purge: Arc<Purge>) {
+        if *purge == Purge::all() {
+            self.purges.clear();
+            self.pools.clear();
+            return;
+        }
+
         let line: Arc<str> = purge.encode().into();
-        let is_for_all = *purge == Purge::all();
         self.purges.retain(|kept| kept.line != line);
         self.purges.push(KeptPurge { serial: self.serial, purge, line });
 
         // The keyword and the number take up to 28 bytes.
-        let bytes: usize = self.purges.iter().map(|kept| kept.line.len() + 28).sum();
-        if is_for_all || bytes > MAX_PURGE_BYTES {
-            self.purges.clear();
-            self.pools.clear();
+        let size = |kept: &KeptPurge| kept.line.len() + 28;
+        let mut bytes: usize = self.purges.iter().map(size).sum();
+        while bytes > MAX_PURGE_BYTES {
+            let oldest = self.purges.remove(0);
+            bytes -= size(&oldest);
+            self.replace_by_validation(oldest.serial);
         }
     }
 

@@ -163,7 +163,7 @@ fn a_pool_keeps_its_responses_while_it_keeps_a_target() {
 }
 
 #[test]
-fn too_many_purges_remove_everything() {
+fn validations_replace_too_many_purges() {
     let mut journal = Journal::default();
     let serial = journal.next_serial("app", BTreeSet::new);
     for number in 0..200 {
@@ -171,7 +171,14 @@ fn too_many_purges_remove_everything() {
         journal.remove(Removal::Purge(Arc::new(purge.unwrap())));
         assert!(journal.encode(true).len() < 129 << 10);
     }
-    assert!(!is_valid(&journal, &record("a/", "app", serial, DATE), serial));
+    assert!(journal.take_overflow());
+
+    let later = record("a/", "app", journal.next_serial("app", BTreeSet::new), DATE);
+    let earlier = record("a/", "app", serial, DATE);
+    for journal in [&journal, &restart(&journal, true, false)] {
+        assert!(is_valid(journal, &earlier, serial));
+        assert!(journal.needs_validation(&earlier) && !journal.needs_validation(&later));
+    }
 }
 
 #[test]

@@ -19,8 +19,8 @@ pub const OWN_NAMES: [&str; 3] = [JOURNAL, "evenkeel-journal.new", OBJECTS];
 const JOURNAL: &str = "evenkeel-journal";
 const OBJECTS: &str = "evenkeel-objects";
 
-/// The longest journal. While it is replaced, it exists twice.
-const MAX_JOURNAL_BYTES: usize = 256 << 10;
+/// The longest journal, which has room for two million targets.
+const MAX_JOURNAL_BYTES: usize = 64 << 20;
 
 /// The right to change a folder, which one process has at a time.
 #[derive(Debug)]

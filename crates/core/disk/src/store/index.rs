@@ -33,6 +33,8 @@ pub(super) struct Index {
     deferred: Option<HashSet<u64>>,
     last_sampled: ObjectName,
     clock: u64,
+    /// The part of `used_bytes` that is not that of objects.
+    journal_bytes: u64,
     pub(super) max_bytes: u64,
     pub(super) max_objects: usize,
     pub(super) used_bytes: u64,
@@ -75,6 +77,7 @@ impl Index {
             deferred: Some(HashSet::new()),
             last_sampled: ObjectName::default(),
             clock: 0,
+            journal_bytes: 0,
             max_bytes: 0,
             max_objects: 0,
             used_bytes: 0,
@@ -84,6 +87,11 @@ impl Index {
 
     pub(super) fn len(&self) -> usize {
         self.items.len()
+    }
+
+    pub(super) fn set_journal_bytes(&mut self, bytes: u64) {
+        self.used_bytes = self.used_bytes - self.journal_bytes + bytes;
+        self.journal_bytes = bytes;
     }
 
     pub(super) fn is_loaded(&self, shard: usize) -> bool {

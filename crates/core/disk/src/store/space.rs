@@ -17,6 +17,8 @@ use crate::threads::{DiskTask, STORE_THREADS};
 
 /// The part of the size that is left to the journal and the subfolders.
 const OVERHEAD_BYTES: u64 = 1 << 20;
+/// That part covers a journal of this length. A longer one takes its room from the objects.
+const USUAL_JOURNAL_BYTES: u64 = 256 << 10;
 /// With more unfinished jobs, no object is created.
 const MAX_JOBS_FOR_WRITING: usize = 1024;
 /// If the file system is full, one of so many parts of the store is evicted.
@@ -50,6 +52,8 @@ pub struct StoreUsage {
     pub objects: u64,
     /// What its index takes in memory.
     pub index_bytes: u64,
+    /// The memory for the index limits the number of objects.
+    pub is_index_full: bool,
     /// All shards are in the index.
     pub is_loaded: bool,
     /// How many objects were deleted to make room.
@@ -100,6 +104,7 @@ impl Store {
             bytes: index.used_bytes,
             objects: index.len() as u64,
             index_bytes: index.len() as u64 * BYTES_PER_OBJECT,
+            is_index_full: index.len() >= index.max_objects,
             is_loaded: index.is_complete(),
             evictions: index.evictions,
             errors: self.errors.load(Relaxed),
@@ -203,17 +208,23 @@ impl Store {
         self.folder.read_journal().map_err(StoreError::Read)
     }
 
-    /// Replaces the journal durably. If that fails, it tries to delete the outdated one.
-    pub fn write_journal(&self, text: &str) -> Result<(), StoreError> {
-        let write = || self.folder.write_journal(text).map_err(StoreError::Write);
-        let mut result = write();
-        if result.as_ref().is_err_and(StoreError::is_disk_full) {
-            result = self.free_disk_space().and_then(|()| write());
-        }
+    /// Replaces the journal of the last process. If that fails, it tries to delete that one, which would
+    /// claim to have all removals.
+    pub fn begin_journal(&self, text: &str) -> Result<(), StoreError> {
+        // On a read-only file system, the deletion fails too.
+        self.write_journal(text).inspect_err(|_| drop(self.folder.delete_journal()))
+    }
 
-        if result.is_err() {
-            // On a read-only file system, this fails too.
-            let _ = self.folder.delete_journal();
+    /// Replaces the journal durably.
+    pub fn write_journal(&self, text: &str) -> Result<(), StoreError> {
+        // While it is replaced, it exists twice.
+        let excess = (text.len() as u64).saturating_sub(USUAL_JOURNAL_BYTES);
+        self.index().set_journal_bytes(2 * excess);
+
+        let write = || self.folder.write_journal(text).map_err(StoreError::Write);
+        let result = write();
+        if result.as_ref().is_err_and(StoreError::is_disk_full) {
+            return self.free_disk_space().and_then(|()| write());
         }
         result
     }

@@ -207,3 +207,19 @@ fn a_disk_that_has_timed_out_gets_no_job_until_its_jobs_have_ended() {
     assert!(faults.is_stalled(true, after(600)) && faults.current(after(600)).is_some());
     assert!(!faults.is_stalled(false, after(601)) && faults.current(after(601)).is_none());
 }
+
+#[test]
+fn the_journal_of_many_pools_is_kept_and_counts_towards_the_size() {
+    let folder = std::env::temp_dir().join(format!("evenkeel-journal-{}", std::process::id()));
+    let store = Store::new(folder.clone());
+    let _lock = store.lock().unwrap();
+
+    let text = "pool 1 site:shop.example.com 10.0.0.1:8080 10.0.0.2:8080\n".repeat(20_000);
+    store.write_journal(&text).unwrap();
+    assert!(store.read_journal().unwrap() == Some(text));
+    assert!(store.usage().bytes > 1 << 20);
+
+    store.write_journal("").unwrap();
+    assert_eq!(store.usage().bytes, 0);
+    std::fs::remove_dir_all(folder).unwrap();
+}

@@ -75,6 +75,10 @@ pub enum Limit {
     ScriptCalls,
     /// The memory that a cgroup's limit leaves for the cache.
     CacheMemory,
+    /// The purges that the cache on disk remembers.
+    CachePurges,
+    /// The memory for the index of the cache on disk.
+    CacheIndex,
     /// The disk of the state folder.
     StoredState,
     /// `cpu_time` or `memory` of a script.
@@ -106,6 +110,8 @@ impl Limit {
                 | Self::CacheVariants
                 | Self::CacheFetches
                 | Self::CacheMemory
+                | Self::CachePurges
+                | Self::CacheIndex
         )
     }
 
@@ -205,6 +211,13 @@ impl Limit {
             }
             Self::CacheVariants => "The cache drops responses early, because one URL has too \
                 many; check Vary and cache.ignore_headers"
+                .into(),
+            Self::CachePurges => "The cache on disk has its older responses confirmed by their \
+                targets, because more purges have arrived than it can keep; purge URLs, or fewer \
+                prefixes and tags"
+                .into(),
+            Self::CacheIndex => "The cache on disk drops responses before its folder is full, \
+                because its index takes half of cache.memory; raise that"
                 .into(),
             Self::CacheFetches => "Some pages are not fetched in the background, because too many \
                 fetches are in progress"

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use evenkeel_cache::Journal;
 use evenkeel_disk::store::{FolderLock, ObjectName, SHARDS, StoreError};
-use evenkeel_state::Registry;
+use evenkeel_state::{Limit, Registry};
 
 use super::level::{DiskLevel, OPEN_POLL_INTERVAL, Phase, addresses};
 
@@ -207,7 +207,7 @@ impl Keeper {
 
         let mut journal = stored.unwrap_or_default();
         journal.begin(start == DiskStart::MissedPurges);
-        store.write_journal(&journal.encode(false))?;
+        store.begin_journal(&journal.encode(false))?;
         self.update_pools(&mut journal);
 
         // A later step reports a failure.
@@ -225,7 +225,15 @@ impl Keeper {
     /// Returns true if more work is due at once.
     fn step(&mut self) -> Result<bool, StoreError> {
         self.level.with_journal(|journal| self.update_pools(journal));
-        self.registry.cache().set_second_index_bytes(self.level.store.usage().index_bytes);
+        let usage = self.level.store.usage();
+        self.registry.cache().set_second_index_bytes(usage.index_bytes);
+
+        if usage.is_index_full {
+            self.registry.limits().report(Limit::CacheIndex, "");
+        }
+        if self.level.with_journal(Journal::take_overflow) == Some(true) {
+            self.registry.limits().report(Limit::CachePurges, "");
+        }
 
         let written = self.level.write_journal();
         self.level.store.tidy()?;

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
-use evenkeel_cache::{DiskKey, DiskUsage, Journal, Purge, Removal, ResponseCache, SecondLevel};
+use evenkeel_cache::{DiskKey, DiskUsage, Journal, Removal, ResponseCache, SecondLevel};
 use evenkeel_disk::store::{Store, StoreError};
 use evenkeel_net::rt;
 use evenkeel_state::Pool;
@@ -24,7 +24,7 @@ pub(crate) const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const OPEN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-/// After more removals before the folder is open, everything is removed.
+/// After more removals before the folder is open, every response is validated instead.
 const MAX_EARLY_REMOVALS: usize = 1024;
 
 #[derive(Debug)]
@@ -139,7 +139,8 @@ impl SecondLevel for DiskLevel {
     fn remove(&self, removal: Removal) {
         match &mut *self.phase.lock() {
             Phase::Opening(early) if early.len() < MAX_EARLY_REMOVALS => early.push(removal),
-            Phase::Opening(early) => *early = vec![Removal::Purge(Arc::new(Purge::all()))],
+            Phase::Opening(early) if matches!(early.last(), Some(Removal::Unknown)) => {}
+            Phase::Opening(early) => early.push(Removal::Unknown),
             Phase::Open(journal) => journal.remove(removal),
             Phase::Closed => {}
         }
