@@ -8,6 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 pub(crate) struct Memory {
     pub(crate) limit: AtomicU64,
     pub(crate) used: AtomicU64,
+    /// How many transfers hold a block.
+    pub(crate) transfers: AtomicU64,
     /// How many responses were dropped because their URL had too many.
     pub(crate) dropped_variants: AtomicU64,
 }

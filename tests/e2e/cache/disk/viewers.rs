@@ -176,3 +176,36 @@ fn the_signed_ranges_of_an_sdk_are_stored_and_follow_a_new_version() {
     files.set_version(1);
     assert_eq!([0, 1, 1].map(download), [([206; 2], 0), ([206; 2], 5_000_000), ([206; 2], 0)]);
 }
+
+#[test]
+fn a_large_script_is_compressed_once_also_after_a_restart() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let config = on_disk(&files, folder.path(), 64, "compress.level = 'fastest'");
+    let path = "/2500000/a";
+
+    for _ in 0..2 {
+        // Only a compressed form that is stored has a length.
+        let proxy = start_loaded(&config);
+        wait_until("the compressed form", WAIT_TIMEOUT, || {
+            let response = get(&proxy, path, &["accept-encoding: gzip"]);
+            response.header("content-encoding").and(response.header("content-length")).is_some()
+        });
+
+        get_file(&proxy, path, 0);
+        wait_stored(folder.path(), 1, 2_500_000);
+        stop(&proxy);
+    }
+    assert_eq!(files.take_responses().len(), 1);
+}
+
+#[test]
+fn a_large_file_is_stored_although_memory_has_no_room_for_a_block() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let tables = "[cache]\nmemory = '1MiB'\n[cache.disk]\nsize = '64MiB'";
+    let config = config(&files, "cache.disk = true");
+    let proxy = start_loaded(config.append(format!("{tables}\nfolder = {:?}", folder.path())));
+
+    get_file(&proxy, "/90000/a", 0);
+    let statuses = [(); 2].map(|()| get_file(&proxy, "/3000000/a", 0));
+    assert_eq!(statuses, ["fwd=uri-miss; stored", "hit"]);
+}

@@ -6,6 +6,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
@@ -14,6 +15,9 @@ use crate::memory::{Memory, Reservation};
 
 /// A reader waits for a transfer that is at most so many blocks before its own.
 const MAX_AWAITED_BLOCKS: u64 = 1;
+
+/// So many transfers get their block even if other responses occupy all memory.
+const GUARANTEED_TRANSFERS: u64 = 16;
 
 /// The transfers of one body.
 #[derive(Debug)]
@@ -144,9 +148,16 @@ impl Transfers {
     fn add(self: &Arc<Self>, state: &mut State, range: Range<u64>) -> Option<BlockClaim> {
         let reservation = Reservation::new(&self.memory, 0);
         let capacity = self.block_bytes.min(self.length) as usize;
-        if !range.start.is_multiple_of(self.block_bytes) || !reservation.try_resize(capacity) {
+        if !range.start.is_multiple_of(self.block_bytes) {
             return None;
         }
+
+        if self.memory.transfers.load(Relaxed) < GUARANTEED_TRANSFERS {
+            reservation.resize(capacity);
+        } else if !reservation.try_resize(capacity) {
+            return None;
+        }
+        self.memory.transfers.fetch_add(1, Relaxed);
 
         state.last_id += 1;
         let id = state.last_id;
@@ -267,5 +278,6 @@ impl BlockClaim {
 impl Drop for BlockClaim {
     fn drop(&mut self) {
         self.withdraw();
+        self.transfers.memory.transfers.fetch_sub(1, Relaxed);
     }
 }

@@ -152,7 +152,9 @@ impl Fill {
             };
 
             let mut refusal = None;
-            if let Some(part) = part.as_ref().filter(|part| self.prefers_blocks(ctx, part)) {
+            if let Some(part) =
+                part.as_ref().filter(|part| self.prefers_blocks(ctx, &response.head, part))
+            {
                 match self.place(ctx, &leased, part, freshness) {
                     Ok(placed) => return self.store_blocks(ctx, leased, placed),
                     Err(detail) if part.is_whole() => refusal = Some(detail),

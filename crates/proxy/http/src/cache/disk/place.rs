@@ -11,6 +11,7 @@ use evenkeel_cache::{
     Body, DiskKey, Entry, NewEntry, Record, ResponseCache, Sender, StoredCopy, range_validator,
 };
 use evenkeel_disk::store::{BLOCK_BYTES, ObjectName, OpenObject, StoreError};
+use evenkeel_http_filters::{Compression, CompressionDecision};
 use evenkeel_http1::Head;
 use evenkeel_net::rt;
 use evenkeel_state::Pool;
@@ -28,6 +29,8 @@ pub(crate) struct DiskPlace {
     pub(crate) pool: Arc<Pool>,
     /// The pool's content version in the key for memory.
     pub(crate) version: u64,
+    /// Set if the route keeps compressed forms of its responses.
+    pub(crate) compression: Option<Arc<Compression>>,
 }
 
 impl DiskPlace {
@@ -39,6 +42,16 @@ impl DiskPlace {
     /// The largest body.
     pub(crate) fn max_length(&self) -> u64 {
         self.level.store.max_length()
+    }
+
+    /// The largest body of such a response that is also kept in memory. Only there does it get compressed
+    /// forms, so one that the route compresses may have the route's whole `max_bytes`.
+    pub(crate) fn max_in_memory(&self, response: &Head, max_bytes: u64) -> u64 {
+        let is_compressed = self.compression.as_ref().is_some_and(|config| {
+            config.decide(config.accepted([].into_iter()), response)
+                != CompressionDecision::Ineligible
+        });
+        if is_compressed { max_bytes } else { max_bytes.min(BLOCK_BYTES) }
     }
 
     /// Returns false if [`DiskPlace::load`] would find nothing. Waits if the folder is just being opened.
@@ -55,7 +68,7 @@ impl DiskPlace {
         self.level.is_open() && store.may_have(self.key.url_hash(), self.key.context_hash())
     }
 
-    /// The newest response for a request. A body of one block and up to `max_bytes` is read into memory.
+    /// The newest response for a request. A small body is read into memory.
     pub(crate) async fn load(&self, request: &Head, max_bytes: u64) -> Option<NewEntry> {
         let place = self.clone();
         let request = request.clone();
@@ -163,7 +176,7 @@ impl DiskPlace {
             return Ok(None);
         }
 
-        let body = self.read_body(open, max_bytes)?;
+        let body = self.read_body(open, self.max_in_memory(&record.head, max_bytes))?;
         body.set_copy(Arc::clone(&open.copy) as _);
         object.touch();
 
@@ -179,14 +192,16 @@ impl DiskPlace {
 
     fn read_body(&self, open: &OpenCopy, max_bytes: u64) -> Result<Arc<Body>, StoreError> {
         let object = &open.copy.object;
-        let writer = self.cache.new_body(Some(object.length()), max_bytes.min(BLOCK_BYTES));
+        let writer = self.cache.new_body(Some(object.length()), max_bytes);
         let Some(mut writer) = writer.ok().filter(|_| object.is_complete()) else {
             return Ok(self.cache.new_body_in_blocks(object.length()));
         };
 
         // The writer has room for the whole body, so it does not wait.
-        let bytes = open.file.read_block(0)?;
-        let _ = writer.poll_write(&mut Context::from_waker(Waker::noop()), &bytes);
+        for block in 0..object.length().div_ceil(BLOCK_BYTES).max(1) {
+            let bytes = open.file.read_block(block)?;
+            let _ = writer.poll_write(&mut Context::from_waker(Waker::noop()), &bytes);
+        }
         writer.finish(Ok(()));
         Ok(Arc::clone(writer.body()))
     }

@@ -32,6 +32,7 @@ impl Exchange<'_> {
             key: query.key.for_disk(),
             pool: Arc::clone(query.pool),
             version: query.key.version,
+            compression: query.policy.compression.clone(),
         }))
     }
 

@@ -51,16 +51,18 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
     let ignored: Vec<_> =
         config.ignore_headers.iter().map(|name| name.to_string().to_ascii_lowercase()).collect();
     let has_guard_script = policies.scripts.iter().any(|script| script.code.handles_requests);
+    let has_custom_filters = ctx.effective().has_custom_guard() || !policies.scripts.is_empty();
 
     Some(Box::new(Cache(CachePolicy {
         config: Arc::clone(config),
         route_hash: route_hash(ctx, policies, config),
+        compression: if has_custom_filters { None } else { policies.compress.on().cloned() },
         hosts: exact_hosts(ctx),
         derived,
         identity: Arc::clone(ctx.input.identity_headers),
         ignored: ignored.iter().map(String::as_str).collect::<HeaderPatterns>(),
         authenticates: ctx.effective().authentications().next().is_some(),
-        has_custom_filters: ctx.effective().has_custom_guard() || !policies.scripts.is_empty(),
+        has_custom_filters,
         has_guard_script,
     })))
 }
