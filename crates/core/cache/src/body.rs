@@ -126,13 +126,7 @@ impl Body {
             return None;
         }
 
-        let readers = &mut progress.readers;
-        let number = readers.iter().position(Option::is_none).unwrap_or(readers.len());
-        if number == readers.len() {
-            readers.push(None);
-        }
-        readers[number] = Some(ReaderState { position: 0, waker: None });
-        cursor.number = Some(number);
+        cursor.number = Some(progress.add_reader());
         Some(cursor)
     }
 
@@ -168,6 +162,17 @@ impl Body {
 }
 
 impl Progress {
+    /// Returns the number of a new reader at the beginning.
+    fn add_reader(&mut self) -> usize {
+        let number = self.readers.iter().position(Option::is_none).unwrap_or(self.readers.len());
+        if number == self.readers.len() {
+            self.readers.push(None);
+        }
+
+        self.readers[number] = Some(ReaderState { position: 0, waker: None });
+        number
+    }
+
     fn wake_readers(&mut self) {
         let wakers = self.readers.iter_mut().flatten().filter_map(|reader| reader.waker.take());
         wakers.for_each(Waker::wake);
@@ -200,6 +205,9 @@ pub struct BodyWriter {
     max_bytes: usize,
     max_window_bytes: usize,
     overflow: Option<CacheDetail>,
+    keeps_beginning: bool,
+    /// See [`BodyWriter::keep_beginning`].
+    beginning: Option<BodyCursor>,
 }
 
 impl BodyWriter {
@@ -227,6 +235,8 @@ impl BodyWriter {
             max_bytes: max_bytes as usize,
             max_window_bytes: max_window_bytes as usize,
             overflow: None,
+            keeps_beginning: false,
+            beginning: None,
         })
     }
 
@@ -240,17 +250,34 @@ impl BodyWriter {
         self.overflow
     }
 
+    /// Has a further reader begin at the first byte if the body overflows.
+    pub fn keep_beginning(&mut self) {
+        self.keeps_beginning = true;
+    }
+
+    /// The cursor of that reader.
+    pub fn take_beginning(&mut self) -> Option<BodyCursor> {
+        self.beginning.take()
+    }
+
     /// Appends all of `data` or nothing. Only an overflowed body makes it wait. `false`: nobody needs
     /// the rest.
     pub fn poll_write(&mut self, cx: &mut Context<'_>, data: &[u8]) -> Poll<bool> {
         let reservation = &self.body.reservation;
         let progress = &mut *self.body.progress();
-        let bytes = &mut progress.bytes;
 
         if self.overflow.is_none() {
-            self.overflow = make_room(bytes, data.len(), self.max_bytes, reservation).err();
+            self.overflow =
+                make_room(&mut progress.bytes, data.len(), self.max_bytes, reservation).err();
+
+            if self.overflow.is_some() && self.keeps_beginning {
+                let body = Arc::clone(&self.body);
+                let number = Some(progress.add_reader());
+                self.beginning = Some(BodyCursor { body, range: 0..u64::MAX, number });
+            }
         }
 
+        let bytes = &mut progress.bytes;
         if self.overflow.is_some() {
             let positions = progress.readers.iter().flatten().map(|reader| reader.position);
             let Some(slowest) = positions.min().filter(|position| *position != u64::MAX) else {
@@ -328,6 +355,12 @@ pub struct BodyCursor {
 }
 
 impl BodyCursor {
+    /// Whether more of the body is to come, and no other cursor reads it.
+    pub fn is_last_reader(&self) -> bool {
+        let progress = self.body.progress();
+        progress.end.is_none() && progress.readers.iter().flatten().count() == 1
+    }
+
     /// Reads only this part. It must be called before the first read.
     pub fn select(&mut self, range: Range<u64>) {
         self.range = range;

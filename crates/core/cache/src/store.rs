@@ -250,6 +250,13 @@ impl ResponseCache {
         self.ticket(begun, key)
     }
 
+    /// The right to store a response in another form later; `None` if it has been removed already.
+    pub fn successor(self: &Arc<Self>, entry: &Arc<Entry>, request: &Head) -> Option<FetchTicket> {
+        let ticket =
+            self.own_fetch(RequestKey { url: &entry.url, context: &entry.context, head: request });
+        self.contains(entry).then_some(ticket)
+    }
+
     /// Whether another request waits for this fetch.
     pub fn is_awaited(&self, id: &FetchId) -> bool {
         self.lock().is_awaited(id)

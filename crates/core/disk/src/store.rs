@@ -17,6 +17,7 @@ mod index;
 mod layout;
 mod name;
 mod object;
+mod scratch;
 mod space;
 #[cfg(test)]
 mod tests;
@@ -26,4 +27,5 @@ pub use folder::{FolderLock, OWN_NAMES};
 pub use layout::BLOCK_BYTES;
 pub use name::{ObjectName, SHARDS};
 pub use object::{Extent, Object, OpenObject};
+pub use scratch::ScratchFile;
 pub use space::{Store, StoreUsage};

@@ -239,6 +239,57 @@ fn a_range_is_exact_whatever_the_target_supports_or_allows() {
 }
 
 #[test]
+fn a_large_body_without_a_length_is_stored_once_it_is_complete() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let config = on_disk(&files, folder.path(), 16, "cache.max_bytes = '1MiB'");
+    let paths = ["/3500000/chunked", "/2097152/chunked-plain"];
+
+    let proxy = start_loaded(&config);
+    get_file(&proxy, "/9000000/chunked-larger-than-half-of-the-folder", 0);
+    for path in paths {
+        get_file(&proxy, path, 0);
+        wait_until(path, WAIT_TIMEOUT, || {
+            status(&send(&proxy, &format!("HEAD {path}"), &[]).response("HEAD")) == "hit"
+        });
+    }
+    wait_until("the scratch files", WAIT_TIMEOUT, || {
+        proxy.admin.metric("evenkeel_cache_disk_bytes", &[]) < 6_000_000.0
+    });
+    stop(&proxy);
+
+    let proxy = start_loaded(&config);
+    assert_eq!(paths.map(|path| get_file(&proxy, path, 0)), ["hit"; 2]);
+    assert_eq!(status(&get_part(&proxy, paths[0], 0, 3_000_000..3_000_009)), "hit");
+    assert_eq!(objects(folder.path()).len(), 2);
+}
+
+#[test]
+fn a_body_without_a_length_is_not_stored_if_it_is_purged_or_cut() {
+    let (target, folder) = (ManualTarget::start(), TempDir::new());
+    let proxy =
+        start_loaded(on_disk(&target.server, folder.path(), 64, "cache.max_bytes = '1MiB'"));
+    let used = || proxy.admin.metric("evenkeel_cache_disk_bytes", &[]);
+
+    for path in ["/purged", "/cut"] {
+        let mut client = send(&proxy, &format!("GET {path}"), &["connection: close"]);
+        let mut fetch = target.next();
+        std::thread::scope(|scope| {
+            scope.spawn(|| client.read_to_end());
+            fetch.begin("transfer-encoding: chunked");
+            fetch.write(&format!("{:x}\r\n{}\r\n", 3 * MIB, digits(3 * MIB)));
+            wait_until("the scratch file", WAIT_TIMEOUT, || used() > MIB as f64);
+
+            if path == "/purged" {
+                run_cli_on(&proxy, &["cache", "purge", "--prefix", path]).expect_success();
+                fetch.write("0\r\n\r\n");
+            }
+            drop(fetch);
+        });
+        wait_until("an empty folder", WAIT_TIMEOUT, || used() < 1.0);
+    }
+}
+
+#[test]
 fn an_expired_file_is_validated_and_not_fetched_again() {
     let (files, folder) = (FileServer::start(), TempDir::new());
     let config = on_disk(&files, folder.path(), 64, "");

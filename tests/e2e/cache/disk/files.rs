@@ -8,8 +8,8 @@ use super::*;
 /// A prime, so that no block is like another.
 const PERIOD: usize = 4099;
 
-/// Serves `/LENGTH/WORDS`. The words `plain` (no validator), `whole` (no ranges), `private` and `expired`
-/// change the response, and `x-rule` replaces its `Cache-Control` by other fields, which `|` separates.
+/// Serves `/LENGTH/WORDS`. The words `plain` (no validator), `whole` (no ranges), `chunked`, `private` and
+/// `expired` change the response, and `x-rule` replaces its `Cache-Control` by other fields, which `|` separates.
 /// The whole path is its tag. An `Authorization` must repeat the method and the range, like a signature.
 pub(super) struct FileServer {
     server: ScriptedServer,
@@ -96,11 +96,17 @@ impl State {
             fields += "age: 600\r\n";
         }
 
-        let head =
-            format!("HTTP/1.1 {status} X\r\n{fields}content-length: {}\r\n\r\n", range.len());
+        let is_chunked = path.contains("chunked") && status == 200 && request.word(0) == "GET";
+        let (framing, end) = if is_chunked {
+            (format!("transfer-encoding: chunked\r\n\r\n{:x}\r\n", range.len()), "\r\n0\r\n\r\n")
+        } else {
+            (format!("content-length: {}\r\n\r\n", range.len()), "")
+        };
+
+        let head = format!("HTTP/1.1 {status} X\r\n{fields}{framing}");
         let body = content(path, version, if request.word(0) == "GET" { range } else { 0..0 });
         self.responses.lock().unwrap().push((status, body.len()));
-        [head.into_bytes(), body].concat()
+        [head.into_bytes(), body, end.into()].concat()
     }
 }
 

@@ -7,3 +7,4 @@ pub(crate) mod copy;
 pub(crate) mod keeper;
 pub(crate) mod level;
 pub(crate) mod place;
+pub(crate) mod unknown_length;

@@ -14,6 +14,7 @@ use evenkeel_state::{AdmittedConnection, FetchKind, Lease};
 use evenkeel_types::Reason;
 
 use super::disk::place::DiskPlace;
+use super::disk::unknown_length;
 use crate::body::reader::{BodyReader, ReadOptions, TransferError};
 use crate::fetch::task::FetchEntry;
 use crate::sources::pool::PoolSource;
@@ -115,7 +116,7 @@ impl Download {
                 if closes_on_down { went_down.as_mut().poll(cx) } else { Poll::Pending }
             });
 
-            let first = rt::either(self.read(ctx, &entry), stopped).await;
+            let first = rt::either(self.read(ctx, &entry, disk.as_deref()), stopped).await;
             let cache = &admitted.worker.cache;
             if !matches!(first, Either::Left(Ok(()))) {
                 cache.remove(&entry);
@@ -134,7 +135,12 @@ impl Download {
         }));
     }
 
-    async fn read(&mut self, ctx: FetchContext<'_>, entry: &Arc<Entry>) -> Result<(), Reason> {
+    async fn read(
+        &mut self,
+        ctx: FetchContext<'_>,
+        entry: &Arc<Entry>,
+        disk: Option<&DiskPlace>,
+    ) -> Result<(), Reason> {
         let mut deadline = Deadline::after(ctx.idle_timeout);
         let mut stall = Deadline::after(STALL_TIMEOUT);
         let mut is_refused = false;
@@ -144,6 +150,10 @@ impl Download {
                 if !is_refused
                     && let Some(detail) = self.writer.as_ref().and_then(BodyWriter::overflow)
                 {
+                    let beginning = self.writer.as_mut().and_then(BodyWriter::take_beginning);
+                    if let Some((disk, cursor)) = disk.zip(beginning) {
+                        unknown_length::store(disk, entry, ctx.request, cursor);
+                    }
                     ctx.admitted.worker.cache.refuse(entry, detail, Instant::now().into_std());
                     is_refused = true;
                 }

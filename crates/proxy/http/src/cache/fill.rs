@@ -183,9 +183,13 @@ impl Fill {
         self,
         ctx: FetchContext<'_>,
         leased: Box<LeasedResponse>,
-        writer: BodyWriter,
+        mut writer: BodyWriter,
         freshness: Freshness,
     ) -> Fetched {
+        if self.disk.is_some() {
+            writer.keep_beginning();
+        }
+
         let new = self.new_entry(&leased, Arc::clone(writer.body()), freshness);
         let head = &leased.response.head;
         let Some(mut stored) = self.for_client(new, ctx, head, CacheResult::Miss) else {

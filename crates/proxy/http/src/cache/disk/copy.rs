@@ -2,8 +2,8 @@
 
 use std::any::Any;
 use std::collections::HashMap;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
@@ -22,6 +22,8 @@ pub(crate) struct DiskCopy {
     created: Instant,
     /// The seconds from then to the last use that the index knows of.
     touched_s: AtomicU64,
+    /// It is still being written, and no lookup may find it.
+    is_hidden: AtomicBool,
     copies: Arc<Copies>,
 }
 
@@ -53,6 +55,14 @@ impl DiskCopy {
             self.touched_s.store(seconds, Relaxed);
             self.object.touch();
         }
+    }
+
+    pub(super) fn is_hidden(&self) -> bool {
+        self.is_hidden.load(Relaxed)
+    }
+
+    pub(super) fn reveal(&self) {
+        self.is_hidden.store(false, Relaxed);
     }
 
     pub(super) fn record(&self) -> Arc<Record> {
@@ -106,11 +116,13 @@ impl Copies {
         self: &Arc<Self>,
         cache: &ResponseCache,
         record: Record,
+        is_hidden: bool,
         create: impl FnOnce(Vec<u8>) -> Option<Arc<OpenObject>>,
     ) -> Option<OpenCopy> {
         let metadata = record.encode();
         let mut copies = self.0.lock();
         let open = self.new_copy(cache, create(metadata)?, record);
+        open.copy.is_hidden.store(is_hidden, Relaxed);
 
         copies.insert(open.copy.object.name(), Arc::downgrade(&open.copy));
         Some(open)
@@ -158,6 +170,7 @@ impl Copies {
             record: Mutex::new(Arc::new(record)),
             created: Instant::now(),
             touched_s: AtomicU64::new(0),
+            is_hidden: AtomicBool::new(false),
             copies: Arc::clone(self),
         };
         OpenCopy { copy: Arc::new(copy), file }

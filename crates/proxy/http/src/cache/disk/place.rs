@@ -77,13 +77,23 @@ impl DiskPlace {
 
     /// Gives a new response a copy without any blocks. [`DiskPlace::confirm`] must follow.
     pub(crate) fn create(&self, entry: &Entry) -> Option<OpenCopy> {
+        self.create_copy(entry, false)
+    }
+
+    /// The same for a copy that lookups skip until it is revealed.
+    pub(super) fn create_hidden(&self, entry: &Entry) -> Option<OpenCopy> {
+        self.create_copy(entry, true)
+    }
+
+    fn create_copy(&self, entry: &Entry, is_hidden: bool) -> Option<OpenCopy> {
         let length = entry.body.length()?;
         let serial = self.next_serial()?;
         let name =
             ObjectName { group: self.key.url_hash(), variant: self.key.context_hash(), serial };
 
         let create = |metadata| OpenObject::create(&self.level.store, name, length, metadata);
-        let open = self.level.copies.create(&self.cache, self.record(entry, serial), create)?;
+        let open =
+            self.level.copies.create(&self.cache, self.record(entry, serial), is_hidden, create)?;
         entry.body.set_copy(Arc::clone(&open.copy) as _);
         Some(open)
     }
@@ -136,7 +146,7 @@ impl DiskPlace {
         drop(self.level.store.spawn(write));
     }
 
-    fn next_serial(&self) -> Option<u64> {
+    pub(super) fn next_serial(&self) -> Option<u64> {
         let name = self.pool.name().as_str();
         self.level.with_journal(|journal| journal.next_serial(name, || addresses(&self.pool)))
     }
@@ -157,7 +167,7 @@ impl DiskPlace {
 
             if !self.level.is_valid(&open.copy)? {
                 open.copy.discard();
-            } else if open.copy.record().is_for(&self.key, request) {
+            } else if !open.copy.is_hidden() && open.copy.record().is_for(&self.key, request) {
                 return self.read_response(&open, max_bytes);
             }
         }
