@@ -424,12 +424,13 @@ impl WorkerContext {
         usize::from(self.worker.id.0)
     }
 
-    /// Waits until no socket and no connection is open.
+    /// Waits until no socket and no connection is open, and no other worker's client depends on this one.
     pub(crate) async fn all_closed(&self) {
         while self.open.get() > 0 {
             self.closed.notified().await;
         }
         self.tunnel.finished().await;
+        self.http.cache_fetches_unread().await;
     }
 
     /// Periodic housekeeping.

@@ -97,6 +97,11 @@ impl HttpProxy {
         upgraded_relay::resume(Rc::clone(&self.shared), admitted, resumed, drain)
     }
 
+    /// Waits until no client, of any worker, reads a body that this worker fetches for the cache.
+    pub async fn cache_fetches_unread(&self) {
+        self.shared.cache_fetches.unread().await;
+    }
+
     /// Sends every WebSocket a close frame, and waits until they have ended, which takes at most
     /// [`Relay::CLOSE_TIMEOUT`](evenkeel_net::Relay::CLOSE_TIMEOUT).
     pub async fn close_websockets(&self) {

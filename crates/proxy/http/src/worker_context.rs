@@ -10,6 +10,7 @@ use evenkeel_http2::{FieldList, OUTPUT_CAPACITY};
 use evenkeel_net::rt::{Deadline, Instant};
 use evenkeel_net::{BufferPool, Dial, Drain, ObjectPool};
 
+use crate::cache::running::RunningFetches;
 use crate::tunnel_acceptor::TunnelAcceptor;
 use crate::type_map::WorkerState;
 use crate::upstream::h2::H2Pool;
@@ -59,6 +60,7 @@ pub(crate) struct WorkerContext {
     pub(crate) this: Weak<Self>,
     /// Counts relayed WebSockets: each holds a clone.
     pub(crate) open_websockets: Rc<()>,
+    pub(crate) cache_fetches: RunningFetches,
     /// Started when the worker is about to exit.
     pub(crate) stop: Drain,
     /// The state of filters.
@@ -90,6 +92,7 @@ impl WorkerContext {
             next_check: Cell::new(Instant::now()),
             this: Weak::new(),
             open_websockets: Rc::default(),
+            cache_fetches: RunningFetches::default(),
             stop: Drain::default(),
             state: WorkerState::default(),
         }

@@ -1,5 +1,7 @@
 //! With the disk, no client waits longer or gets less than without it.
 
+use std::cell::RefCell;
+
 use super::*;
 use crate::pair::helpers::upgrade;
 
@@ -25,9 +27,10 @@ fn begin_part(fetch: &mut Fetch, validator: &str, block: usize) {
 /// Lets a client leave, and waits until the balancer has noticed that.
 fn leave(proxy: &Evenkeel, client: Client, fetch: &mut Fetch) {
     let before = proxy.admin.requests_ended("client-reset");
+    let fetch = RefCell::new(fetch);
     drop(client);
     wait_until("the client's end", WAIT_TIMEOUT, || {
-        fetch.write("0");
+        fetch.borrow_mut().write("0");
         proxy.admin.requests_ended("client-reset") > before
     });
 }
@@ -101,9 +104,36 @@ fn an_upgrade_cuts_no_client_of_a_shared_download() {
         fetch.write(&body[sent_before..]);
 
         for mut client in clients {
-            assert!(client.read_to_end().0 == body.as_bytes(), "{sent_before}");
+            let received = client.read_to_end().0;
+            assert!(received == body.as_bytes(), "{sent_before}: {} bytes", received.len());
         }
         assert_eq!(objects(folder.path()).len(), 0);
+    }
+}
+
+#[test]
+fn a_draining_worker_finishes_a_fetch_for_the_client_of_another_worker() {
+    for length in [100_000, 5 * MIB] {
+        let (target, folder) = (ManualTarget::start(), TempDir::new());
+        let proxy = start_patient(&target, &folder);
+        let body = "0".repeat(length);
+
+        let mut first = send(&proxy, "GET /", &["connection: close"]);
+        let mut fetch = target.next();
+        fetch.begin(&format!("{WEAK}\r\ncontent-length: {length}"));
+        fetch.write(&body[..10]);
+        first.reader().head().unwrap();
+        let mut second = send(&proxy, "GET /", &["connection: close"]);
+        second.reader().head().unwrap();
+
+        leave(&proxy, first, &mut fetch);
+        let _new = upgrade(&proxy);
+        wait_loaded(&proxy);
+        // `leave` has written some of the rest already, so the balancer may close first.
+        let _ = fetch.stream.write_all(&body.as_bytes()[10..]);
+
+        let received = second.read_to_end().0;
+        assert!(received == body.as_bytes(), "{} of {length} bytes", received.len());
     }
 }
 

@@ -93,7 +93,9 @@ impl Download {
         let mut listed = FetchEntry::new(&admitted, FetchKind::Cache);
         listed.set_target(self.leased.lease.id());
 
+        let running = shared.cache_fetches.add(&entry.body);
         drop(rt::spawn_local(async move {
+            let _running = running;
             let ctx = FetchContext {
                 shared: &shared,
                 admitted: &admitted,

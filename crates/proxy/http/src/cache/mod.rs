@@ -10,3 +10,4 @@ pub(crate) mod disk;
 pub(crate) mod download;
 pub(crate) mod encoding;
 pub(crate) mod fill;
+pub(crate) mod running;

@@ -73,6 +73,10 @@ impl PartStream {
         })
     }
 
+    pub(crate) fn worker(&self) -> &WorkerContext {
+        &self.shared
+    }
+
     /// The place of its remaining bytes in the whole body.
     pub(crate) fn left(&self) -> Range<u64> {
         self.left.clone()

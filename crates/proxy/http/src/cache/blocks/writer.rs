@@ -35,7 +35,11 @@ pub(crate) struct BlockWriter {
 
 impl BlockWriter {
     pub(crate) fn spawn(self) {
-        drop(rt::spawn_local(self.run()));
+        let running = self.part.worker().cache_fetches.add(&self.entry.body);
+        drop(rt::spawn_local(async move {
+            self.run().await;
+            drop(running);
+        }));
     }
 
     async fn run(mut self) {
