@@ -17,7 +17,7 @@ pub fn is_unreadable_for(user: &str, group: Option<&str>, path: &Path) -> bool {
     Service::of_text(&unit).denial(path, Access::Read).is_some()
 }
 
-/// What the service cannot open or reach; nothing unless `file` is its configuration.
+/// What the service cannot open; nothing unless `file` is its configuration.
 pub fn doctor_of_service(config: &Config, file: &Path) -> Vec<MissingRequirement> {
     let Some(service) = Service::of_file(file) else { return Vec::new() };
     if config.privileges.as_ref().is_some_and(|privileges| privileges.chroot.is_some()) {
@@ -42,8 +42,7 @@ pub fn doctor_of_service(config: &Config, file: &Path) -> Vec<MissingRequirement
         }
         Some(MissingRequirement { what, commands })
     };
-    let denied = used_paths(config, file, &service).into_iter().filter_map(examine);
-    denied.chain(super::reload::examine(config, &service)).collect()
+    used_paths(config, file, &service).into_iter().filter_map(examine).collect()
 }
 
 fn used_paths(config: &Config, file: &Path, service: &Service) -> BTreeSet<(PathBuf, Access)> {

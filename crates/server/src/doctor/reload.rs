@@ -2,6 +2,7 @@
 //! so it needs the address and the token in its environment.
 
 use std::net::SocketAddr;
+use std::path::Path;
 
 use evenkeel_config::{Admin, Config, with_default_host};
 use evenkeel_types::BindAddr;
@@ -12,7 +13,17 @@ use crate::service::{Service, UNIT};
 const ADDRESS_VARIABLE: &str = "EVENKEEL_ADMIN";
 const TOKEN_VARIABLE: &str = "EVENKEEL_ADMIN_TOKEN";
 
-pub(super) fn examine(config: &Config, service: &Service) -> Option<MissingRequirement> {
+/// Why `systemctl reload` would fail; `None` unless `file` is the service's configuration. The service
+/// itself works in spite of this.
+pub fn doctor_of_reload(config: &Config, file: &Path) -> Option<MissingRequirement> {
+    // The paths of the unit mean something else inside a chroot.
+    if config.privileges.as_ref().is_some_and(|privileges| privileges.chroot.is_some()) {
+        return None;
+    }
+    examine(config, &Service::of_file(file)?)
+}
+
+fn examine(config: &Config, service: &Service) -> Option<MissingRequirement> {
     // With options, or with variables that we cannot read, the command may well work.
     if service.words("ExecReload").last() != Some(&"reload") || service.has_unreadable_variables() {
         return None;
@@ -69,8 +80,6 @@ fn reaches(variable: Option<&str>, bind: &BindAddr) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
 
     #[test]

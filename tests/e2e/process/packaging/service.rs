@@ -173,3 +173,20 @@ fn the_local_root_is_that_of_the_service() {
     assert_eq!(service.run("certificate root"), service.run("certificate root -c {dir}/copy.toml"));
     assert!(!service.0.path().join("user").exists());
 }
+
+#[test]
+fn a_reload_that_cannot_reach_the_admin_api_changes_no_exit_code() {
+    for bind in ["unix:/run/evenkeel/admin.sock", "127.0.0.1:9901", "off"] {
+        let config = format!("admin.bind = '{bind}'\n{LISTENER}{ROUTE}respond.status = 204");
+        let service = Installation::new(&config);
+
+        let check = service.run("check");
+        let printed = String::from_utf8_lossy(&check.stderr);
+        assert!(check.status.success(), "{check:?}");
+        assert!(printed.contains("warning: evenkeel.service cannot reload"), "{printed}");
+
+        let doctor = service.run("doctor");
+        assert!(doctor.status.success(), "{doctor:?}");
+        assert!(String::from_utf8_lossy(&doctor.stdout).contains("reload.conf"), "{doctor:?}");
+    }
+}

@@ -32,6 +32,11 @@ pub(crate) fn run(global: &GlobalArgs, check: &Check) -> Result<Exit, CliError> 
                 return output::print(&guards::report(&config));
             }
 
+            if let Some(missing) = evenkeel_server::doctor_of_reload(&config, file) {
+                output::eprint(&format!("warning: {}\n", missing.what));
+                output::eprint("hint: `evenkeel doctor` prints commands that repair the reload\n");
+            }
+
             let denied = evenkeel_server::doctor_of_service(&config, file);
             if !denied.is_empty() {
                 for missing in &denied {

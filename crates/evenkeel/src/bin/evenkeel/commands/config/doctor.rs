@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use evenkeel_server::{
     Service, advice_for_congestion, advice_for_targets, check, doctor, doctor_of_issuers,
-    doctor_of_service, needs_doctor,
+    doctor_of_reload, doctor_of_service, needs_doctor,
 };
 
 use crate::cli::Run;
@@ -21,9 +21,16 @@ pub(crate) fn run(of: Run) -> Result<Exit, CliError> {
     let missing =
         [doctor(&config), doctor_of_service(&config, &file), doctor_of_issuers(&config, &file)]
             .concat();
-    let advice = advice_for_targets(&config) + &advice_for_congestion(&config);
+
+    // The service works without a reload, so this finding does not change the exit code.
+    let reload = doctor_of_reload(&config, &file).as_ref().map(ToString::to_string);
+    let can_reload = reload.is_none();
+    let advice =
+        reload.unwrap_or_default() + &advice_for_targets(&config) + &advice_for_congestion(&config);
     if missing.is_empty() {
-        let why = if Service::of_file(&file).is_some()
+        let why = if !can_reload {
+            "apart from the reload"
+        } else if Service::of_file(&file).is_some()
             || needs_doctor(&config)
             || !config.routers.is_empty()
             || !config.issuers.is_empty()
