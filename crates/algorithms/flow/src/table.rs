@@ -15,7 +15,8 @@ use crate::records::{AffinityEntry, ClientRecords};
 pub use sync::AffinityUpdate;
 
 /// Remembers where a limited number of clients were sent. When it is full, a new client replaces
-/// the least recently seen one.
+/// the least recently seen one. Only another issued session replaces an [issued](Self::issue) one, so a
+/// table with such sessions can have an eighth more entries than its capacity.
 ///
 /// Every operation takes constant time unless stated otherwise. Only a new entry can allocate:
 /// memory grows by half when it is full, and the index is rebuilt when the number of entries has
@@ -91,9 +92,10 @@ impl AffinityTable {
     /// Sends the client to `target` from now on. A new or expired client starts with 1 use and this
     /// as its first target; a known one keeps `first` and `uses`.
     pub fn remember(&mut self, key: ClientKey, target: TargetId, now: Duration) {
-        if self.issued == 0 || self.make_room_for_guess(key, now) {
-            self.put(key, target, now);
+        if self.issued > 0 {
+            self.make_room_for_guess(key, now);
         }
+        self.put(key, target, now);
     }
 
     fn put(&mut self, key: ClientKey, target: TargetId, now: Duration) {
@@ -112,7 +114,7 @@ impl AffinityTable {
         if self.capacity == 0 {
             return;
         }
-        self.evict_down_to(self.capacity as usize - 1);
+        self.evict_guesses_down_to(self.max_len() - 1);
         self.insert(key, target, now_ns);
     }
 
@@ -121,8 +123,9 @@ impl AffinityTable {
     pub fn set_limits(&mut self, capacity: u32, ttl: Duration) {
         self.ttl_ns = ttl_ns(ttl);
         self.capacity = capacity;
-        self.evict_down_to(capacity as usize);
-        self.records.shrink_to(capacity as usize);
+        self.evict_sessions_down_to(capacity as usize);
+        self.evict_guesses_down_to(self.max_len());
+        self.records.shrink_to(self.max_len());
         self.shrink();
     }
 
@@ -228,7 +231,7 @@ impl AffinityTable {
 
     /// Adds a client that is not in the table.
     fn insert(&mut self, key: ClientKey, target: TargetId, now_ns: u64) {
-        let record = self.records.push(key, target, now_ns, self.capacity as usize);
+        let record = self.records.push(key, target, now_ns, self.max_len());
         if self.index.has_room_for(self.len()) {
             self.index.insert(key.hash(self.seed), record);
         } else {
@@ -241,15 +244,11 @@ impl AffinityTable {
         self.index.rebuild(self.records.len(), hashes);
     }
 
-    fn evict_down_to(&mut self, len: usize) {
-        while self.len() > len
-            && let Some(record) = self.records.oldest()
-        {
-            if !self.is_expired(record, self.latest_ns) {
-                self.evictions = self.evictions.saturating_add(1);
-            }
-            self.remove_slot(record);
+    fn evict(&mut self, record: u32) {
+        if !self.is_expired(record, self.latest_ns) {
+            self.evictions = self.evictions.saturating_add(1);
         }
+        self.remove_slot(record);
     }
 
     fn remove_slot(&mut self, record: u32) {

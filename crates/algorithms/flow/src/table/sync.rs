@@ -81,8 +81,9 @@ impl AffinityTable {
         }
 
         let known = self.find(client).map(|cell| self.index.record(cell));
-        let replaced = known
-            .or_else(|| self.records.oldest().filter(|_| self.len() >= self.capacity as usize));
+        let competing = if is_issued { self.issued } else { self.len() };
+        let is_full = competing >= self.capacity as usize;
+        let replaced = known.or_else(|| self.records.oldest().filter(|_| is_full));
         if let Some(replaced) = replaced.map(|record| self.records.at(record))
             && replaced.age_ns(now_ns) < nanos(age)
             && (replaced.is_issued() || !is_issued)
