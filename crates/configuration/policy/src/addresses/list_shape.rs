@@ -12,6 +12,10 @@ use serde::{Deserialize, Serialize};
 
 /// The names of members may be data, and so be countless.
 const MAX_FORMS: usize = 32;
+/// A list with this many networks for each invalid line is taken for a clean one.
+const NETWORKS_PER_INVALID_LINE: usize = 10;
+/// How much of an invalid line is compared.
+const MAX_HEADING_CHARS: usize = 512;
 /// The form of an entry on a line of text.
 const LINE_FORM: u64 = 0;
 /// Version 0.7.0 has stored the hash of a separator as the form of a line with columns.
@@ -29,6 +33,9 @@ pub struct ListShape {
     /// The number of lines that are no entry, such as the heading of a table.
     #[serde(default)]
     invalid_lines: usize,
+    /// A hash of the letters in the first of those lines. Its digits may be a date or a count.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    heading: Option<u64>,
     /// How many separate networks and ranges the copy has.
     pub(super) networks: usize,
     /// The copy has nothing but addresses and comments.
@@ -37,9 +44,18 @@ pub struct ListShape {
 }
 
 impl ListShape {
-    pub(super) fn of_lines(invalid_lines: usize, has_columns: bool) -> Self {
+    pub(super) fn of_lines(
+        invalid_lines: usize,
+        first_invalid: Option<&str>,
+        has_columns: bool,
+    ) -> Self {
+        let heading = first_invalid.map(|line| {
+            let letters = line.chars().filter(|own| own.is_alphabetic());
+            hash_bytes(letters.take(MAX_HEADING_CHARS).collect::<String>().as_bytes())
+        });
+
         let is_plain = invalid_lines == 0 && !has_columns;
-        Self { forms: [LINE_FORM].into(), invalid_lines, is_plain, ..Self::default() }
+        Self { forms: [LINE_FORM].into(), invalid_lines, heading, is_plain, ..Self::default() }
     }
 
     /// `kept` is the number of this copy's networks that are in the list already.
@@ -52,10 +68,11 @@ impl ListShape {
             || (self.networks == last.networks && self.is_plain)
     }
 
-    /// Whether half of this copy is other text, while `last` is a much longer list without any.
+    /// Whether half of this copy is new text, while `last` is a much longer list with hardly any text.
     fn is_text_in_place_of(&self, last: &Self) -> bool {
         self.invalid_lines >= self.networks
-            && last.invalid_lines == 0
+            && self.heading != last.heading
+            && last.invalid_lines <= last.networks / NETWORKS_PER_INVALID_LINE
             && 2 * self.networks < last.networks
     }
 
@@ -143,6 +160,23 @@ mod tests {
         for list in [LINES[0], LINES[2]].iter().chain(&JSON) {
             let stored = follow("", list).unwrap();
             assert_eq!(follow(&stored, sentence), Err(ListError::OtherShape), "{list}");
+        }
+    }
+
+    #[test]
+    fn a_heading_or_a_typo_does_not_let_an_error_replace_a_long_list() {
+        let bans: String = (0..100).map(|number| format!("10.0.{number}.1\n")).collect();
+
+        for text in ["ip", "Updated 2027-01-04", "10.0.0.x"] {
+            for list in [format!("{text}\n{bans}"), format!("{bans}{text}")] {
+                let stored = follow("", &list).unwrap();
+                let error = follow(&stored, "Too many requests from\n192.0.2.7\n");
+                assert_eq!(error, Err(ListError::OtherShape), "{text}");
+
+                let next = text.replace("04", "05");
+                follow(&stored, &format!("{next}\n192.0.2.7")).unwrap();
+                follow(&stored, "# cleared\n192.0.2.7").unwrap();
+            }
         }
     }
 
