@@ -31,7 +31,7 @@ pub(crate) use self::context::RequestContext;
 pub(crate) use self::edit::compression::negotiated_compression;
 pub(crate) use self::edit::cors::preflight::route_options_request;
 pub(crate) use self::edit::error_pages::{error_page, page_without_request};
-pub(crate) use self::edit::rewrite::make_canonical;
+pub(crate) use self::edit::rewrite::{ClientUrl, make_canonical};
 pub(crate) use self::edit::rewrite_response::follow_edits as rewrite_response_for_edits;
 pub use self::filter::RouteRequirement;
 pub(crate) use self::filter::{

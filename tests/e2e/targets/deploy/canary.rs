@@ -55,6 +55,33 @@ fn a_redirect_fails_a_canary_only_in_a_loop() {
 }
 
 #[test]
+fn a_loop_is_judged_by_the_url_that_the_client_has_written() {
+    let scripts = crate::http::scripts::Scripts::new();
+    let table = scripts.table("own", "h:headers():replace(':path', '/cart')", "");
+
+    for keys in ["rewrite.strip_prefix = '/shop'", "rewrite.host = 'inner.test'", "scripts = 'own'"]
+    {
+        let [old, new] = ["old", "new"].map(Origin::start);
+        let route = format!("pool = 'app'\nrewrite_response = false\n{keys}");
+        let proxy =
+            start(config(&old).pool("health = true").route("path = '/**'", &route).append(&table));
+        let plan =
+            LoadPlan { connections: 2, rate: 40, path: "/shop/cart".into(), ..LoadPlan::default() };
+        let _load = Load::start(proxy.web(), plan);
+        new.set(|o| o.status = 308);
+
+        new.set(|o| o.headers = vec![("location".into(), "/shop/cart".into())]);
+        assert_fails(&proxy, format!("deploy app {new} --canary 50% --for 20s"), &["in a loop"]);
+
+        // The target's own path is another URL for the client.
+        new.set(|o| o.headers = vec![("location".into(), "/cart".into())]);
+        let output =
+            cli(&proxy, format!("deploy app {new} --canary 50% --for 3s --min-requests 10"));
+        assert_eq!(output.code, Some(0), "{keys}: {output:?}");
+    }
+}
+
+#[test]
 fn a_canary_gets_its_share_and_keeps_its_clients_until_it_ends() {
     let [old, new] = ["old", "new"].map(Origin::start);
     let proxy = start(config(&old).pool(HEALTH).pool("affinity.by = 'header:x-user'"));

@@ -1,15 +1,15 @@
 //! Reports what the client of an exchange got, and where its time went.
 
-use evenkeel_http_filters::Rewrite;
 use evenkeel_http1::{Head, Method};
 use evenkeel_outcomes::{Outcome, Page, Phase};
 use evenkeel_state::{RequestEnd, RequestFacts, RequestLine, SLOW_THRESHOLD, UserAgent};
 use evenkeel_types::Reason;
 
 use super::Exchange;
+use crate::filters::ClientUrl;
 use crate::telemetry::request_stats::micros;
 use crate::telemetry::request_traits::{
-    exact_redirect, is_from_own_page, may_be_long_poll, redirect,
+    Url, exact_redirect, is_from_own_page, may_be_long_poll, redirect,
 };
 
 impl Exchange<'_> {
@@ -69,18 +69,19 @@ impl Exchange<'_> {
     /// Keeps where a redirect leads, so that loops can be found.
     #[cold]
     pub(super) fn note_redirect(&mut self, response: &Head) {
-        // After a rewrite, the head for the target does not have the URL that the client asked for.
-        let route = self.request.route_match.route(self.view);
-        let is_rewritten = route.is_some_and(|route| route.policies.rewrite != Rewrite::default());
-        if is_rewritten || !matches!(self.request.method, Method::Get | Method::Head) {
+        let request = &*self.request;
+        if !matches!(request.method, Method::Get | Method::Head) {
             return;
         }
+        let Some((host, target)) = ClientUrl::parts(&request.filter_state, &request.outgoing)
+        else {
+            return;
+        };
 
-        let client = self.request.client;
-        let claims_https = client.untrusted_proxy.is_some_and(|proxy| proxy.claims_https);
-        let is_secure = client.is_secure || claims_https;
-        self.stats.redirect = redirect(&self.request.outgoing, is_secure, response);
-        self.stats.exact_redirect = exact_redirect(&self.request.outgoing, is_secure, response);
+        let claims_https = request.client.untrusted_proxy.is_some_and(|proxy| proxy.claims_https);
+        let url = Url::new(request.client.is_secure || claims_https, host, target);
+        self.stats.redirect = redirect(url, response);
+        self.stats.exact_redirect = exact_redirect(url, &request.outgoing, response);
     }
 
     #[cold]

@@ -47,24 +47,20 @@ pub(crate) fn is_from_own_page(request: &Head) -> bool {
 
 /// The redirect of a response, if its `Location` is an absolute URL or path. Leaves out the text of
 /// queries, which in a loop through a login page grows with each round.
-pub(crate) fn redirect(request: &Head, is_secure: bool, response: &Head) -> Option<Redirect> {
-    let [from, to] = redirect_urls(request, is_secure, response)?;
+pub(crate) fn redirect(from: Url<'_>, response: &Head) -> Option<Redirect> {
+    let to = destination(from, response)?;
     Some(Redirect { from: from.without_query().id(), to: to.without_query().id() })
 }
 
 /// Like [`redirect`], with whole URLs. `None` if the client returns with a cookie that it did not have,
 /// since the same URL may then be served.
-pub(crate) fn exact_redirect(request: &Head, is_secure: bool, response: &Head) -> Option<Redirect> {
+pub(crate) fn exact_redirect(from: Url<'_>, request: &Head, response: &Head) -> Option<Redirect> {
     if response.get_all("set-cookie").any(|cookie| !has_cookie_named_like(request, cookie)) {
         return None;
     }
 
-    let [from, to] = redirect_urls(request, is_secure, response).or_else(|| {
-        let host = str::from_utf8(request.get("host")?).ok()?;
-        let location = response.get("location")?;
-        is_own_relative_url(request.target(), location)
-            .then_some([Url::new(is_secure, host, request.target()); 2])
-    })?;
+    let is_own = is_own_relative_url(from.target, response.get("location")?);
+    let to = destination(from, response).or(is_own.then_some(from))?;
 
     let to = if to.wraps(from) { from } else { to };
     Some(Redirect { from: from.id(), to: to.id() })
@@ -80,15 +76,16 @@ fn is_own_relative_url(target: &str, location: &[u8]) -> bool {
     relative == &target.as_bytes()[segment..] || location == &target.as_bytes()[path_end..]
 }
 
+/// A URL as a client sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-struct Url<'h> {
+pub(crate) struct Url<'h> {
     is_secure: bool,
     host: &'h str,
     target: &'h str,
 }
 
 impl<'h> Url<'h> {
-    fn new(is_secure: bool, host: &'h str, target: &'h str) -> Self {
+    pub(crate) fn new(is_secure: bool, host: &'h str, target: &'h str) -> Self {
         let host = host.trim_end_matches(if is_secure { ":443" } else { ":80" });
         Self { is_secure, host, target }
     }
@@ -113,23 +110,16 @@ impl<'h> Url<'h> {
     }
 }
 
-/// The URL of the request, and the one in `Location`.
-fn redirect_urls<'h>(
-    request: &'h Head,
-    is_secure: bool,
-    response: &'h Head,
-) -> Option<[Url<'h>; 2]> {
+/// The URL in `Location`, if that is an absolute URL or path.
+fn destination<'h>(from: Url<'h>, response: &'h Head) -> Option<Url<'h>> {
     let location = str::from_utf8(response.get("location")?).ok()?;
-    let host = str::from_utf8(request.get("host")?).ok()?;
+    if location.starts_with('/') {
+        return Some(Url { target: location, ..from });
+    }
 
-    let to = if location.starts_with('/') {
-        Url::new(is_secure, host, location)
-    } else {
-        let (scheme, rest) = location.split_once("://")?;
-        let (host, target) = rest.find('/').map_or((rest, "/"), |slash| rest.split_at(slash));
-        Url::new(scheme == "https", host, target)
-    };
-    Some([Url::new(is_secure, host, request.target()), to])
+    let (scheme, rest) = location.split_once("://")?;
+    let (host, target) = rest.find('/').map_or((rest, "/"), |slash| rest.split_at(slash));
+    Some(Url::new(scheme == "https", host, target))
 }
 
 fn has_cookie_named_like(request: &Head, set_cookie: &[u8]) -> bool {
@@ -153,14 +143,12 @@ mod tests {
             (false, "/shop", "/shop/", false),
             (false, "/", "/?lang=en", false),
         ] {
-            let mut request = Head::default();
-            request.start_request("GET", target);
-            request.add("host", "a.test");
+            let url = Url::new(is_secure, "a.test", target);
             let mut response = Head::default();
             response.start_response(302, b"Found");
             response.add("location", location);
 
-            let Redirect { from, to } = redirect(&request, is_secure, &response).unwrap();
+            let Redirect { from, to } = redirect(url, &response).unwrap();
             assert_eq!(from == to, is_loop, "{target} → {location}");
         }
     }
@@ -192,7 +180,8 @@ mod tests {
                 response.add("set-cookie", cookie);
             }
 
-            let redirect = exact_redirect(&request, false, &response);
+            let url = Url::new(false, "a.test", request.target());
+            let redirect = exact_redirect(url, &request, &response);
             assert_eq!(redirect.is_some_and(|it| it.from == it.to), is_loop, "{location}");
         }
     }

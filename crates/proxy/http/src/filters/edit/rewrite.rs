@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 
 use evenkeel_http_filters::Rewrite;
-use evenkeel_http1::Head;
+use evenkeel_http1::{Head, Method};
+use evenkeel_net::Pooled;
 use evenkeel_route::{canonical_path, is_plain_path, may_traverse};
 use evenkeel_types::Reason;
 
@@ -12,6 +13,41 @@ use crate::filters::{CompileContext, Filter, FilterState, Flow, Phase, RequestCo
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
     let rules = &ctx.policies()?.rewrite;
     (!rules.is_empty()).then(|| Box::new(RewriteFilter(rules.clone())) as _)
+}
+
+/// The URL that the client has asked for, on a route that may change it. Redirect loops are judged by it.
+pub(crate) struct ClientUrl {
+    /// The host, and then the path and the query.
+    text: Pooled<Vec<u8>>,
+    host_end: usize,
+}
+
+impl ClientUrl {
+    pub(in crate::filters) fn keep(ctx: &RequestContext<'_>, state: &mut FilterState) {
+        if !matches!(ctx.request.method, Method::Get | Method::Head) {
+            return;
+        }
+
+        let mut text = ctx.parse_ctx.buffers.byte_vec();
+        text.extend_from_slice(ctx.request.host.as_bytes());
+        text.extend_from_slice(ctx.target.path.forwarded().as_bytes());
+        if let Some(query) = ctx.target.query {
+            text.push(b'?');
+            text.extend_from_slice(query.as_bytes());
+        }
+        state.insert(ctx.parse_ctx.worker_state, Self { text, host_end: ctx.request.host.len() });
+    }
+
+    /// The client's host and request target. `outgoing` has them unless the route may change them.
+    pub(crate) fn parts<'r>(
+        state: &'r FilterState,
+        outgoing: &'r Head,
+    ) -> Option<(&'r str, &'r str)> {
+        match state.get() {
+            Some(Self { text, host_end }) => str::from_utf8(text).ok()?.split_at_checked(*host_end),
+            None => Some((str::from_utf8(outgoing.get("host")?).ok()?, outgoing.target())),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -27,8 +63,10 @@ impl Filter for RewriteFilter {
         &self,
         ctx: &RequestContext<'_>,
         head: &mut Head,
-        _: &mut FilterState,
+        state: &mut FilterState,
     ) -> Result<Flow, Stop> {
+        ClientUrl::keep(ctx, state);
+
         let rules = &self.0;
         let mut text = ctx.parse_ctx.buffers.byte_vec();
         match &*ctx.target.path {

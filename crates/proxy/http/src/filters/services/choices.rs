@@ -2,7 +2,7 @@
 
 use evenkeel_http_filters::filter::{Choices, FilterChainState, RequestFacts, WrittenFields};
 
-use crate::filters::{FilterState, RequestContext};
+use crate::filters::{ClientUrl, FilterState, RequestContext};
 use crate::message::route_input::ReceivedRequest;
 
 /// What the filters of a request have asked for, which the exchange carries out.
@@ -27,6 +27,7 @@ impl FilterChoices {
 pub(super) fn keep_received(ctx: &RequestContext<'_>, state: &mut FilterState) {
     let received = ReceivedRequest::new(&ctx.route_input(), ctx.parse_ctx.buffers);
     state.insert(ctx.parse_ctx.worker_state, received);
+    ClientUrl::keep(ctx, state);
 }
 
 /// Without the TLS session, and recording no fields. `has_files`: the route has `files` or `fastcgi`.
