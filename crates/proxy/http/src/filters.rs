@@ -48,7 +48,7 @@ pub(crate) use self::services::firewall::PartialCheck;
 pub(crate) use self::services::internal_redirect::{RedirectingResponse, with_plain_slashes};
 pub(crate) use self::services::next_route::{EarlierRoutes, KeptRequest};
 pub(crate) use self::services::scripts::{
-    BodyLength, Peer, ResponseScripts, ScriptTrial, Waiting, WholeBody,
+    BodyLength, EarlierScripts, Peer, ResponseScripts, ScriptTrial, Waiting, WholeBody,
 };
 pub use self::services::scripts::{SCRIPT_CLOCK, ScriptSamples};
 pub(crate) use self::state::{FilterState, Stop};

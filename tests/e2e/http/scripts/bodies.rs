@@ -220,3 +220,49 @@ fn a_request_fails_at_the_empty_last_chunk_unless_that_is_omitted() {
     proxy.reload(through(&origin, &(table + "empty_last_chunk = false")));
     assert_eq!(upload(), 200, "script.NAME.empty_last_chunk");
 }
+
+#[test]
+fn a_response_streams_after_a_hand_over_unless_a_script_needs_its_whole_body() {
+    const UPPER: &str = "for chunk in h:bodyChunks() do chunk:setBytes(chunk:getBytes(0, chunk:length()):upper()) end";
+    const TAG: &str = "h:headers():add('x-part', 'shop')";
+    const QUOTE: &str =
+        "local all = h:body() all:setBytes('<' .. all:getBytes(0, all:length()) .. '>')";
+    const CHUNKED: &str = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n5\r\nevent\r\n";
+
+    let missing = Origin::start("missing");
+    missing.set(|origin| origin.status = 404);
+    let start_with = |target: &ScriptedServer, of_first: &str, of_next: &str| {
+        let scripts = Scripts::new();
+        let site = format!(
+            "[site.'a.test']\nlistener = 'web'\npool = 'app'\nroute = [\n\
+             {{ when.path = '/shop', targets = ['{missing}'], scripts = 'first', next_route.404 = 'old' }},\n\
+             {{ name = 'old', when.handed_over = true{} }}]",
+            if of_next.is_empty() { "" } else { ", scripts = 'next'" }
+        );
+        let tables =
+            scripts.table("first", "", of_first) + &scripts.table("next", "h:headers()", of_next);
+        (start(Config::http().target(target).append(site + &tables)), scripts)
+    };
+
+    // This server never ends its response.
+    let endless = ScriptedServer::start(|connection| {
+        let mut wire = connection.into_reader();
+        while wire.head().is_ok() {
+            let _ = std::io::Write::write_all(&mut wire.stream(), CHUNKED.as_bytes());
+        }
+    });
+    for (of_first, of_next) in [(TAG, UPPER), (UPPER, ""), (UPPER, UPPER)] {
+        let (proxy, _scripts) = start_with(&endless, of_first, of_next);
+        let mut client = Client::connect(proxy.web());
+        client.send("GET /shop HTTP/1.1\r\nhost: a.test\r\n\r\n");
+
+        let head = client.reader().head().unwrap();
+        assert_eq!(head.header("x-part").is_some(), of_first == TAG);
+        let chunk = String::from_utf8(client.reader().bytes(8).unwrap()).unwrap();
+        assert_eq!(chunk, "5\r\nEVENT", "{of_first} {of_next}");
+    }
+
+    let complete = ScriptedServer::responding_with(format!("{CHUNKED}0\r\n\r\n"));
+    let (proxy, _scripts) = start_with(&complete, QUOTE, UPPER);
+    assert_eq!(get(&proxy, "/shop", "").text(), "<EVENT>");
+}

@@ -14,7 +14,7 @@ use crate::files::conditions::Selection;
 use crate::files::listing::Listing;
 use crate::files::listing_page;
 use crate::files::lookup::{Found, FoundScript, Representation, Role};
-use crate::filters::{CgiRequest, FileRequest, Phase};
+use crate::filters::{CgiRequest, FileRequest};
 use crate::message::request::Request;
 use crate::sources::file::{write_file, write_folder_redirect, write_listing};
 use crate::sources::origin::NotedOrigin;
@@ -98,7 +98,7 @@ impl Exchange<'_> {
         }
 
         let selection = Selection::of(head, file.validators.as_ref(), file.length);
-        let has_filters = self.chain().is_some_and(|chain| chain.has(Phase::ResponseBody));
+        let has_filters = self.has_body_filters();
 
         self.stats.origin.get_or_insert(NotedOrigin::File);
         Served::Done(

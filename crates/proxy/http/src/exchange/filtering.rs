@@ -6,8 +6,8 @@ use evenkeel_types::Reason;
 use super::{ConnectionNext, Exchange};
 use crate::fetch::Subrequests;
 use crate::filters::{
-    EarlierRoutes, FilterChain, FilterChoices, Interrupt, PartialCheck, RequestBody,
-    ResponseBodyPlan, ResponseInfo, SuspendedRequest,
+    EarlierRoutes, EarlierScripts, FilterChain, FilterChoices, Interrupt, PartialCheck, Phase,
+    RequestBody, ResponseBodyPlan, ResponseInfo, ResponseScripts, SuspendedRequest,
 };
 use crate::message::request::{Request, request_limits};
 use crate::message::response::Response;
@@ -124,10 +124,23 @@ impl<'a> Exchange<'a> {
         }
     }
 
+    /// Whether a filter, or the script of an earlier route, may transform the response's body.
+    #[inline]
+    pub(super) fn has_body_filters(&self) -> bool {
+        let state = &self.request.filter_state;
+        self.chain().is_some_and(|chain| chain.has(Phase::ResponseBody))
+            || (state.is_handed_over && EarlierScripts::may_stream(state, self.view))
+    }
+
     /// Lets the filters transform a streamed response body, whose head has been edited.
     #[inline]
     pub(super) fn filter_response_body(&mut self, response: &mut Response) {
-        let Some(chain) = self.chain() else { return };
+        let chain = self.chain();
+        let state = &mut self.request.filter_state;
+        if chain.is_none() && !state.is_handed_over {
+            return;
+        }
+
         let mut plan = ResponseBodyPlan {
             shared: self.shared,
             admitted: self.admitted,
@@ -136,7 +149,14 @@ impl<'a> Exchange<'a> {
             has_body: response.framing != Framing::None,
             filters: &mut response.body_filters,
         };
-        chain.response_body(&mut plan, &mut self.request.filter_state);
+        // The last route may have no scripts of its own.
+        if state.is_handed_over {
+            ResponseScripts::continue_on_body(&mut plan, state);
+        }
+        if let Some(chain) = chain {
+            chain.response_body(&mut plan, state);
+        }
+
         if !response.body_filters.is_empty() {
             response.reframe(self.request.version);
         }

@@ -28,8 +28,7 @@ impl Exchange<'_> {
         source: &mut ResponseBody<'_>,
     ) -> Option<ConnectionNext> {
         let own = self.chain().filter(|chain| chain.has(Phase::ResponseScripts));
-        let mut scripts =
-            own.and_then(|chain| ResponseScripts::take(chain, &mut self.request.filter_state));
+        let mut scripts = ResponseScripts::take(own, self.view, &mut self.request.filter_state);
 
         loop {
             let state = &mut self.request.filter_state;

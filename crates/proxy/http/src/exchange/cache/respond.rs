@@ -21,7 +21,7 @@ use crate::cache::fill::StoredResponse;
 use crate::exchange::next_route::Sent;
 use crate::exchange::{Exchange, Served};
 use crate::files::conditions::Selection;
-use crate::filters::{Phase, buffering, negotiated_compression};
+use crate::filters::{buffering, negotiated_compression};
 use crate::message::response::{Response, write_persistence};
 use crate::sources::delivery::ResponseBody;
 use crate::sources::local::reason_phrase;
@@ -84,9 +84,7 @@ impl Exchange<'_> {
 
         // Filters see only streams.
         let whole = match (&range, entry.body.complete()) {
-            (Some(range), Some(bytes))
-                if !chain.is_some_and(|chain| chain.has(Phase::ResponseBody)) =>
-            {
+            (Some(range), Some(bytes)) if !self.has_body_filters() => {
                 bytes.get(range.start as usize..range.end as usize)
             }
             (_, Some(_)) if !query.policy.has_custom_filters => {

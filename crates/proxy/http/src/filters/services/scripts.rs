@@ -39,6 +39,11 @@ use crate::message::hand_over::HandOver;
 use crate::message::request_context::RouteMatch;
 use crate::type_map::WorkerState;
 
+/// The methods with which a script can continue while the body is sent.
+const STREAM_WORDS: [&str; 2] = ["bodyChunks", "trailers"];
+/// The call that needs the whole body.
+const WHOLE_BODY_WORDS: [&str; 2] = ["body(", "body ("];
+
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
     let policies = ctx.policies()?;
     let scripts = &policies.scripts;
@@ -55,7 +60,7 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
         has_files: policies.files.is_some() || policies.fastcgi.is_some(),
         handles_responses: scripts.iter().any(|script| script.code.handles_responses),
         // A filter of the library would read the body before the script has changed it.
-        may_stream: policies.filters.is_empty() && mention(&["bodyChunks", "trailers"]),
+        may_stream: policies.filters.is_empty() && mention(&STREAM_WORDS),
         needs_local_address: mention(&["LocalAddress"]),
         needs_request_head: mention(&["requestHeaders", "httpCall"]),
         needs_service_time: mention(&["service-time", "Service-Time", "service%-time"]),
@@ -182,9 +187,7 @@ impl Filter for Scripts {
     }
 
     fn response_body(&self, body: &mut ResponseBodyPlan<'_>, state: &mut FilterState) {
-        for stream in state.take().into_iter().flat_map(|ResponseStreams(all)| all) {
-            body.transform(Box::new(stream));
-        }
+        ResponseScripts::continue_on_body(body, state);
     }
 }
 
@@ -215,6 +218,29 @@ impl EarlierScripts {
         });
         (!self.waiting.is_empty()).then_some(self)
     }
+
+    /// Whether one of the scripts that are still to see the response may continue on its body.
+    #[cold]
+    pub(crate) fn may_stream(state: &FilterState, view: &ListenerView) -> bool {
+        Self::mention(&STREAM_WORDS, state, view)
+    }
+
+    /// Whether one of them may read the whole body, which the scripts before it must then have finished.
+    fn need_whole_body(state: &FilterState, view: &ListenerView) -> bool {
+        Self::mention(&WHOLE_BODY_WORDS, state, view)
+    }
+
+    fn mention(words: &[&str], state: &FilterState, view: &ListenerView) -> bool {
+        let Some(Self { hand_over, waiting }) = state.get() else { return false };
+
+        waiting.iter().any(|(position, _)| {
+            let own = &view.config.routes()[hand_over.earlier()[*position]].policies.scripts;
+            let later = later_scripts(hand_over, *position, view);
+
+            let mut due = own.iter().filter(|it| it.code.handles_responses && !later.contains(it));
+            due.any(|script| words.iter().any(|word| script.code.program.mentions(word)))
+        })
+    }
 }
 
 /// The scripts of the routes after this position in `hand_over`.
@@ -236,14 +262,17 @@ pub(crate) struct ResponseScripts<'c> {
 
 impl<'c> ResponseScripts<'c> {
     /// `None` if the request has not reached the scripts, or if they have seen a response already.
-    pub(crate) fn take(chain: &'c FilterChain, state: &mut FilterState) -> Option<Self> {
+    pub(crate) fn take(
+        chain: Option<&'c FilterChain>,
+        view: &ListenerView,
+        state: &mut FilterState,
+    ) -> Option<Self> {
         // An error that replaces a broken response must not pass through the streams of that one.
         state.take::<ResponseStreams>();
 
         let scripted = state.take()?;
-        let filter: &Scripts = chain.find()?;
-        // The scripts of earlier routes must get the body that these have made.
-        let may_stream = filter.may_stream && state.get::<EarlierScripts>().is_none();
+        let filter: &Scripts = chain?.find()?;
+        let may_stream = filter.may_stream && !EarlierScripts::need_whole_body(state, view);
         Some(Self { filter, scripted, streams: Vec::new(), skipped: Vec::new(), may_stream })
     }
 
@@ -254,6 +283,9 @@ impl<'c> ResponseScripts<'c> {
         state: &mut FilterState,
         worker: &WorkerState,
     ) -> Option<Self> {
+        let has_stream = EarlierScripts::may_stream(state, view);
+        let may_stream = has_stream && !EarlierScripts::need_whole_body(state, view);
+
         let EarlierScripts { hand_over, mut waiting } = state.take()?;
         let (position, scripted) = waiting.pop()?;
         if !waiting.is_empty() {
@@ -263,7 +295,15 @@ impl<'c> ResponseScripts<'c> {
         let skipped = later_scripts(&hand_over, position, view);
         let filter =
             FilterChain::of(RouteMatch::Route(hand_over.earlier()[position]), view)?.find()?;
-        Some(Self { filter, scripted, streams: Vec::new(), skipped, may_stream: false })
+        let streams = state.take().map_or_else(Vec::new, |ResponseStreams(all)| all);
+        Some(Self { filter, scripted, streams, skipped, may_stream })
+    }
+
+    /// Lets the scripts that wait for the body see it while it is sent.
+    pub(crate) fn continue_on_body(body: &mut ResponseBodyPlan<'_>, state: &mut FilterState) {
+        for stream in state.take().into_iter().flat_map(|ResponseStreams(all)| all) {
+            body.transform(Box::new(stream));
+        }
     }
 
     pub(crate) fn need_request_head(&self) -> bool {
@@ -283,6 +323,7 @@ impl<'c> ResponseScripts<'c> {
         peer: &mut dyn Peer,
     ) -> Result<(), Interrupt> {
         let mut run = ScriptRun::new(Direction::Response, message, peer, self.may_stream);
+        run.streams = std::mem::take(&mut self.streams);
         self.scripted.on_response(&self.filter.scripts, &self.skipped, &mut run).await?;
 
         // A later script may have removed the body, by changing the status.
