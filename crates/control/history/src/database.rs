@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use evenkeel_telemetry::humanize::{cause, rfc3339};
-use rusqlite::{Connection, OpenFlags, TransactionBehavior};
+use rusqlite::{Connection, OpenFlags, Row, RowIndex, TransactionBehavior};
 
 /// The version of `schema.sql`, in the file's `user_version`.
 const VERSION: i64 = 1;
@@ -81,6 +81,16 @@ pub(crate) fn empty() -> Result<Connection, HistoryError> {
 /// A time as events and problems have it. Such texts sort by time.
 pub(crate) fn time_text(time_ms: u64) -> String {
     rfc3339(UNIX_EPOCH + Duration::from_millis(time_ms))
+}
+
+/// Reads a column that cannot be negative. SQLite has only signed integers.
+pub(crate) fn unsigned(row: &Row<'_>, column: impl RowIndex) -> rusqlite::Result<u64> {
+    row.get(column).map(|value: i64| value.max(0).cast_unsigned())
+}
+
+/// A number as SQLite takes it.
+pub(crate) fn signed(value: u64) -> i64 {
+    value.try_into().unwrap_or(i64::MAX)
 }
 
 fn open(path: &Path, access: OpenFlags) -> rusqlite::Result<Connection> {

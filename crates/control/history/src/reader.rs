@@ -10,7 +10,7 @@ use evenkeel_admin_api::{HistoryFilter, HistorySites, SiteHistory, SiteTotals, T
 use rusqlite::{Connection, Row, params};
 
 use self::requests::Selection;
-use crate::database::{self, HistoryError, time_text};
+use crate::database::{self, HistoryError, signed, time_text, unsigned};
 use crate::totals::{self, COLUMNS, DAY_S, RESOLUTIONS};
 
 /// The lengths that a step of a chart may have.
@@ -81,9 +81,10 @@ impl Reader {
              GROUP BY +site ORDER BY sum(requests) DESC, site",
             sums()
         ))?;
-        let sites = statement.query_map([steps.row_s, steps.from_s, steps.until_ms], |row| {
-            Ok(SiteTotals { site: row.get(0)?, totals: read_totals(row)? })
-        })?;
+        let sites = statement
+            .query_map([steps.row_s, steps.from_s, steps.until_ms].map(signed), |row| {
+                Ok(SiteTotals { site: row.get(0)?, totals: read_totals(row)? })
+            })?;
 
         Ok(HistorySites {
             node: None,
@@ -113,8 +114,8 @@ impl Reader {
 
         let selection = Selection {
             site: &query.site,
-            from_ms,
-            until_ms: steps.until_ms,
+            from_ms: signed(from_ms),
+            until_ms: signed(steps.until_ms),
             filter: &query.filter,
         };
         let sampled = top_lists::read(connection, selection, steps, query.order)?;
@@ -176,15 +177,15 @@ impl Reader {
         ))?;
         let mut rows = statement.query(params![
             site,
-            steps.row_s,
-            steps.from_s,
-            steps.until_ms,
-            steps.step_s
+            signed(steps.row_s),
+            signed(steps.from_s),
+            signed(steps.until_ms),
+            signed(steps.step_s)
         ])?;
 
         let mut all = vec![Totals::default(); steps.count()];
         while let Some(row) = rows.next()? {
-            if let Some(step) = all.get_mut(row.get::<_, usize>(0)?) {
+            if let Some(step) = all.get_mut(unsigned(row, 0)? as usize) {
                 *step = read_totals(row)?;
             }
         }
@@ -215,7 +216,7 @@ fn sums() -> String {
 fn read_totals(row: &Row<'_>) -> rusqlite::Result<Totals> {
     let mut read = Totals::default();
     for (index, field) in totals::fields(&mut read).into_iter().enumerate() {
-        *field = row.get(index + 1)?;
+        *field = unsigned(row, index + 1)?;
     }
     Ok(read)
 }

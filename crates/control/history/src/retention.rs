@@ -3,11 +3,11 @@
 use evenkeel_config::HistoryStorage;
 use rusqlite::Connection;
 
-use crate::database::time_text;
+use crate::database::{signed, time_text, unsigned};
 use crate::totals::{DAY_S, RESOLUTIONS};
 
 /// The most rows that one statement removes, so that a transaction stays short.
-const CHUNK_ROWS: u64 = 500;
+const CHUNK_ROWS: i64 = 500;
 /// The most such statements in one call. The next call continues.
 const MAX_CHUNKS: usize = 100;
 
@@ -38,7 +38,7 @@ pub(crate) fn expire(
     // Requests are stored in the order of time, so the first ones are the oldest.
     let sql = "DELETE FROM requests WHERE time_ms < ?2 AND id IN (SELECT id FROM requests ORDER BY id LIMIT ?1)";
     for _ in 0..MAX_CHUNKS {
-        if connection.execute(sql, [CHUNK_ROWS * 10, oldest_ms])? == 0 {
+        if connection.execute(sql, [CHUNK_ROWS * 10, signed(oldest_ms)])? == 0 {
             break;
         }
     }
@@ -47,11 +47,11 @@ pub(crate) fn expire(
         let oldest_s = now_s.saturating_sub(resolution.keep_s + resolution.seconds);
         connection.execute(
             "DELETE FROM totals WHERE seconds = ?1 AND start < ?2",
-            [resolution.seconds, oldest_s],
+            [resolution.seconds, oldest_s].map(signed),
         )?;
     }
 
-    connection.execute("DELETE FROM visitors WHERE day < ?1", [now_s / DAY_S])?;
+    connection.execute("DELETE FROM visitors WHERE day < ?1", [signed(now_s / DAY_S)])?;
     connection.execute("DELETE FROM events WHERE time < ?1", [time_text(oldest_ms)])?;
     connection.execute("DELETE FROM problems WHERE last_seen < ?1", [time_text(oldest_ms)])?;
     Ok(())
@@ -61,7 +61,7 @@ pub(crate) fn expire(
 pub(crate) fn make_room(connection: &Connection, size: u64) -> rusqlite::Result<()> {
     let sql = "SELECT page_count * page_size, (page_count - freelist_count) * page_size
                FROM pragma_page_count, pragma_freelist_count, pragma_page_size";
-    let sizes = || connection.query_row(sql, [], |row| <(u64, u64)>::try_from(row));
+    let sizes = || connection.query_row(sql, [], |row| Ok((unsigned(row, 0)?, unsigned(row, 1)?)));
 
     let mut removals = REMOVALS.iter().peekable();
     for _ in 0..MAX_CHUNKS {

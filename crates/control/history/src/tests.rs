@@ -171,7 +171,7 @@ fn a_flood_is_sampled_while_totals_failures_and_quiet_sites_stay_whole() {
     assert_eq!((quiet.requests.len(), quiet.is_sampled), (100, false));
 
     let connection = rusqlite::Connection::open(&world.settings.path).unwrap();
-    let stored: u64 =
+    let stored: i64 =
         connection.query_row("SELECT count(*) FROM requests", [], |row| row.get(0)).unwrap();
     assert!((1_900..=20 * (60 + 40)).contains(&stored), "{stored}");
 }

@@ -11,7 +11,7 @@ use evenkeel_telemetry::history::{RequestBatch, RequestFigures};
 use evenkeel_types::{Reason, SplitMix64};
 use rusqlite::{Connection, ToSql, TransactionBehavior, params, params_from_iter};
 
-use crate::database::{self, HistoryError, time_text};
+use crate::database::{self, HistoryError, signed, time_text};
 use crate::pending::{Pending, PendingSite, Sample, network_text, printable};
 use crate::retention;
 use crate::sampling::Budget;
@@ -152,13 +152,14 @@ fn write_totals(connection: &Connection, sites: &[(String, &PendingSite)]) -> ru
         for (start, minute) in &site.minutes {
             let mut visitors = 0;
             for hash in &minute.visitors {
-                visitors += add_visitor.execute(params![start / DAY_S, hash.cast_signed()])? as u64;
+                visitors +=
+                    add_visitor.execute(params![signed(start / DAY_S), hash.cast_signed()])? as u64;
             }
 
-            let values = totals::values(Totals { visitors, ..minute.totals.clone() });
+            let values = totals::values(Totals { visitors, ..minute.totals.clone() }).map(signed);
             for seconds in RESOLUTIONS.map(|resolution| resolution.seconds) {
                 let start = start - start % seconds;
-                let key: [&dyn ToSql; 3] = [&seconds, &start, name];
+                let key: [&dyn ToSql; 3] = [&signed(seconds), &signed(start), name];
                 add_totals.execute(params_from_iter(
                     key.into_iter().chain(values.iter().map(|value| value as _)),
                 ))?;
@@ -187,7 +188,7 @@ fn write_requests(
                 let [client, network, country] = client_texts(figures.client, geo);
 
                 insert.execute(params![
-                    figures.time_ms,
+                    signed(figures.time_ms),
                     name,
                     weight,
                     random.next_u64().trailing_zeros().min(MAX_LEVEL),
@@ -206,10 +207,10 @@ fn write_requests(
                     figures.is_cache_hit,
                     pool,
                     target,
-                    figures.bytes_in,
-                    figures.bytes_out,
-                    figures.latency_us,
-                    figures.target_us,
+                    signed(figures.bytes_in),
+                    signed(figures.bytes_out),
+                    signed(figures.latency_us),
+                    signed(figures.target_us),
                 ])?;
             }
         }
@@ -221,7 +222,7 @@ fn write_notes(connection: &Connection, notes: &Notes, now_ms: u64) -> rusqlite:
     for event in &notes.events {
         let json = serde_json::to_string(event).unwrap_or_default();
         let sql = "INSERT OR IGNORE INTO events VALUES (?1, ?2, ?3, ?4)";
-        connection.execute(sql, params![event.time, event.sequence, event.pool, json])?;
+        connection.execute(sql, params![event.time, signed(event.sequence), event.pool, json])?;
     }
 
     for ([since, kind, subject], problem) in &notes.problems {

@@ -8,7 +8,7 @@ use rusqlite::{Connection, params};
 use crate::database::time_text;
 
 /// A report has the newest ones.
-const MAX_NOTES: usize = 200;
+const MAX_NOTES: u32 = 200;
 /// An open problem is stored again every few seconds. Otherwise its process has ended.
 const STALE_MS: u64 = 30_000;
 

@@ -3,11 +3,11 @@
 use evenkeel_admin_api::{HistoryFilter, StoredRequest};
 use rusqlite::{Connection, OptionalExtension, Row, ToSql, params};
 
-use crate::database::time_text;
+use crate::database::{time_text, unsigned};
 
 const MAX_LISTED: usize = 100;
 /// How many requests one report searches for those that match its filter.
-const MAX_SEARCHED: usize = 200_000;
+const MAX_SEARCHED: u32 = 200_000;
 
 /// The condition for a [`Selection`], with the parameters 1 to 11.
 pub(super) const MATCHES: &str = "site = ?1 AND time_ms >= ?2 AND time_ms < ?3
@@ -19,8 +19,8 @@ pub(super) const MATCHES: &str = "site = ?1 AND time_ms >= ?2 AND time_ms < ?3
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Selection<'s> {
     pub(super) site: &'s str,
-    pub(super) from_ms: u64,
-    pub(super) until_ms: u64,
+    pub(super) from_ms: i64,
+    pub(super) until_ms: i64,
     pub(super) filter: &'s HistoryFilter,
 }
 
@@ -53,7 +53,7 @@ pub(super) fn newest(
     let Selection { site, from_ms, until_ms, .. } = selection;
     let sql = "SELECT time_ms FROM requests INDEXED BY requests_by_time
                WHERE site = ?1 AND time_ms >= ?2 AND time_ms < ?3 ORDER BY time_ms DESC LIMIT 1 OFFSET ?4";
-    let limit_ms: Option<u64> = connection
+    let limit_ms: Option<i64> = connection
         .query_row(sql, params![site, from_ms, until_ms, MAX_SEARCHED], |row| row.get(0))
         .optional()?;
 
@@ -65,9 +65,9 @@ pub(super) fn newest(
 
     // The list does not end within a millisecond, since the next one could not continue there.
     let mut listed = Vec::new();
-    let mut last_ms = until_ms;
+    let mut last_ms = until_ms.cast_unsigned();
     while let Some(row) = rows.next()? {
-        let time_ms = row.get("time_ms")?;
+        let time_ms = unsigned(row, "time_ms")?;
         if listed.len() >= MAX_LISTED && time_ms < last_ms {
             return Ok((listed, Some(last_ms)));
         }
@@ -75,12 +75,13 @@ pub(super) fn newest(
         listed.push(read_request(row, time_ms)?);
         last_ms = time_ms;
     }
-    Ok((listed, limit_ms))
+    Ok((listed, limit_ms.map(i64::cast_unsigned)))
 }
 
 pub(super) fn oldest_ms(connection: &Connection, site: &str) -> rusqlite::Result<Option<u64>> {
-    connection
-        .query_row("SELECT min(time_ms) FROM requests WHERE site = ?1", [site], |row| row.get(0))
+    let sql = "SELECT min(time_ms) FROM requests WHERE site = ?1";
+    let oldest: Option<i64> = connection.query_row(sql, [site], |row| row.get(0))?;
+    Ok(oldest.map(i64::cast_unsigned))
 }
 
 fn read_request(row: &Row<'_>, time_ms: u64) -> rusqlite::Result<StoredRequest> {
@@ -98,7 +99,7 @@ fn read_request(row: &Row<'_>, time_ms: u64) -> rusqlite::Result<StoredRequest> 
         cache_hit: row.get("cache_hit")?,
         pool: row.get("pool")?,
         target: row.get("target")?,
-        bytes_out: row.get("bytes_out")?,
-        latency_us: row.get("latency_us")?,
+        bytes_out: unsigned(row, "bytes_out")?,
+        latency_us: unsigned(row, "latency_us")?,
     })
 }

@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Steps;
 use super::requests::{MATCHES, Selection};
+use crate::database::unsigned;
 use crate::totals::{self, COLUMNS, DAY_S};
 use crate::writer::MAX_LEVEL;
 
@@ -100,7 +101,7 @@ fn lowest_level(
     let mut found = 0;
     for level in (1..=MAX_LEVEL).rev() {
         found += count.query_row(params![site, has_failed, level, from_ms, until_ms], |row| {
-            row.get::<_, u64>(0)
+            unsigned(row, 0)
         })?;
         if found * 2 > limit {
             return Ok(level);
@@ -117,15 +118,15 @@ impl Sums {
         let weight = row.get::<_, f64>(7)? * factor;
         self.is_estimate |= weight > 1.0;
         let request = RequestFigures {
-            time_ms: row.get(8)?,
+            time_ms: unsigned(row, 8)?,
             client: None,
             status: row.get(9)?,
             reason: text(10)?.parse().unwrap_or(Reason::Finished),
             is_cache_hit: row.get(11)?,
-            bytes_in: row.get(12)?,
-            bytes_out: row.get(13)?,
-            latency_us: row.get(14)?,
-            target_us: row.get(15)?,
+            bytes_in: unsigned(row, 12)?,
+            bytes_out: unsigned(row, 13)?,
+            latency_us: unsigned(row, 14)?,
+            target_us: unsigned(row, 15)?,
         };
 
         for (index, list) in self.lists.iter_mut().enumerate() {
