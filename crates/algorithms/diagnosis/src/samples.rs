@@ -77,6 +77,14 @@ impl Samples {
         self.working.get(&sample.path_key()?)
     }
 
+    /// Returns true if a sample's path worked a while before it, and has not since.
+    pub(super) fn has_stopped_working(&self, sample: &Sample) -> bool {
+        const MIN_BROKEN_SECONDS: u64 = 3;
+
+        let successes = self.successes_of(sample);
+        successes.is_some_and(|path| path.last_second + MIN_BROKEN_SECONDS < sample.second)
+    }
+
     /// How many ordinary requests one sample stands for at present.
     pub(super) fn stride(&self) -> u64 {
         const INSPECTED: usize = 32;

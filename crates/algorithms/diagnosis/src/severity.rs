@@ -105,7 +105,7 @@ fn impact_of(finding: &Finding, samples: &Samples) -> Impact {
     for client in all.iter().filter_map(|sample| sample.request.facts.client) {
         impact.add(client, 0);
     }
-    for Sample { request, .. } in affected(finding, &all) {
+    for Sample { request, .. } in affected(finding, &all, samples) {
         if let Some(client) = request.facts.client {
             impact.add(client, request.weight);
         }
@@ -113,7 +113,7 @@ fn impact_of(finding: &Finding, samples: &Samples) -> Impact {
     impact
 }
 
-fn affected<'s>(finding: &Finding, all: &[&'s Sample]) -> Vec<&'s Sample> {
+fn affected<'s>(finding: &Finding, all: &[&'s Sample], samples: &Samples) -> Vec<&'s Sample> {
     let found = matching(all, |sample| match (finding.key.kind, finding.cause) {
         (Kind::RequestsFailing, _) => {
             !sample.is(OutcomeClass::Succeeded)
@@ -127,10 +127,15 @@ fn affected<'s>(finding: &Finding, all: &[&'s Sample]) -> Vec<&'s Sample> {
         _ => sample.request.latency_us >= SLOW_US && !sample.request.facts.may_be_long_poll,
     });
 
-    // Every site has some redirects and missing files, whose clients the finding is not about.
+    // Every site has some redirects and missing files, whose clients the finding is not about. So
+    // only the most frequent path counts, and those that have worked before.
     let has_noise = matches!(finding.key.kind, Kind::RequestsRejected | Kind::RedirectLoop);
     match by_path(&found).into_iter().next() {
-        Some((_, of_path)) if has_noise && of_path.len() >= MIN_SAMPLES => of_path,
+        Some((path, of_path)) if has_noise && of_path.len() >= MIN_SAMPLES => {
+            matching(&found, |one| {
+                one.path.as_deref() == Some(path) || samples.has_stopped_working(one)
+            })
+        }
         _ => found,
     }
 }

@@ -1,5 +1,7 @@
 //! The rules and the ledger in virtual time.
 
+mod alerts;
+
 use std::net::IpAddr;
 use std::time::{Duration, UNIX_EPOCH};
 

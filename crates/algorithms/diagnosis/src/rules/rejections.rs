@@ -76,14 +76,11 @@ fn is_limit(outcome: Outcome) -> bool {
 /// Returns true if the paths of these samples worked a while ago, and have not since. A guard admits
 /// only some clients, so there the client must be the same too, or several must be rejected.
 fn have_worked(rejected: &[&Sample], outcome: Outcome, traffic: &Traffic<'_>) -> bool {
-    const MIN_BROKEN_SECONDS: u64 = 3;
-
     let depends_on_client = matches!(outcome.status, 401 | 403) && by_client(rejected).len() < 3;
     let broken = matching(rejected, |sample| {
         let Some(path) = traffic.samples.successes_of(sample) else { return false };
         let is_same_client = path.last_client == sample.request.facts.client;
-        path.last_second + MIN_BROKEN_SECONDS < sample.second
-            && (is_same_client || !depends_on_client)
+        traffic.samples.has_stopped_working(sample) && (is_same_client || !depends_on_client)
     });
     broken.len() >= MIN_SAMPLES && traffic.samples.would_show(&broken) && !is_scan(rejected)
 }
