@@ -2,7 +2,8 @@
 //!
 //! A destination is down after five failures in a row, if they have reached no target, or have hit
 //! three clients, or its only active client. It is degraded while one page fails for a quarter of
-//! its clients. The successes of assets and monitors do not interrupt the failures of pages.
+//! its clients. The successes of assets and monitors do not interrupt the failures of pages, unless
+//! most of the failures were those of assets.
 
 use evenkeel_outcomes::{Outcome, Page, Scope};
 
@@ -65,6 +66,17 @@ pub(crate) struct Streak {
     /// The failures that have reached no target, which no request can provoke.
     unreachable: u64,
     pub(crate) pages: Vec<Option<Page>>,
+    /// The failures of assets and health paths.
+    minor_failures: u64,
+    /// The successes of such requests since the last failure, apart from those of monitors.
+    minor_successes: u64,
+}
+
+impl Streak {
+    /// Returns true if most failures were those of assets, as on a host of images.
+    pub(crate) fn is_of_assets(&self) -> bool {
+        self.minor_failures > self.failures / 2
+    }
 }
 
 impl Destination {
@@ -73,6 +85,9 @@ impl Destination {
         self.clients.record(requests, false, now);
         self.clients.forget_failures(|client| client.page == requests.page);
         self.remember_page(requests.page);
+        if is_minor(requests.page) && !is_repetition {
+            self.streak.minor_successes += requests.count;
+        }
 
         if self.is_streak_ended_by(requests.page, is_repetition) {
             self.end_streak(now);
@@ -94,6 +109,10 @@ impl Destination {
         });
 
         self.streak.failures += requests.count;
+        self.streak.minor_successes = 0;
+        if is_minor(requests.page) {
+            self.streak.minor_failures += requests.count;
+        }
         if !self.streak.pages.contains(&requests.page) && self.streak.pages.len() < MAX_PAGES {
             self.streak.pages.push(requests.page);
         }
@@ -146,13 +165,14 @@ impl Destination {
     }
 
     fn is_streak_ended_by(&self, page: Option<Page>, is_repetition: bool) -> bool {
-        let Streak { failures, unreachable, pages } = &self.streak;
+        let Streak { failures, unreachable, pages, minor_successes, .. } = &self.streak;
         if failures == unreachable || pages.contains(&page) {
             return true;
         }
 
         if is_minor(page) {
-            return pages.iter().all(|failed| is_minor(*failed));
+            let assets_work_again = self.streak.is_of_assets() && *minor_successes >= MIN_FAILURES;
+            return assets_work_again || pages.iter().all(|failed| is_minor(*failed));
         }
 
         let first = self.trouble.as_ref().map_or(0, |trouble| trouble.first);

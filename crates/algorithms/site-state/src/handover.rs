@@ -74,6 +74,8 @@ fn export(key: &SiteKey, site: &Site, pool: Option<&PoolName>, own: &Destination
     let served = own.clients.iter().filter(|client| client.last_served.is_some());
     let outcome = own.trouble.as_ref().and_then(|trouble| trouble.outcome);
     let failed_pages = own.streak.pages.iter().flatten().filter(|page| !page.is_minor);
+    // Without failed pages, the next process ends the trouble with any success.
+    let failed_pages = failed_pages.filter(|_| !own.streak.is_of_assets());
 
     let lines = [
         VERSION.to_owned(),

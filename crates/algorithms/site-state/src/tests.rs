@@ -149,6 +149,28 @@ fn assets_and_monitors_neither_hide_nor_end_an_outage() {
 }
 
 #[test]
+fn the_outage_of_a_host_of_images_ends_when_its_images_are_served() {
+    let image = |number: u64| format!("/{}.jpg", "a".repeat(number as usize + 1));
+
+    for (failed_images, expected) in [(12, State::Working), (1, State::Down)] {
+        let mut world = World::new();
+        world.request(PRIVATE, &image(0), OK, 1);
+        (0..5).for_each(|number| world.add(PRIVATE + number, FAILURES[0], 1));
+        (1..=failed_images)
+            .for_each(|number| world.request(PRIVATE, &image(number), FAILURES[0], 1));
+        assert_eq!(world.wait(5), State::Down);
+
+        (0..9).for_each(|_| world.request(99, "/health", OK, 1));
+        assert_eq!(world.wait(1), State::Down);
+
+        for mut own in [world.upgraded(), world] {
+            (20..26).for_each(|number| own.request(PRIVATE + number, &image(number), OK, 1));
+            assert_eq!(own.wait(1), expected, "{failed_images}");
+        }
+    }
+}
+
+#[test]
 fn the_files_of_a_site_do_not_hide_the_outage_of_its_pool() {
     let mut world = World::new();
     let pool = world.scope.pool.clone();
