@@ -112,6 +112,7 @@ impl ChangeWatch {
                 if let Verdict::Worse(regression) = verdict
                     && regression.symptom != Symptom::Looping
                     && let Some(scope) = change.harmed_scope(&site, regression, &after)
+                    && !is_due_to_maintenance(&site, &after)
                     && !is_due_to_scan(&site, regression, &after, samples, now)
                     && !change.has_worked_at_first(&site, regression, &after)
                     && blamed.insert(site)
@@ -296,6 +297,13 @@ impl Change {
 /// Returns true if most requests with the symptom do not arrive at their site any more.
 fn has_moved(site: &SiteKey, regression: Regression, after: &Period) -> bool {
     regression.symptom.share(&after.sum_of_site(site)).bad * 2 < regression.new.bad
+}
+
+/// Returns true if most errors of a site are those of a maintenance, which the operator has ordered.
+fn is_due_to_maintenance(site: &SiteKey, after: &Period) -> bool {
+    let ended = after.sum_of_site(site).ended;
+    let error = ended.most_frequent(|one| !matches!(one.class(), Succeeded | Unknown));
+    error.is_some_and(|(outcome, _)| outcome.reason == Reason::Maintenance)
 }
 
 /// A scan that meets a dip in traffic looks like a regression. Returns true if the site still has

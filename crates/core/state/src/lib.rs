@@ -147,7 +147,7 @@ pub use snapshot::route_filters::{
     ExportedRateLimit, FilterCompiler, FilterExports, FilterInput, FilterScope, RouteFilters,
 };
 pub use snapshot::route_plan::{EndpointPools, RouteAction, RoutePlan};
-pub use snapshot::used_pools::used_pools;
+pub use snapshot::used_pools::{switched_off_pools, used_pools};
 pub use snapshot::view::{ListenerLive, ListenerView, Snapshot, SnapshotHolder};
 pub use stats::dsr_counters::DsrCounters;
 pub use stats::process_stats::ProcessStats;

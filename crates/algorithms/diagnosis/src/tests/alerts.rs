@@ -34,3 +34,18 @@ fn regular_clients_that_each_lose_another_page_are_a_warning() {
         world.ledger.open()
     );
 }
+
+#[test]
+fn a_reload_that_switches_a_site_off_is_no_reason_to_roll_back() {
+    let mut world = World::healthy();
+    world.reload("app");
+    for number in 0..90 {
+        let progress = ended(503, Reason::Maintenance);
+        world.add(RequestSample { progress, weight: 9, ..visit(client(number), "/", 0) });
+        world.tick();
+        assert_eq!(world.alerts(), [""; 0]);
+    }
+
+    let text = world.only_problem();
+    assert!(text.contains("`maintenance`") && !text.contains("rollback"), "{text}");
+}

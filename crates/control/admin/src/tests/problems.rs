@@ -71,6 +71,26 @@ fn only_targets_that_do_not_work_or_are_missed_are_problems() {
 }
 
 #[test]
+fn the_pool_of_a_site_that_is_switched_off_is_in_maintenance_unless_another_site_needs_it() {
+    let site = |name: &str, is_off: bool| {
+        format!("[site.'{name}']\nlistener = 'web'\npool = 'shop'\nmaintenance = {is_off}\n")
+    };
+
+    for (is_other_off, expected) in [
+        (true, "notice pool-unavailable: Pool shop is in maintenance."),
+        (false, "critical pool-unavailable: Pool shop has no available target."),
+    ] {
+        let sites = site("a.test", true) + &site("b.test", is_other_off);
+        let pools = format!("[pool.app]\ntargets = ['10.0.0.3:80']\n[pool.shop]\n{PROBED}\n");
+        let test_api = TestApi::with(&format!("{LISTENER}{pools}{sites}"), None);
+        set_states(&test_api, "shop", &["probe-refused", "probe-refused"]);
+
+        let found = problems(&test_api);
+        assert!(found.len() == 1 && found[0].starts_with(expected), "{found:?}");
+    }
+}
+
+#[test]
 fn a_target_that_is_down_is_called_by_its_name() {
     let targets = "targets = ['10.0.0.1:80', { address = '10.0.0.2:80', name = 'web2' }]";
     let test_api = TestApi::with(&format!("{LISTENER}[pool.app]\n{targets}\nhealth = {{}}"), None);

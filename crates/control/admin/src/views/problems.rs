@@ -13,7 +13,7 @@ use evenkeel_config::{Action, DiscoverySource};
 use evenkeel_diagnosis::{Finding, FindingKey};
 use evenkeel_state::{
     AutomaticCertificates, Limit, NodeDirectory, NodeState, Notifications, Pool, ReachedLimit,
-    RouterRole, Snapshot, Target, TargetStatus, unix_time, used_pools,
+    RouterRole, Snapshot, Target, TargetStatus, switched_off_pools, unix_time, used_pools,
 };
 use evenkeel_telemetry::humanize;
 use evenkeel_types::{PoolName, Reason};
@@ -67,17 +67,26 @@ impl AppState {
     fn component_findings(&self, snapshot: &Snapshot) -> Vec<Finding> {
         let mut found = Problems::default();
         let used = used_pools(&snapshot.config);
+        let switched_off = switched_off_pools(&snapshot.config);
         let serving = Arc::clone(&self.monitor().serving_pools);
         let listed = convert::ordered_pools(snapshot);
         for pool in listed.filter(|pool| snapshot.pools.contains_key(pool.name())) {
             let is_used = pool.name().is_endpoint() || used.contains(pool.name());
-            found.targets(pool, is_used, serving.contains(pool.name()));
+            if switched_off.contains(pool.name()) {
+                found.maintenance(pool.name());
+            } else {
+                found.targets(pool, is_used, serving.contains(pool.name()));
+            }
             found.primaries(pool);
             found.0.extend(silent_targets::find(pool));
             found.discovery(pool);
             found.latencies(pool);
         }
         for pool in missing_endpoints(snapshot) {
+            if switched_off.contains(&pool) {
+                found.maintenance(&pool);
+                continue;
+            }
             let message = format!("Pool {pool} has no targets");
             found.add(Critical, ProblemKind::PoolUnavailable, Some(pool.as_str()), &message);
         }
@@ -168,21 +177,25 @@ impl Problems {
         complete_commands(finding, Some(target));
     }
 
+    fn maintenance(&mut self, pool: &PoolName) {
+        let message = format!("Pool {pool} is in maintenance");
+        self.add(Notice, ProblemKind::PoolUnavailable, Some(pool.as_str()), &message);
+        self.advise(Reason::Maintenance);
+    }
+
     /// Standbys and targets that an operator took out are no problem, unless clients need the pool
     /// and nothing else is left.
     fn targets(&mut self, pool: &Pool, is_used: bool, serves: bool) {
         let name = pool.name().as_str();
+        if pool.admin_state.maintenance {
+            return self.maintenance(pool.name());
+        }
         if !pool.admin_state.is_enabled() {
-            let (severity, state) = match (pool.admin_state.maintenance, is_used) {
-                (true, _) => (Notice, "in maintenance"),
-                (false, true) => (Critical, "draining"),
-                (false, false) => (Notice, "draining"),
-            };
-            let message = format!("Pool {name} is {state}");
+            let severity = if is_used { Critical } else { Notice };
+            let message = format!("Pool {name} is draining");
             self.add(severity, ProblemKind::PoolUnavailable, Some(name), &message);
             self.mark_ordered();
-            let is_closed = pool.admin_state.maintenance;
-            return self.advise(if is_closed { Reason::Maintenance } else { Reason::Drained });
+            return self.advise(Reason::Drained);
         }
         if pool.admin_state.pause_s > 0 {
             let message = format!("Pool {name} is paused, and holds requests until `pool resume`");

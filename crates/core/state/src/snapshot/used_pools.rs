@@ -2,12 +2,29 @@
 
 use std::collections::HashSet;
 
-use evenkeel_config::{Action, Config, DiscoverySource};
+use evenkeel_config::{Action, Config, DiscoverySource, Route};
 use evenkeel_types::PoolName;
 
 /// The pools that clients depend on. Mirrors and the pools of a split with a share of 0 are not
 /// among them.
 pub fn used_pools(config: &Config) -> HashSet<&PoolName> {
+    used_with_routes(config, &|_| true)
+}
+
+/// The [used](used_pools) pools that only routes with the key `maintenance` need.
+pub fn switched_off_pools(config: &Config) -> HashSet<&PoolName> {
+    let mut routes = config.listeners.iter().flat_map(|listener| listener.routes());
+    if !routes.any(|route| route.policies.maintenance) {
+        return HashSet::new();
+    }
+
+    &used_pools(config) - &used_with_routes(config, &|route| !route.policies.maintenance)
+}
+
+fn used_with_routes<'c>(
+    config: &'c Config,
+    counts: &dyn Fn(&Route) -> bool,
+) -> HashSet<&'c PoolName> {
     let mut used = HashSet::new();
     if config
         .listeners
@@ -29,7 +46,8 @@ pub fn used_pools(config: &Config) -> HashSet<&PoolName> {
     for listener in &config.listeners {
         used.extend(listener.pool());
         used.extend(listener.dns().into_iter().flat_map(|dns| &dns.names).map(|name| &name.pool));
-        for route in listener.routes() {
+        let routes = || listener.routes().iter().filter(|route| counts(route));
+        for route in routes() {
             match &route.action {
                 Action::Split { shares, .. } => {
                     used.extend(
@@ -39,7 +57,7 @@ pub fn used_pools(config: &Config) -> HashSet<&PoolName> {
                 action => used.extend(action.pools()),
             }
         }
-        let of_routes = listener.routes().iter().map(|route| &route.policies);
+        let of_routes = routes().map(|route| &route.policies);
         for policies in of_routes.chain(listener.http().map(|http| &http.policies)) {
             used.extend(policies.subrequests.forward_auth.iter().map(|auth| &auth.pool));
             used.extend(policies.scripts.iter().flat_map(|script| script.all_pools()));
