@@ -351,3 +351,28 @@ fn a_mute_passes_ends_and_leaves_only_lasting_problems_for_later() {
     let sent: Vec<_> = sent.into_iter().map(|(second, event, _)| (second, event)).collect();
     assert_eq!(sent, [(3, Begun), (52, Ended), (200, Begun)]);
 }
+
+#[test]
+fn the_end_of_an_outage_that_a_maintenance_hides_says_so() {
+    let outage = problem(Critical, "app");
+
+    for (subject, expected) in [
+        ("app", "app is broken. The fault may remain: Pool app is in maintenance."),
+        ("other", "app is broken."),
+    ] {
+        let message = format!("Pool {subject} is in maintenance.");
+        let order = Problem { severity: Severity::Notice, message, ..problem(Critical, subject) };
+        let mut tracker = Tracker::default();
+        let mut sent = Vec::new();
+
+        for now in 0..100 {
+            tracker.observe(vec![if now < 20 { outage.clone() } else { order.clone() }], now);
+            let changes = tracker.poll(&[], now);
+            if !changes.is_empty() {
+                tracker.handle_delivery(&changes, now);
+            }
+            sent.extend(changes.into_iter().map(|change| (change.event, change.problem.message)));
+        }
+        assert_eq!(sent, [(Begun, outage.message.clone()), (Ended, expected.to_owned())]);
+    }
+}

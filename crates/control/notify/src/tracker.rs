@@ -3,7 +3,7 @@
 //! Of the nodes that have the same problem, that with the lowest ID sends its start, and the others
 //! step in after a delay. The same node sends its end, once the problem is gone on all of them.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use evenkeel_admin_api::{Problem, ProblemKind, Severity};
 use serde::{Deserialize, Serialize};
@@ -71,6 +71,8 @@ pub(crate) struct Tracker {
     ended: BTreeMap<String, (u64, u64)>,
     /// The second at which a whole burst may be sent again.
     rested_at: u64,
+    /// By their group, the messages of the notices that hide the state of a pool, such as a maintenance.
+    closed_pools: HashMap<String, String>,
     retry_at: u64,
     retry_seconds: u64,
     pub(crate) settings: Settings,
@@ -111,6 +113,12 @@ impl Tracker {
     /// Takes the present problems, the worst first.
     pub(crate) fn observe(&mut self, mut problems: Vec<Problem>, now: u64) {
         self.ended.retain(|_, (at, _)| *at + MAX_SETTLE_SECONDS > now);
+
+        let closed = problems.iter().filter(|problem| {
+            problem.severity == Severity::Notice
+                && problem.kind == ProblemKind::PoolUnavailable.as_str()
+        });
+        self.closed_pools = closed.map(|it| (group_of(it), it.message.clone())).collect();
 
         problems.retain(|problem| problem.severity != Severity::Notice);
         for problem in &mut problems {
@@ -223,6 +231,12 @@ impl Tracker {
         let is_limited = self.rested_at > now + (MAX_BURST - 1) * MESSAGE_INTERVAL_SECONDS;
         if !is_due || is_limited || now < self.retry_at {
             return Vec::new();
+        }
+
+        for change in changes.iter_mut().filter(|change| change.event == Event::Ended) {
+            if let Some(notice) = self.closed_pools.get(&group_of(&change.problem)) {
+                change.problem.message.push_str(&format!(" The fault may remain: {notice}"));
+            }
         }
         changes.sort_by_key(|change| (change.event == Event::Ended, change.problem.severity));
         changes
