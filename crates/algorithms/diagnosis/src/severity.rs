@@ -5,15 +5,15 @@
 use std::collections::HashSet;
 
 use evenkeel_admin_api::{ProblemKind as Kind, Severity};
-use evenkeel_outcomes::{Outcome, OutcomeClass, Phase};
+use evenkeel_outcomes::{Outcome, OutcomeClass, Phase, RequestSample};
 use evenkeel_site_state::{
-    Impact, Sites, State, Symptom, Trouble, is_failure, is_intended_rejection,
+    Impact, Requests, Sites, State, Symptom, Trouble, is_failure, is_intended_rejection,
 };
 use evenkeel_types::Reason;
 
 use crate::finding::{Cause, Finding, FindingKey, describe_outcome};
 use crate::rules::application_fix;
-use crate::samples::{MIN_SAMPLES, Sample, Samples, by_path, matching};
+use crate::samples::{MIN_SAMPLES, Sample, Samples, by_client, by_path, is_scan, matching};
 use crate::traffic::{route_title, subject_of};
 
 /// A request that takes this long is affected by a slowdown.
@@ -57,7 +57,7 @@ fn worst_severity(finding: &Finding, sites: &mut Sites, samples: &Samples) -> Se
         return Severity::Critical;
     }
 
-    let impact = impact_of(finding, samples);
+    let Some(impact) = impact_of(finding, sites, samples) else { return Severity::Notice };
     let is_logged_out = finding.outcome.is_some_and(may_be_expired_session)
         && finding.undo.is_none()
         && !impact.has_several_clients();
@@ -89,28 +89,53 @@ fn symptom_of(finding: &Finding) -> Option<Symptom> {
     })
 }
 
-fn impact_of(finding: &Finding, samples: &Samples) -> Impact {
-    let mut sites: HashSet<_> = finding.scopes.iter().map(|scope| scope.site.clone()).collect();
+/// `None` if the states of the sites ignore all requests that have the symptom.
+fn impact_of(finding: &Finding, sites: &mut Sites, samples: &Samples) -> Option<Impact> {
+    let mut keys: HashSet<_> = finding.scopes.iter().map(|scope| scope.site.clone()).collect();
     if finding.undo.is_some() {
         // After a change, the clients of a site may arrive at no route.
-        sites.extend(finding.scopes.iter().map(|scope| scope.site.unrouted()));
+        keys.extend(finding.scopes.iter().map(|scope| scope.site.unrouted()));
     }
 
     let from = finding.seconds.as_ref().map_or(0, |seconds| *seconds.start());
     let is_relevant =
-        |sample: &&Sample| sample.second >= from && sites.contains(&sample.request.scope.site);
+        |sample: &&Sample| sample.second >= from && keys.contains(&sample.request.scope.site);
     let all: Vec<_> = samples.iter().filter(is_relevant).collect();
+
+    let affected = affected(finding, &all, samples);
+    let (ignored, mut counted): (Vec<_>, Vec<_>) =
+        affected.into_iter().partition(|sample| is_ignored(sample, sites));
+    if are_of_visitors(&ignored) {
+        counted.extend(ignored);
+    } else if counted.is_empty() && !ignored.is_empty() {
+        return None;
+    }
 
     let mut impact = Impact::default();
     for client in all.iter().filter_map(|sample| sample.request.facts.client) {
         impact.add(client, 0);
     }
-    for Sample { request, .. } in affected(finding, &all, samples) {
+    for Sample { request, .. } in counted {
         if let Some(client) = request.facts.client {
             impact.add(client, request.weight);
         }
     }
-    impact
+    Some(impact)
+}
+
+fn is_ignored(sample: &Sample, sites: &mut Sites) -> bool {
+    let Some(outcome) = sample.outcome() else { return false };
+    let RequestSample { scope, facts, weight, .. } = &sample.request;
+
+    let requests =
+        Requests { scope, client: facts.client, page: facts.page, outcome, count: *weight };
+    sites.owner(&scope.site).ignores(&requests)
+}
+
+/// Most visitors of a public site are strangers, and a page may have been broken since the start.
+fn are_of_visitors(ignored: &[&Sample]) -> bool {
+    let failed = matching(ignored, |sample| sample.is(OutcomeClass::Failed));
+    by_client(&failed).len() >= MIN_SAMPLES && !is_scan(&failed)
 }
 
 fn affected<'s>(finding: &Finding, all: &[&'s Sample], samples: &Samples) -> Vec<&'s Sample> {

@@ -186,7 +186,7 @@ impl Destination {
     }
 
     /// Applications respond with errors to odd requests, which are for pages that were never served.
-    fn may_be_provoked(&self, requests: &Requests<'_>, is_stranger: bool) -> bool {
+    pub(crate) fn may_be_provoked(&self, requests: &Requests<'_>, is_stranger: bool) -> bool {
         let is_known = requests.page.is_none_or(|page| self.served_pages.contains(&page.id));
         if is_known || requests.outcome.reason.is_error() {
             return false;

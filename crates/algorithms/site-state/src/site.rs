@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use evenkeel_outcomes::{Page, Scope};
 use evenkeel_types::PoolName;
 
+use crate::clients::identity;
 use crate::destination::{Destination, State, Trouble};
-use crate::experience::{Experience, Requests};
+use crate::experience::{Experience, Requests, is_failure};
 use crate::impact::{Impact, Symptom};
 use crate::visits::Visits;
 
@@ -37,6 +38,14 @@ impl Site {
     pub fn is_harmed_by(&self, symptom: Symptom, impact: &Impact) -> bool {
         let clients = self.destinations.values().flat_map(|one| one.clients.iter());
         impact.is_harm(symptom, &clients.collect::<Vec<_>>(), &self.visits)
+    }
+
+    /// Returns true for failures that do not count, because their client may have provoked them.
+    pub fn ignores(&self, requests: &Requests<'_>) -> bool {
+        let Some(destination) = self.destinations.get(&requests.scope.pool) else { return false };
+        let is_stranger = self.visits.is_stranger(requests.client.map(identity));
+
+        is_failure(requests.outcome) && destination.may_be_provoked(requests, is_stranger)
     }
 
     /// Returns true if a success has ended the failures of a scope at this second or later.

@@ -49,3 +49,46 @@ fn a_reload_that_switches_a_site_off_is_no_reason_to_roll_back() {
     let text = world.only_problem();
     assert!(text.contains("`maintenance`") && !text.contains("rollback"), "{text}");
 }
+
+fn stranger(number: u64) -> Option<IpAddr> {
+    format!("203.0.113.{number}").parse().ok()
+}
+
+/// A site whose only client has just been served each of its pages.
+fn quiet_site() -> World {
+    let mut world = World::default();
+    for page in PAGES {
+        world.add(visit(client(1), page, 200));
+        world.tick();
+    }
+    world
+}
+
+#[test]
+fn errors_that_the_state_of_a_site_does_not_count_are_a_notice() {
+    const GUESSES: &[&str] = &["/.env", "/cgi-bin/luci", "/actuator/env", "/wp-login.php", "/.git"];
+    let owner = |_| client(1);
+
+    type Clients = fn(u64) -> Option<IpAddr>;
+    let situations: [(Clients, u64, &[&str], u16, bool); 7] = [
+        (stranger, 3, GUESSES, 500, false),
+        (stranger, 12, GUESSES, 500, false),
+        (stranger, 3, &["/dav"; 5], 501, false),
+        (owner, 2, &["/login"; 6], 400, false),
+        (stranger, 3, &["/a"; 5], 500, true),
+        (stranger, 9, &["/new"; 2], 500, true),
+        (owner, 2, &["/new"; 6], 500, true),
+    ];
+    for (clients, count, paths, status, is_alert) in situations {
+        let mut world = quiet_site();
+        let mut has_alert = false;
+        for second in 0..90 {
+            if second % 3 == 0 && second / 3 < count {
+                paths.iter().for_each(|path| world.add(visit(clients(second), path, status)));
+            }
+            world.tick();
+            has_alert |= !world.alerts().is_empty();
+        }
+        assert_eq!(has_alert, is_alert, "{count} clients get {status} for {paths:?}");
+    }
+}
