@@ -167,6 +167,9 @@ fn affected<'s>(finding: &Finding, all: &[&'s Sample], samples: &Samples) -> Vec
 
 fn describe(state: State, trouble: &Trouble, now: u64) -> Finding {
     let (severity, what) = match state {
+        State::Down if trouble.is_partial => {
+            (Severity::Critical, "all requests for some pages end")
+        }
         State::Down => (Severity::Critical, "nobody is served; requests end"),
         _ => (Severity::Warning, "a page fails for several clients"),
     };

@@ -42,6 +42,15 @@ pub struct Trouble {
     pub first: u64,
     /// The second of the last failure.
     pub last: u64,
+    /// The destination is down, but the site serves other pages.
+    pub is_partial: bool,
+}
+
+/// A page, and when it was last served.
+#[derive(Debug)]
+pub(crate) struct ServedPage {
+    pub(crate) page: Page,
+    pub(crate) second: u64,
 }
 
 #[derive(Debug, Default)]
@@ -70,6 +79,8 @@ pub(crate) struct Streak {
     minor_failures: u64,
     /// The successes of such requests since the last failure, apart from those of monitors.
     minor_successes: u64,
+    /// The second at which these failures became an outage.
+    down_since: Option<u64>,
 }
 
 impl Streak {
@@ -106,6 +117,7 @@ impl Destination {
             outcome: Some(requests.outcome),
             first: earlier.map_or(now, |trouble| trouble.first),
             last: now,
+            is_partial: earlier.is_some_and(|trouble| trouble.is_partial),
         });
 
         self.streak.failures += requests.count;
@@ -146,7 +158,23 @@ impl Destination {
             && (self.streak.unreachable >= MIN_FAILURES || self.fails_everyone(trouble, visits))
         {
             self.state = Some(State::Down);
+            self.streak.down_since.get_or_insert(now);
         }
+    }
+
+    /// Notes whether an outage spares other pages. `served` has the pages that the site has served last.
+    pub(crate) fn compare_with(&mut self, served: &[ServedPage]) {
+        let Streak { pages, unreachable, down_since, .. } = &self.streak;
+        let (Some(trouble), Some(down_since)) = (&mut self.trouble, down_since) else { return };
+
+        // The errors of a single page say nothing about the pages that were served just before.
+        let from = if pages.len() == 1 && *unreachable == 0 {
+            down_since.saturating_sub(ACTIVE_SECONDS)
+        } else {
+            trouble.last.saturating_sub(ACTIVE_SECONDS).max(trouble.first + MIN_SECONDS)
+        };
+        trouble.is_partial =
+            served.iter().any(|it| it.second >= from && !pages.contains(&Some(it.page)));
     }
 
     fn fails_everyone(&self, trouble: &Trouble, visits: &Visits) -> bool {

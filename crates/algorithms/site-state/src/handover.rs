@@ -121,7 +121,8 @@ fn parse(lines: &[&str], scope: &Scope, now: u64) -> Option<Destination> {
     }
 
     let outcome = parse_outcome(outcome);
-    destination.trouble = Some(Trouble { scope: scope.clone(), outcome, first: now, last: now });
+    destination.trouble =
+        Some(Trouble { scope: scope.clone(), outcome, first: now, last: now, is_partial: false });
 
     // If the failed pages are not known, any success of the site ends the trouble.
     let failed = parse_list(pages.get(1).unwrap_or(&""));

@@ -6,7 +6,7 @@ use evenkeel_outcomes::{Page, Scope};
 use evenkeel_types::PoolName;
 
 use crate::clients::identity;
-use crate::destination::{Destination, State, Trouble};
+use crate::destination::{Destination, ServedPage, State, Trouble};
 use crate::experience::{Experience, Requests, is_failure};
 use crate::impact::{Impact, Symptom};
 use crate::visits::Visits;
@@ -19,6 +19,8 @@ pub struct Site {
     /// The destinations that may have failures in a row. A listener can have thousands of others.
     pub(crate) failing: BTreeSet<Option<PoolName>>,
     pub(crate) visits: Visits,
+    /// The last two pages that any destination has served, since one of them may be the failing one.
+    served: Vec<ServedPage>,
 }
 
 impl Site {
@@ -82,6 +84,7 @@ impl Site {
                 destination.has_content = true;
                 destination.handle_success(requests, now);
                 self.end_streaks_of(requests.page, now);
+                self.remember_served(requests.page, now);
             }
             Experience::Failed | Experience::Unreachable => {
                 destination.handle_failure(requests, self.visits.is_stranger(requests.client), now);
@@ -94,8 +97,17 @@ impl Site {
         self.failing.retain(|pool| {
             let Some(destination) = self.destinations.get_mut(pool) else { return false };
             destination.tick(&self.visits, now);
+            destination.compare_with(&self.served);
             destination.streak.failures > 0
         });
+    }
+
+    fn remember_served(&mut self, page: Option<Page>, second: u64) {
+        let Some(page @ Page { is_minor: false, .. }) = page else { return };
+
+        self.served.retain(|known| known.page != page);
+        self.served.truncate(1);
+        self.served.insert(0, ServedPage { page, second });
     }
 
     /// Another destination may serve a page that has failed, as after a change of its route.

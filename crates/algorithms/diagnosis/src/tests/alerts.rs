@@ -92,3 +92,29 @@ fn errors_that_the_state_of_a_site_does_not_count_are_a_notice() {
         assert_eq!(has_alert, is_alert, "{count} clients get {status} for {paths:?}");
     }
 }
+
+#[test]
+fn a_problem_does_not_say_that_nobody_is_served_while_other_pages_are() {
+    for (failing, pool, expected) in [
+        (&["/camera"][..], "app", "all requests for some pages end"),
+        (&["/camera", "/door"], "camera", "all requests for some pages end"),
+        (&["/a", "/b"], "app", "nobody is served"),
+    ] {
+        let mut world = quiet_site();
+        let mut polls = failing.iter().cycle();
+        for second in 0..300 {
+            if second < 50 && second % 10 == 0 {
+                let mut poll = visit(client(1), polls.next().unwrap(), 500);
+                poll.scope.pool = pool.parse().ok();
+                world.add(poll);
+            }
+            if pool != "app" && second % 30 == 5 {
+                world.add(visit(client(1), "/a", 200));
+            }
+            world.tick();
+        }
+
+        let text = world.only_problem();
+        assert!(text.starts_with("critical") && text.contains(expected), "{failing:?}: {text}");
+    }
+}
