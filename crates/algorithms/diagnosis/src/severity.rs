@@ -12,7 +12,7 @@ use evenkeel_site_state::{
 use evenkeel_types::Reason;
 
 use crate::finding::{Cause, Finding, FindingKey, describe_outcome};
-use crate::rules::application_fix;
+use crate::rules::{application_fix, proven_loops};
 use crate::samples::{MIN_SAMPLES, Sample, Samples, by_client, by_path, is_scan, matching};
 use crate::traffic::{route_title, subject_of};
 
@@ -98,11 +98,18 @@ fn impact_of(finding: &Finding, sites: &mut Sites, samples: &Samples) -> Option<
     }
 
     let from = finding.seconds.as_ref().map_or(0, |seconds| *seconds.start());
-    let is_relevant =
-        |sample: &&Sample| sample.second >= from && keys.contains(&sample.request.scope.site);
-    let all: Vec<_> = samples.iter().filter(is_relevant).collect();
+    let mut all: Vec<_> =
+        samples.iter().filter(|one| keys.contains(&one.request.scope.site)).collect();
 
-    let affected = affected(finding, &all, samples);
+    // A browser's rounds of one loop fill the recent traffic, so the visitors before it count too.
+    let earlier_loops = match finding.key.kind {
+        Kind::RedirectLoop => proven_loops(&matching(&all, |sample| sample.second < from), samples),
+        _ => Vec::new(),
+    };
+    all.retain(|sample| sample.second >= from);
+
+    let mut affected = affected(finding, &all, samples);
+    affected.extend(earlier_loops);
     let (ignored, mut counted): (Vec<_>, Vec<_>) =
         affected.into_iter().partition(|sample| is_ignored(sample, sites));
     if are_of_visitors(&ignored) {

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 use evenkeel_outcomes::WorkerLoad;
 
+pub(crate) use self::redirects::proven_loops;
 pub use self::rejections::application_fix;
 pub(crate) use self::rejections::worst_severity;
 use crate::finding::Finding;

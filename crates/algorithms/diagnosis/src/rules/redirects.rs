@@ -8,7 +8,7 @@ use evenkeel_types::Reason;
 
 use super::evidence;
 use crate::finding::Finding;
-use crate::samples::{MIN_SAMPLES, Sample, by_path, matching, weight};
+use crate::samples::{MIN_SAMPLES, Sample, Samples, by_path, matching, weight};
 use crate::traffic::{RouteTraffic, Traffic};
 
 /// For how long the paths of a loop have not been served.
@@ -21,7 +21,7 @@ pub(super) fn find(route: &RouteTraffic<'_>, traffic: &Traffic<'_>) -> Option<Fi
         return None;
     }
 
-    let targets = constant_redirects(traffic, route.from);
+    let targets = constant_redirects(traffic.samples, route.from);
     let looping = matching(&redirected, |sample| loop_length(&targets, sample).is_some());
     if looping.len() < MIN_SAMPLES || !traffic.samples.would_show(&looping) {
         return None;
@@ -48,10 +48,19 @@ pub(super) fn find(route: &RouteTraffic<'_>, traffic: &Traffic<'_>) -> Option<Fi
     Some(finding)
 }
 
+/// The samples that were part of a loop in the last minute, without getting a new cookie.
+pub(crate) fn proven_loops<'s>(among: &[&'s Sample], samples: &Samples) -> Vec<&'s Sample> {
+    let targets = constant_redirects(samples, 0);
+
+    matching(among, |sample| {
+        sample.request.facts.exact_redirect.is_some() && loop_length(&targets, sample).is_some()
+    })
+}
+
 /// Where URLs have redirected to since the second `from`. A redirect is left out if its path has been
 /// served shortly before it or since, as when a page redirects once to set a cookie or to log in.
-fn constant_redirects(traffic: &Traffic<'_>, from: u64) -> HashMap<u32, u32> {
-    let recent = || traffic.samples.iter().filter(|sample| sample.second >= from);
+fn constant_redirects(samples: &Samples, from: u64) -> HashMap<u32, u32> {
+    let recent = || samples.iter().filter(|sample| sample.second >= from);
 
     let mut served = HashMap::new();
     for sample in recent() {

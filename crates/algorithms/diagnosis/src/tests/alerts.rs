@@ -118,3 +118,27 @@ fn a_problem_does_not_say_that_nobody_is_served_while_other_pages_are() {
         assert!(text.starts_with("critical") && text.contains(expected), "{failing:?}: {text}");
     }
 }
+
+#[test]
+fn a_loop_is_critical_for_visitors_who_come_twenty_seconds_apart_but_not_for_one_stranger() {
+    for (visitors, pages, expected) in [(3, 1, 1), (3, 3, 1), (1, 1, 0)] {
+        let mut world = quiet_site();
+        (0..9).for_each(|_| world.tick());
+
+        for number in 0..3 {
+            let url = number % pages;
+            let mut looping = visit(stranger(number % visitors), PAGES[url as usize], 301);
+            looping.facts.redirect = Some(Redirect { from: url as u32, to: url as u32 });
+            looping.facts.exact_redirect = looping.facts.redirect;
+
+            (0..20).for_each(|_| world.add(looping.clone()));
+            (0..if number < 2 { 20 } else { 10 }).for_each(|_| world.tick());
+        }
+
+        let alerts = world.alerts();
+        assert_eq!(
+            alerts,
+            vec!["critical redirect-loop: shop: clients are redirected in a loop."; expected]
+        );
+    }
+}
