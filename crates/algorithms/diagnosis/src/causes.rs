@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use evenkeel_admin_api::{ProblemKind as Kind, Severity};
 use evenkeel_outcomes::{Phase, SiteKey};
+use evenkeel_site_state::is_failure;
 use evenkeel_types::{PoolName, Reason};
 
 use crate::finding::{Cause, Finding, FindingKey};
@@ -31,9 +32,12 @@ impl Causes {
     ) -> Vec<SiteKey> {
         self.0.retain(|_, second| *second + 2 * SAMPLE_SECONDS > now);
 
-        // Slowness comes last, because failures and saturation can explain it.
+        // Slowness comes last, because failures and saturation can explain it. Rejections may be part of
+        // an outage.
         let mut symptoms: Vec<_> = symptoms.iter().collect();
-        symptoms.sort_by_key(|symptom| symptom.key.kind == Kind::RequestsSlow);
+        symptoms.sort_by_key(|symptom| {
+            (symptom.key.kind == Kind::RequestsSlow, symptom.key.kind == Kind::RequestsRejected)
+        });
 
         let mut relieved = Vec::new();
         for symptom in symptoms {
@@ -64,6 +68,10 @@ impl Causes {
 }
 
 fn explains(cause: &Finding, symptom: &Finding, pools: &[&PoolName]) -> bool {
+    if is_part_of_outage(cause, symptom) {
+        return true;
+    }
+
     let Some(suffered) = symptom.cause else { return false };
     let is_needed = pools.iter().any(|pool| cause.key.subject.as_deref() == Some(pool.as_str()));
 
@@ -89,6 +97,15 @@ fn explains(cause: &Finding, symptom: &Finding, pools: &[&PoolName]) -> bool {
         | (Kind::CertificateExpired, Cause::Reason(Reason::CertificateRejected)) => true,
         _ => false,
     }
+}
+
+/// A broken application may respond with 400 to some requests, and with 5xx to others.
+fn is_part_of_outage(outage: &Finding, symptom: &Finding) -> bool {
+    matches!(outage.key.kind, Kind::RequestsFailing | Kind::PoolUnavailable)
+        && outage.severity == Severity::Critical
+        && outage.key.subject == symptom.key.subject
+        && symptom.key.kind == Kind::RequestsRejected
+        && symptom.outcome.is_some_and(is_failure)
 }
 
 /// Returns true if targets are down for the fault with which requests fail.

@@ -142,3 +142,15 @@ fn a_loop_is_critical_for_visitors_who_come_twenty_seconds_apart_but_not_for_one
         );
     }
 }
+
+#[test]
+fn an_outage_with_two_kinds_of_errors_is_one_problem() {
+    let mut world = World::healthy();
+    for second in 0..60 {
+        world.add(visit(client(second), "/", 500));
+        world.add(visit(client(second), "/cart", 400));
+        world.tick();
+        assert!(world.alerts().len() <= 1, "{:?}", world.alerts());
+    }
+    assert!(world.only_problem().starts_with("critical"));
+}

@@ -91,6 +91,26 @@ fn the_pool_of_a_site_that_is_switched_off_is_in_maintenance_unless_another_site
 }
 
 #[test]
+fn the_problem_of_a_pool_names_its_sites() {
+    for (names, expected) in [
+        (&["a.test"][..], " This affects a.test."),
+        (&["a.test", "b.test"], " This affects a.test and b.test."),
+        (&["a.test", "b.test", "c.test"], " This affects a.test and 2 more sites."),
+        (&["app"], ""),
+    ] {
+        let sites =
+            names.iter().map(|name| format!("[site.'{name}']\nlistener = 'web'\npool = 'app'\n"));
+        let config = format!("{LISTENER}[pool.app]\n{PROBED}\n{}", String::from_iter(sites));
+        let test_api = TestApi::with(&config, None);
+        set_states(&test_api, "app", &["probe-refused", "probe-refused"]);
+
+        let text =
+            format!("critical pool-unavailable: Pool app has no available target.{expected}");
+        assert_eq!(problems(&test_api), [text]);
+    }
+}
+
+#[test]
 fn a_target_that_is_down_is_called_by_its_name() {
     let targets = "targets = ['10.0.0.1:80', { address = '10.0.0.2:80', name = 'web2' }]";
     let test_api = TestApi::with(&format!("{LISTENER}[pool.app]\n{targets}\nhealth = {{}}"), None);

@@ -29,7 +29,22 @@ pub(super) fn add_sites(findings: &mut [Finding], snapshot: &Snapshot) {
         sites.extend(pool_of(finding).and_then(|pool| by_pool.get(pool)).into_iter().flatten());
 
         finding.sites = sites.into_iter().take(MAX_SITES).map(str::to_owned).collect();
+        if pool_of(finding).is_some() {
+            name_sites(finding);
+        }
     }
+}
+
+/// The operator knows a site by its name, which its pool need not have.
+fn name_sites(finding: &mut Finding) {
+    let names = match &finding.sites[..] {
+        [] => return,
+        [only] if finding.message.contains(only) => return,
+        [only] => only.clone(),
+        [first, second] => format!("{first} and {second}"),
+        [first, others @ ..] => format!("{first} and {} more sites", others.len()),
+    };
+    finding.message.push_str(&format!(" This affects {names}."));
 }
 
 /// The pool whose targets a finding is about.
