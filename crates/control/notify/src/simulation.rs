@@ -12,7 +12,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use evenkeel_admin_api::Severity;
 use evenkeel_diagnosis::{Causes, Diagnosis, Ledger, Moment};
 use evenkeel_outcomes::{
-    History, Observations, Outcome, Page, Phase, Progress, RequestFacts, RequestLine,
+    History, Observations, Outcome, Page, Phase, Progress, Redirect, RequestFacts, RequestLine,
     RequestSample, Scope, SiteKey,
 };
 use evenkeel_site_state::{Requests, Sites};
@@ -95,6 +95,10 @@ impl Node {
         let line = RequestLine::of(format!("GET {path} HTTP/1.1").as_bytes());
         let page = Some(Page::of(b"shop", &line));
 
+        // Every redirect of the simulation leads to its own URL.
+        let url = page.filter(|_| outcome.is_redirect()).map(|page| page.id);
+        let redirect = url.map(|url| Redirect { from: url, to: url });
+
         let requests = Requests { scope: &scope, client, page, outcome, count };
         self.sites.record(requests, true, self.now);
         self.history.record_mut(scope.clone(), self.now).record(outcome, LATENCY_US, count);
@@ -108,6 +112,9 @@ impl Node {
             weight: count,
             facts: RequestFacts {
                 line,
+                page,
+                redirect,
+                exact_redirect: redirect,
                 target: Some(TargetId(1)),
                 ..RequestFacts::of_client(client)
             },

@@ -166,6 +166,68 @@ impl Day {
     }
 }
 
+/// The requests of a situation that lasts about a minute: their second, client, path and outcome.
+type Burst = Vec<(u64, Ipv4Addr, &'static str, Outcome)>;
+
+/// Each situation, and whether it is an incident.
+fn short_situations(random: &mut SplitMix64) -> [(Burst, bool); 7] {
+    const GUESSES: [&str; 5] =
+        ["/.env", "/cgi-bin/luci", "/actuator/env", "/wp-login.php", "/.git"];
+    const CLOSED: Outcome = Outcome { status: 503, reason: Reason::Maintenance };
+
+    let first = 30_000 + random.below(10_000);
+    let strangers = [0, 1, 2].map(|number| public(first + number));
+    let pause = 5 + random.below(20);
+    let burst = |clients: &[Ipv4Addr], paths: &[&'static str], outcome: Outcome| -> Burst {
+        let visits = (0..).zip(clients);
+        visits
+            .flat_map(|(at, client)| {
+                paths.iter().map(move |path| (at * pause, *client, *path, outcome))
+            })
+            .collect()
+    };
+
+    [
+        (burst(&strangers, &GUESSES, Outcome::of_status(500)), false),
+        (burst(&strangers, &["/dav"; 5], Outcome::of_status(501)), false),
+        (burst(&[OWNER; 6], &["/login"], Outcome::of_status(400)), false),
+        (burst(&strangers, &["/"; 5], CLOSED), false),
+        (burst(&strangers[..1], &["/"; 20], Outcome::of_status(301)), false),
+        (burst(&strangers, &["/"; 20], Outcome::of_status(301)), true),
+        (burst(&strangers, &PAGES, Outcome::of_status(500)), true),
+    ]
+}
+
+/// Plays a situation between two visits of the owner, and returns whether a problem was sent.
+fn is_sent(node: &mut Node, burst: &Burst) -> bool {
+    let mut has_begun = false;
+    for second in 0..400 {
+        if [0, 200].contains(&second) {
+            PAGES.iter().for_each(|path| node.request(OWNER, path, OK, 1));
+        }
+        for (_, client, path, outcome) in burst.iter().filter(|request| request.0 + 30 == second) {
+            node.request(*client, path, *outcome, 1);
+        }
+        has_begun |= node.tick().iter().any(|change| change.event == Event::Begun);
+    }
+
+    // The tracker delays the end of a problem that returns within an hour.
+    node.now += 2 * 3600;
+    has_begun
+}
+
+#[test]
+fn a_week_of_short_situations_has_no_false_and_no_missed_notification() {
+    let mut random = SplitMix64::new(1);
+    let mut node = Node::default();
+
+    for day in 0..7 {
+        for (burst, is_incident) in short_situations(&mut random) {
+            assert_eq!(is_sent(&mut node, &burst), is_incident, "day {day}: {burst:?}");
+        }
+    }
+}
+
 fn simulate(site: Site, seed: u64, counts: &mut Counts) {
     let mut random = SplitMix64::new(seed);
     let mut node = Node::default();
