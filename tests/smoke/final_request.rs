@@ -689,3 +689,31 @@ fn check_names_the_exceptions_that_a_next_route_loses() {
         );
     }
 }
+
+#[test]
+fn check_names_the_credentials_that_a_next_route_loses() {
+    let world = World::new();
+    world.dir.write("strip.lua", "function envoy_on_request(h) h:headers():remove('Cookie') end");
+
+    for (of_first, of_next, lost) in [
+        ("headers.request.remove = 'cookie'", "", Some("`cookie`")),
+        ("headers.request.set.authorization = 'Bearer a'", "", Some("`authorization`")),
+        ("scripts = 'strip'", "", Some("`cookie`")),
+        ("scripts = 'strip'", ", scripts = 'strip'", None),
+        (
+            "headers.request.remove = 'cookie'",
+            ", headers.request.set.cookie = '{header:cookie}'",
+            None,
+        ),
+        ("headers.request.remove = 'x-debug'", "", None),
+    ] {
+        let hints = world.hints(&[
+            &format!("when.path = '/a', next_route.404 = 'next', {of_first}"),
+            &format!("name = 'next', when.handed_over = true{of_next}"),
+        ]);
+        let named = hints
+            .split_once("does not get the client's ")
+            .and_then(|(_, rest)| rest.split(' ').next());
+        assert_eq!(named, lost, "{hints}");
+    }
+}

@@ -3,6 +3,8 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
+use evenkeel_http_filters::HeaderRules;
+use evenkeel_http1::FieldName;
 use evenkeel_types::RouteName;
 
 use crate::route_keys::ROUTE;
@@ -86,8 +88,8 @@ pub(crate) fn check(
     }
 }
 
-/// Hints at the exceptions of a route to its site that do not reach its next routes. `positions` has one
-/// entry per route.
+/// Hints at the exceptions of a route to its site, and at the credentials, that do not reach its next
+/// routes. `positions` has one entry per route.
 pub(crate) fn hint_at_lost_keys(
     cx: &ReadContext<'_>,
     routes: &[Arc<Route>],
@@ -104,8 +106,32 @@ pub(crate) fn hint_at_lost_keys(
                     "give this route a pool of its own, or a next route that has the same key",
                 );
             }
+
+            for name in ["cookie", "authorization"]
+                .into_iter()
+                .filter(|name| loses_header(route, next, name))
+            {
+                cx.hint(
+                    position,
+                    format!("the next route {:?} does not get the client's `{name}` header, because this route changes it", next.label),
+                    format!("give the next route `headers.request.set.{name} = \"{{header:{name}}}\"`, or remove the header there too"),
+                );
+            }
         }
     }
+}
+
+/// Whether the targets of `next` lack a header because `route` sets or removes it.
+fn loses_header(route: &Route, next: &Route, name: &str) -> bool {
+    let field = FieldName::new(name.as_bytes());
+    let has_rule =
+        |own: &Route| own.policies.request.drops(|rule| HeaderRules::removes(rule, field));
+
+    let mut own_scripts =
+        route.policies.scripts.iter().filter(|it| !next.policies.scripts.contains(it));
+    let is_changed =
+        has_rule(route) || own_scripts.any(|script| script.code.program.seems_to_remove(name));
+    is_changed && !has_rule(next) && next.action.pools().next().is_some()
 }
 
 /// The keys with which `route` allows more than `next` does.

@@ -132,6 +132,15 @@ impl Program {
     pub fn mentions(&self, word: &str) -> bool {
         self.texts().any(|text| text.contains(word))
     }
+
+    /// Whether its code has a call of `remove` with this header name. This is only a guess, for hints.
+    pub fn seems_to_remove(&self, header: &str) -> bool {
+        self.texts().flat_map(|text| text.split(":remove").skip(1)).any(|arguments| {
+            let quoted = arguments.trim_start_matches([' ', '(']).strip_prefix(['"', '\'']);
+            let name = quoted.and_then(|rest| rest.split(['"', '\'']).next());
+            name.is_some_and(|name| name.eq_ignore_ascii_case(header))
+        })
+    }
 }
 
 impl fmt::Debug for Program {
