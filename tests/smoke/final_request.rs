@@ -717,3 +717,27 @@ fn check_names_the_credentials_that_a_next_route_loses() {
         assert_eq!(named, lost, "{hints}");
     }
 }
+
+#[test]
+fn check_names_a_limit_by_a_header_that_a_script_removes() {
+    let world = World::new();
+    world
+        .dir
+        .write("strip.lua", "function envoy_on_request(h) h:headers():remove(\"X-Api-Key\") end");
+    let limit = |key: &str| format!("rate_limit = {{ rate = '5/s', key = '{key}' }}");
+
+    for (of_site, of_route, has_hint) in [
+        (limit("header:x-api-key"), "scripts = 'strip'".to_owned(), true),
+        ("scripts = 'strip'".to_owned(), limit("header:x-api-key"), true),
+        ("scripts = 'strip'".to_owned(), limit("header:x-api"), false),
+        (limit("client-ip"), format!("scripts = 'strip', {}", limit("header:x-api-key")), false),
+    ] {
+        let route = format!("when.path = '/a', {of_route}");
+        let hints = world.hints_of_site(&format!("pool = 'app'\n{of_site}"), &[&route]);
+        assert_eq!(
+            hints.contains("can avoid the rate limit"),
+            has_hint,
+            "{of_site} {route}: {hints}"
+        );
+    }
+}

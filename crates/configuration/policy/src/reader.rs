@@ -70,6 +70,7 @@ pub fn read(
         hints::hint(first.cx, &routes, &positions, jwt);
         shadowing::hint(first.cx, &routes, &positions);
         crate::htaccess::hint(first.cx, &routes, &positions);
+        crate::removed_limit_keys::hint(first.cx, &routes, &positions, jwt);
         hint_at_identity_conditions(first.cx, &routes, &positions, jwt);
     }
     routes
