@@ -741,3 +741,38 @@ fn check_names_a_limit_by_a_header_that_a_script_removes() {
         );
     }
 }
+
+#[test]
+fn the_hint_at_a_removed_header_knows_the_limit_and_the_scripts_of_the_listener() {
+    let dir = TempDir::new();
+    dir.write("strip.lua", "function envoy_on_request(h) h:headers():remove(\"X-Api-Key\") end");
+    let by_header = "rate_limit = { rate = '5/s', key = 'header:x-api-key' }";
+    let by_address = "rate_limit = { rate = '5/s' }";
+    let script = "scripts = 'strip'";
+
+    for (of_listener, of_route, hints) in [
+        (&[by_header, script][..], &[][..], 1),
+        (&[by_header, script], &[script], 1),
+        (&[by_header], &[script], 1),
+        (&[script], &[by_header], 1),
+        (&[by_address], &[by_header, script], 0),
+    ] {
+        let config = format!(
+            "[script.strip]\nfile = 'strip.lua'\n\
+             [pool.app]\ntargets = ['127.0.0.1:9']\n\
+             [listener.web]\nbind = '127.0.0.1:8080'\nprotocol = 'http'\npool = 'app'\n{}\n\
+             [[listener.web.route]]\nwhen.path = '/a'\npool = 'app'\n{}",
+            of_listener.join("\n"),
+            of_route.join("\n")
+        );
+        dir.write("a.toml", &config);
+
+        let (is_valid, printed) = run_in(dir.path(), &["check", "a.toml"]);
+        assert!(is_valid, "{printed}");
+        assert_eq!(
+            printed.matches("can avoid the rate limit").count(),
+            hints,
+            "{config}: {printed}"
+        );
+    }
+}

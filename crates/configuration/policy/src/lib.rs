@@ -24,7 +24,7 @@ mod path_entry;
 pub mod policies;
 pub mod reader;
 pub mod redirects;
-mod removed_limit_keys;
+pub mod removed_limit_keys;
 pub mod route_keys;
 pub mod routes;
 pub(crate) mod shadowing;

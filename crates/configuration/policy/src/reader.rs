@@ -19,6 +19,7 @@ use crate::next_routes;
 use crate::policies::action::tables::php::Php;
 use crate::policies::guard::tables::jwt::Jwt;
 use crate::policies::limit::tables::client_key::ClientKey;
+use crate::removed_limit_keys::{self, ListenerRules};
 use crate::route_keys::{Policies, ROUTE, RouteKeys};
 use crate::routes::Route;
 use crate::shadowing;
@@ -44,6 +45,16 @@ pub fn read(
     traffic: Traffic,
     jwt: Option<&Arc<Jwt>>,
 ) -> Vec<Arc<Route>> {
+    read_with_rules(readers, traffic, ListenerRules { jwt, ..ListenerRules::default() })
+}
+
+/// Like [`read`], for a listener that may have scripts and a rate limit.
+pub fn read_with_rules(
+    readers: &[RouteReader<'_>],
+    traffic: Traffic,
+    listener: ListenerRules<'_>,
+) -> Vec<Arc<Route>> {
+    let jwt = listener.jwt;
     let mut earlier = EarlierRoutes::default();
     let mut routes = Vec::new();
     let mut positions = Vec::new();
@@ -70,7 +81,7 @@ pub fn read(
         hints::hint(first.cx, &routes, &positions, jwt);
         shadowing::hint(first.cx, &routes, &positions);
         crate::htaccess::hint(first.cx, &routes, &positions);
-        crate::removed_limit_keys::hint(first.cx, &routes, &positions, jwt);
+        removed_limit_keys::hint(first.cx, &routes, &positions, listener);
         hint_at_identity_conditions(first.cx, &routes, &positions, jwt);
     }
     routes

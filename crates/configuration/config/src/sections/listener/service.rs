@@ -17,6 +17,7 @@ use evenkeel_policy::policies::edit::tables::headers;
 use evenkeel_policy::policies::guard::tables::script::named_scripts;
 use evenkeel_policy::reader as routes;
 use evenkeel_policy::reader::Traffic;
+use evenkeel_policy::removed_limit_keys::{ListenerRules, hint_at_listener};
 use evenkeel_schema::extension::{self, NamedExtension};
 use evenkeel_schema::prelude::*;
 
@@ -224,14 +225,23 @@ fn http<'a>(reader: &ListenerReader<'a>, added: AddedRoutes<'a>) -> Option<HttpS
     let limits = reader.table_or_defaults(LISTENER.http);
     let timeouts = reader.table_or_defaults(LISTENER.timeouts);
     let trusts = trusts_forwarded(reader.has(LISTENER.agent), reader.has(LISTENER.bind));
+    let pool = reader.get(LISTENER.pool);
+
+    let rate_limit = limit.and_then(|limit| RateLimit::read(&limit, reader.has(LISTENER.jwt)));
+    let scripts = named_scripts(reader, LISTENER.scripts);
+    let rules =
+        ListenerRules { jwt: jwt.as_ref(), rate_limit: rate_limit.as_ref(), scripts: &scripts };
+    hint_at_listener(reader.cx, &reader.key_position(LISTENER.rate_limit), rules);
+    let routes = routes::read_with_rules(
+        &added.with(reader.tables(LISTENER.route)),
+        Traffic::Requests,
+        rules,
+    );
+
     Some(HttpService {
-        pool: reader.get(LISTENER.pool),
-        routes: routes::read(
-            &added.with(reader.tables(LISTENER.route)),
-            Traffic::Requests,
-            jwt.as_ref(),
-        ),
-        rate_limit: limit.and_then(|limit| RateLimit::read(&limit, reader.has(LISTENER.jwt))),
+        pool,
+        routes,
+        rate_limit,
         policies: Policies {
             request,
             response,
@@ -239,7 +249,7 @@ fn http<'a>(reader: &ListenerReader<'a>, added: AddedRoutes<'a>) -> Option<HttpS
             security_headers: reader.get(LISTENER.security_headers).then_some(true),
             compress: reader.get(LISTENER.compress),
             errors: reader.get(LISTENER.errors),
-            scripts: named_scripts(reader, LISTENER.scripts),
+            scripts,
             filters: extension::filters(reader, LISTENER.filters),
             ..Policies::default()
         },
