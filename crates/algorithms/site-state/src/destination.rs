@@ -27,7 +27,7 @@ pub enum State {
     Unknown,
     /// A page fails for several clients.
     Degraded,
-    /// Nobody is served.
+    /// All its requests fail, or all those for some of its pages.
     Down,
 }
 

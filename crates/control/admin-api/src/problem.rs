@@ -23,7 +23,7 @@ keyword_enum! {
         Working "working",
         /// Several of its clients suffer.
         Degraded "degraded",
-        /// Nobody is served.
+        /// All its requests fail, or all those for some of its pages.
         Down "down",
         /// No client has shown yet whether it works.
         Unknown "unknown",

@@ -53,7 +53,7 @@ function health(site: Site, pools: Map<string, Pool>, overview: Overview): Note 
 
   const servers = serverHealth(site, pools, overview);
   if (servers.tone === "bad") return servers;
-  if (site.state === "down") return { text: "Down", detail: "Nobody is served", tone: "bad" };
+  if (site.state === "down") return { text: "Down", detail: "Requests keep failing", tone: "bad" };
   if (site.state === "degraded") return { text: "Degraded", detail: servers.text, tone: "warn" };
   return servers;
 }
