@@ -232,8 +232,9 @@ impl<'c> Comparison<'c> {
         let limit = Duration::from_mins(self.options.minutes);
         ensure!(self.begun.elapsed() < limit, "the time is up; on a busy machine, raise --minutes");
 
-        // HAProxy does not balance UDP.
-        let peers = if situation.has(Feature::Udp) { &self.peers[..2] } else { &self.peers[..] };
+        // HAProxy does not balance UDP, and by default stays with a primary that passes its probes.
+        let has_haproxy = !situation.has(Feature::Udp) && !situation.has(Feature::FailingPrimary);
+        let peers = if has_haproxy { &self.peers[..] } else { &self.peers[..2] };
         let observations = thread::scope(|scope| {
             let mut trials = Vec::new();
             for (peer, permit) in

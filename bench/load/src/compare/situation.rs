@@ -242,10 +242,11 @@ impl Feature {
             TargetFirst => protocol == Tcp,
             ClientHalfClose => matches!(protocol, Http1 | Tcp),
             TargetHalfClose => matches!(protocol, Http1 | Tcp | Http2),
-            CookieAffinity => !matches!(protocol, Tcp | Udp),
+            // None of the programs leaves a TCP primary that accepts connections and never replies.
+            CookieAffinity | FailingPrimary => !matches!(protocol, Tcp | Udp),
             // Our UDP peers exchange plain datagrams, and do not resend those that are dropped.
             ClientTls | TargetTls | ClientProxyHeader | TargetProxyHeader | ClientSplit
-            | TargetSplit | Limit | FailingTarget | FailingPrimary => protocol != Udp,
+            | TargetSplit | Limit | FailingTarget => protocol != Udp,
             _ => true,
         }
     }
