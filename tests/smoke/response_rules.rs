@@ -252,7 +252,10 @@ fn config(target: &ScriptedServer, auth: &Origin, dir: &TempDir) -> String {
             rule.value
         );
         let files = "files.root = '{dir}'";
-        let cache = "cache = { disk = true, store_despite = 'credentials' }";
+
+        // Up to `max_bytes`, a body that is compressed would stay in memory, and have no blocks.
+        let limit = if rule.key == "compress" { "cache.max_bytes = '1MiB'" } else { "" };
+        let cache = format!("cache.disk = true\ncache.store_despite = 'credentials'\n{limit}");
 
         config = config
             .route(&host, format!("{keys}\n{files}\n{cache}"))
