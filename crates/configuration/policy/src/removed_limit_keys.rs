@@ -17,11 +17,11 @@ use crate::routes::Route;
 /// What a listener applies to the requests of all its routes.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ListenerRules<'l> {
-    /// Its JWT configuration.
+    /// The tokens that the listener requires.
     pub jwt: Option<&'l Arc<Jwt>>,
-    /// Its rate limit.
+    /// The limit that all requests of the listener count towards.
     pub rate_limit: Option<&'l RateLimit>,
-    /// Its scripts.
+    /// The scripts that see every request of the listener.
     pub scripts: &'l [Arc<Script>],
 }
 

@@ -67,7 +67,7 @@ impl Route {
     /// The stats label for all routes beyond the maximum number that have stats of their own.
     pub const OTHER: &str = "other";
 
-    /// Its label for plans and logs, which ends before the first credential among its conditions.
+    /// The route's label for plans and logs, which ends before the first credential among its conditions.
     pub fn shown_label(&self) -> &str {
         before_credential(&self.label).unwrap_or(&self.label)
     }

@@ -144,7 +144,7 @@ pub struct HttpCheck {
 pub struct SecretHeader {
     /// In lower case.
     pub name: String,
-    /// Its whole value.
+    /// The whole value of the header.
     pub value: Secret,
     /// Where the value is stored.
     pub source: SecretSource,
