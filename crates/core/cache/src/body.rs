@@ -54,6 +54,8 @@ struct ReaderState {
     /// `u64::MAX` once it has been given up.
     position: u64,
     waker: Option<Waker>,
+    /// False for the reader that only stores the body, for which no client must suffer.
+    is_client: bool,
 }
 
 impl Body {
@@ -126,7 +128,7 @@ impl Body {
             return None;
         }
 
-        cursor.number = Some(progress.add_reader());
+        cursor.number = Some(progress.add_reader(true));
         Some(cursor)
     }
 
@@ -163,14 +165,18 @@ impl Body {
 
 impl Progress {
     /// Returns the number of a new reader at the beginning.
-    fn add_reader(&mut self) -> usize {
+    fn add_reader(&mut self, is_client: bool) -> usize {
         let number = self.readers.iter().position(Option::is_none).unwrap_or(self.readers.len());
         if number == self.readers.len() {
             self.readers.push(None);
         }
 
-        self.readers[number] = Some(ReaderState { position: 0, waker: None });
+        self.readers[number] = Some(ReaderState { position: 0, waker: None, is_client });
         number
+    }
+
+    fn has_waiting_client(&self) -> bool {
+        self.readers.iter().flatten().any(|reader| reader.is_client && reader.waker.is_some())
     }
 
     fn wake_readers(&mut self) {
@@ -178,10 +184,22 @@ impl Progress {
         wakers.for_each(Waker::wake);
     }
 
-    fn update_reader(&mut self, number: Option<usize>, state: Option<ReaderState>) {
-        if let Some(reader) = number.and_then(|number| self.readers.get_mut(number)) {
-            *reader = state;
+    fn move_reader(&mut self, number: Option<usize>, position: u64, waker: Option<Waker>) {
+        if let Some(Some(reader)) = number.and_then(|number| self.readers.get_mut(number)) {
+            reader.position = position;
+            reader.waker = waker;
         }
+        self.wake_writer();
+    }
+
+    fn remove_reader(&mut self, number: usize) {
+        if let Some(reader) = self.readers.get_mut(number) {
+            *reader = None;
+        }
+        self.wake_writer();
+    }
+
+    fn wake_writer(&mut self) {
         if let Some(writer) = self.writer.take() {
             writer.wake();
         }
@@ -272,11 +290,12 @@ impl BodyWriter {
 
             if self.overflow.is_some() && self.keeps_beginning {
                 let body = Arc::clone(&self.body);
-                let number = Some(progress.add_reader());
+                let number = Some(progress.add_reader(false));
                 self.beginning = Some(BodyCursor { body, range: 0..u64::MAX, number });
             }
         }
 
+        let is_awaited = self.overflow.is_some() && progress.has_waiting_client();
         let bytes = &mut progress.bytes;
         if self.overflow.is_some() {
             let positions = progress.readers.iter().flatten().map(|reader| reader.position);
@@ -289,8 +308,7 @@ impl BodyWriter {
             bytes.drain(..consumed);
             progress.start += consumed as u64;
 
-            // The window grows only for a reader that waits, not because the target is fast.
-            let is_awaited = progress.readers.iter().flatten().any(|reader| reader.waker.is_some());
+            // The window grows only for a client that waits, not because the target is fast.
             let limit = if is_awaited { self.max_window_bytes } else { 0 };
             if make_room(bytes, data.len(), limit, reservation).is_err() && !bytes.is_empty() {
                 progress.writer = Some(cx.waker().clone());
@@ -303,13 +321,14 @@ impl BodyWriter {
         Poll::Ready(true)
     }
 
-    /// Gives up the readers that hold the window, if another one waits for more.
+    /// Gives up the readers that hold the window, if a client waits for more.
     pub fn abandon_slowest(&mut self) {
-        let Progress { readers, start, .. } = &mut *self.body.progress();
-        if !readers.iter().flatten().any(|reader| reader.waker.is_some()) {
+        let progress = &mut *self.body.progress();
+        if !progress.has_waiting_client() {
             return;
         }
 
+        let Progress { readers, start, .. } = progress;
         for reader in readers.iter_mut().flatten().filter(|reader| reader.position == *start) {
             reader.position = u64::MAX;
         }
@@ -391,7 +410,7 @@ impl BodyCursor {
             };
 
             let waker = polled.is_pending().then(|| cx.waker().clone());
-            progress.update_reader(*number, Some(ReaderState { position: range.start, waker }));
+            progress.move_reader(*number, range.start, waker);
             return polled;
         }
 
@@ -402,8 +421,8 @@ impl BodyCursor {
 
 impl Drop for BodyCursor {
     fn drop(&mut self) {
-        if self.number.is_some() {
-            self.body.progress().update_reader(self.number, None);
+        if let Some(number) = self.number {
+            self.body.progress().remove_reader(number);
         }
     }
 }

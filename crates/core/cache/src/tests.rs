@@ -98,6 +98,27 @@ fn a_reference_stays_on_its_host() {
 }
 
 #[test]
+fn a_client_that_pauses_is_not_given_up_for_the_reader_that_stores_the_body() {
+    let cx = &mut Context::from_waker(Waker::noop());
+    let mut writer = new_cache(8 * 1024).new_body(None, 100).unwrap();
+    let mut client = writer.body().cursor().unwrap();
+    let space = &mut [0; 1000];
+
+    writer.keep_beginning();
+    assert!(writer.poll_write(cx, &[1; 100]).is_ready());
+    assert!(writer.poll_write(cx, &[2; 100]).is_pending());
+
+    let mut storing = writer.take_beginning().unwrap();
+    assert_eq!(storing.poll_read(cx, space), Poll::Ready(Ok(100)));
+    assert!(storing.poll_read(cx, space).is_pending());
+    assert!(writer.poll_write(cx, &[2; 100]).is_pending());
+    writer.abandon_slowest();
+
+    assert_eq!(client.poll_read(cx, space), Poll::Ready(Ok(100)));
+    assert_eq!(writer.poll_write(cx, &[2; 100]), Poll::Ready(true));
+}
+
+#[test]
 fn every_reader_gets_the_whole_body_at_any_pace() {
     let cx = &mut Context::from_waker(Waker::noop());
     for seed in 0..300 {
