@@ -21,7 +21,7 @@ http {
     listen {plain}; listen {secure} ssl; server_name odd.test;
     sub_filter a b;
     location /who { return 200 "$remote_addr $scheme $server_port [$http_x_real_ip]"; }
-    location /close { return 444; }
+    location /close { error_page 403 = /who; return 444; }
     location /local { allow 127.0.0.1; deny all; try_files /site.pem =404; }
   }
 }"#;

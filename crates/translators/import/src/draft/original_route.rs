@@ -23,24 +23,32 @@ pub(crate) const COPYING: &str = "log*, capture, access_log, proxy_set_header, g
     scgi_param, real_ip_header, header_up, client_ip_headers, http-request capture, http-request set-header, \
     http-request add-header, http-request del-header";
 
-/// The variables and fetches, in lower case and with `-` for `_`, whose values would describe Evenkeel's
-/// connection, or would be empty.
-const CHANGED_VALUES: [&str; 15] = [
-    "$server-protocol",
-    "$ssl-protocol",
-    "$ssl-cipher",
+/// The variables and fetches, in lower case, whose values would describe Evenkeel's connection, or would
+/// be empty.
+const CHANGED_VALUES: [&str; 23] = [
+    "$server_protocol",
+    "$ssl_protocol",
+    "$ssl_cipher",
+    "$ssl_ciphers",
     "$http2",
     "$http3",
-    "$http-forwarded",
+    "$http_forwarded",
     "req.ver",
-    "req-ver",
-    "http-1.",
-    "http-2.",
-    "fc-http-major",
-    "ssl-fc-protocol",
-    "ssl-fc-cipher",
-    "ssl-fc-alpn",
+    "req_ver",
+    "http_1.0",
+    "http_1.1",
+    "http_2.0",
+    "fc_http_major",
+    "ssl_fc_protocol",
+    "ssl_fc_protocol_hello_id",
+    "ssl_fc_cipher",
+    "ssl_fc_cipherlist_bin",
+    "ssl_fc_cipherlist_hex",
+    "ssl_fc_cipherlist_str",
+    "ssl_fc_cipherlist_xxh",
+    "ssl_fc_alpn",
     "hdr(forwarded",
+    "fhdr(forwarded",
 ];
 
 /// The listener that takes over some addresses of the original.
@@ -119,9 +127,12 @@ pub(crate) fn header_obstacle(lines: &[&Line]) -> Option<&'static str> {
         return Some("a rule reads an X-Forwarded header that Evenkeel would change");
     }
 
-    lines.iter().copied().any(tests_changed_value).then_some(
-        "a rule tests the version of HTTP or TLS, or `Forwarded`, which Evenkeel would change",
-    )
+    lines
+        .iter()
+        .any(|line| tests_changed_value(line) && has_effect(line, lines, COPYING))
+        .then_some(
+            "a rule tests the version of HTTP or TLS, or `Forwarded`, which Evenkeel would change",
+        )
 }
 
 fn tests_changed_value(line: &Line) -> bool {
@@ -129,8 +140,44 @@ fn tests_changed_value(line: &Line) -> bool {
     let start = words.iter().position(|word| matches!(*word, "if" | "unless" | "map" | "acl"));
     let condition = words[start.unwrap_or(words.len())..].join(" ");
 
-    let condition = condition.to_ascii_lowercase().replace('_', "-");
-    CHANGED_VALUES.iter().any(|value| condition.contains(value))
+    CHANGED_VALUES.iter().any(|value| names(&condition, value))
+}
+
+/// False if the line only defines a variable of nginx, and none but `harmless` directives use its value.
+pub(crate) fn has_effect(line: &Line, lines: &[&Line], harmless: &str) -> bool {
+    let Some(variable) = defined_variable(line) else { return true };
+    let mut variables = vec![variable];
+
+    let mut next = 0;
+    while let Some(&variable) = variables.get(next) {
+        let uses = |line: &Line| line.words().iter().any(|word| names(word, variable));
+
+        for user in lines.iter().filter(|other| !other.is(harmless)) {
+            match defined_variable(user) {
+                None if uses(user) => return true,
+                Some(own) if uses(user) && !variables.contains(&own) => variables.push(own),
+                _ => {}
+            }
+        }
+        next += 1;
+    }
+    false
+}
+
+fn defined_variable(line: &Line) -> Option<&str> {
+    line.words().pop().filter(|name| line.is("map, geo") && name.starts_with('$'))
+}
+
+/// Whether `text` has this whole name, in any case.
+fn names(text: &str, name: &str) -> bool {
+    let text = text.to_ascii_lowercase().replace("${", "$");
+    let name = name.to_ascii_lowercase();
+    let is_part_of_name = |one: char| one.is_alphanumeric() || one == '_';
+
+    text.match_indices(&name).any(|(start, _)| {
+        let begins = name.starts_with('$') || !text[..start].ends_with(is_part_of_name);
+        begins && !text[start + name.len()..].starts_with(is_part_of_name)
+    })
 }
 
 impl Entrance<'_> {

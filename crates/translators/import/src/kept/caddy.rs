@@ -70,7 +70,8 @@ pub(super) fn copy(lines: &[Line], selection: &Selection, ports: &BTreeMap<Strin
 
 fn moved_site(site: &Line, endpoint: &Endpoint, port: u16, routes: &mut Vec<Line>) -> Line {
     let own = site.children().iter().filter(|line| !line.is("bind, tls"));
-    let mut directives: Vec<_> = own.map(|line| adapted(line, routes)).collect();
+    let handles_errors = flattened(site.children()).iter().any(|line| line.is("handle_errors"));
+    let mut directives: Vec<_> = own.map(|line| adapted(line, handles_errors, routes)).collect();
     if endpoint.is_tls && endpoint.host.is_empty() {
         directives.push(block("tls internal", vec![added("on_demand")]));
     }
@@ -80,14 +81,15 @@ fn moved_site(site: &Line, endpoint: &Endpoint, port: u16, routes: &mut Vec<Line
 }
 
 /// The line as it must be in the copy. Reading has put each named route into its `invoke`.
-fn adapted(line: &Line, routes: &mut Vec<Line>) -> Line {
-    // A close would count as a failure of Caddy. `error` is next in the order of directives.
-    if line.is("abort") {
+fn adapted(line: &Line, handles_errors: bool, routes: &mut Vec<Line>) -> Line {
+    // A close would count as a failure of Caddy. `error` is next in the order of directives, but
+    // `handle_errors` could pass the request on.
+    if line.is("abort") && !handles_errors {
         return Statement::new("", &[&["error"], &line.rest(1)[..], &["403"]].concat(), None);
     }
 
     let Some(inner) = &line.block else { return line.clone() };
-    let inner: Vec<_> = inner.iter().map(|own| adapted(own, routes)).collect();
+    let inner: Vec<_> = inner.iter().map(|own| adapted(own, handles_errors, routes)).collect();
     let mut words = line.words();
     if !line.is("invoke") {
         return Statement::new("", &words, Some(inner));

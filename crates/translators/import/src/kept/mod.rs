@@ -7,12 +7,13 @@
 mod caddy;
 mod haproxy;
 mod nginx;
+mod unrecorded;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use crate::certbot::renewals::{self, Renewal};
-use crate::statement::inner_ports::PortRules;
+use crate::statement::inner_ports::{PortRules, has_record};
 use crate::statement::{Challenges, Error, Line, Note, Status, collect_notes, flattened};
 use crate::{Dialect, SourceConfig, Translation};
 
@@ -159,6 +160,14 @@ impl SourceConfig<'_> {
     /// # Errors
     /// Like [`SourceConfig::translate`], for pen, and if nothing would be left for Evenkeel.
     pub fn keep_original(&self, earlier_copy: &str) -> Result<KeptOriginal, Error> {
+        if !earlier_copy.is_empty() && !has_record(earlier_copy) {
+            let anew = self.keep_original("")?;
+            let copy = anew.copy.as_deref().unwrap_or_default();
+            if unrecorded::keeps_servers(earlier_copy, copy) {
+                return Ok(anew);
+            }
+        }
+
         let lines = self.read()?;
         let servers = match self.dialect {
             Dialect::Nginx => nginx::servers(&lines),

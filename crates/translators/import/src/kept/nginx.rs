@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Selection, Server, only};
-use crate::draft::original_route::{CLIENT_HEADER, RELAY_SOURCE, header_obstacle};
+use crate::draft::original_route::{CLIENT_HEADER, RELAY_SOURCE, has_effect, header_obstacle};
 use crate::nginx::real_ip::{FORGEABLE_NOTE, skips_clients, tests_address};
 use crate::nginx::{is_implied, listen_address};
 use crate::statement::{Forwarding, Line, Statement, flattened};
@@ -15,6 +15,7 @@ const OF_CONNECTIONS: &str = "listen, server_name, ssl_certificate, ssl_certific
     client_header_timeout, client_body_timeout, send_timeout, client_header_buffer_size, large_client_header_buffers, \
     proxy_read_timeout, access_log";
 const REAL_IP: &str = "set_real_ip_from, real_ip_*";
+const LOGGING: &str = "log_format, access_log";
 /// The blocks that are not for HTTP.
 const OTHER_SERVICES: &str = "stream, mail";
 
@@ -118,7 +119,9 @@ fn forwarded(server: &Line, http: &Line, selection: &Selection) -> Line {
         Some("gRPC without TLS would reach it as HTTP/1.1")
     } else if verifies {
         Some("it would not see client certificates")
-    } else if skips_clients(&[http, server]) && in_scope.iter().copied().any(tests_address) {
+    } else if skips_clients(&[http, server])
+        && in_scope.iter().any(|line| tests_address(line) && has_effect(line, &in_scope, LOGGING))
+    {
         Some(FORGEABLE_NOTE)
     } else {
         header_obstacle(&in_scope)
@@ -244,9 +247,9 @@ fn moved_listen(line: &Line, ports: &BTreeMap<String, u16>) -> Option<Line> {
 
 /// The line as it must be behind Evenkeel.
 fn adapted(line: &Line) -> Line {
-    // A close would count as a failure of nginx.
+    // A close would count as a failure of nginx. With a text, no `error_page` takes over the request.
     if line.is("return 444") {
-        return Statement::new("", &["return", "403"], None);
+        return Statement::new("", &["return", "403", "Forbidden"], None);
     }
 
     let words: Vec<_> = line.words().into_iter().map(with_outer_names).collect();

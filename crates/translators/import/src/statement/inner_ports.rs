@@ -88,6 +88,11 @@ impl InnerPorts {
     }
 }
 
+/// Whether the copy has a record of any version.
+pub(crate) fn has_record(copy: &str) -> bool {
+    copy.lines().any(|line| line.starts_with("# Ports (version "))
+}
+
 /// `None` if the copy has no record of this version, or a damaged one.
 fn read_record(copy: &str) -> Option<Addresses> {
     let mut lines = copy.lines();

@@ -115,7 +115,8 @@ fn a_rule_about_the_version_of_a_protocol_is_not_forwarded() {
         &nginx("", &format!("{odd} if ($server_protocol = HTTP/1.0) {{ return 403; }}")),
         "version",
     );
-    assert_fails(&nginx("map $ssl_protocol $old { TLSv1.2 1; }", odd), "version");
+    let maps = "map $ssl_protocol $old { TLSv1.2 1; } map $old $rejected { 1 1; }";
+    assert_fails(&nginx(maps, &format!("{odd} if ($rejected) {{ return 403; }}")), "version");
     assert_fails(&haproxy("http-request deny if HTTP_1.0"), "version");
 
     assert!(
@@ -124,6 +125,8 @@ fn a_rule_about_the_version_of_a_protocol_is_not_forwarded() {
             .is_some()
     );
     assert!(haproxy("http-request set-header A %[req.ver]").copy.is_some());
+    assert!(haproxy("acl req_verified path /a\nhttp-request deny if req_verified").copy.is_some());
+    assert!(nginx(maps, &format!("{odd} proxy_set_header A $rejected;")).copy.is_some());
 }
 
 #[test]
@@ -195,6 +198,24 @@ fn a_rule_is_closed_if_a_client_of_a_trusted_network_could_forge_its_address() {
         let notes = super::translate(Nginx, &text).unwrap().notes;
         assert!(notes.iter().any(|note| note.status == Status::Closed), "{rule}: {notes:#?}");
     }
+}
+
+#[test]
+fn a_map_of_addresses_that_is_only_logged_needs_no_decision() {
+    let shared = trusting("set_real_ip_from 10.0.0.0/8;", "")
+        + "map $remote_addr $short { default 0; } log_format own $short;";
+
+    assert!(nginx(&shared, "secure_link $a;").copy.is_some());
+    assert_fails(&nginx(&shared, "secure_link $a; proxy_set_header A ${short};"), "could forge");
+}
+
+#[test]
+fn caddy_keeps_an_abort_if_an_error_could_reach_the_application() {
+    let copy =
+        |lines| kept(Caddy, &format!(":81 {{\ntemplates\nabort /a\n{lines}\n}}")).copy.unwrap();
+
+    assert!(copy("").contains("error /a 403"));
+    assert!(copy("handle_errors {\nreverse_proxy a:80\n}").contains("abort /a"));
 }
 
 #[test]
@@ -340,11 +361,33 @@ fn an_address_that_gets_servers_of_its_own_gets_another_port() {
 }
 
 #[test]
+fn a_copy_without_a_record_keeps_its_ports_if_they_lead_to_the_same_servers() {
+    for dialect in [Nginx, Haproxy, Caddy] {
+        let named = |port| match dialect {
+            Nginx => server(dialect, port, true)
+                .replace("return", &format!("server_name s{port}; return")),
+            Caddy => format!("http://s{port}.test{}", server(dialect, port, true)),
+            _ => server(dialect, port, true),
+        };
+        let copy = kept(dialect, &[named(81), named(82)].concat()).copy.unwrap();
+        let (_, earlier) = copy.split_once("\n#\n").unwrap();
+
+        let edited = [named(81), named(82), named(83)].concat().replace(" a", " b");
+        let same = kept_after(earlier, dialect, &edited);
+        assert_eq!([81, 82].map(|port| inner_port(&same, port)), [28_100, 28_101], "{dialect:?}");
+
+        let shifted = kept_after(earlier, dialect, &named(82));
+        assert_eq!(inner_port(&shifted, 82), 28_102, "{dialect:?}");
+    }
+}
+
+#[test]
 fn the_ports_of_a_copy_without_a_known_record_are_not_used_again() {
     for dialect in [Nginx, Haproxy, Caddy] {
         let text = server(dialect, 81, true);
         let copy = kept(dialect, &text).copy.unwrap();
-        let (_, without_record) = copy.split_once("\n#\n").unwrap();
+        let other = kept(dialect, &server(dialect, 83, true).replace(" a", " b")).copy.unwrap();
+        let (_, without_record) = other.split_once("\n#\n").unwrap();
 
         for earlier in [without_record, &copy.replace("version 1", "version 2")] {
             let second = kept_after(earlier, dialect, &text);
