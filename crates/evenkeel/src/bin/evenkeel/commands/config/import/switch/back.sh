@@ -14,7 +14,7 @@ if [ -e "$config" ]; then
 fi
 
 undo_after 1
-rm -f "$drop_in"
+rm -f "$drop_in" "$installed"
 systemctl --quiet disable evenkeel
 systemctl --quiet enable "$program"
 

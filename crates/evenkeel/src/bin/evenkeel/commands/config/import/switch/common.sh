@@ -6,6 +6,8 @@ drop_in=/etc/systemd/system/$program.service.d/evenkeel.conf
 state=/var/lib/evenkeel-switch
 # One command for each change that a switch has made, the oldest first.
 undo_log=$state/undo
+# The configuration that the last switch has installed.
+installed=$state/installed
 
 say() { printf '%s\n' "$*" >&2; }
 quote() { printf "'%s'" "$(printf %s "$1" | sed "s/'/'\\\\''/g")"; }

@@ -112,6 +112,10 @@ install_result() {
         mode=660
     fi
 
+    if [ -d "${config%/*}/sites" ] && ! printf %s "$result" | grep -q '^include'; then
+        result=$(printf '%s\n%s' 'include = "sites/*.toml"' "$result")
+    fi
+
     printf '%s\n' "$result" >"$state/result"
     save "$config" && install -m $mode -g evenkeel "$state/result" "$config"
 }
@@ -245,6 +249,10 @@ fail() {
         say 'Nothing was changed.'
     elif restore_services; then
         say 'The switch was undone.'
+        if [ -n "$copy" ] && grep -qsF "$copy" "$drop_in" && ! compare_responses; then
+            say "However, $program reads $copy, whose ports the import has moved."
+            say "Repeat the switch with --accept-differences, or go back with $copy.back.sh."
+        fi
     else
         say "The files are restored, but a service does not start; see: journalctl -u $program -u evenkeel"
     fi
@@ -254,11 +262,15 @@ fail() {
 }
 
 accepts_differences=no
+is_edited=no
 for argument in "$@"; do
     case $argument in
         --accept-differences) accepts_differences=yes ;;
         -*) give_up "usage: sh $0 [--accept-differences] [EDITED-RESULT]" ;;
-        *) result=$(cat "$argument") || give_up "cannot read $argument" ;;
+        *)
+            result=$(cat "$argument") || give_up "cannot read $argument"
+            is_edited=yes
+            ;;
     esac
 done
 
@@ -279,6 +291,11 @@ esac
 
 if [ "$had_evenkeel" = yes ] && [ "$first_line" = 1 ] && [ ! -e "$drop_in" ]; then
     give_up "Evenkeel is running with a configuration of its own, which this script would replace"
+fi
+
+if [ "$is_edited" = no ] && [ -e "$installed" ] && ! cmp -s "$installed" "$config"; then
+    diff -u "$installed" "$config" >&2
+    give_up "these changes to $config would be lost; add them to the result of the import, and name that file as an argument"
 fi
 
 trap 'fail "the script was interrupted"' INT TERM
@@ -306,4 +323,5 @@ check_challenges || fail 'certbot could not renew its certificates'
 change_renewals || fail 'cannot change the settings of certbot'
 
 restore_stop_times
+cp "$config" "$installed"
 say "Evenkeel has taken over, and $(wc -l <"$state/responses") requests were compared."
