@@ -34,27 +34,23 @@ fn a_refused_request_is_retried_on_another_target() {
 }
 
 #[test]
-fn a_request_that_keeps_failing_goes_to_the_backup_while_its_client_stays() {
+fn a_request_that_keeps_failing_goes_to_the_backup_unless_it_has_a_cookie() {
     let [primary, backup] = ["primary", "backup"].map(Origin::start);
     let config = Config::http().target(&primary).target_with(&backup, "priority = 1");
-    let proxy = start(config.pool("affinity.by = 'cookie'"));
+    let proxy = start(config.pool("affinity.by = 'client-ip'"));
 
-    let first = get(&proxy, "/", &[]);
-    let cookie =
-        format!("cookie: {}", first.header("set-cookie").unwrap().split(';').next().unwrap());
-    let visit = |path| get(&proxy, path, &[&cookie]);
+    let visit = |path| get(&proxy, path, &[]);
     let state = || proxy.admin.target("app", &primary).state;
-    assert_eq!(visit("/hook").origin(), "primary");
+    assert_eq!(visit("/").origin(), "primary");
 
     primary.set(|origin| origin.status = 500);
-    wait_until("the backup", WAIT_TIMEOUT, || {
-        let response = visit("/hook");
-        assert_eq!(response.header("set-cookie"), None);
-        response.origin() == "backup"
-    });
+    wait_until("the backup", WAIT_TIMEOUT, || visit("/hook").origin() == "backup");
     wait_until("the state", WAIT_TIMEOUT, || {
         visit("/hook").origin() == "backup" && state() == TargetState::Failing
     });
+    for _ in 0..3 {
+        assert_eq!(get(&proxy, "/hook", &["cookie: session=1"]).origin(), "primary");
+    }
 
     primary.reset_behaviour();
     assert_eq!(

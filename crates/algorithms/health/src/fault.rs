@@ -4,14 +4,16 @@
 //!
 //! | Cause | It is ruled out once |
 //! |---|---|
-//! | The client | A second client fails there. |
+//! | The client | A second client fails there, unless its URL is another one that keeps failing. |
 //! | | It succeeds on another target. |
 //! | | It succeeds on this target, and its URL has worked. That finds a target that fails in part. |
 //! | | It is the only one, or is unknown. |
+//! | | The target has failed 20 times in a row, and the URL has worked. |
 //! | The page | A second page fails there. A URL that fails repeatedly and is not known to work is none. |
 //! | | Its URL works on another target. |
 //! | | Its path works on another target, and its URL has failed on none. |
 //! | | It is the only one. |
+//! | | The targets take turns, and it fails only here, 20 times in a row, or 10 without a whole response. |
 //!
 //! [`FaultPolicy::max_streak`] rules out both for a URL that has failed on no other target.
 //!
@@ -84,6 +86,8 @@ pub enum FailureClass {
 /// The keys of a pool that bear on a verdict.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct FaultPolicy {
+    /// The targets take turns, so a page that fails on only one of them is probably not the cause.
+    pub takes_turns: bool,
     /// From so many 5xx responses or gRPC failures on, a [`Streak`] is long; 0: never.
     pub long_error_streak: u16,
     /// The same for missing and broken responses.

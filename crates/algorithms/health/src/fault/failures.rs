@@ -7,11 +7,16 @@ use std::time::Duration;
 use evenkeel_types::TargetId;
 
 use super::served::Served;
-use super::{Failure, Fault, FaultPolicy, Page, client_bit, page_bit};
+use super::{Failure, FailureClass, Fault, FaultPolicy, Page, client_bit, page_bit};
 
 const MAX_FAILURES: usize = 64;
 /// A failure before the current streak of its target is evidence for this long.
 const EVIDENCE_TIME: Duration = Duration::from_secs(10);
+/// Affinity, or requests in step with the turns of the targets, may never let a client or a page be
+/// tried elsewhere. After this many failures in a row, the target serves nobody whom an ejection harms.
+const LONG_STREAK: usize = 20;
+/// The same for a page whose responses are missing or broken, which applications seldom cause.
+const LONG_BROKEN_STREAK: usize = 10;
 /// How many successes are compared after a failure, so that old failures cost nothing.
 const MAX_COMPARISONS: u32 = 256;
 
@@ -88,7 +93,8 @@ impl Failures {
         let mut earlier = 0;
         let of_streak = self.entries.iter_mut().filter(|entry| entry.shares_streak_with(failure));
         for (age, entry) in of_streak.take(streak).enumerate() {
-            if entry.failure.class == failure.class && !entry.is_counted {
+            let is_explained = entry.has_broken_url && entry.failure.page.url != failure.page.url;
+            if entry.failure.class == failure.class && !entry.is_counted && !is_explained {
                 entry.is_counted = true;
                 earlier += u32::from(age > 0);
             }
@@ -182,12 +188,16 @@ impl Evidence<'_> {
         let Some(client) = self.latest.failure.client else { return true };
         let has_worked = self.served.has_url(self.latest.failure.page.url);
         let is_evidence = |entry: &&Entry| {
-            entry.failure.client != Some(client)
-                || entry.is_client_served_elsewhere
-                || (entry.is_client_served_again && has_worked)
+            if entry.failure.client == Some(client) {
+                return entry.is_client_served_elsewhere
+                    || (entry.is_client_served_again && has_worked);
+            }
+            !entry.has_broken_url || entry.failure.page == self.latest.failure.page
         };
 
-        !self.served.has_other_client_than(client) || self.related.iter().any(is_evidence)
+        !self.served.has_other_client_than(client)
+            || self.related.iter().any(is_evidence)
+            || (self.streak >= LONG_STREAK && has_worked)
     }
 
     fn rules_out_page(&self) -> bool {
@@ -204,6 +214,13 @@ impl Evidence<'_> {
             }
         };
 
-        !self.served.has_other_url_than(page.url) || self.related.iter().any(is_evidence)
+        let long_streak = match self.latest.failure.class {
+            FailureClass::Error | FailureClass::FailedCall => LONG_STREAK,
+            FailureClass::NoResponse | FailureClass::BrokenBody => LONG_BROKEN_STREAK,
+        };
+
+        !self.served.has_other_url_than(page.url)
+            || self.related.iter().any(is_evidence)
+            || (self.streak >= long_streak && self.policy.takes_turns && !self.fails_elsewhere)
     }
 }

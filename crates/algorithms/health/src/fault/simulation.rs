@@ -66,12 +66,13 @@ impl Record {
     }
 
     /// Returns how many errors count now.
-    fn fail(&self, Attempt { target, client, page, now }: Attempt) -> u64 {
+    fn fail(&self, Attempt { target, client, page, now }: Attempt, scenario: Scenario) -> u64 {
         let id = TargetId(target as u32);
         let failure =
             Failure { target: id, class: FailureClass::Error, client: Some(client), page };
+        let policy = FaultPolicy { takes_turns: !scenario.is_sticky, ..FaultPolicy::default() };
 
-        match self.0.record_failure(failure, &self.1[target], FaultPolicy::default(), now) {
+        match self.0.record_failure(failure, &self.1[target], policy, now) {
             Fault::Unknown => 0,
             Fault::Target { earlier } => u64::from(earlier) + 1,
         }
@@ -150,7 +151,7 @@ fn run(scenario: Scenario, random: &mut SplitMix64) -> Harm {
         };
         let (requests, errors) = &mut counts[target];
         if is_faulty && fails {
-            let counted = record.fail(attempt);
+            let counted = record.fail(attempt, scenario);
             (*requests, *errors) = (*requests + counted, *errors + counted);
             harm.failed_requests += u64::from(scenario.broken == Broken::TargetPartly);
         } else {

@@ -5,8 +5,11 @@
 //! all its failures have in common go to another target**. That may be a client, a path or a URL. All
 //! other requests stay, and the first success of the target ends the streak.
 //!
-//! One such request tests the target after a second, and then after twice as long each time. Workers
-//! race without a lock, which can misjudge one streak.
+//! One such request tests the target after a second, and then after twice as long each time. Paths take
+//! turns at that, so that a busy path that stays broken does not keep the others away. A stream may never
+//! be complete, so a streak of failed bodies also ends if a test has not failed when the next one is due.
+//!
+//! Workers race without a lock, which can misjudge one streak.
 
 use std::num::NonZeroU32;
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,7 +33,12 @@ pub struct Streak {
     is_long: AtomicBool,
     /// Another target has served a request in place of this one.
     has_substitute: AtomicBool,
+    is_after_head: AtomicBool,
     tests: AtomicU8,
+    /// Nothing has failed since the last test began.
+    is_test_open: AtomicBool,
+    /// One bit for each path that has had its turn at testing.
+    tested_paths: AtomicU32,
     /// The uptime at which the streak began, then that at which it became long, and then that of its last test.
     /// 0 makes a test due.
     since_ms: AtomicU64,
@@ -53,25 +61,38 @@ impl Streak {
     }
 
     /// Returns true for one caller when a test is due.
-    pub fn take_test(&self, max_delay: Duration, now: Duration) -> bool {
+    pub fn take_test(&self, page: Page, max_delay: Duration, now: Duration) -> bool {
         let since_ms = self.since_ms.load(Relaxed);
         let tests = self.tests.load(Relaxed);
-        let delay =
-            Backoff::doubling(FIRST_TEST_DELAY.min(max_delay), max_delay).delay(tests.into());
+        let first_delay = FIRST_TEST_DELAY.min(max_delay);
+        let full_delay = Backoff::doubling(first_delay, max_delay).delay(tests.into());
+
+        let path = 1 << (page.path % u32::BITS);
+        let tested_paths = self.tested_paths.load(Relaxed);
+        let has_had_turn = tested_paths & path != 0;
+        let delay = if has_had_turn { full_delay } else { first_delay.max(full_delay / 2) };
 
         let now_ms = now.as_millis() as u64;
         let is_taken = (since_ms == 0 || Duration::from_millis(since_ms) + delay <= now)
             && self.since_ms.compare_exchange(since_ms, now_ms, Relaxed, Relaxed).is_ok();
-        if is_taken {
-            self.tests.store(tests.saturating_add(1), Relaxed);
+        if !is_taken {
+            return false;
         }
-        is_taken
+
+        self.tests.store(tests.saturating_add(1), Relaxed);
+        self.tested_paths.store(if has_had_turn { path } else { tested_paths | path }, Relaxed);
+        if self.is_test_open.swap(true, Relaxed) && self.is_after_head.load(Relaxed) {
+            self.end();
+        }
+        true
     }
 
     /// Adds a failure, and returns the length.
     pub(super) fn extend(&self, failure: Failure, policy: FaultPolicy, now: Duration) -> usize {
         let length = self.length.load(Relaxed).saturating_add(1);
         self.length.store(length, Relaxed);
+        self.is_after_head.store(failure.class.is_after_head(), Relaxed);
+        self.is_test_open.store(false, Relaxed);
 
         for (own, hash) in self.traits(failure.client, failure.page) {
             let is_common = length == 1 || own.load(Relaxed) == hash;
@@ -94,6 +115,7 @@ impl Streak {
         let has_lasted = Duration::from_millis(self.since_ms.load(Relaxed)) + min_time <= now;
         if (1..=length).contains(&min_length) && has_lasted && !self.is_long() {
             self.tests.store(0, Relaxed);
+            self.tested_paths.store(0, Relaxed);
             self.since_ms.store(now_ms, Relaxed);
             self.has_substitute.store(false, Relaxed);
             self.is_long.store(true, Relaxed);
@@ -140,6 +162,10 @@ mod tests {
 
     fn page(path: u32, query: u32) -> Page {
         Page { path, url: NonZeroU32::new(10 * path + query).unwrap() }
+    }
+
+    fn take_test(streak: &Streak, path: u32, second: u64) -> bool {
+        streak.take_test(page(path, 1), Duration::from_secs(8), Duration::from_secs(second))
     }
 
     /// Each failure is a client, a path and a query.
@@ -193,8 +219,31 @@ mod tests {
     #[test]
     fn tests_become_rarer_up_to_a_limit() {
         let streak = streak(&[[1, 1, 1]; 2]);
-        let is_test =
-            |second: &u64| streak.take_test(Duration::from_secs(8), Duration::from_secs(*second));
+        let is_test = |second: &u64| take_test(&streak, 1, *second);
         assert_eq!((100..132).filter(is_test).collect::<Vec<_>>(), [101, 103, 107, 115, 123, 131]);
+    }
+
+    #[test]
+    fn busy_paths_that_stay_broken_leave_tests_to_a_quiet_one() {
+        let streak = streak(&[[1, 1, 1], [2, 2, 2]]);
+        let mut turns = Vec::new();
+        for second in 100..140 {
+            turns.extend([1, 2, 3].into_iter().filter(|path| take_test(&streak, *path, second)));
+        }
+        assert_eq!(turns[..6], [1, 2, 3, 1, 2, 3]);
+    }
+
+    #[test]
+    fn a_streak_of_broken_bodies_ends_after_a_test_that_does_not_fail() {
+        let streak = Streak::default();
+        let class = FailureClass::BrokenBody;
+        let failure = Failure { target: TargetId(0), class, client: None, page: page(1, 1) };
+        let policy = FaultPolicy { long_broken_streak: 1, ..FaultPolicy::default() };
+
+        streak.extend(failure, policy, Duration::from_secs(100));
+        assert!(take_test(&streak, 1, 101));
+        streak.extend(failure, policy, Duration::from_secs(102));
+        assert!(take_test(&streak, 1, 103) && streak.is_long());
+        assert!(take_test(&streak, 1, 107) && !streak.is_long());
     }
 }

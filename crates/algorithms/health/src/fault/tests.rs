@@ -74,12 +74,16 @@ fn the_only_client_and_the_only_page_are_ruled_out() {
 }
 
 #[test]
-fn a_streak_suffices_only_if_a_key_says_so() {
+fn a_long_streak_suffices_where_nothing_can_be_compared() {
+    let in_turn = FaultPolicy { takes_turns: true, ..FaultPolicy::default() };
     let by_key = FaultPolicy { max_streak: Some(5), ..FaultPolicy::default() };
 
     for (round, rounds, policy, expected) in [
-        ("0a/x! 1b/x", 30, FaultPolicy::default(), 0),
-        ("0a/x! 1a/y", 30, FaultPolicy::default(), 0),
+        ("0a/x! 1b/x", 19, FaultPolicy::default(), 0),
+        ("0a/x! 1b/x", 20, FaultPolicy::default(), 20),
+        ("0a/x! 1a/y", 20, FaultPolicy::default(), 0),
+        ("0a/x! 1a/y", 20, in_turn, 20),
+        ("0a/x! 1a/x!", 30, in_turn, 0),
         ("0a/x! 1b/y", 5, by_key, 5),
         ("0a/x! 1a/x!", 9, by_key, 0),
     ] {

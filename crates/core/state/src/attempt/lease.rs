@@ -174,14 +174,6 @@ impl Lease {
         self.slot_state().id
     }
 
-    /// The target that the client's next requests belong to. That is not this one if it only stands in
-    /// for the client's own.
-    #[inline]
-    pub fn bound_id(&self) -> TargetId {
-        let avoided = self.client.as_ref().and_then(|client| client.avoided);
-        self.pool.target_slots[avoided.unwrap_or(self.slot).0 as usize].id
-    }
-
     /// The target. [`Lease::id`] and [`Lease::counters`] need fewer memory accesses.
     #[inline]
     pub fn target(&self) -> &Arc<Target> {

@@ -8,17 +8,22 @@ use evenkeel_health::Page;
 use evenkeel_http1::Head;
 use evenkeel_types::TargetId;
 
-/// The hashes of what a request asks for.
+/// What selection must know about a request once a target has failed.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestedPage {
     pub(crate) method_and_path: NonZeroU32,
     pub(crate) page: Page,
+    pub(crate) has_cookie: bool,
 }
 
 impl RequestedPage {
     #[cold]
     pub(crate) fn of(request: &Head) -> Self {
-        Self { method_and_path: hash_method_and_path(request), page: hash_page(request) }
+        Self {
+            method_and_path: hash_method_and_path(request),
+            page: hash_page(request),
+            has_cookie: request.get("cookie").is_some(),
+        }
     }
 }
 

@@ -122,7 +122,7 @@ fn recorded(text: &str) -> Vec<Harm> {
         all.extend(words.map(|word| Harm {
             lost: word.trim_end_matches('!').parse().unwrap(),
             has_ejected_healthy_target: word.ends_with('!'),
-            displaced: 0,
+            ..Harm::default()
         }));
     }
     assert_eq!(all.len(), Row::all().len() * traffic().len());
@@ -147,7 +147,11 @@ fn no_outage_lasts_and_healthy_targets_are_ejected_no_more_often_than_in_the_rel
     for (index, (row, traffic)) in cells.enumerate().step_by(test_size(137, 1)) {
         let harm = row.run(&row.config(), traffic);
         let broken_targets = if row.fault == Fault::TwoTargets { 2 } else { 1 };
-        assert!(harm.lost <= MAX_LOST * broken_targets, "{row:?} {traffic:?}: {harm:?}");
+        if row.spare == Spare::Emergency {
+            assert_eq!(harm.served_by_emergency, 0, "{row:?} {traffic:?}");
+        } else {
+            assert!(harm.lost <= MAX_LOST * broken_targets, "{row:?} {traffic:?}: {harm:?}");
+        }
 
         for (release, before) in releases.iter().zip(&mut ejections_before) {
             let max_lost = 2 * release[index].lost + MAX_EXTRA_LOST * broken_targets;

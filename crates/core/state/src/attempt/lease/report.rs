@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::sync::atomic::Ordering::Relaxed;
 
-use evenkeel_balance::AttemptOutcome;
+use evenkeel_balance::{Algorithm, AttemptOutcome};
 use evenkeel_health::{Failure, FailureClass, Fault, FaultPolicy, Outcome};
 use evenkeel_http1::{GrpcStatus, Head};
 use evenkeel_types::Reason;
@@ -222,11 +222,17 @@ impl Lease {
     }
 
     fn fault_policy(&self) -> FaultPolicy {
-        let Some(passive) = &self.pool.config.passive else { return FaultPolicy::default() };
+        let config = &self.pool.config;
+        let takes_turns = config.affinity.is_none()
+            && matches!(config.algorithm, Algorithm::RoundRobin | Algorithm::LeastConnections);
+        let Some(passive) = &config.passive else {
+            return FaultPolicy { takes_turns, ..FaultPolicy::default() };
+        };
 
         // An ejection goes first if the evidence for it comes in time.
         let errors = passive.max_consecutive_5xx();
         FaultPolicy {
+            takes_turns,
             long_error_streak: errors.saturating_add(errors / 2),
             long_broken_streak: passive.connect_errors,
             max_streak: passive.consecutive_5xx,
@@ -256,10 +262,7 @@ impl Lease {
     /// maintenance page, and one without the client's session may send it to the login.
     pub(super) fn is_evidence(&self) -> bool {
         self.avoided().is_none_or(|avoided| {
-            let own = self.target();
-            own.priority == avoided.priority
-                && !own.emergency
-                && self.pool.config.affinity.is_none()
+            self.target().priority == avoided.priority && self.pool.config.affinity.is_none()
         })
     }
 

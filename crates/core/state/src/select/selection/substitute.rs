@@ -1,17 +1,19 @@
 //! Sends a request to another target if its own has a long [`Streak`](evenkeel_health::Streak) of failures
 //! for such requests.
+//!
+//! A request with a cookie or a bound session is never sent elsewhere. Another target would not know the
+//! session, and may replace it with a new one.
 
 use evenkeel_balance::{TargetIndex, hash_ip};
 
-use super::{
-    MAX_ATTEMPTS, Selection, SelectionCause, SelectionContext, TriedTargets, release_permit,
-};
-use crate::pools::hashes::{hash_bound_client, hash_client};
+use super::{MAX_ATTEMPTS, Selection, SelectionContext, TriedTargets, release_permit};
+use crate::pools::hashes::hash_client;
 use crate::pools::pool::Pool;
 use crate::pools::target::TargetStatus;
 
-/// The tier of the emergency target. The later ones have only targets that are known to fail.
-const LAST_WORKING_TIER: usize = 2;
+/// The later tiers have targets that are known to fail, and the emergency target, whose maintenance page
+/// would confirm requests that nobody has carried out.
+const LAST_WORKING_TIER: usize = 1;
 
 impl Pool {
     /// The selection that replaces `own`, whose target has a long streak. It holds its permit instead.
@@ -23,13 +25,15 @@ impl Pool {
         tried: &TriedTargets,
     ) -> Option<Selection> {
         let passive = self.config.passive.as_ref()?;
-        let page = context.page?.page;
-        let session = context.affinity_addr.filter(|_| self.config.affinity.is_some());
-        let address = session.or(context.client.ip());
-        let client = address.map(|address| match context.bound_target {
-            Some(target) => hash_bound_client(address, target),
-            None => hash_client(address),
-        });
+        let request = context.page?;
+        if request.has_cookie || context.bound_target.is_some() {
+            return None;
+        }
+
+        let page = request.page;
+        let affinity_addr = context.affinity_addr.filter(|_| self.config.affinity.is_some());
+        let address = affinity_addr.or(context.client.ip());
+        let client = address.map(hash_client);
 
         let streak_at = |slot: TargetIndex| {
             self.target_slots[slot.0 as usize].live.record.streak_for(client, page)
@@ -52,7 +56,7 @@ impl Pool {
 
         let tier = self.targets[slot.0 as usize].tier(self.fail_open)?;
         if tier > LAST_WORKING_TIER
-            || streak.take_test(passive.max_eject_for, context.now)
+            || streak.take_test(page, passive.max_eject_for, context.now)
             || !self.try_reserve::<true>(slot)
         {
             return None;
@@ -65,15 +69,12 @@ impl Pool {
         Some(Selection { slot, returning: None, avoided: Some(own.slot), ..own })
     }
 
-    /// A canary and a trial exist to be judged by their requests, and a connection that was authenticated
-    /// as a whole works only at its own target.
+    /// A canary and a trial exist to be judged by their requests.
     fn may_avoid(&self, own: Selection) -> bool {
         let index = own.slot.0 as usize;
-        let is_pinned = own.by == SelectionCause::Binding && self.config.affinity.is_none();
 
         !self.targets[index].is_staged()
             && !self.target_slots[index].is_trial()
-            && !is_pinned
             && self.is_within_written_limit(index)
     }
 

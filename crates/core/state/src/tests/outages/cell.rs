@@ -72,6 +72,8 @@ pub(super) struct Harm {
     pub(super) has_ejected_healthy_target: bool,
     /// The requests for other pages, or of other clients, that a standby has served in place of a healthy target.
     pub(super) displaced: u64,
+    /// The requests whose first attempt has gone to the emergency target, although another one was available.
+    pub(super) served_by_emergency: u64,
 }
 
 pub(super) struct Cell {
@@ -179,6 +181,7 @@ impl Cell {
         let mut selector = TargetSelector::new(self.pool(), ClientAddr::Ip(address));
         selector.set_page(&head);
 
+        let mut is_retry = false;
         let is_served = loop {
             let Ok(lease) = selector.try_next(&self.worker, Instant::now()) else { break false };
 
@@ -186,6 +189,8 @@ impl Cell {
             let is_standby = lease.target().emergency || lease.target().priority > 0;
             let fails = self.broken.contains(&lease.id()) || (is_cause && !is_standby);
             self.harm.displaced += u64::from(is_standby && !is_cause && self.broken.is_empty());
+            self.harm.served_by_emergency += u64::from(lease.target().emergency && !is_retry);
+            is_retry = true;
 
             if self.respond(&lease, &head, address, fails) {
                 break !fails;
