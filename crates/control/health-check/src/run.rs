@@ -89,7 +89,6 @@ pub(crate) async fn run_probe(spec: &TargetProbeSpec, dialer: &WorkerDialer) -> 
         let error = reason.zip(detail).map(|(reason, what)| ErrorDetail { reason, what });
         for live in spec.lives() {
             live.set_full(is_full);
-            live.set_failed_probe(reason.is_some());
 
             // An error recorded by an earlier probe no longer applies.
             let is_old = live.error().is_some_and(|known| is_outdated(spec, live, &known));

@@ -12,20 +12,16 @@ use evenkeel_types::{Reason, RouterName};
 use crate::advertisement::PRIORITY_RESIGN;
 use crate::election::{
     Availability, Election, ElectionAction, ElectionRole, MAX_MISSED_ADVERTISEMENTS,
-    PeerAdvertisement,
+    PeerAdvertisement, Preemption,
 };
-use crate::fitness::MIN_DELAY;
-use crate::score::{Grade, Kind, Tally};
+use crate::score::Tally;
 
 /// What a member knows about itself.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Report {
     pub(crate) tally: Tally,
-    /// Some of its pools without probes have no recent test.
-    pub(crate) is_untested: bool,
+    pub(crate) preemption: Preemption,
     pub(crate) availability: Availability,
-    /// Since when no traffic has arrived.
-    pub(crate) silent_since: Option<Duration>,
     /// How many routers the configuration has in the group.
     pub(crate) group_size: usize,
     /// Its connections are drained before a planned departure.
@@ -223,42 +219,33 @@ impl Group {
 
     fn apply_reports(&mut self, now: Duration) {
         let mut tally = Tally::default();
-        let mut is_untested = false;
+        let mut preemption = Preemption::default();
         let mut size = self.members.len();
         let mut receiving = 0;
-        let mut silent_since = Some(Duration::ZERO);
+        let mut is_out_of_service = false;
         for Member { report, .. } in self.members.values() {
             tally.add(report.tally);
-            is_untested |= report.is_untested;
+            preemption.is_blocked |= report.preemption.is_blocked;
+            preemption.is_unproven |= report.preemption.is_unproven;
+            preemption.delay = preemption.delay.max(report.preemption.delay);
             size = size.max(report.group_size);
-            receiving += usize::from(!matches!(
-                report.availability,
-                Availability::Deaf | Availability::Filtered
-            ));
-            silent_since = silent_since.zip(report.silent_since).map(|(a, b)| a.max(b));
+            receiving += usize::from(report.availability != Availability::Deaf);
+            is_out_of_service |= report.availability == Availability::OutOfService;
         }
 
-        let routers = tally.share(Kind::Router);
-        for index in 1..size {
-            routers.count(if index < receiving { Grade::Working } else { Grade::Lost });
-            // The machines of a group may lose an interface together.
-            routers.delay = MIN_DELAY;
+        for index in 0..size {
+            tally.routers.count(index < receiving);
         }
 
-        let has = |wanted| self.members.values().any(|member| member.report.availability == wanted);
-        let availability = if has(Availability::OutOfService) {
+        let availability = if is_out_of_service {
             Availability::OutOfService
-        } else if receiving > 0 {
-            Availability::Available
-        } else if has(Availability::Filtered) {
-            Availability::Filtered
-        } else {
+        } else if receiving == 0 {
             Availability::Deaf
+        } else {
+            Availability::Available
         };
-
-        self.election.set_silence(silent_since, now);
         self.update(now, |election| election.set_availability(availability, now));
-        self.election.set_tally(tally, is_untested, now);
+        self.election.set_score(tally.score(), preemption, now);
     }
 }
 

@@ -12,8 +12,6 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use crate::election::doubt::Condition;
-
 /// How long `on_change` may take: the APIs of clouds need several seconds.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pauses before it is run again after a failure.
@@ -29,29 +27,13 @@ pub struct HookRunner {
     pub run: fn(Vec<String>) -> HookFuture,
 }
 
-/// What the latest runs of `check` show.
-#[derive(Debug, Clone)]
-pub(crate) struct CheckResult {
-    pub(crate) condition: Condition,
-    /// Why it counts as failing.
-    pub(crate) error: Option<String>,
-}
-
-impl CheckResult {
-    pub(crate) const PASSED: Self = Self { condition: Condition::Working, error: None };
-
-    pub(crate) fn pending() -> Self {
-        Self { condition: Condition::Pending, error: Some("check: no result yet".to_owned()) }
-    }
-}
-
 impl HookRunner {
-    /// Runs `check` periodically and keeps `result` up to date. The first result counts at
+    /// Runs `check` periodically and keeps `check_error` up to date. The first result counts at
     /// once; after that, two equal results in a row are needed.
     pub(crate) async fn check(
         &self,
         mut configs: ConfigReceiver,
-        result: watch::Sender<CheckResult>,
+        check_error: watch::Sender<Option<String>>,
     ) -> Infallible {
         let mut has_failed = None;
         loop {
@@ -59,19 +41,9 @@ impl HookRunner {
             let next = sleep(router.check_interval);
             let error =
                 self.run_with_timeout(router.check_interval, router.check.clone()).await.err();
-            let fails = error.is_some();
-            let is_decisive = has_failed.replace(fails).is_none_or(|last| last == fails);
-            result.send_modify(|result| {
-                if is_decisive {
-                    result.error = error.map(|error| format!("check: {error}"));
-                }
-                result.condition = match result.error {
-                    Some(_) => Condition::Lost,
-                    None if fails => Condition::Failing,
-                    None => Condition::Working,
-                };
-            });
-
+            if has_failed.replace(error.is_some()).is_none_or(|last| last == error.is_some()) {
+                check_error.send_replace(error.map(|error| format!("check: {error}")));
+            }
             tokio::select! {
                 () = next => {}
                 Ok(()) = configs.changed() => has_failed = None,

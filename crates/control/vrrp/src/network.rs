@@ -57,25 +57,6 @@ pub(crate) struct Station {
     pub(crate) own: IpAddr,
 }
 
-impl Station {
-    /// Whether the packet is an advertisement of another machine that holds our addresses.
-    pub(crate) fn is_from_active_peer(&self, packet: ReceivedPacket, buffer: &[u8]) -> bool {
-        let router = &self.router;
-        let version = if router.version == 2 { Version::V2 } else { Version::V3 };
-        let message = &buffer[packet.range.0..packet.range.1];
-        let to = packet.to.unwrap_or(self.own);
-        let Ok((advert, _)) = Advertisement::decode(message, version, packet.from, to) else {
-            return false;
-        };
-
-        packet.from != self.own
-            && (!packet.is_routed || router.unicast_peers.contains(&packet.from))
-            && advert.router == router.router_id
-            && advert.priority != PRIORITY_RESIGN
-            && advert.addresses.iter().any(|ip| router.has_address(*ip))
-    }
-}
-
 /// A unicast peer, or the multicast group.
 #[derive(Debug)]
 struct Destination {

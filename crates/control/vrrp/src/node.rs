@@ -24,12 +24,11 @@ use crate::election::{
     Election, ElectionAction, ElectionConfig, ElectionRole, PeerAdvertisement, Rank,
 };
 use crate::error::VrrpError;
-use crate::fitness::Fitness;
 use crate::group::membership::{Groups, Membership};
-use crate::hooks::{CheckResult, HookRunner};
+use crate::hooks::HookRunner;
 use crate::network::{MAX_MESSAGE_BYTES, ReceivedAdvertisement, RouterNetwork, Station};
 use crate::reachability::{self, Reachability};
-use crate::reception::{self, Reception};
+use crate::reception;
 use crate::rivals::Rivals;
 use crate::warnings::Warnings;
 
@@ -53,14 +52,14 @@ pub(crate) struct RouterNode {
     router: Arc<VirtualRouter>,
     live: Arc<RouterLive>,
     warnings: Warnings,
-    fitness: Fitness,
-    check: watch::Sender<CheckResult>,
+    /// Why `check` fails.
+    check_error: watch::Sender<Option<String>>,
     reachability: watch::Sender<Reachability>,
     rank: watch::Sender<Rank>,
     /// For `reception`: where the node is attached, and the sender of the latest advertisement.
     station: watch::Sender<Option<Station>>,
     senders: watch::Sender<Option<IpAddr>>,
-    reception: watch::Sender<Reception>,
+    is_deaf: watch::Sender<bool>,
     /// For `on_change`.
     roles: watch::Sender<RouterRole>,
     /// Notified if `on_change` may have claimed the addresses after another machine took them.
@@ -79,10 +78,6 @@ struct Attachment {
     /// See [`MAX_CORRECTIONS`].
     corrections: u32,
     departure: Option<Departure>,
-    /// It has released the addresses, but not closed their connections, since it may soon resume.
-    keeps_connections: bool,
-    /// The latest [`Reception::dropped_at`] that the election knows.
-    dropped_at: Option<Duration>,
 }
 
 /// What an attached node reacts to.
@@ -92,7 +87,6 @@ enum Input {
     /// Another member has changed the group.
     Group,
     Fitness,
-    Reception,
     GiveUp,
     Drained,
     Config,
@@ -134,13 +128,12 @@ impl RouterNode {
             warnings: Warnings::new(router.name.clone(), Arc::clone(&live)),
             router,
             live,
-            fitness: Fitness::default(),
-            check: watch::Sender::new(CheckResult::PASSED),
+            check_error: watch::Sender::new(None),
             reachability: watch::Sender::default(),
             rank: watch::Sender::default(),
             station: watch::Sender::default(),
             senders: watch::Sender::default(),
-            reception: watch::Sender::default(),
+            is_deaf: watch::Sender::default(),
             roles: watch::Sender::new(RouterRole::Backup),
             outdated_hook: Arc::default(),
         }
@@ -154,7 +147,7 @@ impl RouterNode {
             self.live.has_given_up.store(true, Relaxed);
         }
         if !is_active && !self.router.check.is_empty() {
-            self.check.send_replace(CheckResult::pending());
+            self.check_error.send_replace(Some("check: no result yet".to_owned()));
         }
         let outdated = Arc::clone(&self.outdated_hook);
         let monitor = reachability::monitor(
@@ -167,12 +160,12 @@ impl RouterNode {
             Arc::clone(&self.registry),
             self.station.subscribe(),
             self.senders.subscribe(),
-            self.reception.clone(),
+            self.is_deaf.clone(),
         );
         tokio::select! {
             _ = monitor => {}
             _ = reception => {}
-            _ = programs.check(self.configs.clone(), self.check.clone()) => {}
+            _ = programs.check(self.configs.clone(), self.check_error.clone()) => {}
             () = programs.run_on_change(self.configs.clone(), self.roles.subscribe(), &outdated) => {}
             () = self.stay_attached(is_active) => {}
         }
@@ -228,7 +221,7 @@ impl RouterNode {
         }
 
         let report = self.report();
-        let mut election = Election::new(self.election_config(), report.tally, uptime());
+        let mut election = Election::new(self.election_config(), report.tally.score(), uptime());
         if self.live.has_given_up.load(Relaxed) {
             // As a backup, it has nothing to carry out.
             election.give_up(uptime());
@@ -245,8 +238,6 @@ impl RouterNode {
             announcements: 0,
             corrections: 0,
             departure: None,
-            keeps_connections: false,
-            dropped_at: None,
         };
 
         if is_active {
@@ -267,9 +258,9 @@ impl RouterNode {
     ) -> Result<Infallible, DetachReason> {
         let mut changes = self.registry.subscribe();
         let mut stalled = self.registry.process_stats().stalled.subscribe();
-        let mut check = self.check.subscribe();
+        let mut check_error = self.check_error.subscribe();
         let mut reachability = self.reachability.subscribe();
-        let mut reception = self.reception.subscribe();
+        let mut is_deaf = self.is_deaf.subscribe();
         let mut renewal = interval(ADDRESS_RENEW_INTERVAL);
         renewal.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut buffer = vec![0; MAX_MESSAGE_BYTES];
@@ -288,9 +279,9 @@ impl RouterNode {
                 () = attachment.membership.changed() => Input::Group,
                 _ = changes.changed() => Input::Fitness,
                 _ = stalled.changed() => Input::Fitness,
-                _ = check.changed() => Input::Fitness,
+                _ = check_error.changed() => Input::Fitness,
                 _ = reachability.changed() => Input::Fitness,
-                _ = reception.changed() => Input::Reception,
+                _ = is_deaf.changed() => Input::Fitness,
                 () = self.live.give_up.notified() => Input::GiveUp,
                 changed = self.configs.changed() => {
                     changed.map_err(|_| DetachReason::Removed)?;
@@ -324,13 +315,10 @@ impl RouterNode {
                 if !is_active {
                     // The silence may be due to our own link, whose notification can be late.
                     self.reconcile(attachment, Renewal::NotDue)?;
-                    // A failed probe causes no input of its own.
-                    self.send_report(&attachment.membership);
                 }
                 attachment.membership.poll();
             }
             Input::Fitness => self.send_report(&attachment.membership),
-            Input::Reception => self.handle_reception(attachment),
             Input::GiveUp => {
                 let is_stopping = self.live.is_stopping.load(Relaxed);
                 attachment.membership.modify(|group, now| group.handle_give_up(is_stopping, now));
@@ -368,14 +356,10 @@ impl RouterNode {
         match step.change {
             // Another member may have decided, so our interface has not just been read.
             Some((ElectionRole::Active, _)) => self.reconcile(attachment, Renewal::NotDue)?,
-            Some((ElectionRole::Backup, _)) => attachment.keeps_connections = true,
+            Some((ElectionRole::Backup, _)) => {
+                departure::close_connections(&self.router, self.registry.connections()).await;
+            }
             None => self.follow_departure(attachment),
-        }
-
-        attachment.keeps_connections &= role == ElectionRole::Backup;
-        if attachment.keeps_connections && !attachment.membership.election().has_claim() {
-            attachment.keeps_connections = false;
-            departure::close_connections(&self.router, self.registry.connections()).await;
         }
 
         if self.live.is_stopping.load(Relaxed) && role == ElectionRole::Backup {
@@ -490,9 +474,6 @@ impl RouterNode {
         let Some((advert, checksum_scope)) = &received.advert else { return };
         debug!(router = %self.name, %from, priority = advert.priority, "received an advertisement");
         self.senders.send_replace(Some(from));
-        if self.reception.send_if_modified(|reception| reception.fault.take().is_some()) {
-            self.send_report(membership);
-        }
         network.adopt_checksum_scope(*checksum_scope);
         self.warnings.compare(from, advert, &self.router);
         self.live.update(|status| status.peer = Some((from, advert.priority)));
@@ -528,19 +509,6 @@ impl RouterNode {
         }
     }
 
-    fn handle_reception(&mut self, attachment: &mut Attachment) {
-        let reception = *self.reception.borrow();
-        self.warnings.untested_firewall(reception.is_firewall_untested, &self.router.interface);
-        self.send_report(&attachment.membership);
-
-        let known = std::mem::replace(&mut attachment.dropped_at, reception.dropped_at);
-        if reception.dropped_at > known {
-            attachment.membership.modify(|group, now| {
-                group.update(now, |election| election.handle_dropped_advertisement(now));
-            });
-        }
-    }
-
     /// Runs `on_change` with the same role, since that of another machine may have moved the
     /// addresses.
     fn repeat_on_change(&self) {
@@ -566,8 +534,8 @@ impl RouterNode {
 
         if old.group != new.group {
             let election = attachment.membership.election();
-            let report = self.report();
-            attachment.membership = self.groups.join(&new, attachment.role, election, report);
+            attachment.membership =
+                self.groups.join(&new, attachment.role, election, self.report());
         }
         attachment.membership.adjust(|election, _| election.apply(self.election_config()));
         self.send_report(&attachment.membership);

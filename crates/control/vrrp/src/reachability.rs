@@ -23,8 +23,7 @@ use tokio::time::sleep;
 use self::client_connections::{ClientHistory, ClientSample};
 use self::connection_test::TestHistory;
 use self::pools::{Method, WatchedPool};
-use crate::election::Rank;
-use crate::election::doubt::Condition;
+use crate::election::{Preemption, Rank};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -33,11 +32,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct Reachability {
     /// Which targets cannot be reached, if that is a named pool or all of `"*"`.
     pub(crate) error: Option<String>,
-    pub(crate) pools: BTreeMap<PoolName, Condition>,
-    /// A pool that gets connection tests has not just had one.
-    pub(crate) is_untested: bool,
-    /// A pool of a TCP listener was lost, and no connection has succeeded since.
-    pub(crate) is_unproven: bool,
+    /// Whether each pool is reached, as far as is known.
+    pub(crate) pools: BTreeMap<PoolName, bool>,
+    pub(crate) preemption: Preemption,
 }
 
 /// Keeps `result` up to date.
@@ -53,6 +50,7 @@ pub(crate) async fn monitor(
         let router = Arc::clone(&configs.borrow());
         let snapshot = registry.snapshot();
         let watched = pools::watched(&router, &snapshot);
+        let delay = pools::preempt_delay(&router, &snapshot);
         drop(snapshot);
 
         // Machines can be compared only if each also knows about the pools that have no clients.
@@ -60,15 +58,16 @@ pub(crate) async fn monitor(
         let must_test = has_new_loss || rank == Rank::Challenging;
         let lost_before = count_lost(&histories);
 
+        let newcomer = History { is_added: !histories.is_empty(), ..History::default() };
         let mut updates = JoinSet::new();
         for (name, pool) in watched {
-            let history = histories.get(&name).copied().unwrap_or_default();
+            let history = histories.get(&name).copied().unwrap_or(newcomer);
             updates.spawn(async move { (name, history.update(pool, rank, must_test).await) });
         }
         histories = updates.join_all().await.into_iter().collect();
         has_new_loss = count_lost(&histories) > lost_before;
 
-        let latest = summarize(&histories);
+        let latest = summarize(&histories, delay);
         if *result.borrow() != latest {
             result.send_replace(latest);
         }
@@ -81,60 +80,60 @@ pub(crate) async fn monitor(
 #[derive(Clone, Copy, Default)]
 struct History {
     is_named: bool,
-    condition: Condition,
-    is_untested: bool,
+    /// `"*"` has gained it after the start, and it has not been reached since. Machines get a new
+    /// pool at different times, and its server may not run yet, so it cannot be lost.
+    is_added: bool,
+    is_lost: bool,
+    /// Neither reachable nor lost, as far as the latest test shows.
+    is_undecided: bool,
     tests: TestHistory,
     clients: ClientHistory,
 }
 
 impl History {
     async fn update(self, pool: WatchedPool, rank: Rank, must_test: bool) -> Self {
-        let mut next = Self { is_named: pool.is_named, ..Self::default() };
+        let is_added = self.is_added && !pool.is_named && !pool.has_proven_target();
+        let mut next = Self { is_named: pool.is_named, is_added, ..Self::default() };
         if pool.targets.is_empty() {
             return next;
         }
 
-        let assumed =
-            if pool.has_proven_target() { Condition::Working } else { Condition::Unknown };
-        let found = match pool.method {
-            Method::Probes => Some(pool.probed_condition()),
+        match pool.method {
+            Method::Probes => next.is_lost = pool.fails_all_probes(),
             Method::ConnectionTest => {
                 next.tests = self.tests.update(pool.targets, must_test).await;
-                next.is_untested = next.tests.condition().is_none();
-                next.tests.condition()
+                next.is_lost = next.tests.is_lost();
+                next.is_undecided = !next.is_lost && !next.tests.has_just_passed();
             }
             Method::ClientConnections => {
                 next.clients = self.clients;
                 next.clients.handle_sample(ClientSample::of(&pool.targets), rank, uptime());
-                next.clients.condition(uptime())
+                next.is_lost = next.clients.is_lost();
             }
-        };
+        }
 
-        next.condition = found.unwrap_or(assumed);
+        next.is_added &= !next.tests.has_just_passed();
+        next.is_lost &= !next.is_added;
         next
-    }
-
-    fn is_lost(&self) -> bool {
-        self.condition == Condition::Lost
     }
 }
 
 fn count_lost(histories: &BTreeMap<PoolName, History>) -> usize {
-    histories.values().filter(|history| history.is_lost()).count()
+    histories.values().filter(|history| history.is_lost).count()
 }
 
-fn summarize(histories: &BTreeMap<PoolName, History>) -> Reachability {
-    let named = histories.iter().find(|(_, history)| history.is_named && history.is_lost());
+fn summarize(histories: &BTreeMap<PoolName, History>, delay: Duration) -> Reachability {
+    let named = histories.iter().find(|(_, history)| history.is_named && history.is_lost);
     let mut implied = histories.values().filter(|history| !history.is_named).peekable();
-    let has_lost_all = implied.peek().is_some() && implied.all(History::is_lost);
+    let has_lost_all = implied.peek().is_some() && implied.all(|history| history.is_lost);
 
     let error = match named {
         Some((name, _)) => Some(format!("it cannot reach any target of pool {name}")),
         None => has_lost_all.then(|| "it cannot reach any target on another machine".to_owned()),
     };
 
-    let is_untested = histories.values().any(|history| history.is_untested);
+    let is_blocked = histories.values().any(|history| history.is_undecided);
     let is_unproven = histories.values().any(|history| history.clients.is_unproven());
-    let pools = histories.iter().map(|(name, history)| (name.clone(), history.condition)).collect();
-    Reachability { error, pools, is_untested, is_unproven }
+    let pools = histories.iter().map(|(name, history)| (name.clone(), !history.is_lost)).collect();
+    Reachability { error, pools, preemption: Preemption { is_blocked, is_unproven, delay } }
 }

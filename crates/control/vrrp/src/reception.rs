@@ -1,50 +1,36 @@
 //! Whether this machine receives anything on the interface of a virtual router.
 //!
-//! Silence proves nothing, so two harmless tests decide: `link` asks the neighbours for a frame, and
-//! `firewall` sends a packet to this machine. A test counts as failed only while nothing else arrives.
+//! Silence proves nothing, so it only starts two harmless tests: `link` asks the neighbours for a
+//! frame, and `firewall` sends a packet to this machine. The machine is deaf while one of them fails
+//! and nothing else arrives.
 
 mod firewall;
 mod link;
-mod silence;
+pub(crate) mod silence;
 
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use evenkeel_state::{Registry, uptime};
+use evenkeel_state::Registry;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
 use self::firewall::FirewallTest;
 use self::link::LinkTest;
 use self::silence::TICK;
-use crate::election::Availability;
 use crate::network::Station;
 
-/// The results of the tests.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Reception {
-    /// What a failed test means for the election.
-    pub(crate) fault: Option<Availability>,
-    /// Since when no traffic has arrived.
-    pub(crate) silent_since: Option<Duration>,
-    /// When the firewall has last dropped an advertisement of an active machine.
-    pub(crate) dropped_at: Option<Duration>,
-    /// The firewall drops the test packets, but that proves nothing.
-    pub(crate) is_firewall_untested: bool,
-}
-
-/// Keeps `result` up to date. `senders` gets the sender of each advertisement.
+/// Keeps `is_deaf` up to date. `senders` gets the sender of each advertisement.
 pub(crate) async fn monitor(
     registry: Arc<Registry>,
     mut stations: watch::Receiver<Option<Station>>,
     mut senders: watch::Receiver<Option<IpAddr>>,
-    result: watch::Sender<Reception>,
+    is_deaf: watch::Sender<bool>,
 ) -> Infallible {
-    let publish = |latest| result.send_if_modified(|old| std::mem::replace(old, latest) != latest);
+    let publish = |latest| is_deaf.send_if_modified(|old| std::mem::replace(old, latest) != latest);
     loop {
-        publish(Reception::default());
+        publish(false);
         let index = stations
             .wait_for(Option::is_some)
             .await
@@ -54,7 +40,6 @@ pub(crate) async fn monitor(
 
         let mut link = LinkTest::default();
         let mut firewall = FirewallTest::default();
-        let mut dropped_at = None;
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -73,24 +58,7 @@ pub(crate) async fn monitor(
 
             link.tick(&station);
             firewall.tick(&station, &registry).await;
-            if firewall.take_dropped_advertisement(&station) {
-                dropped_at = Some(uptime());
-            }
-
-            // An advertisement that has arrived during the tests disproves them.
-            let fault = if senders.has_changed().unwrap_or(false) {
-                None
-            } else if link.has_failed() {
-                Some(Availability::Deaf)
-            } else {
-                firewall.has_failed().then_some(Availability::Filtered)
-            };
-            publish(Reception {
-                fault,
-                silent_since: link.silent_since(),
-                dropped_at,
-                is_firewall_untested: firewall.is_switched_off(),
-            });
+            publish(link.has_failed() || firewall.has_failed());
         }
     }
 }

@@ -100,22 +100,6 @@ impl Warnings {
         });
     }
 
-    /// Reports whether the firewall test is switched off.
-    pub(crate) fn untested_firewall(&mut self, is_untested: bool, interface: &str) {
-        let cause = is_untested.then(|| {
-            format!(
-                "the firewall drops the test packets on {interface}, so this machine would not \
-                 notice if it dropped everything; admit VRRP from the machine's own address"
-            )
-        });
-
-        let is_new = self.live.status().untested_reception.is_none();
-        if is_new && let Some(cause) = &cause {
-            self.warn("untested-firewall", || cause.clone());
-        }
-        self.live.update(|status| status.untested_reception = cause);
-    }
-
     /// A backup has removed a copy of an address.
     pub(crate) fn leftover(&mut self, address: IpAddr, interface: &str) {
         self.warn("leftover", || {

@@ -1,7 +1,6 @@
 //! Machines that still send, but receive nothing.
 
-use std::io::{Read, Write};
-use std::net::{TcpStream, UdpSocket};
+use std::net::UdpSocket;
 
 use super::oracle::*;
 use super::*;
@@ -69,8 +68,6 @@ fn a_machine_that_gets_no_frames_is_replaced() {
     assert_eq!(router(&pair[1]).takeovers, 0);
 
     drop_packets(&lan.switch, "bridge", "postrouting", &format!("oifname {}", lan.cables[0]));
-    // It keeps the address for a while, in case the whole network has paused.
-    wait_until("the release", 3 * WAIT_TIMEOUT, || router(&pair[0]).role == "backup");
     assert_replaced_until_repair(&pair, &lan.switch);
 }
 
@@ -102,81 +99,4 @@ fn a_firewall_that_admits_only_the_port_of_a_listener_moves_nothing_while_no_cli
         std::thread::sleep(std::time::Duration::from_secs(6));
         assert_eq!((router(&a).fault, router(&b).takeovers), (None, 0), "{family}");
     }
-}
-
-/// Drops the test packets, which go to a group, and admits advertisements and clients.
-fn drop_test_packets(host: &Netns, own: &str) {
-    drop_packets(host, "ip", "input", &format!("ip saddr {own} ip daddr 224.0.0.18"));
-}
-
-#[test]
-#[ignore = "needs nft"]
-fn a_backup_reports_a_firewall_that_drops_its_test_packets_and_still_takes_over() {
-    need!("nft");
-    let Ok(lan) = Lan::new(2) else { skip!("no network namespaces") };
-    let [_a, b] = start_pair(&lan, SLOW);
-
-    drop_test_packets(&lan.hosts[1], "10.9.0.2");
-    let warning = b.wait_stderr("the firewall drops the test packets on eth0", WAIT_TIMEOUT);
-    assert!(warning.is_some(), "{}", b.stderr());
-
-    lan.plug(0, "down");
-    wait_role(&b, "active", "peer-silent");
-    assert_eq!(router(&b).fault, None);
-}
-
-#[test]
-#[ignore = "needs nft"]
-fn a_lone_machine_keeps_the_address_while_its_firewall_seems_to_drop_everything() {
-    need!("nft");
-    let Ok(lan) = Lan::new(2) else { skip!("no network namespaces") };
-    let a = start(&lan, 0, Settings { priority: 255, ..SLOW }, "");
-    wait_role(&a, "active", "peer-silent");
-    lan.wait_adverts(0, 1);
-
-    drop_test_packets(&lan.hosts[0], "10.9.0.1");
-    wait_until("the failed test", WAIT_TIMEOUT, || router(&a).fault.is_some());
-    std::thread::sleep(std::time::Duration::from_secs(7));
-    assert!(lan.has_address(0));
-}
-
-#[test]
-fn a_pause_of_the_switch_leaves_the_address_and_its_connections_where_they_are() {
-    let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };
-    for cable in &lan.cables {
-        sysctl(&lan.switch, &format!("ipv6/conf/{cable}/disable_ipv6"), "1");
-    }
-    // The backup would win an ordinary election.
-    let a = lan.start_first(0, "a", "preempt = false");
-    let b = lan.start_advertising(SLOW_INTERVAL, 1, "b", "preempt = false\npriority = 150");
-    wait_heard(&b, 100);
-
-    let mut client = lan.hosts[2].enter(|| TcpStream::connect((VIRTUAL_IP, 80))).unwrap();
-    client.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
-    let mut request = || {
-        client.write_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
-        let mut response = Vec::new();
-        while !response.ends_with(b"\r\n\r\na") {
-            let mut byte = [0];
-            client.read_exact(&mut byte).unwrap();
-            response.extend(byte);
-        }
-    };
-    request();
-    wait_until("two neighbours", WAIT_TIMEOUT, || {
-        lan.ip(0, "-4 neighbour").matches("lladdr").count() >= 2
-    });
-
-    for cable in &lan.cables {
-        lan.switch.ip(&["link", "set", cable, "nomaster"]).unwrap();
-    }
-    wait_role(&b, "active", "peer-silent");
-    wait_until("the release", 3 * WAIT_TIMEOUT, || !lan.has_address(0));
-    for cable in &lan.cables {
-        lan.switch.ip(&["link", "set", cable, "master", "br0"]).unwrap();
-    }
-
-    wait_role(&a, "active", "peer-silent");
-    wait_role(&b, "backup", "peer-preferred");
-    request();
 }

@@ -90,9 +90,9 @@ fn a_fault_of_all_machines_moves_nothing_and_hides_no_other() {
     );
     let a = lan.start_first(0, "a", &keys);
     let b = lan.start_advertising(SLOW_INTERVAL, 1, "b", &keys);
-    wait_heard(&b, 19);
+    wait_heard(&b, 2);
     lan.wait_adverts(1, 5);
-    assert_eq!((router(&b).priority, router(&b).takeovers), (19, 0));
+    assert_eq!((router(&b).priority, router(&b).takeovers), (2, 0));
 
     lan.ip(0, &format!("route add unreachable {TARGET}"));
     wait_until("the loss", WAIT_TIMEOUT, || router(&a).priority == 1);
@@ -115,31 +115,6 @@ fn a_new_site_whose_server_does_not_run_yet_moves_nothing() {
     ));
     lan.wait_adverts(1, 4);
     assert_eq!((router(&a).priority, router(&b).takeovers), (255, 0));
-}
-
-#[test]
-fn edits_on_the_backup_move_nothing_while_a_site_is_down() {
-    let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };
-    lan.ip(2, &format!("address add {TARGET}/24 dev eth0"));
-    let _target = start_target(&lan);
-    let site = |name, port| {
-        format!(
-            "[site.'http://{name}:81']\ntargets = ['{TARGET}:{port}']\nhealth.interval = '500ms'\n"
-        )
-    };
-    let keys = format!("preempt = false\ntrack = '*'\n{}{}", site("shop", 80), site("dead", 9));
-    let _a = lan.start_first(0, "a", &keys);
-    let b = lan.start_advertising(SLOW_INTERVAL, 1, "b", &keys);
-    wait_heard(&b, 39);
-
-    let config = std::fs::read_to_string(b.config_path()).unwrap();
-    for (edited, priority) in
-        [(config.clone() + &site("new", 80), 39), (config.replace(&site("dead", 9), ""), 100)]
-    {
-        b.reload(edited);
-        lan.wait_adverts(1, 8);
-        assert_eq!((router(&b).priority, router(&b).takeovers), (priority, 0));
-    }
 }
 
 /// Starts a machine that relays port 82 to the last host, and whose site has a stopped server.

@@ -119,10 +119,6 @@ impl AppState {
                 let severity = if status.role == RouterRole::Active { Critical } else { Warning };
                 let message = format!("This machine is unfit for virtual router {name}: {error}");
                 found.add(severity, ProblemKind::RouterFault, Some(name.as_str()), &message);
-            } else if let Some(cause) = &status.untested_reception {
-                let message = format!("Virtual router {name} cannot test its reception: {cause}");
-                let subject = Some(name.as_str());
-                found.add(Notice, ProblemKind::RouterFault, subject, &message);
             }
         }
         found.0

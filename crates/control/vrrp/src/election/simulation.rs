@@ -1,282 +1,285 @@
-//! Checks the three promises after every sequence of events, with two and three nodes in virtual time.
-
-mod cluster;
-mod machine;
-mod process;
+//! Three nodes in virtual time, which suffer two random faults at once.
 
 use std::time::Duration;
 
-use evenkeel_test_size::test_size;
+use evenkeel_types::SplitMix64;
 
-use self::cluster::Cluster;
-use self::machine::{BLOG, CHECK, Link, Machine, Pattern, SHOP, Setup, WIKI};
+use super::*;
+use crate::reception::silence::{Silence, TICK};
+use crate::score::Tally;
 
+const NODES: usize = 3;
+const POOLS: usize = 3;
 const SECOND: Duration = Duration::from_secs(1);
-/// Exactly one node holds the address this long after the last event.
+const STEP: Duration = Duration::from_millis(50);
+/// A node notices a change of a pool or of its check after this time, plus up to `PROBE_INTERVAL`.
+const MIN_DETECTION_TIME: Duration = Duration::from_secs(4);
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+const PREEMPTION: Preemption =
+    Preemption { is_blocked: false, is_unproven: false, delay: Duration::from_millis(2800) };
+/// Exactly one node holds the address this long after the last change.
 const SETTLE_TIME: Duration = Duration::from_secs(15);
-/// Events that overlap are this far apart.
-const OVERLAP_TIME: Duration = Duration::from_millis(2500);
-const PAUSE_TIME: Duration = Duration::from_secs(12);
-/// How long an edit takes to reach the other nodes.
-const EDIT_TIME: Duration = Duration::from_secs(10);
 
-/// An event that names no node affects the active one.
+/// What a fault of a pool or of the check affects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Event {
-    Loses(usize),
-    DiesForAll(usize),
-    FlapsForAll(usize),
-    Dies,
-    Link(Link),
-    /// All nodes get a firewall that admits clients and advertisements, but no test packets.
-    StrictFirewalls,
-    Pause,
-    GiveUp,
-    /// The backups get the edit first.
-    AddSite,
-    RemoveBlog,
-    RestartBackups,
-    Upgrade,
-    RepairAll,
+enum Scope {
+    Node(usize),
+    AllNodes,
 }
 
-const EVENTS: [Event; 18] = [
-    Event::Loses(CHECK),
-    Event::Loses(SHOP),
-    Event::Loses(WIKI),
-    Event::DiesForAll(BLOG),
-    Event::FlapsForAll(BLOG),
-    Event::FlapsForAll(CHECK),
-    Event::Dies,
-    Event::Link(Link::Deaf),
-    Event::Link(Link::Filtered),
-    Event::Link(Link::Mute),
-    Event::StrictFirewalls,
-    Event::Pause,
-    Event::GiveUp,
-    Event::AddSite,
-    Event::RemoveBlog,
-    Event::RestartBackups,
-    Event::Upgrade,
-    Event::RepairAll,
-];
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    Dead(usize),
+    /// The node sends, but receives nothing.
+    Deaf(usize),
+    /// The node receives, but nothing that it sends arrives.
+    Mute(usize),
+    StalledWorker(usize),
+    PoolLost(usize, Scope),
+    CheckFails(Scope),
+}
 
-/// Applies the event. Returns false if it would change nothing.
-fn apply(cluster: &mut Cluster, event: Event) -> bool {
-    let Some(active) = cluster.serving_node() else { return false };
-    let now = cluster.now;
-    let before: Vec<_> = cluster.machines.iter().map(|machine| machine.faults).collect();
-
-    for (index, machine) in cluster.machines.iter_mut().enumerate() {
-        let faults = &mut machine.faults;
-        match event {
-            Event::Loses(thing) if index == active => faults.own[thing] = true,
-            Event::DiesForAll(thing) => faults.shared[thing] = Pattern::Dead,
-            Event::FlapsForAll(thing) => faults.shared[thing] = Pattern::Flapping,
-            Event::Dies if index == active => faults.link = Link::Dead,
-            Event::Link(link) if index == active => faults.link = link,
-            Event::StrictFirewalls => faults.has_strict_firewall = true,
-            Event::RepairAll => *faults = faults.repaired(),
-            _ => {}
-        }
-        if *faults != before[index] {
-            machine.handle_faults(before[index], now);
+impl Fault {
+    fn draw(random: &mut SplitMix64) -> Self {
+        let node = random.below(NODES as u64) as usize;
+        let pool = random.below(POOLS as u64) as usize;
+        let scope = if random.below(2) == 0 { Scope::AllNodes } else { Scope::Node(node) };
+        match random.below(8) {
+            0 => Self::Dead(node),
+            1 => Self::Deaf(node),
+            2 => Self::Mute(node),
+            3 => Self::StalledWorker(node),
+            4 | 5 => Self::PoolLost(pool, scope),
+            _ => Self::CheckFails(scope),
         }
     }
 
-    match event {
-        Event::Pause => {
-            cluster.set_paused(true);
-            cluster.run(PAUSE_TIME);
-            cluster.set_paused(false);
+    fn is_shared(self) -> bool {
+        matches!(self, Self::PoolLost(_, Scope::AllNodes) | Self::CheckFails(Scope::AllNodes))
+    }
+}
+
+struct Node {
+    config: ElectionConfig,
+    /// `None` while the node is dead.
+    election: Option<Election>,
+    silence: Silence,
+    /// How much later than the earliest possible moment its probes and its check notice a change.
+    probe_phase: Duration,
+}
+
+struct Message {
+    from: usize,
+    priority: u8,
+}
+
+struct Simulation {
+    nodes: Vec<Node>,
+    /// The faults from each moment on, oldest first.
+    history: Vec<(Duration, Vec<Fault>)>,
+    /// Delivered in the next step.
+    in_flight: Vec<Message>,
+    now: Duration,
+    role_changes: u32,
+}
+
+impl Simulation {
+    fn new(random: &mut SplitMix64) -> Self {
+        let preempt = random.below(2) == 0;
+        let mut nodes = Vec::new();
+        for _ in 0..NODES {
+            let priority = [100, 100, 150, 200][random.below(4) as usize];
+            nodes.push(Node {
+                config: ElectionConfig {
+                    version: Version::V3,
+                    priority,
+                    preempt,
+                    interval: SECOND,
+                },
+                election: None,
+                silence: Silence::default(),
+                probe_phase: PROBE_INTERVAL * random.below(100) as u32 / 100,
+            });
         }
-        Event::GiveUp => cluster.give_up(active),
-        Event::AddSite | Event::RemoveBlog => return edit(cluster, event, active),
-        Event::RestartBackups => {
-            let backups = (0..before.len()).filter(|index| *index != active);
-            backups.for_each(|index| cluster.machines[index].restart(now));
+
+        let now = Duration::ZERO;
+        Self { nodes, history: Vec::new(), in_flight: Vec::new(), now, role_changes: 0 }
+    }
+
+    fn set_faults(&mut self, faults: &[Fault]) {
+        self.history.push((self.now, faults.to_vec()));
+    }
+
+    fn faults_at(&self, time: Duration) -> &[Fault] {
+        let latest = self.history.iter().rfind(|(since, _)| *since <= time);
+        latest.map_or(&[], |(_, faults)| faults)
+    }
+
+    fn has(&self, fault: Fault) -> bool {
+        self.faults_at(self.now).contains(&fault)
+    }
+
+    /// The score of a node whose probes and check show the faults of this long ago.
+    fn score(&self, node: usize, lag: Duration) -> Score {
+        let faults = self.faults_at(self.now.saturating_sub(lag));
+        let scopes = [Scope::Node(node), Scope::AllNodes];
+        let is_cut_off = faults.contains(&Fault::Deaf(node)) || faults.contains(&Fault::Mute(node));
+
+        let serves_nothing = self.has(Fault::StalledWorker(node));
+        let mut tally = Tally { serves_nothing, ..Tally::default() };
+        for pool in 0..POOLS {
+            let is_lost =
+                scopes.iter().any(|scope| faults.contains(&Fault::PoolLost(pool, *scope)));
+            tally.pools.count(!is_lost && !is_cut_off);
         }
-        Event::Upgrade => cluster.machines[active].upgrade(now),
-        _ => return cluster.machines.iter().map(|machine| machine.faults).ne(before),
-    }
-    true
-}
 
-fn edit(cluster: &mut Cluster, event: Event, active: usize) -> bool {
-    let is_added = event == Event::AddSite;
-    let thing = if is_added { machine::NEW_SITE } else { BLOG };
-    if cluster.machines[active].is_configured[thing] == is_added {
-        return false;
+        // The check pings the gateway.
+        let fails = scopes.iter().any(|scope| faults.contains(&Fault::CheckFails(*scope)));
+        tally.checks.count(!fails && !is_cut_off);
+        tally.score()
     }
 
-    for (index, machine) in cluster.machines.iter_mut().enumerate() {
-        if index != active {
-            machine.is_configured[thing] = is_added;
-        }
-    }
-    cluster.run(EDIT_TIME);
-    cluster.machines[active].is_configured[thing] = is_added;
-    cluster.machines.iter_mut().for_each(|machine| machine.handle_disturbance(cluster.now));
-    true
-}
-
-/// The time in which this fault of the active node must move the address. Those of the check and of a
-/// named pool are the times of release 0.7.0, plus half a second for a backup with a lower priority.
-fn failover_limit(event: Event) -> Option<Duration> {
-    match event {
-        Event::Loses(CHECK) => Some(Duration::from_millis(5500)),
-        Event::Loses(SHOP) => Some(Duration::from_millis(11_500)),
-        Event::Loses(WIKI) => Some(SECOND * 30),
-        _ => None,
-    }
-}
-
-/// Lets the last event take effect, and returns the state from which the next one starts.
-fn settle(mut cluster: Cluster, event: Event, active: usize) -> Result<Cluster, String> {
-    let began = cluster.now;
-    let must_move = match event {
-        Event::Loses(thing) => cluster.has_better_node(active, thing),
-        _ => false,
-    };
-
-    cluster.run(OVERLAP_TIME);
-    let early = cluster.setup.do_events_overlap.then(|| cluster.clone());
-    cluster.run(SETTLE_TIME - OVERLAP_TIME);
-    cluster.check_one_holder()?;
-
-    if let Some(limit) = failover_limit(event).filter(|_| must_move) {
-        cluster.run(limit.saturating_sub(SETTLE_TIME));
-        if !cluster.moves.iter().any(|at| (began..=began + limit).contains(at)) {
-            return Err(format!("promise 3: no move within {limit:?}"));
-        }
-    }
-
-    match cluster.needless_move {
-        Some(at) => Err(format!("promise 2: sessions have ended for nothing at {at:?}")),
-        None => Ok(early.unwrap_or(cluster)),
-    }
-}
-
-#[derive(Default)]
-struct Search {
-    path: Vec<Event>,
-    sequences: u32,
-    failures: Vec<String>,
-}
-
-impl Search {
-    fn extend(&mut self, cluster: &Cluster, depth: usize) {
-        let Some(active) = cluster.serving_node().filter(|_| depth > 0) else { return };
-        for event in EVENTS {
-            let mut next = cluster.clone();
-            if !apply(&mut next, event) {
-                continue;
+    fn run(&mut self, time: Duration) {
+        let end = self.now + time;
+        while self.now < end {
+            self.now += STEP;
+            let messages = std::mem::take(&mut self.in_flight);
+            for node in 0..NODES {
+                self.step(node, &messages);
             }
-
-            self.path.push(event);
-            if !self.is_undecidable(&next) {
-                self.sequences += 1;
-                match settle(next, event, active) {
-                    Ok(next) => self.extend(&next, depth - 1),
-                    Err(error) => self.failures.push(format!("{:?}: {error}", self.path)),
-                }
-            }
-            self.path.pop();
         }
     }
 
-    /// A deaf node that cannot test its reception shows its fault only by the loss of all its pools.
-    /// A slow probe delays that, and after a pause the other nodes have lost theirs too.
-    fn is_undecidable(&self, cluster: &Cluster) -> bool {
-        let hides_it = |event: &Event| matches!(event, Event::Pause | Event::AddSite);
-        self.path.iter().any(hides_it) && cluster.machines.iter().any(Machine::is_deaf_unawares)
+    fn step(&mut self, own: usize, messages: &[Message]) {
+        if self.has(Fault::Dead(own)) {
+            self.nodes[own].election = None;
+            return;
+        }
+
+        let now = self.now;
+        let is_deaf = self.has(Fault::Deaf(own));
+        let is_mute = self.has(Fault::Mute(own));
+        let score = self.score(own, MIN_DETECTION_TIME + self.nodes[own].probe_phase);
+        let Node { config, election, silence, .. } = &mut self.nodes[own];
+        let election = election.get_or_insert_with(|| Election::new(*config, score, now));
+
+        if !is_deaf {
+            silence.end();
+        } else if now.as_millis().is_multiple_of(TICK.as_millis()) {
+            silence.tick();
+        }
+
+        let availability =
+            if silence.is_deafness() { Availability::Deaf } else { Availability::Available };
+        let mut actions = vec![election.set_availability(availability, now)];
+        election.set_score(score, PREEMPTION, now);
+        for message in messages.iter().filter(|message| !is_deaf && message.from != own) {
+            let advertisement = PeerAdvertisement {
+                priority: message.priority,
+                interval: SECOND,
+                is_higher: message.from > own,
+            };
+            actions.push(election.handle_advertisement(advertisement, now));
+        }
+        actions.push(election.poll(now));
+
+        for action in actions {
+            self.role_changes += u32::from(action.change.is_some());
+            if let Some(priority) = action.advertise.filter(|_| !is_mute) {
+                self.in_flight.push(Message { from: own, priority });
+            }
+        }
+    }
+
+    fn holders(&self) -> Vec<usize> {
+        let is_active = |election: &Election| election.role() == ElectionRole::Active;
+        (0..NODES)
+            .filter(|node| self.nodes[*node].election.as_ref().is_some_and(is_active))
+            .collect()
+    }
+
+    /// Asserts that the best node holds the address, and that it stays there.
+    #[track_caller]
+    fn assert_settles(&mut self, context: &str) {
+        self.run(SETTLE_TIME);
+        let holders = self.holders();
+        assert_eq!(holders.len(), 1, "{context}: {holders:?}");
+
+        let holder = holders[0];
+        assert!(!self.has(Fault::Deaf(holder)) && !self.has(Fault::Mute(holder)), "{context}");
+
+        let value = |node| self.score(node, Duration::ZERO).value;
+        for other in (0..NODES).filter(|node| !self.has(Fault::Dead(*node))) {
+            assert!(value(other) <= value(holder), "{context}: {other} is better than {holder}");
+        }
+
+        self.role_changes = 0;
+        self.run(SECOND * 10);
+        assert_eq!(self.role_changes, 0, "{context}: the address has moved again");
+    }
+
+    /// Whether some node serves something, and so can be told from one that is cut off.
+    fn has_working_node(&self) -> bool {
+        let works =
+            |node| !self.has(Fault::Dead(node)) && self.score(node, Duration::ZERO).value > 0;
+        (0..NODES).any(works)
     }
 }
 
-fn check_all_sequences(setup: Setup) {
-    let depth = test_size(2, 4);
-    let mut search = Search::default();
-    search.extend(&Cluster::start(setup), depth);
-
-    let Search { sequences, mut failures, .. } = search;
-    failures.sort_by_key(|failure| failure.find(':'));
-    let shortest = failures[..failures.len().min(25)].join("\n");
-    assert!(failures.is_empty(), "{} of {sequences} fail:\n{shortest}", failures.len());
-    assert!(sequences > 13u32.pow(depth as u32), "only {sequences} sequences");
-}
-
-const PAIR: Setup = Setup {
-    priorities: &[150, 100],
-    preempt: true,
-    probe_phases_ms: &[0, 1500],
-    is_blog_probed: true,
-    has_clients: true,
-    do_backups_know_neighbours: true,
-    do_events_overlap: false,
-};
-
 #[test]
-fn a_pair_with_a_preferred_node_keeps_the_promises() {
-    check_all_sequences(PAIR);
+fn after_any_two_faults_the_node_that_serves_the_most_holds_the_address() {
+    for seed in 0..150 {
+        let mut random = SplitMix64::new(seed);
+        let mut simulation = Simulation::new(&mut random);
+        simulation.assert_settles(&format!("seed {seed}, at the start"));
+
+        let faults = [Fault::draw(&mut random), Fault::draw(&mut random)];
+        simulation.set_faults(&faults[..1]);
+        simulation.run(STEP * random.below(240) as u32);
+        simulation.set_faults(&faults);
+        assert!(simulation.has_working_node());
+        simulation.assert_settles(&format!("seed {seed}, with {faults:?}"));
+
+        simulation.set_faults(&faults[1..]);
+        simulation.assert_settles(&format!("seed {seed}, with the second of {faults:?}"));
+        simulation.set_faults(&[]);
+        simulation.assert_settles(&format!("seed {seed}, after {faults:?}"));
+    }
 }
 
 #[test]
-fn a_pair_without_preemption_keeps_the_promises() {
-    check_all_sequences(Setup {
-        priorities: &[100, 150],
-        preempt: false,
-        probe_phases_ms: &[1500, 0],
-        is_blog_probed: false,
-        do_backups_know_neighbours: false,
-        ..PAIR
-    });
-}
+fn faults_that_all_nodes_have_move_nothing() {
+    for seed in 0..40 {
+        let mut random = SplitMix64::new(seed);
+        let mut simulation = Simulation::new(&mut random);
+        simulation.assert_settles(&format!("seed {seed}"));
 
-#[test]
-fn an_idle_pair_keeps_the_promises_if_events_overlap() {
-    check_all_sequences(Setup {
-        priorities: &[100, 100],
-        probe_phases_ms: &[500, 1000],
-        has_clients: false,
-        do_events_overlap: true,
-        ..PAIR
-    });
-}
-
-#[test]
-fn three_equal_nodes_keep_the_promises() {
-    check_all_sequences(Setup {
-        priorities: &[100, 100, 100],
-        probe_phases_ms: &[1000, 0, 1500],
-        do_backups_know_neighbours: false,
-        ..PAIR
-    });
-}
-
-#[test]
-fn three_ranked_nodes_keep_the_promises_if_events_overlap() {
-    check_all_sequences(Setup {
-        priorities: &[200, 150, 100],
-        probe_phases_ms: &[0, 500, 1500],
-        is_blog_probed: false,
-        do_events_overlap: true,
-        ..PAIR
-    });
-}
-
-/// The first failures of a thing can all hit one node, so a single move is possible.
-#[test]
-fn probes_that_fail_at_random_on_all_nodes_move_the_address_at_most_once_an_hour() {
-    for seed in 0..test_size(1, 20) {
-        for percent in [20, 50, 75] {
-            let mut cluster = Cluster::start(Setup { preempt: false, ..PAIR });
-            for (index, machine) in cluster.machines.iter_mut().enumerate() {
-                machine.seed_probes(seed * 2 + index as u64);
-                machine.faults.shared[BLOG] = Pattern::Random { percent };
-            }
-
-            cluster.run(SECOND * 3600);
-            assert!(cluster.moves.len() <= 1, "seed {seed}, {percent} %: {:?}", cluster.moves);
+        let drawn = std::iter::repeat_with(|| Fault::draw(&mut random));
+        let faults: Vec<_> = drawn.filter(|fault| fault.is_shared()).take(2).collect();
+        for current in [&faults[..1], &faults[..], &faults[1..], &[]] {
+            simulation.set_faults(current);
+            simulation.run(SECOND * 3 + STEP * random.below(400) as u32);
         }
+
+        simulation.run(SETTLE_TIME);
+        assert_eq!(simulation.role_changes, 0, "seed {seed}, with {faults:?}");
+    }
+}
+
+#[test]
+fn a_lone_node_keeps_the_address_while_it_can_receive() {
+    for seed in 0..40 {
+        let mut random = SplitMix64::new(seed);
+        let mut simulation = Simulation::new(&mut random);
+        let mut faults = vec![Fault::Dead(1), Fault::Dead(2)];
+        simulation.set_faults(&faults);
+        simulation.assert_settles(&format!("seed {seed}"));
+
+        let drawn = std::iter::repeat_with(|| Fault::draw(&mut random));
+        let can_receive = |fault: &Fault| ![Fault::Dead(0), Fault::Deaf(0)].contains(fault);
+        faults.extend(drawn.filter(can_receive).take(2));
+        simulation.set_faults(&faults);
+        simulation.run(SETTLE_TIME * 2);
+        assert_eq!(simulation.role_changes, 0, "seed {seed}, with {faults:?}");
     }
 }

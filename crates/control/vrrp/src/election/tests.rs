@@ -1,39 +1,20 @@
 //! Each transition of one node, and simulated networks of several.
 
 use super::*;
-use crate::score::{Grade, Kind};
 use evenkeel_types::SplitMix64;
 
 const SECOND: Duration = Duration::from_secs(1);
 const CONFIG: ElectionConfig =
     ElectionConfig { version: Version::V3, priority: 100, preempt: true, interval: SECOND };
-const DELAY: Duration = Duration::from_secs(5);
-
-/// A machine that has lost some of its three pools.
-fn tally(lost: u32, delay: Duration) -> Tally {
-    let mut tally = Tally::default();
-    let pools = tally.share(Kind::ImpliedPool);
-    for index in 0..3 {
-        pools.count(if index < lost { Grade::Lost } else { Grade::Working });
-    }
-    pools.delay = delay;
-    tally
-}
-
-fn full() -> Tally {
-    tally(0, Duration::ZERO)
-}
-
-fn none() -> Tally {
-    tally(3, Duration::ZERO)
-}
+const FULL: Score = Score { value: 1, full: 1 };
+const NONE: Score = Score { value: 0, full: 1 };
 
 fn advertisement(priority: u8) -> PeerAdvertisement {
     PeerAdvertisement { priority, interval: SECOND, is_higher: false }
 }
 
 fn active() -> (Election, Duration) {
-    let mut node = Election::new(CONFIG, full(), Duration::ZERO);
+    let mut node = Election::new(CONFIG, FULL, Duration::ZERO);
     let now = node.due();
     assert_eq!(node.poll(now).change, Some((ElectionRole::Active, Reason::PeerSilent)));
     (node, now)
@@ -42,14 +23,11 @@ fn active() -> (Election, Duration) {
 #[test]
 fn a_backup_waits_for_three_intervals_and_longer_the_lower_its_priority() {
     for (priority, due) in [(254, 3_007), (100, 3_609), (1, 3_996)] {
-        let node = Election::new(ElectionConfig { priority, ..CONFIG }, full(), Duration::ZERO);
+        let node = Election::new(ElectionConfig { priority, ..CONFIG }, FULL, Duration::ZERO);
         assert_eq!(node.due().as_millis(), due, "{priority}");
     }
-    let mut owner = Election::new(
-        ElectionConfig { priority: PRIORITY_OWNER, ..CONFIG },
-        full(),
-        Duration::ZERO,
-    );
+    let mut owner =
+        Election::new(ElectionConfig { priority: PRIORITY_OWNER, ..CONFIG }, FULL, Duration::ZERO);
     assert_eq!(owner.poll(Duration::ZERO).advertise, Some(PRIORITY_OWNER), "it does not wait");
 }
 
@@ -63,7 +41,7 @@ fn backup_defers_to_a_higher_priority_and_preempts_a_lower_one() {
         (false, 99, true),
         (false, PRIORITY_UNFIT, false),
     ] {
-        let mut node = Election::new(ElectionConfig { preempt, ..CONFIG }, full(), Duration::ZERO);
+        let mut node = Election::new(ElectionConfig { preempt, ..CONFIG }, FULL, Duration::ZERO);
         let before = node.due();
         assert_eq!(
             node.handle_advertisement(advertisement(theirs), later),
@@ -71,7 +49,7 @@ fn backup_defers_to_a_higher_priority_and_preempts_a_lower_one() {
         );
         assert_eq!(node.due() > before, waits, "preempt {preempt}, {theirs}");
     }
-    let mut node = Election::new(CONFIG, full(), Duration::ZERO);
+    let mut node = Election::new(CONFIG, FULL, Duration::ZERO);
     node.handle_advertisement(advertisement(PRIORITY_RESIGN), SECOND);
     assert_eq!(node.due().as_millis(), 1609, "after a goodbye it only waits for better ones");
 }
@@ -101,7 +79,7 @@ fn active_node_yields_to_a_higher_priority_and_responds_to_a_lower_one() {
 
 #[test]
 fn a_link_flap_delays_a_take_over_but_no_advertisement() {
-    let mut backup = Election::new(CONFIG, full(), Duration::ZERO);
+    let mut backup = Election::new(CONFIG, FULL, Duration::ZERO);
     backup.handle_link_flap(3 * SECOND);
     assert_eq!(backup.due().as_millis(), 6_609);
     let (mut node, now) = active();
@@ -112,69 +90,41 @@ fn a_link_flap_delays_a_take_over_but_no_advertisement() {
 #[test]
 fn an_active_node_with_a_fault_only_lowers_its_priority() {
     let (mut node, now) = active();
-    node.set_tally(none(), false, now);
+    node.set_score(NONE, Preemption::default(), now);
     assert_eq!(node.poll(now), ElectionAction { advertise: Some(PRIORITY_UNFIT), change: None });
 
-    node.set_tally(full(), false, now);
+    node.set_score(FULL, Preemption::default(), now);
     assert_eq!(node.poll(now), ElectionAction { advertise: Some(100), change: None });
 }
 
 #[test]
 fn a_backup_without_preemption_replaces_only_a_node_that_serves_less() {
-    for (priority, lost, theirs, preempts) in [
-        (100, 0, 39, true),
-        (100, 0, 50, false),
-        (100, 0, 30, false),
-        (100, 1, 39, false),
-        (100, 1, 38, true),
-        (20, 0, 3, false),
+    for (priority, value, theirs, preempts) in [
+        (100, 3, 3, true),
+        (100, 3, 50, false),
+        (100, 2, 3, false),
+        (100, 2, 2, true),
+        (20, 3, 3, false),
     ] {
         let config = ElectionConfig { priority, preempt: false, ..CONFIG };
-        let mut node = Election::new(config, tally(lost, Duration::ZERO), Duration::ZERO);
+        let mut node = Election::new(config, Score { value, full: 3 }, Duration::ZERO);
         node.handle_advertisement(advertisement(theirs), SECOND);
-        assert_eq!(node.due() <= SECOND * 2, preempts, "{priority}, {lost}, {theirs}");
+        assert_eq!(node.due() <= SECOND * 2, preempts, "{priority}, {value}, {theirs}");
     }
 }
 
 #[test]
 fn shared_faults_that_follow_each_other_move_nothing() {
-    let mut backup = Election::new(CONFIG, tally(0, DELAY), Duration::ZERO);
+    let score = |value| Score { value, full: 3 };
+    let mut backup = Election::new(CONFIG, score(3), Duration::ZERO);
 
     // The backup notices each loss four seconds after the active node.
     for second in 0..30 {
         let now = SECOND * second;
-        let tally_at = |second: u32| tally((second / 3).min(3), DELAY);
-        backup.set_tally(tally_at(second.saturating_sub(4)), false, now);
+        let value_at = |second: u32| 3 - (second / 3).min(3) as u8;
+        backup.set_score(score(value_at(second.saturating_sub(4))), CAREFUL, now);
         assert_eq!(backup.poll(now), ElectionAction::default(), "{second}");
-        backup.handle_advertisement(advertisement(tally_at(second).priority(100)), now);
-    }
-}
-
-#[test]
-fn a_failed_check_is_advertised_before_it_is_offered_however_late_the_timer_is() {
-    let (mut node, now) = active();
-    let mut tally = full();
-    tally.share(Kind::Check).count(Grade::Lost);
-    node.set_tally(tally, false, now);
-
-    let sent = [(); 2].map(|()| node.poll(now + SECOND).advertise);
-    assert_eq!(sent, [Some(20), Some(PRIORITY_RESIGN)]);
-}
-
-#[test]
-fn a_peer_with_a_low_priority_that_accepts_the_offer_keeps_the_addresses() {
-    let (mut node, now) = active();
-    node.set_tally(tally(1, Duration::ZERO), false, now);
-    let mut now = now;
-    while node.poll(now).advertise != Some(PRIORITY_RESIGN) {
-        now = node.due();
-    }
-
-    let step = node.handle_advertisement(advertisement(30), now);
-    assert_eq!(step.change, Some((ElectionRole::Backup, Reason::Unfit)));
-    for second in 1..20 {
-        assert_eq!(node.poll(now + SECOND * second), ElectionAction::default());
-        node.handle_advertisement(advertisement(30), now + SECOND * second);
+        backup.handle_advertisement(advertisement(score(value_at(second)).priority(100)), now);
     }
 }
 
@@ -182,7 +132,7 @@ fn a_peer_with_a_low_priority_that_accepts_the_offer_keeps_the_addresses() {
 fn giving_up_after_a_reload_to_a_longer_interval_lets_the_backup_win() {
     let slow = ElectionConfig { interval: 10 * SECOND, ..CONFIG };
     let (mut node, now) = active();
-    let mut backup = Election::new(slow, full(), Duration::ZERO);
+    let mut backup = Election::new(slow, FULL, Duration::ZERO);
     node.apply(slow);
     node.give_up(now);
     backup.handle_advertisement(advertisement(PRIORITY_RESIGN), now);
@@ -236,45 +186,12 @@ fn a_node_that_is_out_of_service_never_holds_the_addresses() {
 fn a_deaf_node_resigns_at_once_but_keeps_the_addresses_through_a_short_pause() {
     let (mut node, now) = active();
     assert_eq!(node.set_availability(Availability::Deaf, now).advertise, Some(PRIORITY_RESIGN));
-    assert_eq!(node.poll(now + SECOND * 10), ElectionAction::default());
-    node.set_availability(Availability::Available, now + SECOND * 10);
+    assert_eq!(node.poll(now + SECOND * 4), ElectionAction::default());
+    node.set_availability(Availability::Available, now + SECOND * 4);
     assert_eq!(node.poll(node.due()), ElectionAction { advertise: Some(100), change: None });
 
     node.set_availability(Availability::Deaf, node.due());
     assert_eq!(node.poll(node.due()).change, Some((ElectionRole::Backup, Reason::Unfit)));
-}
-
-#[test]
-fn a_deaf_node_keeps_its_connections_for_a_minute() {
-    for (pause, resumes) in [(50, true), (70, false)] {
-        let (mut node, now) = active();
-        let end = now + SECOND * pause;
-        node.set_availability(Availability::Deaf, now);
-        while node.due() < end {
-            node.poll(node.due());
-        }
-        assert_eq!((node.role(), node.has_claim()), (ElectionRole::Backup, resumes));
-
-        node.set_availability(Availability::Available, end);
-        assert_eq!(node.poll(end + SECOND * 2).change.is_some(), resumes, "{pause} s");
-    }
-}
-
-#[test]
-fn a_node_whose_firewall_test_fails_holds_the_addresses_only_while_no_other_one_advertises() {
-    let (mut node, now) = active();
-    let step = node.set_availability(Availability::Filtered, now);
-    assert_eq!(step, ElectionAction { advertise: Some(PRIORITY_RESIGN), change: None });
-    for _ in 0..100 {
-        assert_eq!(node.poll(node.due()), ElectionAction::default());
-    }
-
-    let step = node.handle_dropped_advertisement(node.due());
-    assert_eq!(step.change, Some((ElectionRole::Backup, Reason::Unfit)));
-    assert!(!node.has_claim());
-
-    let change = Some((ElectionRole::Active, Reason::PeerSilent));
-    assert_eq!(node.poll(node.due()), ElectionAction { advertise: None, change });
 }
 
 /// Nodes on one network, which loses and delays messages, and may be partitioned.
@@ -297,7 +214,7 @@ impl Network {
             ..CONFIG
         };
         let nodes = (0..count)
-            .map(|_| Election::new(election_config(&mut random), full(), Duration::ZERO))
+            .map(|_| Election::new(election_config(&mut random), FULL, Duration::ZERO))
             .collect();
         Self {
             nodes,
@@ -379,8 +296,8 @@ fn whatever_happens_the_best_node_is_soon_the_only_active_one() {
             match what {
                 0 => network.is_split = true,
                 1 => network.is_lossy = true,
-                2 => network.nodes[node].set_tally(none(), false, now),
-                _ => network.nodes[node].set_tally(full(), false, now),
+                2 => network.nodes[node].set_score(NONE, Preemption::default(), now),
+                _ => network.nodes[node].set_score(FULL, Preemption::default(), now),
             }
             let time = Duration::from_millis(network.random.next_u64() % 8000);
             network.run(time);
@@ -395,14 +312,14 @@ fn whatever_happens_the_best_node_is_soon_the_only_active_one() {
     }
 }
 
+const CAREFUL: Preemption =
+    Preemption { is_blocked: false, is_unproven: false, delay: Duration::from_secs(5) };
+
 #[test]
 fn the_addresses_stay_if_all_nodes_lose_and_regain_their_targets_within_the_delay() {
     for seed in 0..64 {
         let mut network = Network::new(seed);
-        network
-            .nodes
-            .iter_mut()
-            .for_each(|node| node.set_tally(tally(0, DELAY), false, Duration::ZERO));
+        network.nodes.iter_mut().for_each(|node| node.set_score(FULL, CAREFUL, Duration::ZERO));
         network.run(SECOND * 10);
         let active = network.active();
         let assert_stays = |network: &mut Network, tenths| {
@@ -412,15 +329,15 @@ fn the_addresses_stay_if_all_nodes_lose_and_regain_their_targets_within_the_dela
             }
         };
 
-        for lost in [3, 0] {
+        for score in [NONE, FULL] {
             for node in 0..network.nodes.len() {
-                network.nodes[node].set_tally(tally(lost, DELAY), false, network.now);
+                network.nodes[node].set_score(score, CAREFUL, network.now);
                 assert_stays(&mut network, 15);
             }
             assert_stays(&mut network, 300);
         }
 
-        network.nodes[active[0]].set_tally(tally(3, DELAY), false, network.now);
+        network.nodes[active[0]].set_score(NONE, CAREFUL, network.now);
         network.run(SECOND * 8);
         network.assert_settled(&format!("seed {seed}"));
     }
@@ -428,8 +345,8 @@ fn the_addresses_stay_if_all_nodes_lose_and_regain_their_targets_within_the_dela
 
 #[test]
 fn a_backup_that_knows_nothing_of_its_targets_replaces_only_a_silent_node() {
-    let mut node = Election::new(CONFIG, full(), Duration::ZERO);
-    node.set_tally(tally(0, DELAY), true, Duration::ZERO);
+    let mut node = Election::new(CONFIG, FULL, Duration::ZERO);
+    node.set_score(FULL, Preemption { is_blocked: true, ..CAREFUL }, Duration::ZERO);
     for tick in 0..20 {
         assert_eq!(node.poll(SECOND * tick), ElectionAction::default());
         node.handle_advertisement(advertisement(PRIORITY_UNFIT), SECOND * tick);
@@ -442,7 +359,7 @@ fn a_backup_that_knows_nothing_of_its_targets_replaces_only_a_silent_node() {
 #[test]
 fn a_node_without_targets_offers_the_addresses_once() {
     let (mut node, now) = active();
-    node.set_tally(tally(3, DELAY), false, now);
+    node.set_score(NONE, CAREFUL, now);
 
     let sent: Vec<_> = (0..60).filter_map(|_| node.poll(node.due()).advertise).collect();
     assert_eq!(sent.iter().filter(|priority| **priority == PRIORITY_RESIGN).count(), 1);

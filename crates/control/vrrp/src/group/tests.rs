@@ -12,15 +12,8 @@ fn names() -> [RouterName; 2] {
 }
 
 fn report(availability: Availability) -> Report {
-    let tally = Tally::default();
-    Report {
-        tally,
-        is_untested: false,
-        availability,
-        silent_since: None,
-        group_size: 2,
-        drains: true,
-    }
+    let preemption = Preemption::default();
+    Report { tally: Tally::default(), preemption, availability, group_size: 2, drains: true }
 }
 
 fn advertisement(priority: u8, is_higher: bool) -> PeerAdvertisement {
@@ -39,7 +32,7 @@ fn assert_action(group: &mut Group, advertise: Option<u8>, role: Option<Election
 fn active() -> Group {
     let config =
         ElectionConfig { version: Version::V3, priority: 100, preempt: true, interval: SECOND };
-    let mut group = Group::new(Election::new(config, Tally::default(), Duration::ZERO));
+    let mut group = Group::new(Election::new(config, Tally::default().score(), Duration::ZERO));
     for name in names() {
         group.join(name, ElectionRole::Backup, report(Availability::Available), Duration::ZERO);
     }

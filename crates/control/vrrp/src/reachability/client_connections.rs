@@ -2,8 +2,7 @@
 //!
 //! The pool is lost once none of its targets can be reached. A refused connection does not count,
 //! since it shows that the server is stopped for all machines. A backup has no clients, so it
-//! forgets the loss after the active machine has done better for a while. The fault may
-//! come and go for all machines, so the pool then stays in doubt for an hour.
+//! forgets the loss after the active machine has done better for a while.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +11,11 @@ use evenkeel_state::{Target, TargetStatus};
 use evenkeel_types::Reason;
 
 use crate::election::Rank;
-use crate::election::doubt::Condition;
 
 /// One lost connection may be chance.
 const MIN_FAILURES: u64 = 2;
 /// By this time, the active machine's clients would have shown a fault that all machines have.
 const FORGET_DELAY: Duration = Duration::from_secs(30);
-const DOUBT_TIME: Duration = Duration::from_secs(3600);
 
 /// What the latest connections to the targets of a pool show.
 #[derive(Debug, Clone, Copy)]
@@ -59,21 +56,16 @@ enum PoolState {
         outranked_since: Option<Duration>,
     },
     /// The loss is forgotten, but no connection has succeeded since.
-    Unproven { since: Duration },
+    Unproven,
 }
 
 impl ClientHistory {
-    /// `None` if nothing speaks against the pool.
-    pub(super) fn condition(self, now: Duration) -> Option<Condition> {
-        match self.state {
-            PoolState::Lost { .. } => Some(Condition::Lost),
-            PoolState::Unproven { since } if now < since + DOUBT_TIME => Some(Condition::Unproven),
-            _ => None,
-        }
+    pub(super) fn is_lost(self) -> bool {
+        matches!(self.state, PoolState::Lost { .. })
     }
 
     pub(super) fn is_unproven(self) -> bool {
-        matches!(self.state, PoolState::Unproven { .. })
+        self.state == PoolState::Unproven
     }
 
     pub(super) fn handle_sample(&mut self, sample: ClientSample, rank: Rank, now: Duration) {
@@ -90,7 +82,7 @@ impl ClientHistory {
         if rank != Rank::Outranked {
             *outranked_since = None;
         } else if now >= *outranked_since.get_or_insert(now) + FORGET_DELAY {
-            self.state = PoolState::Unproven { since: now };
+            self.state = PoolState::Unproven;
         }
     }
 }
@@ -117,12 +109,6 @@ mod tests {
     use super::*;
 
     const SECOND: Duration = Duration::from_secs(1);
-
-    impl ClientHistory {
-        fn is_lost(self) -> bool {
-            self.condition(Duration::ZERO) == Some(Condition::Lost)
-        }
-    }
 
     fn failed(failures: u64) -> ClientSample {
         ClientSample { failures, are_all_unreachable: true, is_any_reachable: false }
@@ -161,8 +147,6 @@ mod tests {
         history.handle_sample(failed(2), Rank::Outranked, SECOND * 30);
         history.handle_sample(failed(2), Rank::Neutral, SECOND * 31);
         assert!(history.is_unproven());
-        assert_eq!(history.condition(SECOND * 3600), Some(Condition::Unproven));
-        assert_eq!(history.condition(SECOND * 3630), None);
 
         history.handle_sample(failed(3), Rank::Neutral, SECOND * 32);
         assert!(history.is_lost());

@@ -15,8 +15,6 @@ use tokio::io::AsyncReadExt;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::election::doubt::Condition;
-
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A port forwarder without its server accepts a connection, and closes it within this time.
 const MIN_OPEN_TIME: Duration = Duration::from_millis(100);
@@ -36,13 +34,12 @@ pub(super) struct TestHistory {
 }
 
 impl TestHistory {
-    /// `None` if no test has just run.
-    pub(super) fn condition(self) -> Option<Condition> {
-        match self.failed_tests {
-            0 => self.has_just_passed.then_some(Condition::Working),
-            MAX_FAILED_TESTS.. => Some(Condition::Lost),
-            _ => Some(Condition::Failing),
-        }
+    pub(super) fn is_lost(self) -> bool {
+        self.failed_tests >= MAX_FAILED_TESTS
+    }
+
+    pub(super) fn has_just_passed(self) -> bool {
+        self.has_just_passed
     }
 
     /// Runs a test if there is a reason for one.

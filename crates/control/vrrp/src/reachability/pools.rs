@@ -2,13 +2,17 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use evenkeel_config::{Protocol, VirtualRouter};
 use evenkeel_state::{Pool, Snapshot, Target, TargetStatus, used_pools};
 use evenkeel_types::{DialAddr, PoolName};
 
-use crate::election::doubt::Condition;
 use crate::fitness::{ALL_POOLS, named_pools};
+
+/// Covers one connection test and the pause after it.
+const MIN_PREEMPT_DELAY: Duration = Duration::from_millis(1900);
+const MAX_PREEMPT_DELAY: Duration = Duration::from_secs(15);
 
 /// How the machine learns whether it reaches a pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,15 +37,9 @@ impl WatchedPool {
         self.targets.iter().any(|target| target.status() == TargetStatus::Available)
     }
 
-    /// The condition of its best target, according to the probes.
-    pub(super) fn probed_condition(&self) -> Condition {
-        let conditions = self.targets.iter().map(|target| match target.status() {
-            TargetStatus::Down(_) | TargetStatus::Unresolved => Condition::Lost,
-            _ if target.live.has_failed_probe() => Condition::Failing,
-            TargetStatus::Unknown => Condition::Unknown,
-            _ => Condition::Working,
-        });
-        conditions.min().unwrap_or(Condition::Unknown)
+    pub(super) fn fails_all_probes(&self) -> bool {
+        let mut statuses = self.targets.iter().map(|target| target.status());
+        statuses.all(|status| matches!(status, TargetStatus::Down(_) | TargetStatus::Unresolved))
     }
 }
 
@@ -77,6 +75,21 @@ pub(super) fn watched(
         }
     }
     watched
+}
+
+/// The time within which all machines notice a fault that they share.
+pub(super) fn preempt_delay(router: &VirtualRouter, snapshot: &Snapshot) -> Duration {
+    let pools = named_pools(router, snapshot).into_iter().chain(implied_pools(router, snapshot));
+    let intervals = pools.map(|pool| pool.config.health.as_ref().map(|health| health.interval));
+    let of_check = (!router.check.is_empty()).then_some(router.check_interval);
+    // The machines of a group may lose an interface together.
+    let of_group = router.group.as_ref().map(|_| Duration::ZERO);
+    let longest = intervals.map(Option::unwrap_or_default).chain(of_check).chain(of_group).max();
+
+    // The probes and checks of two machines are up to one interval and its jitter apart.
+    longest.map_or(Duration::ZERO, |interval| {
+        (interval * 7 / 5).clamp(MIN_PREEMPT_DELAY, MAX_PREEMPT_DELAY)
+    })
 }
 
 /// Which kinds of listeners use the pools.

@@ -2,14 +2,13 @@
 //! are looped back as if they had arrived there, and never leave the machine.
 //!
 //! A firewall may drop them and admit clients. So the test counts only if it has passed before, and
-//! is switched off if another packet arrives while it fails. It also runs while advertisements arrive,
-//! so that a backup does not first notice a new firewall when the active machine dies.
+//! is switched off if another packet arrives while it fails.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
-use evenkeel_net::{PacketTap, RawIpReceiver, RawIpSender};
+use evenkeel_net::{RawIpReceiver, RawIpSender};
 use evenkeel_state::{Registry, uptime};
 use evenkeel_types::BindAddr;
 use tokio::time::timeout;
@@ -17,7 +16,7 @@ use tokio::time::timeout;
 use super::silence::Silence;
 use crate::advertisement::{CHECKSUM_OFFSET, PROTOCOL};
 use crate::checksum::{InternetChecksum, pseudo_header};
-use crate::network::{MAX_MESSAGE_BYTES, Station, group};
+use crate::network::{Station, group};
 
 const TCP: u8 = 6;
 const UDP: u8 = 17;
@@ -36,23 +35,14 @@ const HEADER_BYTES: usize = 64;
 const RECEIVE_TIMEOUT: Duration = Duration::from_millis(40);
 /// How often a test that is switched off is tried again.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(60);
-/// The most packets that are read from the tap in one tick.
-const MAX_TAPPED_PACKETS: usize = 256;
 
 #[derive(Default)]
 pub(super) struct FirewallTest {
     silence: Silence,
     has_passed_before: bool,
     next_trial: Duration,
-    /// Open while the test fails.
-    observers: Option<Observers>,
-}
-
-struct Observers {
-    /// They get copies of the packets that the firewall admits.
-    admitted: [RawIpReceiver; 3],
-    /// It gets the advertisements before the firewall does.
-    tap: PacketTap,
+    /// Open while the test fails. They get copies of the packets that the firewall admits.
+    other_traffic: Option<[RawIpReceiver; 3]>,
 }
 
 impl FirewallTest {
@@ -60,28 +50,11 @@ impl FirewallTest {
         self.silence.is_deafness()
     }
 
-    /// Whether its latest trial has failed.
-    pub(super) fn is_switched_off(&self) -> bool {
-        !self.has_passed_before && !self.next_trial.is_zero()
-    }
-
     pub(super) fn handle_advertisement(&mut self) {
-        if self.observers.is_some() {
+        if self.other_traffic.is_some() {
             self.switch_off();
         }
-    }
-
-    /// Whether another machine has advertised as active since the last call, while the test fails.
-    pub(super) fn take_dropped_advertisement(&self, station: &Station) -> bool {
-        let Some(Observers { tap, .. }) = &self.observers else { return false };
-
-        let mut buffer = [0; MAX_MESSAGE_BYTES];
-        let mut has_found = false;
-        for _ in 0..MAX_TAPPED_PACKETS {
-            let Some(packet) = tap.try_receive(&mut buffer) else { break };
-            has_found |= station.is_from_active_peer(packet, &buffer);
-        }
-        has_found
+        self.silence.end();
     }
 
     pub(super) async fn tick(&mut self, station: &Station, registry: &Registry) {
@@ -93,23 +66,21 @@ impl FirewallTest {
             }
         } else if uptime() >= self.next_trial {
             self.next_trial = uptime() + TRIAL_INTERVAL;
-            self.has_passed_before = matches!(admits_any(station, registry).await, Ok(true));
+            self.has_passed_before = matches!(admits_test_packet(station).await, Ok(true));
         }
     }
 
     /// Returns false if the firewall drops the test packets, but not everything.
     async fn test(&mut self, station: &Station, registry: &Registry) -> io::Result<bool> {
-        if admits_any(station, registry).await? {
-            self.silence.end_briefly();
-            self.observers = None;
+        if admits_test_packet(station).await? || admits_clients(station, registry).await? {
+            self.silence.end();
+            self.other_traffic = None;
             return Ok(true);
         }
 
-        let Some(Observers { admitted: [tcp, udp, icmp], .. }) = &self.observers else {
+        let Some([tcp, udp, icmp]) = &self.other_traffic else {
             let open = |protocol| receiver(station, protocol, NO_CHECKSUM);
-            let admitted = [open(TCP)?, open(UDP)?, open(icmp_protocol(station))?];
-            let tap = PacketTap::open(&station.interface, PROTOCOL, station.own)?;
-            self.observers = Some(Observers { admitted, tap });
+            self.other_traffic = Some([open(TCP)?, open(UDP)?, open(icmp_protocol(station))?]);
             return Ok(true);
         };
 
@@ -131,10 +102,6 @@ impl FirewallTest {
 enum Source {
     ThisMachine,
     Network,
-}
-
-async fn admits_any(station: &Station, registry: &Registry) -> io::Result<bool> {
-    Ok(admits_test_packet(station).await? || admits_clients(station, registry).await?)
 }
 
 /// Tries VRRP and then ICMP, since few firewalls drop both.

@@ -20,11 +20,6 @@ const MAX_WITNESSES: usize = 16;
 /// A deaf machine recovers if frames arrive twice within this time. A single one may be a periodic
 /// message of the switch, while a client repeats its ARP request every second.
 const RECOVERY_WINDOW: Duration = Duration::from_millis(2500);
-/// So many frames within [`TRAFFIC_WINDOW`] are traffic. Fewer may be the switch's own.
-const MIN_TRAFFIC_FRAMES: u64 = 8;
-const TRAFFIC_WINDOW: Duration = Duration::from_secs(2);
-/// A shorter gap in the traffic is not reported.
-const MIN_SILENCE: Duration = Duration::from_millis(1500);
 /// How often a backup makes itself known to the active machine.
 const INTRODUCTION_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -34,10 +29,6 @@ pub(super) struct LinkTest {
     received_frames: u64,
     /// When that number has last changed.
     last_arrival: Duration,
-    /// When the current [`TRAFFIC_WINDOW`] ends, and the number of frames before it.
-    window_end: Duration,
-    frames_before_window: u64,
-    last_traffic: Duration,
     /// Kept during a silence, since the kernel forgets neighbours that do not respond.
     witnesses: Vec<Neighbour>,
     socket: Option<PacketSocket>,
@@ -47,12 +38,6 @@ pub(super) struct LinkTest {
 impl LinkTest {
     pub(super) fn has_failed(&self) -> bool {
         self.silence.is_deafness()
-    }
-
-    /// When traffic has last arrived, if that was at least [`MIN_SILENCE`] ago.
-    pub(super) fn silent_since(&self) -> Option<Duration> {
-        let is_silent = self.received_frames > 0 && uptime() >= self.last_traffic + MIN_SILENCE;
-        is_silent.then_some(self.last_traffic)
     }
 
     pub(super) fn handle_advertisement(&mut self, station: &Station, sender: IpAddr) {
@@ -81,11 +66,8 @@ impl LinkTest {
             return Ok(false);
         }
 
-        let before = std::mem::replace(&mut self.received_frames, frames);
-        if before != frames {
+        if std::mem::replace(&mut self.received_frames, frames) != frames {
             let now = uptime();
-            self.record_traffic(before, now);
-
             let previous = std::mem::replace(&mut self.last_arrival, now);
             if !self.has_failed() || now < previous + RECOVERY_WINDOW {
                 return Ok(false);
@@ -110,16 +92,6 @@ impl LinkTest {
             socket.send(&solicitation(station.own, station.interface.mac(), *witness))?;
         }
         Ok(!self.witnesses.is_empty())
-    }
-
-    fn record_traffic(&mut self, frames_before: u64, now: Duration) {
-        if now >= self.window_end {
-            self.window_end = now + TRAFFIC_WINDOW;
-            self.frames_before_window = frames_before;
-        }
-        if self.received_frames.saturating_sub(self.frames_before_window) >= MIN_TRAFFIC_FRAMES {
-            self.last_traffic = now;
-        }
     }
 
     fn end_silence(&mut self) {

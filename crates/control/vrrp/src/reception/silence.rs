@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 pub(crate) const TICK: Duration = Duration::from_millis(250);
-/// Exceeds the default interval of advertisements, so that a backup asks no neighbours.
+/// Exceeds the default interval of advertisements, so that a backup needs no tests.
 const TICKS_BEFORE_TESTS: u32 = 5;
 /// With the default interval, a deaf backup knows that before it would take over.
 const TICKS_BEFORE_DEAFNESS: u32 = 11;
@@ -20,11 +20,6 @@ impl Silence {
 
     pub(crate) fn end(&mut self) {
         self.0 = 0;
-    }
-
-    /// Ends the silence, but asks for the next test after two ticks.
-    pub(crate) fn end_briefly(&mut self) {
-        self.0 = TICKS_BEFORE_TESTS - 1;
     }
 
     pub(crate) fn needs_test(self) -> bool {

@@ -111,8 +111,6 @@ pub struct RouterStatus {
     pub priority: u8,
     /// What keeps it from taking part, or makes it unfit.
     pub error: Option<String>,
-    /// Why it cannot test whether it receives anything.
-    pub untested_reception: Option<String>,
     /// The machine heard last, with its priority.
     pub peer: Option<(IpAddr, u8)>,
     /// How often this machine has become active.
@@ -198,7 +196,6 @@ impl VirtualRouters {
             reason: None,
             priority,
             error: None,
-            untested_reception: None,
             peer: None,
             takeovers: 0,
             dropped: Default::default(),
