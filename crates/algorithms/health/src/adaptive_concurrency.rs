@@ -1,88 +1,40 @@
-//! Adaptive concurrency limit: finds out how many requests the targets can handle at once.
+//! Adaptive concurrency limit: estimates from latency how many requests the targets can handle at
+//! once.
 //!
-//! A server's latency is constant up to some concurrency, and grows in proportion beyond it. Envoy's
-//! adaptive concurrency filter and Netflix's `concurrency-limits` therefore lower their limit if the latency
-//! exceeds a baseline. But slower pages or a slow database raise it too, and a lower limit then rejects
-//! requests for nothing. So this limit moves by trials, each of which compares two windows:
+//! A server's latency is constant up to some concurrency; beyond that, requests queue. So the limit
+//! rises slowly while latency stays at the baseline, and falls in proportion when latency rises, as
+//! in Netflix's `concurrency-limits` and Envoy's adaptive concurrency filter.
 //!
-//! 1. While requests wait, it doubles for as long as that raises the throughput.
-//! 2. Then it halves for as long as that mostly shortens the backlog at the targets.
-//! 3. It stays a little above the result for a while, or until the latency changes.
-//!
-//! While no request waits, it keeps room for twice the load. If more load doubles the latency without
-//! reaching the limit, the search begins at the second step.
-
-#[cfg(test)]
-mod simulation;
-mod window;
-
-use std::time::Duration;
-
-pub use self::window::LoadSample;
-use self::window::{Measurement, Window};
+//! The baseline is measured again every minute, at half the limit. Otherwise a permanently
+//! overloaded server would define the baseline.
 
 /// The limit at the start: enough for a small server, and doubled within seconds if it can do more.
 const INITIAL_LIMIT: f64 = 20.0;
 const MIN_LIMIT: f64 = 2.0;
 const MAX_LIMIT: f64 = 1e6;
-/// The limit doubles again unless this share of the further requests only waits at the targets.
-const MAX_WASTE_UP: f64 = 0.3;
-/// The limit halves again if this share of the removed requests has only waited.
-const MIN_WASTE_DOWN: f64 = 0.7;
-/// A search may end at two thirds of the capacity, and the targets should always have work.
-const HEADROOM: f64 = 1.5;
-/// A latency that differs by this factor shows a change of the targets or of the requests.
-const LATENCY_CHANGE: f64 = 2.0;
-/// A smaller rise of the throughput, or of the latency during a trial, may be due to chance.
-const MIN_RISE: f64 = 1.5;
-/// Load below this share of the limit is left alone.
-const MIN_USED_SHARE: f64 = 0.4;
-/// How much one window counts in the baseline.
+/// Latency may exceed the baseline by this factor, since it varies.
+const TOLERANCE: f64 = 1.5;
+/// How much a single sample counts.
 const SMOOTHING: f64 = 0.2;
-/// After a change of the limit, the responses of this multiple of the latency are not measured.
-const MIN_SKIPPED_LATENCIES: f64 = 1.25;
-/// The first result of a search may be due to chance. The pause doubles with each one that confirms it.
-const MIN_PAUSE: Duration = Duration::from_secs(15);
-const MAX_PAUSE: Duration = Duration::from_secs(120);
+/// The number of samples between baseline measurements: one minute at four samples per second.
+const BASELINE_INTERVAL_SAMPLES: u16 = 240;
+/// The number of samples per baseline measurement. Only the last counts, since the earlier ones
+/// cover requests from before.
+const BASELINE_SAMPLES: u16 = 3;
 
 /// The limit on concurrent requests of one pool.
 #[derive(Debug, Clone)]
 pub struct AdaptiveLimit {
     limit: f64,
-    window: Window,
-    state: State,
-    baseline: Option<Baseline>,
-    next_pause: Duration,
-}
-
-#[derive(Debug, Clone, Copy)]
-enum State {
-    /// The targets are not known to be saturated.
-    Open,
-    /// The limit has been doubled after this measurement.
-    Raised(Measurement),
-    /// The limit has been halved after this measurement.
-    Lowered(Measurement),
-    /// A search has ended at this latency.
-    Settled { latency_us: f64, until: Duration },
-}
-
-/// What is usual while no request waits.
-#[derive(Debug, Clone, Copy)]
-struct Baseline {
-    latency_us: f64,
-    throughput: f64,
+    /// The baseline latency, in microseconds; 0 if unknown.
+    baseline_us: f64,
+    /// Samples until the end of the next measurement.
+    samples_left: u16,
 }
 
 impl Default for AdaptiveLimit {
     fn default() -> Self {
-        Self {
-            limit: INITIAL_LIMIT,
-            window: Window::default(),
-            state: State::Open,
-            baseline: None,
-            next_pause: MIN_PAUSE,
-        }
+        Self { limit: INITIAL_LIMIT, baseline_us: 0.0, samples_left: BASELINE_INTERVAL_SAMPLES }
     }
 }
 
@@ -94,111 +46,79 @@ impl AdaptiveLimit {
 
     /// The current limit on requests in flight.
     pub fn limit(&self) -> u32 {
-        self.limit.round() as u32
+        let limit = if self.is_measuring() { self.limit / 2.0 } else { self.limit };
+        limit.max(MIN_LIMIT) as u32
     }
 
-    /// Records what has happened since the last call. Call it several times per second.
-    pub fn handle_sample(&mut self, sample: LoadSample, now: Duration) {
-        let Some(measured) = self.window.add(sample, now) else { return };
-        let limit_before = self.limit();
-
-        self.state = match self.state {
-            State::Raised(before) => self.judge_higher_limit(before, measured),
-            State::Lowered(before) => self.judge_lower_limit(before, measured, now),
-            State::Settled { latency_us, until } if now < until && measured.has_queue => {
-                let usual = latency_us / LATENCY_CHANGE..latency_us * HEADROOM * LATENCY_CHANGE;
-                if usual.contains(&measured.latency_us) { self.state } else { self.raise(measured) }
-            }
-            State::Open | State::Settled { .. } if measured.has_queue => self.raise(measured),
-            State::Open | State::Settled { .. } => self.follow_load(measured),
-        };
-        self.limit = self.limit.clamp(MIN_LIMIT, MAX_LIMIT);
-
-        // The next window skips the requests in flight, and those that fill the room of a higher limit.
-        if self.limit() != limit_before {
-            let growth = (self.limit / f64::from(limit_before)).max(MIN_SKIPPED_LATENCIES);
-            let skipped = Duration::from_micros((measured.latency_us * growth) as u64);
-            self.window = Window::after(now + skipped);
-        }
+    fn is_measuring(&self) -> bool {
+        self.samples_left < BASELINE_SAMPLES
     }
 
-    fn follow_load(&mut self, measured: Measurement) -> State {
-        let baseline = *self.baseline.get_or_insert(Baseline::of(measured));
-
-        // Latency that rises without the throughput is not caused by load.
-        if measured.latency_us > baseline.latency_us * LATENCY_CHANGE
-            && measured.throughput() > baseline.throughput * MIN_RISE
-            && measured.concurrency >= self.limit * MIN_USED_SHARE
-        {
-            return self.lower(measured);
+    /// Records the mean latency since the last call, and the number of requests in flight.
+    pub fn sample(&mut self, mean_us: u64, in_flight: u64) {
+        let mean = mean_us.max(1) as f64;
+        self.samples_left = self.samples_left.saturating_sub(1);
+        if self.samples_left == 0 {
+            (self.baseline_us, self.samples_left) = (mean, BASELINE_INTERVAL_SAMPLES);
+            return;
         }
-
-        self.baseline = Some(baseline.moved_towards(measured));
-        self.limit = self.limit.max(2.0 * measured.peak);
-        State::Open
-    }
-
-    fn raise(&mut self, before: Measurement) -> State {
-        self.limit = self.limit.max(2.0 * before.peak);
-        State::Raised(before)
-    }
-
-    fn lower(&mut self, before: Measurement) -> State {
-        self.limit = before.concurrency / 2.0;
-        State::Lowered(before)
-    }
-
-    fn judge_higher_limit(&mut self, before: Measurement, measured: Measurement) -> State {
-        if !measured.has_queue {
-            return State::Open;
+        if self.baseline_us == 0.0 || mean < self.baseline_us {
+            self.baseline_us = mean;
         }
-
-        // Without a result, a fixed limit has kept the concurrency from rising.
-        if before.wasted_share(measured).is_none_or(|share| share > MAX_WASTE_UP) {
-            return self.lower(before);
+        // Load far below the limit gives no evidence of whether the limit is right.
+        if self.is_measuring() || (in_flight as f64) < self.limit / 2.0 {
+            return;
         }
-
-        self.next_pause = MIN_PAUSE;
-        self.raise(measured)
-    }
-
-    fn judge_lower_limit(
-        &mut self,
-        before: Measurement,
-        measured: Measurement,
-        now: Duration,
-    ) -> State {
-        // A lower limit cannot raise the latency, so the targets have changed during the trial.
-        let has_changed = measured.latency_us > before.latency_us * MIN_RISE;
-        let waste = measured.wasted_share(before).unwrap_or(0.0).max(0.0);
-        if has_changed || waste > MIN_WASTE_DOWN {
-            return self.lower(measured);
-        }
-
-        if !before.has_queue {
-            self.baseline = Some(Baseline::of(before));
-        }
-
-        let until = now + self.next_pause;
-        self.next_pause = MAX_PAUSE.min(self.next_pause * 2);
-
-        // If some of that concurrency has only waited, the capacity lies between the two.
-        let capacity = before.concurrency - waste * (before.concurrency - measured.concurrency);
-        self.limit = capacity * HEADROOM;
-        State::Settled { latency_us: before.latency_us, until }
+        let gradient = (TOLERANCE * self.baseline_us / mean).clamp(0.5, 1.0);
+        let next = self.limit * gradient + self.limit.sqrt();
+        self.limit = (self.limit + (next - self.limit) * SMOOTHING).clamp(MIN_LIMIT, MAX_LIMIT);
     }
 }
 
-impl Baseline {
-    fn of(measured: Measurement) -> Self {
-        Self { latency_us: measured.latency_us, throughput: measured.throughput() }
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_types::SplitMix64;
+
+    /// A server that works on some requests at a time, each of which takes `alone_us`; the others
+    /// wait.
+    struct Server {
+        at_a_time: u64,
+        alone_us: u64,
     }
 
-    fn moved_towards(self, measured: Measurement) -> Self {
-        let smooth = |old: f64, new: f64| old + (new - old) * SMOOTHING;
-        Self {
-            latency_us: smooth(self.latency_us, measured.latency_us),
-            throughput: smooth(self.throughput, measured.throughput()),
+    /// Keeps the limit saturated with requests for `seconds`.
+    fn run(gradient: &mut AdaptiveLimit, server: &Server, seconds: u32, random: &mut SplitMix64) {
+        for _ in 0..seconds * 4 {
+            let in_flight = u64::from(gradient.limit());
+            let waiting = in_flight.max(server.at_a_time) * server.alone_us / server.at_a_time;
+            gradient.sample(waiting * (90 + random.below(20)) / 100, in_flight);
         }
+    }
+
+    #[test]
+    fn limit_follows_server_capacity() {
+        for seed in 1..=20 {
+            let mut random = SplitMix64::new(seed);
+            let mut gradient = AdaptiveLimit::default();
+            for _ in 0..5 {
+                let at_a_time = 4 + random.below(300);
+                let alone_us = 1_000 + random.below(200_000);
+                run(&mut gradient, &Server { at_a_time, alone_us }, 600, &mut random);
+                let limit = gradient.limit() as u64;
+                let is_right = limit >= at_a_time / 2 && limit <= at_a_time * 5 / 2 + 10;
+                assert!(is_right, "seed {seed}: {limit} for a server of {at_a_time}");
+            }
+        }
+    }
+
+    #[test]
+    fn unused_limit_does_not_change() {
+        let mut gradient = AdaptiveLimit::default();
+        (0..1_000).for_each(|n| gradient.sample(1_000 + n % 7 * 1_000, 3));
+        assert_eq!(gradient.limit, INITIAL_LIMIT);
+        gradient.sample(0, u64::MAX);
+        gradient.sample(u64::MAX, u64::MAX);
+        assert!(gradient.limit() >= 2);
     }
 }

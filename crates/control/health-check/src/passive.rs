@@ -4,10 +4,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_health::{AdaptiveLimit, LoadSample, Outcome, percentile};
+use evenkeel_health::{AdaptiveLimit, Outcome, percentile};
 use evenkeel_state::{
-    ActivityWatch, BUCKET_LIMITS_US, CounterReader, LatencySums, Pool, Registry, Snapshot, Target,
-    TargetStatus, uptime,
+    ActivityWatch, BUCKET_LIMITS_US, CounterReader, Pool, Registry, Snapshot, Target, TargetStatus,
 };
 use evenkeel_types::{IdMap, PoolName, TargetId};
 use tokio::time::{MissedTickBehavior, interval};
@@ -106,14 +105,8 @@ fn recovering(snapshot: &Snapshot) -> impl Iterator<Item = (PoolName, Vec<(Targe
 /// Adapts the concurrency limits of pools to their latency.
 #[derive(Debug, Default)]
 struct ConcurrencyAdapter {
-    pools: HashMap<PoolName, AdaptedPool>,
-}
-
-/// The limit of a pool, and the sums of its latencies at the last sample.
-#[derive(Debug)]
-struct AdaptedPool {
-    limit: AdaptiveLimit,
-    latencies: LatencySums,
+    /// Per pool: the limit, the responses so far, and their total latency.
+    pools: HashMap<PoolName, (AdaptiveLimit, u64, u64)>,
 }
 
 impl ConcurrencyAdapter {
@@ -123,34 +116,20 @@ impl ConcurrencyAdapter {
         };
         self.pools.retain(|name, _| is_adaptive(name));
         for pool in snapshot.pools.values().filter(|pool| pool.config.limits.adaptive) {
-            let adapted =
-                self.pools.entry(pool.name().clone()).or_insert_with(|| AdaptedPool::new(pool));
-
-            let sample = adapted.take_sample(pool);
-            adapted.limit.handle_sample(sample, uptime());
-            pool.live.set_adaptive_limit(adapted.limit.limit());
-        }
-    }
-}
-
-impl AdaptedPool {
-    fn new(pool: &Pool) -> Self {
-        let limit = AdaptiveLimit::starting_at(pool.live.adaptive_limit());
-        Self { limit, latencies: LatencySums::default() }
-    }
-
-    fn take_sample(&mut self, pool: &Pool) -> LoadSample {
-        let mut latencies = LatencySums::default();
-        for target in &pool.targets {
-            target.live.add_latency_sums(&mut latencies);
-        }
-
-        let before = std::mem::replace(&mut self.latencies, latencies);
-        LoadSample {
-            in_flight: pool.live.in_flight().saturating_sub(pool.live.exempt_leases().into()),
-            has_queue: pool.live.waiting() > 0,
-            // The sums fall if a target is removed.
-            ..latencies.since(before).unwrap_or_default()
+            let initial = || (AdaptiveLimit::starting_at(pool.live.adaptive_limit()), 0, 0);
+            let (gradient, responses, total_us) =
+                self.pools.entry(pool.name().clone()).or_insert_with(initial);
+            let speeds = pool.targets.iter().map(|target| target.live.latency_counts());
+            let (all, all_us) = speeds.fold((0, 0), |sum, [all, _, us]| (sum.0 + all, sum.1 + us));
+            // Less than before: a target was removed.
+            let new = all.saturating_sub(*responses);
+            let new_us = all_us.saturating_sub(*total_us);
+            (*responses, *total_us) = (all, all_us);
+            if let Some(mean) = new_us.checked_div(new) {
+                let exempt = u64::from(pool.live.exempt_leases());
+                gradient.sample(mean, pool.live.in_flight().saturating_sub(exempt));
+                pool.live.set_adaptive_limit(gradient.limit());
+            }
         }
     }
 }

@@ -6,7 +6,6 @@
 
 mod by_name;
 mod distribution;
-mod latency_sums;
 mod per_worker;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -17,7 +16,6 @@ use evenkeel_types::Reason;
 pub(crate) use by_name::{CounterVisitor, NamedCounters, numbered};
 pub use distribution::Distribution;
 use distribution::DistributionCounters;
-pub use latency_sums::LatencySums;
 pub(crate) use per_worker::PerWorker;
 
 /// A counter that only its owning worker increases.
@@ -166,10 +164,6 @@ pub struct TargetCounters {
     pub(crate) slow: Counter,
     /// How long all of them took together, in microseconds.
     pub(crate) timed_us: Counter,
-    /// The sum of the squares of those times, with `limits.adaptive`; see [`LatencySums`].
-    timed_squares: Counter,
-    /// The same for their reciprocals.
-    timed_reciprocals: Counter,
 }
 
 /// A sum over workers.

@@ -100,7 +100,7 @@ pub use connections::{
     FlowCommand, FlowReport, FlowRequest, FlowTables, ReplaceableFlow, StreamList,
 };
 pub use counters::{
-    BUCKET_LIMITS_US, ByteMeter, Counter, Distribution, HandshakeCounters, Histogram, LatencySums,
+    BUCKET_LIMITS_US, ByteMeter, Counter, Distribution, HandshakeCounters, Histogram,
     ListenerCounters, ReasonCounters, TargetCounters, TargetTotals,
 };
 pub use evenkeel_config::edit::{AdminState, TargetEdit};

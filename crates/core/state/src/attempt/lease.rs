@@ -26,7 +26,7 @@ use self::history::Stage;
 pub use self::report::{AttemptClient, AttemptResult};
 use crate::atomic::AtomicU32;
 use crate::clock::{uptime, uptime_at};
-use crate::counters::{ByteMeter, LatencySums, TargetCounters};
+use crate::counters::{ByteMeter, TargetCounters};
 use crate::pools::idle_connections::IdlePermit;
 use crate::pools::pool::{Observation, Pool, TargetReport, TargetSlot};
 use crate::pools::target::{Target, TargetLive};
@@ -567,9 +567,6 @@ impl Lease {
         counters.timed.add(1);
         counters.slow.add(u64::from(is_slow));
         counters.timed_us.add(latency_us);
-        if config.limits.adaptive {
-            LatencySums::record(counters, latency_us);
-        }
         self.report_trial(is_good && !is_slow);
     }
 }

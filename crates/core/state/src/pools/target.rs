@@ -14,7 +14,7 @@ use evenkeel_types::{Destination, Reason, TargetAddr, TargetId, TargetName, Weig
 
 use super::activity_flag::ActivityFlag;
 use crate::atomic::AtomicU32;
-use crate::counters::{Counter, LatencySums, PerWorker, TargetCounters, TargetTotals, in_flight};
+use crate::counters::{Counter, PerWorker, TargetCounters, TargetTotals, in_flight};
 use crate::pools::down_signal::DownSignal;
 use crate::pools::idle_connections::{IdleConnections, IdlePermit, PassedConnection, WaitingProbe};
 use crate::pools::shared_limit::SharedLimit;
@@ -629,11 +629,6 @@ impl TargetLive {
             let more = read(cell);
             std::array::from_fn(|index| sum[index].saturating_add(more[index]))
         })
-    }
-
-    /// Adds the latencies of the same responses to `sums`.
-    pub fn add_latency_sums(&self, sums: &mut LatencySums) {
-        self.own_counters.iter().for_each(|counters| sums.add(counters));
     }
 
     /// When it last served a request, and when it last timed out.

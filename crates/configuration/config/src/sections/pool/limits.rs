@@ -12,8 +12,8 @@ section! {
     /// The most concurrent connections (TCP) or requests (HTTP) over all targets. Without this key,
     /// there is no limit.
     pub connections: Option<u32> = count(1, MAX_CONNECTIONS);
-    /// HTTP: adapt the concurrency limit to what the targets can handle: it rises while that raises
-    /// the throughput, and falls if it only raises the latency. Requests count while they wait for a response
+    /// HTTP: adapt the concurrency limit to what the targets can handle: it rises until responses
+    /// take longer than usual, and falls if they do. Requests count while they wait for a response
     /// head. `connections` is then the upper bound. Needs `pending`, since excess requests have to
     /// wait.
     /// Why this default: It needs steady traffic to learn from. Set `connections` if you know the
