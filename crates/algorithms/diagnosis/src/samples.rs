@@ -139,6 +139,12 @@ impl Sample {
         self.outcome().is_some_and(|outcome| outcome.class() == class)
     }
 
+    /// Returns true for a path that scanners try on every server.
+    pub(super) fn has_scanned_path(&self) -> bool {
+        let path = self.path.as_deref().unwrap_or_default();
+        SCANNED_PATHS.iter().any(|part| path.contains(part))
+    }
+
     /// The site and the path; `None` without an HTTP request.
     pub fn path_key(&self) -> Option<(SiteKey, String)> {
         Some((self.request.scope.site.clone(), self.path.clone()?))
@@ -201,10 +207,7 @@ pub fn by_client<'s>(samples: &[&'s Sample]) -> Vec<(IpAddr, Vec<&'s Sample>)> {
 
 /// A scanner seldom repeats a path, or tries well-known ones.
 pub(super) fn is_scan(rejected: &[&Sample]) -> bool {
-    let scanned = matching(rejected, |sample| {
-        let path = sample.path.as_deref().unwrap_or_default();
-        SCANNED_PATHS.iter().any(|part| path.contains(part))
-    });
+    let scanned = matching(rejected, Sample::has_scanned_path);
     scanned.len() * 5 > rejected.len() || by_path(rejected).len() * 3 > rejected.len()
 }
 

@@ -13,7 +13,7 @@ use evenkeel_types::Reason;
 
 use crate::finding::{Cause, Finding, FindingKey, describe_outcome};
 use crate::rules::{application_fix, proven_loops};
-use crate::samples::{MIN_SAMPLES, Sample, Samples, by_client, by_path, is_scan, matching};
+use crate::samples::{MIN_SAMPLES, Sample, Samples, by_client, by_path, matching};
 use crate::traffic::{route_title, subject_of};
 
 /// A request that takes this long is affected by a slowdown.
@@ -111,7 +111,7 @@ fn impact_of(finding: &Finding, sites: &mut Sites, samples: &Samples) -> Option<
     let mut affected = affected(finding, &all, samples);
     affected.extend(earlier_loops);
     let (ignored, mut counted): (Vec<_>, Vec<_>) =
-        affected.into_iter().partition(|sample| is_ignored(sample, sites));
+        affected.into_iter().partition(|sample| is_ignored(sample, sites, samples));
     if are_of_visitors(&ignored) {
         counted.extend(ignored);
     } else if counted.is_empty() && !ignored.is_empty() {
@@ -130,19 +130,20 @@ fn impact_of(finding: &Finding, sites: &mut Sites, samples: &Samples) -> Option<
     Some(impact)
 }
 
-fn is_ignored(sample: &Sample, sites: &mut Sites) -> bool {
+/// A site remembers fewer of its served pages than the samples do, and no assets.
+fn is_ignored(sample: &Sample, sites: &mut Sites, samples: &Samples) -> bool {
     let Some(outcome) = sample.outcome() else { return false };
     let RequestSample { scope, facts, weight, .. } = &sample.request;
 
     let requests =
         Requests { scope, client: facts.client, page: facts.page, outcome, count: *weight };
-    sites.owner(&scope.site).ignores(&requests)
+    samples.successes_of(sample).is_none() && sites.owner(&scope.site).ignores(&requests)
 }
 
 /// Most visitors of a public site are strangers, and a page may have been broken since the start.
 fn are_of_visitors(ignored: &[&Sample]) -> bool {
-    let failed = matching(ignored, |sample| sample.is(OutcomeClass::Failed));
-    by_client(&failed).len() >= MIN_SAMPLES && !is_scan(&failed)
+    let failed = matching(ignored, |one| one.is(OutcomeClass::Failed) && !one.has_scanned_path());
+    by_client(&failed).len() >= MIN_SAMPLES
 }
 
 fn affected<'s>(finding: &Finding, all: &[&'s Sample], samples: &Samples) -> Vec<&'s Sample> {

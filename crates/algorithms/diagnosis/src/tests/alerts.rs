@@ -154,3 +154,39 @@ fn an_outage_with_two_kinds_of_errors_is_one_problem() {
     }
     assert!(world.only_problem().starts_with("critical"));
 }
+
+/// Pages are told apart without their digits.
+fn slug(number: u64) -> String {
+    number.to_string().bytes().map(|digit| char::from(digit - b'0' + b'a')).collect()
+}
+
+#[test]
+fn a_broken_section_is_critical_although_each_visitor_asks_for_another_page() {
+    for (visits, pause) in [(9, 1), (1, 2)] {
+        let mut world = quiet_site();
+        let mut numbers = 0..;
+        for second in (0..120).step_by(pause) {
+            for number in numbers.by_ref().take(visits) {
+                let product = format!("/products/{}", slug(number));
+                let (path, status) = if number % 5 < 2 { (&*product, 500) } else { ("/a", 200) };
+                world.add(visit(stranger(number % 250), path, status));
+            }
+            (0..pause).for_each(|_| world.tick());
+
+            let is_critical = world.alerts().concat().starts_with("critical requests-failing");
+            assert!(is_critical || second < 60, "{visits} visits, after {second} s");
+        }
+    }
+}
+
+#[test]
+fn files_that_have_worked_count_although_scanners_try_similar_paths() {
+    let mut world = quiet_site();
+    for second in 0..60 {
+        let image = format!("/wp-content/{}.jpg", slug(second % 20));
+        world.add(visit(stranger(second), "/a", 200));
+        world.add(visit(stranger(second), &image, if second < 20 { 200 } else { 500 }));
+        world.tick();
+    }
+    assert!(world.only_problem().starts_with("critical requests-failing"));
+}
