@@ -2,7 +2,7 @@
 //!
 //! The tables of `schema.sql` do not change, so 0.8.0 can use the file during an upgrade and after a
 //! downgrade. Each transaction records the last request that it has stored. A request with a higher ID
-//! is therefore from 0.8.0, and is not in `details` yet.
+//! is therefore from 0.8.0, and is not in `details` yet. Nothing is removed to make room for its details.
 
 use std::collections::{HashMap, HashSet};
 
@@ -12,6 +12,7 @@ use crate::database::{HistoryError, signed, unsigned};
 use crate::details::{Details, DetailsTable, Visit};
 use crate::paths::is_page_request;
 use crate::pending::{MAX_DAILY_VISITORS, visitor_hash};
+use crate::retention;
 use crate::sampling::WholeWeights;
 use crate::totals::{DAY_S, RESOLUTIONS};
 use crate::user_agents::BotCache;
@@ -61,7 +62,13 @@ pub(crate) fn record_last_request(connection: &Connection) -> rusqlite::Result<(
 
 impl Backfill {
     /// Counts one chunk. Call this in each transaction, before it stores requests.
-    pub(crate) fn run(&mut self, connection: &Connection, now_ms: u64) -> rusqlite::Result<()> {
+    /// If the details do not fit into `size`, the remaining requests stay uncounted.
+    pub(crate) fn run(
+        &mut self,
+        connection: &Connection,
+        size: u64,
+        now_ms: u64,
+    ) -> rusqlite::Result<()> {
         connection.execute(
             "INSERT INTO uncounted_requests
              SELECT max(last_request_id + 1, (SELECT min(id) FROM requests)), (SELECT max(id) FROM requests)
@@ -89,10 +96,15 @@ impl Backfill {
             self.count(request, &mut rows, now_ms / 1_000)?;
         }
 
+        connection.execute_batch("SAVEPOINT chunk")?;
         let mut table = DetailsTable::new(connection)?;
         for ((site, seconds, start), details) in &rows {
             table.add(site, *seconds, *start, details)?;
         }
+        if retention::is_full(connection, size)? {
+            connection.execute_batch("ROLLBACK TO chunk; DELETE FROM uncounted_requests")?;
+        }
+        connection.execute_batch("RELEASE chunk")?;
 
         let sql = "UPDATE uncounted_requests SET first_id = ?2 WHERE rowid = ?1";
         connection.execute(sql, [range, next_id])?;

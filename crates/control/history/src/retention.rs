@@ -15,10 +15,10 @@ const MAX_CHUNKS: usize = 100;
 /// since they keep today's totals exact.
 const REMOVALS: [&str; 8] = [
     "DELETE FROM requests WHERE id IN (SELECT id FROM requests ORDER BY id LIMIT ?1)",
+    "DELETE FROM details WHERE rowid IN (SELECT rowid FROM details ORDER BY seconds, start LIMIT ?1)",
     "DELETE FROM visitors WHERE (day, hash) IN (SELECT day, hash FROM visitors ORDER BY day LIMIT ?1)",
     "DELETE FROM events WHERE rowid IN (SELECT rowid FROM events ORDER BY time LIMIT ?1)",
     "DELETE FROM problems WHERE rowid IN (SELECT rowid FROM problems ORDER BY since LIMIT ?1)",
-    "DELETE FROM details WHERE rowid IN (SELECT rowid FROM details ORDER BY seconds, start LIMIT ?1)",
     "DELETE FROM totals WHERE (seconds, start, site) IN
      (SELECT seconds, start, site FROM totals WHERE seconds = 60 ORDER BY start LIMIT ?1)",
     "DELETE FROM totals WHERE (seconds, start, site) IN
@@ -62,21 +62,17 @@ pub(crate) fn expire(
 
 /// Keeps a tenth of `size` free for the next write, and shrinks a file that is larger than `size`.
 pub(crate) fn make_room(connection: &Connection, size: u64) -> rusqlite::Result<()> {
-    let sql = "SELECT page_count * page_size, (page_count - freelist_count) * page_size
-               FROM pragma_page_count, pragma_freelist_count, pragma_page_size";
-    let sizes = || connection.query_row(sql, [], |row| Ok((unsigned(row, 0)?, unsigned(row, 1)?)));
-
     let mut removals = REMOVALS.iter().peekable();
     for _ in 0..MAX_CHUNKS {
-        let (_, used) = sizes()?;
-        let Some(removal) = removals.peek().filter(|_| used > size / 10 * 9) else { break };
+        let needs_room = is_full(connection, size)?;
+        let Some(removal) = removals.peek().filter(|_| needs_room) else { break };
 
         if connection.execute(removal, [CHUNK_ROWS])? == 0 {
             removals.next();
         }
     }
 
-    let (of_file, _) = sizes()?;
+    let (of_file, _) = sizes(connection)?;
     if of_file > size {
         // The statement frees one page with each row.
         let mut vacuum = connection.prepare("PRAGMA incremental_vacuum(4096)")?;
@@ -84,4 +80,17 @@ pub(crate) fn make_room(connection: &Connection, size: u64) -> rusqlite::Result<
         while rows.next()?.is_some() {}
     }
     Ok(())
+}
+
+/// Returns true if [`make_room`] would remove rows.
+pub(crate) fn is_full(connection: &Connection, size: u64) -> rusqlite::Result<bool> {
+    let (_, used) = sizes(connection)?;
+    Ok(used > size / 10 * 9)
+}
+
+/// The bytes of the file, and those that are in use.
+fn sizes(connection: &Connection) -> rusqlite::Result<(u64, u64)> {
+    let sql = "SELECT page_count * page_size, (page_count - freelist_count) * page_size
+               FROM pragma_page_count, pragma_freelist_count, pragma_page_size";
+    connection.query_row(sql, [], |row| Ok((unsigned(row, 0)?, unsigned(row, 1)?)))
 }

@@ -137,7 +137,7 @@ impl Writer {
         let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
         self.notes.add(Vec::new(), self.heartbeat.gap(&transaction)?);
         self.heartbeat.write(&transaction, now_ms)?;
-        self.backfill.run(&transaction, now_ms)?;
+        self.backfill.run(&transaction, settings.config.size, now_ms)?;
 
         let sites: Vec<_> =
             self.pending.sites.iter().map(|(name, site)| (printable(name), site)).collect();

@@ -64,3 +64,56 @@ fn the_time_in_which_the_earlier_release_has_served_is_no_outage() {
     world.write_after(1);
     assert_eq!(world.day().outages, []);
 }
+
+impl World {
+    fn number(&self, sql: &str) -> i64 {
+        let connection = rusqlite::Connection::open(&self.settings.path).unwrap();
+        connection.query_row(sql, [], |row| row.get(0)).unwrap()
+    }
+
+    fn used_bytes(&self) -> u64 {
+        let sql = "SELECT (page_count - freelist_count) * page_size
+                   FROM pragma_page_count, pragma_freelist_count, pragma_page_size";
+        self.number(sql).cast_unsigned()
+    }
+
+    /// Each of 20 sites gets a request a minute, for 100 minutes.
+    fn add_quiet_sites(&mut self) {
+        for _ in 0..100 {
+            (0..20).for_each(|site| self.add(1, Request { site: &format!("{site}"), ..PAGE }));
+            self.now_ms += 60_000;
+        }
+    }
+}
+
+#[test]
+fn a_full_file_of_the_earlier_release_keeps_its_requests() {
+    let mut world = World::new(HistoryStorage { rate: 1_000, ..HistoryStorage::default() });
+    world.add_quiet_sites();
+    write_as_released(&mut world);
+
+    // The empty tables fit, but their rows do not.
+    world.settings.config.size = (world.used_bytes() + (48 << 10)) / 9 * 10;
+    (0..3).for_each(|_| world.write_after(2));
+    assert_eq!(world.number("SELECT count(*) FROM requests"), 2_000);
+
+    world.add(1, PAGE);
+    world.write_after(2);
+    assert_eq!(world.day().summary.page_views, Some(1));
+}
+
+#[test]
+fn a_full_file_loses_its_details_before_its_events() {
+    let mut world = World::new(HistoryStorage::default());
+    let time = time_text(world.now_ms);
+    let event = json!({ "sequence": 1, "time": time, "kind": "config", "reason": "" });
+    world.writer.notes.add(vec![serde_json::from_value(event).unwrap()], []);
+    world.add_quiet_sites();
+    world.write_after(0);
+
+    world.number("DELETE FROM requests RETURNING 0");
+    world.settings.config.size = world.used_bytes();
+    world.write_after(60);
+    assert!(world.number("SELECT count(*) FROM details") < 2_000);
+    assert_eq!(world.number("SELECT count(*) FROM events"), 1);
+}
