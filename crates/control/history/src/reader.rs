@@ -12,7 +12,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
-use evenkeel_admin_api::{HistoryFilter, HistorySites, Problem, SiteHistory, SiteTotals};
+use evenkeel_admin_api::{HistoryFilter, HistorySites, Problem, SiteHistory, SiteTotals, Totals};
 use rusqlite::Connection;
 
 use self::agents::Agents;
@@ -22,13 +22,14 @@ use self::requests::Selection;
 use self::steps::Steps;
 use crate::database::{self, HistoryError, signed, time_text};
 use crate::migration;
+use crate::totals;
 use crate::writer::Settings;
 
 pub use self::steps::{Period, PeriodStart};
 pub use self::top_lists::ListOptions;
 
-/// A report has the newest problems and outages.
-const MAX_PROBLEMS: usize = 200;
+/// A report has the newest incidents and outages.
+const MAX_INCIDENTS: usize = 200;
 
 /// A connection for reading.
 #[derive(Debug)]
@@ -121,19 +122,17 @@ impl Reader {
                 before.iter().for_each(|figures| previous_sum.add(figures));
             }
             if now.totals.requests > 0 {
-                let list = if *is_internal { &mut report.internal } else { &mut report.sites };
                 let previous = before.as_ref().map(Figures::summary);
-                list.push(SiteTotals {
+                report.sites.push(SiteTotals {
                     site,
+                    is_internal: *is_internal,
                     summary: now.summary(),
                     previous,
                     totals: now.totals,
                 });
             }
         }
-        for list in [&mut report.sites, &mut report.internal] {
-            list.sort_by_key(|one| Reverse(one.totals.requests));
-        }
+        report.sites.sort_by_key(|one| Reverse(one.totals.requests));
 
         Ok(HistorySites {
             from: time_text(steps.from_s * 1_000),
@@ -185,8 +184,9 @@ impl Reader {
             let period = self.previous_figures(steps, Some(site))?;
             previous = period.map(|mut period| period.take(site, &outages).summary());
         } else {
-            figures = Figures { totals: sampled.totals, details: sampled.details, ..figures };
             by_step = sampled.steps;
+            figures = Figures { totals: Totals::default(), details: sampled.details, ..figures };
+            by_step.iter().for_each(|step| totals::add(&mut figures.totals, step.clone()));
         }
 
         let incidents = incidents::merged(stored);
@@ -208,7 +208,14 @@ impl Reader {
             requests,
             earlier_until: earlier_ms.map(time_text),
             events: notes::events(connection, pools, from_ms..steps.until_ms)?,
-            problems: listed(&incidents, steps, |_| true),
+            problems: notes::problems(
+                connection,
+                site,
+                pools,
+                from_ms..steps.until_ms,
+                self.now_ms,
+            )?,
+            incidents: listed(&incidents, steps, |_| true),
             outages: listed(&incidents, steps, is_outage),
         })
     }
@@ -217,7 +224,7 @@ impl Reader {
     fn incidents(&self, steps: Steps, of: Option<&SiteQuery>) -> rusqlite::Result<Vec<Incident>> {
         let from_s = steps.previous_s(self.now_ms / 1_000).start;
         let site = of.map(|query| (query.site.as_str(), &query.pools[..]));
-        notes::problems(&self.connection, site, from_s * 1_000..steps.end_s * 1_000, self.now_ms)
+        notes::incidents(&self.connection, site, from_s * 1_000..steps.end_s * 1_000, self.now_ms)
     }
 
     fn figures(&self, times_s: Range<u64>, site: Option<&str>) -> rusqlite::Result<PeriodFigures> {
@@ -267,7 +274,7 @@ fn listed(
     let times_ms = steps.from_s * 1_000..steps.until_ms;
     let wanted = incidents.iter().rev().filter(|one| one.overlaps(&times_ms) && is_wanted(one));
 
-    let mut problems: Vec<_> = wanted.take(MAX_PROBLEMS).map(Incident::to_problem).collect();
+    let mut problems: Vec<_> = wanted.take(MAX_INCIDENTS).map(Incident::to_problem).collect();
     problems.reverse();
     problems
 }

@@ -90,6 +90,12 @@ fn the_history_outlasts_an_upgrade_a_stop_and_a_kill_and_has_no_secrets() {
     let printed = run_cli_on(&proxy, &["history", "web", "--page", "/page"]).expect_success();
     assert!(printed.contains("192.0.2.0/24") && printed.contains("GET /page"), "{printed}");
 
+    // Scripts find the columns by their position.
+    let printed = run_cli_on(&proxy, &["history"]).expect_success();
+    let heading = printed.lines().find(|line| line.starts_with("SITE")).unwrap();
+    let columns: Vec<_> = heading.split_whitespace().take(4).collect();
+    assert_eq!(columns, ["SITE", "REQUESTS", "VISITORS", "FAILED"]);
+
     for file in state.path().join("history").read_dir().unwrap() {
         let bytes = std::fs::read(file.unwrap().path()).unwrap();
         assert!(!String::from_utf8_lossy(&bytes).contains(SECRET));

@@ -175,7 +175,7 @@ async function compareWithGoAccess() {
     return JSON.parse(execFileSync("goaccess", [path("day.log"), "--log-format=COMBINED", "--no-global-config", "-o", "json", ...options], { stdio: "pipe" }));
   };
 
-  const total = (key) => [...ours.sites, ...ours.internal].reduce((sum, { totals }) => sum + totals[key], 0);
+  const total = (key) => ours.sites.reduce((sum, { totals }) => sum + totals[key], 0);
   const { general } = goaccess(lines);
   assert.deepEqual([total("requests"), total("bytes_out")], [general.valid_requests, general.bandwidth]);
 

@@ -9,11 +9,17 @@ use super::incidents::Incident;
 use crate::database::{time_text, unsigned};
 
 /// A report has the newest ones.
-const MAX_EVENTS: u32 = 200;
+const MAX_NOTES: u32 = 200;
 /// The availability is derived from the newest ones.
 const MAX_PROBLEMS: u32 = 10_000;
 /// An open problem is stored again every few seconds. Otherwise its process has ended.
 const STALE_MS: u64 = 30_000;
+
+/// Selects the problems of a period, a site and its pools. A problem without sites is one of the process,
+/// of a node or of a file, and may concern any site.
+const CONCERNS: &str = "p.last_seen >= ?1 AND since < ?2
+    AND (?3 IS NULL OR subject = ?3 OR subject IN (SELECT value FROM json_each(?4))
+         OR json_type(p.json, '$.sites') IS NULL OR ?3 IN (SELECT value FROM json_each(p.json, '$.sites')))";
 
 pub(super) fn events(
     connection: &Connection,
@@ -25,7 +31,7 @@ pub(super) fn events(
          AND (pool IS NULL OR pool IN (SELECT value FROM json_each(?3))) ORDER BY time DESC, sequence DESC LIMIT ?4",
     )?;
     let parameters =
-        params![time_text(times_ms.start), time_text(times_ms.end), to_json(pools), MAX_EVENTS];
+        params![time_text(times_ms.start), time_text(times_ms.end), to_json(pools), MAX_NOTES];
 
     let mut found = Vec::new();
     for json in statement.query_map(parameters, |row| row.get::<_, String>(0))? {
@@ -36,8 +42,42 @@ pub(super) fn events(
     Ok(found)
 }
 
-/// The problems of a site with its pools, or of all sites, sorted by their start.
+/// The problems of a site with its pools as they were stored, the oldest first.
 pub(super) fn problems(
+    connection: &Connection,
+    site: &str,
+    pools: &[String],
+    times_ms: Range<u64>,
+    now_ms: u64,
+) -> rusqlite::Result<Vec<Problem>> {
+    let mut statement = connection.prepare(&format!(
+        "SELECT json, last_seen FROM problems p WHERE {CONCERNS} ORDER BY since DESC LIMIT ?5"
+    ))?;
+    let parameters = params![
+        time_text(times_ms.start),
+        time_text(times_ms.end),
+        site,
+        to_json(pools),
+        MAX_NOTES
+    ];
+    let stale_before = time_text(now_ms.saturating_sub(STALE_MS));
+
+    let mut found = Vec::new();
+    for row in statement.query_map(parameters, |row| <(String, String)>::try_from(row))? {
+        let (json, last_seen) = row?;
+        let Ok(mut problem) = serde_json::from_str::<Problem>(&json) else { continue };
+
+        if last_seen < stale_before {
+            problem.until = Some(last_seen);
+        }
+        found.push(problem);
+    }
+    found.reverse();
+    Ok(found)
+}
+
+/// The problems of a site with its pools, or of all sites, sorted by their start.
+pub(super) fn incidents(
     connection: &Connection,
     site: Option<(&str, &[String])>,
     times_ms: Range<u64>,
@@ -49,13 +89,9 @@ pub(super) fn problems(
         )
     });
 
-    // A problem without sites is one of the process, of a node or of a file, and may concern any site.
     let mut statement = connection.prepare(&format!(
         "SELECT json, {} FROM problems p LEFT JOIN critical_times c USING (since, subject)
-         WHERE p.last_seen >= ?1 AND since < ?2
-         AND (?3 IS NULL OR subject = ?3 OR subject IN (SELECT value FROM json_each(?4))
-              OR json_type(p.json, '$.sites') IS NULL OR ?3 IN (SELECT value FROM json_each(p.json, '$.sites')))
-         ORDER BY since DESC LIMIT ?5",
+         WHERE {CONCERNS} ORDER BY since DESC LIMIT ?5",
         times.join(", ")
     ))?;
     let (name, pools) = site.unzip();

@@ -48,7 +48,6 @@ pub struct ListOptions {
 pub(super) struct Derived {
     pub(super) top: TopLists,
     pub(super) steps: Vec<Totals>,
-    pub(super) totals: Totals,
     pub(super) details: Details,
     pub(super) is_estimate: bool,
 }
@@ -108,11 +107,9 @@ pub(super) fn read(
     }
 
     let top = sums.top_lists(options, known_agents);
-    let whole = std::array::from_fn(|column| sums.steps.iter().map(|step| step[column]).sum());
     Ok(Derived {
         top,
         steps: sums.steps.into_iter().map(rounded).collect(),
-        totals: rounded(whole),
         details: sums.details,
         is_estimate: sums.is_estimate,
     })
@@ -222,7 +219,7 @@ impl Sums {
         let top = |list: &List| list.top(options, |value| !value.is_empty());
         let [browsers, systems, bots] = named.each_ref().map(top);
         TopLists {
-            pages: paths.top(options, |path| !is_asset(path.as_bytes())),
+            pages: top(paths),
             viewed_pages: top(&self.viewed_pages),
             assets: paths.top(options, |path| is_asset(path.as_bytes())),
             referrers: top(referrers),

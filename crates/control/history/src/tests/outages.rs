@@ -49,13 +49,14 @@ fn an_outage_has_one_row_with_its_cause_and_advice_only_while_it_lasts() {
     world.suffer("pool-unavailable", "critical", 62, 40);
 
     let during = world.day();
-    assert_eq!(rows(&during.problems), [("pool-unavailable", 6, None)]);
+    assert_eq!(rows(&during.incidents), [("pool-unavailable", 6, None)]);
     assert!(during.outages[0].fix.is_some());
 
     world.write_after(900);
     let after = world.day();
     assert_eq!(rows(&after.outages), [("pool-unavailable", 6, Some(100))]);
-    assert_eq!((&after.problems, &after.outages[0].fix), (&after.outages, &None));
+    assert_eq!((&after.incidents, &after.outages[0].fix), (&after.outages, &None));
+    assert!(after.problems.len() == 3 && after.problems.iter().all(|one| one.fix.is_some()));
     assert_eq!((after.summary.outage_ms, after.summary.observed_ms), (92_000, 1_000_000));
 
     let other = world.report(DAY_S, |query| (query.site, query.pools) = ("blog".into(), vec![]));
@@ -70,7 +71,7 @@ fn a_long_warning_is_no_part_of_the_outage_that_follows_it() {
     world.write_after(100);
 
     let expected = [("targets-down", 0, Some(200)), ("pool-unavailable", 202, Some(220))];
-    assert_eq!(rows(&world.day().problems), expected);
+    assert_eq!(rows(&world.day().incidents), expected);
     assert_eq!(world.day().summary.outage_ms, 18_000);
 }
 

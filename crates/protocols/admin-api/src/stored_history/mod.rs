@@ -121,10 +121,7 @@ pub struct HistorySites {
     pub until: String,
     /// The busiest first.
     pub sites: Vec<SiteTotals>,
-    /// The requests that belong to no site: redirects that sites imply, and requests that match no route.
-    #[serde(default)]
-    pub internal: Vec<SiteTotals>,
-    /// The figures of all `sites` together.
+    /// The figures of all `sites` together, without the internal ones.
     #[serde(default)]
     pub summary: Summary,
     /// The same for the period before; null if the history does not reach back that far.
@@ -140,6 +137,9 @@ pub struct HistorySites {
 pub struct SiteTotals {
     /// The name of the site. A route without a site has its label, and other requests the name of their listener.
     pub site: String,
+    /// These requests belong to no site: they got a redirect that a site implies, or matched no route.
+    #[serde(default)]
+    pub is_internal: bool,
     /// Its totals.
     pub totals: Totals,
     /// Its main figures.
@@ -165,7 +165,7 @@ pub struct SiteHistory {
     pub step_s: u64,
     /// The totals of each step, the oldest first.
     pub steps: Vec<Totals>,
-    /// The totals of the whole period. With a filter, they are derived from the stored requests.
+    /// The sum of all steps. It is exact without a filter, and is otherwise derived from the stored requests.
     pub totals: Totals,
     /// Set if the totals end later than the period, because only those of hours or days are left.
     pub totals_until: Option<String>,
@@ -188,7 +188,10 @@ pub struct SiteHistory {
     pub events: Vec<Event>,
     /// The problems of the site and of the whole process, the oldest first.
     pub problems: Vec<Problem>,
-    /// Those of the problems during which the site was not served. Each outage has one.
+    /// The same problems, merged into one for each incident. Only those that last have a `fix`.
+    #[serde(default)]
+    pub incidents: Vec<Problem>,
+    /// Those of the incidents during which the site was not served. Each outage has one.
     #[serde(default)]
     pub outages: Vec<Problem>,
 }
@@ -197,7 +200,7 @@ pub struct SiteHistory {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct TopLists {
-    /// Paths, except for assets.
+    /// Paths.
     pub pages: Vec<TopEntry>,
     /// Paths by their page views, and so without bots, redirects and errors.
     #[serde(default)]

@@ -10,17 +10,10 @@ const MAX_EVENTS: usize = 10;
 
 pub(crate) fn sites(all: &HistorySites, table_style: TableStyle) -> String {
     let period = period(&all.from, &all.until, all.node.as_deref(), table_style);
-    let mut text = if all.sites.is_empty() {
-        format!("{period}no requests\n")
-    } else {
-        period + &totals(&all.sites, table_style)
-    };
-
-    if !all.internal.is_empty() {
-        text += "\nRedirects, and requests for no site:\n";
-        text += &totals(&all.internal, table_style);
+    if all.sites.is_empty() {
+        return format!("{period}no requests\n");
     }
-    text
+    period + &totals(&all.sites, table_style)
 }
 
 pub(crate) fn report(report: &SiteHistory, table_style: TableStyle) -> String {
@@ -28,7 +21,7 @@ pub(crate) fn report(report: &SiteHistory, table_style: TableStyle) -> String {
         site: report.site.clone(),
         totals: report.totals.clone(),
         summary: report.summary.clone(),
-        previous: None,
+        ..SiteTotals::default()
     };
     let mut parts = vec![
         period(&report.from, &report.until, report.node.as_deref(), table_style)
@@ -57,6 +50,7 @@ pub(crate) fn report(report: &SiteHistory, table_style: TableStyle) -> String {
     let top = &report.top;
     let lists = [
         ("PAGE", &top.pages),
+        ("VIEWED PAGE", &top.viewed_pages),
         ("ASSET", &top.assets),
         ("REFERRER", &top.referrers),
         ("COUNTRY", &top.countries),
@@ -97,16 +91,16 @@ fn totals(sites: &[SiteTotals], table_style: TableStyle) -> String {
         (text("SITE").elastic(), |one| one.site.clone()),
         (number("REQUESTS"), |one| count(one.totals.requests)),
         (number("VISITORS"), |one| count(one.totals.visitors)),
-        (number("PAGE VIEWS").drop_order(5), |one| {
-            one.summary.page_views.map_or_else(|| "-".to_owned(), count)
-        }),
         (number("FAILED"), |one| count(one.totals.failed)),
-        (number("4XX").drop_order(2), |one| count(one.totals.status_4xx)),
-        (number("CACHED").drop_order(1), |one| count(one.totals.cache_hits)),
-        (number("MEAN").drop_order(4), |one| {
+        (number("4XX").drop_order(3), |one| count(one.totals.status_4xx)),
+        (number("CACHED").drop_order(2), |one| count(one.totals.cache_hits)),
+        (number("MEAN").drop_order(5), |one| {
             latency(one.totals.latency_us / one.totals.requests.max(1), one.totals.requests)
         }),
-        (number("SENT").drop_order(3), |one| bytes(one.totals.bytes_out)),
+        (number("SENT").drop_order(4), |one| bytes(one.totals.bytes_out)),
+        (number("PAGE VIEWS").drop_order(1), |one| {
+            one.summary.page_views.map_or_else(|| "-".to_owned(), count)
+        }),
     ];
     render(table_style, columns, sites, |_| PLAIN)
 }

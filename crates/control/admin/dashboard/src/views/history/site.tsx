@@ -104,7 +104,7 @@ function Report({ report, site, query, link }: Props & { site: string; query: st
 
 /** What all charts of a report share. */
 function useChartProps(report: SiteHistory, link: Props["link"]) {
-  const { from, until, step_s, steps, totals, events, problems } = report;
+  const { from, until, step_s, steps, totals, events, incidents } = report;
   const length = seconds(until) - seconds(from);
 
   // A point stands at the end of its step.
@@ -113,7 +113,7 @@ function useChartProps(report: SiteHistory, link: Props["link"]) {
     [report],
   );
   const marks: Mark[] = [
-    ...problems.map((one) => ({ time: seconds(one.since!), until: seconds(one.until ?? until), color: `--${SEVERITY_TONES[one.severity]}` })),
+    ...incidents.map((one) => ({ time: seconds(one.since!), until: seconds(one.until ?? until), color: `--${SEVERITY_TONES[one.severity]}` })),
     ...events.map((event) => ({ time: seconds(event.time), color: `--${eventTone(event)}` })),
   ];
 
@@ -121,9 +121,9 @@ function useChartProps(report: SiteHistory, link: Props["link"]) {
   return { history, whole: totals, span: length, marks, onPick, isGap: (step: Totals) => step.requests === 0 };
 }
 
-function Happened({ report: { problems, outages, events }, link }: Props) {
+function Happened({ report: { incidents, outages, events }, link }: Props) {
   return (
-    <Incidents problems={problems} outages={outages} link={link}>
+    <Incidents problems={incidents} outages={outages} link={link}>
       {events.length > 0 && (
         <details class="fold">
           <summary>{count(events.length, "event")}, such as deployments and changes of targets</summary>

@@ -36,7 +36,8 @@ function column(figure: Figure): Column<SiteTotals> {
 
 export function HistoryPage({ query }: { query: string }) {
   const { data, error } = usePolled<HistorySites>(`history/sites?${query}`, POLL_MS);
-  const filter = useFilter("sites", "name", data?.sites ?? [], ({ site }: SiteTotals) => [site]);
+  const sites = data?.sites.filter((one) => !one.is_internal) ?? [];
+  const filter = useFilter("sites", "name", sites, ({ site }: SiteTotals) => [site]);
 
   const columns: Column<SiteTotals>[] = [
     { name: "Site", key: ({ site }) => site, cell: ({ site }) => <div class="who"><a href={address(site, query)}><b>{site}</b></a></div> },
@@ -51,12 +52,12 @@ export function HistoryPage({ query }: { query: string }) {
       </header>
       {data ? (
         <>
-          <Figures of={data} isSum={data.sites.length > 1} />
+          <Figures of={data} isSum={sites.length > 1} />
           <section class="card" aria-label="Sites">
-            {data.sites.length > 10 && <header>{filter.field}</header>}
+            {sites.length > 10 && <header>{filter.field}</header>}
             <Table label="Figures of all sites" rows={filter.shown} columns={columns} id={({ site }) => site}
               nothing={filter.noMatch ?? "There were no requests in this period."} />
-            <Internal entries={data.internal} query={query} />
+            <Internal entries={data.sites.filter((one) => one.is_internal)} query={query} />
           </section>
           <Incidents problems={data.outages} outages={data.outages}
             link={(changes, { sites }) => address(sites?.length === 1 ? sites[0]! : "", query, changes)} />

@@ -35,7 +35,7 @@ const CARDS: List[][] = [
 ];
 
 const NOTES: Partial<Record<ListName, string>> = {
-  pages: "All paths but assets, also those of bots, redirects and errors.",
+  pages: "All paths, also those of assets, bots, redirects and errors.",
   countries: "Countries need [geo] in the configuration.",
 };
 

@@ -41,12 +41,12 @@ export interface Covered {
 
 export interface SiteTotals extends Compared {
   site: string;
+  is_internal: boolean;
   totals: Totals;
 }
 
 export interface HistorySites extends Covered, Compared {
   sites: SiteTotals[];
-  internal: SiteTotals[];
   outages: Problem[];
 }
 
@@ -83,6 +83,6 @@ export interface SiteHistory extends Covered, Compared {
   requests: StoredRequest[];
   earlier_until: string | null;
   events: Change[];
-  problems: Problem[];
+  incidents: Problem[];
   outages: Problem[];
 }
