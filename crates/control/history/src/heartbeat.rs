@@ -1,12 +1,15 @@
 //! Records until when a process has served, so that the next one can store the gap as an outage.
+//!
+//! An idle process writes nothing, so that its disk can sleep. The outage after a crash therefore begins
+//! with the last write.
 
 use evenkeel_admin_api::{Problem, ProblemKind, Severity};
 use rusqlite::{Connection, OptionalExtension, params};
 
 use crate::database::{signed, time_text, unsigned};
 
-/// A process without requests writes this often, so the outage after a crash begins up to this much too early.
-const INTERVAL_MS: u64 = 10_000;
+/// A request that is up to this much newer than the last heartbeat may still be of the same process.
+const SLACK_MS: u64 = 10_000;
 
 /// What the process does, as far as the history is concerned.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -31,10 +34,8 @@ pub(crate) struct Heartbeat {
 }
 
 impl Heartbeat {
-    pub(crate) fn is_due(&self, now_ms: u64) -> bool {
-        let Some((phase, written_ms)) = self.written else { return true };
-        let is_old = now_ms.abs_diff(written_ms) >= INTERVAL_MS;
-        self.phase != phase || (is_old && phase != Phase::Replaced)
+    pub(crate) fn is_due(&self) -> bool {
+        self.written.is_none_or(|(phase, _)| phase != self.phase)
     }
 
     /// The outage that has ended with the start. Call this before the transaction stores anything.
@@ -44,14 +45,15 @@ impl Heartbeat {
         // Later requests show that 0.8.0, which has no heartbeat, has served in between.
         let sql = "SELECT coalesce(stopped_ms, last_seen_ms), stopped_ms IS NULL FROM process
                    WHERE last_seen_ms + ?1 > coalesce((SELECT time_ms FROM requests ORDER BY id DESC LIMIT 1), 0)";
-        let end = connection.query_row(sql, [signed(INTERVAL_MS)], |row| {
+        let end = connection.query_row(sql, [signed(SLACK_MS)], |row| {
             Ok((unsigned(row, 0)?, row.get::<_, bool>(1)?))
         });
         let end = end.optional()?.filter(|(ended_ms, _)| *ended_ms < started_ms);
         let Some((ended_ms, has_crashed)) = end else { return Ok(None) };
 
         let message = if has_crashed {
-            "Evenkeel ended without a shutdown, as in a crash or a loss of power."
+            "Evenkeel ended without a shutdown, as in a crash or a loss of power. If it was idle, \
+             it may have ended later than this."
         } else {
             "Evenkeel was stopped."
         };

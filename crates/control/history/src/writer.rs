@@ -115,7 +115,7 @@ impl Writer {
         }
 
         let has_notes = !self.notes.events.is_empty() || !self.notes.problems.is_empty();
-        let is_due = self.backfill.is_due || self.heartbeat.is_due(now_ms);
+        let is_due = self.backfill.is_due || self.heartbeat.is_due();
         if is_due || has_notes || !self.pending.sites.is_empty() {
             self.write_pending(&mut connection, settings, now_ms)?;
         }

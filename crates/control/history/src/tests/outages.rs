@@ -81,7 +81,8 @@ fn stops_and_crashes_are_outages_but_a_history_that_was_off_is_none() {
     world.write_after(10);
 
     world.end_and_start(Phase::Stopped { since_ms: world.now_ms }, 60);
-    world.write_after(30);
+    world.now_ms += 30_000;
+    world.add(1, PAGE);
     world.end_and_start(Phase::Serving, 20);
     world.end_and_start(Phase::Off, 500);
     world.end_and_start(Phase::Replaced, 500);
@@ -93,4 +94,16 @@ fn stops_and_crashes_are_outages_but_a_history_that_was_off_is_none() {
     );
     assert!(outages[0].message.contains("stopped") && outages[1].message.contains("crash"));
     assert_eq!(summary.outage_ms, 80_000);
+}
+
+#[test]
+fn an_idle_history_writes_nothing() {
+    let mut world = World::new(HistoryStorage::default());
+    world.add(1, PAGE);
+    world.write_after(2);
+
+    let log = world.settings.path.with_extension("db-wal");
+    let before = std::fs::read(&log).unwrap();
+    (0..100).for_each(|_| world.write_after(100));
+    assert!(std::fs::read(&log).unwrap() == before);
 }
