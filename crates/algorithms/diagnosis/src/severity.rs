@@ -161,16 +161,32 @@ fn affected<'s>(finding: &Finding, all: &[&'s Sample], samples: &Samples) -> Vec
     });
 
     // Every site has some redirects and missing files, whose clients the finding is not about. So
-    // only the most frequent path counts, and those that have worked before.
+    // only the most frequent path counts. If no page works any more, those that have worked count too.
     let has_noise = matches!(finding.key.kind, Kind::RequestsRejected | Kind::RedirectLoop);
     match by_path(&found).into_iter().next() {
         Some((path, of_path)) if has_noise && of_path.len() >= MIN_SAMPLES => {
+            if serves_other_pages(&found, samples) {
+                return of_path;
+            }
             matching(&found, |one| {
                 one.path.as_deref() == Some(path) || samples.has_stopped_working(one)
             })
         }
         _ => found,
     }
+}
+
+/// Returns true if the sites of these samples have served a page with another path in the last minute.
+fn serves_other_pages(found: &[&Sample], samples: &Samples) -> bool {
+    let sites: HashSet<_> = found.iter().map(|one| &one.request.scope.site).collect();
+    let paths: HashSet<_> = found.iter().map(|one| &one.path).collect();
+
+    samples.iter().any(|one| {
+        one.is(OutcomeClass::Succeeded)
+            && one.request.facts.page.is_some_and(|page| !page.is_minor)
+            && sites.contains(&one.request.scope.site)
+            && !paths.contains(&one.path)
+    })
 }
 
 fn describe(state: State, trouble: &Trouble, now: u64) -> Finding {

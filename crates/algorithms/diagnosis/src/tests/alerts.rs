@@ -190,3 +190,20 @@ fn files_that_have_worked_count_although_scanners_try_similar_paths() {
     }
     assert!(world.only_problem().starts_with("critical requests-failing"));
 }
+
+#[test]
+fn tabs_that_poll_deleted_documents_are_a_notice_while_other_pages_are_served() {
+    for (status, pause) in [(404, 2), (422, 2), (404, 20)] {
+        let mut world = World::default();
+        for second in 0..90 {
+            for (number, page) in (0..3).zip(PAGES) {
+                world.add(visit(client(number), page, if second < 15 { 200 } else { status }));
+            }
+            if second % pause == 0 {
+                world.add(visit(client(10 + second % 5), "/", 200));
+            }
+            world.tick();
+            assert_eq!(world.alerts(), [""; 0], "{status} after {second} s");
+        }
+    }
+}
