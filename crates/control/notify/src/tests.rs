@@ -356,12 +356,15 @@ fn a_mute_passes_ends_and_leaves_only_lasting_problems_for_later() {
 fn the_end_of_an_outage_that_a_maintenance_hides_says_so() {
     let outage = problem(Critical, "app");
 
-    for (subject, expected) in [
-        ("app", "app is broken. The fault may remain: Pool app is in maintenance."),
-        ("other", "app is broken."),
+    let may_remain = "app is broken. The fault may remain: Pool app is in maintenance.";
+    for (kind, subject, expected) in [
+        ("pool-unavailable", "app", may_remain),
+        ("targets-down", "app", may_remain),
+        ("pool-unavailable", "other", "app is broken."),
     ] {
         let message = format!("Pool {subject} is in maintenance.");
-        let order = Problem { severity: Severity::Notice, message, ..problem(Critical, subject) };
+        let order =
+            Problem { kind: kind.to_owned(), message, ..problem(Severity::Notice, subject) };
         let mut tracker = Tracker::default();
         let mut sent = Vec::new();
 

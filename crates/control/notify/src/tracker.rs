@@ -115,8 +115,9 @@ impl Tracker {
         self.ended.retain(|_, (at, _)| *at + MAX_SETTLE_SECONDS > now);
 
         let closed = problems.iter().filter(|problem| {
+            let kinds = [ProblemKind::PoolUnavailable, ProblemKind::TargetsDown];
             problem.severity == Severity::Notice
-                && problem.kind == ProblemKind::PoolUnavailable.as_str()
+                && kinds.iter().any(|kind| problem.kind == kind.as_str())
         });
         self.closed_pools = closed.map(|it| (group_of(it), it.message.clone())).collect();
 

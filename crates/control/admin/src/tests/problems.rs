@@ -76,17 +76,21 @@ fn the_pool_of_a_site_that_is_switched_off_is_in_maintenance_unless_another_site
         format!("[site.'{name}']\nlistener = 'web'\npool = 'shop'\nmaintenance = {is_off}\n")
     };
 
-    for (is_other_off, expected) in [
-        (true, "notice pool-unavailable: Pool shop is in maintenance."),
-        (false, "critical pool-unavailable: Pool shop has no available target."),
+    let dead = ["probe-refused"; 2];
+    for (is_other_off, states, expected) in [
+        (true, ["up", "up"], None),
+        (true, ["up", "probe-refused"], Some("notice targets-down")),
+        (true, dead, Some("notice pool-unavailable: Pool shop is in maintenance.")),
+        (false, dead, Some("critical pool-unavailable: Pool shop has no available target.")),
     ] {
         let sites = site("a.test", true) + &site("b.test", is_other_off);
         let pools = format!("[pool.app]\ntargets = ['10.0.0.3:80']\n[pool.shop]\n{PROBED}\n");
         let test_api = TestApi::with(&format!("{LISTENER}{pools}{sites}"), None);
-        set_states(&test_api, "shop", &["probe-refused", "probe-refused"]);
+        set_states(&test_api, "shop", &states);
 
         let found = problems(&test_api);
-        assert!(found.len() == 1 && found[0].starts_with(expected), "{found:?}");
+        assert_eq!(found.len(), usize::from(expected.is_some()), "{found:?}");
+        assert!(found.concat().starts_with(expected.unwrap_or_default()), "{found:?}");
     }
 }
 

@@ -72,10 +72,10 @@ impl AppState {
         let listed = convert::ordered_pools(snapshot);
         for pool in listed.filter(|pool| snapshot.pools.contains_key(pool.name())) {
             let is_used = pool.name().is_endpoint() || used.contains(pool.name());
-            if switched_off.contains(pool.name()) {
-                found.maintenance(pool.name());
-            } else {
-                found.targets(pool, is_used, serving.contains(pool.name()));
+            let earlier = found.0.len();
+            found.targets(pool, is_used, serving.contains(pool.name()));
+            if found.0.len() > earlier && switched_off.contains(pool.name()) {
+                found.lower_to_notice(pool.name());
             }
             found.primaries(pool);
             found.agent_ports(pool);
@@ -178,6 +178,17 @@ impl Problems {
         let message = format!("Pool {pool} is in maintenance");
         self.add(Notice, ProblemKind::PoolUnavailable, Some(pool.as_str()), &message);
         self.advise(Reason::Maintenance);
+    }
+
+    /// Makes the last finding a notice, because its pool is switched off. It keeps its kind, by which
+    /// the metrics count it.
+    fn lower_to_notice(&mut self, pool: &PoolName) {
+        match self.0.pop() {
+            Some(finding) if finding.key.kind == ProblemKind::TargetsDown => {
+                self.0.push(Finding { severity: Notice, ..finding });
+            }
+            _ => self.maintenance(pool),
+        }
     }
 
     /// Standbys and targets that an operator took out are no problem, unless clients need the pool
