@@ -113,7 +113,6 @@ impl ChangeWatch {
                 if let ComparisonResult::Worse(regression) = verdict
                     && regression.symptom != Symptom::Looping
                     && let Some(scope) = change.harmed_scope(&site, regression, &after)
-                    && !is_due_to_maintenance(&site, &after)
                     && !is_due_to_scan(&site, regression, &after, samples, now)
                     && !change.has_worked_at_first(&site, regression, &after)
                     && blamed.insert(site)
@@ -135,12 +134,14 @@ impl ChangeWatch {
             earlier.compared_from = compared_from;
         }
 
+        let last =
+            |seconds| without_maintenance(history.period(second.saturating_sub(seconds)..second));
         self.0.push_front(Change {
             kind,
             summary: change.summary,
             parts: change.parts,
-            baseline: history.period(second.saturating_sub(BASELINE_SECONDS)..second),
-            preceding: history.period(second.saturating_sub(PRECEDING_SECONDS)..second),
+            baseline: last(BASELINE_SECONDS),
+            preceding: last(PRECEDING_SECONDS),
             made: second,
             early: None,
             compared_from,
@@ -152,7 +153,7 @@ impl ChangeWatch {
 impl Change {
     fn period_after(&self, history: &History, waiting: &Period, now: u64) -> Period {
         let from = self.compared_from.max(now.saturating_sub(COMPARED_SECONDS));
-        let mut period = history.period(from..now);
+        let mut period = without_maintenance(history.period(from..now));
         period.length = Duration::from_secs(now.saturating_sub(from));
 
         for (scope, outcomes) in &waiting.scopes {
@@ -300,11 +301,12 @@ fn has_moved(site: &SiteKey, regression: Regression, after: &Period) -> bool {
     regression.symptom.share(&after.sum_of_site(site)).bad * 2 < regression.new.bad
 }
 
-/// Returns true if most errors of a site are those of a maintenance, which the operator has ordered.
-fn is_due_to_maintenance(site: &SiteKey, after: &Period) -> bool {
-    let ended = after.sum_of_site(site).ended;
-    let error = ended.most_frequent(|one| !matches!(one.class(), Succeeded | Unknown));
-    error.is_some_and(|(outcome, _)| outcome.reason == Reason::Maintenance)
+/// The operator has ordered a maintenance, so its responses say nothing about a change.
+fn without_maintenance(mut period: Period) -> Period {
+    for record in period.scopes.values_mut() {
+        record.ended.retain(|outcome| outcome.reason != Reason::Maintenance);
+    }
+    period
 }
 
 /// A scan that meets a dip in traffic looks like a regression. Returns true if the site still has

@@ -207,3 +207,27 @@ fn tabs_that_poll_deleted_documents_are_a_notice_while_other_pages_are_served() 
         }
     }
 }
+
+#[test]
+fn a_route_in_maintenance_does_not_hide_that_a_reload_has_broken_the_others() {
+    let mut world = World::default();
+    for second in 0..60 {
+        if second == 30 {
+            world.reload("app");
+        }
+
+        let progress = ended(503, Reason::Maintenance);
+        let mut closed = RequestSample { progress, weight: 6, ..visit(client(1), "/old", 0) };
+        closed.scope.route = Some("old".into());
+        world.add(closed);
+
+        for (number, page) in (0..4).zip(PAGES) {
+            world.add(visit(client(number), page, if second < 30 { 200 } else { 404 }));
+        }
+        world.tick();
+    }
+
+    let open = world.ledger.open();
+    let fix = open[0].fix.as_deref().unwrap();
+    assert!(fix.starts_with("Run `evenkeel rollback`"), "{open:#?}");
+}
