@@ -137,15 +137,24 @@ impl ClientUsage {
     fn share_with_waits(&self, key: u64, now: Duration) -> u8 {
         let waits = self.cells(key).map(|index| self.backlog.percent(index, now));
         let waits = waits.into_iter().fold(u8::MAX, u8::min);
-        let share = self.share(key, now);
+        let used_us = self.used_us(key, now);
+        let share = self.percent(used_us, now);
+
+        // A client with many quick requests also waits all the time, and must stay ahead of a crawler.
+        let permille = used_us * 1_000 / self.total.get(now).max(1);
+        let waits = u64::from(waits).min(permille) as u8;
 
         if waits == 0 && share < BURST_PERCENT { 0 } else { share + waits }
     }
 
     /// The percentage of the pool's time that a network or an address has used.
     fn share(&self, key: u64, now: Duration) -> u8 {
+        self.percent(self.used_us(key, now), now)
+    }
+
+    fn used_us(&self, key: u64, now: Duration) -> u64 {
         let times_us = self.cells(key).map(|index| self.cells[index].get(now));
-        self.percent(times_us.into_iter().fold(u64::MAX, u64::min), now)
+        times_us.into_iter().fold(u64::MAX, u64::min)
     }
 
     fn percent(&self, time_us: u64, now: Duration) -> u8 {

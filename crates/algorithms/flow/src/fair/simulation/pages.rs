@@ -143,3 +143,19 @@ fn two_clients_that_always_wait_share_the_time_equally_whatever_they_ask_for() {
     }
     assert!(served.iter().all(|count| (450..=550).contains(count)), "{served:?}");
 }
+
+#[test]
+fn a_light_client_that_always_waits_stays_ahead_of_a_crawler_that_waits_less() {
+    let usage = ClientUsage::new(1);
+    let [light, crawler, rest] = ["light", "crawler", "rest"].map(Consumer::of_identity);
+    let at = Duration::from_millis;
+
+    for now_ms in (250..20_000).step_by(250) {
+        usage.record_wait(light, at(now_ms - 250), at(now_ms));
+        usage.record_wait(crawler, at(now_ms - 50), at(now_ms));
+        for (client, used_ms) in [(light, 10), (crawler, 80), (rest, 1_910)] {
+            usage.charge(client, at(used_ms), at(now_ms));
+        }
+    }
+    assert!(usage.rank(light, at(20_000)) < usage.rank(crawler, at(20_000)));
+}
