@@ -50,6 +50,21 @@ fn firewall_follows_the_verdict_of_its_service() {
 }
 
 #[test]
+fn a_failing_guard_is_not_replaced_by_a_backup_that_admits_everybody() {
+    let [app, auth, sorry] = ["app", "auth", "sorry"].map(Origin::start);
+    let targets = format!("targets = ['{auth}', {{ address = '{sorry}', priority = 1 }}]");
+    let config = guarded(&app, "forward_auth.pool = 'auth'");
+    let proxy = start(config.append(format!("[pool.auth]\n{targets}")));
+    assert_eq!(get(&proxy, "/", &[]).status, 200);
+
+    auth.set(|origin| origin.status = 500);
+    for _ in 0..15 {
+        assert_ne!(get(&proxy, "/private", &[]).status, 200);
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
+}
+
+#[test]
 fn forward_auth_follows_the_decision_of_its_service() {
     let origin = Origin::start("a");
     let service = auth_service();

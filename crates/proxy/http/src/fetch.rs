@@ -197,7 +197,8 @@ impl Fetch<'_> {
     pub(crate) fn selector(&self, pool: &Arc<Pool>) -> TargetSelector {
         let mut selector = TargetSelector::new(self.admitted.worker.hold(pool), self.client_addr());
         selector.set_upgrade(self.request.upgrade);
-        selector.set_page(&self.request.outgoing);
+        let is_subrequest = matches!(self.purpose, Purpose::Subrequest | Purpose::Script);
+        selector.set_page(&self.request.outgoing, is_subrequest);
         selector.set_queue_client(|| crate::filters::queue_client(&self.request.filter_state));
         if let Some(affinity_key) = self.request.affinity_key {
             selector.set_affinity_key(affinity_key);

@@ -3,7 +3,8 @@
 //! Beside an idle target, nothing shows whether a client or a page is the cause, and the limits on
 //! ejections may keep a broken target in use. So once a streak is long, **the requests that have what
 //! all its failures have in common go to another target**. That may be a client, a path or a URL. All
-//! other requests stay, and the first success of the target ends the streak.
+//! other requests stay, and the first success of the target ends the streak. If the failures mostly repeat
+//! one request, only the latest request counts, since a single other failure is no sign of an outage.
 //!
 //! One such request tests the target after a second, and then after twice as long each time. Paths take
 //! turns at that, so that a busy path that stays broken does not keep the others away. A stream may never
@@ -42,10 +43,15 @@ pub struct Streak {
     /// The uptime at which the streak began, then that at which it became long, and then that of its last test.
     /// 0 makes a test due.
     since_ms: AtomicU64,
-    client: AtomicU32,
-    path: AtomicU32,
-    url: AtomicU32,
+    /// How many failures differ from the one before them.
+    changes: AtomicU16,
+    is_varied: AtomicBool,
+    latest: Traits,
+    common: Traits,
 }
+
+/// The hashes of a client, a path and a URL.
+type Traits = [AtomicU32; 3];
 
 impl Streak {
     /// Whether some requests avoid the target.
@@ -56,8 +62,9 @@ impl Streak {
 
     /// Whether this request is one of those.
     pub fn applies_to(&self, client: Option<NonZeroU32>, page: Page) -> bool {
-        let is_common = |(own, hash): &(&AtomicU32, u32)| [ANY, *hash].contains(&own.load(Relaxed));
-        self.is_long() && self.traits(client, page).iter().all(is_common)
+        let traits = if self.is_varied.load(Relaxed) { &self.common } else { &self.latest };
+        let fits = |(own, hash): (&AtomicU32, u32)| [ANY, hash].contains(&own.load(Relaxed));
+        self.is_long() && traits.iter().zip(hashes(client, page)).all(fits)
     }
 
     /// Returns true for one caller when a test is due.
@@ -94,10 +101,7 @@ impl Streak {
         self.is_after_head.store(failure.class.is_after_head(), Relaxed);
         self.is_test_open.store(false, Relaxed);
 
-        for (own, hash) in self.traits(failure.client, failure.page) {
-            let is_common = length == 1 || own.load(Relaxed) == hash;
-            own.store(if is_common { hash } else { ANY }, Relaxed);
-        }
+        let changes = self.add_traits(failure, length == 1);
 
         let now_ms = now.as_millis() as u64;
         if length == 1 {
@@ -112,6 +116,8 @@ impl Streak {
                 (policy.long_broken_streak, Duration::ZERO)
             }
         };
+        self.is_varied.store(changes >= min_length.saturating_sub(1), Relaxed);
+
         let has_lasted = Duration::from_millis(self.since_ms.load(Relaxed)) + min_time <= now;
         if (1..=length).contains(&min_length) && has_lasted && !self.is_long() {
             self.tests.store(0, Relaxed);
@@ -148,10 +154,25 @@ impl Streak {
         self.is_long() && self.has_substitute.load(Relaxed) && self.tests.load(Relaxed) > 0
     }
 
-    fn traits(&self, client: Option<NonZeroU32>, page: Page) -> [(&AtomicU32, u32); 3] {
-        let client = client.map_or(ANY, NonZeroU32::get);
-        [(&self.client, client), (&self.path, page.path), (&self.url, page.url.get())]
+    /// Returns the number of changes so far.
+    fn add_traits(&self, failure: Failure, is_first: bool) -> u16 {
+        let mut is_change = false;
+        for (index, hash) in hashes(failure.client, failure.page).into_iter().enumerate() {
+            is_change |= self.latest[index].swap(hash, Relaxed) != hash;
+
+            let is_common = is_first || self.common[index].load(Relaxed) == hash;
+            self.common[index].store(if is_common { hash } else { ANY }, Relaxed);
+        }
+
+        let earlier = self.changes.load(Relaxed);
+        let changes = if is_first { 0 } else { earlier.saturating_add(is_change.into()) };
+        self.changes.store(changes, Relaxed);
+        changes
     }
+}
+
+fn hashes(client: Option<NonZeroU32>, page: Page) -> [u32; 3] {
+    [client.map_or(ANY, NonZeroU32::get), page.path, page.url.get()]
 }
 
 #[cfg(test)]
@@ -200,6 +221,26 @@ mod tests {
             streak.end();
             assert_eq!(String::from_iter(requests.map(avoids)), ".....");
         }
+    }
+
+    #[test]
+    fn one_other_error_beside_a_polled_url_moves_no_other_request() {
+        let streak = Streak::default();
+        let policy = FaultPolicy { long_error_streak: 7, ..FaultPolicy::default() };
+        for second in 0..20 {
+            let own = if second == 10 { 2 } else { 1 };
+            let client = NonZeroU32::new(own);
+            let failure = Failure {
+                target: TargetId(0),
+                class: FailureClass::Error,
+                client,
+                page: page(own, 1),
+            };
+            streak.extend(failure, policy, Duration::from_secs(second));
+        }
+
+        let avoids = |own| streak.applies_to(NonZeroU32::new(own), page(own, 1));
+        assert_eq!([1, 2, 3].map(avoids), [true, false, false]);
     }
 
     #[test]

@@ -132,9 +132,9 @@ impl TargetSelector {
 
     /// See [`SelectionContext::page`].
     #[inline]
-    pub fn set_page(&mut self, request: &Head) {
+    pub fn set_page(&mut self, request: &Head, is_subrequest: bool) {
         if self.pool.live.needs_pages.load(Relaxed) {
-            self.page = Some(RequestedPage::of(request));
+            self.page = Some(RequestedPage::of(request, is_subrequest));
         }
     }
 

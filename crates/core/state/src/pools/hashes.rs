@@ -13,16 +13,17 @@ use evenkeel_types::TargetId;
 pub struct RequestedPage {
     pub(crate) method_and_path: NonZeroU32,
     pub(crate) page: Page,
-    pub(crate) has_cookie: bool,
+    /// It must not avoid its target.
+    pub(crate) must_stay: bool,
 }
 
 impl RequestedPage {
     #[cold]
-    pub(crate) fn of(request: &Head) -> Self {
+    pub(crate) fn of(request: &Head, is_subrequest: bool) -> Self {
         Self {
             method_and_path: hash_method_and_path(request),
             page: hash_page(request),
-            has_cookie: request.get("cookie").is_some(),
+            must_stay: is_subrequest || request.get("cookie").is_some(),
         }
     }
 }

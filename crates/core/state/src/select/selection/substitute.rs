@@ -2,7 +2,8 @@
 //! for such requests.
 //!
 //! A request with a cookie or a bound session is never sent elsewhere. Another target would not know the
-//! session, and may replace it with a new one.
+//! session, and may replace it with a new one. The subrequest of a guard stays too, since a backup may be a
+//! maintenance page, whose 200 would admit the client.
 
 use evenkeel_balance::{TargetIndex, hash_ip};
 
@@ -26,7 +27,7 @@ impl Pool {
     ) -> Option<Selection> {
         let passive = self.config.passive.as_ref()?;
         let request = context.page?;
-        if request.has_cookie || context.bound_target.is_some() {
+        if request.must_stay || context.bound_target.is_some() {
             return None;
         }
 

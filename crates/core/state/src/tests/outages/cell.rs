@@ -179,7 +179,7 @@ impl Cell {
 
         let address = SocketAddr::from(([192, 0, 2, client as u8], 1024));
         let mut selector = TargetSelector::new(self.pool(), ClientAddr::Ip(address));
-        selector.set_page(&head);
+        selector.set_page(&head, false);
 
         let mut is_retry = false;
         let is_served = loop {
