@@ -33,7 +33,7 @@ pub struct ListShape {
     /// The number of lines that are no entry, such as the heading of a table.
     #[serde(default)]
     invalid_lines: usize,
-    /// A hash of the letters in the first of those lines. Its digits may be a date or a count.
+    /// A hash of the first word in those lines. The rest may be a date or a count. Release 0.8.0 has stored none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     heading: Option<u64>,
     /// How many separate networks and ranges the copy has.
@@ -50,7 +50,8 @@ impl ListShape {
         has_columns: bool,
     ) -> Self {
         let heading = first_invalid.map(|line| {
-            let letters = line.chars().filter(|own| own.is_alphabetic());
+            let from_word = line.chars().skip_while(|own| !own.is_alphabetic());
+            let letters = from_word.take_while(|own| own.is_alphabetic());
             hash_bytes(letters.take(MAX_HEADING_CHARS).collect::<String>().as_bytes())
         });
 
@@ -70,8 +71,11 @@ impl ListShape {
 
     /// Whether half of this copy is new text, while `last` is a much longer list with hardly any text.
     fn is_text_in_place_of(&self, last: &Self) -> bool {
+        let is_new_text =
+            last.invalid_lines == 0 || (last.heading.is_some() && self.heading != last.heading);
+
         self.invalid_lines >= self.networks
-            && self.heading != last.heading
+            && is_new_text
             && last.invalid_lines <= last.networks / NETWORKS_PER_INVALID_LINE
             && 2 * self.networks < last.networks
     }
@@ -167,17 +171,27 @@ mod tests {
     fn a_heading_or_a_typo_does_not_let_an_error_replace_a_long_list() {
         let bans: String = (0..100).map(|number| format!("10.0.{number}.1\n")).collect();
 
-        for text in ["ip", "Updated 2027-01-04", "10.0.0.x"] {
+        for text in ["ip", "Updated Mon 2027-01-04", "10.0.0.x"] {
             for list in [format!("{text}\n{bans}"), format!("{bans}{text}")] {
                 let stored = follow("", &list).unwrap();
                 let error = follow(&stored, "Too many requests from\n192.0.2.7\n");
                 assert_eq!(error, Err(ListError::OtherShape), "{text}");
 
-                let next = text.replace("04", "05");
+                let next = text.replace("04", "05").replace("Mon", "Tue");
                 follow(&stored, &format!("{next}\n192.0.2.7")).unwrap();
                 follow(&stored, "# cleared\n192.0.2.7").unwrap();
             }
         }
+    }
+
+    #[test]
+    fn a_list_may_shrink_below_a_heading_that_was_not_stored() {
+        use super::ListShape;
+
+        let last =
+            ListShape { heading: None, networks: 20, ..ListShape::of_lines(1, Some("ip"), false) };
+        let next = ListShape { networks: 1, ..ListShape::of_lines(1, Some("ip"), false) };
+        assert!(!next.is_text_in_place_of(&last));
     }
 
     #[test]
