@@ -20,13 +20,22 @@ const NAME_PARTS: [&str; 11] = [
     "signature",
     "token",
 ];
+/// Common words that contain one of those parts.
+const HARMLESS_WORDS: [&str; 6] =
+    ["authelia", "authentik", "author", "authors", "keyword", "keywords"];
 const BEARER: &str = "bearer ";
 
 /// Whether a header, a cookie or a parameter with this name may carry a credential.
 pub fn is_credential_name(name: &str) -> bool {
     // `Access-Control-Allow-Credentials` is only a flag.
-    find(name, "access-control-").is_none()
-        && NAME_PARTS.iter().any(|part| find(name, part).is_some())
+    if find(name, "access-control-").is_some() {
+        return false;
+    }
+
+    let words = name.split(['-', '_', '.']);
+    let mut words =
+        words.filter(|word| !HARMLESS_WORDS.iter().any(|own| word.eq_ignore_ascii_case(own)));
+    words.any(|word| NAME_PARTS.iter().any(|part| find(word, part).is_some()))
 }
 
 /// The text up to its first credential, which follows `Bearer` or a name such as `api_key=`. `None`
@@ -69,10 +78,24 @@ mod tests {
 
     #[test]
     fn credentials_are_recognised_by_their_names() {
-        for name in ["Authorization", "x-api-key", "X_API_KEY", "set-cookie", "DB_PASSWORD"] {
+        for name in [
+            "Authorization",
+            "x-api-key",
+            "X_API_KEY",
+            "set-cookie",
+            "DB_PASSWORD",
+            "x-authentik-jwt",
+        ] {
             assert!(is_credential_name(name), "{name}");
         }
-        for name in ["x-real-ip", "cache-control", "Access-Control-Allow-Credentials", ""] {
+        for name in [
+            "x-real-ip",
+            "cache-control",
+            "Access-Control-Allow-Credentials",
+            "query.author",
+            "x-authentik-groups",
+            "",
+        ] {
             assert!(!is_credential_name(name), "{name}");
         }
     }
