@@ -127,7 +127,7 @@ fn failure_to_drop_privileges_prevents_startup() {
 }
 
 #[test]
-fn all_state_follows_the_user_and_other_files_do_not() {
+fn roots_state_goes_to_the_user_and_other_files_do_not() {
     use std::os::unix::fs::MetadataExt;
 
     if !is_privileged() {
@@ -156,7 +156,13 @@ fn all_state_follows_the_user_and_other_files_do_not() {
     for name in own_files.iter().chain(&["notes.txt"]) {
         fs::write(state.join(name), "").unwrap();
     }
-    start_as(4712);
-    assert_eq!(own_files.map(owner), [4712; 3]);
-    assert_eq!([".", "notes.txt", "certificates"].map(owner), [4711, 0, 4712]);
+    fs::write(state.join("input.list.txt"), "").unwrap();
+    std::os::unix::fs::chown(state.join("input.list.txt"), Some(4712), None).unwrap();
+    start_as(4711);
+    assert_eq!(own_files.map(owner), [4711; 3]);
+    assert_eq!(["notes.txt", "input.list.txt"].map(owner), [0, 4712]);
+
+    // A second balancer may name the same folder.
+    start_as(4713);
+    assert_eq!([".", "history", "history/history.db"].map(owner), [4711; 3]);
 }

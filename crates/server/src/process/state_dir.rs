@@ -74,15 +74,19 @@ pub(crate) fn prepare_state_dir_for(user: u32, config: &Config, file: Option<&Pa
 
     // If a folder is missing, its first use reports that.
     let _ = std::fs::create_dir_all(state_dir);
-    for name in STATE_FOLDERS {
-        let _ = DirBuilder::new().mode(0o700).create(state_dir.join(name));
-    }
+    let mut created = Vec::from(STATE_FOLDERS.map(|name| state_dir.join(name)));
+    created.retain(|folder| DirBuilder::new().mode(0o700).create(folder).is_ok());
 
     let cache = config.cache.disk.as_ref().map(|disk| &disk.folder);
     let cache_name =
         cache.filter(|one| one.parent() == Some(state_dir)).and_then(|one| one.file_name());
     if let Err(error) = transfer_state(state_dir, cache_name.as_slice(), user) {
         warn!("privileges.user: cannot change the owner of {error}");
+
+        // The user could not enter these, but may be able to create them.
+        for folder in created {
+            let _ = std::fs::remove_dir(folder);
+        }
     }
 }
 

@@ -19,6 +19,7 @@ use super::files::StorageError;
 const DEPTH: u32 = 2;
 /// The folders of the cache, with room to spare.
 const MAX_DEPTH: u32 = 8;
+const ROOT: u32 = 0;
 
 /// The folders that a state folder may hold.
 pub const STATE_FOLDERS: [&str; 3] = ["certificates", "deployments", "history"];
@@ -44,6 +45,7 @@ pub fn transfer_storage(storage: &Path, user: u32) -> Result<(), StorageError> {
 
 /// Makes `user` the owner of our folders and files in a state folder. `further_folders` are those in
 /// it that the configuration names. The state folder itself follows if it holds nothing else.
+/// What another account owns stays as it is, since only its name says that it is ours.
 ///
 /// # Errors
 /// If an entry cannot be opened or changed.
@@ -60,17 +62,21 @@ pub fn transfer_state(
         let mut has_only_state = true;
 
         for name in entry_names(&folder)? {
-            if is_state(&name) {
-                transfer(&folder, Path::new(&name), user, DEPTH)?;
-            } else if !further_folders.contains(&&*name) {
+            let owner = statat(&folder, &name, AtFlags::SYMLINK_NOFOLLOW)?.st_uid;
+            let is_ours = is_state(&name) || further_folders.contains(&&*name);
+
+            if !is_ours || ![ROOT, user].contains(&owner) {
                 has_only_state = false;
-            } else if statat(&folder, &name, AtFlags::SYMLINK_NOFOLLOW)?.st_uid != user {
+            } else if is_state(&name) {
+                transfer(&folder, Path::new(&name), user, DEPTH)?;
+            } else if owner == ROOT {
                 // A cache is too large to visit at each start. Its folder changes its owner last.
                 transfer(&folder, Path::new(&name), user, MAX_DEPTH)?;
             }
         }
 
-        let is_shared = folder.metadata()?.mode() & 0o002 != 0;
+        let metadata = folder.metadata()?;
+        let is_shared = metadata.mode() & 0o002 != 0 || metadata.uid() != ROOT;
         if has_only_state && !is_shared && !is_link {
             fchown(&folder, Some(user), None)?;
         }
