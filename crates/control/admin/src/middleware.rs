@@ -46,6 +46,11 @@ pub(crate) async fn authorize(
         let message = "this token only reads; a change needs `admin.token`";
         admitted = Err(ApiRejection::new(Reason::Forbidden, message));
     }
+    if admitted.is_ok() && only_reads && shows_written_values(request.uri().path()) {
+        let message =
+            "the configuration may contain credentials, so reading it needs `admin.token`";
+        admitted = Err(ApiRejection::new(Reason::Forbidden, message));
+    }
     if admitted.is_ok()
         && let Some(group) = required_group(&app, &request)
     {
@@ -109,6 +114,14 @@ fn required_group(app: &AppState, request: &Request) -> Option<String> {
         return None;
     }
     app.registry.snapshot().config.admin.as_ref()?.group.clone()
+}
+
+fn shows_written_values(path: &str) -> bool {
+    let segments: Vec<_> = path.split('/').skip(3).collect();
+    matches!(
+        segments[..],
+        ["config", ..] | ["fleet", "config"] | ["sites", _] | ["listeners", _, "routes", _]
+    )
 }
 
 fn is_change(request: &Request) -> bool {

@@ -51,7 +51,7 @@ fn every_path_but_the_probes_requires_the_token() {
 }
 
 #[test]
-fn the_second_token_reads_every_path_and_changes_none() {
+fn the_second_token_changes_nothing_and_reads_all_but_the_configuration() {
     let test_api = TestApi::with(CONFIG, Some(TOKEN));
     test_api.access.set_read_token(Some(evenkeel_config::Secret("reader".to_owned())));
 
@@ -59,7 +59,14 @@ fn the_second_token_reads_every_path_and_changes_none() {
         let (status, text) =
             probe(&test_api, &method, &path, &[("authorization", "Bearer reader")]);
         let is_change = method != "GET" && path != "/api/v1/explain";
-        assert_eq!((status == 403, status == 401), (is_change, false), "{method} {path}");
+        let is_configuration = ["/v1/config", "/fleet/config", "/v1/sites/", "/routes/"]
+            .iter()
+            .any(|part| path.contains(part));
+        assert_eq!(
+            (status == 403, status == 401),
+            (is_change || is_configuration, false),
+            "{method} {path}"
+        );
         assert!(text.contains("evenkeel-access: read-only"), "{text}");
     }
     assert_eq!(test_api.registry.snapshot().generation, 1);
