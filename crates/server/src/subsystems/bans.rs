@@ -23,6 +23,8 @@ use crate::process::state_dir::bans_file;
 const VERSION_LINE: &str = "evenkeel bans 1";
 /// A full table of bans fits.
 const MAX_FILE_BYTES: usize = 32 << 20;
+/// Each write replaces the whole file, and a script may add thousands of bans in a row.
+const MIN_WRITE_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// A hung disk delays a shutdown by at most this time.
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -65,6 +67,8 @@ impl Subsystem for StoredBans {
 
             loop {
                 let is_stored = writer.lock().await.store().await;
+                tokio::time::sleep(MIN_WRITE_INTERVAL).await;
+
                 tokio::select! {
                     Ok(()) = bans.changed() => {}
                     Ok(()) = configurations.changed() => {}
