@@ -241,11 +241,11 @@ fn a_range_is_exact_whatever_the_target_supports_or_allows() {
 #[test]
 fn a_large_body_without_a_length_is_stored_once_it_is_complete() {
     let (files, folder) = (FileServer::start(), TempDir::new());
-    let config = on_disk(&files, folder.path(), 16, "cache.max_bytes = '1MiB'");
+    let config = on_disk(&files, folder.path(), 64, "cache.max_bytes = '1MiB'");
     let paths = ["/3500000/chunked", "/2097152/chunked-plain"];
 
     let proxy = start_loaded(&config);
-    get_file(&proxy, "/9000000/chunked-larger-than-half-of-the-folder", 0);
+    get_file(&proxy, "/9000000/chunked-above-a-sixteenth-of-the-folder", 0);
     for path in paths {
         get_file(&proxy, path, 0);
         wait_until(path, WAIT_TIMEOUT, || {

@@ -3,12 +3,18 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::faults::StoreError;
 use super::layout::BLOCK_BYTES;
 use super::name::ObjectName;
 use super::space::Store;
 use crate::threads::STORE_THREADS;
+
+/// All scratch files together may take one of so many parts of the store. They evict objects, although
+/// their content may be an endless stream that is never stored.
+const STORE_PARTS: u64 = 16;
 
 /// A deleted file that counts towards the size of its store.
 #[derive(Debug)]
@@ -17,6 +23,7 @@ pub struct ScratchFile {
     name: ObjectName,
     /// `None` only while it is dropped, or if it could not be created.
     file: Option<File>,
+    claimed_bytes: AtomicU64,
 }
 
 /// These methods block, and fail as the disk does.
@@ -25,7 +32,8 @@ impl ScratchFile {
     pub fn create(store: &Arc<Store>, serial: u64) -> Result<Self, StoreError> {
         let name = ObjectName { group: serial, variant: 0, serial };
         store.index().create(name);
-        let mut scratch = Self { store: Arc::clone(store), name, file: None };
+        let mut scratch =
+            Self { store: Arc::clone(store), name, file: None, claimed_bytes: AtomicU64::new(0) };
 
         let created = store.folder.create(name);
         store.remove(name);
@@ -34,7 +42,14 @@ impl ScratchFile {
         Ok(scratch)
     }
 
-    /// Adds bytes at its end.
+    /// Returns false if scratch files have no room for so many further bytes. This does not block.
+    pub fn claim(&self, bytes: u64) -> bool {
+        self.claimed_bytes.fetch_add(bytes, Relaxed);
+        let total = self.store.scratch_bytes.fetch_add(bytes, Relaxed) + bytes;
+        total <= self.store.max_length() / STORE_PARTS
+    }
+
+    /// Adds claimed bytes at its end.
     pub fn append(&self, bytes: &[u8]) -> Result<(), StoreError> {
         let offset = self.store.reserve(self.name, bytes.len() as u64)?;
         self.file()?.write_all_at(bytes, offset).map_err(StoreError::Write)
@@ -56,6 +71,8 @@ impl ScratchFile {
 impl Drop for ScratchFile {
     /// Closing a deleted file can block.
     fn drop(&mut self) {
+        self.store.scratch_bytes.fetch_sub(*self.claimed_bytes.get_mut(), Relaxed);
+
         let file = self.file.take();
         let store = Arc::clone(&self.store);
         let name = self.name;

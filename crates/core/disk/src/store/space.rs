@@ -40,6 +40,8 @@ pub struct Store {
     faults: Mutex<Faults>,
     errors: AtomicU64,
     jobs: AtomicUsize,
+    /// The length of all scratch files together.
+    pub(super) scratch_bytes: AtomicU64,
     is_closed: AtomicBool,
 }
 
@@ -76,6 +78,7 @@ impl Store {
             faults: Mutex::default(),
             errors: AtomicU64::new(0),
             jobs: AtomicUsize::new(0),
+            scratch_bytes: AtomicU64::new(0),
             is_closed: AtomicBool::new(false),
         })
     }

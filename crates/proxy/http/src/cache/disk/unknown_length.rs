@@ -72,15 +72,13 @@ impl Collector {
 
     /// Returns the length of the body. A body without clients may be endless, and is given up.
     async fn collect(&self, mut cursor: BodyCursor, scratch: &Arc<ScratchFile>) -> Option<u64> {
-        // The scratch file and the object exist together.
-        let max_length = self.location.max_length() / 2;
         let mut length = 0;
 
         loop {
             let bytes = read_block(&mut cursor).await?;
             let is_last = (bytes.len() as u64) < BLOCK_BYTES;
             length += bytes.len() as u64;
-            if length > max_length {
+            if !scratch.claim(bytes.len() as u64) {
                 return None;
             }
 
