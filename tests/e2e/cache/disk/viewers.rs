@@ -42,7 +42,7 @@ fn is_given_up(mut fetch: Fetch) -> bool {
 }
 
 #[test]
-fn without_a_strong_validator_a_distant_range_passes_and_an_unread_fetch_ends() {
+fn without_a_strong_validator_a_distant_range_passes_and_the_whole_body_is_still_fetched() {
     let (target, folder) = (ManualTarget::start(), TempDir::new());
     let proxy = start_patient(&target, &folder);
 
@@ -58,7 +58,72 @@ fn without_a_strong_validator_a_distant_range_passes_and_an_unread_fetch_ends() 
     assert_eq!(seek.reader().head().unwrap().word(1), "206");
 
     leave(&proxy, player, &mut whole);
-    assert!(is_given_up(whole));
+    assert!(!is_given_up(whole));
+}
+
+#[test]
+fn a_file_without_a_validator_is_stored_although_clients_read_only_ranges() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let proxy = start_loaded(on_disk(&files, folder.path(), 64, "cache.max_bytes = '1MiB'"));
+
+    wait_until("a hit", WAIT_TIMEOUT, || {
+        status(&get_part(&proxy, "/5000000/plain", 0, 3 * MIB..4 * MIB)) == "hit"
+    });
+}
+
+#[test]
+fn a_complete_file_with_a_weak_tag_is_kept_although_its_date_differs() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let proxy = start_loaded(on_disk(&files, folder.path(), 64, ""));
+
+    for second in 0..3 {
+        let date = format!("last-modified: Thu, 01 Jan 1970 00:00:0{second} GMT");
+        get(&proxy, "/3000000/weak", &[&format!("x-rule: cache-control: no-cache|{date}")]);
+        wait_stored(folder.path(), 1, 3_000_000);
+        proxy.admin.assert_idle();
+    }
+    assert_eq!(files.take_responses(), [(200, 3_000_000), (304, 0), (304, 0)]);
+}
+
+#[test]
+fn a_part_without_vary_does_not_keep_those_with_it_from_being_stored() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let proxy = start_loaded(on_disk(&files, folder.path(), 64, ""));
+    let path = "/5000000/a";
+    get_part(&proxy, path, 0, 0..10);
+
+    let fields = "range: bytes=3145728-3145799\r\norigin: https://a\r\nx-rule: cache-control: max-age=600|vary: origin";
+    wait_until("a hit", WAIT_TIMEOUT, || status(&get(&proxy, path, &[fields])) == "hit");
+}
+
+#[test]
+fn a_signed_range_keeps_its_conditions() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let proxy = start_loaded(on_disk(&files, folder.path(), 64, ""));
+
+    let signed = "range: bytes=0-2097151\r\nauthorization: GET bytes=0-2097151";
+    assert_eq!(get(&proxy, "/5000000/a", &[signed, "if-none-match: \"0\""]).status, 304);
+    assert_eq!(files.take_responses()[0], (304, 0));
+}
+
+#[test]
+fn a_large_script_is_stored_although_running_downloads_fill_the_memory() {
+    let (target, folder) = (ManualTarget::start(), TempDir::new());
+    let tables = "[cache]\nmemory = '16MiB'\n[cache.disk]\nsize = '64MiB'";
+    let config = config(&target.server, "cache.disk = true\ncompress = true");
+    let proxy = start_loaded(config.append(format!("{tables}\nfolder = {:?}", folder.path())));
+
+    let mut running = Vec::new();
+    for number in 0..11 {
+        let mut client = send(&proxy, &format!("GET /{number}"), &[]);
+        let mut fetch = target.next();
+        fetch.begin("content-type: text/plain\r\ncontent-length: 1900000");
+        fetch.write("0");
+
+        let head = client.reader().head().unwrap();
+        assert!(head.header("cache-status").unwrap().ends_with("stored"), "{number}: {head:?}");
+        running.push((client, fetch));
+    }
 }
 
 #[test]

@@ -12,12 +12,14 @@ use evenkeel_cache::{
     is_server_failure, strong_tag, updated_head,
 };
 use evenkeel_config::Caching;
+use evenkeel_disk::store::BLOCK_BYTES;
 use evenkeel_http1::{Framing, Head};
 use evenkeel_net::rt::Instant;
 use evenkeel_state::{Lease, TargetOrigin, Worker};
 use evenkeel_types::Reason;
 
 use super::blocks::reader::BlockAccess;
+use super::disk::copy::OpenCopy;
 use super::disk::location::DiskLocation;
 use super::download::{Download, FetchContext};
 use crate::message::event_stream::is_stream_type;
@@ -171,6 +173,16 @@ impl Fill {
                     return self.store_in_memory(ctx, leased, writer, freshness);
                 }
                 Ok(_) => CacheDetail::Partial,
+                // A body that the route compresses prefers the memory, but does not need it.
+                Err(CacheDetail::Memory) if refusal.is_none() => {
+                    let large = part
+                        .as_ref()
+                        .filter(|part| part.total > BLOCK_BYTES && self.disk.is_some());
+                    match large.map(|part| self.place(ctx, &leased, part, freshness)) {
+                        Some(Ok(on_disk)) => return self.store_blocks(ctx, leased, on_disk),
+                        _ => CacheDetail::Memory,
+                    }
+                }
                 Err(detail) => refusal.unwrap_or(detail),
             }
         };
@@ -245,7 +257,9 @@ impl Fill {
         // Missing blocks would be fetched with the new date, which may be that of an older version.
         let has_new_validator = strong_tag(&head).is_none()
             && head.get("last-modified") != stale.head.get("last-modified");
-        if has_new_validator && stale.body.is_in_blocks() {
+        let is_complete =
+            || OpenCopy::of(&stale.body).is_some_and(|open| open.copy.object.is_complete());
+        if has_new_validator && stale.body.is_in_blocks() && !is_complete() {
             drop(Download::begin(ctx, leased, None));
             ctx.admitted.worker.cache.remove(stale);
             return Fetched::Unusable;

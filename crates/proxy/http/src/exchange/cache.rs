@@ -223,10 +223,7 @@ impl Exchange<'_> {
         match self.replace_failure(query, fetched) {
             Fetched::Entry(mut stored) => {
                 stored.status.forwarded = forwarded;
-
-                // A large body would compete with the client's own part for a long time.
-                let is_small = stored.entry.body.length() <= Some(query.policy.config.max_bytes);
-                if stored.status.detail == Some(CacheDetail::Partial) && is_small {
+                if stored.status.detail == Some(CacheDetail::Partial) {
                     self.fetch_in_background(query, &self.look_up(query));
                 }
 

@@ -350,8 +350,7 @@ impl Reader {
                 FetchedPart::Private(part) => return private_source(part, position, is_committed),
             };
             if claim.set_range(part.left()) {
-                BlockWriter { part, claim, open, entry, cache, unstored_part, is_small: false }
-                    .spawn();
+                BlockWriter { part, claim, open, entry, cache, unstored_part }.spawn();
             }
             Ok(Source::Undecided)
         })))

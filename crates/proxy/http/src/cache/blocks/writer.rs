@@ -28,8 +28,6 @@ pub(crate) struct BlockWriter {
     pub(crate) entry: Arc<Entry>,
     pub(crate) cache: Arc<ResponseCache>,
     pub(crate) unstored_part: UnstoredPart,
-    /// The cache in memory would complete a body of this size without a client, too.
-    pub(crate) is_small: bool,
 }
 
 impl BlockWriter {
@@ -77,11 +75,9 @@ impl BlockWriter {
     /// A fetch that nobody reads would take the line from those that have clients. `is_free`: the next
     /// block is neither stored nor being fetched.
     fn is_wanted(&self, is_free: bool) -> bool {
-        if self.open.copy.transfers.is_sequential() {
+        // Such a body could not be continued later.
+        if self.open.copy.transfers.is_sequential() || range_validator(&self.entry.head).is_none() {
             return true;
-        }
-        if range_validator(&self.entry.head).is_none() {
-            return self.is_small || self.entry.body.has_readers();
         }
 
         let has_own_client = Rc::strong_count(&self.unstored_part) > 1;

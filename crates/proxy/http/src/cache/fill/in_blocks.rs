@@ -101,8 +101,7 @@ impl Fill {
         let access = BlockAccess { open: Some(open.clone()), ..BlockAccess::default() };
         let unstored_part = access.unstored_part.clone();
         let cache = Arc::clone(&ctx.admitted.worker.cache);
-        let is_small = part.left().end <= self.config.max_bytes;
-        BlockWriter { part, claim, open, entry, cache, unstored_part, is_small }.spawn();
+        BlockWriter { part, claim, open, entry, cache, unstored_part }.spawn();
 
         stored.blocks = Some(Box::new(access));
         Fetched::Entry(stored)

@@ -21,6 +21,9 @@ use crate::exchange::{Exchange, Served};
 use crate::fetch::Purpose;
 use crate::files::conditions::meets_preconditions;
 
+/// A shared fetch is sent without these.
+const REMOVED_CONDITIONS: [&str; 3] = ["if-none-match", "if-modified-since", "if-range"];
+
 impl Exchange<'_> {
     /// `None` if the request does not use the disk. The responses of a canary stay in memory.
     pub(super) fn disk_location(&self, query: &CacheQuery<'_>) -> Option<Box<DiskLocation>> {
@@ -145,7 +148,7 @@ impl Exchange<'_> {
     }
 
     /// A signature in `Authorization` may cover the range, as it does for S3. So such a range must
-    /// consist of whole blocks already, as those of the SDKs do.
+    /// consist of whole blocks already, as those of the SDKs do, and have no condition that a fetch removes.
     fn widened_range(&self, query: &CacheQuery<'_>) -> Option<Range<u64>> {
         if !query.policy.config.disk || query.is_repeated.get() || query.key.privacy.forbids_storing
         {
@@ -155,9 +158,9 @@ impl Exchange<'_> {
         let request = &self.request.outgoing;
         let written = request.get("range")?;
         let widened = widen_range(written, BLOCK_BYTES)?;
-        let is_allowed =
-            request.get("authorization").is_none() || range_value(&widened).as_bytes() == written;
-        is_allowed.then_some(widened)
+        let is_unchanged = range_value(&widened).as_bytes() == written
+            && REMOVED_CONDITIONS.iter().all(|name| request.get(name).is_none());
+        (request.get("authorization").is_none() || is_unchanged).then_some(widened)
     }
 
     /// The reader for a range of a body in blocks. `Ok(None)` if the first bytes cannot be had. The
