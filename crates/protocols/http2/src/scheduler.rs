@@ -6,7 +6,8 @@
 //!
 //! Browsers give a download the urgency of a page, 0, and a video segment looks no different. So a
 //! response is large once it has sent more than a page or a script would. Large responses together
-//! share the line equally with the others that they would have overtaken.
+//! wait for urgent ones, which a page needs before it can be shown, and share the line equally with the
+//! others that they would have overtaken.
 //!
 //! Strict priorities would also let the targets of waiting responses time out (§10.1). A ninth of the
 //! bytes therefore goes to the streams that have waited longest, whatever their priority.
@@ -217,11 +218,11 @@ impl SendScheduler {
     /// The large responses take turns with each other, and with the first of the other responses.
     fn preferred(&self) -> Option<usize> {
         let small = self.first_by_priority();
-        if small.is_some() && self.lead_of_large >= 0 {
+        let urgency = small.map_or(u8::MAX, |handle| self.streams[handle].priority.urgency);
+        if urgency < Priority::DEFAULT.urgency || (small.is_some() && self.lead_of_large >= 0) {
             return small;
         }
 
-        let urgency = small.map_or(u8::MAX, |handle| self.streams[handle].priority.urgency);
         let large = self.queued().filter(|(_, it)| it.is_large() && it.priority.urgency <= urgency);
         large.min_by_key(|(_, stream)| stream.waiting_since).map(|(handle, _)| handle).or(small)
     }
@@ -338,6 +339,7 @@ mod tests {
         for (priorities, sent_before, expected_kib) in [
             (["u=0, i", "u=5, i"], 1 << 20, 340..420),
             (["u=5, i", "u=0, i"], 1 << 20, 40..60),
+            (["u=0, i", "u=1"], 1 << 20, 40..60),
             (["u=0, i", "i"], 0, 800..880),
             (["u=1", "i"], 1 << 20, 1_250..1_330),
             (["u=4", "u=4"], 1 << 30, 340..420),
