@@ -359,6 +359,7 @@ pub struct TargetLive {
     pub(crate) record: TargetRecord,
     /// See [`Self::keeps_connections`].
     keeps_connections: std::sync::atomic::AtomicBool,
+    has_closed_reused: std::sync::atomic::AtomicBool,
     /// How often [`Self::begin_measurement`] was called. It wraps around.
     pub(crate) measurement: std::sync::atomic::AtomicU8,
     /// Its recent timeouts.
@@ -378,7 +379,6 @@ pub struct TargetLive {
     error: ArcSwapOption<ErrorDetail>,
     report: ArcSwapOption<ServerReport>,
     has_new_report: AtomicBool,
-    has_failed_probe: AtomicBool,
     /// The uptime in seconds from which a bad response is an event again.
     next_bad_response_event_s: AtomicU64,
     pub(crate) down_signal: DownSignal,
@@ -401,6 +401,7 @@ impl TargetLive {
             broken_in_a_row: AtomicU32::new(0),
             record: TargetRecord::default(),
             keeps_connections: false.into(),
+            has_closed_reused: false.into(),
             measurement: 0.into(),
             timeouts: TimeoutHistory::default(),
             last_failure: AtomicU32::new(Reason::ConnectErrors as u32),
@@ -412,7 +413,6 @@ impl TargetLive {
             error: ArcSwapOption::empty(),
             report: ArcSwapOption::empty(),
             has_new_report: AtomicBool::new(false),
-            has_failed_probe: AtomicBool::new(false),
             next_bad_response_event_s: AtomicU64::new(0),
             inherited: OnceLock::new(),
             down_signal: DownSignal::default(),
@@ -420,16 +420,6 @@ impl TargetLive {
             activity: ActivityFlag::default(),
             own_counters: PerWorker::new(workers),
         }
-    }
-
-    /// Whether its latest probe has failed. It counts as down only after several have.
-    pub fn has_failed_probe(&self) -> bool {
-        self.has_failed_probe.load(Relaxed)
-    }
-
-    /// Records the result of its latest probe.
-    pub fn set_failed_probe(&self, has_failed: bool) {
-        self.has_failed_probe.store(has_failed, Relaxed);
     }
 
     /// Reports a probe that gets no prompt response. `None` if no connections are counted.
@@ -611,6 +601,12 @@ impl TargetLive {
     /// See [`Self::keeps_connections`].
     pub fn set_keeps_connections(&self, keeps: bool) {
         self.keeps_connections.store(keeps, Relaxed);
+        self.has_closed_reused.fetch_or(!keeps, Relaxed);
+    }
+
+    /// Whether a reused connection has ever turned out to be closed.
+    pub fn has_closed_reused(&self) -> bool {
+        self.has_closed_reused.load(Relaxed)
     }
 
     /// How many replies were expected so far, and how many arrived, over all workers (UDP).

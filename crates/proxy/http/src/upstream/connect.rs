@@ -93,6 +93,12 @@ impl Connector<'_> {
     /// An idle connection that stays open. A server that serves one connection at a time would accept no
     /// new one beside it.
     async fn observe_idle(&self) -> Option<Upstream> {
+        // This target may close just after the wait, which would lose each request that has waited.
+        let target = self.lease.target();
+        if target.live.has_closed_reused() && !target.has_surplus_connections() {
+            return None;
+        }
+
         let options = ConnectOptions { doubts_reuse: false, ..self.options };
         let upstream = http1::try_get(&Connector { options, ..*self })?;
         persistence::stays_open(&upstream, self.lease).await.then_some(upstream)

@@ -212,6 +212,27 @@ fn a_target_that_closes_after_each_response_loses_no_post() {
 }
 
 #[test]
+fn a_target_that_closes_late_loses_only_one_post() {
+    run_scenario(ONE_TARGET, async |world| {
+        let (mut client, target) = start_exchange(world, GET).await;
+        target.send(OK_RESPONSE).await;
+        client.read_response().await;
+
+        client.send(POST).await;
+        sleep(Duration::from_millis(150)).await;
+        drop(target);
+        assert_eq!(client.read_response().await.status(), 502);
+
+        let (mut client, closing) = start_exchange(world, GET).await;
+        closing.send(OK_RESPONSE).await;
+        client.read_response().await;
+
+        client.send(POST).await;
+        assert_eq!(accept(world).await.read_request().await.body, b"x=1");
+    });
+}
+
+#[test]
 fn posts_reuse_connections_once_one_has_stayed_open() {
     let limited = "targets = [{ address = '10.0.0.1:1', max_connections = 1 }]";
 
