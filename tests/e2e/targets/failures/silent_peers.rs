@@ -2,7 +2,7 @@
 
 use std::io::Write;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use evenkeel_admin_api::TargetState;
 use evenkeel_testkit::{
@@ -192,8 +192,12 @@ fn a_put_leaves_a_target_without_power_before_its_timeout() {
         assert_eq!(client.get("/").origin(), "a");
 
         drop_packets(&format!("tcp dport {}", port_of(&origins[0])));
+        let begun = Instant::now();
         client.send_request("PUT", "/", b"");
         assert_eq!(client.response("PUT").origin(), "b");
+
+        // A machine that has paused for less than the timeout would carry it out too.
+        assert!(begun.elapsed() >= Duration::from_secs(9), "{:?}", begun.elapsed());
     });
 }
 

@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the target has to acknowledge a packet, or to accept a connection.
 const ANSWER_TIME: Duration = Duration::from_millis(500);
 /// A machine that has only paused still carries out its requests. So a request that changes something
-/// waits this much longer before it goes to another machine, or half the time until its timeout.
+/// waits this much longer before it goes to another machine, or until just before its timeout.
 const UNSAFE_METHOD_DELAY: Duration = Duration::from_secs(8);
 /// How long a safe request waits for the next packet on its connection. TCP doubles its pauses, so
 /// after a long outage that packet would come too late, and a repetition costs only CPU time.
@@ -67,7 +67,7 @@ pub(super) async fn continue_attempt(
     }
 
     let begun = Instant::now();
-    let unsafe_delay = UNSAFE_METHOD_DELAY.min(options.time_left / 2);
+    let unsafe_delay = UNSAFE_METHOD_DELAY.min(options.time_left.saturating_sub(ANSWER_TIME));
     let accepted_at = |target: &Target| shared.reachability.check(target, &shared.dial);
     let mut connection = ConnectionTest::Waiting;
     let mut alternative_accepted_at = None;
