@@ -225,12 +225,11 @@ fn passes<'r>(ctx: &RequestContext<'r>) -> impl Iterator<Item = &'r [u8]> {
     pairs.filter_map(|pair| pair.trim_ascii().strip_prefix(COOKIE_PREFIX.as_bytes()))
 }
 
-/// Whether a browser will show the response as a page, or in a frame. Browsers send `Sec-Fetch-Dest` only in
-/// a secure context, which the script also needs.
+/// Whether a browser will show the response as a page of its own. A frame may have a sandbox, in which it
+/// cannot solve a puzzle. Browsers send `Sec-Fetch-Dest` only in a secure context, which the script also needs.
 fn is_navigation(ctx: &RequestContext<'_>) -> bool {
-    let destination = ctx.request.fields.find("sec-fetch-dest");
     ctx.request.method == Method::Get
-        && matches!(destination, Some(b"document" | b"iframe" | b"frame"))
+        && ctx.request.fields.find("sec-fetch-dest") == Some(b"document")
 }
 
 /// Browsers fetch a web manifest without cookies. The header alone would let a crawler ask for any page.

@@ -120,6 +120,7 @@ fn all_other_clients_of_a_busy_site_wait_in_the_queue() {
             (3, "POST a/", BROWSER),
             (3, "GET a/", "accept: text/html\r\n"),
             (3, "GET a/", "sec-fetch-dest: image\r\n"),
+            (3, "GET a/", "accept: text/html\r\nsec-fetch-dest: iframe\r\n"),
             (3, "GET a/open", BROWSER),
         ] {
             let begun = Instant::now();
