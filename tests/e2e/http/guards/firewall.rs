@@ -111,6 +111,19 @@ fn the_firewall_also_gets_each_header_as_an_application_may_read_it() {
     ] {
         assert_eq!(check.head.header(name), value, "{name}");
     }
+
+    // nginx rejects some fields if they occur twice.
+    get(&proxy, "/", &["If_None_Match: a", "If-None-Match: a"]);
+    assert_eq!(
+        firewall
+            .last()
+            .head
+            .headers
+            .iter()
+            .filter(|(name, _)| name.eq_ignore_ascii_case("if-none-match"))
+            .count(),
+        1
+    );
 }
 
 #[test]

@@ -234,7 +234,9 @@ fn add_plain_spellings(head: &mut Head) {
     let mut repeated = Head::default();
     for (name, value) in head.iter().filter(|(name, _)| !name.as_bytes().iter().all(is_plain)) {
         let spelling: String = name.as_bytes().iter().map(plain).map(char::from).collect();
-        repeated.add(&spelling, value);
+        if !head.get_all(&spelling).any(|known| known == value) {
+            repeated.add(&spelling, value);
+        }
     }
     head.append(&repeated);
 }
