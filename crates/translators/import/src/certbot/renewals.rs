@@ -87,11 +87,25 @@ pub(crate) fn challenge_route(
     draft.challenge_ports.insert(challenges.port);
 
     let requests = RequestSet::text(Field::Path, Pattern::around(CHALLENGE_PATH, "", false));
-    case.holds(&[requests], block).then(|| {
+    let is_challenge = case.holds(&[requests], block) && is_for_certificate(case, block, binds);
+
+    is_challenge.then(|| {
         let mut route = Table::default();
         route.set(key!("files.root"), &challenges.folder, block);
         route
     })
+}
+
+/// The original may serve the challenges of other hosts itself.
+fn is_for_certificate(case: &mut RequestCase, block: &Line, binds: &[String]) -> bool {
+    let certificates = || block.challenges.iter().filter(|own| has_port(binds, own.port));
+    if certificates().any(|own| own.names.is_empty()) {
+        return true;
+    }
+
+    let names = certificates().flat_map(|own| &own.names);
+    let hosts = names.map(|name| RequestSet::text(Field::Host, Pattern::exact(name, false)));
+    case.holds(&hosts.collect::<Vec<_>>(), block)
 }
 
 impl Lineage {

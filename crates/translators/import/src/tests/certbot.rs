@@ -73,6 +73,22 @@ fn the_hosts_of_a_certificate_serve_its_challenges() {
 }
 
 #[test]
+fn other_hosts_keep_their_own_challenges() {
+    let nginx =
+        "server { listen 80; server_name mail.test; location / { proxy_pass http://mail; } }";
+    let haproxy = "listen web\nmode http\nbind :80\nserver a a:80";
+
+    for (dialect, text) in [(Nginx, nginx), (Haproxy, haproxy)] {
+        let toml = import(dialect, text, "authenticator = standalone").translation.brief_toml;
+        let mut routes = toml.split("\n\n").filter(|table| table.contains("/var/lib/letsencrypt"));
+        assert!(
+            routes.clone().count() == 1 && routes.all(|table| table.contains("shop.test")),
+            "{toml}"
+        );
+    }
+}
+
+#[test]
 fn other_renewals_get_no_route() {
     let elsewhere = SITES.replace("listen 80", "listen 8080");
     let relay = "listen web\nmode tcp\nbind :80\nserver a a:80";
