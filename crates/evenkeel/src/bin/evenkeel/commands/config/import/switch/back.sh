@@ -25,7 +25,7 @@ restore_stop_times
 
 if [ $status != 0 ]; then
     say "error: $program does not start; see: journalctl -u $program"
-    say "To return to Evenkeel, run the script that switches."
+    say "To return to Evenkeel, run the script that switches with: --accept-differences $config.last"
     exit 1
 fi
 

@@ -75,16 +75,26 @@ is_as_good() {
     esac
 }
 
+is_limited() { [ "${1%% *}" = 429 ] || [ "${1%% *}" = 503 ]; }
+
 # Leaves out the requests whose responses differ already.
 record_responses() {
     printf %s "$requests" | while read -r address url; do
         response=$(ask "$address" "$url")
-        if [ "$response" != 'no response' ] && [ "$response" = "$(ask "$address" "$url")" ]; then
+        again=$(ask "$address" "$url")
+
+        # These requests may have reached the site's own rate limit.
+        if is_limited "$response" || is_limited "$again"; then
+            sleep 1 && response=$(ask "$address" "$url")
+            sleep 1 && again=$(ask "$address" "$url")
+        fi
+
+        if [ "$response" != 'no response' ] && [ "$response" = "$again" ]; then
             printf '%s\n' "$address $url $response"
         fi
     done >"$state/responses"
 
-    [ -z "$requests" ] || [ -s "$state/responses" ]
+    [ -z "$requests" ] || [ -s "$state/responses" ] || [ "$accepts_differences" = yes ]
 }
 
 compare_responses() {
@@ -101,6 +111,7 @@ compare_responses() {
             fi
             sleep 0.3
         done
+        ! is_as_good "$before" "$now" || begun=$(date +%s)
     done <"$state/responses"
 }
 
@@ -144,6 +155,15 @@ grant_access() {
     "$evenkeel" check "$config" >/dev/null
 }
 
+# The original may have read files as a user or a group that the service does not have.
+warn_of_private_files() {
+    sed -n 's/.*root = "\(\/[^"]*\)".*/\1/p' "$config" | sort -u | while IFS= read -r root; do
+        [ "$root" != /var/lib/letsencrypt ] || continue
+        file=$(timeout 10 find "$root/" -name '.*' -prune -o ! -type l ! -perm -o=r ! -group evenkeel -print -quit 2>/dev/null)
+        [ -z "$file" ] || say "warning: files such as $file get 403 unless the user evenkeel is in their group, $(stat -c %G "$file")"
+    done
+}
+
 install_copy() {
     owner=$(systemctl show --property=User --value "$program")
     save "$active_copy" && install -m 600 -o "${owner:-root}" "$copy" "$active_copy"
@@ -176,7 +196,14 @@ change_units() {
     fi
 
     [ "$access_before" = "$(cat "$access_drop_in" 2>/dev/null)" ] || evenkeel_action=restart
-    set_enabled enable evenkeel && limit_stop_times evenkeel "$program"
+    set_enabled enable evenkeel || return
+
+    # An original that has only inner ports, and is no longer needed, may finish its downloads.
+    if [ -z "$copy" ] && [ "$had_evenkeel" = yes ]; then
+        limit_stop_times evenkeel
+    else
+        limit_stop_times evenkeel "$program"
+    fi
 }
 
 # Some changes need a restart, and some units cannot be reloaded.
@@ -283,10 +310,10 @@ has_switched=no
 
 if is_active "$program"; then had_original=yes; else had_original=no; fi
 if is_active evenkeel; then had_evenkeel=yes; else had_evenkeel=no; fi
-case $had_evenkeel:$had_original in
+case $had_evenkeel:$had_original:$accepts_differences in
     yes:*) evenkeel_action=reload-or-restart original_action=reload-or-restart ;;
-    no:yes) evenkeel_action=start original_action=restart ;;
-    no:no) give_up "$program is not running, so there is nothing to compare with" ;;
+    no:no:no) give_up "$program is not running, so there is nothing to compare with; to switch anyway, add --accept-differences" ;;
+    *) evenkeel_action=start original_action=restart ;;
 esac
 
 if [ "$had_evenkeel" = yes ] && [ "$first_line" = 1 ] && [ ! -e "$drop_in" ]; then
@@ -324,4 +351,5 @@ change_renewals || fail 'cannot change the settings of certbot'
 
 restore_stop_times
 cp "$config" "$installed"
+warn_of_private_files
 say "Evenkeel has taken over, and $(wc -l <"$state/responses") requests were compared."
