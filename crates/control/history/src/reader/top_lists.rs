@@ -220,6 +220,7 @@ impl Sums {
         let [browsers, systems, bots] = named.each_ref().map(top);
         TopLists {
             pages: top(paths),
+            requested_pages: paths.top(options, |path| !is_asset(path.as_bytes())),
             viewed_pages: top(&self.viewed_pages),
             assets: paths.top(options, |path| is_asset(path.as_bytes())),
             referrers: top(referrers),

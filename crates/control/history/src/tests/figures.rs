@@ -20,6 +20,7 @@ fn pages_stand_apart_from_assets_and_people_from_bots() {
     world.write_after(1);
 
     let SiteHistory { top, summary, .. } = world.day();
+    assert_eq!(counts(&top.requested_pages), [("/archive", 5), ("/", 3), ("/gone", 1)]);
     assert_eq!(top.pages, top.assets, "`pages` has all paths, and assets are the most frequent");
     assert_eq!((counts(&top.viewed_pages), top.assets.len()), (vec![("/", 3)], 10));
     assert_eq!(

@@ -202,6 +202,9 @@ pub struct SiteHistory {
 pub struct TopLists {
     /// Paths.
     pub pages: Vec<TopEntry>,
+    /// Paths, except for assets.
+    #[serde(default)]
+    pub requested_pages: Vec<TopEntry>,
     /// Paths by their page views, and so without bots, redirects and errors.
     #[serde(default)]
     pub viewed_pages: Vec<TopEntry>,

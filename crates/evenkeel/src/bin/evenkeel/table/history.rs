@@ -50,7 +50,7 @@ pub(crate) fn report(report: &SiteHistory, table_style: TableStyle) -> String {
     let top = &report.top;
     let lists = [
         ("PAGE", &top.pages),
-        ("VIEWED PAGE", &top.viewed_pages),
+        ("REQUESTED PAGE", &top.requested_pages),
         ("ASSET", &top.assets),
         ("REFERRER", &top.referrers),
         ("COUNTRY", &top.countries),

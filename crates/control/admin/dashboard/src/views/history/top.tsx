@@ -26,7 +26,7 @@ const list = (name: ListName, title: string, filter: string): List => ({ name, t
 
 /** The lists that share a card. */
 const CARDS: List[][] = [
-  [list("viewed_pages", "Pages", "page"), list("assets", "Assets", "page"), list("pages", "Requested", "page")],
+  [list("viewed_pages", "Pages", "page"), list("assets", "Assets", "page"), list("requested_pages", "Requested", "page")],
   [list("referrers", "Referrers", "referrer"), list("countries", "Countries", "country")],
   [list("browsers", "Browsers", "browser"), list("systems", "Systems", "system")],
   [list("bots", "Bots", "bot"), list("user_agents", "User agents", "user_agent")],
@@ -35,7 +35,7 @@ const CARDS: List[][] = [
 ];
 
 const NOTES: Partial<Record<ListName, string>> = {
-  pages: "All paths, also those of assets, bots, redirects and errors.",
+  requested_pages: "All paths but assets, also those of bots, redirects and errors.",
   countries: "Countries need [geo] in the configuration.",
 };
 
@@ -77,7 +77,7 @@ function Card({ lists, report, ...props }: Props & { lists: List[]; report: Site
       <h2>{lists.map((one) => <button key={one.name} aria-pressed={one === shown} onClick={() => choose(one)}>{one.title}</button>)}</h2>
       {entries.length === 0 && <p class="nothing">{(shown.name === "countries" && NOTES.countries) || "None in this period."}</p>}
       <Entries list={shown} entries={entries.slice(0, CARD_ENTRIES)} {...props} />
-      {shown.name === "pages" && <small>{NOTES.pages}</small>}
+      {shown.name === "requested_pages" && <small>{NOTES.requested_pages}</small>}
       {entries.length > 0 && <button class="quiet" aria-label={`Search and show more: ${shown.title}`} onClick={() => setExtended(true)}>Search and show more</button>}
       {isExtended && <Extended list={shown} onClose={() => setExtended(false)} {...props} />}
     </section>

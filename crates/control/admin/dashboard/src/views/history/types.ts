@@ -57,7 +57,7 @@ export interface TopEntry {
 }
 
 export type ListName =
-  | "pages" | "viewed_pages" | "assets" | "referrers" | "countries" | "networks" | "clients" | "user_agents" | "browsers" | "systems" | "bots" | "errors";
+  | "requested_pages" | "viewed_pages" | "assets" | "referrers" | "countries" | "networks" | "clients" | "user_agents" | "browsers" | "systems" | "bots" | "errors";
 
 export interface StoredRequest {
   time: string;
