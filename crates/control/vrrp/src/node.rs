@@ -28,7 +28,7 @@ use crate::group::membership::{Groups, Membership};
 use crate::hooks::HookRunner;
 use crate::network::{MAX_MESSAGE_BYTES, ReceivedAdvertisement, RouterNetwork, Station};
 use crate::reachability::{self, Reachability};
-use crate::reception;
+use crate::reception::{self, Peer};
 use crate::rivals::Rivals;
 use crate::warnings::Warnings;
 
@@ -58,9 +58,9 @@ pub(crate) struct RouterNode {
     rank: watch::Sender<Rank>,
     /// For `reception`: where the node is attached, and the sender of the latest advertisement.
     station: watch::Sender<Option<Station>>,
-    senders: watch::Sender<Option<IpAddr>>,
+    senders: watch::Sender<Option<Peer>>,
     is_deaf: watch::Sender<bool>,
-    /// For `on_change`.
+    /// For `on_change` and `reception`.
     roles: watch::Sender<RouterRole>,
     /// Notified if `on_change` may have claimed the addresses after another machine took them.
     outdated_hook: Arc<Notify>,
@@ -160,6 +160,7 @@ impl RouterNode {
             Arc::clone(&self.registry),
             self.station.subscribe(),
             self.senders.subscribe(),
+            self.roles.subscribe(),
             self.is_deaf.clone(),
         );
         tokio::select! {
@@ -473,7 +474,8 @@ impl RouterNode {
         }
         let Some((advert, checksum_scope)) = &received.advert else { return };
         debug!(router = %self.name, %from, priority = advert.priority, "received an advertisement");
-        self.senders.send_replace(Some(from));
+        let peer = Peer { address: from, priority: advert.priority, interval: advert.interval };
+        self.senders.send_replace(Some(peer));
         network.adopt_checksum_scope(*checksum_scope);
         self.warnings.compare(from, advert, &self.router);
         self.live.update(|status| status.peer = Some((from, advert.priority)));

@@ -11,8 +11,9 @@ pub(crate) mod silence;
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use evenkeel_state::Registry;
+use evenkeel_state::{Registry, RouterRole};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -21,11 +22,20 @@ use self::link::LinkTest;
 use self::silence::TICK;
 use crate::network::Station;
 
+/// The machine that has sent an advertisement.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Peer {
+    pub(crate) address: IpAddr,
+    pub(crate) priority: u8,
+    pub(crate) interval: Duration,
+}
+
 /// Keeps `is_deaf` up to date. `senders` gets the sender of each advertisement.
 pub(crate) async fn monitor(
     registry: Arc<Registry>,
     mut stations: watch::Receiver<Option<Station>>,
-    mut senders: watch::Receiver<Option<IpAddr>>,
+    mut senders: watch::Receiver<Option<Peer>>,
+    roles: watch::Receiver<RouterRole>,
     is_deaf: watch::Sender<bool>,
 ) -> Infallible {
     let publish = |latest| is_deaf.send_if_modified(|old| std::mem::replace(old, latest) != latest);
@@ -52,12 +62,13 @@ pub(crate) async fn monitor(
             if senders.has_changed().unwrap_or(false)
                 && let Some(sender) = *senders.borrow_and_update()
             {
-                link.handle_advertisement(&station, sender);
-                firewall.handle_advertisement();
+                link.handle_advertisement(&station, sender.address);
+                firewall.handle_advertisement(sender);
             }
 
             link.tick(&station);
-            firewall.tick(&station, &registry).await;
+            let role = *roles.borrow();
+            firewall.tick(&station, &registry, role).await;
             publish(link.has_failed() || firewall.has_failed());
         }
     }

@@ -44,7 +44,8 @@ pub use liveness::Probing;
 pub use netlink::interface::{InterfaceAddress, Neighbour};
 #[cfg(target_os = "linux")]
 pub use netlink::link_layer::{
-    Interface, PacketSocket, RawIpReceiver, RawIpSender, ReceivedPacket, has_network_capabilities,
+    Interface, PacketSocket, PacketTap, RawIpReceiver, RawIpSender, ReceivedPacket,
+    has_network_capabilities,
 };
 #[cfg(target_os = "linux")]
 pub use netlink::monitor::{InterfaceChange, InterfaceMonitor};

@@ -6,6 +6,8 @@ use super::oracle::*;
 use super::*;
 
 const IPV6: Settings = Settings { address: "fd09::100/64", ..SLOW };
+/// A machine has tested its firewall within this time after its start.
+const FIRST_TEST_TIME: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// Drops the packets that match this rule at a hook of the firewall.
 fn drop_packets(host: &Netns, family: &str, hook: &str, rule: &str) {
@@ -98,5 +100,63 @@ fn a_firewall_that_admits_only_the_port_of_a_listener_moves_nothing_while_no_cli
         drop_packets(&lan.hosts[0], family, "input", "tcp dport 80 accept; iifname eth0");
         std::thread::sleep(std::time::Duration::from_secs(6));
         assert_eq!((router(&a).fault, router(&b).takeovers), (None, 0), "{family}");
+    }
+}
+
+#[test]
+#[ignore = "needs nft"]
+fn a_backup_whose_firewall_has_begun_to_drop_the_test_packets_still_takes_over() {
+    need!("nft");
+    for is_planned in [false, true] {
+        let Ok(lan) = Lan::new(2) else { skip!("no network namespaces") };
+        let [a, b] = start_pair(&lan, SLOW);
+        std::thread::sleep(FIRST_TEST_TIME);
+
+        drop_packets(&lan.hosts[1], "ip", "input", "ip saddr 10.9.0.2 ip daddr 224.0.0.18");
+        if is_planned {
+            a.signal(signal::SIGTERM);
+        } else {
+            lan.plug(0, "down");
+        }
+        wait_role(&b, "active", "peer-silent");
+
+        std::thread::sleep(std::time::Duration::from_secs(4));
+        assert_eq!(router(&b).fault, None, "planned: {is_planned}");
+    }
+}
+
+#[test]
+#[ignore = "needs nft"]
+fn a_backup_whose_firewall_drops_everything_stays_a_backup() {
+    need!("nft");
+    for settings in [SLOW, IPV6] {
+        let Ok(lan) = Lan::new(2) else { skip!("no network namespaces") };
+        let [_a, b] = start_pair(&lan, settings);
+        std::thread::sleep(FIRST_TEST_TIME);
+
+        drop_packets(&lan.hosts[1], "inet", "input", "iifname eth0");
+        wait_until("the failed test", WAIT_TIMEOUT, || router(&b).fault.is_some());
+        std::thread::sleep(std::time::Duration::from_secs(2));
+        assert_eq!(router(&b).takeovers, 0);
+    }
+}
+
+#[test]
+#[ignore = "needs nft"]
+fn a_pair_sends_no_stream_of_test_packets_into_a_firewall_that_drops_them() {
+    need!("nft");
+    let Ok(lan) = Lan::new(2) else { skip!("no network namespaces") };
+    for (host, own) in lan.hosts.iter().zip(["10.9.0.1", "10.9.0.2"]) {
+        drop_packets(host, "ip", "input", &format!("ip saddr {own} ip protocol != tcp counter"));
+    }
+    let _pair = start_pair(&lan, SLOW);
+    lan.wait_adverts(1, 5);
+
+    for host in &lan.hosts {
+        let rules = host.command("nft").arg("list ruleset").output().unwrap().stdout;
+        let rules = String::from_utf8(rules).unwrap();
+        let mut words = rules.split_whitespace().skip_while(|word| *word != "packets");
+        let dropped: u32 = words.nth(1).unwrap().parse().unwrap();
+        assert!(dropped <= 8, "{rules}");
     }
 }

@@ -3,18 +3,24 @@
 //!
 //! A firewall may drop them and admit clients. So the test counts only if it has passed before, and
 //! is switched off if another packet arrives while it fails.
+//!
+//! A backup runs no tests while advertisements arrive, so its last pass may be older than the
+//! firewall's rules. The test is therefore also switched off if it first fails when the active machine
+//! has left: after priority 0, or when a tap in front of the firewall sees no advertisement either.
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use evenkeel_net::{RawIpReceiver, RawIpSender};
-use evenkeel_state::{Registry, uptime};
+use evenkeel_net::{PacketTap, RawIpReceiver, RawIpSender};
+use evenkeel_state::{Registry, RouterRole, uptime};
 use evenkeel_types::BindAddr;
 use tokio::time::timeout;
 
+use super::Peer;
 use super::silence::Silence;
-use crate::advertisement::{CHECKSUM_OFFSET, PROTOCOL};
+use crate::advertisement::{CHECKSUM_OFFSET, PRIORITY_RESIGN, PROTOCOL};
 use crate::checksum::{InternetChecksum, pseudo_header};
 use crate::network::{Station, group};
 
@@ -29,12 +35,17 @@ const ECHO_REQUEST_V6: [u8; 8] = [128, 0, 0, 0, 0, 0, 0, 0];
 const MAX_PORTS: usize = 16;
 /// Makes the kernel ignore the checksums of a protocol.
 const NO_CHECKSUM: i32 = -1;
-/// Enough for any IPv4 header.
+/// Enough for any IPv4 header, and the start of the message.
 const HEADER_BYTES: usize = 64;
 /// A looped packet is queued before its send call returns.
 const RECEIVE_TIMEOUT: Duration = Duration::from_millis(40);
 /// How often a test that is switched off is tried again.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(60);
+/// With these intervals, an active machine advertises between a backup's first failed test and its
+/// deafness. With shorter ones the backup has taken over by then, and with longer ones it runs tests
+/// between the advertisements.
+const TAP_INTERVALS: RangeInclusive<Duration> =
+    Duration::from_millis(700)..=Duration::from_millis(1250);
 
 #[derive(Default)]
 pub(super) struct FirewallTest {
@@ -43,6 +54,10 @@ pub(super) struct FirewallTest {
     next_trial: Duration,
     /// Open while the test fails. They get copies of the packets that the firewall admits.
     other_traffic: Option<[RawIpReceiver; 3]>,
+    /// The sender of the latest advertisement, unless the test has passed since.
+    peer: Option<Peer>,
+    /// Open from a backup's first failed test until it shows that `peer` still advertises.
+    tap: Option<PacketTap>,
 }
 
 impl FirewallTest {
@@ -50,18 +65,19 @@ impl FirewallTest {
         self.silence.is_deafness()
     }
 
-    pub(super) fn handle_advertisement(&mut self) {
+    pub(super) fn handle_advertisement(&mut self, peer: Peer) {
         if self.other_traffic.is_some() {
             self.switch_off();
         }
         self.silence.end();
+        self.peer = Some(peer);
     }
 
-    pub(super) async fn tick(&mut self, station: &Station, registry: &Registry) {
+    pub(super) async fn tick(&mut self, station: &Station, registry: &Registry, role: RouterRole) {
         if self.has_passed_before {
             self.silence.tick();
-            if self.silence.needs_test() && !matches!(self.test(station, registry).await, Ok(true))
-            {
+            let is_due = self.silence.needs_test() || self.has_peer_resigned();
+            if is_due && !matches!(self.test(station, registry, role).await, Ok(true)) {
                 self.switch_off();
             }
         } else if uptime() >= self.next_trial {
@@ -70,17 +86,34 @@ impl FirewallTest {
         }
     }
 
-    /// Returns false if the firewall drops the test packets, but not everything.
-    async fn test(&mut self, station: &Station, registry: &Registry) -> io::Result<bool> {
+    /// Returns false if the firewall drops the test packets, but may admit clients.
+    async fn test(
+        &mut self,
+        station: &Station,
+        registry: &Registry,
+        role: RouterRole,
+    ) -> io::Result<bool> {
         if admits_test_packet(station).await? || admits_clients(station, registry).await? {
             self.silence.end();
             self.other_traffic = None;
+            self.peer = None;
+            self.tap = None;
             return Ok(true);
+        }
+
+        self.read_tap(station);
+        if self.has_peer_resigned() || self.tap.is_some() && self.silence.is_deafness() {
+            return Ok(false);
         }
 
         let Some([tcp, udp, icmp]) = &self.other_traffic else {
             let open = |protocol| receiver(station, protocol, NO_CHECKSUM);
             self.other_traffic = Some([open(TCP)?, open(UDP)?, open(icmp_protocol(station))?]);
+
+            let can_tap = |peer: Peer| TAP_INTERVALS.contains(&peer.interval);
+            if role == RouterRole::Backup && self.peer.is_some_and(can_tap) {
+                self.tap = PacketTap::open(&station.interface, PROTOCOL, station.own).ok();
+            }
             return Ok(true);
         };
 
@@ -90,6 +123,21 @@ impl FirewallTest {
             has_arrived(icmp, station, Source::Network),
         )?;
         Ok(arrivals == (false, false, false))
+    }
+
+    fn has_peer_resigned(&self) -> bool {
+        self.peer.is_some_and(|peer| peer.priority == PRIORITY_RESIGN)
+    }
+
+    /// Closes the tap once it has seen an advertisement that the firewall has dropped.
+    fn read_tap(&mut self, station: &Station) {
+        let mut buffer = [0; HEADER_BYTES];
+        while let Some(packet) = self.tap.as_ref().and_then(|tap| tap.try_receive(&mut buffer)) {
+            let router_id = buffer[packet.range.0..packet.range.1].get(1);
+            if packet.from != station.own && router_id == Some(&station.router.router_id) {
+                self.tap = None;
+            }
+        }
     }
 
     /// The next tick tries again, in case the firewall has just been repaired.

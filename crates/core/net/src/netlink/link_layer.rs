@@ -1,12 +1,13 @@
 //! Local network access below TCP and UDP: interfaces, their addresses, and raw sockets. Needs the
 //! capabilities `CAP_NET_ADMIN` and `CAP_NET_RAW`.
 
-use std::io;
+use std::io::{self, Read};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
-use socket2::{Domain, InterfaceIndexOrAddress, Protocol, SockAddr, Socket, Type};
+use libc::{BPF_ABS, BPF_B, BPF_H, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET};
+use socket2::{Domain, InterfaceIndexOrAddress, Protocol, SockAddr, SockFilter, Socket, Type};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -16,6 +17,8 @@ use crate::sys;
 
 /// Packets are sent with this hop limit, so a lower one shows that they have passed a router.
 const HOP_LIMIT: u32 = 255;
+/// The offset at which a socket filter reads the type of a frame.
+const ETHER_TYPE: u32 = (libc::SKF_AD_OFF + libc::SKF_AD_PROTOCOL).cast_unsigned();
 
 /// Whether this process has the capabilities that this module needs.
 pub fn has_network_capabilities() -> bool {
@@ -130,7 +133,7 @@ impl Interface {
     /// Opens a packet socket on this interface.
     pub fn packet_socket(&self) -> io::Result<PacketSocket> {
         let socket = Socket::new(Domain::PACKET, Type::RAW.nonblocking(), None)?;
-        Ok(PacketSocket { socket, interface: raw::link_address(self.index())? })
+        Ok(PacketSocket { socket, interface: raw::link_address(self.index(), 0)? })
     }
 }
 
@@ -151,6 +154,47 @@ impl PacketSocket {
             }
             sent => sent.map(drop),
         }
+    }
+}
+
+/// Gets copies of the packets of one IP protocol on an interface, even of those that the firewall then
+/// drops. Closing it blocks for milliseconds.
+#[derive(Debug)]
+pub struct PacketTap {
+    socket: Socket,
+    is_ipv4: bool,
+}
+
+impl PacketTap {
+    /// Opens it for the family of `address`.
+    pub fn open(interface: &Interface, protocol: u8, address: IpAddr) -> io::Result<Self> {
+        let is_ipv4 = address.is_ipv4();
+        let ether_type = if is_ipv4 { libc::ETH_P_IP } else { libc::ETH_P_IPV6 };
+        let protocol_offset = if is_ipv4 { 9 } else { 6 };
+
+        let socket = Socket::new(Domain::PACKET, Type::DGRAM.nonblocking(), None)?;
+        socket.attach_filter(&[
+            SockFilter::new((BPF_LD | BPF_H | BPF_ABS) as u16, 0, 0, ETHER_TYPE),
+            SockFilter::new((BPF_JMP | BPF_JEQ) as u16, 0, 3, ether_type.cast_unsigned()),
+            SockFilter::new((BPF_LD | BPF_B | BPF_ABS) as u16, 0, 0, protocol_offset),
+            SockFilter::new((BPF_JMP | BPF_JEQ) as u16, 0, 1, protocol.into()),
+            SockFilter::new(BPF_RET as u16, 0, 0, u32::MAX),
+            SockFilter::new(BPF_RET as u16, 0, 0, 0),
+        ])?;
+        // Only a socket for all types comes before the filters of the interface.
+        socket.bind(&raw::link_address(interface.index(), libc::ETH_P_ALL as u16)?)?;
+        Ok(Self { socket, is_ipv4 })
+    }
+
+    /// Takes the next packet without waiting. `None` if there is none, or if it is malformed.
+    pub fn try_receive(&self, into: &mut [u8]) -> Option<ReceivedPacket> {
+        let len = (&self.socket).read(into).ok()?;
+        let packet = &into[..len];
+
+        let (from, to, hops, start) =
+            if self.is_ipv4 { parse_ipv4_header(packet)? } else { parse_ipv6_header(packet)? };
+        let is_routed = u32::from(hops) != HOP_LIMIT;
+        Some(ReceivedPacket { from, to, is_routed, range: (start, len) })
     }
 }
 
@@ -220,7 +264,7 @@ pub struct RawIpReceiver {
 pub struct ReceivedPacket {
     /// The sender.
     pub from: IpAddr,
-    /// The destination address; `None` for IPv6.
+    /// The destination address; `None` for IPv6 from a [`RawIpReceiver`].
     pub to: Option<IpAddr>,
     /// Its hop limit is below 255.
     pub is_routed: bool,
@@ -293,14 +337,20 @@ fn raw_socket(
     Ok(socket)
 }
 
-/// The sender, the destination, the hop limit and the offset of the payload. Linux has checked the
-/// header.
+/// The sender, the destination, the hop limit and the offset of the payload.
 fn parse_ipv4_header(packet: &[u8]) -> Option<(IpAddr, Option<IpAddr>, u8, usize)> {
     let head = packet.first_chunk::<20>()?;
     let address =
         |at: usize| IpAddr::V4(Ipv4Addr::new(head[at], head[at + 1], head[at + 2], head[at + 3]));
     let start = usize::from(head[0] & 0xf) * 4;
     (start <= packet.len()).then(|| (address(12), Some(address(16)), head[8], start))
+}
+
+/// Like [`parse_ipv4_header`], for a packet without extension headers.
+fn parse_ipv6_header(packet: &[u8]) -> Option<(IpAddr, Option<IpAddr>, u8, usize)> {
+    let head = packet.first_chunk::<40>()?;
+    let address = |at: usize| head[at..].first_chunk::<16>().copied().map(IpAddr::from);
+    Some((address(8)?, address(24), head[7], head.len()))
 }
 
 fn destination(to: IpAddr, scope: u32) -> SockAddr {

@@ -24,13 +24,14 @@ pub(crate) fn set_checksum_offset(socket: BorrowedFd<'_>, offset: libc::c_int) -
 }
 
 /// An address for frames that leave by the interface with this index.
-pub(crate) fn link_address(index: u32) -> io::Result<SockAddr> {
+pub(crate) fn link_address(index: u32, ether_type: u16) -> io::Result<SockAddr> {
     // SAFETY: the storage is zeroed, large enough and aligned for any address, and the length is
     // that of what is written.
     let ((), address) = unsafe {
         SockAddr::try_init(|storage, len| {
             let link = storage.cast::<libc::sockaddr_ll>();
             (*link).sll_family = libc::AF_PACKET as libc::c_ushort;
+            (*link).sll_protocol = ether_type.to_be();
             (*link).sll_ifindex = index as libc::c_int;
             *len = size_of::<libc::sockaddr_ll>() as libc::socklen_t;
             Ok(())
