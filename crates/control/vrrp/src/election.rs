@@ -465,4 +465,6 @@ impl Election {
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]
+mod situations;
+#[cfg(test)]
 mod tests;

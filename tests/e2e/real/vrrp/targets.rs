@@ -117,6 +117,25 @@ fn a_new_site_whose_server_does_not_run_yet_moves_nothing() {
     assert_eq!((router(&a).priority, router(&b).takeovers), (255, 0));
 }
 
+#[test]
+fn an_edit_that_breaks_a_pool_on_the_active_machine_moves_the_address() {
+    let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };
+    lan.ip(2, &format!("address add {TARGET}/24 dev eth0"));
+    let _target = start_target(&lan);
+    let keys = format!(
+        "preempt = false\npools = 'app'\n\
+         [pool.app]\ntargets = ['{TARGET}:80']\nhealth.interval = '500ms'"
+    );
+    let a = lan.start_first(0, "a", &keys);
+    let b = lan.start_advertising(SLOW_INTERVAL, 1, "b", &keys);
+    wait_heard(&b, 100);
+
+    let config = std::fs::read_to_string(a.config_path()).unwrap();
+    a.reload(config.replace(&format!("{TARGET}:80"), &format!("{TARGET}:9")));
+    wait_role(&b, "active", "peer-silent");
+    wait_role(&a, "backup", "unfit");
+}
+
 /// Starts a machine that relays port 82 to the last host, and whose site has a stopped server.
 fn relaying_machine(lan: &Lan, host: usize, keys: &str) -> Evenkeel {
     let tables = format!(
