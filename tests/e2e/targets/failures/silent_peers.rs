@@ -197,7 +197,7 @@ fn a_put_leaves_a_target_without_power_before_its_timeout() {
         assert_eq!(client.response("PUT").origin(), "b");
 
         // A machine that has paused for less than the timeout would carry it out too.
-        assert!(begun.elapsed() >= Duration::from_secs(9), "{:?}", begun.elapsed());
+        assert!(begun.elapsed() >= Duration::from_millis(8_500), "{:?}", begun.elapsed());
     });
 }
 

@@ -21,6 +21,8 @@ const ANSWER_TIME: Duration = Duration::from_millis(500);
 /// A machine that has only paused still carries out its requests. So a request that changes something
 /// waits this much longer before it goes to another machine, or until just before its timeout.
 const UNSAFE_METHOD_DELAY: Duration = Duration::from_secs(8);
+/// The time before its timeout in which such a request can still find another machine that answers.
+const COMPARISON_TIME: Duration = Duration::from_millis(1_500);
 /// How long a safe request waits for the next packet on its connection. TCP doubles its pauses, so
 /// after a long outage that packet would come too late, and a repetition costs only CPU time.
 const SAFE_METHOD_PATIENCE: Duration = Duration::from_millis(1_500);
@@ -67,7 +69,7 @@ pub(super) async fn continue_attempt(
     }
 
     let begun = Instant::now();
-    let unsafe_delay = UNSAFE_METHOD_DELAY.min(options.time_left.saturating_sub(ANSWER_TIME));
+    let unsafe_delay = UNSAFE_METHOD_DELAY.min(options.time_left.saturating_sub(COMPARISON_TIME));
     let accepted_at = |target: &Target| shared.reachability.check(target, &shared.dial);
     let mut connection = ConnectionTest::Waiting;
     let mut alternative_accepted_at = None;
