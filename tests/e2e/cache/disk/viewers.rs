@@ -121,7 +121,7 @@ fn a_large_script_is_stored_although_running_downloads_fill_the_memory() {
         fetch.write("0");
 
         let head = client.reader().head().unwrap();
-        assert!(head.header("cache-status").unwrap().ends_with("stored"), "{number}: {head:?}");
+        assert!(head.header("cache-status").unwrap().contains("; stored"), "{number}: {head:?}");
         running.push((client, fetch));
     }
 }
