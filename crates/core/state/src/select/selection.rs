@@ -314,7 +314,7 @@ impl Pool {
             |by| move |slot| Selection { slot, by, is_retry, returning: None, avoided: None };
         let wanted = context.bound_target.and_then(|id| self.select_bound::<TAKES>(id, tried));
         let remembered = || self.select_by_affinity::<TAKES>(context, tried);
-        let mut chosen = match wanted.map(plain(SelectionCause::Binding)).or_else(remembered) {
+        let chosen = match wanted.map(plain(SelectionCause::Binding)).or_else(remembered) {
             Some(choice) => Ok(choice),
             None if self.waits_for_own_target(context, tried) => Err(SelectError::Saturated),
             None => {
@@ -322,18 +322,11 @@ impl Pool {
             }
         };
 
-        if TAKES
-            && let Ok(own) = chosen
-            && self.target_slots[own.slot.0 as usize].live.record.has_long_streak()
-            && let Some(substitute) = self.substitute(own, context, tried)
-        {
-            chosen = Ok(substitute);
-        }
-
         match chosen {
             _ if !TAKES => {}
-            // The other requests of a client may still work at its own target, so it keeps that.
-            Ok(Selection { avoided: Some(own), .. }) => self.remember(context, own),
+            Ok(own) if self.target_slots[own.slot.0 as usize].live.record.has_long_streak() => {
+                return Ok(self.own_or_substitute(own, context, tried));
+            }
             // A returning client stays assigned to its current target until the original one is
             // known to work, so that a retry finds it.
             Ok(Selection { slot, returning: None, .. }) => self.remember(context, slot),

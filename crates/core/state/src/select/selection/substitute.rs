@@ -17,9 +17,26 @@ use crate::pools::target::TargetStatus;
 const LAST_WORKING_TIER: usize = 1;
 
 impl Pool {
-    /// The selection that replaces `own`, whose target has a long streak. It holds its permit instead.
+    /// Completes the selection of a target that has a long streak.
     #[cold]
-    pub(super) fn substitute(
+    #[inline(never)]
+    pub(super) fn own_or_substitute(
+        &self,
+        own: Selection,
+        context: &SelectionContext,
+        tried: &TriedTargets,
+    ) -> Selection {
+        let chosen = self.substitute(own, context, tried).unwrap_or(own);
+
+        // The other requests of a client may still work at its own target, so it keeps that.
+        if chosen.returning.is_none() {
+            self.remember(context, own.slot);
+        }
+        chosen
+    }
+
+    /// The selection that replaces `own`. It holds its permit instead.
+    fn substitute(
         &self,
         own: Selection,
         context: &SelectionContext,
