@@ -2,11 +2,9 @@
 //!
 //! **The client that has recently used the least of a pool's time goes first**, by network and then by
 //! address. All clients that the pool has never served count as one network, so a crawler gains nothing
-//! from ever new addresses. Shares below 15 % are equal, which leaves room for a page with its assets, and
-//! known clients then go before new ones, once those have had a tenth of the time. A client that
-//! keeps requests in the queue loses that allowance, and its waits add to its share.
+//! from ever new addresses. Shares below 2 % are equal, and known clients then go before new ones,
+//! once those have had a tenth of the time.
 
-mod backlog;
 mod known;
 mod order;
 #[cfg(test)]

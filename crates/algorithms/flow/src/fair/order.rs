@@ -16,16 +16,9 @@ pub struct Ticket(u64);
 /// The waiting requests, each with a value of its caller.
 #[derive(Debug)]
 pub struct FairOrder<T> {
-    waiting: BTreeMap<(Rank, Ticket), Request<T>>,
+    waiting: BTreeMap<(Rank, Ticket), (Consumer, T)>,
     ranks: HashMap<Ticket, Rank>,
     issued: u64,
-}
-
-#[derive(Debug)]
-struct Request<T> {
-    consumer: Consumer,
-    joined: Duration,
-    value: T,
 }
 
 impl<T> Default for FairOrder<T> {
@@ -46,7 +39,7 @@ impl<T> FairOrder<T> {
         self.issued += 1;
         let ticket = Ticket(self.issued);
 
-        self.insert(usage.rank(consumer, now), ticket, Request { consumer, joined: now, value });
+        self.insert(usage.rank(consumer, now), ticket, (consumer, value));
         ticket
     }
 
@@ -57,30 +50,26 @@ impl<T> FairOrder<T> {
         usage: &ClientUsage,
         now: Duration,
     ) -> Option<T> {
-        let ((_, ticket), last) = self.waiting.last_key_value()?;
+        let ((_, ticket), (last, _)) = self.waiting.last_key_value()?;
 
-        let goes_before = usage.rank(consumer, now) < usage.rank(last.consumer, now);
-        if goes_before { self.remove(*ticket, usage, now) } else { None }
+        if usage.rank(consumer, now) < usage.rank(*last, now) { self.remove(*ticket) } else { None }
     }
 
-    /// Removes a request, if it is still there, and records its wait.
-    pub fn remove(&mut self, ticket: Ticket, usage: &ClientUsage, now: Duration) -> Option<T> {
+    /// Removes a request, if it is still there.
+    pub fn remove(&mut self, ticket: Ticket) -> Option<T> {
         let rank = self.ranks.remove(&ticket)?;
-        let request = self.waiting.remove(&(rank, ticket))?;
-
-        usage.record_wait(request.consumer, request.joined, now);
-        Some(request.value)
+        self.waiting.remove(&(rank, ticket)).map(|(_, value)| value)
     }
 
     /// The value of a request, if it is still there.
     pub fn get_mut(&mut self, ticket: Ticket) -> Option<&mut T> {
         let rank = self.ranks.get(&ticket)?;
-        self.waiting.get_mut(&(*rank, ticket)).map(|request| &mut request.value)
+        self.waiting.get_mut(&(*rank, ticket)).map(|(_, value)| value)
     }
 
     /// The values of all requests.
     pub fn values(&self) -> impl Iterator<Item = &T> {
-        self.waiting.values().map(|request| &request.value)
+        self.waiting.values().map(|(_, value)| value)
     }
 
     /// The request that goes next. Those whose clients have used more time while they waited move back first.
@@ -89,7 +78,7 @@ impl<T> FairOrder<T> {
             let entry = self.waiting.first_entry()?;
             let (rank, ticket) = *entry.key();
 
-            let current = usage.rank(entry.get().consumer, now);
+            let current = usage.rank(entry.get().0, now);
             if current <= rank {
                 return Some(ticket);
             }
@@ -100,7 +89,7 @@ impl<T> FairOrder<T> {
         self.waiting.first_key_value().map(|((_, ticket), _)| *ticket)
     }
 
-    fn insert(&mut self, rank: Rank, ticket: Ticket, request: Request<T>) {
+    fn insert(&mut self, rank: Rank, ticket: Ticket, request: (Consumer, T)) {
         self.ranks.insert(ticket, rank);
         self.waiting.insert((rank, ticket), request);
     }

@@ -1,7 +1,5 @@
 //! An application with eight workers, its visitors, and a crawler at four times its capacity.
 
-mod pages;
-
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -94,7 +92,7 @@ fn simulate(crawler: Crawler, has_challenge: bool, seed: u64) -> Percentages {
             usage.end(consumer, Duration::from_millis(begun_ms), now);
         }
         while let Some((_, ticket)) = deadlines.pop_front_if(|(at_ms, _)| *at_ms <= now_ms) {
-            pending -= usize::from(order.remove(ticket, &usage, now).is_some());
+            pending -= usize::from(order.remove(ticket).is_some());
         }
 
         if let Some((sender, mut consumer)) = arrival(crawler, now_ms, random) {
@@ -116,7 +114,7 @@ fn simulate(crawler: Crawler, has_challenge: bool, seed: u64) -> Percentages {
         while working.len() < WORKERS
             && let Some(ticket) = order.first(&usage, now)
         {
-            let (sender, consumer, is_measured) = order.remove(ticket, &usage, now).unwrap();
+            let (sender, consumer, is_measured) = order.remove(ticket).unwrap();
             pending -= 1;
             served[sender as usize] += u64::from(is_measured);
             usage.begin(consumer, now);
@@ -159,8 +157,8 @@ fn new_visitors_with_a_pass_are_served_unless_the_crawler_has_many_passes_and_ne
         (Crawler::NewPasses, 95..=100),
         (Crawler::Passes(1), 95..=100),
         (Crawler::Passes(20), 90..=100),
-        // Each of these passes stays below the share that counts, so only their waits set them back.
-        (Crawler::Passes(500), 30..=95),
+        // Each of these passes stays below the share that counts, so all clients are equal.
+        (Crawler::Passes(500), 10..=50),
     ] {
         for seed in 0..5 {
             let result = simulate(crawler, true, seed);
@@ -187,7 +185,7 @@ fn a_burst_of_one_identity_gives_way_once_it_has_used_time() {
     usage.charge(busy, second, second);
     assert_eq!(order.first(&usage, second), Some(late));
 
-    order.remove(late, &usage, second);
+    order.remove(late);
     assert_eq!(order.first(&usage, second), Some(burst[0]));
 }
 

@@ -5,19 +5,14 @@
 
 use std::time::Duration;
 
-use super::backlog::Backlog;
 use super::known::KnownClients;
 use super::times::{DecayingTime, MAX_CHARGE, RunningTime};
 use super::{Consumer, hash};
 
-/// Beside a crawler with a hundred networks, fewer than one visitor in a thousand share all cells with it.
-const CELLS: usize = 8_192;
-const CELLS_PER_KEY: usize = 3;
-/// A smaller share counts as none, so that the rejection of such a client shows that the pool is too small.
+/// A flood of addresses adds about 0.4 % to each cell, which is well below [`EQUAL_BELOW_PERCENT`].
+const CELLS: usize = 1_024;
+/// Otherwise each visitor would queue behind every client that has used nothing yet.
 const EQUAL_BELOW_PERCENT: u8 = 2;
-/// A client that does not keep requests in the queue may take this share. Otherwise the assets of a page
-/// would queue behind every client that has used less.
-const BURST_PERCENT: u8 = 15;
 /// Below this share, strangers are equal to known clients. Otherwise a pool that known clients fill would
 /// never serve a new one.
 const STRANGERS_EQUAL_PERCENT: u8 = 10;
@@ -31,7 +26,6 @@ pub struct ClientUsage {
     cells: Box<[UsedTime]>,
     of_strangers: DecayingTime,
     total: UsedTime,
-    backlog: Backlog,
     known: KnownClients,
 }
 
@@ -70,7 +64,6 @@ impl ClientUsage {
             cells: (0..CELLS).map(|_| UsedTime::default()).collect(),
             of_strangers: DecayingTime::default(),
             total: UsedTime::default(),
-            backlog: Backlog::new(CELLS),
             known: KnownClients::default(),
         }
     }
@@ -100,17 +93,11 @@ impl ClientUsage {
         }
     }
 
-    /// Records that a request has left the queue, with a target or without one.
-    pub(super) fn record_wait(&self, consumer: Consumer, joined: Duration, now: Duration) {
-        self.indices(consumer).for_each(|index| self.backlog.add(index, joined, now));
-    }
-
-    /// How the pool regards a client at present. Its waits do not count, since every client of a pool
-    /// that is too small has them.
+    /// How the pool regards a client at present.
     pub fn client_class(&self, consumer: Consumer, now: Duration) -> ClientClass {
         if !self.is_known(consumer, now) {
             ClientClass::Stranger
-        } else if self.share(consumer.network, now) > 0 || self.share(consumer.address, now) > 0 {
+        } else if self.rank(consumer, now).group_percent > 0 {
             ClientClass::Heavy
         } else {
             ClientClass::Light
@@ -118,14 +105,24 @@ impl ClientUsage {
     }
 
     pub(super) fn rank(&self, consumer: Consumer, now: Duration) -> Rank {
-        let network = self.share_with_waits(consumer.network, now);
+        let total = self.total.get(now).max(1);
+        let percent = |time: u64| {
+            let percent = (time * 100 / total).min(100) as u8;
+            if percent < EQUAL_BELOW_PERCENT { 0 } else { percent }
+        };
+        let share = |key| {
+            let [first, second] = self.cells(key);
+            percent(first.get(now).min(second.get(now)))
+        };
+
+        let network = share(consumer.network);
         if self.is_known(consumer, now) {
-            let own_percent = self.share_with_waits(consumer.address, now);
+            let own_percent = share(consumer.address);
             let group_percent = network.max(own_percent);
             return Rank { group_percent, goes_after_known: false, own_percent };
         }
 
-        let strangers = self.percent(self.of_strangers.get(now), now);
+        let strangers = percent(self.of_strangers.get(now));
         Rank {
             // A new address in a busy network does not go ahead of that network.
             group_percent: strangers.saturating_sub(STRANGERS_FREE_PERCENT).max(network),
@@ -134,51 +131,19 @@ impl ClientUsage {
         }
     }
 
-    fn share_with_waits(&self, key: u64, now: Duration) -> u8 {
-        let waits = self.cells(key).map(|index| self.backlog.percent(index, now));
-        let waits = waits.into_iter().fold(u8::MAX, u8::min);
-        let used_us = self.used_us(key, now);
-        let share = self.percent(used_us, now);
-
-        // A client with many quick requests also waits all the time, and must stay ahead of a crawler.
-        let permille = used_us * 1_000 / self.total.get(now).max(1);
-        let waits = u64::from(waits).min(permille) as u8;
-
-        if waits == 0 && share < BURST_PERCENT { 0 } else { share + waits }
-    }
-
-    /// The percentage of the pool's time that a network or an address has used.
-    fn share(&self, key: u64, now: Duration) -> u8 {
-        self.percent(self.used_us(key, now), now)
-    }
-
-    fn used_us(&self, key: u64, now: Duration) -> u64 {
-        let times_us = self.cells(key).map(|index| self.cells[index].get(now));
-        times_us.into_iter().fold(u64::MAX, u64::min)
-    }
-
-    fn percent(&self, time_us: u64, now: Duration) -> u8 {
-        let percent = (time_us * 100 / self.total.get(now).max(1)).min(100) as u8;
-        if percent < EQUAL_BELOW_PERCENT { 0 } else { percent }
-    }
-
     fn is_known(&self, consumer: Consumer, now: Duration) -> bool {
         consumer.is_verified || self.known.contains(self.mix(consumer.address), now)
     }
 
     /// The sums that a client's time counts in.
     fn sums(&self, consumer: Consumer) -> impl Iterator<Item = &UsedTime> {
-        self.indices(consumer).map(|index| &self.cells[index]).chain([&self.total])
+        let own = [consumer.network, consumer.address].into_iter().flat_map(|key| self.cells(key));
+        own.chain([&self.total])
     }
 
-    /// The cells of a client's network and of its address.
-    fn indices(&self, consumer: Consumer) -> impl Iterator<Item = usize> {
-        [consumer.network, consumer.address].into_iter().flat_map(|key| self.cells(key))
-    }
-
-    fn cells(&self, key: u64) -> [usize; CELLS_PER_KEY] {
+    fn cells(&self, key: u64) -> [&UsedTime; 2] {
         let hash = self.mix(key);
-        std::array::from_fn(|number| (hash >> (16 * number)) as usize % CELLS)
+        [hash, hash >> 32].map(|bits| &self.cells[bits as usize % CELLS])
     }
 
     fn mix(&self, key: u64) -> u64 {

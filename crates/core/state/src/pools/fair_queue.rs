@@ -89,7 +89,7 @@ impl Turn<'_> {
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
         let mut waiting = self.queue.waiting.lock();
-        waiting.order.remove(self.ticket, &self.queue.usage, uptime());
+        waiting.order.remove(self.ticket);
         let new_first = waiting.update_first(&self.queue.usage);
 
         drop(waiting);
