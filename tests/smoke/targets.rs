@@ -34,10 +34,10 @@ fn a_refused_request_is_retried_on_another_target() {
 }
 
 #[test]
-fn a_request_that_keeps_failing_goes_to_the_backup_unless_it_has_a_cookie() {
+fn a_request_that_keeps_failing_may_go_to_the_backup() {
     let [primary, backup] = ["primary", "backup"].map(Origin::start);
     let config = Config::http().target(&primary).target_with(&backup, "priority = 1");
-    let proxy = start(config.pool("affinity.by = 'client-ip'"));
+    let proxy = start(config.pool("passive.avoid_failing = true"));
 
     let visit = |path| get(&proxy, path, &[]);
     let state = || proxy.admin.target("app", &primary).state;
@@ -48,9 +48,6 @@ fn a_request_that_keeps_failing_goes_to_the_backup_unless_it_has_a_cookie() {
     wait_until("the state", WAIT_TIMEOUT, || {
         visit("/hook").origin() == "backup" && state() == TargetState::Failing
     });
-    for _ in 0..3 {
-        assert_eq!(get(&proxy, "/hook", &["cookie: session=1"]).origin(), "primary");
-    }
 
     primary.reset_behaviour();
     assert_eq!(

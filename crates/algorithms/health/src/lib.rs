@@ -56,7 +56,7 @@ pub use fault::{Failure, FailureClass, Fault, FaultPolicy, FaultRecord, Page, Ta
 pub use jitter::{MAX_FIRST_PROBE_DELAY, first_probe_delay, probe_delay, retry_delay};
 pub use passive::timeouts::{Activity, Timeout, TimeoutCause};
 pub use percentile::percentile;
-pub use policy::{BreakerPolicy, HealthPolicy, PassivePolicy, ProbePolicy, max_ejected};
+pub use policy::{BreakerPolicy, HealthPolicy, PassivePolicy, ProbePolicy};
 pub use pool::PoolHealth;
 pub use retry_budget::RetryBudget;
 pub use server_report::ServerReport;

@@ -54,14 +54,6 @@ pub struct PassivePolicy {
     pub max_ejected_percent: u8,
 }
 
-/// How many of `targets` may be ejected at the same time, for a `max_ejected_percent`.
-pub fn max_ejected(targets: usize, percent: u8) -> usize {
-    if percent == 0 || targets < 2 {
-        return 0;
-    }
-    (targets.saturating_mul(percent.min(100).into()) / 100).max(1)
-}
-
 impl PassivePolicy {
     /// Whether this may be a reason to eject a target.
     pub(crate) fn ejects_for(&self, reason: Reason) -> bool {
@@ -72,7 +64,11 @@ impl PassivePolicy {
 
     /// How many of `targets` may be ejected at the same time.
     pub(crate) fn max_ejected(&self, targets: usize) -> usize {
-        max_ejected(targets, self.max_ejected_percent)
+        if self.max_ejected_percent == 0 || targets < 2 {
+            return 0;
+        }
+        let percent = usize::from(self.max_ejected_percent.min(100));
+        (targets.saturating_mul(percent) / 100).max(1)
     }
 
     /// The length of a target's nth ejection, counted from 1.

@@ -4,7 +4,7 @@
 //! ejections may keep a broken target in use. So once a streak is long, **the requests that have what
 //! all its failures have in common go to another target**. That may be a client, a path or a URL. All
 //! other requests stay, and the first success of the target ends the streak. If the failures mostly repeat
-//! one request, only the latest request counts, since a single other failure is no sign of an outage.
+//! one URL, only the latest URL counts, since a single other failure is no sign of an outage.
 //!
 //! One such request tests the target after a second, and then after twice as long each time. Paths take
 //! turns at that, so that a busy path that stays broken does not keep the others away. A stream may never
@@ -43,15 +43,13 @@ pub struct Streak {
     /// The uptime at which the streak began, then that at which it became long, and then that of its last test.
     /// 0 makes a test due.
     since_ms: AtomicU64,
-    /// How many failures differ from the one before them.
+    /// How many failures have another URL than the one before them.
     changes: AtomicU16,
     is_varied: AtomicBool,
-    latest: Traits,
-    common: Traits,
+    latest_url: AtomicU32,
+    /// The client, the path and the URL.
+    common: [AtomicU32; 3],
 }
-
-/// The hashes of a client, a path and a URL.
-type Traits = [AtomicU32; 3];
 
 impl Streak {
     /// Whether some requests avoid the target.
@@ -62,9 +60,10 @@ impl Streak {
 
     /// Whether this request is one of those.
     pub fn applies_to(&self, client: Option<NonZeroU32>, page: Page) -> bool {
-        let traits = if self.is_varied.load(Relaxed) { &self.common } else { &self.latest };
         let fits = |(own, hash): (&AtomicU32, u32)| [ANY, hash].contains(&own.load(Relaxed));
-        self.is_long() && traits.iter().zip(hashes(client, page)).all(fits)
+        let fits_url =
+            self.is_varied.load(Relaxed) || self.latest_url.load(Relaxed) == page.url.get();
+        self.is_long() && fits_url && self.common.iter().zip(hashes(client, page)).all(fits)
     }
 
     /// Returns true for one caller when a test is due.
@@ -77,7 +76,7 @@ impl Streak {
         let path = 1 << (page.path % u32::BITS);
         let tested_paths = self.tested_paths.load(Relaxed);
         let has_had_turn = tested_paths & path != 0;
-        let delay = if has_had_turn { full_delay } else { first_delay.max(full_delay / 2) };
+        let delay = if has_had_turn { full_delay } else { first_delay.max(full_delay * 3 / 4) };
 
         let now_ms = now.as_millis() as u64;
         let is_taken = (since_ms == 0 || Duration::from_millis(since_ms) + delay <= now)
@@ -156,14 +155,13 @@ impl Streak {
 
     /// Returns the number of changes so far.
     fn add_traits(&self, failure: Failure, is_first: bool) -> u16 {
-        let mut is_change = false;
-        for (index, hash) in hashes(failure.client, failure.page).into_iter().enumerate() {
-            is_change |= self.latest[index].swap(hash, Relaxed) != hash;
-
-            let is_common = is_first || self.common[index].load(Relaxed) == hash;
-            self.common[index].store(if is_common { hash } else { ANY }, Relaxed);
+        for (own, hash) in self.common.iter().zip(hashes(failure.client, failure.page)) {
+            let is_common = is_first || own.load(Relaxed) == hash;
+            own.store(if is_common { hash } else { ANY }, Relaxed);
         }
 
+        let url = failure.page.url.get();
+        let is_change = self.latest_url.swap(url, Relaxed) != url;
         let earlier = self.changes.load(Relaxed);
         let changes = if is_first { 0 } else { earlier.saturating_add(is_change.into()) };
         self.changes.store(changes, Relaxed);
@@ -271,7 +269,7 @@ mod tests {
         for second in 100..140 {
             turns.extend([1, 2, 3].into_iter().filter(|path| take_test(&streak, *path, second)));
         }
-        assert_eq!(turns[..6], [1, 2, 3, 1, 2, 3]);
+        assert_eq!(turns[..6], [1, 1, 2, 3, 1, 2]);
     }
 
     #[test]

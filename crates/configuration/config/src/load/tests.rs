@@ -130,7 +130,7 @@ fn assert_pool_defaults(pool: &crate::Pool) {
         (&None, &None, None, &None)
     );
     let passive = PassiveHealth {
-        has_written_limit: false,
+        avoid_failing: false,
         connect_errors: 3,
         http_5xx_percent: 50,
         consecutive_5xx: None,
@@ -523,10 +523,8 @@ fn every_default_is_a_valid_value() {
                 _ => "",
             };
 
-            // Writing one of these has a meaning of its own, which a printed configuration keeps.
-            if let ("pool.NAME", "connect_timeout") | ("pool.NAME.passive", "max_ejected_percent") =
-                (section.path, key.name)
-            {
+            // Writing this key has a meaning of its own, which a printed configuration keeps.
+            if (section.path, key.name) == ("pool.NAME", "connect_timeout") {
                 let written = good(&text);
                 assert_ne!(written, good(&around(section.path, "")), "{text}");
                 assert_eq!(written, good(&crate::to_toml(&written)), "{text}");

@@ -13,8 +13,7 @@ use evenkeel_types::TargetId;
 pub struct RequestedPage {
     pub(crate) method_and_path: NonZeroU32,
     pub(crate) page: Page,
-    /// It must not avoid its target.
-    pub(crate) must_stay: bool,
+    pub(crate) is_subrequest: bool,
 }
 
 impl RequestedPage {
@@ -23,7 +22,7 @@ impl RequestedPage {
         Self {
             method_and_path: hash_method_and_path(request),
             page: hash_page(request),
-            must_stay: is_subrequest || request.get("cookie").is_some(),
+            is_subrequest,
         }
     }
 }

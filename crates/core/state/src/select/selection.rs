@@ -324,7 +324,10 @@ impl Pool {
 
         match chosen {
             _ if !TAKES => {}
-            Ok(own) if self.target_slots[own.slot.0 as usize].live.record.has_long_streak() => {
+            Ok(own)
+                if self.target_slots[own.slot.0 as usize].live.record.has_long_streak()
+                    && self.config.affinity.is_none() =>
+            {
                 return Ok(self.own_or_substitute(own, context, tried));
             }
             // A returning client stays assigned to its current target until the original one is

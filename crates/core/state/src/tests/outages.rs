@@ -19,6 +19,7 @@ use self::cell::{Cell, Failure, Fault, Harm, Pages, Traffic};
 const MAX_LOST: u64 = 30;
 /// With more than twice the losses of a release and this many, a cell is clearly worse.
 const MAX_EXTRA_LOST: u64 = 5;
+const AVOID: &str = "passive.avoid_failing = true";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Spare {
@@ -61,7 +62,7 @@ impl Row {
         format!("{fault:?} {failure:?} {spare:?} {algorithm}{affinity}")
     }
 
-    fn config(self) -> Config {
+    fn config(self, keys: &str) -> Config {
         let second = if self.fault == Fault::TwoTargets { "'10.0.0.1:2', " } else { "" };
         let last = match self.spare {
             Spare::Equal => "'10.0.0.1:3']",
@@ -70,7 +71,7 @@ impl Row {
         };
         let affinity = if self.has_affinity { "affinity.by = 'client-ip'" } else { "" };
         let targets = format!("targets = ['10.0.0.1:1', {second}{last}");
-        super::config(&format!("algorithm = '{}'\n{affinity}\n{targets}", self.algorithm))
+        super::config(&format!("algorithm = '{}'\n{affinity}\n{keys}\n{targets}", self.algorithm))
     }
 
     fn run(self, config: &Config, traffic: Traffic) -> Harm {
@@ -95,11 +96,16 @@ fn traffic() -> Vec<Traffic> {
     all
 }
 
+fn cells() -> Vec<(Row, Traffic)> {
+    let of_row = |row| traffic().into_iter().map(move |own| (row, own));
+    Row::all().into_iter().flat_map(of_row).collect()
+}
+
 fn record(path: &str) {
     let mut text = String::new();
     for row in Row::all() {
         text += &(row.name() + ":");
-        let config = row.config();
+        let config = row.config(AVOID);
         for harm in traffic().into_iter().map(|traffic| row.run(&config, traffic)) {
             write!(
                 text,
@@ -130,32 +136,35 @@ fn recorded(text: &str) -> Vec<Harm> {
 }
 
 #[test]
-fn no_outage_lasts_and_healthy_targets_are_ejected_no_more_often_than_in_the_releases() {
+fn with_the_key_no_outage_lasts_and_healthy_targets_are_ejected_no_more_often_than_in_the_releases()
+{
     if let Ok(path) = std::env::var("EVENKEEL_OUTAGES") {
         return record(&path);
     }
 
     let releases =
         [include_str!("outages/0.7.0.txt"), include_str!("outages/0.8.0.txt")].map(recorded);
-    let all_traffic = traffic();
-    let cells =
-        Row::all().into_iter().flat_map(|row| all_traffic.iter().map(move |own| (row, *own)));
 
     let mut ejections = 0;
     let mut ejections_before = [0; 2];
     // The step is a prime, so the usual size has some cells of each kind.
-    for (index, (row, traffic)) in cells.enumerate().step_by(test_size(137, 1)) {
-        let harm = row.run(&row.config(), traffic);
+    for (index, (row, traffic)) in cells().into_iter().enumerate().step_by(test_size(137, 1)) {
+        let harm = row.run(&row.config(AVOID), traffic);
         let broken_targets = if row.fault == Fault::TwoTargets { 2 } else { 1 };
         if row.spare == Spare::Emergency {
             assert_eq!(harm.served_by_emergency, 0, "{row:?} {traffic:?}");
-        } else {
+        } else if !row.has_affinity {
             assert!(harm.lost <= MAX_LOST * broken_targets, "{row:?} {traffic:?}: {harm:?}");
         }
 
-        for (release, before) in releases.iter().zip(&mut ejections_before) {
+        // 0.7.0 has ejected on less evidence, and these requests move only with an ejection.
+        let needs_ejection = row.has_affinity || row.spare == Spare::Emergency;
+        for release in &releases[usize::from(needs_ejection)..] {
             let max_lost = 2 * release[index].lost + MAX_EXTRA_LOST * broken_targets;
             assert!(harm.lost <= max_lost, "{row:?} {traffic:?}: {harm:?} {:?}", release[index]);
+        }
+
+        for (release, before) in releases.iter().zip(&mut ejections_before) {
             *before += u32::from(release[index].has_ejected_healthy_target);
         }
         ejections += u32::from(harm.has_ejected_healthy_target);
@@ -170,16 +179,12 @@ fn no_outage_lasts_and_healthy_targets_are_ejected_no_more_often_than_in_the_rel
 }
 
 #[test]
-fn a_written_limit_on_ejections_also_limits_the_avoided_targets() {
-    let targets = "algorithm = 'first'\ntargets = ['10.0.0.1:1', '10.0.0.1:2', '10.0.0.1:3']";
-    let is_served = |key: &str| {
-        let config = super::config(&format!("{targets}\n{key}"));
-        Cell::new(config, Fault::TwoTargets, Failure::Status).run(traffic()[0]).lost < 2 * MAX_LOST
-    };
+fn without_the_key_every_cell_has_the_result_of_the_last_release() {
+    let last = recorded(include_str!("outages/0.8.0.txt"));
+    let result = |harm: Harm| (harm.lost, harm.has_ejected_healthy_target);
 
-    assert!(is_served("") && is_served("passive.max_ejected_percent = 70"));
-    for key in ["max_ejected_percent = 50", "max_ejected_percent = 0"] {
-        assert!(!is_served(&format!("passive.{key}")), "{key}");
+    for (index, (row, traffic)) in cells().into_iter().enumerate().step_by(test_size(137, 7)) {
+        let harm = row.run(&row.config(""), traffic);
+        assert_eq!(result(harm), result(last[index]), "{row:?} {traffic:?}");
     }
-    assert!(!is_served("passive = false"));
 }

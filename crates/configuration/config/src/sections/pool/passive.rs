@@ -11,7 +11,7 @@ section! {
     /// that always fails is still reported then (`failing`). It is on by default because a pool
     /// without probes must fail over, too.
     PASSIVE: PassiveKeys = "pool.NAME.passive";
-    pub struct PassiveHealth: Default, read(reader), validate;
+    pub struct PassiveHealth: Default, validate;
 
     /// Consecutive failures (refused, timed out, or closed early) after which a target is ejected;
     /// 0: it is never ejected for them, but after three it is `failing`. A response timeout does
@@ -59,17 +59,13 @@ section! {
     /// The largest share of a pool's targets that may be ejected at the same time. The last
     /// available one is never ejected. A target that fails, but is not ejected for one of these
     /// reasons, is still used, and its state is `failing` until it has worked for a whole `window`.
-    /// If you write this key, it also limits how many targets [failing requests
-    /// avoid](balancing.md#requests-that-keep-failing).
     /// Why this default: If most targets fail, the cause is probably shared, and ejecting more
     /// would overload the rest.
-    pub max_ejected_percent: u8 = count(0, 100).or(50),
-        print |passive, out| {
-            out.put(PASSIVE.max_ejected_percent, &passive.max_ejected_percent);
-            out.keep_written(PASSIVE.max_ejected_percent, passive.has_written_limit);
-        };
-    /// `max_ejected_percent` is written, and so also limits the targets that requests avoid.
-    pub has_written_limit: bool => reader.has(PASSIVE.max_ejected_percent);
+    pub max_ejected_percent: u8 = count(0, 100).or(50);
+    /// HTTP: [requests that keep failing](balancing.md#requests-that-keep-failing) at a target go to
+    /// another one, even if no ejection is justified. It has no effect in a pool with `affinity`.
+    /// Why this default: The other target may be a maintenance page, or may not know a client's session.
+    pub avoid_failing: bool = flag(false);
 }
 
 /// Envoy's `consecutive_5xx` has the same default.

@@ -196,7 +196,11 @@ impl Lease {
 
         let live = self.live();
         let page = hash_page(request);
-        let failure = Failure { target: self.id(), class, client: self.identify(client), page };
+
+        // Only a substitute could rule out the client of a call that fails in its trailers.
+        let can_compare = class != FailureClass::FailedCall || self.avoids_failing();
+        let client = self.identify(client).filter(|_| can_compare);
+        let failure = Failure { target: self.id(), class, client, page };
         let fault = self.pool.live.faults.record_failure(
             failure,
             &live.record,
@@ -221,22 +225,28 @@ impl Lease {
         true
     }
 
+    fn avoids_failing(&self) -> bool {
+        let config = &self.pool.config;
+        config.affinity.is_none() && config.passive.as_ref().is_some_and(|own| own.avoid_failing)
+    }
+
     fn fault_policy(&self) -> FaultPolicy {
         let config = &self.pool.config;
-        let takes_turns = config.affinity.is_none()
-            && matches!(config.algorithm, Algorithm::RoundRobin | Algorithm::LeastConnections);
-        let Some(passive) = &config.passive else {
-            return FaultPolicy { takes_turns, ..FaultPolicy::default() };
+        let alternates =
+            matches!(config.algorithm, Algorithm::RoundRobin | Algorithm::LeastConnections);
+        let mut policy = FaultPolicy {
+            takes_turns: alternates && config.affinity.is_none(),
+            max_streak: config.passive.as_ref().and_then(|passive| passive.consecutive_5xx),
+            ..FaultPolicy::default()
         };
 
         // An ejection goes first if the evidence for it comes in time.
-        let errors = passive.max_consecutive_5xx();
-        FaultPolicy {
-            takes_turns,
-            long_error_streak: errors.saturating_add(errors / 2),
-            long_broken_streak: passive.connect_errors,
-            max_streak: passive.consecutive_5xx,
+        if let Some(passive) = config.passive.as_ref().filter(|_| self.avoids_failing()) {
+            let errors = passive.max_consecutive_5xx();
+            policy.long_error_streak = errors.saturating_add(errors / 2);
+            policy.long_broken_streak = passive.connect_errors;
         }
+        policy
     }
 
     #[cold]
@@ -259,11 +269,9 @@ impl Lease {
     }
 
     /// Whether a success says something about other targets. A substitute that is a standby may be a
-    /// maintenance page, and one without the client's session may send it to the login.
+    /// maintenance page.
     pub(super) fn is_evidence(&self) -> bool {
-        self.avoided().is_none_or(|avoided| {
-            self.target().priority == avoided.priority && self.pool.config.affinity.is_none()
-        })
+        self.avoided().is_none_or(|avoided| self.target().priority == avoided.priority)
     }
 
     /// The target that this one stands in for.

@@ -1,23 +1,20 @@
 //! Sends a request to another target if its own has a long [`Streak`](evenkeel_health::Streak) of failures
 //! for such requests.
 //!
-//! A request with a cookie or a bound session is never sent elsewhere. Another target would not know the
-//! session, and may replace it with a new one. The subrequest of a guard stays too, since a backup may be a
-//! maintenance page, whose 200 would admit the client.
+//! The subrequest of a guard stays, since a backup may be a maintenance page, whose 200 would admit the client.
 
-use evenkeel_balance::{TargetIndex, hash_ip};
+use evenkeel_balance::TargetIndex;
 
 use super::{MAX_ATTEMPTS, Selection, SelectionContext, TriedTargets, release_permit};
 use crate::pools::hashes::hash_client;
 use crate::pools::pool::Pool;
-use crate::pools::target::TargetStatus;
 
 /// The later tiers have targets that are known to fail, and the emergency target, whose maintenance page
 /// would confirm requests that nobody has carried out.
 const LAST_WORKING_TIER: usize = 1;
 
 impl Pool {
-    /// Completes the selection of a target that has a long streak.
+    /// Completes the selection of a target that has a long streak, in a pool without affinity.
     #[cold]
     #[inline(never)]
     pub(super) fn own_or_substitute(
@@ -26,13 +23,7 @@ impl Pool {
         context: &SelectionContext,
         tried: &TriedTargets,
     ) -> Selection {
-        let chosen = self.substitute(own, context, tried).unwrap_or(own);
-
-        // The other requests of a client may still work at its own target, so it keeps that.
-        if chosen.returning.is_none() {
-            self.remember(context, own.slot);
-        }
-        chosen
+        self.substitute(own, context, tried).unwrap_or(own)
     }
 
     /// The selection that replaces `own`. It holds its permit instead.
@@ -42,25 +33,19 @@ impl Pool {
         context: &SelectionContext,
         tried: &TriedTargets,
     ) -> Option<Selection> {
-        let passive = self.config.passive.as_ref()?;
+        let passive = self.config.passive.as_ref().filter(|own| own.avoid_failing)?;
         let request = context.page?;
-        if request.must_stay || context.bound_target.is_some() {
+        if request.is_subrequest || context.bound_target.is_some() {
             return None;
         }
 
         let page = request.page;
-        let affinity_addr = context.affinity_addr.filter(|_| self.config.affinity.is_some());
-        let address = affinity_addr.or(context.client.ip());
-        let client = address.map(hash_client);
+        let client = context.client.ip().map(hash_client);
 
         let streak_at = |slot: TargetIndex| {
             self.target_slots[slot.0 as usize].live.record.streak_for(client, page)
         };
         let streak = streak_at(own.slot).filter(|_| self.may_avoid(own))?;
-
-        // A client with affinity gets the same substitute each time.
-        let key = address.filter(|_| self.config.affinity.is_some());
-        let context = &SelectionContext { random: key.map_or(context.random, hash_ip), ..*context };
 
         let mut failing = *tried;
         let mut slot = own.slot;
@@ -91,22 +76,6 @@ impl Pool {
     fn may_avoid(&self, own: Selection) -> bool {
         let index = own.slot.0 as usize;
 
-        !self.targets[index].is_staged()
-            && !self.target_slots[index].is_trial()
-            && self.is_within_written_limit(index)
-    }
-
-    /// A written `max_ejected_percent` also counts the avoided targets, in the order of the pool.
-    fn is_within_written_limit(&self, index: usize) -> bool {
-        let Some(passive) = self.config.passive.as_ref().filter(|own| own.has_written_limit) else {
-            return true;
-        };
-
-        let others = self.targets.iter().enumerate().filter(|(other, target)| {
-            matches!(target.status(), TargetStatus::Ejected(_))
-                || (*other < index && target.live.record.has_long_streak())
-        });
-        others.count()
-            < evenkeel_health::max_ejected(self.targets.len(), passive.max_ejected_percent)
+        !self.targets[index].is_staged() && !self.target_slots[index].is_trial()
     }
 }
