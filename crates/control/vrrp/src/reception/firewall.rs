@@ -7,6 +7,7 @@
 //! A backup runs no tests while advertisements arrive, so its last pass may be older than the
 //! firewall's rules. The test is therefore also switched off if it first fails when the active machine
 //! has left: after priority 0, or when a tap in front of the firewall sees no advertisement either.
+//! It is switched on again if that tap later sees advertisements that do not arrive.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -58,6 +59,8 @@ pub(super) struct FirewallTest {
     peer: Option<Peer>,
     /// Open from a backup's first failed test until it shows that `peer` still advertises.
     tap: Option<PacketTap>,
+    /// In how many ticks the tap has seen an advertisement while the test was switched off.
+    dropped_advertisements: u8,
 }
 
 impl FirewallTest {
@@ -71,6 +74,7 @@ impl FirewallTest {
         }
         self.silence.end();
         self.peer = Some(peer);
+        self.tap = None;
     }
 
     pub(super) async fn tick(&mut self, station: &Station, registry: &Registry, role: RouterRole) {
@@ -78,8 +82,12 @@ impl FirewallTest {
             self.silence.tick();
             let is_due = self.silence.needs_test() || self.has_peer_resigned();
             if is_due && !matches!(self.test(station, registry, role).await, Ok(true)) {
+                let has_peer_left = self.has_peer_left();
                 self.switch_off();
+                self.tap = if has_peer_left { open_tap(station) } else { None };
             }
+        } else if self.drops_advertisements(station) {
+            *self = Self { has_passed_before: true, ..Self::default() };
         } else if uptime() >= self.next_trial {
             self.next_trial = uptime() + TRIAL_INTERVAL;
             self.has_passed_before = matches!(admits_test_packet(station).await, Ok(true));
@@ -101,8 +109,10 @@ impl FirewallTest {
             return Ok(true);
         }
 
-        self.read_tap(station);
-        if self.has_peer_resigned() || self.tap.is_some() && self.silence.is_deafness() {
+        if self.read_tap(station) {
+            self.tap = None;
+        }
+        if self.has_peer_left() {
             return Ok(false);
         }
 
@@ -112,7 +122,7 @@ impl FirewallTest {
 
             let can_tap = |peer: Peer| TAP_INTERVALS.contains(&peer.interval);
             if role == RouterRole::Backup && self.peer.is_some_and(can_tap) {
-                self.tap = PacketTap::open(&station.interface, PROTOCOL, station.own).ok();
+                self.tap = open_tap(station);
             }
             return Ok(true);
         };
@@ -129,21 +139,36 @@ impl FirewallTest {
         self.peer.is_some_and(|peer| peer.priority == PRIORITY_RESIGN)
     }
 
-    /// Closes the tap once it has seen an advertisement that the firewall has dropped.
-    fn read_tap(&mut self, station: &Station) {
+    fn has_peer_left(&self) -> bool {
+        self.has_peer_resigned() || self.tap.is_some() && self.silence.is_deafness()
+    }
+
+    /// The first advertisement in the tap may still be on its way to [`Self::handle_advertisement`].
+    fn drops_advertisements(&mut self, station: &Station) -> bool {
+        self.dropped_advertisements += u8::from(self.read_tap(station));
+        self.dropped_advertisements >= 2
+    }
+
+    /// Whether the tap has seen another machine's advertisement since the last call.
+    fn read_tap(&self, station: &Station) -> bool {
         let mut buffer = [0; HEADER_BYTES];
+        let mut has_seen = false;
+
         while let Some(packet) = self.tap.as_ref().and_then(|tap| tap.try_receive(&mut buffer)) {
             let router_id = buffer[packet.range.0..packet.range.1].get(1);
-            if packet.from != station.own && router_id == Some(&station.router.router_id) {
-                self.tap = None;
-            }
+            has_seen |= packet.from != station.own && router_id == Some(&station.router.router_id);
         }
+        has_seen
     }
 
     /// The next tick tries again, in case the firewall has just been repaired.
     fn switch_off(&mut self) {
         *self = Self::default();
     }
+}
+
+fn open_tap(station: &Station) -> Option<PacketTap> {
+    PacketTap::open(&station.interface, PROTOCOL, station.own).ok()
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
