@@ -7,7 +7,7 @@
 //! Browsers give a download the urgency of a page, 0, and a video segment looks no different. So a
 //! response is large once it has sent more than a page or a script would. Large responses together
 //! wait for urgent ones, which a page needs before it can be shown, and share the line equally with the
-//! others that they would have overtaken.
+//! others that they would have overtaken. With an urgency of 0, a large response is a download, and goes last.
 //!
 //! Strict priorities would also let the targets of waiting responses time out (§10.1). A ninth of the
 //! bytes therefore goes to the streams that have waited longest, whatever their priority.
@@ -223,7 +223,9 @@ impl SendScheduler {
             return small;
         }
 
-        let large = self.queued().filter(|(_, it)| it.is_large() && it.priority.urgency <= urgency);
+        let may_overtake =
+            |stream: &Stream| small.is_none() || (1..=urgency).contains(&stream.priority.urgency);
+        let large = self.queued().filter(|(_, stream)| stream.is_large() && may_overtake(stream));
         large.min_by_key(|(_, stream)| stream.waiting_since).map(|(handle, _)| handle).or(small)
     }
 
@@ -337,10 +339,11 @@ mod tests {
     #[test]
     fn a_download_loses_its_precedence_sooner_than_a_script() {
         for (priorities, sent_before, expected_kib) in [
-            (["u=0, i", "u=5, i"], 1 << 20, 340..420),
+            (["u=0, i", "u=5, i"], 1 << 20, 40..60),
+            (["u=1, i", "u=5, i"], 1 << 20, 340..420),
             (["u=5, i", "u=0, i"], 1 << 20, 40..60),
             (["u=0, i", "u=1"], 1 << 20, 40..60),
-            (["u=0, i", "i"], 0, 800..880),
+            (["u=0, i", "i"], 0, 512..580),
             (["u=1", "i"], 1 << 20, 1_250..1_330),
             (["u=4", "u=4"], 1 << 30, 340..420),
             (["i", "i"], 1 << 30, 380..420),
