@@ -311,6 +311,15 @@ impl BodyWriter {
             // The window grows only for a client that waits, not because the target is fast.
             let limit = if is_awaited { self.max_window_bytes } else { 0 };
             if make_room(bytes, data.len(), limit, reservation).is_err() && !bytes.is_empty() {
+                // A slow disk must not set the pace of a client.
+                let is_in_way = |reader: &&mut ReaderState| {
+                    is_awaited && !reader.is_client && reader.position == slowest
+                };
+                if let Some(storing) = progress.readers.iter_mut().flatten().find(is_in_way) {
+                    storing.position = u64::MAX;
+                    cx.waker().wake_by_ref();
+                }
+
                 progress.writer = Some(cx.waker().clone());
                 return Poll::Pending;
             }

@@ -87,26 +87,28 @@ impl Entry {
         until.is_some_and(|until| now < until)
     }
 
-    /// Whether the bytes in a further response of the same version may be stored for as long as its body.
-    /// A target can restrict some ranges of a file, so that response must allow it itself.
-    pub fn allows_part(
+    /// Whether the bytes in a further response of the same version may be added to its body, and so reach
+    /// all its clients. A target can restrict some ranges of a file, so that response must allow it itself.
+    pub fn accepts_part(
         &self,
         part: &Head,
         privacy: Privacy,
         config: &Caching,
         receipt: Receipt,
     ) -> bool {
-        match Freshness::of(200, part, privacy, config, receipt) {
+        let is_allowed = match Freshness::of(200, part, privacy, config, receipt) {
             Ok(own) => !own.lifetime().is_zero() || self.freshness.lifetime().is_zero(),
             // The stored lifetime then stays (RFC 9111 §3.4), unless a session may have opened the part.
             Err(CacheDetail::NoLifetime) => !privacy.has_cookie,
             Err(_) => false,
-        }
-    }
+        };
 
-    /// Whether a further response varies by no other field than this one.
-    pub fn covers_vary_of(&self, part: &Head) -> bool {
-        varying_names(part).iter().all(|name| self.varying.contains(name))
+        // S3 adds `Vary: Origin` only if the request has one, and the coding of a part is compared anyway.
+        let is_harmless = |name: &str| matches!(name, "origin" | "accept-encoding");
+        is_allowed
+            && varying_names(part)
+                .iter()
+                .all(|name| self.varying.contains(name) || is_harmless(name))
     }
 
     /// Whether it is only for requests with the same value of this field, whose name is in lower case.

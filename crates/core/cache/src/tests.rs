@@ -119,6 +119,22 @@ fn a_client_that_pauses_is_not_given_up_for_the_reader_that_stores_the_body() {
 }
 
 #[test]
+fn a_client_does_not_wait_for_the_reader_that_stores_the_body() {
+    let cx = &mut Context::from_waker(Waker::noop());
+    let mut writer = new_cache(8 * 1024).new_body(None, 100).unwrap();
+    let mut client = writer.body().cursor().unwrap();
+    let space = &mut [0; 100];
+    writer.keep_beginning();
+
+    for _ in 0..100 {
+        assert!(client.poll_read(cx, space).is_pending());
+        assert!((0..2).any(|_| writer.poll_write(cx, &[1; 100]).is_ready()));
+        assert_eq!(client.poll_read(cx, space), Poll::Ready(Ok(100)));
+    }
+    assert!(matches!(writer.take_beginning().unwrap().poll_read(cx, space), Poll::Ready(Err(_))));
+}
+
+#[test]
 fn every_reader_gets_the_whole_body_at_any_pace() {
     let cx = &mut Context::from_waker(Waker::noop());
     for seed in 0..300 {

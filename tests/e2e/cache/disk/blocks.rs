@@ -195,6 +195,23 @@ fn a_304_with_another_date_confirms_no_blocks() {
     target.next().write(&format!("{}\r\n", head(304, 2005)));
     target.next().write(&format!("{}{part}old", head(206, 2005)));
     assert_eq!(second.response("GET").text(), "old");
+
+    // The same holds for a complete file.
+    let whole = |year, byte: &str| {
+        format!("{}content-length: {}\r\n\r\n{}", head(200, year), 2 * MIB, byte.repeat(2 * MIB))
+    };
+    let mut third = send(&proxy, "GET /whole", &[]);
+    target.next().write(&whole(2011, "n"));
+    assert_eq!(third.response("GET").body[0], b'n');
+    wait_stored(folder.path(), 2, 2 * MIB);
+
+    let mut fourth = send(&proxy, "GET /whole", &[]);
+    target.next().write(&format!("{}\r\n", head(304, 2005)));
+    std::thread::scope(|scope| {
+        let body = scope.spawn(move || fourth.response("GET").body);
+        target.next().write(&whole(2005, "o"));
+        assert_eq!(body.join().unwrap()[0], b'o');
+    });
 }
 
 #[test]

@@ -103,7 +103,11 @@ fn a_signed_range_keeps_its_conditions() {
 
     let signed = "range: bytes=0-2097151\r\nauthorization: GET bytes=0-2097151";
     assert_eq!(get(&proxy, "/5000000/a", &[signed, "if-none-match: \"0\""]).status, 304);
-    assert_eq!(files.take_responses()[0], (304, 0));
+    let outdated = get(&proxy, "/5000000/a", &[signed, "if-none-match: \"1\""]);
+    assert_eq!(outdated.status, 206);
+
+    proxy.admin.assert_idle();
+    assert_eq!(files.take_responses(), [(304, 0), (206, 2 * MIB)]);
 }
 
 #[test]

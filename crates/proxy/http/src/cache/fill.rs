@@ -19,7 +19,6 @@ use evenkeel_state::{Lease, TargetOrigin, Worker};
 use evenkeel_types::Reason;
 
 use super::blocks::reader::BlockAccess;
-use super::disk::copy::OpenCopy;
 use super::disk::location::DiskLocation;
 use super::download::{Download, FetchContext};
 use crate::message::event_stream::is_stream_type;
@@ -253,13 +252,21 @@ impl Fill {
         leased: Box<LeasedResponse>,
         receipt: Receipt,
     ) -> Fetched {
-        let head = updated_head(&stale.head, &leased.response.head);
+        let mut head = updated_head(&stale.head, &leased.response.head);
+
         // Missing blocks would be fetched with the new date, which may be that of an older version.
-        let has_new_validator = strong_tag(&head).is_none()
-            && head.get("last-modified") != stale.head.get("last-modified");
-        let is_complete =
-            || OpenCopy::of(&stale.body).is_some_and(|open| open.copy.object.is_complete());
-        if has_new_validator && stale.body.is_in_blocks() && !is_complete() {
+        let stored_date = stale.head.get("last-modified");
+        let has_new_validator = stale.body.is_in_blocks()
+            && strong_tag(&head).is_none()
+            && head.get("last-modified") != stored_date;
+
+        if has_new_validator && head.get("etag").is_some() {
+            // The target has confirmed the weak tag, so the blocks keep the date that they came with.
+            head.remove_if(|name| name.is("last-modified"));
+            if let Some(date) = stored_date {
+                head.add("last-modified", date);
+            }
+        } else if has_new_validator {
             drop(Download::begin(ctx, leased, None));
             ctx.admitted.worker.cache.remove(stale);
             return Fetched::Unusable;

@@ -158,9 +158,15 @@ impl Exchange<'_> {
         let request = &self.request.outgoing;
         let written = request.get("range")?;
         let widened = widen_range(written, BLOCK_BYTES)?;
-        let is_unchanged = range_value(&widened).as_bytes() == written
-            && REMOVED_CONDITIONS.iter().all(|name| request.get(name).is_none());
+        let is_unchanged =
+            range_value(&widened).as_bytes() == written && !self.has_signed_range_condition();
         (request.get("authorization").is_none() || is_unchanged).then_some(widened)
+    }
+
+    /// Whether a shared fetch may break the signature of a request for a range.
+    pub(super) fn has_signed_range_condition(&self) -> bool {
+        let has = |name: &str| self.request.outgoing.get(name).is_some();
+        has("authorization") && has("range") && REMOVED_CONDITIONS.into_iter().any(has)
     }
 
     /// The reader for a range of a body in blocks. `Ok(None)` if the first bytes cannot be had. The

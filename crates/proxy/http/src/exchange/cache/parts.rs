@@ -149,13 +149,7 @@ impl PartRequest {
 
         let at = leased.arrived.into_std();
         let receipt = Receipt { at, date: SystemTime::now(), delay: fetch.stats.waited };
-        let is_allowed = entry.allows_part(head, self.privacy, &self.config, receipt);
-        let is_shared = is_allowed && entry.covers_vary_of(head);
-
-        // The stored response would keep this one from being stored under its own `Vary`.
-        if is_allowed && !is_shared {
-            self.template.admitted.worker.cache.remove(entry);
-        }
+        let is_shared = entry.accepts_part(head, self.privacy, &self.config, receipt);
         if is_shared
             && head.status() == 200
             && let Some(copy) = DiskCopy::of(&entry.body)
