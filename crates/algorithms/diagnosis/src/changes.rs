@@ -6,8 +6,8 @@ use std::time::Duration;
 use evenkeel_admin_api::{ProblemKind, Severity};
 use evenkeel_outcomes::OutcomeClass::{Rejected, Succeeded, Unknown};
 use evenkeel_outcomes::{
-    ChangedParts, ComparisonResult, History, Period, Phase, Regression, Reload, Scope, SiteKey,
-    Symptom,
+    ChangedParts, ComparisonResult, History, Outcome, Period, Phase, Regression, Reload, Scope,
+    SiteKey, Symptom,
 };
 use evenkeel_types::{PoolName, Reason};
 
@@ -301,10 +301,18 @@ fn has_moved(site: &SiteKey, regression: Regression, after: &Period) -> bool {
     regression.symptom.share(&after.sum_of_site(site)).bad * 2 < regression.new.bad
 }
 
-/// The operator has ordered a maintenance, so its responses say nothing about a change.
+/// The operator has ordered a maintenance, so its responses are no errors. They still count as
+/// requests, or the share of the other routes' errors would rise.
 fn without_maintenance(mut period: Period) -> Period {
     for record in period.scopes.values_mut() {
-        record.ended.retain(|outcome| outcome.reason != Reason::Maintenance);
+        let ordered =
+            record.ended.iter().filter(|(outcome, _)| outcome.reason == Reason::Maintenance);
+        let count: u64 = ordered.map(|(_, count)| count).sum();
+
+        if count > 0 {
+            record.ended.retain(|outcome| outcome.reason != Reason::Maintenance);
+            record.ended.add(Outcome::of_status(200), count);
+        }
     }
     period
 }

@@ -18,6 +18,7 @@ use crate::traffic::{route_title, subject_of};
 
 /// A request that takes this long is affected by a slowdown.
 const SLOW_US: u64 = 320_000;
+const NOT_IMPLEMENTED: u16 = 501;
 
 pub(super) fn apply(findings: &mut Vec<Finding>, sites: &mut Sites, samples: &Samples, now: u64) {
     sites.tick(now);
@@ -135,6 +136,12 @@ fn is_ignored(sample: &Sample, sites: &mut Sites, samples: &Samples) -> bool {
     let Some(outcome) = sample.outcome() else { return false };
     let RequestSample { scope, facts, weight, .. } = &sample.request;
 
+    // A webhook or an API may have only a few clients, and no request since the start.
+    let is_unasked_for = sample.has_scanned_path() || outcome.status == NOT_IMPLEMENTED;
+    if sample.is(OutcomeClass::Failed) && !is_unasked_for {
+        return false;
+    }
+
     let requests =
         Requests { scope, client: facts.client, page: facts.page, outcome, count: *weight };
     samples.successes_of(sample).is_none() && sites.owner(&scope.site).ignores(&requests)
@@ -142,7 +149,7 @@ fn is_ignored(sample: &Sample, sites: &mut Sites, samples: &Samples) -> bool {
 
 /// Most visitors of a public site are strangers, and a page may have been broken since the start.
 fn are_of_visitors(ignored: &[&Sample]) -> bool {
-    let failed = matching(ignored, |one| one.is(OutcomeClass::Failed) && !one.has_scanned_path());
+    let failed = matching(ignored, |one| one.is(OutcomeClass::Failed));
     by_client(&failed).len() >= MIN_SAMPLES
 }
 

@@ -70,9 +70,10 @@ fn errors_that_the_state_of_a_site_does_not_count_are_a_notice() {
     let owner = |_| client(1);
 
     type Clients = fn(u64) -> Option<IpAddr>;
-    let situations: [(Clients, u64, &[&str], u16, bool); 7] = [
+    let situations: [(Clients, u64, &[&str], u16, bool); 8] = [
         (stranger, 3, GUESSES, 500, false),
-        (stranger, 12, GUESSES, 500, false),
+        (stranger, 4, GUESSES, 500, false),
+        (stranger, 12, GUESSES, 500, true),
         (stranger, 3, &["/dav"; 5], 501, false),
         (owner, 2, &["/login"; 6], 400, false),
         (stranger, 3, &["/a"; 5], 500, true),
@@ -230,4 +231,49 @@ fn a_route_in_maintenance_does_not_hide_that_a_reload_has_broken_the_others() {
     let open = world.ledger.open();
     let fix = open[0].fix.as_deref().unwrap();
     assert!(fix.starts_with("Run `evenkeel rollback`"), "{open:#?}");
+}
+
+#[test]
+fn a_broken_section_is_critical_below_a_path_of_scanners_and_for_few_clients() {
+    for (section, clients) in [("/wp-json", 40), ("/api/orders", 3)] {
+        let mut world = quiet_site();
+        for second in 0..60 {
+            world.add(visit(stranger(100 + second), "/a", 200));
+            world.add(visit(
+                stranger(second % clients),
+                &format!("{section}/{}", slug(second)),
+                500,
+            ));
+            world.tick();
+        }
+        assert!(world.only_problem().starts_with("critical requests-failing"), "{section}");
+    }
+}
+
+#[test]
+fn a_maintenance_does_not_raise_the_share_of_another_routes_usual_errors() {
+    let mut world = World::default();
+    for second in 0..60 {
+        if second == 30 {
+            world.reload("app");
+        }
+
+        let mut main = RequestSample { weight: 30, ..visit(client(1), "/old", 200) };
+        main.scope.route = Some("old".into());
+        if second >= 30 {
+            main.progress = ended(503, Reason::Maintenance);
+        }
+        world.add(main);
+
+        for number in 0..5 {
+            world.add(visit(client(number), "/api", if number == 0 { 200 } else { 401 }));
+        }
+        world.tick();
+    }
+
+    let open = world.ledger.open();
+    assert!(
+        open.iter().all(|one| !one.fix.as_deref().unwrap_or_default().contains("rollback")),
+        "{open:#?}"
+    );
 }
