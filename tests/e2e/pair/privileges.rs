@@ -162,7 +162,13 @@ fn roots_state_goes_to_the_user_and_other_files_do_not() {
     assert_eq!(own_files.map(owner), [4711; 3]);
     assert_eq!(["notes.txt", "input.list.txt"].map(owner), [0, 4712]);
 
-    // A second balancer may name the same folder.
+    // Of another user's folders, only the empty ones follow.
     start_as(4713);
     assert_eq!([".", "history", "history/history.db"].map(owner), [4711; 3]);
+    assert_eq!(owner("certificates"), 4713);
+
+    std::os::unix::fs::chown(state.join("certificates"), Some(0), None).unwrap();
+    fs::write(state.join("certificates/own.key"), "").unwrap();
+    start_as(4713);
+    assert_eq!(["certificates", "certificates/own.key"].map(owner), [0; 2]);
 }

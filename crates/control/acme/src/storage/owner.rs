@@ -20,9 +20,10 @@ const DEPTH: u32 = 2;
 /// The folders of the cache, with room to spare.
 const MAX_DEPTH: u32 = 8;
 const ROOT: u32 = 0;
+const CERTIFICATES: &str = "certificates";
 
 /// The folders that a state folder may hold.
-pub const STATE_FOLDERS: [&str; 3] = ["certificates", "deployments", "history"];
+pub const STATE_FOLDERS: [&str; 3] = [CERTIFICATES, "deployments", "history"];
 /// The endings of the files beside them: lists of addresses, and discovered targets.
 const STATE_FILES: [&str; 2] = [".list.txt", ".targets.json"];
 
@@ -65,8 +66,13 @@ pub fn transfer_state(
             let owner = statat(&folder, &name, AtFlags::SYMLINK_NOFOLLOW)?.st_uid;
             let is_ours = is_state(&name) || further_folders.contains(&&*name);
 
-            if !is_ours || ![ROOT, user].contains(&owner) {
-                has_only_state = false;
+            // The operator may keep other certificates there. Ours are transferred when they are needed.
+            let may_take = [ROOT, user].contains(&owner) && name != CERTIFICATES;
+
+            if is_ours && is_unused(&folder, &name) {
+                transfer(&folder, Path::new(&name), user, DEPTH)?;
+            } else if !is_ours || !may_take {
+                has_only_state &= is_ours && owner == user;
             } else if is_state(&name) {
                 transfer(&folder, Path::new(&name), user, DEPTH)?;
             } else if owner == ROOT {
@@ -121,6 +127,15 @@ fn allow_search(folder: &File, user: u32) -> io::Result<bool> {
         fchmod(folder, Mode::from_raw_mode(0o711))?;
     }
     Ok(has_only_state)
+}
+
+/// Whether it is an empty, private folder, as an earlier start may have created it for another user.
+fn is_unused(parent: &File, name: &OsStr) -> bool {
+    open(parent, Path::new(name)).is_ok_and(|folder| {
+        let is_private =
+            folder.metadata().is_ok_and(|about| about.is_dir() && about.mode() & 0o777 == 0o700);
+        is_private && entry_names(&folder).is_ok_and(|names| names.is_empty())
+    })
 }
 
 fn is_state(name: &OsStr) -> bool {
