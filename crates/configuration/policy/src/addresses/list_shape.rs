@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// The names of members may be data, and so be countless.
 const MAX_FORMS: usize = 32;
 /// A list with this many networks for each invalid line is taken for a clean one.
-const NETWORKS_PER_INVALID_LINE: usize = 10;
+const NETWORKS_PER_INVALID_LINE: usize = 50;
 /// How much of an invalid line is compared.
 const MAX_HEADING_CHARS: usize = 512;
 /// The form of an entry on a line of text.
@@ -185,11 +185,18 @@ mod tests {
     }
 
     #[test]
+    fn a_short_list_may_shrink_whatever_its_heading_says() {
+        let bans: String = (0..20).map(|number| format!("10.0.{number}.1\n")).collect();
+        let stored = follow("", &format!("Mon Jan 4\n{bans}")).unwrap();
+        follow(&stored, "Tue Jan 5\n192.0.2.7").unwrap();
+    }
+
+    #[test]
     fn a_list_may_shrink_below_a_heading_that_was_not_stored() {
         use super::ListShape;
 
         let last =
-            ListShape { heading: None, networks: 20, ..ListShape::of_lines(1, Some("ip"), false) };
+            ListShape { heading: None, networks: 200, ..ListShape::of_lines(1, Some("ip"), false) };
         let next = ListShape { networks: 1, ..ListShape::of_lines(1, Some("ip"), false) };
         assert!(!next.is_text_in_place_of(&last));
     }
