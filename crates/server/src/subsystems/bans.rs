@@ -24,7 +24,8 @@ const VERSION_LINE: &str = "evenkeel bans 1";
 /// A full table of bans fits.
 const MAX_FILE_BYTES: usize = 32 << 20;
 /// Each write replaces the whole file, and a script may add thousands of bans in a row.
-const MIN_WRITE_INTERVAL: Duration = Duration::from_secs(1);
+const PAUSE_PER_RECORD: Duration = Duration::from_millis(1);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// A hung disk delays a shutdown by at most this time.
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -37,6 +38,8 @@ struct Writer {
     /// The file that has all changes up to the cursor.
     written: Option<PathBuf>,
     is_failing: bool,
+    /// The time to wait after the last write.
+    pause: Duration,
 }
 
 impl StoredBans {
@@ -51,8 +54,13 @@ impl StoredBans {
         }
 
         let balancer = Arc::clone(balancer);
-        let writer =
-            Writer { balancer, cursor: ChangeCursor::default(), written: None, is_failing: false };
+        let writer = Writer {
+            balancer,
+            cursor: ChangeCursor::default(),
+            written: None,
+            is_failing: false,
+            pause: Duration::ZERO,
+        };
         Self(Arc::new(Mutex::new(writer)))
     }
 }
@@ -67,7 +75,8 @@ impl Subsystem for StoredBans {
 
             loop {
                 let is_stored = writer.lock().await.store().await;
-                tokio::time::sleep(MIN_WRITE_INTERVAL).await;
+                let pause = std::mem::take(&mut writer.lock().await.pause);
+                tokio::time::sleep(pause).await;
 
                 tokio::select! {
                     Ok(()) = bans.changed() => {}
@@ -106,6 +115,7 @@ impl Writer {
         let mut records = registry.bans().records(&mut ChangeCursor::default());
         records.retain(BanRecord::is_by_operator);
         self.written = None;
+        self.pause = MAX_PAUSE.min(PAUSE_PER_RECORD.saturating_mul(records.len() as u32));
 
         let writing = spawn_blocking(move || write(&path, &records).map(|()| path));
         match writing.await.unwrap_or_else(|error| Err(error.into())) {
