@@ -34,7 +34,8 @@ The API does not use TLS, so expose it only to a trusted network. Its
 ## Who may change what
 
 `admin.token` allows everything. `admin.read_token` allows only the first row below, which includes the history, but
-not the configuration of the process, a site or a route, since that may contain credentials. Its responses have `evenkeel-access: read-only`. Without a token, the local user who has opened the connection counts:
+neither `explain` nor the configuration of the process, a site or a route, since these may contain credentials.
+It does see the conditions of a route without a `name`. Its responses have `evenkeel-access: read-only`. Without a token, the local user who has opened the connection counts:
 
 | Request | Who may send it |
 |---|---|

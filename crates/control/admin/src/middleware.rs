@@ -120,7 +120,11 @@ fn shows_written_values(path: &str) -> bool {
     let segments: Vec<_> = path.split('/').skip(3).collect();
     matches!(
         segments[..],
-        ["config", ..] | ["fleet", "config"] | ["sites", _] | ["listeners", _, "routes", _]
+        ["config", ..]
+            | ["fleet", "config"]
+            | ["sites", _]
+            | ["listeners", _, "routes", ..]
+            | ["explain"]
     )
 }
 

@@ -59,9 +59,10 @@ fn the_second_token_changes_nothing_and_reads_all_but_the_configuration() {
         let (status, text) =
             probe(&test_api, &method, &path, &[("authorization", "Bearer reader")]);
         let is_change = method != "GET" && path != "/api/v1/explain";
-        let is_configuration = ["/v1/config", "/fleet/config", "/v1/sites/", "/routes/"]
-            .iter()
-            .any(|part| path.contains(part));
+        let is_configuration =
+            ["/v1/config", "/fleet/config", "/v1/sites/", "/routes/", "web/routes", "/explain"]
+                .iter()
+                .any(|part| path.contains(part));
         assert_eq!(
             (status == 403, status == 401),
             (is_change || is_configuration, false),
