@@ -53,6 +53,8 @@ pub(crate) struct Lineage {
     file: String,
     has_nginx_authenticator: bool,
     has_nginx_installer: bool,
+    /// The hosts of a certificate that has a webroot of its own. They are empty if they are unknown.
+    webroot_names: Option<Vec<String>>,
     /// Set if the challenges need a route, in case the result has their port.
     pub(crate) challenges: Option<Challenges>,
 }
@@ -70,10 +72,21 @@ pub(crate) fn lineages(program: &str, lines: &[Line], source: &dyn Source) -> Ve
     let folders: BTreeSet<_> = named.chain([CONFIG_FOLDER]).collect();
 
     let files = folders.iter().flat_map(|folder| source.files(&format!("{folder}/renewal/*.conf")));
-    files
-        .flatten()
-        .map(|(name, text)| Lineage::read(program, source.absolute(&name), &text, source))
-        .collect()
+    let read = |(name, text): (String, String)| {
+        Lineage::read(program, source.absolute(&name), &text, source)
+    };
+    let mut lineages: Vec<_> = files.flatten().map(read).collect();
+
+    // A route would hide the webroot of another certificate for the same host.
+    let webroots: Vec<_> = lineages.iter().filter_map(|own| own.webroot_names.clone()).collect();
+    let hides_webroot =
+        |own: &Challenges| webroots.iter().any(|names| may_share_host(names, &own.names));
+    lineages.retain(|lineage| !lineage.challenges.as_ref().is_some_and(hides_webroot));
+    lineages
+}
+
+fn may_share_host(first: &[String], second: &[String]) -> bool {
+    first.is_empty() || second.is_empty() || first.iter().any(|name| second.contains(name))
 }
 
 /// The route for the challenges of certbot, if the request is one. `binds` belong to a listener without TLS.
@@ -87,7 +100,7 @@ pub(crate) fn challenge_route(
     draft.challenge_ports.insert(challenges.port);
 
     let requests = RequestSet::text(Field::Path, Pattern::around(CHALLENGE_PATH, "", false));
-    let is_challenge = case.holds(&[requests], block) && is_for_certificate(case, block, binds);
+    let is_challenge = is_for_certificate(case, block, binds) && case.holds(&[requests], block);
 
     is_challenge.then(|| {
         let mut route = Table::default();
@@ -144,16 +157,19 @@ impl Lineage {
             "webroot" => setting("webroot_path") == folder,
             _ => false,
         };
+        let names = || source.certificate_names(setting("fullchain"), setting("privkey"));
+        let has_own_webroot = setting("authenticator") == "webroot" && !needs_route;
         let challenges = needs_route.then(|| Challenges {
             folder: folder.to_owned(),
             port: setting("http01_port").parse().unwrap_or(80),
-            names: source.certificate_names(setting("fullchain"), setting("privkey")),
+            names: names(),
         });
 
         Self {
             file,
             has_nginx_authenticator: is_of_original("authenticator"),
             has_nginx_installer: is_of_original("installer"),
+            webroot_names: has_own_webroot.then(names),
             challenges,
         }
     }

@@ -1,5 +1,8 @@
 //! The route that forwards a whole server to the original.
 
+use std::collections::HashSet;
+use std::rc::Rc;
+
 use std::collections::BTreeSet;
 
 use crate::draft::forwarded::URL_HEADERS;
@@ -22,6 +25,8 @@ const PROXY_HEADERS: [&str; 3] = ["x-forwarded-host", "x-forwarded-proto", "x-re
 pub(crate) const COPYING: &str = "log*, capture, access_log, proxy_set_header, grpc_set_header, fastcgi_param, uwsgi_param, \
     scgi_param, real_ip_header, header_up, client_ip_headers, http-request capture, http-request set-header, \
     http-request add-header, http-request del-header";
+
+const ZONES: &str = "limit_req_zone, limit_conn_zone";
 
 /// The variables and fetches, in lower case, whose values would describe Evenkeel's connection, or would
 /// be empty.
@@ -127,12 +132,9 @@ pub(crate) fn header_obstacle(lines: &[&Line]) -> Option<&'static str> {
         return Some("a rule reads an X-Forwarded header that Evenkeel would change");
     }
 
-    lines
-        .iter()
-        .any(|line| tests_changed_value(line) && has_effect(line, lines, COPYING))
-        .then_some(
-            "a rule tests the version of HTTP or TLS, or `Forwarded`, which Evenkeel would change",
-        )
+    lines.iter().any(|line| tests_changed_value(line) && has_effect(line, lines)).then_some(
+        "a rule tests the version of HTTP or TLS, or `Forwarded`, which Evenkeel would change",
+    )
 }
 
 fn tests_changed_value(line: &Line) -> bool {
@@ -143,20 +145,31 @@ fn tests_changed_value(line: &Line) -> bool {
     CHANGED_VALUES.iter().any(|value| names(&condition, value))
 }
 
-/// False if the line only defines a variable of nginx, and none but `harmless` directives use its value.
-pub(crate) fn has_effect(line: &Line, lines: &[&Line], harmless: &str) -> bool {
+/// False if the line only defines a variable of nginx, and no rule about access uses its value.
+pub(crate) fn has_effect(line: &Line, lines: &[&Line]) -> bool {
     let Some(variable) = defined_variable(line) else { return true };
     let mut variables = vec![variable];
+
+    // The entries of a map count as that map.
+    let maps = lines.iter().filter(|other| defined_variable(other).is_some());
+    let entries: HashSet<_> = maps.flat_map(|map| map.children()).map(Rc::as_ptr).collect();
+    let may_decide = |other: &&&Line| {
+        !other.is(COPYING) && !other.is(ZONES) && !entries.contains(&Rc::as_ptr(other))
+    };
 
     let mut next = 0;
     while let Some(&variable) = variables.get(next) {
         let uses = |line: &Line| line.words().iter().any(|word| names(word, variable));
 
-        for user in lines.iter().filter(|other| !other.is(harmless)) {
-            match defined_variable(user) {
-                None if uses(user) => return true,
-                Some(own) if uses(user) && !variables.contains(&own) => variables.push(own),
-                _ => {}
+        for user in lines.iter().filter(may_decide) {
+            let Some(own) = defined_variable(user) else {
+                if uses(user) {
+                    return true;
+                }
+                continue;
+            };
+            if (uses(user) || user.children().iter().any(uses)) && !variables.contains(&own) {
+                variables.push(own);
             }
         }
         next += 1;

@@ -15,7 +15,6 @@ const OF_CONNECTIONS: &str = "listen, server_name, ssl_certificate, ssl_certific
     client_header_timeout, client_body_timeout, send_timeout, client_header_buffer_size, large_client_header_buffers, \
     proxy_read_timeout, access_log";
 const REAL_IP: &str = "set_real_ip_from, real_ip_*";
-const LOGGING: &str = "log_format, access_log";
 /// The blocks that are not for HTTP.
 const OTHER_SERVICES: &str = "stream, mail";
 
@@ -120,7 +119,7 @@ fn forwarded(server: &Line, http: &Line, selection: &Selection) -> Line {
     } else if verifies {
         Some("it would not see client certificates")
     } else if skips_clients(&[http, server])
-        && in_scope.iter().any(|line| tests_address(line) && has_effect(line, &in_scope, LOGGING))
+        && in_scope.iter().any(|line| tests_address(line) && has_effect(line, &in_scope))
     {
         Some(FORGEABLE_NOTE)
     } else {
@@ -207,9 +206,14 @@ fn moved_servers(http: &Line, selection: &Selection, ports: &BTreeMap<String, u1
     let added = |words: &[&str]| Statement::new("", words, None);
     let mut lines = Vec::new();
 
+    // The 403 of a subrequest does reach `error_page`.
+    let all = flattened(http.children());
+    let may_reject =
+        !["auth_request", "error_page"].iter().all(|name| all.iter().any(|line| line.is(name)));
+
     for line in http.children().iter().filter(|line| !line.is(REAL_IP)) {
         if !line.is("server") {
-            lines.push(adapted(line));
+            lines.push(adapted(line, may_reject));
             continue;
         }
 
@@ -223,7 +227,7 @@ fn moved_servers(http: &Line, selection: &Selection, ports: &BTreeMap<String, u1
         inner.extend(real_ip_lines(line, http, selection.has(line)));
 
         let rest = line.children().iter().filter(|own| !own.is("listen") && !own.is(REAL_IP));
-        inner.extend(rest.map(adapted));
+        inner.extend(rest.map(|own| adapted(own, may_reject)));
         lines.push(Statement::new("", &["server"], Some(inner)));
     }
     lines
@@ -246,14 +250,15 @@ fn moved_listen(line: &Line, ports: &BTreeMap<String, u16>) -> Option<Line> {
 }
 
 /// The line as it must be behind Evenkeel.
-fn adapted(line: &Line) -> Line {
+fn adapted(line: &Line, may_reject: bool) -> Line {
     // A close would count as a failure of nginx. With a text, no `error_page` takes over the request.
-    if line.is("return 444") {
+    if line.is("return 444") && may_reject {
         return Statement::new("", &["return", "403", "Forbidden"], None);
     }
 
     let words: Vec<_> = line.words().into_iter().map(with_outer_names).collect();
-    let block = line.block.as_ref().map(|inner| inner.iter().map(adapted).collect());
+    let block =
+        line.block.as_ref().map(|inner| inner.iter().map(|own| adapted(own, may_reject)).collect());
     Statement::new("", &words, block)
 }
 

@@ -17,12 +17,25 @@ fn servers_at_ports(copy: &str) -> BTreeSet<(u16, String)> {
 
     for server in lines.chunk_by(|_, next| !begins_server(next)) {
         let name = server.iter().find(|line| is_name(line));
-        let name = name.map_or_else(|| server.join("\n"), |line| (*line).to_owned());
+        let name = name.map_or_else(|| stable_text(server), |line| first_name(line));
 
         let ports = server.iter().filter_map(|line| port(line));
         pairs.extend(ports.map(|port| (port, name.clone())));
     }
     pairs
+}
+
+/// A server may have got further names.
+fn first_name(line: &str) -> String {
+    line.split([' ', ';']).take(2).collect()
+}
+
+/// Without the rules that close a connection, which the import now replaces, and the end of the file.
+fn stable_text(server: &[&str]) -> String {
+    let is_stable = |line: &&str| {
+        *line != "}" && !["return 4", "abort", "error "].iter().any(|start| line.starts_with(start))
+    };
+    server.iter().copied().filter(is_stable).collect()
 }
 
 fn begins_server(line: &str) -> bool {

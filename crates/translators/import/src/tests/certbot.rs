@@ -9,13 +9,18 @@ const SITES: &str = "\
 server { server_name shop.test; listen 80; if ($host = shop.test) { return 301 https://$host$request_uri; } return 404; }
 server { server_name mail.test; listen 80; location / { proxy_pass http://mail; } }";
 
-/// Has one certificate for shop.test, with these settings.
+/// Has certificates for shop.test, whose settings `|` separates.
 struct Certbot(&'static str);
 
 impl Source for Certbot {
     fn files(&self, pattern: &str) -> Result<Vec<(String, String)>, Box<dyn std::error::Error>> {
-        let file = ("shop.conf".to_owned(), format!("[renewalparams]\n{}", self.0));
-        Ok(Vec::from_iter((pattern == "/etc/letsencrypt/renewal/*.conf").then_some(file)))
+        let file = |settings| ("shop.conf".to_owned(), format!("[renewalparams]\n{settings}"));
+        Ok(self
+            .0
+            .split('|')
+            .map(file)
+            .filter(|_| pattern == "/etc/letsencrypt/renewal/*.conf")
+            .collect())
     }
 
     fn certificate_names(&self, _: &str, _: &str) -> Vec<String> {
@@ -89,6 +94,16 @@ fn other_hosts_keep_their_own_challenges() {
 }
 
 #[test]
+fn a_frontend_that_selects_by_host_is_still_translated() {
+    let text = "frontend web\nmode http\nbind :80\n\
+        use_backend a if { hdr(host) -i shop.test }\nuse_backend b if { hdr(host) -i b.test }\n\
+        backend a\nmode http\nserver a a:80\nbackend b\nmode http\nserver b b:80";
+
+    let kept = import(Haproxy, text, "authenticator = standalone");
+    assert_eq!((kept.servers.len(), challenge_routes(&kept)), (0, 1), "{:?}", kept.servers);
+}
+
+#[test]
 fn other_renewals_get_no_route() {
     let elsewhere = SITES.replace("listen 80", "listen 8080");
     let relay = "listen web\nmode tcp\nbind :80\nserver a a:80";
@@ -103,6 +118,12 @@ fn other_renewals_get_no_route() {
         ),
         (Nginx, SITES, "authenticator = webroot\nwebroot_path = /srv,", None),
         (Nginx, SITES, "authenticator = standalone\nhttp01_port = 8888", None),
+        (
+            Nginx,
+            SITES,
+            "authenticator = standalone|authenticator = webroot\nwebroot_path = /srv,",
+            None,
+        ),
         (Haproxy, relay, "authenticator = nginx\ninstaller = nginx", None),
         (Haproxy, relay, "authenticator = standalone", Some(Authenticator::Blocked(80))),
     ] {

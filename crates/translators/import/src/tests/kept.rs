@@ -203,10 +203,29 @@ fn a_rule_is_closed_if_a_client_of_a_trusted_network_could_forge_its_address() {
 #[test]
 fn a_map_of_addresses_that_is_only_logged_needs_no_decision() {
     let shared = trusting("set_real_ip_from 10.0.0.0/8;", "")
-        + "map $remote_addr $short { default 0; } log_format own $short;";
+        + "map $remote_addr $short { default 0; } map $uri $own { default $short; } log_format own $own;";
 
     assert!(nginx(&shared, "secure_link $a;").copy.is_some());
-    assert_fails(&nginx(&shared, "secure_link $a; proxy_set_header A ${short};"), "could forge");
+    assert_fails(&nginx(&shared, "secure_link $a; if (${own}) { return 403; }"), "could forge");
+}
+
+#[test]
+fn nginx_keeps_its_close_if_a_subrequest_could_reach_an_error_page() {
+    let copy = |lines| {
+        nginx("", &format!("secure_link $a; location /a {{ return 444; }} {lines}")).copy.unwrap()
+    };
+
+    assert!(copy("error_page 403 = @app;").contains("return 403 Forbidden;"));
+    assert!(copy("error_page 403 = @app; auth_request /a;").contains("return 444;"));
+}
+
+#[test]
+fn a_copy_without_a_record_keeps_its_ports_although_its_closes_are_replaced() {
+    let text = "server { listen 81; secure_link $a; return 444; }";
+    let copy = kept(Nginx, text).copy.unwrap().replace("403 Forbidden", "444");
+    let (_, earlier) = copy.split_once("\n#\n").unwrap();
+
+    assert_eq!(inner_port(&kept_after(earlier, Nginx, text), 81), 28_100);
 }
 
 #[test]
