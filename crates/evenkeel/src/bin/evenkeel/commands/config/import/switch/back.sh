@@ -2,7 +2,7 @@
 # Returns the ports to the original with its own files, and undoes what the switches have changed.
 
 begin
-if ! is_active evenkeel && [ ! -e "$drop_in" ] && [ "$(wc -l <"$undo_log")" = 1 ]; then
+if is_active "$program" && ! is_active evenkeel && [ ! -e "$drop_in" ] && [ "$(wc -l <"$undo_log")" = 1 ]; then
     say "There is no switch to undo."
     exit
 fi

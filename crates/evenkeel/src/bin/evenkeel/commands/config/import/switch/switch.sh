@@ -68,6 +68,12 @@ meaning() {
 
 # is_as_good BEFORE NOW
 is_as_good() {
+    case $(meaning "$1"):$1:$2 in
+        unavailable:*:'no response') return 1 ;;
+        unavailable:* | 429*) return ;;
+        *:"$closed":502*) return ;;
+    esac
+
     [ "$(meaning "$1")" = "$(meaning "$2")" ] || return
     case $1:$2 in
         *"$untrusted":* | "$closed":*) true ;;
@@ -115,15 +121,25 @@ compare_responses() {
     done <"$state/responses"
 }
 
+# The sites of an earlier trial must not replace the imported ones.
+may_include_sites() {
+    [ -d "${config%/*}/sites" ] || return
+    [ "$had_evenkeel" = yes ] && grep -q '^include = "sites/' "$config" && return
+
+    ! grep -qsEv '^[[:space:]]*(#|$)' "${config%/*}"/sites/*.toml && return
+    say "warning: the files in ${config%/*}/sites are not included"
+    false
+}
+
 install_result() {
     # As in the package's own file, only this group may make changes through the admin API.
     mode=640
     if getent group evenkeel-admin >/dev/null && ! printf %s "$result" | grep -Eq '^(\[admin|admin\.group)'; then
         result=$(printf '%s\n%s' 'admin.group = "evenkeel-admin"' "$result")
-        mode=660
     fi
+    ! printf %s "$result" | grep -q 'group = "evenkeel-admin"' || mode=660
 
-    if [ -d "${config%/*}/sites" ] && ! printf %s "$result" | grep -q '^include'; then
+    if may_include_sites && ! printf %s "$result" | grep -q '^include'; then
         result=$(printf '%s\n%s' 'include = "sites/*.toml"' "$result")
     fi
 
@@ -198,7 +214,7 @@ change_units() {
     [ "$access_before" = "$(cat "$access_drop_in" 2>/dev/null)" ] || evenkeel_action=restart
     set_enabled enable evenkeel || return
 
-    # An original that has only inner ports, and is no longer needed, may finish its downloads.
+    # An original that is no longer needed may finish its downloads.
     if [ -z "$copy" ] && [ "$had_evenkeel" = yes ]; then
         limit_stop_times evenkeel
     else
@@ -220,7 +236,12 @@ switch_services() {
         systemctl stop "$program"
     fi
 
-    apply "$evenkeel_action" evenkeel || return
+    # An original that is no longer needed may still have a port of its own.
+    if ! apply "$evenkeel_action" evenkeel; then
+        [ -z "$copy" ] && is_active "$program" || return
+        limit_stop_times "$program"
+        systemctl stop "$program" && apply restart evenkeel || return
+    fi
     [ -n "$copy" ] || systemctl stop "$program" || return
 
     # A unit counts as failed if its stop has cut connections.
@@ -288,6 +309,7 @@ fail() {
     exit 1
 }
 
+imported=$result
 accepts_differences=no
 is_edited=no
 for argument in "$@"; do
@@ -325,6 +347,13 @@ if [ "$is_edited" = no ] && [ -e "$installed" ] && ! cmp -s "$installed" "$confi
     give_up "these changes to $config would be lost; add them to the result of the import, and name that file as an argument"
 fi
 
+# A switch with release 0.8.0 has left no record to compare with.
+replaced=
+if [ "$had_evenkeel" = yes ] && [ ! -e "$installed" ]; then
+    replaced=$config.replaced
+    cp -p "$config" "$replaced"
+fi
+
 trap 'fail "the script was interrupted"' INT TERM
 
 say 'Checking both configurations.'
@@ -350,6 +379,7 @@ check_challenges || fail 'certbot could not renew its certificates'
 change_renewals || fail 'cannot change the settings of certbot'
 
 restore_stop_times
-cp "$config" "$installed"
+if [ "$is_edited" = yes ]; then printf '%s\n' "$imported" >"$installed"; else cp "$config" "$installed"; fi
+[ -z "$replaced" ] || say "The previous configuration is in $replaced. Copy from there what you had added to it."
 warn_of_private_files
 say "Evenkeel has taken over, and $(wc -l <"$state/responses") requests were compared."
