@@ -9,7 +9,6 @@ mod known;
 mod order;
 #[cfg(test)]
 mod simulation;
-mod times;
 mod usage;
 
 use std::net::IpAddr;

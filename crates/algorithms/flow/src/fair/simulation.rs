@@ -89,7 +89,7 @@ fn simulate(crawler: Crawler, has_challenge: bool, seed: u64) -> Percentages {
 
         for (begun_ms, _, consumer) in working.extract_if(.., |(_, ends_ms, _)| *ends_ms <= now_ms)
         {
-            usage.end(consumer, Duration::from_millis(begun_ms), now);
+            usage.charge(consumer, Duration::from_millis(now_ms - begun_ms), now);
         }
         while let Some((_, ticket)) = deadlines.pop_front_if(|(at_ms, _)| *at_ms <= now_ms) {
             pending -= usize::from(order.remove(ticket).is_some());
@@ -117,7 +117,6 @@ fn simulate(crawler: Crawler, has_challenge: bool, seed: u64) -> Percentages {
             let (sender, consumer, is_measured) = order.remove(ticket).unwrap();
             pending -= 1;
             served[sender as usize] += u64::from(is_measured);
-            usage.begin(consumer, now);
             working.push((now_ms, now_ms + PAGE_MS / 2 + random.below(PAGE_MS), consumer));
         }
         busy += working.len() as u64 * STEP_MS * u64::from(now_ms >= CRAWL_BEGINS_MS);
@@ -207,23 +206,4 @@ fn new_visitors_keep_their_place_until_they_have_had_a_tenth_of_the_time() {
 
     (1_000..1_300).for_each(|network| usage.charge(client(network, 1), page, Duration::ZERO));
     assert!(!is_new_one_first());
-}
-
-#[test]
-fn time_counts_while_it_passes() {
-    let usage = ClientUsage::new(1);
-    let [visitor, downloader] = [1, 2].map(|network| client(network, 1));
-    usage.charge(visitor, Duration::from_secs(1), Duration::ZERO);
-    usage.charge(downloader, Duration::from_millis(1), Duration::ZERO);
-
-    usage.begin(downloader, Duration::ZERO);
-    assert!(usage.rank(downloader, Duration::ZERO) < usage.rank(visitor, Duration::ZERO));
-
-    let later = Duration::from_secs(5);
-    assert!(usage.rank(downloader, later) > usage.rank(visitor, later));
-
-    // Its end changes nothing, since the time has been counted.
-    let before = usage.rank(downloader, later);
-    usage.end(downloader, Duration::ZERO, later);
-    assert_eq!(usage.rank(downloader, later), before);
 }

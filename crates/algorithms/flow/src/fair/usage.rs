@@ -3,14 +3,18 @@
 //! The times are in a count-min sketch, so the memory does not depend on the number of clients, and no
 //! client pushes another out. Workers share it without a lock.
 
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::known::KnownClients;
-use super::times::{DecayingTime, MAX_CHARGE, RunningTime};
 use super::{Consumer, hash};
 
 /// A flood of addresses adds about 0.4 % to each cell, which is well below [`EQUAL_BELOW_PERCENT`].
 const CELLS: usize = 1_024;
+const HALF_LIFE: Duration = Duration::from_secs(10);
+/// A long stream is charged when it ends, and must not outweigh all recent requests.
+const MAX_CHARGE: Duration = Duration::from_secs(30);
 /// Otherwise each visitor would queue behind every client that has used nothing yet.
 const EQUAL_BELOW_PERCENT: u8 = 2;
 /// Below this share, strangers are equal to known clients. Otherwise a pool that known clients fill would
@@ -18,14 +22,15 @@ const EQUAL_BELOW_PERCENT: u8 = 2;
 const STRANGERS_EQUAL_PERCENT: u8 = 10;
 /// The strangers' share counts only above this, since ordinary first-time visitors add up too.
 const STRANGERS_FREE_PERCENT: u8 = 25;
+const TIME_BITS: u32 = 40;
 
 /// What the clients of a pool have used.
 #[derive(Debug)]
 pub struct ClientUsage {
     seed: u64,
-    cells: Box<[UsedTime]>,
+    cells: Box<[DecayingTime]>,
     of_strangers: DecayingTime,
-    total: UsedTime,
+    total: DecayingTime,
     known: KnownClients,
 }
 
@@ -50,42 +55,33 @@ pub(super) struct Rank {
     own_percent: u8,
 }
 
+/// Microseconds that halve with each [`HALF_LIFE`]. The upper bits have the period of the last change.
 #[derive(Debug, Default)]
-struct UsedTime {
-    ended: DecayingTime,
-    running: RunningTime,
-}
+struct DecayingTime(AtomicU64);
 
 impl ClientUsage {
     /// Clients do not know `seed`, so they cannot choose addresses that share the cells of another.
     pub fn new(seed: u64) -> Self {
         Self {
             seed,
-            cells: (0..CELLS).map(|_| UsedTime::default()).collect(),
+            cells: (0..CELLS).map(|_| DecayingTime::default()).collect(),
             of_strangers: DecayingTime::default(),
-            total: UsedTime::default(),
+            total: DecayingTime::default(),
             known: KnownClients::default(),
         }
     }
 
-    /// Records that a request begins to hold a target. Its time counts from now on.
-    pub fn begin(&self, consumer: Consumer, now: Duration) {
-        self.sums(consumer).for_each(|sum| sum.running.begin(now));
-    }
-
-    /// Records the end of a request for which [`Self::begin`] was called at `begun`.
-    pub fn end(&self, consumer: Consumer, begun: Duration, now: Duration) {
-        self.sums(consumer).for_each(|sum| sum.running.end(begun));
-        self.charge(consumer, now.saturating_sub(begun), now);
-    }
-
     /// Records that a request has held a target for this time.
-    pub(super) fn charge(&self, consumer: Consumer, time: Duration, now: Duration) {
+    pub fn charge(&self, consumer: Consumer, time: Duration, now: Duration) {
         let time_us = time.min(MAX_CHARGE).as_micros() as u64;
 
-        self.sums(consumer).for_each(|sum| sum.ended.add(time_us, now));
+        self.total.add(time_us, now);
         if !self.is_known(consumer, now) {
             self.of_strangers.add(time_us, now);
+        }
+        for cell in [consumer.network, consumer.address].into_iter().flat_map(|key| self.cells(key))
+        {
+            cell.add(time_us, now);
         }
 
         if !consumer.is_verified {
@@ -135,13 +131,7 @@ impl ClientUsage {
         consumer.is_verified || self.known.contains(self.mix(consumer.address), now)
     }
 
-    /// The sums that a client's time counts in.
-    fn sums(&self, consumer: Consumer) -> impl Iterator<Item = &UsedTime> {
-        let own = [consumer.network, consumer.address].into_iter().flat_map(|key| self.cells(key));
-        own.chain([&self.total])
-    }
-
-    fn cells(&self, key: u64) -> [&UsedTime; 2] {
+    fn cells(&self, key: u64) -> [&DecayingTime; 2] {
         let hash = self.mix(key);
         [hash, hash >> 32].map(|bits| &self.cells[bits as usize % CELLS])
     }
@@ -151,8 +141,26 @@ impl ClientUsage {
     }
 }
 
-impl UsedTime {
+impl DecayingTime {
+    const MAX_US: u64 = (1 << TIME_BITS) - 1;
+
     fn get(&self, now: Duration) -> u64 {
-        self.ended.get(now) + self.running.get(now)
+        Self::decay(self.0.load(Relaxed), now).1
+    }
+
+    fn add(&self, time_us: u64, now: Duration) {
+        let _ = self.0.fetch_update(Relaxed, Relaxed, |bits| {
+            let (period, before_us) = Self::decay(bits, now);
+            Some(period << TIME_BITS | (before_us + time_us).min(Self::MAX_US))
+        });
+    }
+
+    /// The current period, and what is left of the time by then.
+    fn decay(bits: u64, now: Duration) -> (u64, u64) {
+        let written = bits >> TIME_BITS;
+        let period = (now.as_secs() / HALF_LIFE.as_secs()).clamp(written, u64::MAX >> TIME_BITS);
+
+        let halvings = (period - written).min(TIME_BITS.into());
+        (period, (bits & Self::MAX_US) >> halvings)
     }
 }

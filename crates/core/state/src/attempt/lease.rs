@@ -60,17 +60,15 @@ struct LeaseClient {
     returning: Option<IpAddr>,
     /// See [`Selection::avoided`].
     avoided: Option<TargetIndex>,
-    /// Whose share of a fair queue it uses.
-    consumer: Option<Consumer>,
-    /// Since when its time counts towards that share; `None` while it does not.
-    charged_since: Cell<Option<Duration>>,
+    /// Whose share of a fair queue it uses, and since when.
+    consumer: Option<(Consumer, Duration)>,
 }
 
 impl LeaseClient {
     #[inline]
     fn of(Selection { returning, avoided, .. }: Selection) -> Option<Box<Self>> {
         let is_needed = returning.is_some() || avoided.is_some();
-        is_needed.then(|| Box::new(Self { returning, avoided, ..Self::default() }))
+        is_needed.then(|| Box::new(Self { returning, avoided, consumer: None }))
     }
 }
 
@@ -372,34 +370,19 @@ impl Lease {
             self.pool.live.exempt.fetch_add(1, SeqCst);
             self.wake_queue();
         }
-
-        // An exempt lease takes nothing from other clients, unless its target has a limit too.
-        if !self.flags.has(Flag::TargetPermit) {
-            self.set_charged(awaits_head);
-        }
     }
 
     /// Counts the time until its end towards this client's share of a fair queue.
     #[cold]
     pub(super) fn charge_to(&mut self, consumer: Consumer) {
-        self.client.get_or_insert_default().consumer = Some(consumer);
-        self.set_charged(true);
+        self.client.get_or_insert_default().consumer = Some((consumer, uptime()));
     }
 
     #[cold]
-    fn set_charged(&self, is_charged: bool) {
-        let Some(client) = &self.client else { return };
-        let Some((consumer, queue)) = client.consumer.zip(self.pool.live.fair.get()) else {
-            return;
-        };
-
-        let now = uptime();
-        if let Some(begun) = client.charged_since.take() {
-            queue.usage.end(consumer, begun, now);
-        }
-        if is_charged && !self.flags.has(Flag::Ended) {
-            queue.usage.begin(consumer, now);
-            client.charged_since.set(Some(now));
+    fn charge(&self, client: &LeaseClient) {
+        if let Some(((consumer, begun), queue)) = client.consumer.zip(self.pool.live.fair.get()) {
+            let now = uptime();
+            queue.usage.charge(consumer, now.saturating_sub(begun), now);
         }
     }
 
@@ -597,8 +580,8 @@ impl Lease {
         if !matches!(self.stage.get(), Stage::Waiting) {
             self.leave_stage();
         }
-        if self.client.is_some() {
-            self.set_charged(false);
+        if let Some(client) = &self.client {
+            self.charge(client);
         }
         self.counters().ended.add(1);
         self.pool.live.counters(self.worker).ended.add(1);
