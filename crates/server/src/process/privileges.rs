@@ -60,7 +60,6 @@ pub(crate) fn confine(config: &Config, file: Option<&Path>) -> Result<(), String
         })?;
     }
     if let Some(user) = user {
-        super::state_dir::prepare_state_dir_for(user, config, file);
         super::state_dir::prepare_deployments_for(user, config, file);
         super::state_dir::prepare_cache_for(user, config);
         super::state_dir::prepare_history_for(user, config, file);

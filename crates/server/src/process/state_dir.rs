@@ -4,7 +4,7 @@ use std::fs::DirBuilder;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use evenkeel_acme::{STATE_FOLDERS, StateDirs, transfer_state, transfer_storage};
+use evenkeel_acme::{StateDirs, transfer_storage};
 use evenkeel_config::Config;
 use evenkeel_net::process::is_root;
 use tracing::warn;
@@ -64,30 +64,6 @@ pub(crate) fn history_file(config: &Config, file: Option<&Path>) -> PathBuf {
     let stem = deployments.as_deref().and_then(Path::file_stem).filter(|stem| *stem != "pools");
     let folder = certificate_folder(config, file).with_file_name("history");
     folder.join(stem.unwrap_or("history".as_ref())).with_extension("db")
-}
-
-/// Gives everything in `state_dir` to the user that the process is about to become, also the folders
-/// that only a reload will need. The default folder is left to the functions below, since balancers share it.
-pub(crate) fn prepare_state_dir_for(user: u32, config: &Config, file: Option<&Path>) {
-    let certificates = certificate_folder(config, file);
-    let Some(state_dir) = certificates.parent().filter(|_| has_own_folder(config)) else { return };
-
-    // If a folder is missing, its first use reports that.
-    let _ = std::fs::create_dir_all(state_dir);
-    let mut created = Vec::from(STATE_FOLDERS.map(|name| state_dir.join(name)));
-    created.retain(|folder| DirBuilder::new().mode(0o700).create(folder).is_ok());
-
-    let cache = config.cache.disk.as_ref().map(|disk| &disk.folder);
-    let cache_name =
-        cache.filter(|one| one.parent() == Some(state_dir)).and_then(|one| one.file_name());
-    if let Err(error) = transfer_state(state_dir, cache_name.as_slice(), user) {
-        warn!("privileges.user: cannot change the owner of {error}");
-
-        // The user could not enter these, but may be able to create them.
-        for folder in created {
-            let _ = std::fs::remove_dir(folder);
-        }
-    }
 }
 
 /// Gives the default folder of the history to the user that the process is about to become. If this fails,
