@@ -134,8 +134,7 @@ impl ChangeWatch {
             earlier.compared_from = compared_from;
         }
 
-        let last =
-            |seconds| without_maintenance(history.period(second.saturating_sub(seconds)..second));
+        let last = |seconds| history.period(second.saturating_sub(seconds)..second);
         self.0.push_front(Change {
             kind,
             summary: change.summary,

@@ -140,7 +140,7 @@ impl Sample {
     }
 
     /// Returns true for a path that scanners try on every server.
-    pub(super) fn has_scanned_path(&self) -> bool {
+    fn has_scanned_path(&self) -> bool {
         let path = self.path.as_deref().unwrap_or_default();
         SCANNED_PATHS.iter().any(|part| path.contains(part))
     }

@@ -137,8 +137,7 @@ fn is_ignored(sample: &Sample, sites: &mut Sites, samples: &Samples) -> bool {
     let RequestSample { scope, facts, weight, .. } = &sample.request;
 
     // A webhook or an API may have only a few clients, and no request since the start.
-    let is_unasked_for = sample.has_scanned_path() || outcome.status == NOT_IMPLEMENTED;
-    if sample.is(OutcomeClass::Failed) && !is_unasked_for {
+    if sample.is(OutcomeClass::Failed) && outcome.status != NOT_IMPLEMENTED {
         return false;
     }
 

@@ -71,8 +71,8 @@ fn errors_that_the_state_of_a_site_does_not_count_are_a_notice() {
 
     type Clients = fn(u64) -> Option<IpAddr>;
     let situations: [(Clients, u64, &[&str], u16, bool); 8] = [
-        (stranger, 3, GUESSES, 500, false),
-        (stranger, 4, GUESSES, 500, false),
+        (stranger, 3, GUESSES, 404, false),
+        (stranger, 4, GUESSES, 500, true),
         (stranger, 12, GUESSES, 500, true),
         (stranger, 3, &["/dav"; 5], 501, false),
         (owner, 2, &["/login"; 6], 400, false),
@@ -235,7 +235,7 @@ fn a_route_in_maintenance_does_not_hide_that_a_reload_has_broken_the_others() {
 
 #[test]
 fn a_broken_section_is_critical_below_a_path_of_scanners_and_for_few_clients() {
-    for (section, clients) in [("/wp-json", 40), ("/api/orders", 3)] {
+    for (section, clients) in [("/wp-json", 40), ("/wp-json", 3), ("/api/orders", 3)] {
         let mut world = quiet_site();
         for second in 0..60 {
             world.add(visit(stranger(100 + second), "/a", 200));
@@ -276,4 +276,29 @@ fn a_maintenance_does_not_raise_the_share_of_another_routes_usual_errors() {
         open.iter().all(|one| !one.fix.as_deref().unwrap_or_default().contains("rollback")),
         "{open:#?}"
     );
+}
+
+#[test]
+fn removing_a_route_that_was_in_maintenance_advises_no_rollback() {
+    let mut world = World::default();
+    for second in 0..60 {
+        if second == 30 {
+            world.reload("app");
+        }
+
+        for (number, page) in (0..4).zip(PAGES) {
+            let mut request = visit(client(number), page, 404);
+            if second < 30 {
+                request.progress = ended(503, Reason::Maintenance);
+            }
+            world.add(request);
+        }
+        world.tick();
+
+        let open = world.ledger.open();
+        assert!(
+            open.iter().all(|one| !one.fix.as_deref().unwrap_or_default().contains("rollback")),
+            "{open:#?}"
+        );
+    }
 }
