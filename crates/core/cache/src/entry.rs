@@ -103,8 +103,11 @@ impl Entry {
             Err(_) => false,
         };
 
-        // S3 adds `Vary: Origin` only if the request has one, and the coding of a part is compared anyway.
-        let is_harmless = |name: &str| matches!(name, "origin" | "accept-encoding");
+        // S3 names the fields of CORS only if the request has `Origin`, and the coding of a part is compared anyway.
+        let is_harmless = |name: &str| {
+            matches!(name, "origin" | "accept-encoding")
+                || name.starts_with("access-control-request-")
+        };
         is_allowed
             && varying_names(part)
                 .iter()

@@ -164,7 +164,7 @@ impl Exchange<'_> {
     }
 
     /// Whether a shared fetch may break the signature of a request for a range.
-    pub(super) fn has_signed_range_condition(&self) -> bool {
+    fn has_signed_range_condition(&self) -> bool {
         let has = |name: &str| self.request.outgoing.get(name).is_some();
         has("authorization") && has("range") && REMOVED_CONDITIONS.into_iter().any(has)
     }
