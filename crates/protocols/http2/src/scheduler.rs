@@ -27,6 +27,8 @@ const SHORT_TURN_BYTES: usize = 2 * 1024;
 const MAX_INCREMENTAL_BYTES: u32 = 512 << 10;
 /// The same for a response that is useless before its end, such as a script.
 const MAX_SEQUENTIAL_BYTES: u32 = 2 << 20;
+/// The lowest urgency.
+const DOWNLOAD_URGENCY: u8 = 7;
 /// How many priorities are kept for streams that are not open. The oldest is dropped.
 const MAX_EARLY_UPDATES: usize = 100;
 
@@ -115,11 +117,15 @@ impl SendScheduler {
         }
     }
 
-    /// The urgency of a response, from 0, which goes first, to 7. A large one has at most the default.
+    /// The urgency of a response, from 0, which goes first, to 7. A large one has at most the default,
+    /// and a download goes last.
     pub fn urgency(&self, handle: usize) -> u8 {
         let stream = &self.streams[handle];
-        let most_urgent = if stream.is_large() { Priority::DEFAULT.urgency } else { 0 };
-        stream.priority.urgency.max(most_urgent)
+        match stream.priority.urgency {
+            urgency if !stream.is_large() => urgency,
+            0 => DOWNLOAD_URGENCY,
+            urgency => urgency.max(Priority::DEFAULT.urgency),
+        }
     }
 
     /// How many bytes a response may send now, if the connection has capacity for them.
@@ -392,6 +398,14 @@ mod tests {
         page.extend([("i", 50); 10]);
         let total = kib_until_end(&["u=0, i"], &page, 1 << 30);
         assert!(total <= 2 * 900, "{total}");
+    }
+
+    #[test]
+    fn a_download_has_the_lowest_urgency_and_a_large_fetch_the_default() {
+        let mut scheduler = SendScheduler::default();
+        queue(&mut scheduler, &["u=0, i", "u=1, i", "u=0, i"]);
+        (0..2).for_each(|handle| scheduler.record_sent(handle, 1 << 20));
+        assert_eq!([0, 1, 2].map(|handle| scheduler.urgency(handle)), [7, 3, 0]);
     }
 
     #[test]
