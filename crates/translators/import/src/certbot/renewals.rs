@@ -77,16 +77,14 @@ pub(crate) fn lineages(program: &str, lines: &[Line], source: &dyn Source) -> Ve
     };
     let mut lineages: Vec<_> = files.flatten().map(read).collect();
 
-    // A route would hide the webroot of another certificate for the same host.
+    // A route would hide the webroot of another certificate for the same host. Without hosts, it would hide all.
     let webroots: Vec<_> = lineages.iter().filter_map(|own| own.webroot_names.clone()).collect();
-    let hides_webroot =
-        |own: &Challenges| webroots.iter().any(|names| may_share_host(names, &own.names));
-    lineages.retain(|lineage| !lineage.challenges.as_ref().is_some_and(hides_webroot));
+    let hides_webroot = |own: &Challenges| {
+        webroots.iter().any(|names| names.iter().any(|name| own.names.contains(name)))
+    };
+    let is_harmful = |own: &Challenges| own.names.is_empty() || hides_webroot(own);
+    lineages.retain(|lineage| !lineage.challenges.as_ref().is_some_and(is_harmful));
     lineages
-}
-
-fn may_share_host(first: &[String], second: &[String]) -> bool {
-    first.is_empty() || second.is_empty() || first.iter().any(|name| second.contains(name))
 }
 
 /// The route for the challenges of certbot, if the request is one. `binds` belong to a listener without TLS.
@@ -112,12 +110,8 @@ pub(crate) fn challenge_route(
 /// The original may serve the challenges of other hosts itself.
 fn is_for_certificate(case: &mut RequestCase, block: &Line, binds: &[String]) -> bool {
     let certificates = || block.challenges.iter().filter(|own| has_port(binds, own.port));
-    if certificates().any(|own| own.names.is_empty()) {
-        return true;
-    }
-
     let names = certificates().flat_map(|own| &own.names);
-    let hosts = names.map(|name| RequestSet::text(Field::Host, Pattern::exact(name, false)));
+    let hosts = names.map(|name| RequestSet::text(Field::Host, Pattern::exact(name, true)));
     case.holds(&hosts.collect::<Vec<_>>(), block)
 }
 

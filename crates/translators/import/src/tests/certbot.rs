@@ -95,12 +95,22 @@ fn other_hosts_keep_their_own_challenges() {
 
 #[test]
 fn a_frontend_that_selects_by_host_is_still_translated() {
-    let text = "frontend web\nmode http\nbind :80\n\
-        use_backend a if { hdr(host) -i shop.test }\nuse_backend b if { hdr(host) -i b.test }\n\
-        backend a\nmode http\nserver a a:80\nbackend b\nmode http\nserver b b:80";
+    for rule in [
+        "",
+        "use_backend b if { path_beg /.well-known/acme-challenge/ }",
+        "http-request deny if { path_beg /admin }",
+        "use_backend b if { path_end .css }",
+        "use_backend b if { hdr(host) -i shop.test } { path_beg /api }",
+    ] {
+        let text = format!(
+            "frontend web\nmode http\nbind :80\n{rule}\n\
+             use_backend a if {{ hdr(host) -i shop.test }}\nuse_backend b if {{ hdr(host) -i b.test }}\n\
+             backend a\nmode http\nserver a a:80\nbackend b\nmode http\nserver b b:80"
+        );
 
-    let kept = import(Haproxy, text, "authenticator = standalone");
-    assert_eq!((kept.servers.len(), challenge_routes(&kept)), (0, 1), "{:?}", kept.servers);
+        let kept = import(Haproxy, &text, "authenticator = standalone");
+        assert_eq!((kept.servers.len(), challenge_routes(&kept)), (0, 1), "{:?}", kept.servers);
+    }
 }
 
 #[test]
