@@ -9,7 +9,9 @@ fi
 check_original "$original" || give_up "$program rejects $original"
 
 trap '' INT TERM
-if [ -e "$config" ]; then
+
+# After a failed attempt, the file is already that from before the switch.
+if [ -e "$config" ] && { is_active evenkeel || [ "$(wc -l <"$undo_log")" != 1 ]; }; then
     cp -p "$config" "$config.last"
 fi
 

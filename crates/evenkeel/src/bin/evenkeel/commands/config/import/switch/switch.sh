@@ -124,7 +124,7 @@ compare_responses() {
 # The sites of an earlier trial must not replace the imported ones.
 may_include_sites() {
     [ -d "${config%/*}/sites" ] || return
-    [ "$had_evenkeel" = yes ] && grep -q '^include = "sites/' "$config" && return
+    [ "$had_evenkeel" = yes ] && grep -q '^include.*"sites/' "$config" && return
 
     ! grep -qsEv '^[[:space:]]*(#|$)' "${config%/*}"/sites/*.toml && return
     say "warning: the files in ${config%/*}/sites are not included"
@@ -236,12 +236,7 @@ switch_services() {
         systemctl stop "$program"
     fi
 
-    # An original that is no longer needed may still have a port of its own.
-    if ! apply "$evenkeel_action" evenkeel; then
-        [ -z "$copy" ] && is_active "$program" || return
-        limit_stop_times "$program"
-        systemctl stop "$program" && apply restart evenkeel || return
-    fi
+    apply "$evenkeel_action" evenkeel || return
     [ -n "$copy" ] || systemctl stop "$program" || return
 
     # A unit counts as failed if its stop has cut connections.
