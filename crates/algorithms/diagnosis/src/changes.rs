@@ -6,8 +6,8 @@ use std::time::Duration;
 use evenkeel_admin_api::{ProblemKind, Severity};
 use evenkeel_outcomes::OutcomeClass::{Rejected, Succeeded, Unknown};
 use evenkeel_outcomes::{
-    ChangedParts, ComparisonResult, History, Outcome, Period, Phase, Regression, Reload, Scope,
-    SiteKey, Symptom,
+    ChangedParts, ComparisonResult, History, Period, Phase, Regression, Reload, Scope, SiteKey,
+    Symptom,
 };
 use evenkeel_types::{PoolName, Reason};
 
@@ -113,6 +113,7 @@ impl ChangeWatch {
                 if let ComparisonResult::Worse(regression) = verdict
                     && regression.symptom != Symptom::Looping
                     && let Some(scope) = change.harmed_scope(&site, regression, &after)
+                    && !is_due_to_maintenance(&site, regression, &after)
                     && !is_due_to_scan(&site, regression, &after, samples, now)
                     && !change.has_worked_at_first(&site, regression, &after)
                     && blamed.insert(site)
@@ -134,13 +135,12 @@ impl ChangeWatch {
             earlier.compared_from = compared_from;
         }
 
-        let last = |seconds| history.period(second.saturating_sub(seconds)..second);
         self.0.push_front(Change {
             kind,
             summary: change.summary,
             parts: change.parts,
-            baseline: last(BASELINE_SECONDS),
-            preceding: last(PRECEDING_SECONDS),
+            baseline: history.period(second.saturating_sub(BASELINE_SECONDS)..second),
+            preceding: history.period(second.saturating_sub(PRECEDING_SECONDS)..second),
             made: second,
             early: None,
             compared_from,
@@ -152,7 +152,7 @@ impl ChangeWatch {
 impl Change {
     fn period_after(&self, history: &History, waiting: &Period, now: u64) -> Period {
         let from = self.compared_from.max(now.saturating_sub(COMPARED_SECONDS));
-        let mut period = without_maintenance(history.period(from..now));
+        let mut period = history.period(from..now);
         period.length = Duration::from_secs(now.saturating_sub(from));
 
         for (scope, outcomes) in &waiting.scopes {
@@ -300,20 +300,14 @@ fn has_moved(site: &SiteKey, regression: Regression, after: &Period) -> bool {
     regression.symptom.share(&after.sum_of_site(site)).bad * 2 < regression.new.bad
 }
 
-/// The operator has ordered a maintenance, so its responses are no errors. They still count as
-/// requests, or the share of the other routes' errors would rise.
-fn without_maintenance(mut period: Period) -> Period {
-    for record in period.scopes.values_mut() {
-        let ordered =
-            record.ended.iter().filter(|(outcome, _)| outcome.reason == Reason::Maintenance);
-        let count: u64 = ordered.map(|(_, count)| count).sum();
-
-        if count > 0 {
-            record.ended.retain(|outcome| outcome.reason != Reason::Maintenance);
-            record.ended.add(Outcome::of_status(200), count);
-        }
-    }
-    period
+/// Returns true if most errors with the symptom are those of a maintenance, which the operator has ordered.
+fn is_due_to_maintenance(site: &SiteKey, regression: Regression, after: &Period) -> bool {
+    let ended = after.sum_of_site(site).ended;
+    let error = ended.most_frequent(|one| match regression.symptom {
+        Symptom::Rejected => one.class() == Rejected,
+        _ => !matches!(one.class(), Succeeded | Unknown),
+    });
+    error.is_some_and(|(outcome, _)| outcome.reason == Reason::Maintenance)
 }
 
 /// A scan that meets a dip in traffic looks like a regression. Returns true if the site still has

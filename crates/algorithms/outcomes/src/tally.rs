@@ -27,11 +27,6 @@ impl<K: Ord + Copy> Tally<K> {
         }
     }
 
-    /// Removes the keys that do not match.
-    pub fn retain(&mut self, matches: impl Fn(K) -> bool) {
-        self.0.retain(|(key, _)| matches(*key));
-    }
-
     /// The keys in ascending order, with their counts.
     pub fn iter(&self) -> impl Iterator<Item = (K, u64)> {
         self.0.iter().copied()
