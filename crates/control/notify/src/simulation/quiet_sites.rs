@@ -169,7 +169,7 @@ impl Day {
 /// The requests of a situation that lasts about a minute: their second, client, path and outcome.
 type Burst = Vec<(u64, Ipv4Addr, &'static str, Outcome)>;
 
-/// Each situation, and whether it is an incident.
+/// Each situation, and whether it must be sent.
 fn short_situations(random: &mut SplitMix64) -> [(Burst, bool); 7] {
     const GUESSES: [&str; 5] =
         ["/.env", "/cgi-bin/luci", "/actuator/env", "/wp-login.php", "/.git"];
@@ -188,7 +188,8 @@ fn short_situations(random: &mut SplitMix64) -> [(Burst, bool); 7] {
     };
 
     [
-        (burst(&strangers, &GUESSES, Outcome::of_status(500)), false),
+        // Only the words in these paths tell them from the broken API of a WordPress site.
+        (burst(&strangers, &GUESSES, Outcome::of_status(500)), true),
         (burst(&strangers, &["/dav"; 5], Outcome::of_status(501)), false),
         (burst(&[OWNER; 6], &["/login"], Outcome::of_status(400)), false),
         (burst(&strangers, &["/"; 5], CLOSED), false),
