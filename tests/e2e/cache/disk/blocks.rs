@@ -174,41 +174,51 @@ fn a_private_part_completes_a_response_that_has_begun_and_reaches_no_other_clien
     assert_eq!(visitor.response("GET").status, 403);
 }
 
+fn dated_head(status: u16, year: u16) -> String {
+    format!(
+        "HTTP/1.1 {status} X\r\nconnection: close\r\ndate: Fri, 01 Jan 2021 00:00:00 GMT\r\n\
+         cache-control: no-cache\r\nlast-modified: Sat, 01 Jan {year} 00:00:00 GMT\r\n"
+    )
+}
+
 #[test]
 fn a_304_with_another_date_confirms_no_blocks() {
     let (target, folder) = (ManualTarget::start(), TempDir::new());
     let proxy = start_loaded(on_disk(&target.server, folder.path(), 64, ""));
-    let head = |status: u16, year: u16| {
-        format!(
-            "HTTP/1.1 {status} X\r\nconnection: close\r\ndate: Fri, 01 Jan 2021 00:00:00 GMT\r\n\
-             cache-control: no-cache\r\nlast-modified: Sat, 01 Jan {year} 00:00:00 GMT\r\n"
-        )
-    };
     let part = "content-range: bytes 2097152-2097154/2097155\r\ncontent-length: 3\r\n\r\n";
 
     let mut first = send(&proxy, "GET /", &["range: bytes=2097152-"]);
-    target.next().write(&format!("{}{part}new", head(206, 2011)));
+    target.next().write(&format!("{}{part}new", dated_head(206, 2011)));
     assert_eq!(first.response("GET").text(), "new");
     wait_stored(folder.path(), 1, 3);
 
     let mut second = send(&proxy, "GET /", &["range: bytes=2097152-"]);
-    target.next().write(&format!("{}\r\n", head(304, 2005)));
-    target.next().write(&format!("{}{part}old", head(206, 2005)));
+    target.next().write(&format!("{}\r\n", dated_head(304, 2005)));
+    target.next().write(&format!("{}{part}old", dated_head(206, 2005)));
     assert_eq!(second.response("GET").text(), "old");
+}
 
-    // The same holds for a complete file.
+#[test]
+fn a_304_with_another_date_confirms_no_complete_file_either() {
+    let (target, folder) = (ManualTarget::start(), TempDir::new());
+    let proxy = start_loaded(on_disk(&target.server, folder.path(), 64, ""));
     let whole = |year, byte: &str| {
-        format!("{}content-length: {}\r\n\r\n{}", head(200, year), 2 * MIB, byte.repeat(2 * MIB))
+        format!(
+            "{}content-length: {}\r\n\r\n{}",
+            dated_head(200, year),
+            2 * MIB,
+            byte.repeat(2 * MIB)
+        )
     };
-    let mut third = send(&proxy, "GET /whole", &[]);
+    let mut first = send(&proxy, "GET /whole", &[]);
     target.next().write(&whole(2011, "n"));
-    assert_eq!(third.response("GET").body[0], b'n');
-    wait_stored(folder.path(), 2, 2 * MIB);
+    assert_eq!(first.response("GET").body[0], b'n');
+    wait_stored(folder.path(), 1, 2 * MIB);
 
-    let mut fourth = send(&proxy, "GET /whole", &[]);
-    target.next().write(&format!("{}\r\n", head(304, 2005)));
+    let mut second = send(&proxy, "GET /whole", &[]);
+    target.next().write(&format!("{}\r\n", dated_head(304, 2005)));
     std::thread::scope(|scope| {
-        let body = scope.spawn(move || fourth.response("GET").body);
+        let body = scope.spawn(move || second.response("GET").body);
         target.next().write(&whole(2005, "o"));
         assert_eq!(body.join().unwrap()[0], b'o');
     });
