@@ -23,8 +23,9 @@ const TOLERATED_TIME: Duration = ms(800);
 const CLIENT_PAUSE: Duration = ms(1_200);
 
 /// Everything that acts on outcomes or latencies, with settings under which it acts soon.
-const CONSUMERS: [(&str, &str); 11] = [
+const CONSUMERS: [(&str, &str); 12] = [
     ("passive.consecutive_5xx", "passive.consecutive_5xx = 1"),
+    ("passive.avoid_failing", "passive = { avoid_failing = true, connect_errors = 1 }"),
     ("passive.connect_errors", "passive.connect_errors = 1"),
     ("passive.http_5xx_percent", "passive = { http_5xx_percent = 1, min_requests = 1 }"),
     ("passive.slow_factor", "passive = { slow_factor = 8, min_requests = 1 }"),
