@@ -82,7 +82,8 @@ pub(crate) fn lineages(program: &str, lines: &[Line], source: &dyn Source) -> Ve
     let hides_webroot = |own: &Challenges| {
         webroots.iter().any(|names| names.iter().any(|name| own.names.contains(name)))
     };
-    let is_harmful = |own: &Challenges| own.names.is_empty() || hides_webroot(own);
+    let is_harmful =
+        |own: &Challenges| (own.names.is_empty() && !webroots.is_empty()) || hides_webroot(own);
     lineages.retain(|lineage| !lineage.challenges.as_ref().is_some_and(is_harmful));
     lineages
 }
@@ -110,6 +111,10 @@ pub(crate) fn challenge_route(
 /// The original may serve the challenges of other hosts itself.
 fn is_for_certificate(case: &mut RequestCase, block: &Line, binds: &[String]) -> bool {
     let certificates = || block.challenges.iter().filter(|own| has_port(binds, own.port));
+    if certificates().any(|own| own.names.is_empty()) {
+        return true;
+    }
+
     let names = certificates().flat_map(|own| &own.names);
     let hosts = names.map(|name| RequestSet::text(Field::Host, Pattern::exact(name, true)));
     case.holds(&hosts.collect::<Vec<_>>(), block)
