@@ -370,7 +370,6 @@ impl Fetch<'_> {
         let response_ctx = self.response_context(lease);
         let begun = self.begin_attempt(target);
         let limit = self.time_left();
-        let timeout = self.head_timeout().min(limit.unwrap_or(Duration::MAX));
         self.stats.enter(if self.request.framing == Framing::None { Target } else { Client });
 
         let admitted = self.admitted;
@@ -404,13 +403,8 @@ impl Fetch<'_> {
             if matches!(result, Err(AttemptError::VANISHED)) {
                 drop(result);
                 let worker = &admitted.worker;
-                let time_left = timeout.saturating_sub(begun.elapsed());
-                let options = RetryOptions {
-                    is_repeatable,
-                    is_safe,
-                    time_left,
-                    other_pools: fallbacks.pools(),
-                };
+                let options =
+                    RetryOptions { is_repeatable, is_safe, other_pools: fallbacks.pools() };
                 let rest = continue_attempt(&mut attempt, selector, worker, &response_ctx, options);
                 result = Box::pin(rest).await;
             }

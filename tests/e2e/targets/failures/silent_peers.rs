@@ -2,7 +2,7 @@
 
 use std::io::Write;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use evenkeel_admin_api::TargetState;
 use evenkeel_testkit::{
@@ -183,21 +183,21 @@ fn gets_leave_a_target_without_power_but_a_post_is_not_repeated() {
 
 #[test]
 #[ignore = "needs nft"]
-fn a_put_leaves_a_target_without_power_before_its_timeout() {
+fn a_pause_that_ends_just_before_the_timeout_repeats_no_put() {
     in_namespace(|drop_packets| {
         let origins = ["a", "b"].map(Origin::start);
         let config = Config::http().workers(1).targets(&origins).pool("algorithm = 'first'");
-        let proxy = start(config.listener("timeouts.response = '10s'"));
+        let proxy = start(config.listener("timeouts.response = '5s'"));
         let mut client = Client::connect(proxy.web()).with_timeout(2 * WAIT_TIMEOUT);
         assert_eq!(client.get("/").origin(), "a");
 
         drop_packets(&format!("tcp dport {}", port_of(&origins[0])));
-        let begun = Instant::now();
         client.send_request("PUT", "/", b"");
-        assert_eq!(client.response("PUT").origin(), "b");
+        sleep(Duration::from_millis(4_700));
+        drop_packets(NOTHING);
 
-        // A machine that has paused for less than the timeout would carry it out too.
-        assert!(begun.elapsed() >= Duration::from_millis(8_500), "{:?}", begun.elapsed());
+        client.response("PUT");
+        assert_eq!(origins[1].journal().len(), 0);
     });
 }
 

@@ -19,10 +19,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the target has to acknowledge a packet, or to accept a connection.
 const ANSWER_TIME: Duration = Duration::from_millis(500);
 /// A machine that has only paused still carries out its requests. So a request that changes something
-/// waits this much longer before it goes to another machine, or until just before its timeout.
+/// waits this much longer before it goes to another machine.
 const UNSAFE_METHOD_DELAY: Duration = Duration::from_secs(8);
-/// The time before its timeout in which such a request can still find another machine that answers.
-const COMPARISON_TIME: Duration = Duration::from_millis(1_500);
 /// How long a safe request waits for the next packet on its connection. TCP doubles its pauses, so
 /// after a long outage that packet would come too late, and a repetition costs only CPU time.
 const SAFE_METHOD_PATIENCE: Duration = Duration::from_millis(1_500);
@@ -41,8 +39,6 @@ pub(super) struct RetryOptions {
     pub(super) is_repeatable: bool,
     /// Its method changes nothing (RFC 9110 §9.2.1).
     pub(super) is_safe: bool,
-    /// The time until it times out.
-    pub(super) time_left: Duration,
     /// The pools that get the request after its own.
     pub(super) other_pools: Vec<Arc<Pool>>,
 }
@@ -69,7 +65,6 @@ pub(super) async fn continue_attempt(
     }
 
     let begun = Instant::now();
-    let unsafe_delay = UNSAFE_METHOD_DELAY.min(options.time_left.saturating_sub(COMPARISON_TIME));
     let accepted_at = |target: &Target| shared.reachability.check(target, &shared.dial);
     let mut connection = ConnectionTest::Waiting;
     let mut alternative_accepted_at = None;
@@ -84,7 +79,7 @@ pub(super) async fn continue_attempt(
         connection.update(is_own_reachable, attempt.unanswered_packets(), now);
         let is_connection_dead = connection == ConnectionTest::Failed;
         let is_test_late = options.is_safe && connection.is_late(now);
-        let may_change_machine = options.is_safe || begun.elapsed() >= unsafe_delay;
+        let may_change_machine = options.is_safe || begun.elapsed() >= UNSAFE_METHOD_DELAY;
 
         let may_redial = if has_several_addresses(own) {
             may_change_machine && attempt.has_received_nothing()

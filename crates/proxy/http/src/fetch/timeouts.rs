@@ -120,7 +120,7 @@ impl Fetch<'_> {
 
     /// How long one attempt waits for the response head.
     #[inline(never)]
-    pub(super) fn head_timeout(&self) -> Duration {
+    fn head_timeout(&self) -> Duration {
         let is_stream = self.request.grpc.is_some() || accepts_stream(&self.request.outgoing);
         match self.timeouts.event_head() {
             Some(timeout) if is_stream => timeout,
