@@ -1,6 +1,7 @@
 //! The priority of a response (RFC 9218 §4), for HTTP/2 and HTTP/3.
 
 const DEFAULT_URGENCY: u8 = 3;
+const LAST_URGENCY: u8 = 7;
 
 /// When a response is sent if the connection cannot carry all of them at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,6 +19,9 @@ impl Priority {
 
     /// For a signal without parameters.
     pub(crate) const DEFAULT: Self = Self { urgency: DEFAULT_URGENCY, is_incremental: false };
+
+    /// For a response that has lost its urgency.
+    pub(crate) const BACKGROUND: Self = Self { urgency: LAST_URGENCY, is_incremental: true };
 
     /// Applies the parameters of a field value. Unknown and invalid ones are ignored.
     pub(crate) fn merge(mut self, value: &[u8]) -> Self {

@@ -4,13 +4,10 @@
 //! turns of a few kilobytes. The lowest urgency goes first. Within it, incremental responses take
 //! turns, and the others follow each other in the order of their requests.
 //!
-//! Browsers give a download the urgency of a page, 0, and a video segment looks no different. So a
-//! response is large once it has sent more than a page or a script would. Large responses together
-//! wait for urgent ones, which a page needs before it can be shown, and share the line equally with the
-//! others that they would have overtaken. With an urgency of 0, a large response is a download, and goes last.
-//!
-//! Strict priorities would also let the targets of waiting responses time out (§10.1). A ninth of the
-//! bytes therefore goes to the streams that have waited longest, whatever their priority.
+//! Browsers give a download the urgency of a page, 0. So a response loses its urgency once it has sent
+//! more than a page or a script would, and then goes last. Strict priorities would also let the targets
+//! of waiting responses time out (§10.1). A ninth of the bytes therefore goes to the streams that have
+//! waited longest, whatever their priority.
 
 use std::collections::VecDeque;
 
@@ -27,8 +24,6 @@ const SHORT_TURN_BYTES: usize = 2 * 1024;
 const MAX_INCREMENTAL_BYTES: u32 = 512 << 10;
 /// The same for a response that is useless before its end, such as a script.
 const MAX_SEQUENTIAL_BYTES: u32 = 2 << 20;
-/// The lowest urgency.
-const DOWNLOAD_URGENCY: u8 = 7;
 /// How many priorities are kept for streams that are not open. The oldest is dropped.
 const MAX_EARLY_UPDATES: usize = 100;
 
@@ -42,8 +37,6 @@ pub struct SendScheduler {
     /// Increases whenever a stream opens or sends.
     sequence: u64,
     bytes_since_short_turn: usize,
-    /// How many more bytes large responses have sent in their full turns than the others, up to one turn.
-    lead_of_large: isize,
     /// What has been sent in turns.
     turn_bytes: u64,
     /// A PRIORITY_UPDATE frame can arrive before its request (§7).
@@ -54,7 +47,8 @@ pub struct SendScheduler {
 struct Stream {
     /// `None` while the handle is free.
     id: Option<u64>,
-    priority: Priority,
+    /// What the client and the target have asked for.
+    signalled: Priority,
     sent_bytes: u32,
     /// The `sequence` when it opened or last sent. A turn in which flow control lets it send nothing
     /// therefore does not cost it its place.
@@ -64,7 +58,7 @@ struct Stream {
 
 const FREE: Stream = Stream {
     id: None,
-    priority: Priority::UNSIGNALLED,
+    signalled: Priority::UNSIGNALLED,
     sent_bytes: 0,
     waiting_since: 0,
     is_queued: false,
@@ -88,7 +82,7 @@ impl SendScheduler {
         let priority = self.take_early_update(id).unwrap_or(priority);
         self.sequence += 1;
         self.streams[handle] =
-            Stream { id: Some(id), priority, waiting_since: self.sequence, ..FREE };
+            Stream { id: Some(id), signalled: priority, waiting_since: self.sequence, ..FREE };
     }
 
     /// Removes a request that has ended.
@@ -112,20 +106,14 @@ impl SendScheduler {
     #[inline]
     pub fn handle_response_field(&mut self, handle: usize, name: &[u8], value: &[u8]) {
         if name.eq_ignore_ascii_case(b"priority") {
-            let priority = &mut self.streams[handle].priority;
+            let priority = &mut self.streams[handle].signalled;
             *priority = priority.merge(value);
         }
     }
 
-    /// The urgency of a response, from 0, which goes first, to 7. A large one has at most the default,
-    /// and a download goes last.
+    /// The urgency of a response, from 0, which goes first, to 7.
     pub fn urgency(&self, handle: usize) -> u8 {
-        let stream = &self.streams[handle];
-        match stream.priority.urgency {
-            urgency if !stream.is_large() => urgency,
-            0 => DOWNLOAD_URGENCY,
-            urgency => urgency.max(Priority::DEFAULT.urgency),
-        }
+        self.streams[handle].priority().urgency
     }
 
     /// How many bytes a response may send now, if the connection has capacity for them.
@@ -155,13 +143,6 @@ impl SendScheduler {
             turn.bytes_left = turn.bytes_left.saturating_sub(bytes);
             self.bytes_since_short_turn =
                 if turn.is_short { 0 } else { self.bytes_since_short_turn.saturating_add(bytes) };
-
-            if !turn.is_short {
-                let limit = MAX_TURN_BYTES.cast_signed();
-                let sent = bytes.min(MAX_TURN_BYTES).cast_signed();
-                let change = if stream.is_large() { sent } else { -sent };
-                self.lead_of_large = (self.lead_of_large + change).clamp(-limit, limit);
-            }
         }
     }
 
@@ -186,7 +167,7 @@ impl SendScheduler {
     /// Begins the next turn, which lasts until [`Self::end_turn`], and returns whose it is.
     pub fn next_turn(&mut self) -> Option<usize> {
         let (oldest, _) = self.queued().min_by_key(|(_, stream)| stream.waiting_since)?;
-        let preferred = self.preferred()?;
+        let preferred = self.first_by_priority()?;
         let is_overtaking = preferred != oldest;
 
         let turn = if is_overtaking && self.bytes_since_short_turn >= SHORT_TURN_INTERVAL_BYTES {
@@ -210,7 +191,7 @@ impl SendScheduler {
     pub fn handle_update(&mut self, id: u64, value: &[u8]) {
         let priority = Priority::DEFAULT.merge(value);
         if let Some(handle) = self.handle_of(id) {
-            self.streams[handle].priority = priority;
+            self.streams[handle].signalled = priority;
             return;
         }
 
@@ -221,30 +202,14 @@ impl SendScheduler {
         self.early_updates.push_back((id, priority));
     }
 
-    /// The large responses take turns with each other, and with the first of the other responses.
-    fn preferred(&self) -> Option<usize> {
-        let small = self.first_by_priority();
-        let urgency = small.map_or(u8::MAX, |handle| self.streams[handle].priority.urgency);
-        if urgency < Priority::DEFAULT.urgency || (small.is_some() && self.lead_of_large >= 0) {
-            return small;
-        }
-
-        let may_overtake =
-            |stream: &Stream| small.is_none() || (1..=urgency).contains(&stream.priority.urgency);
-        let large = self.queued().filter(|(_, stream)| stream.is_large() && may_overtake(stream));
-        large.min_by_key(|(_, stream)| stream.waiting_since).map(|(handle, _)| handle).or(small)
-    }
-
-    /// The first of the responses that are not large.
     fn first_by_priority(&self) -> Option<usize> {
-        let small = self.queued().filter(|(_, stream)| !stream.is_large());
-        let urgency = small.clone().map(|(_, stream)| stream.priority.urgency).min()?;
-        let urgent = small.filter(|(_, stream)| stream.priority.urgency == urgency);
+        let urgency = self.queued().map(|(_, stream)| stream.priority().urgency).min()?;
+        let urgent = self.queued().filter(|(_, stream)| stream.priority().urgency == urgency);
 
         // The responses that are not incremental share one place, which the first request has.
-        let sequential = urgent.clone().filter(|(_, stream)| !stream.priority.is_incremental);
+        let sequential = urgent.clone().filter(|(_, stream)| !stream.priority().is_incremental);
         let first_sequential = sequential.min_by_key(|(_, stream)| stream.id);
-        let incremental = urgent.filter(|(_, stream)| stream.priority.is_incremental);
+        let incremental = urgent.filter(|(_, stream)| stream.priority().is_incremental);
 
         let candidates = incremental.chain(first_sequential);
         candidates.min_by_key(|(_, stream)| stream.waiting_since).map(|(handle, _)| handle)
@@ -269,12 +234,19 @@ impl SendScheduler {
 }
 
 impl Stream {
-    /// A stream with the default priority claims no precedence, and so has none to lose.
-    fn is_large(&self) -> bool {
-        let limit =
-            if self.priority.is_incremental { MAX_INCREMENTAL_BYTES } else { MAX_SEQUENTIAL_BYTES };
+    /// The priority that applies now. A stream with the default claims no precedence, and keeps it.
+    fn priority(&self) -> Priority {
+        let limit = if self.signalled.is_incremental {
+            MAX_INCREMENTAL_BYTES
+        } else {
+            MAX_SEQUENTIAL_BYTES
+        };
 
-        self.sent_bytes >= limit && self.priority != Priority::UNSIGNALLED
+        if self.sent_bytes < limit || self.signalled == Priority::UNSIGNALLED {
+            self.signalled
+        } else {
+            Priority::BACKGROUND
+        }
     }
 }
 
@@ -343,15 +315,12 @@ mod tests {
     }
 
     #[test]
-    fn a_download_loses_its_precedence_sooner_than_a_script() {
+    fn a_download_loses_its_urgency_sooner_than_a_script() {
         for (priorities, sent_before, expected_kib) in [
             (["u=0, i", "u=5, i"], 1 << 20, 40..60),
-            (["u=1, i", "u=5, i"], 1 << 20, 340..420),
-            (["u=5, i", "u=0, i"], 1 << 20, 40..60),
-            (["u=0, i", "u=1"], 1 << 20, 40..60),
             (["u=0, i", "i"], 0, 512..580),
-            (["u=1", "i"], 1 << 20, 1_250..1_330),
-            (["u=4", "u=4"], 1 << 30, 340..420),
+            (["u=1", "i"], 1 << 20, 1_024..1_100),
+            (["u=4", "u=4"], 1 << 30, 40..60),
             (["i", "i"], 1 << 30, 380..420),
         ] {
             let sent_kib = beside_second(priorities, sent_before);
@@ -359,53 +328,12 @@ mod tests {
         }
     }
 
-    /// How many KiB the connection sends until these responses have ended, while the `endless` ones go on.
-    fn kib_until_end(endless: &[&str], responses: &[(&str, usize)], sent_before: usize) -> usize {
-        let mut priorities = endless.to_vec();
-        priorities.extend(responses.iter().map(|(priority, _)| priority));
-        let mut left = vec![usize::MAX; endless.len()];
-        left.extend(responses.iter().map(|(_, kib)| kib << 10));
-
-        let mut scheduler = SendScheduler::default();
-        queue(&mut scheduler, &priorities);
-        scheduler.record_sent(0, sent_before);
-
-        let mut total = 0;
-        while left[endless.len()..].iter().any(|bytes| *bytes > 0) {
-            let (handle, bytes) = take_turn(&mut scheduler, usize::MAX);
-            total += bytes.min(left[handle]);
-            left[handle] = left[handle].saturating_sub(bytes);
-            if left[handle] == 0 {
-                scheduler.close(handle);
-            }
-        }
-        total >> 10
-    }
-
     #[test]
-    fn neither_a_large_fetch_nor_a_page_beside_a_download_takes_over_twice_its_time() {
-        // The best time of a response beside others is that with eight ninths of the line.
-        let twice_the_best = |kib: usize| 2 * kib * 9 / 8;
-
-        for kib in [1_500, 20_000] {
-            for others in [&["i"; 24][..], &["u=0, i"]] {
-                let total = kib_until_end(others, &[("u=1, i", kib)], 1 << 30);
-                assert!(total <= twice_the_best(kib) + 16, "{kib} KiB beside {others:?}: {total}");
-            }
+    fn images_go_before_a_large_fetch_unless_it_has_the_default_priority() {
+        for (fetch, expected_kib) in [("u=1, i", 40..60), ("u=3, i", 380..420)] {
+            let sent_kib = beside_second([fetch, "i"], 1 << 20);
+            assert!(expected_kib.contains(&sent_kib), "{fetch}: {sent_kib}");
         }
-
-        let mut page = vec![("u=1", 300), ("u=1, i", 100)];
-        page.extend([("i", 50); 10]);
-        let total = kib_until_end(&["u=0, i"], &page, 1 << 30);
-        assert!(total <= 2 * 900, "{total}");
-    }
-
-    #[test]
-    fn a_download_has_the_lowest_urgency_and_a_large_fetch_the_default() {
-        let mut scheduler = SendScheduler::default();
-        queue(&mut scheduler, &["u=0, i", "u=1, i", "u=0, i"]);
-        (0..2).for_each(|handle| scheduler.record_sent(handle, 1 << 20));
-        assert_eq!([0, 1, 2].map(|handle| scheduler.urgency(handle)), [7, 3, 0]);
     }
 
     #[test]
