@@ -12,10 +12,6 @@ use serde::{Deserialize, Serialize};
 
 /// The names of members may be data, and so be countless.
 const MAX_FORMS: usize = 32;
-/// A list with this many networks for each invalid line is taken for a clean one.
-const NETWORKS_PER_INVALID_LINE: usize = 50;
-/// How much of an invalid line is compared.
-const MAX_HEADING_CHARS: usize = 512;
 /// The form of an entry on a line of text.
 const LINE_FORM: u64 = 0;
 /// Version 0.7.0 has stored the hash of a separator as the form of a line with columns.
@@ -33,9 +29,6 @@ pub struct ListShape {
     /// The number of lines that are no entry, such as the heading of a table.
     #[serde(default)]
     invalid_lines: usize,
-    /// A hash of the first word in those lines. The rest may be a date or a count. Release 0.8.0 has stored none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    heading: Option<u64>,
     /// How many separate networks and ranges the copy has.
     pub(super) networks: usize,
     /// The copy has nothing but addresses and comments.
@@ -44,19 +37,9 @@ pub struct ListShape {
 }
 
 impl ListShape {
-    pub(super) fn of_lines(
-        invalid_lines: usize,
-        first_invalid: Option<&str>,
-        has_columns: bool,
-    ) -> Self {
-        let heading = first_invalid.map(|line| {
-            let from_word = line.chars().skip_while(|own| !own.is_alphabetic());
-            let letters = from_word.take_while(|own| own.is_alphabetic());
-            hash_bytes(letters.take(MAX_HEADING_CHARS).collect::<String>().as_bytes())
-        });
-
+    pub(super) fn of_lines(invalid_lines: usize, has_columns: bool) -> Self {
         let is_plain = invalid_lines == 0 && !has_columns;
-        Self { forms: [LINE_FORM].into(), invalid_lines, heading, is_plain, ..Self::default() }
+        Self { forms: [LINE_FORM].into(), invalid_lines, is_plain, ..Self::default() }
     }
 
     /// `kept` is the number of this copy's networks that are in the list already.
@@ -69,14 +52,10 @@ impl ListShape {
             || (self.networks == last.networks && self.is_plain)
     }
 
-    /// Whether half of this copy is new text, while `last` is a much longer list with hardly any text.
+    /// Whether half of this copy is other text, while `last` is a much longer list without any.
     fn is_text_in_place_of(&self, last: &Self) -> bool {
-        let is_new_text =
-            last.invalid_lines == 0 || (last.heading.is_some() && self.heading != last.heading);
-
         self.invalid_lines >= self.networks
-            && is_new_text
-            && last.invalid_lines <= last.networks / NETWORKS_PER_INVALID_LINE
+            && last.invalid_lines == 0
             && 2 * self.networks < last.networks
     }
 
@@ -168,37 +147,13 @@ mod tests {
     }
 
     #[test]
-    fn a_heading_or_a_typo_does_not_let_an_error_replace_a_long_list() {
+    fn a_list_may_shrink_whatever_its_heading_says() {
         let bans: String = (0..100).map(|number| format!("10.0.{number}.1\n")).collect();
 
-        for text in ["ip", "Updated Mon 2027-01-04", "10.0.0.x"] {
-            for list in [format!("{text}\n{bans}"), format!("{bans}{text}")] {
-                let stored = follow("", &list).unwrap();
-                let error = follow(&stored, "Too many requests from\n192.0.2.7\n");
-                assert_eq!(error, Err(ListError::OtherShape), "{text}");
-
-                let next = text.replace("04", "05").replace("Mon", "Tue");
-                follow(&stored, &format!("{next}\n192.0.2.7")).unwrap();
-                follow(&stored, "# cleared\n192.0.2.7").unwrap();
-            }
+        for (first, next) in [("Mon Jan 4", "Tue Jan 5"), ("100 entries", "1 entry")] {
+            let stored = follow("", &format!("{first}\n{bans}")).unwrap();
+            assert!(follow(&stored, &format!("{next}\n192.0.2.7")).is_ok(), "{next}");
         }
-    }
-
-    #[test]
-    fn a_short_list_may_shrink_whatever_its_heading_says() {
-        let bans: String = (0..20).map(|number| format!("10.0.{number}.1\n")).collect();
-        let stored = follow("", &format!("Mon Jan 4\n{bans}")).unwrap();
-        follow(&stored, "Tue Jan 5\n192.0.2.7").unwrap();
-    }
-
-    #[test]
-    fn a_list_may_shrink_below_a_heading_that_was_not_stored() {
-        use super::ListShape;
-
-        let last =
-            ListShape { heading: None, networks: 200, ..ListShape::of_lines(1, Some("ip"), false) };
-        let next = ListShape { networks: 1, ..ListShape::of_lines(1, Some("ip"), false) };
-        assert!(!next.is_text_in_place_of(&last));
     }
 
     #[test]

@@ -88,7 +88,6 @@ impl ListCopy {
     fn parse_lines(text: &str) -> Result<Self, ListError> {
         let mut all = AddressRanges::default();
         let mut has_columns = false;
-        let mut first_invalid = None;
 
         let lines = text.lines().enumerate();
         for (index, line) in lines.flat_map(|(at, own)| own.split('\r').map(move |part| (at, part)))
@@ -98,13 +97,12 @@ impl ListCopy {
                 Ok(is_row) => has_columns |= is_row,
                 Err(error) => {
                     all.skipped_lines += 1;
-                    first_invalid.get_or_insert(content);
                     all.first_skipped.get_or_insert(ListError::Line(index + 1, error));
                 }
             }
         }
 
-        let shape = ListShape::of_lines(all.skipped_lines, first_invalid, has_columns);
+        let shape = ListShape::of_lines(all.skipped_lines, has_columns);
         let is_other_text = all.skipped_lines > all.entries || text.trim_start().starts_with('<');
         match all.first_skipped {
             Some(error) if is_other_text => Err(error),
