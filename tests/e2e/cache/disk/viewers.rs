@@ -124,6 +124,11 @@ fn a_large_script_is_stored_although_running_downloads_fill_the_memory() {
         assert!(head.header("cache-status").unwrap().contains("; stored"), "{number}: {head:?}");
         running.push((client, fetch));
     }
+
+    for (_, fetch) in &mut running {
+        fetch.write(&"0".repeat(1_899_999));
+    }
+    wait_stored(folder.path(), 11, 11 * 1_900_000);
 }
 
 #[test]
@@ -315,27 +320,6 @@ fn the_signed_ranges_of_an_sdk_are_stored_and_follow_a_new_version() {
 
     files.set_version(1);
     assert_eq!([0, 1, 1].map(download), [([206; 2], 0), ([206; 2], 5_000_000), ([206; 2], 0)]);
-}
-
-#[test]
-fn a_large_script_is_compressed_once_also_after_a_restart() {
-    let (files, folder) = (FileServer::start(), TempDir::new());
-    let config = on_disk(&files, folder.path(), 64, "compress.level = 'fastest'");
-    let path = "/2500000/a";
-
-    for _ in 0..2 {
-        // Only a compressed form that is stored has a length.
-        let proxy = start_loaded(&config);
-        wait_until("the compressed form", WAIT_TIMEOUT, || {
-            let response = get(&proxy, path, &["accept-encoding: gzip"]);
-            response.header("content-encoding").and(response.header("content-length")).is_some()
-        });
-
-        get_file(&proxy, path, 0);
-        wait_stored(folder.path(), 1, 2_500_000);
-        stop(&proxy);
-    }
-    assert_eq!(files.take_responses().len(), 1);
 }
 
 #[test]

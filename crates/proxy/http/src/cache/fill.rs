@@ -12,7 +12,6 @@ use evenkeel_cache::{
     is_server_failure, strong_tag, updated_head,
 };
 use evenkeel_config::Caching;
-use evenkeel_disk::store::BLOCK_BYTES;
 use evenkeel_http1::{Framing, Head};
 use evenkeel_net::rt::Instant;
 use evenkeel_state::{Lease, TargetOrigin, Worker};
@@ -154,9 +153,7 @@ impl Fill {
             };
 
             let mut refusal = None;
-            if let Some(part) =
-                part.as_ref().filter(|part| self.prefers_blocks(ctx, &response.head, part))
-            {
+            if let Some(part) = part.as_ref().filter(|part| self.prefers_blocks(ctx, part)) {
                 match self.place(ctx, &leased, part, freshness) {
                     Ok(response_on_disk) => {
                         return self.store_blocks(ctx, leased, response_on_disk);
@@ -172,16 +169,6 @@ impl Fill {
                     return self.store_in_memory(ctx, leased, writer, freshness);
                 }
                 Ok(_) => CacheDetail::Partial,
-                // A body that the route compresses prefers the memory, but does not need it.
-                Err(CacheDetail::Memory) if refusal.is_none() => {
-                    let large = part
-                        .as_ref()
-                        .filter(|part| part.total > BLOCK_BYTES && self.disk.is_some());
-                    match large.map(|part| self.place(ctx, &leased, part, freshness)) {
-                        Some(Ok(on_disk)) => return self.store_blocks(ctx, leased, on_disk),
-                        _ => CacheDetail::Memory,
-                    }
-                }
                 Err(detail) => refusal.unwrap_or(detail),
             }
         };

@@ -12,7 +12,6 @@ use evenkeel_cache::{
     Body, DiskKey, Entry, NewEntry, Record, ResponseCache, Sender, StoredCopy, range_validator,
 };
 use evenkeel_disk::store::{BLOCK_BYTES, ObjectName, OpenObject, SmallObject, StoreError};
-use evenkeel_http_filters::{Compression, CompressionDecision};
 use evenkeel_http1::Head;
 use evenkeel_net::rt;
 use evenkeel_state::Pool;
@@ -34,8 +33,6 @@ pub(crate) struct DiskLocation {
     pub(crate) pool: Arc<Pool>,
     /// The pool's content version in the key for memory.
     pub(crate) version: u64,
-    /// Set if the route keeps compressed forms of its responses.
-    pub(crate) compression: Option<Arc<Compression>>,
 }
 
 /// A response that has been read from the disk.
@@ -56,16 +53,6 @@ impl DiskLocation {
     /// The largest body.
     pub(crate) fn max_length(&self) -> u64 {
         self.level.store.max_length()
-    }
-
-    /// The largest body of such a response that is also kept in memory. Only there does it get compressed
-    /// forms, so one that the route compresses may have the route's whole `max_bytes`.
-    pub(crate) fn max_in_memory(&self, response: &Head, max_bytes: u64) -> u64 {
-        let is_compressed = self.compression.as_ref().is_some_and(|config| {
-            config.decide(config.accepted([].into_iter()), response)
-                != CompressionDecision::Ineligible
-        });
-        if is_compressed { max_bytes } else { max_bytes.min(BLOCK_BYTES) }
     }
 
     /// Returns false if [`DiskLocation::load`] would find nothing. Waits if the folder is just being opened.
@@ -238,17 +225,14 @@ impl DiskLocation {
         read_block: &ReadBlock<'_>,
     ) -> Result<Arc<Body>, StoreError> {
         let object = &open.copy.object;
-        let max_bytes = self.max_in_memory(&open.copy.record().head, max_bytes);
-        let writer = self.cache.new_body(Some(object.length()), max_bytes);
+        let writer = self.cache.new_body(Some(object.length()), max_bytes.min(BLOCK_BYTES));
         let Some(mut writer) = writer.ok().filter(|_| object.is_complete()) else {
             return Ok(self.cache.new_body_in_blocks(object.length()));
         };
 
         // The writer has room for the whole body, so it does not wait.
-        for block in 0..object.length().div_ceil(BLOCK_BYTES).max(1) {
-            let bytes = read_block(block)?;
-            let _ = writer.poll_write(&mut Context::from_waker(Waker::noop()), &bytes);
-        }
+        let bytes = read_block(0)?;
+        let _ = writer.poll_write(&mut Context::from_waker(Waker::noop()), &bytes);
         writer.finish(Ok(()));
         Ok(Arc::clone(writer.body()))
     }

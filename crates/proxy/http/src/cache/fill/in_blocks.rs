@@ -5,7 +5,7 @@ use std::sync::Arc;
 use evenkeel_cache::{
     BlockClaim, CacheDetail, CacheResult, Freshness, Part, Receipt, StoredCopy, range_validator,
 };
-use evenkeel_http1::Head;
+use evenkeel_disk::store::BLOCK_BYTES;
 use evenkeel_types::Reason;
 
 use super::{Fetched, Fill, StoredResponse, declared_length};
@@ -13,7 +13,6 @@ use crate::cache::blocks::part::PartStream;
 use crate::cache::blocks::reader::BlockAccess;
 use crate::cache::blocks::writer::{BlockWriter, DirectPart};
 use crate::cache::disk::copy::OpenCopy;
-use crate::cache::disk::location::DiskLocation;
 use crate::cache::download::FetchContext;
 use crate::upstream::leased_response::LeasedResponse;
 
@@ -45,10 +44,9 @@ impl Fill {
     }
 
     /// Whether the body belongs on the disk alone.
-    pub(super) fn prefers_blocks(&self, ctx: FetchContext<'_>, head: &Head, part: &Part) -> bool {
+    pub(super) fn prefers_blocks(&self, ctx: FetchContext<'_>, part: &Part) -> bool {
         let max_bytes = self.config.max_bytes.min(ctx.admitted.worker.cache.max_body_bytes());
-        let is_large = |disk: &DiskLocation| part.total > disk.max_in_memory(head, max_bytes);
-        self.disk.as_deref().is_some_and(|disk| !part.is_whole() || is_large(disk))
+        self.disk.is_some() && (!part.is_whole() || part.total > max_bytes.min(BLOCK_BYTES))
     }
 
     pub(super) fn place(

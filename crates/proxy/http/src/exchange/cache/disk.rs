@@ -38,7 +38,6 @@ impl Exchange<'_> {
             key: query.key.for_disk(),
             pool: Arc::clone(query.pool),
             version: query.key.version,
-            compression: query.policy.compression.clone(),
         }))
     }
 

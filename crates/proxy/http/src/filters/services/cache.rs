@@ -56,7 +56,6 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
     Some(Box::new(Cache(CachePolicy {
         config: Arc::clone(config),
         route_hash: route_hash(ctx, policies, config),
-        compression: if has_custom_filters { None } else { policies.compress.on().cloned() },
         hosts: exact_hosts(ctx),
         derived,
         identity: Arc::clone(ctx.input.identity_headers),

@@ -18,7 +18,6 @@ use std::sync::Arc;
 
 use evenkeel_cache::{DiskKey, Privacy, RequestKey};
 use evenkeel_config::{CacheOverride, Caching, HeaderPatterns};
-use evenkeel_http_filters::Compression;
 use evenkeel_http1::{FieldName, Head};
 use evenkeel_net::{BufferPool, Pooled};
 use evenkeel_state::{AffinityCookies, Pool};
@@ -51,8 +50,6 @@ pub(crate) struct CachePolicy {
     pub(crate) config: Arc<Caching>,
     /// Identifies the route, and the settings by which a response was stored, across reloads.
     pub(crate) route_hash: u64,
-    /// Set if the route keeps compressed forms of its responses.
-    pub(crate) compression: Option<Arc<Compression>>,
     /// The hosts that the route names exactly. They serve the same pages.
     pub(crate) hosts: Box<[Box<str>]>,
     /// The fields that its rules and guards add.
