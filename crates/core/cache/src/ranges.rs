@@ -39,13 +39,13 @@ impl Part {
 
     /// The part in a response, if that is of the same version as the stored one.
     pub fn of_version(response: &Head, stored: &Head, total: u64) -> Option<Self> {
-        let has_same_tag = stored.get("etag").is_none_or(|tag| response.get("etag") == Some(tag));
+        let validator = if stored.get("etag").is_some() { "etag" } else { "last-modified" };
         // A 206 may leave out `Last-Modified`, and it shows by itself that `If-Range` has matched.
-        let has_same_date = match response.get("last-modified") {
-            Some(date) => stored.get("last-modified") == Some(date),
-            None => response.status() == 206,
+        let is_implied = response.status() == 206 && validator == "last-modified";
+        let is_same_version = match response.get(validator) {
+            Some(value) => stored.get(validator) == Some(value),
+            None => is_implied,
         };
-        let is_same_version = has_same_tag && (strong_tag(stored).is_some() || has_same_date);
 
         let coding = response.get("content-encoding");
         let is_same_coding = coding == stored.get("content-encoding");
@@ -63,27 +63,26 @@ pub fn range_validator(response: &Head) -> Option<&[u8]> {
     if response.status() != 200 {
         return None;
     }
-    if let Some(tag) = strong_tag(response) {
-        return Some(tag);
+    if let Some(tag) = response.get("etag") {
+        return (!tag.starts_with(b"W/")).then_some(tag);
     }
 
-    // A weak tag may stand for bytes that are made anew each time. Express has one for plain files too,
-    // which it shows by offering their ranges.
-    let is_plain_file = response.get("accept-ranges") == Some(b"bytes")
-        && response.get("content-encoding").is_none();
-    if response.get("etag").is_some() && !is_plain_file {
-        return None;
-    }
+    strong_date(response)
+}
 
+/// Whether a response with a weak tag is a plain file all the same. Such a tag may stand for bytes that
+/// are made anew each time, but Express has one for files too, which it shows by offering their ranges.
+pub fn is_plain_file(response: &Head) -> bool {
+    response.get("accept-ranges") == Some(b"bytes")
+        && response.get("content-encoding").is_none()
+        && strong_date(response).is_some()
+}
+
+fn strong_date(response: &Head) -> Option<&[u8]> {
     // A file can change twice within the second of its date (§8.8.2.2).
     let date = |name| httpdate::parse_http_date(str::from_utf8(response.get(name)?).ok()?).ok();
     let is_strong = date("last-modified")? + Duration::from_secs(1) <= date("date")?;
     response.get("last-modified").filter(|_| is_strong)
-}
-
-/// The `ETag` of a response, unless that is weak.
-pub fn strong_tag(response: &Head) -> Option<&[u8]> {
-    response.get("etag").filter(|tag| !tag.starts_with(b"W/"))
 }
 
 /// The whole blocks around a `Range`; the end is `u64::MAX` if it is open. `None` for several ranges

@@ -274,14 +274,12 @@ fn only_parts_of_the_same_version_are_combined() {
         format!("1 {offered}"),
         format!("1 {offered}\r\ncontent-encoding: br"),
     ];
-    assert_eq!(fields.each_ref().map(|own| is_strong(own)), [false, true, false]);
 
-    let weak = |tag: &str, date: &str| format!("etag: W/\"{tag}\"\r\nlast-modified: {date}");
-    let is_same = |(tag, date)| {
-        let part = head(206, &format!("{}\r\ncontent-range: bytes 2-4/9", weak(tag, date)));
-        Part::of_version(&part, &head(200, &weak("a", "1")), 9).is_some()
-    };
-    assert_eq!([("a", "1"), ("a", "2"), ("b", "1")].map(is_same), [true, false, false]);
+    // A file that is stored in parts is cut if it is replaced during a download.
+    assert!(!fields.iter().any(|own| is_strong(own)));
+
+    let is_plain = |rest: String| crate::is_plain_file(&head(200, &format!("{modified}{rest}")));
+    assert_eq!(fields.map(is_plain), [false, true, false]);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use evenkeel_cache::{
     Body, BodyCursor, BodyWriter, CacheDetail, CacheResult, CacheStatus, Entry, FetchTicket,
     Freshness, NewEntry, Privacy, Receipt, Sender, complete_head, copy_stored_fields,
-    is_server_failure, strong_tag, updated_head,
+    is_server_failure, updated_head,
 };
 use evenkeel_config::Caching;
 use evenkeel_http1::{Framing, Head};
@@ -239,21 +239,14 @@ impl Fill {
         leased: Box<LeasedResponse>,
         receipt: Receipt,
     ) -> Fetched {
-        let mut head = updated_head(&stale.head, &leased.response.head);
+        let head = updated_head(&stale.head, &leased.response.head);
 
         // Missing blocks would be fetched with the new date, which may be that of an older version.
-        let stored_date = stale.head.get("last-modified");
         let has_new_validator = stale.body.is_in_blocks()
-            && strong_tag(&head).is_none()
-            && head.get("last-modified") != stored_date;
+            && head.get("etag").is_none()
+            && head.get("last-modified") != stale.head.get("last-modified");
 
-        if has_new_validator && head.get("etag").is_some() {
-            // The target has confirmed the weak tag, so the blocks keep the date that they came with.
-            head.remove_if(|name| name.is("last-modified"));
-            if let Some(date) = stored_date {
-                head.add("last-modified", date);
-            }
-        } else if has_new_validator {
+        if has_new_validator {
             drop(Download::begin(ctx, leased, None));
             ctx.admitted.worker.cache.remove(stale);
             return Fetched::Unusable;

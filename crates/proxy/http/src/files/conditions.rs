@@ -13,7 +13,7 @@ use std::cmp::Ordering;
 use std::ops::Range;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use evenkeel_cache::{Entry, range_validator};
+use evenkeel_cache::{Entry, is_plain_file};
 use evenkeel_http1::Head;
 use evenkeel_types::ContentCoding;
 use httpdate::HttpDate;
@@ -86,8 +86,7 @@ impl Selection {
 
         // Chromium seeks with a weak tag in `If-Range` if the date is a strong validator. Express and
         // nginx accept that, and a player would otherwise wait for the whole of a large file.
-        let accepts_weak_range =
-            entry.body.is_in_blocks() && range_validator(&entry.head).is_some();
+        let accepts_weak_range = entry.body.is_in_blocks() && is_plain_file(&entry.head);
         let conditions =
             Conditions { accepts_weak_range, ..Conditions::of_stored(request, &entry.head) };
         Self::evaluate(&conditions, entry.body.length().unwrap_or(0))
