@@ -107,6 +107,25 @@ fn a_signed_range_keeps_its_conditions() {
 }
 
 #[test]
+fn a_signature_that_covers_a_condition_starts_no_fetch_in_the_background() {
+    let (target, folder) = (ManualTarget::start(), TempDir::new());
+    let proxy = start_patient(&target, &folder);
+    let signed = "authorization: AWS4-HMAC-SHA256 SignedHeaders=host;if-range;range, Signature=0";
+
+    for _ in 0..3 {
+        let mut client = send(&proxy, "GET /", &["range: bytes=0-0", "if-range: \"a\"", signed]);
+        let mut fetch = target.next();
+        assert_eq!(fetch.request.header("if-range"), Some("\"a\""));
+
+        fetch.write(
+            "HTTP/1.1 206 Partial Content\r\ncache-control: public, max-age=60\r\netag: \"a\"\r\n\
+             content-range: bytes 0-0/5000000\r\ncontent-length: 1\r\nconnection: close\r\n\r\n0",
+        );
+        assert_eq!(client.response("GET").status, 206);
+    }
+}
+
+#[test]
 fn a_large_script_is_stored_although_running_downloads_fill_the_memory() {
     let (target, folder) = (ManualTarget::start(), TempDir::new());
     let tables = "[cache]\nmemory = '16MiB'\n[cache.disk]\nsize = '64MiB'";
