@@ -19,6 +19,7 @@ use crate::balancer::Balancer;
 use crate::config::loader::read_regular;
 use crate::lifecycle::{BoxFuture, Subsystem, Tasks};
 use crate::process::state_dir::bans_file;
+use crate::upgrade::protocol::InheritedState;
 
 const VERSION_LINE: &str = "evenkeel bans 1";
 /// A full table of bans fits.
@@ -27,7 +28,7 @@ const MAX_FILE_BYTES: usize = 32 << 20;
 const PAUSE_PER_RECORD: Duration = Duration::from_millis(1);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// A hung disk delays a shutdown by at most this time.
+/// A hung disk delays a shutdown or an upgrade by at most this time.
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct StoredBans(Arc<Mutex<Writer>>);
@@ -63,6 +64,12 @@ impl StoredBans {
         };
         Self(Arc::new(Mutex::new(writer)))
     }
+
+    /// Stores the latest changes without waiting for the pause.
+    async fn store_at_once(&self) {
+        let store = async { self.0.lock().await.store().await };
+        drop(tokio::time::timeout(FINAL_WRITE_TIMEOUT, store).await);
+    }
 }
 
 impl Subsystem for StoredBans {
@@ -89,9 +96,16 @@ impl Subsystem for StoredBans {
         Box::pin(async {})
     }
 
+    /// The new process may be of a release that never writes the file.
+    fn hand_over<'f>(&'f mut self, _: &'f mut InheritedState) -> BoxFuture<'f, io::Result<()>> {
+        Box::pin(async {
+            self.store_at_once().await;
+            Ok(())
+        })
+    }
+
     fn stop(&mut self) -> BoxFuture<'_, ()> {
-        let store = async { self.0.lock().await.store().await };
-        Box::pin(async { drop(tokio::time::timeout(FINAL_WRITE_TIMEOUT, store).await) })
+        Box::pin(self.store_at_once())
     }
 }
 
