@@ -4,6 +4,7 @@
 //! Evenkeel has. Both give way to its plug-in `webroot`, whose folder gets a route of its own.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use crate::draft::DraftConfig;
 use crate::pattern::Pattern;
@@ -45,6 +46,8 @@ pub enum Authenticator {
     Unchanged,
     /// certbot needs this port, and Evenkeel cannot serve the challenges there.
     Blocked(u16),
+    /// certbot needs this port, but a route for its challenges may hide those of another ACME client.
+    Unrouted(u16),
 }
 
 /// The file of one certificate in certbot's folder `renewal`.
@@ -56,7 +59,9 @@ pub(crate) struct Lineage {
     /// The hosts of a certificate that has a webroot of its own. They are empty if they are unknown.
     webroot_names: Option<Vec<String>>,
     /// Set if the challenges need a route, in case the result has their port.
-    pub(crate) challenges: Option<Challenges>,
+    challenges: Option<Challenges>,
+    /// Without evidence that certbot still renews it, the hosts may have another ACME client.
+    may_have_route: bool,
 }
 
 /// Reads certbot's usual folder, and any other one that the original names.
@@ -67,13 +72,13 @@ pub(crate) fn lineages(program: &str, lines: &[Line], source: &dyn Source) -> Ve
     }
 
     let words = flattened(lines).into_iter().flat_map(|line| line.words());
-    let named =
-        words.filter(|word| super::owns(word)).filter_map(|path| path.split("/live").next());
+    let paths: Vec<_> = words.filter(|word| super::owns(word)).collect();
+    let named = paths.iter().filter_map(|path| path.split("/live").next());
     let folders: BTreeSet<_> = named.chain([CONFIG_FOLDER]).collect();
 
     let files = folders.iter().flat_map(|folder| source.files(&format!("{folder}/renewal/*.conf")));
     let read = |(name, text): (String, String)| {
-        Lineage::read(program, source.absolute(&name), &text, source)
+        Lineage::read(program, source.absolute(&name), &text, &paths, source)
     };
     let mut lineages: Vec<_> = files.flatten().map(read).collect();
 
@@ -84,7 +89,9 @@ pub(crate) fn lineages(program: &str, lines: &[Line], source: &dyn Source) -> Ve
     };
     let is_harmful =
         |own: &Challenges| (own.names.is_empty() && !webroots.is_empty()) || hides_webroot(own);
-    lineages.retain(|lineage| !lineage.challenges.as_ref().is_some_and(is_harmful));
+    for lineage in &mut lineages {
+        lineage.may_have_route &= !lineage.challenges.as_ref().is_some_and(is_harmful);
+    }
     lineages
 }
 
@@ -121,12 +128,20 @@ fn is_for_certificate(case: &mut RequestCase, block: &Line, binds: &[String]) ->
 }
 
 impl Lineage {
+    /// The challenges that the result should serve.
+    pub(crate) fn routed_challenges(&self) -> Option<Challenges> {
+        if self.may_have_route { self.challenges.clone() } else { None }
+    }
+
     /// `None` if the switch does not affect it.
     pub(crate) fn renewal(self, draft: &DraftConfig) -> Option<Renewal> {
         let is_taken =
             |port| draft.listeners.iter().any(|listener| has_port(&listener.binds, port));
 
         let authenticator = match self.challenges {
+            Some(Challenges { port, .. }) if !self.may_have_route && is_taken(port) => {
+                Authenticator::Unrouted(port)
+            }
             Some(Challenges { folder, port, names }) if draft.challenge_ports.contains(&port) => {
                 Authenticator::Webroot { folder, port, names }
             }
@@ -138,7 +153,8 @@ impl Lineage {
         Some(Renewal { file: self.file, authenticator })
     }
 
-    fn read(program: &str, file: String, text: &str, source: &dyn Source) -> Self {
+    /// `paths` are the files of certbot that the original names.
+    fn read(program: &str, file: String, text: &str, paths: &[&str], source: &dyn Source) -> Self {
         let setting = |name: &str| {
             let mut pairs = text.lines().filter_map(|line| line.split_once('='));
             let value = pairs.find(|(key, _)| key.trim() == name).map_or("", |(_, value)| value);
@@ -164,8 +180,12 @@ impl Lineage {
             names: names(),
         });
 
+        let live_folder = Path::new(setting("fullchain")).parent();
+        let is_named = paths.iter().any(|path| Path::new(path).parent() == live_folder);
+
         Self {
             file,
+            may_have_route: is_named || setting("authenticator") == "webroot",
             has_nginx_authenticator: is_of_original("authenticator"),
             has_nginx_installer: is_of_original("installer"),
             webroot_names: has_own_webroot.then(names),

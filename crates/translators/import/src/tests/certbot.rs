@@ -6,15 +6,19 @@ use crate::{Authenticator, KeptOriginal, Source, SourceConfig};
 
 /// What certbot's plug-in leaves of a site, and a site with an ACME client of its own.
 const SITES: &str = "\
-server { server_name shop.test; listen 80; if ($host = shop.test) { return 301 https://$host$request_uri; } return 404; }
+server { server_name shop.test; listen 80; ssl_certificate /etc/letsencrypt/live/shop/fullchain.pem; if ($host = shop.test) { return 301 https://$host$request_uri; } return 404; }
 server { server_name mail.test; listen 80; location / { proxy_pass http://mail; } }";
+
+/// What a switch, or the operator before it, sets.
+const SWITCHED: &str = "authenticator = webroot\nwebroot_path = /var/lib/letsencrypt,";
 
 /// Has certificates for shop.test, whose settings `|` separates.
 struct Certbot(&'static str);
 
 impl Source for Certbot {
     fn files(&self, pattern: &str) -> Result<Vec<(String, String)>, Box<dyn std::error::Error>> {
-        let file = |settings| ("shop.conf".to_owned(), format!("[renewalparams]\n{settings}"));
+        let head = "fullchain = /etc/letsencrypt/live/shop/fullchain.pem\n[renewalparams]";
+        let file = |settings| ("shop.conf".to_owned(), format!("{head}\n{settings}"));
         Ok(self
             .0
             .split('|')
@@ -68,8 +72,9 @@ fn the_hosts_of_a_certificate_serve_its_challenges() {
     for (dialect, text, settings) in [
         (Nginx, SITES, "authenticator = nginx\ninstaller = nginx"),
         (Nginx, &forwarded, "authenticator = nginx"),
-        (Nginx, SITES, "authenticator = webroot\nwebroot_path = /var/lib/letsencrypt,"),
-        (Haproxy, haproxy, "authenticator = standalone"),
+        (Nginx, SITES, SWITCHED),
+        (Nginx, SITES, "authenticator = standalone"),
+        (Haproxy, haproxy, SWITCHED),
     ] {
         let kept = import(dialect, text, settings);
         assert_eq!(kept.renewals[0].authenticator, webroot, "{settings}");
@@ -84,7 +89,7 @@ fn other_hosts_keep_their_own_challenges() {
     let haproxy = "listen web\nmode http\nbind :80\nserver a a:80";
 
     for (dialect, text) in [(Nginx, nginx), (Haproxy, haproxy)] {
-        let toml = import(dialect, text, "authenticator = standalone").translation.brief_toml;
+        let toml = import(dialect, text, SWITCHED).translation.brief_toml;
         let mut routes = toml.split("\n\n").filter(|table| table.contains("/var/lib/letsencrypt"));
         assert!(
             routes.clone().count() == 1 && routes.all(|table| table.contains("shop.test")),
@@ -108,7 +113,7 @@ fn a_frontend_that_selects_by_host_is_still_translated() {
              backend a\nmode http\nserver a a:80\nbackend b\nmode http\nserver b b:80"
         );
 
-        let kept = import(Haproxy, &text, "authenticator = standalone");
+        let kept = import(Haproxy, &text, SWITCHED);
         assert_eq!((kept.servers.len(), challenge_routes(&kept)), (0, 1), "{:?}", kept.servers);
     }
 }
@@ -116,6 +121,7 @@ fn a_frontend_that_selects_by_host_is_still_translated() {
 #[test]
 fn other_renewals_get_no_route() {
     let elsewhere = SITES.replace("listen 80", "listen 8080");
+    let of_another_client = SITES.replace("letsencrypt/live", "acme");
     let relay = "listen web\nmode tcp\nbind :80\nserver a a:80";
 
     for (dialect, text, settings, expected) in [
@@ -132,10 +138,17 @@ fn other_renewals_get_no_route() {
             Nginx,
             SITES,
             "authenticator = standalone|authenticator = webroot\nwebroot_path = /srv,",
-            None,
+            Some(Authenticator::Unrouted(80)),
         ),
+        (
+            Nginx,
+            &of_another_client,
+            "authenticator = standalone",
+            Some(Authenticator::Unrouted(80)),
+        ),
+        (Nginx, &of_another_client, "authenticator = nginx", Some(Authenticator::Unrouted(80))),
         (Haproxy, relay, "authenticator = nginx\ninstaller = nginx", None),
-        (Haproxy, relay, "authenticator = standalone", Some(Authenticator::Blocked(80))),
+        (Haproxy, relay, SWITCHED, Some(Authenticator::Blocked(80))),
     ] {
         let kept = import(dialect, text, settings);
         assert_eq!(challenge_routes(&kept), 0, "{settings}");

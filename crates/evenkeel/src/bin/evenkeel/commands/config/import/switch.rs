@@ -121,6 +121,15 @@ impl Switch<'_> {
                 }
                 Authenticator::Standalone => "`authenticator = standalone`".to_owned(),
                 Authenticator::Unchanged => "its present authenticator".to_owned(),
+                Authenticator::Unrouted(port) => {
+                    output::eprint(&format!(
+                        "warning: certbot cannot renew {file} once Evenkeel has port {port}, and it \
+                         is left as it is, since its hosts may have another ACME client; if you need \
+                         it, set `authenticator = webroot` there, with a `webroot_path` that its \
+                         hosts serve or with `webroot_path = /var/lib/letsencrypt`, and import again\n"
+                    ));
+                    continue;
+                }
                 Authenticator::Blocked(port) => {
                     return Err(CliError::failed(format!(
                         "certbot needs port {port} to renew {file}, and Evenkeel cannot serve its \
@@ -141,6 +150,9 @@ impl Switch<'_> {
         for renewal in &self.kept.renewals {
             let mut add =
                 |name, value: &str| lines.extend([name, "\t", value, "\t", &renewal.file, "\n"]);
+            if matches!(renewal.authenticator, Authenticator::Unrouted(_)) {
+                continue;
+            }
             add("installer", "None");
 
             match &renewal.authenticator {
@@ -149,7 +161,9 @@ impl Switch<'_> {
                     add("webroot_path", &format!("{folder},"));
                 }
                 Authenticator::Standalone => add("authenticator", "standalone"),
-                Authenticator::Unchanged | Authenticator::Blocked(_) => {}
+                Authenticator::Unchanged
+                | Authenticator::Blocked(_)
+                | Authenticator::Unrouted(_) => {}
             }
         }
         lines
