@@ -64,8 +64,10 @@ pub(crate) fn expire(
 pub(crate) fn make_room(connection: &Connection, size: u64) -> rusqlite::Result<()> {
     let mut removals = REMOVALS.iter().peekable();
     for _ in 0..MAX_CHUNKS {
-        let needs_room = is_full(connection, size)?;
-        let Some(removal) = removals.peek().filter(|_| needs_room) else { break };
+        if !is_full(connection, size)? {
+            break;
+        }
+        let Some(removal) = removals.peek() else { break };
 
         if connection.execute(removal, [CHUNK_ROWS])? == 0 {
             removals.next();

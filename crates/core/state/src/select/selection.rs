@@ -326,9 +326,9 @@ impl Pool {
             _ if !TAKES => {}
             Ok(own)
                 if self.target_slots[own.slot.0 as usize].live.record.has_long_streak()
-                    && self.config.affinity.is_none() =>
+                    && self.avoidance().is_some() =>
             {
-                return Ok(self.own_or_substitute(own, context, tried));
+                return Ok(self.substitute(own, context, tried).unwrap_or(own));
             }
             // A returning client stays assigned to its current target until the original one is
             // known to work, so that a retry finds it.

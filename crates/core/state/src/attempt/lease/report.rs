@@ -198,8 +198,8 @@ impl Lease {
         let page = hash_page(request);
 
         // Only a substitute could rule out the client of a call that fails in its trailers.
-        let can_compare = class != FailureClass::FailedCall || self.avoids_failing();
-        let client = self.identify(client).filter(|_| can_compare);
+        let can_compare = class != FailureClass::FailedCall || self.pool.avoidance().is_some();
+        let client = if can_compare { self.identify(client) } else { None };
         let failure = Failure { target: self.id(), class, client, page };
         let fault = self.pool.live.faults.record_failure(
             failure,
@@ -225,11 +225,6 @@ impl Lease {
         true
     }
 
-    fn avoids_failing(&self) -> bool {
-        let config = &self.pool.config;
-        config.affinity.is_none() && config.passive.as_ref().is_some_and(|own| own.avoid_failing)
-    }
-
     fn fault_policy(&self) -> FaultPolicy {
         let config = &self.pool.config;
         let alternates =
@@ -241,7 +236,7 @@ impl Lease {
         };
 
         // An ejection goes first if the evidence for it comes in time.
-        if let Some(passive) = config.passive.as_ref().filter(|_| self.avoids_failing()) {
+        if let Some(passive) = self.pool.avoidance() {
             let errors = passive.max_consecutive_5xx();
             policy.long_error_streak = errors.saturating_add(errors / 2);
             policy.long_broken_streak = passive.connect_errors;

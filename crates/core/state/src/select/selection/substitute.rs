@@ -4,6 +4,7 @@
 //! The subrequest of a guard stays, since a backup may be a maintenance page, whose 200 would admit the client.
 
 use evenkeel_balance::TargetIndex;
+use evenkeel_config::PassiveHealth;
 
 use super::{MAX_ATTEMPTS, Selection, SelectionContext, TriedTargets, release_permit};
 use crate::pools::hashes::hash_client;
@@ -14,28 +15,24 @@ use crate::pools::pool::Pool;
 const LAST_WORKING_TIER: usize = 1;
 
 impl Pool {
-    /// Completes the selection of a target that has a long streak, in a pool without affinity.
-    #[cold]
-    #[inline(never)]
-    pub(super) fn own_or_substitute(
-        &self,
-        own: Selection,
-        context: &SelectionContext,
-        tried: &TriedTargets,
-    ) -> Selection {
-        self.substitute(own, context, tried).unwrap_or(own)
+    /// The settings of a pool that avoids failing targets. One with affinity never does.
+    pub(crate) fn avoidance(&self) -> Option<&PassiveHealth> {
+        let passive = self.config.passive.as_ref()?;
+        (passive.avoid_failing && self.config.affinity.is_none()).then_some(passive)
     }
 
-    /// The selection that replaces `own`. It holds its permit instead.
-    fn substitute(
+    /// The selection that replaces `own`, whose target has a long streak. It holds its permit instead.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn substitute(
         &self,
         own: Selection,
         context: &SelectionContext,
         tried: &TriedTargets,
     ) -> Option<Selection> {
-        let passive = self.config.passive.as_ref().filter(|own| own.avoid_failing)?;
+        let passive = self.avoidance()?;
         let request = context.page?;
-        if request.is_subrequest || context.bound_target.is_some() {
+        if request.is_subrequest || context.bound_target.is_some() || !self.may_avoid(own) {
             return None;
         }
 
@@ -45,7 +42,7 @@ impl Pool {
         let streak_at = |slot: TargetIndex| {
             self.target_slots[slot.0 as usize].live.record.streak_for(client, page)
         };
-        let streak = streak_at(own.slot).filter(|_| self.may_avoid(own))?;
+        let streak = streak_at(own.slot)?;
 
         let mut failing = *tried;
         let mut slot = own.slot;

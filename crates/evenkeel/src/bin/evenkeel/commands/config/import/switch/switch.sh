@@ -214,7 +214,7 @@ change_units() {
     [ "$access_before" = "$(cat "$access_drop_in" 2>/dev/null)" ] || evenkeel_action=restart
     set_enabled enable evenkeel || return
 
-    # An original that is no longer needed may finish its downloads.
+    # In the last switch, nothing waits for the original, so it may take its time to finish its downloads.
     if [ -z "$copy" ] && [ "$had_evenkeel" = yes ]; then
         limit_stop_times evenkeel
     else
