@@ -42,14 +42,8 @@ pub(crate) async fn authorize(
     request.extensions_mut().insert(peer);
 
     let mut admitted = admit(&app, &request);
-    if admitted.is_ok() && only_reads && is_change(&request) {
-        let message = "this token only reads; a change needs `admin.token`";
-        admitted = Err(ApiRejection::new(Reason::Forbidden, message));
-    }
-    if admitted.is_ok() && only_reads && shows_written_values(request.uri().path()) {
-        let message =
-            "the configuration may contain credentials, so reading it needs `admin.token`";
-        admitted = Err(ApiRejection::new(Reason::Forbidden, message));
+    if admitted.is_ok() && only_reads {
+        admitted = admit_reader(&app, &request);
     }
     if admitted.is_ok()
         && let Some(group) = required_group(&app, &request)
@@ -106,6 +100,36 @@ fn admit(app: &AppState, request: &Request) -> ApiResult<()> {
     app.access.admits(request.uri().path(), request.headers())?;
     let is_empty = request.body().is_end_stream();
     check_content_type(request.method(), request.uri().path(), request.headers(), is_empty)
+}
+
+/// Keeps the holder of `admin.read_token` from changes and from credentials.
+fn admit_reader(app: &AppState, request: &Request) -> ApiResult<()> {
+    let path = request.uri().path();
+
+    let message = if is_change(request) {
+        "this token only reads; a change needs `admin.token`".to_owned()
+    } else if shows_written_values(path) {
+        "the configuration may contain credentials, so reading it needs `admin.token`".to_owned()
+    } else if !matches!(path, "/health" | "/ready")
+        && let Some(label) = label_with_credential(app)
+    {
+        format!(
+            "the label of route `{label}` may contain a credential; give that route a `name`, or \
+             use `admin.token`"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(ApiRejection::new(Reason::Forbidden, message))
+}
+
+/// The harmless start of such a label. The metrics and most views identify a route by its whole label.
+fn label_with_credential(app: &AppState) -> Option<String> {
+    let snapshot = app.registry.snapshot();
+    let mut routes = snapshot.config.listeners.iter().flat_map(|listener| listener.routes());
+
+    let route = routes.find(|route| route.shown_label() != &*route.label)?;
+    Some(route.shown_label().to_owned())
 }
 
 /// `admin.group`, if the request is a change.

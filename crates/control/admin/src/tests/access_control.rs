@@ -51,6 +51,26 @@ fn every_path_but_the_probes_requires_the_token() {
 }
 
 #[test]
+fn the_second_token_reads_no_credential_in_the_label_of_a_route() {
+    for (name, expected) in [("", 403), ("name = 'partner'", 200)] {
+        let config = format!(
+            "[listener.web]\nbind = ':8080'\nprotocol = 'http'\n[[listener.web.route]]\n{name}\n\
+             when.header.x-api-key = 'sesame'\npool = 'app'\n[pool.app]\ntargets = ['127.0.0.1:1']"
+        );
+        let test_api = TestApi::with(&config, Some(TOKEN));
+        test_api.access.set_read_token(Some(evenkeel_config::Secret("reader".to_owned())));
+        let read =
+            |path: &str| probe(&test_api, "GET", path, &[("authorization", "Bearer reader")]);
+
+        for (_, path) in operations().into_iter().filter(|(method, _)| method == "GET") {
+            assert!(!read(&path).1.contains("sesame"), "{path}");
+        }
+        let statuses = ["/api/v1/overview", "/metrics", "/health"].map(|path| read(path).0);
+        assert_eq!(statuses, [expected, expected, 200], "{name}");
+    }
+}
+
+#[test]
 fn the_second_token_changes_nothing_and_reads_all_but_the_configuration() {
     let test_api = TestApi::with(CONFIG, Some(TOKEN));
     test_api.access.set_read_token(Some(evenkeel_config::Secret("reader".to_owned())));
