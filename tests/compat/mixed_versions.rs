@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use evenkeel_admin_api::{Agent, Node, Upgrade, VirtualRouter};
+use evenkeel_admin_api::{Agent, Ban, Node, Upgrade, VirtualRouter};
 use evenkeel_testkit::{
     Client, Config, Evenkeel, Launcher, Load, LoadPlan, Netns, NewProcess, Origin, TempDir,
     WAIT_TIMEOUT, WebSocket, reconcile, reserve_port, signal, skip, wait_until,
@@ -93,6 +93,36 @@ fn upgrade_under_load(from: &Path, to: &Path) {
         (at_listeners, at_targets) == (served, served)
     });
     assert!(!proxy.stderr().contains("upgrade: skipped"), "{}", proxy.stderr());
+}
+
+/// The earlier binary may never write the file of bans.
+#[test]
+#[ignore = "needs an earlier binary: cargo xtask compat"]
+fn a_ban_that_is_lifted_just_before_a_rollback_stays_lifted() {
+    let Some(previous) = previous_binary() else { skip!("it needs an earlier binary") };
+    let (origin, dir) = (Origin::start("a"), TempDir::new());
+    let program = dir.path().join("evenkeel");
+    symlink(binary(), &program).unwrap();
+    let config = Config::http().target(&origin).top_level(dir.expand("state_dir = '{dir}'"));
+    let proxy = Evenkeel::start(&program, &config);
+
+    // So many bans make the pause between two writes last a second.
+    for number in 0..1_000 {
+        let network = format!("10.1.{}.{}", number / 250, number % 250);
+        let ban = format!(r#"{{"network": "{network}", "expires_in_s": 3600}}"#);
+        proxy.admin.change("POST", "/api/v1/bans", &ban);
+    }
+    proxy.admin.change("DELETE", "/api/v1/bans?network=10.1.0.0", "");
+
+    fs::remove_file(&program).unwrap();
+    symlink(previous, &program).unwrap();
+    let response = proxy.admin.change("POST", "/api/v1/upgrade", "");
+    drop(NewProcess { pid: serde_json::from_str::<Upgrade>(&response.text()).unwrap().pid });
+    drop(proxy);
+
+    let restarted = Evenkeel::start(binary(), &config);
+    let bans = restarted.admin.request("GET", "/api/v1/bans", "").text();
+    assert_eq!(serde_json::from_str::<Vec<Ban>>(&bans).unwrap().len(), 999);
 }
 
 fn restart_with_stored_targets(writer: &Path, reader: &Path) {
