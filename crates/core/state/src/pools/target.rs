@@ -359,7 +359,6 @@ pub struct TargetLive {
     pub(crate) record: TargetRecord,
     /// See [`Self::keeps_connections`].
     keeps_connections: std::sync::atomic::AtomicBool,
-    has_closed_reused: std::sync::atomic::AtomicBool,
     /// How often [`Self::begin_measurement`] was called. It wraps around.
     pub(crate) measurement: std::sync::atomic::AtomicU8,
     /// Its recent timeouts.
@@ -401,7 +400,6 @@ impl TargetLive {
             broken_in_a_row: AtomicU32::new(0),
             record: TargetRecord::default(),
             keeps_connections: false.into(),
-            has_closed_reused: false.into(),
             measurement: 0.into(),
             timeouts: TimeoutHistory::default(),
             last_failure: AtomicU32::new(Reason::ConnectErrors as u32),
@@ -601,12 +599,6 @@ impl TargetLive {
     /// See [`Self::keeps_connections`].
     pub fn set_keeps_connections(&self, keeps: bool) {
         self.keeps_connections.store(keeps, Relaxed);
-        self.has_closed_reused.fetch_or(!keeps, Relaxed);
-    }
-
-    /// Whether a reused connection has ever turned out to be closed.
-    pub fn has_closed_reused(&self) -> bool {
-        self.has_closed_reused.load(Relaxed)
     }
 
     /// How many replies were expected so far, and how many arrived, over all workers (UDP).

@@ -90,12 +90,9 @@ impl Connector<'_> {
         }
     }
 
-    /// An idle connection that stays open. A server that serves one connection at a time would accept no
-    /// new one beside it.
+    /// An idle connection that stays open, if the target has no room for a new one beside it.
     async fn observe_idle(&self) -> Option<Upstream> {
-        // This target may close just after the wait, which would lose each request that has waited.
-        let target = self.lease.target();
-        if target.live.has_closed_reused() && !target.has_surplus_connections() {
+        if !self.lease.target().has_surplus_connections() {
             return None;
         }
 

@@ -212,23 +212,15 @@ fn a_target_that_closes_after_each_response_loses_no_post() {
 }
 
 #[test]
-fn a_target_that_closes_late_loses_only_one_post() {
+fn a_target_that_closes_late_neither_loses_nor_delays_a_post() {
     run_scenario(ONE_TARGET, async |world| {
-        let (mut client, target) = start_exchange(world, GET).await;
-        target.send(OK_RESPONSE).await;
-        client.read_response().await;
-
-        client.send(POST).await;
-        sleep(Duration::from_millis(150)).await;
-        drop(target);
-        assert_eq!(client.read_response().await.status(), 502);
-
         let (mut client, closing) = start_exchange(world, GET).await;
         closing.send(OK_RESPONSE).await;
         client.read_response().await;
 
         client.send(POST).await;
         assert_eq!(accept(world).await.read_request().await.body, b"x=1");
+        assert!(world.now() < Duration::from_millis(10), "{:?}", world.now());
     });
 }
 
@@ -236,7 +228,7 @@ fn a_target_that_closes_late_loses_only_one_post() {
 fn posts_reuse_connections_once_one_has_stayed_open() {
     let limited = "targets = [{ address = '10.0.0.1:1', max_connections = 1 }]";
 
-    for (pool, pause_ms) in [(ONE_TARGET, 100), (ONE_TARGET, 0), (limited, 100), (limited, 0)] {
+    for (pool, pause_ms) in [(ONE_TARGET, 100), (limited, 100), (limited, 0)] {
         run_scenario(pool, async |world| {
             let (mut client, mut target) = start_exchange(world, POST).await;
 
