@@ -42,23 +42,24 @@ fn is_given_up(mut fetch: Fetch) -> bool {
 }
 
 #[test]
-fn without_a_strong_validator_a_distant_range_passes_and_the_whole_body_is_still_fetched() {
+fn without_a_strong_validator_a_distant_range_shares_the_fetch_of_the_whole_body() {
     let (target, folder) = (ManualTarget::start(), TempDir::new());
     let proxy = start_patient(&target, &folder);
+    let body = digits(6 * MIB);
 
-    let mut player = send(&proxy, "GET /", &["range: bytes=0-"]);
-    let mut whole = target.next();
-    begin_part(&mut whole, WEAK, 0);
-    player.reader().head().unwrap();
+    let mut first = send(&proxy, "GET /", &["range: bytes=-10"]);
+    let mut fetch = target.next();
+    fetch.begin(&format!("{WEAK}\r\ncontent-length: {}", body.len()));
+    fetch.write(&body[..10]);
 
-    let mut seek = send(&proxy, "GET /", &["range: bytes=208666624-"]);
-    let mut index = target.next();
-    assert_eq!(index.request.header("range"), Some("bytes=208666624-"));
-    begin_part(&mut index, WEAK, 199);
-    assert_eq!(seek.reader().head().unwrap().word(1), "206");
+    let mut whole = send(&proxy, "GET /", &[]);
+    whole.reader().head().unwrap();
+    let mut second = send(&proxy, "GET /", &["range: bytes=6291446-"]);
+    fetch.write(&body[10..]);
 
-    leave(&proxy, player, &mut whole);
-    assert!(!is_given_up(whole));
+    for client in [&mut first, &mut second] {
+        assert_eq!(client.response("GET").text(), body[body.len() - 10..]);
+    }
 }
 
 #[test]

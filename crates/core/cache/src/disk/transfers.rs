@@ -33,7 +33,7 @@ struct State {
     transfers: Vec<Transfer>,
     last_id: u64,
     waiting: Vec<Waker>,
-    /// A further transfer would have to begin at the first byte.
+    /// A further transfer would have to begin at the first byte, or cannot be made at all.
     is_sequential: bool,
 }
 

@@ -76,7 +76,7 @@ impl BlockWriter {
     /// block is neither stored nor being fetched.
     fn is_wanted(&self, is_free: bool) -> bool {
         // Such a body could not be continued later.
-        if self.open.copy.transfers.is_sequential() || range_validator(&self.entry.head).is_none() {
+        if self.open.copy.transfers.is_sequential() {
             return true;
         }
 

@@ -72,7 +72,7 @@ impl Fill {
         let ignores_ranges = self.requested.is_some()
             && !self.is_own_part(leased)
             && ctx.request.get("if-range").is_none();
-        if ignores_ranges {
+        if !has_validator || ignores_ranges {
             open.copy.transfers.set_sequential();
         }
         Ok(NewDiskResponse { stored, open, claim })
