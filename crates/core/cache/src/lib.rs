@@ -39,7 +39,7 @@ pub use fetches::{FetchEnd, FetchId, FetchWaiter};
 pub use fields::{copy_stored_fields, has_validator, make_fetch_request, updated_head};
 pub use policy::{Freshness, Privacy, Receipt, is_server_failure};
 pub use purge::{Purge, PurgeError, PurgeKind};
-pub use ranges::{Part, complete_head, is_plain_file, range_validator, widen_range};
+pub use ranges::{Part, complete_head, range_validator, widen_range};
 pub use route_key::RouteKey;
 pub use second_level::{DiskUsage, Removal, SecondLevel};
 pub use sender::Sender;

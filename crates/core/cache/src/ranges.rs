@@ -67,18 +67,6 @@ pub fn range_validator(response: &Head) -> Option<&[u8]> {
         return (!tag.starts_with(b"W/")).then_some(tag);
     }
 
-    strong_date(response)
-}
-
-/// Whether a response with a weak tag is a plain file all the same. Such a tag may stand for bytes that
-/// are made anew each time, but Express has one for files too, which it shows by offering their ranges.
-pub fn is_plain_file(response: &Head) -> bool {
-    response.get("accept-ranges") == Some(b"bytes")
-        && response.get("content-encoding").is_none()
-        && strong_date(response).is_some()
-}
-
-fn strong_date(response: &Head) -> Option<&[u8]> {
     // A file can change twice within the second of its date (§8.8.2.2).
     let date = |name| httpdate::parse_http_date(str::from_utf8(response.get(name)?).ok()?).ok();
     let is_strong = date("last-modified")? + Duration::from_secs(1) <= date("date")?;

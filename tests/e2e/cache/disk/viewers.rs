@@ -152,23 +152,16 @@ fn a_large_script_is_stored_although_running_downloads_fill_the_memory() {
 }
 
 #[test]
-fn a_player_may_seek_with_the_weak_tag_of_a_file_whose_date_is_strong() {
+fn a_weak_tag_selects_no_range_since_it_may_be_that_of_a_compressed_form() {
     let (files, folder) = (FileServer::start(), TempDir::new());
     let proxy = start_loaded(on_disk(&files, folder.path(), 64, ""));
     let express = "x-rule: cache-control: max-age=999999999|accept-ranges: bytes|\
                    last-modified: Wed, 01 Jan 2025 00:00:00 GMT|date: Thu, 02 Jan 2025 00:00:00 GMT";
-
-    let seek = |path, tag: &str| {
-        get(&proxy, path, &["range: bytes=2999000-", &format!("if-range: {tag}")]).status
-    };
     get(&proxy, "/3000000/weak", &[express]);
-    assert_eq!(
-        ["W/\"0\"", "W/\"1\"", "\"0\""].map(|tag| seek("/3000000/weak", tag)),
-        [206, 200, 200]
-    );
 
-    get(&proxy, "/3000000/weak-without-date", &[]);
-    assert_eq!(seek("/3000000/weak-without-date", "W/\"0\""), 200);
+    let resumed = get(&proxy, "/3000000/weak", &["range: bytes=2999000-", "if-range: W/\"0\""]);
+    assert_eq!(resumed.status, 200);
+    assert_eq!(status(&resumed), "hit");
 }
 
 #[test]

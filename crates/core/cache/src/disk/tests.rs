@@ -268,18 +268,8 @@ fn only_parts_of_the_same_version_are_combined() {
         |rest: &str| range_validator(&head(200, &format!("{modified}{rest}"))).is_some();
     assert_eq!(["0 GMT", "1 GMT", "1 GMT\r\netag: W/\"a\""].map(is_strong), [false, true, false]);
 
-    let offered = "GMT\r\netag: W/\"a\"\r\naccept-ranges: bytes";
-    let fields = [
-        format!("0 {offered}"),
-        format!("1 {offered}"),
-        format!("1 {offered}\r\ncontent-encoding: br"),
-    ];
-
     // A file that is stored in parts is cut if it is replaced during a download.
-    assert!(!fields.iter().any(|own| is_strong(own)));
-
-    let is_plain = |rest: String| crate::is_plain_file(&head(200, &format!("{modified}{rest}")));
-    assert_eq!(fields.map(is_plain), [false, true, false]);
+    assert!(!is_strong("1 GMT\r\netag: W/\"a\"\r\naccept-ranges: bytes"));
 }
 
 #[test]

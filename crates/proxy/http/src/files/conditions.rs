@@ -13,7 +13,6 @@ use std::cmp::Ordering;
 use std::ops::Range;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use evenkeel_cache::{Entry, is_plain_file};
 use evenkeel_http1::Head;
 use evenkeel_types::ContentCoding;
 use httpdate::HttpDate;
@@ -70,7 +69,7 @@ impl Selection {
 
         let etag = validators.map(|own| own.etag.as_bytes());
         let modified = validators.map(|own| own.modified);
-        let conditions = Conditions { request, etag, modified, accepts_weak_range: false };
+        let conditions = Conditions { request, etag, modified };
         if conditions.precondition_fails() {
             return Self::PreconditionFailed;
         }
@@ -79,17 +78,12 @@ impl Selection {
 
     /// The same for a response from the cache (RFC 9111 §4.3.2). Only a target rejects a precondition; see
     /// [`meets_preconditions`].
-    pub(crate) fn of_stored(request: &Head, entry: &Entry) -> Self {
-        if entry.head.status() != 200 || !has_conditions(request) {
+    pub(crate) fn of_stored(request: &Head, response: &Head, length: u64) -> Self {
+        if response.status() != 200 || !has_conditions(request) {
             return Self::Whole;
         }
 
-        // Chromium seeks with a weak tag in `If-Range` if the date is a strong validator. Express and
-        // nginx accept that, and a player would otherwise wait for the whole of a large file.
-        let accepts_weak_range = entry.body.is_in_blocks() && is_plain_file(&entry.head);
-        let conditions =
-            Conditions { accepts_weak_range, ..Conditions::of_stored(request, &entry.head) };
-        Self::evaluate(&conditions, entry.body.length().unwrap_or(0))
+        Self::evaluate(&Conditions::of_stored(request, response), length)
     }
 
     fn evaluate(conditions: &Conditions<'_>, length: u64) -> Self {
@@ -128,8 +122,6 @@ struct Conditions<'c> {
     request: &'c Head,
     etag: Option<&'c [u8]>,
     modified: Option<HttpDate>,
-    /// `If-Range` may repeat a weak tag.
-    accepts_weak_range: bool,
 }
 
 /// How tags are compared (§8.8.3.2).
@@ -141,8 +133,7 @@ enum Comparison {
 
 impl<'c> Conditions<'c> {
     fn of_stored(request: &'c Head, response: &'c Head) -> Self {
-        let modified = date_of(response, "last-modified");
-        Self { request, etag: response.get("etag"), modified, accepts_weak_range: false }
+        Self { request, etag: response.get("etag"), modified: date_of(response, "last-modified") }
     }
 
     fn precondition_fails(&self) -> bool {
@@ -162,9 +153,7 @@ impl<'c> Conditions<'c> {
     /// Parts of two versions must not be combined, so only an exact match counts (§13.1.5).
     fn allows_range(&self) -> bool {
         let Some(value) = self.request.get("if-range") else { return true };
-        let is_same_tag =
-            if self.accepts_weak_range { self.etag == Some(value) } else { self.is_own_tag(value) };
-        is_same_tag || self.compare_modified("if-range").is_some_and(Ordering::is_eq)
+        self.is_own_tag(value) || self.compare_modified("if-range").is_some_and(Ordering::is_eq)
     }
 
     /// `None` without such a field.

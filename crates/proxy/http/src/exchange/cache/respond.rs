@@ -187,7 +187,7 @@ impl Exchange<'_> {
 fn select_part(head: &mut Head, entry: &Entry, request: &Head) -> Option<Range<u64>> {
     let length = entry.body.length();
     let total = length.unwrap_or(0);
-    let selection = Selection::of_stored(request, entry);
+    let selection = Selection::of_stored(request, &entry.head, total);
     if selection == Selection::Whole {
         head.copy_from(&entry.head);
     } else {
