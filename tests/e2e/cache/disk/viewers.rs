@@ -127,6 +127,21 @@ fn a_signature_that_covers_a_condition_starts_no_fetch_in_the_background() {
 }
 
 #[test]
+fn a_denied_refresh_removes_a_stale_file_for_clients_with_credentials() {
+    let signed = "authorization: SignedHeaders=if-none-match\r\nif-none-match: \"0\"";
+
+    for denied in ["authorization: Bearer revoked", signed] {
+        let (files, folder) = (FileServer::start(), TempDir::new());
+        let proxy = start_loaded(on_disk(&files, folder.path(), 64, ""));
+        let rule = "x-rule: cache-control: public, max-age=1, stale-while-revalidate=3600";
+        get(&proxy, "/3000000/a", &[rule]);
+        wait_stored(folder.path(), 1, 3_000_000);
+
+        wait_until("the 403", WAIT_TIMEOUT, || get(&proxy, "/3000000/a", &[denied]).status == 403);
+    }
+}
+
+#[test]
 fn a_large_script_is_stored_although_running_downloads_fill_the_memory() {
     let (target, folder) = (ManualTarget::start(), TempDir::new());
     let tables = "[cache]\nmemory = '16MiB'\n[cache.disk]\nsize = '64MiB'";

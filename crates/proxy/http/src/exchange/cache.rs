@@ -335,7 +335,12 @@ impl Exchange<'_> {
         let is_current = lookup.entry().is_some_and(|entry| {
             entry.freshness.is_fresh(self.started.into_std()) || !entry.body.is_settled()
         });
-        if is_current || query.key.privacy.forbids_storing || self.lists_signed_condition() {
+        if is_current || query.key.privacy.forbids_storing {
+            return;
+        }
+
+        // A rejected fetch is of use only to remove a stale response.
+        if lookup.entry().is_none() && self.lists_signed_condition() {
             return;
         }
 
