@@ -1,7 +1,8 @@
 //! Keeps certbot renewing after a switch.
 //!
-//! Its plug-in for nginx edits files that nothing reads any more, and its own server needs a port that
-//! Evenkeel has. Both give way to its plug-in `webroot`, whose folder gets a route of its own.
+//! Its plug-in for nginx edits files that nothing reads any more. It gives way to the plug-in `webroot`,
+//! whose folder gets a route of its own. Other authenticators may depend on hooks and addresses that the
+//! import cannot judge, so they stay.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -44,9 +45,7 @@ pub enum Authenticator {
     Standalone,
     /// The present one still works, but certbot must no longer reload nginx.
     Unchanged,
-    /// certbot needs this port, and Evenkeel cannot serve the challenges there.
-    Blocked(u16),
-    /// certbot needs this port, but a route for its challenges may hide those of another ACME client.
+    /// certbot may need this port, which Evenkeel takes. Its settings are left as they are.
     Unrouted(u16),
 }
 
@@ -54,14 +53,23 @@ pub enum Authenticator {
 #[derive(Debug)]
 pub(crate) struct Lineage {
     file: String,
-    has_nginx_authenticator: bool,
+    plugin: Plugin,
     has_nginx_installer: bool,
+    /// Where the CA asks for the challenges.
+    port: u16,
     /// The hosts of a certificate that has a webroot of its own. They are empty if they are unknown.
     webroot_names: Option<Vec<String>>,
-    /// Set if the challenges need a route, in case the result has their port.
-    challenges: Option<Challenges>,
-    /// Without evidence that certbot still renews it, the hosts may have another ACME client.
-    may_have_route: bool,
+    /// Set if the challenges get a route, in case the result has their port.
+    pub(crate) challenges: Option<Challenges>,
+}
+
+/// The present authenticator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Plugin {
+    /// The plug-in that edits the original's files.
+    Nginx,
+    Standalone,
+    Other,
 }
 
 /// Reads certbot's usual folder, and any other one that the original names.
@@ -90,7 +98,7 @@ pub(crate) fn lineages(program: &str, lines: &[Line], source: &dyn Source) -> Ve
     let is_harmful =
         |own: &Challenges| (own.names.is_empty() && !webroots.is_empty()) || hides_webroot(own);
     for lineage in &mut lineages {
-        lineage.may_have_route &= !lineage.challenges.as_ref().is_some_and(is_harmful);
+        lineage.challenges.take_if(|own| is_harmful(own));
     }
     lineages
 }
@@ -128,25 +136,16 @@ fn is_for_certificate(case: &mut RequestCase, block: &Line, binds: &[String]) ->
 }
 
 impl Lineage {
-    /// The challenges that the result should serve.
-    pub(crate) fn routed_challenges(&self) -> Option<Challenges> {
-        if self.may_have_route { self.challenges.clone() } else { None }
-    }
-
     /// `None` if the switch does not affect it.
     pub(crate) fn renewal(self, draft: &DraftConfig) -> Option<Renewal> {
-        let is_taken =
-            |port| draft.listeners.iter().any(|listener| has_port(&listener.binds, port));
+        let is_taken = draft.listeners.iter().any(|listener| has_port(&listener.binds, self.port));
 
         let authenticator = match self.challenges {
-            Some(Challenges { port, .. }) if !self.may_have_route && is_taken(port) => {
-                Authenticator::Unrouted(port)
-            }
             Some(Challenges { folder, port, names }) if draft.challenge_ports.contains(&port) => {
                 Authenticator::Webroot { folder, port, names }
             }
-            Some(Challenges { port, .. }) if is_taken(port) => Authenticator::Blocked(port),
-            _ if self.has_nginx_authenticator => Authenticator::Standalone,
+            _ if is_taken && self.plugin != Plugin::Other => Authenticator::Unrouted(self.port),
+            _ if self.plugin == Plugin::Nginx => Authenticator::Standalone,
             _ if self.has_nginx_installer => Authenticator::Unchanged,
             _ => return None,
         };
@@ -165,31 +164,33 @@ impl Lineage {
         // An nginx behind another balancer goes on reading its own files.
         let is_of_original = |name| program == "nginx" && setting(name) == "nginx";
 
-        let needs_route = match setting("authenticator") {
-            "nginx" => is_of_original("authenticator"),
-            "standalone" => true,
-            // An earlier switch has set this.
-            "webroot" => setting("webroot_path") == folder,
-            _ => false,
+        let plugin = match setting("authenticator") {
+            "nginx" if is_of_original("authenticator") => Plugin::Nginx,
+            "standalone" => Plugin::Standalone,
+            _ => Plugin::Other,
         };
-        let names = || source.certificate_names(setting("fullchain"), setting("privkey"));
-        let has_own_webroot = setting("authenticator") == "webroot" && !needs_route;
-        let challenges = needs_route.then(|| Challenges {
-            folder: folder.to_owned(),
-            port: setting("http01_port").parse().unwrap_or(80),
-            names: names(),
-        });
+        let has_webroot = setting("authenticator") == "webroot";
+        let is_switched = program == "nginx" && has_webroot && setting("webroot_path") == folder;
 
+        // The hosts of a certificate that is no longer in use may have another ACME client.
         let live_folder = Path::new(setting("fullchain")).parent();
-        let is_named = paths.iter().any(|path| Path::new(path).parent() == live_folder);
+        let is_in_use = paths.iter().any(|path| Path::new(path).parent() == live_folder);
+
+        let port = setting("http01_port").parse().unwrap_or(80);
+        let names = || source.certificate_names(setting("fullchain"), setting("privkey"));
+        let needs_route = is_in_use && (plugin == Plugin::Nginx || is_switched);
 
         Self {
             file,
-            may_have_route: is_named || setting("authenticator") == "webroot",
-            has_nginx_authenticator: is_of_original("authenticator"),
+            plugin,
             has_nginx_installer: is_of_original("installer"),
-            webroot_names: has_own_webroot.then(names),
-            challenges,
+            port,
+            webroot_names: (has_webroot && !is_switched).then(names),
+            challenges: needs_route.then(|| Challenges {
+                folder: folder.to_owned(),
+                port,
+                names: names(),
+            }),
         }
     }
 }

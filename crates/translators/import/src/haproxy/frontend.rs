@@ -7,7 +7,6 @@ use super::conditions::Layer;
 use super::rules::RuleInterpreter;
 use super::sections::{Proxy, Sections};
 use super::syntax::{bind_address, options, ports};
-use crate::certbot::renewals::challenge_route;
 use crate::draft::original_route::Entrance;
 use crate::draft::{DraftConfig, Listener, Protocol};
 use crate::networks::AccessRules;
@@ -72,12 +71,6 @@ pub(super) fn translate(
         listener.routes = explore(&proxy.head, &mut |case| {
             if let Some(rejection) = &closed {
                 return rejection.clone();
-            }
-            if proxy.is_http()
-                && !is_tls
-                && let Some(route) = challenge_route(case, &proxy.head, &listener.binds, draft)
-            {
-                return route;
             }
             if let Some(forwarding) = &proxy.head.forwarding {
                 let Listener { binds: addresses, table, .. } = &listener;

@@ -51,11 +51,7 @@ pub(super) fn reduced(sections: &[Line], selection: &Selection) -> Vec<Line> {
         "defaults" if selection.is_all => Some(with_only(head, OF_CONNECTIONS)),
         _ => (!selection.is_all && !selection.has(head)).then(|| head.clone()),
     };
-    let mark = |head: Line| {
-        let may_serve = head.is("frontend, listen") && !selection.challenges.is_empty();
-        if may_serve { head.with_challenges(selection.challenges.clone()) } else { head }
-    };
-    sections.iter().filter_map(reduce).map(mark).collect()
+    sections.iter().filter_map(reduce).collect()
 }
 
 fn counts_connections(frontend: &Line) -> bool {

@@ -9,7 +9,9 @@ const SITES: &str = "\
 server { server_name shop.test; listen 80; ssl_certificate /etc/letsencrypt/live/shop/fullchain.pem; if ($host = shop.test) { return 301 https://$host$request_uri; } return 404; }
 server { server_name mail.test; listen 80; location / { proxy_pass http://mail; } }";
 
-/// What a switch, or the operator before it, sets.
+const CERTIFICATE: &str = "ssl_certificate /etc/letsencrypt/live/shop/fullchain.pem;";
+
+/// What an earlier switch has set.
 const SWITCHED: &str = "authenticator = webroot\nwebroot_path = /var/lib/letsencrypt,";
 
 /// Has certificates for shop.test, whose settings `|` separates.
@@ -67,14 +69,11 @@ fn the_hosts_of_a_certificate_serve_its_challenges() {
         names: vec!["shop.test".to_owned()],
     };
     let forwarded = SITES.replacen("listen 80;", "listen 80; sub_filter a b;", 1);
-    let haproxy = "listen web\nmode http\nbind :80\nhttp-request redirect scheme https";
 
     for (dialect, text, settings) in [
         (Nginx, SITES, "authenticator = nginx\ninstaller = nginx"),
         (Nginx, &forwarded, "authenticator = nginx"),
         (Nginx, SITES, SWITCHED),
-        (Nginx, SITES, "authenticator = standalone"),
-        (Haproxy, haproxy, SWITCHED),
     ] {
         let kept = import(dialect, text, settings);
         assert_eq!(kept.renewals[0].authenticator, webroot, "{settings}");
@@ -84,38 +83,16 @@ fn the_hosts_of_a_certificate_serve_its_challenges() {
 
 #[test]
 fn other_hosts_keep_their_own_challenges() {
-    let nginx =
-        "server { listen 80; server_name mail.test; location / { proxy_pass http://mail; } }";
-    let haproxy = "listen web\nmode http\nbind :80\nserver a a:80";
+    let text = format!(
+        "server {{ listen 80; server_name mail.test; {CERTIFICATE} location / {{ proxy_pass http://mail; }} }}"
+    );
 
-    for (dialect, text) in [(Nginx, nginx), (Haproxy, haproxy)] {
-        let toml = import(dialect, text, SWITCHED).translation.brief_toml;
-        let mut routes = toml.split("\n\n").filter(|table| table.contains("/var/lib/letsencrypt"));
-        assert!(
-            routes.clone().count() == 1 && routes.all(|table| table.contains("shop.test")),
-            "{toml}"
-        );
-    }
-}
-
-#[test]
-fn a_frontend_that_selects_by_host_is_still_translated() {
-    for rule in [
-        "",
-        "use_backend b if { path_beg /.well-known/acme-challenge/ }",
-        "http-request deny if { path_beg /admin }",
-        "use_backend b if { path_end .css }",
-        "use_backend b if { hdr(host) -i shop.test } { path_beg /api }",
-    ] {
-        let text = format!(
-            "frontend web\nmode http\nbind :80\n{rule}\n\
-             use_backend a if {{ hdr(host) -i shop.test }}\nuse_backend b if {{ hdr(host) -i b.test }}\n\
-             backend a\nmode http\nserver a a:80\nbackend b\nmode http\nserver b b:80"
-        );
-
-        let kept = import(Haproxy, &text, SWITCHED);
-        assert_eq!((kept.servers.len(), challenge_routes(&kept)), (0, 1), "{:?}", kept.servers);
-    }
+    let toml = import(Nginx, &text, "authenticator = nginx").translation.brief_toml;
+    let mut routes = toml.split("\n\n").filter(|table| table.contains("/var/lib/letsencrypt"));
+    assert!(
+        routes.clone().count() == 1 && routes.all(|table| table.contains("shop.test")),
+        "{toml}"
+    );
 }
 
 #[test]
@@ -137,7 +114,7 @@ fn other_renewals_get_no_route() {
         (
             Nginx,
             SITES,
-            "authenticator = standalone|authenticator = webroot\nwebroot_path = /srv,",
+            "authenticator = nginx|authenticator = webroot\nwebroot_path = /srv,",
             Some(Authenticator::Unrouted(80)),
         ),
         (
@@ -148,7 +125,10 @@ fn other_renewals_get_no_route() {
         ),
         (Nginx, &of_another_client, "authenticator = nginx", Some(Authenticator::Unrouted(80))),
         (Haproxy, relay, "authenticator = nginx\ninstaller = nginx", None),
-        (Haproxy, relay, SWITCHED, Some(Authenticator::Blocked(80))),
+        (Nginx, &of_another_client, SWITCHED, None),
+        (Nginx, SITES, "authenticator = standalone", Some(Authenticator::Unrouted(80))),
+        (Haproxy, relay, "authenticator = standalone", Some(Authenticator::Unrouted(80))),
+        (Haproxy, relay, SWITCHED, None),
     ] {
         let kept = import(dialect, text, settings);
         assert_eq!(challenge_routes(&kept), 0, "{settings}");

@@ -46,7 +46,7 @@ pub(super) fn remove_script(copy: &Path) -> Result<(), CliError> {
 impl Switch<'_> {
     /// Writes both scripts, and prints what the user has to do.
     pub(super) fn finish(&self) -> Result<(), CliError> {
-        self.report_renewals()?;
+        self.report_renewals();
         if let Some(why) = self.obstacle() {
             output::eprint(&format!("no script was written, since {why}\n{}", self.manual_steps()));
             return Ok(());
@@ -109,8 +109,8 @@ impl Switch<'_> {
         )
     }
 
-    /// Says how each certificate of certbot will be renewed, and fails if one cannot be.
-    fn report_renewals(&self) -> Result<(), CliError> {
+    /// Says how each certificate of certbot will be renewed.
+    fn report_renewals(&self) {
         for renewal in &self.kept.renewals {
             let file = output::sanitize(&renewal.file);
             let change = match &renewal.authenticator {
@@ -123,25 +123,17 @@ impl Switch<'_> {
                 Authenticator::Unchanged => "its present authenticator".to_owned(),
                 Authenticator::Unrouted(port) => {
                     output::eprint(&format!(
-                        "warning: certbot cannot renew {file} once Evenkeel has port {port}, and it \
-                         is left as it is, since its hosts may have another ACME client; if you need \
-                         it, set `authenticator = webroot` there, with a `webroot_path` that its \
-                         hosts serve or with `webroot_path = /var/lib/letsencrypt`, and import again\n"
+                        "warning: certbot may be unable to renew {file} once Evenkeel has port \
+                         {port}, and the script leaves that file as it is; after the switch, test it \
+                         with `certbot renew --dry-run`\n"
                     ));
                     continue;
-                }
-                Authenticator::Blocked(port) => {
-                    return Err(CliError::failed(format!(
-                        "certbot needs port {port} to renew {file}, and Evenkeel cannot serve its \
-                         challenges there; give it another authenticator"
-                    )));
                 }
             };
             output::eprint(&format!(
                 "certbot goes on renewing {file} with {change}; the script sets that, and removes the installer\n"
             ));
         }
-        Ok(())
     }
 
     /// One line for each setting: its name, its value and its file, between tabs.
@@ -161,9 +153,7 @@ impl Switch<'_> {
                     add("webroot_path", &format!("{folder},"));
                 }
                 Authenticator::Standalone => add("authenticator", "standalone"),
-                Authenticator::Unchanged
-                | Authenticator::Blocked(_)
-                | Authenticator::Unrouted(_) => {}
+                Authenticator::Unchanged | Authenticator::Unrouted(_) => {}
             }
         }
         lines
