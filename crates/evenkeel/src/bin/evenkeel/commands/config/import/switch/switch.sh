@@ -232,7 +232,8 @@ switch_services() {
     has_switched=yes
     if [ -n "$copy" ]; then
         apply "$original_action" "$program" || return
-    elif [ "$had_evenkeel" = no ]; then
+    elif [ "$evenkeel_action" != reload-or-restart ] || ! systemctl reload evenkeel 2>/dev/null; then
+        # The original may have kept a port that Evenkeel now needs.
         systemctl stop "$program"
     fi
 
@@ -248,7 +249,10 @@ restore_services() {
     if [ "$had_evenkeel" = no ]; then
         return_ports && systemctl stop evenkeel
     elif [ "$had_original" = yes ]; then
-        apply "$original_action" "$program" && apply "$evenkeel_action" evenkeel
+        apply "$original_action" "$program" && apply "$evenkeel_action" evenkeel && return
+
+        # Evenkeel may have taken a port that the original needs.
+        apply "$evenkeel_action" evenkeel && apply "$original_action" "$program"
     else
         apply "$evenkeel_action" evenkeel && systemctl stop "$program"
     fi
