@@ -12,7 +12,7 @@ trap '' INT TERM
 
 # After a failed attempt, the file is already that from before the switch.
 if [ -e "$config" ] && { is_active evenkeel || [ "$(wc -l <"$undo_log")" != 1 ]; }; then
-    cp -p "$config" "$config.last"
+    cp -p --backup=numbered "$config" "$config.last"
 fi
 
 undo_after 1
