@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use evenkeel_admin_api::{ProblemKind, Severity};
-use evenkeel_outcomes::OutcomeClass::{Rejected, Succeeded, Unknown};
+use evenkeel_outcomes::OutcomeClass::{Failed, Rejected, Succeeded, Unknown};
 use evenkeel_outcomes::{
     ChangedParts, ComparisonResult, History, Period, Phase, Regression, Reload, Scope, SiteKey,
     Symptom,
@@ -300,14 +300,20 @@ fn has_moved(site: &SiteKey, regression: Regression, after: &Period) -> bool {
     regression.symptom.share(&after.sum_of_site(site)).bad * 2 < regression.new.bad
 }
 
-/// Returns true if most errors with the symptom are those of a maintenance, which the operator has ordered.
+/// Returns true if the site is no worse apart from a maintenance, which the operator has ordered.
 fn is_due_to_maintenance(site: &SiteKey, regression: Regression, after: &Period) -> bool {
+    let class = match regression.symptom {
+        Symptom::Failed | Symptom::Unserved => Failed,
+        Symptom::Rejected => Rejected,
+        _ => return false,
+    };
+
     let ended = after.sum_of_site(site).ended;
-    let error = ended.most_frequent(|one| match regression.symptom {
-        Symptom::Rejected => one.class() == Rejected,
-        _ => !matches!(one.class(), Succeeded | Unknown),
-    });
-    error.is_some_and(|(outcome, _)| outcome.reason == Reason::Maintenance)
+    let ordered = ended.count(|one| one.reason == Reason::Maintenance && one.class() == class);
+
+    let mut others = regression.new;
+    others.bad = others.bad.saturating_sub(ordered);
+    ordered > 0 && others.rate() <= regression.old.rate()
 }
 
 /// A scan that meets a dip in traffic looks like a regression. Returns true if the site still has

@@ -234,6 +234,43 @@ fn a_route_in_maintenance_does_not_hide_that_a_reload_has_broken_the_others() {
 }
 
 #[test]
+fn a_busy_route_in_maintenance_hides_neither_a_broken_page_nor_a_slowdown() {
+    for (closed_from, status, latency_us) in [(30, 500, 1_000), (0, 200, 1_200_000)] {
+        let mut world = World::default();
+        for second in 0..60 {
+            if second == 30 {
+                world.reload("app");
+            }
+
+            let mut busy = RequestSample { weight: 6, ..visit(client(1), "/old", 200) };
+            busy.scope.route = Some("old".into());
+            if second >= closed_from {
+                busy.progress = ended(503, Reason::Maintenance);
+            }
+            world.add(busy);
+
+            for (number, page) in (0..4).zip(PAGES) {
+                let request = visit(client(number), page, 200);
+                let changed = visit(client(number), page, if number == 0 { status } else { 200 });
+                world.add(if second < 30 {
+                    request
+                } else {
+                    RequestSample { latency_us, ..changed }
+                });
+            }
+            world.tick();
+        }
+
+        let open = world.ledger.open();
+        let advises_rollback = |fix: &str| fix.contains("evenkeel rollback");
+        assert!(
+            open.iter().any(|one| one.fix.as_deref().is_some_and(advises_rollback)),
+            "{open:#?}"
+        );
+    }
+}
+
+#[test]
 fn a_broken_section_is_critical_below_a_path_of_scanners_and_for_few_clients() {
     for (section, clients) in [("/wp-json", 40), ("/wp-json", 3), ("/api/orders", 3)] {
         let mut world = quiet_site();
