@@ -5,6 +5,7 @@
 //! stays lifted.
 
 use std::io;
+use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -151,7 +152,14 @@ fn path(balancer: &Balancer) -> Option<PathBuf> {
 }
 
 fn read(path: &Path) -> Vec<BanRecord> {
-    let Ok(text) = read_regular(path, MAX_FILE_BYTES) else { return Vec::new() };
+    let text = match read_regular(path, MAX_FILE_BYTES) {
+        Ok(text) => text,
+        Err(_) if !path.exists() => return Vec::new(),
+        Err(error) => {
+            warn!(%error, "the bans in {} cannot be read, and are not applied", path.display());
+            return Vec::new();
+        }
+    };
     let mut lines = text.lines();
 
     let (Some(VERSION_LINE), Some(Ok(written_ms))) = (lines.next(), lines.next().map(str::parse))
@@ -169,8 +177,8 @@ fn write(path: &Path, records: &[BanRecord]) -> io::Result<()> {
     if records.is_empty() {
         return Ok(());
     }
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder)?;
+    if let Some(folder) = path.parent().filter(|folder| !folder.exists()) {
+        create_folder(folder)?;
     }
 
     let mut lines = vec![VERSION_LINE.to_owned(), now().as_millis().to_string()];
@@ -179,6 +187,35 @@ fn write(path: &Path, records: &[BanRecord]) -> io::Result<()> {
     replace_file(path, &(lines.join("\n") + "\n"), &options)
 }
 
+/// The folder gets the owner of `state_dir`. After a trial as root, the service could otherwise store
+/// no deployment in it.
+fn create_folder(folder: &Path) -> io::Result<()> {
+    std::fs::create_dir_all(folder)?;
+
+    if let Some(Ok(parent)) = folder.parent().map(std::fs::metadata) {
+        // Only root may give a folder away.
+        let _ = lchown(folder, Some(parent.uid()), Some(parent.gid()));
+    }
+    Ok(())
+}
+
 fn now() -> Duration {
     UNIX_EPOCH.elapsed().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_folder_has_the_owner_of_its_parent() {
+        const NOBODY: u32 = 65_534;
+        let state = evenkeel_testkit::TempDir::new();
+        // Without root, both folders belong to this user.
+        let _ = lchown(state.path(), Some(NOBODY), Some(NOBODY));
+
+        let folder = state.path().join("deployments");
+        create_folder(&folder).unwrap();
+        assert_eq!(folder.metadata().unwrap().uid(), state.path().metadata().unwrap().uid());
+    }
 }
