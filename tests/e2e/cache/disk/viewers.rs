@@ -108,22 +108,23 @@ fn a_signed_range_keeps_its_conditions() {
 }
 
 #[test]
-fn a_signature_that_covers_a_condition_starts_no_fetch_in_the_background() {
-    let (target, folder) = (ManualTarget::start(), TempDir::new());
-    let proxy = start_patient(&target, &folder);
-    let signed = "authorization: AWS4-HMAC-SHA256 SignedHeaders=host;if-range;range, Signature=0";
+fn small_signed_ranges_cause_only_one_denied_fetch() {
+    let (files, folder) = (FileServer::start(), TempDir::new());
+    let proxy =
+        start_loaded(on_disk(&files, folder.path(), 64, "cache.store_despite = 'credentials'"));
+    let signed = ["range: bytes=0-9", "authorization: GET bytes=0-9"];
 
-    for _ in 0..3 {
-        let mut client = send(&proxy, "GET /", &["range: bytes=0-0", "if-range: \"a\"", signed]);
-        let mut fetch = target.next();
-        assert_eq!(fetch.request.header("if-range"), Some("\"a\""));
+    assert_eq!(get(&proxy, "/5000000/a", &signed).status, 206);
+    wait_until("the block to be denied", WAIT_TIMEOUT, || {
+        files.take_responses().iter().any(|(status, _)| *status == 403)
+    });
+    proxy.admin.assert_idle();
 
-        fetch.write(
-            "HTTP/1.1 206 Partial Content\r\ncache-control: public, max-age=60\r\netag: \"a\"\r\n\
-             content-range: bytes 0-0/5000000\r\ncontent-length: 1\r\nconnection: close\r\n\r\n0",
-        );
-        assert_eq!(client.response("GET").status, 206);
+    for _ in 0..5 {
+        assert_eq!(get(&proxy, "/5000000/a", &signed).status, 206);
+        proxy.admin.assert_idle();
     }
+    assert_eq!(files.take_responses(), [(206, 10); 5]);
 }
 
 #[test]
@@ -177,31 +178,6 @@ fn a_weak_tag_selects_no_range_since_it_may_be_that_of_a_compressed_form() {
     let resumed = get(&proxy, "/3000000/weak", &["range: bytes=2999000-", "if-range: W/\"0\""]);
     assert_eq!(resumed.status, 200);
     assert_eq!(status(&resumed), "hit");
-}
-
-#[test]
-fn a_signed_download_is_stored_again_after_its_file_has_changed() {
-    let (files, folder) = (FileServer::start(), TempDir::new());
-    let proxy =
-        start_loaded(on_disk(&files, folder.path(), 64, "cache.store_despite = 'credentials'"));
-    let path = "/3000000/a";
-    let get_block = |more: &[&str]| {
-        let signed = ["range: bytes=0-1048575", "authorization: GET bytes=0-1048575"];
-        status(&get(&proxy, path, &[&signed, more].concat()))
-    };
-
-    get_block(&["x-rule: cache-control: max-age=600|age: 600"]);
-    files.set_version(1);
-
-    // The balancer asks for a block in place of the `HEAD`, which breaks the signature.
-    send(&proxy, "HEAD /3000000/a", &["authorization: HEAD"]).response("HEAD");
-    wait_until("the block to be denied", WAIT_TIMEOUT, || {
-        files.take_responses().iter().any(|(status, _)| *status == 403)
-    });
-    proxy.admin.assert_idle();
-
-    get_block(&[]);
-    assert_eq!(get_block(&[]), "hit");
 }
 
 #[test]
@@ -328,7 +304,6 @@ fn the_signed_ranges_of_an_sdk_are_stored_and_follow_a_new_version() {
 
     // Returns the statuses, and the bytes that the target has sent.
     let download = |version: u64| {
-        send(&proxy, &format!("HEAD {path}"), &["authorization: HEAD"]).response("HEAD");
         let parts = [("0-2097151", 0..2 * MIB), ("2097152-", 2 * MIB..5_000_000)];
         let statuses = parts.map(|(written, range)| {
             let fields = format!(

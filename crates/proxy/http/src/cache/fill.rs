@@ -129,19 +129,6 @@ impl Fill {
             return Fetched::Passed(leased, CacheDetail::TargetFailed);
         }
 
-        // The signature of a client's request does not cover the block that we ask for in its place.
-        let is_own_request = self.is_background && self.requested.is_some();
-        let is_denied = matches!(response.status, 400..=403);
-        if is_own_request && is_denied && ctx.request.get("authorization").is_some() {
-            // The client may also have lost its access, so the next request must reach the target.
-            if let (Some(stale), 401 | 403) = (&self.stale, response.status) {
-                ctx.admitted.worker.cache.remove(stale);
-            }
-
-            self.ticket.withdraw();
-            return Fetched::Passed(leased, CacheDetail::Status);
-        }
-
         let part = self.part(&leased);
         let is_own_part = self.is_own_part(&leased);
         // Some targets reject a range that ends beyond the body, which the client's may not do.

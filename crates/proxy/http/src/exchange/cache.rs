@@ -339,11 +339,6 @@ impl Exchange<'_> {
             return;
         }
 
-        // A rejected fetch is of use only to remove a stale response.
-        if lookup.entry().is_none() && self.lists_signed_condition() {
-            return;
-        }
-
         let key = query.key.with(&self.request.outgoing);
         let role = self.admitted.worker.cache.share_fetch(lookup, key, self.started.into_std());
         if let FetchRole::Fetch(ticket) = role {

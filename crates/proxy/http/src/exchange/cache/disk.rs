@@ -162,15 +162,6 @@ impl Exchange<'_> {
         (request.get("authorization").is_none() || is_unchanged).then_some(widened)
     }
 
-    /// Whether `Authorization` names a condition that a fetch removes, as the `SignedHeaders` of S3 do.
-    /// The target would reject that fetch.
-    pub(super) fn lists_signed_condition(&self) -> bool {
-        let Some(credentials) = self.request.outgoing.get("authorization") else { return false };
-
-        let mut names = credentials.split(|byte| b"=;, ".contains(byte));
-        names.any(|name| REMOVED_CONDITIONS.iter().any(|own| own.as_bytes() == name))
-    }
-
     /// Whether a shared fetch may break the signature of a request for a range.
     fn has_signed_range_condition(&self) -> bool {
         let has = |name: &str| self.request.outgoing.get(name).is_some();
