@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use evenkeel_admin_api::{ProblemKind, Severity};
-use evenkeel_outcomes::OutcomeClass::{Failed, Rejected, Succeeded, Unknown};
+use evenkeel_outcomes::OutcomeClass::{Rejected, Succeeded, Unknown};
 use evenkeel_outcomes::{
     ChangedParts, ComparisonResult, History, Period, Phase, Regression, Reload, Scope, SiteKey,
     Symptom,
@@ -113,7 +113,7 @@ impl ChangeWatch {
                 if let ComparisonResult::Worse(regression) = verdict
                     && regression.symptom != Symptom::Looping
                     && let Some(scope) = change.harmed_scope(&site, regression, &after)
-                    && !is_due_to_maintenance(&site, regression, &after)
+                    && !is_in_maintenance(&site, &after)
                     && !is_due_to_scan(&site, regression, &after, samples, now)
                     && !change.has_worked_at_first(&site, regression, &after)
                     && blamed.insert(site)
@@ -300,20 +300,12 @@ fn has_moved(site: &SiteKey, regression: Regression, after: &Period) -> bool {
     regression.symptom.share(&after.sum_of_site(site)).bad * 2 < regression.new.bad
 }
 
-/// Returns true if the site is no worse apart from a maintenance, which the operator has ordered.
-fn is_due_to_maintenance(site: &SiteKey, regression: Regression, after: &Period) -> bool {
-    let class = match regression.symptom {
-        Symptom::Failed | Symptom::Unserved => Failed,
-        Symptom::Rejected => Rejected,
-        _ => return false,
-    };
-
+/// Returns true if the operator has switched the whole site off. Beside an open route, a maintenance
+/// could hide what the change has broken.
+fn is_in_maintenance(site: &SiteKey, after: &Period) -> bool {
     let ended = after.sum_of_site(site).ended;
-    let ordered = ended.count(|one| one.reason == Reason::Maintenance && one.class() == class);
-
-    let mut others = regression.new;
-    others.bad = others.bad.saturating_sub(ordered);
-    ordered > 0 && others.rate() <= regression.old.rate()
+    let ordered = ended.count(|one| one.reason == Reason::Maintenance);
+    ordered > 0 && ordered == ended.total()
 }
 
 /// A scan that meets a dip in traffic looks like a regression. Returns true if the site still has

@@ -288,22 +288,19 @@ fn a_broken_section_is_critical_below_a_path_of_scanners_and_for_few_clients() {
 }
 
 #[test]
-fn a_maintenance_does_not_raise_the_share_of_another_routes_usual_errors() {
+fn switching_a_whole_site_off_advises_no_rollback() {
     let mut world = World::default();
     for second in 0..60 {
         if second == 30 {
             world.reload("app");
         }
 
-        let mut main = RequestSample { weight: 30, ..visit(client(1), "/old", 200) };
-        main.scope.route = Some("old".into());
-        if second >= 30 {
-            main.progress = ended(503, Reason::Maintenance);
-        }
-        world.add(main);
-
-        for number in 0..5 {
-            world.add(visit(client(number), "/api", if number == 0 { 200 } else { 401 }));
+        for (number, page) in (0..4).zip(PAGES) {
+            let mut request = visit(client(number), page, 200);
+            if second >= 30 {
+                request.progress = ended(503, Reason::Maintenance);
+            }
+            world.add(request);
         }
         world.tick();
     }
