@@ -28,6 +28,7 @@ restore_stop_times
 if [ $status != 0 ]; then
     say "error: $program does not start; see: journalctl -u $program"
     say "To return to Evenkeel, run the script that switches with: --accept-differences $config.last"
+    [ ! -e "$config.last.~1~" ] || say "Check that file first. Its earlier versions are $config.last.~NUMBER~."
     exit 1
 fi
 

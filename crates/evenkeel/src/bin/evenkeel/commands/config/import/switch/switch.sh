@@ -232,8 +232,7 @@ switch_services() {
     has_switched=yes
     if [ -n "$copy" ]; then
         apply "$original_action" "$program" || return
-    elif [ "$evenkeel_action" != reload-or-restart ] || ! systemctl reload evenkeel 2>/dev/null; then
-        # The original may have kept a port that Evenkeel now needs.
+    elif [ "$had_evenkeel" = no ]; then
         systemctl stop "$program"
     fi
 
@@ -249,10 +248,7 @@ restore_services() {
     if [ "$had_evenkeel" = no ]; then
         return_ports && systemctl stop evenkeel
     elif [ "$had_original" = yes ]; then
-        apply "$original_action" "$program" && apply "$evenkeel_action" evenkeel && return
-
-        # Evenkeel may have taken a port that the original needs.
-        apply "$evenkeel_action" evenkeel && apply "$original_action" "$program"
+        apply "$original_action" "$program" && apply "$evenkeel_action" evenkeel
     else
         apply "$evenkeel_action" evenkeel && systemctl stop "$program"
     fi
@@ -296,6 +292,7 @@ fail() {
         say 'Nothing was changed.'
     elif restore_services; then
         say 'The switch was undone.'
+        [ "$had_original" = yes ] || say "$program was stopped before the switch; if you need it, run: systemctl start $program"
         if [ -n "$copy" ] && grep -qsF "$copy" "$drop_in" && ! compare_responses; then
             say "However, $program reads $copy, whose ports the import has moved."
             say "Repeat the switch with --accept-differences, or go back with $copy.back.sh."
@@ -366,6 +363,12 @@ if [ -n "$copy" ]; then
         ! grep -q 'listeners.proxy_protocol' "$state/output" || say 'A forwarded site needs Caddy 2.7 or later.'
         fail "$program rejects $copy"
     fi
+fi
+
+# In the last switch, the original keeps its ports until Evenkeel has reloaded. A reload that fails
+# would be followed by a restart, which cuts connections.
+if [ -z "$copy" ] && [ "$had_evenkeel" = yes ] && "$evenkeel" plan "$config" 2>&1 | grep 'already in use' >&2; then
+    fail "a port is in use; if $program has it, stop $program, and repeat the switch"
 fi
 
 record_responses || fail 'no site responds, so there is nothing to compare with'
