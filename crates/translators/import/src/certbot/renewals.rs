@@ -68,6 +68,8 @@ pub(crate) struct Lineage {
 enum Plugin {
     /// The plug-in that edits the original's files.
     Nginx,
+    /// The plug-in `webroot`, with the folder that a switch sets.
+    Switched,
     Standalone,
     Other,
 }
@@ -166,11 +168,13 @@ impl Lineage {
 
         let plugin = match setting("authenticator") {
             "nginx" if is_of_original("authenticator") => Plugin::Nginx,
+            "webroot" if program == "nginx" && setting("webroot_path") == folder => {
+                Plugin::Switched
+            }
             "standalone" => Plugin::Standalone,
             _ => Plugin::Other,
         };
-        let has_webroot = setting("authenticator") == "webroot";
-        let is_switched = program == "nginx" && has_webroot && setting("webroot_path") == folder;
+        let has_own_webroot = setting("authenticator") == "webroot" && plugin != Plugin::Switched;
 
         // The hosts of a certificate that is no longer in use may have another ACME client.
         let live_folder = Path::new(setting("fullchain")).parent();
@@ -178,14 +182,14 @@ impl Lineage {
 
         let port = setting("http01_port").parse().unwrap_or(80);
         let names = || source.certificate_names(setting("fullchain"), setting("privkey"));
-        let needs_route = is_in_use && (plugin == Plugin::Nginx || is_switched);
+        let needs_route = is_in_use && matches!(plugin, Plugin::Nginx | Plugin::Switched);
 
         Self {
             file,
             plugin,
             has_nginx_installer: is_of_original("installer"),
             port,
-            webroot_names: (has_webroot && !is_switched).then(names),
+            webroot_names: has_own_webroot.then(names),
             challenges: needs_route.then(|| Challenges {
                 folder: folder.to_owned(),
                 port,

@@ -125,7 +125,7 @@ fn other_renewals_get_no_route() {
         ),
         (Nginx, &of_another_client, "authenticator = nginx", Some(Authenticator::Unrouted(80))),
         (Haproxy, relay, "authenticator = nginx\ninstaller = nginx", None),
-        (Nginx, &of_another_client, SWITCHED, None),
+        (Nginx, &of_another_client, SWITCHED, Some(Authenticator::Unrouted(80))),
         (Nginx, SITES, "authenticator = standalone", Some(Authenticator::Unrouted(80))),
         (Haproxy, relay, "authenticator = standalone", Some(Authenticator::Unrouted(80))),
         (Haproxy, relay, SWITCHED, None),
