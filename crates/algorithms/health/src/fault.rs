@@ -236,10 +236,14 @@ impl TargetRecord {
         self.failed_bodies.end();
     }
 
-    /// Forgets the streaks, so that their failures are not counted later.
+    /// Forgets the streaks, so that their failures are not counted later. A long one lasts until a success,
+    /// since broken targets that take turns at being ejected would otherwise lose as many requests each time.
     pub fn clear(&self) {
-        self.record_good_head();
-        self.record_good_body();
+        if !self.has_long_streak() {
+            self.record_good_head();
+            self.record_good_body();
+        }
+
         self.replies.clear();
         self.refusals.end();
     }

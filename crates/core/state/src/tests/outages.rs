@@ -179,6 +179,22 @@ fn with_the_key_no_outage_lasts_and_healthy_targets_are_ejected_no_more_often_th
 }
 
 #[test]
+fn two_broken_targets_that_take_turns_at_being_ejected_stay_avoided() {
+    let row = Row {
+        algorithm: Algorithm::IpPortHash,
+        spare: Spare::Equal,
+        has_affinity: false,
+        fault: Fault::TwoTargets,
+        failure: Failure::Status,
+    };
+    let pause = Duration::from_secs(2);
+    let traffic = Traffic { clients: 2, pages: Pages::Two, pause, has_monitor: false };
+
+    let harm = row.run(&row.config(AVOID), traffic);
+    assert!(harm.lost <= 2 * MAX_LOST, "{harm:?}");
+}
+
+#[test]
 fn without_the_key_every_cell_has_the_result_of_the_last_release() {
     let last = recorded(include_str!("outages/0.8.0.txt"));
     let result = |harm: Harm| (harm.lost, harm.has_ejected_healthy_target);
