@@ -148,7 +148,8 @@ fn write_new(
     Ok(())
 }
 
-fn copy_owner(model: &Metadata, file: &File) -> io::Result<()> {
+/// Gives an open file or folder the owner and the group of `model`. Only root can change them.
+pub fn copy_owner(model: &Metadata, file: &File) -> io::Result<()> {
     let own = file.metadata()?;
     if (own.uid(), own.gid()) == (model.uid(), model.gid()) {
         return Ok(());

@@ -6,13 +6,13 @@
 
 use std::fs::{OpenOptions, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use evenkeel_bans::{BanRecord, ChangeCursor};
-use evenkeel_disk::{FileAccess, ReplaceOptions, replace_file};
+use evenkeel_disk::{FileAccess, ReplaceOptions, copy_owner, replace_file};
 use evenkeel_net::task::spawn_blocking;
 use tokio::sync::Mutex;
 use tracing::warn;
@@ -203,7 +203,7 @@ fn create_folder(folder: &Path) -> io::Result<()> {
     // Only root may give a folder away, and some file systems have no modes.
     let mode = parent.mode() & WITHOUT_WRITING_BY_OTHERS;
     let _ = opened.set_permissions(Permissions::from_mode(mode));
-    let _ = fchown(&opened, Some(parent.uid()), Some(parent.gid()));
+    let _ = copy_owner(&parent, &opened);
     Ok(())
 }
 
