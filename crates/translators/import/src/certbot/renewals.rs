@@ -176,7 +176,7 @@ impl Lineage {
         };
         let has_own_webroot = setting("authenticator") == "webroot" && plugin != Plugin::Switched;
 
-        // The hosts of a certificate that is no longer in use may have another ACME client.
+        // The hosts of a certificate that the original does not name may have another ACME client.
         let live_folder = Path::new(setting("fullchain")).parent();
         let is_in_use = paths.iter().any(|path| Path::new(path).parent() == live_folder);
 
