@@ -55,12 +55,11 @@ pub(crate) struct Lineage {
     file: String,
     plugin: Plugin,
     has_nginx_installer: bool,
-    /// Where the CA asks for the challenges.
-    port: u16,
-    /// The hosts of a certificate that has a webroot of its own. They are empty if they are unknown.
-    webroot_names: Option<Vec<String>>,
-    /// Set if the challenges get a route, in case the result has their port.
-    pub(crate) challenges: Option<Challenges>,
+    has_own_webroot: bool,
+    /// Its hosts are read only for a route, or for a webroot of its own.
+    challenges: Challenges,
+    /// Whether the challenges get a route, in case the result has their port.
+    has_route: bool,
 }
 
 /// The present authenticator.
@@ -93,14 +92,14 @@ pub(crate) fn lineages(program: &str, lines: &[Line], source: &dyn Source) -> Ve
     let mut lineages: Vec<_> = files.flatten().map(read).collect();
 
     // A route would hide the webroot of another certificate for the same host. Without hosts, it would hide all.
-    let webroots: Vec<_> = lineages.iter().filter_map(|own| own.webroot_names.clone()).collect();
-    let hides_webroot = |own: &Challenges| {
-        webroots.iter().any(|names| names.iter().any(|name| own.names.contains(name)))
-    };
-    let is_harmful =
-        |own: &Challenges| (own.names.is_empty() && !webroots.is_empty()) || hides_webroot(own);
+    let with_webroot = lineages.iter().filter(|own| own.has_own_webroot);
+    let webroots: Vec<_> = with_webroot.map(|own| own.challenges.names.clone()).collect();
+
     for lineage in &mut lineages {
-        lineage.challenges.take_if(|own| is_harmful(own));
+        let hosts = &lineage.challenges.names;
+        let is_hidden =
+            |names: &Vec<String>| hosts.is_empty() || names.iter().any(|name| hosts.contains(name));
+        lineage.has_route &= !webroots.iter().any(is_hidden);
     }
     lineages
 }
@@ -138,18 +137,25 @@ fn is_for_certificate(case: &mut RequestCase, block: &Line, binds: &[String]) ->
 }
 
 impl Lineage {
+    pub(crate) fn routed_challenges(&self) -> Option<Challenges> {
+        self.has_route.then(|| self.challenges.clone())
+    }
+
     /// `None` if the switch does not affect it.
     pub(crate) fn renewal(self, draft: &DraftConfig) -> Option<Renewal> {
-        let is_taken = draft.listeners.iter().any(|listener| has_port(&listener.binds, self.port));
+        let Challenges { folder, port, names } = self.challenges;
+        let is_taken = draft.listeners.iter().any(|listener| has_port(&listener.binds, port));
 
-        let authenticator = match self.challenges {
-            Some(Challenges { folder, port, names }) if draft.challenge_ports.contains(&port) => {
-                Authenticator::Webroot { folder, port, names }
-            }
-            _ if is_taken && self.plugin != Plugin::Other => Authenticator::Unrouted(self.port),
-            _ if self.plugin == Plugin::Nginx => Authenticator::Standalone,
-            _ if self.has_nginx_installer => Authenticator::Unchanged,
-            _ => return None,
+        let authenticator = if self.has_route && draft.challenge_ports.contains(&port) {
+            Authenticator::Webroot { folder, port, names }
+        } else if is_taken && self.plugin != Plugin::Other {
+            Authenticator::Unrouted(port)
+        } else if self.plugin == Plugin::Nginx {
+            Authenticator::Standalone
+        } else if self.has_nginx_installer {
+            Authenticator::Unchanged
+        } else {
+            return None;
         };
         Some(Renewal { file: self.file, authenticator })
     }
@@ -180,21 +186,22 @@ impl Lineage {
         let live_folder = Path::new(setting("fullchain")).parent();
         let is_in_use = paths.iter().any(|path| Path::new(path).parent() == live_folder);
 
+        let has_route = is_in_use && matches!(plugin, Plugin::Nginx | Plugin::Switched);
+
         let port = setting("http01_port").parse().unwrap_or(80);
-        let names = || source.certificate_names(setting("fullchain"), setting("privkey"));
-        let needs_route = is_in_use && matches!(plugin, Plugin::Nginx | Plugin::Switched);
+        let names = if has_route || has_own_webroot {
+            source.certificate_names(setting("fullchain"), setting("privkey"))
+        } else {
+            Vec::new()
+        };
 
         Self {
             file,
             plugin,
             has_nginx_installer: is_of_original("installer"),
-            port,
-            webroot_names: has_own_webroot.then(names),
-            challenges: needs_route.then(|| Challenges {
-                folder: folder.to_owned(),
-                port,
-                names: names(),
-            }),
+            has_own_webroot,
+            challenges: Challenges { folder: folder.to_owned(), port, names },
+            has_route,
         }
     }
 }

@@ -183,7 +183,8 @@ impl SourceConfig<'_> {
         })?;
 
         let lineages = renewals::lineages(self.dialect.program(), &lines, self.source);
-        let challenges: Vec<_> = lineages.iter().filter_map(|own| own.challenges.clone()).collect();
+        let challenges: Vec<_> =
+            lineages.iter().filter_map(renewals::Lineage::routed_challenges).collect();
 
         let selection = self.select(&servers, &Rc::new(rules), &challenges)?;
         let keeps_port =

@@ -140,20 +140,21 @@ impl Switch<'_> {
     fn renewals(&self) -> String {
         let mut lines = String::new();
         for renewal in &self.kept.renewals {
-            let mut add =
-                |name, value: &str| lines.extend([name, "\t", value, "\t", &renewal.file, "\n"]);
-            if matches!(renewal.authenticator, Authenticator::Unrouted(_)) {
-                continue;
-            }
-            add("installer", "None");
-
+            let mut settings = vec![("installer", "None".to_owned())];
             match &renewal.authenticator {
                 Authenticator::Webroot { folder, .. } => {
-                    add("authenticator", "webroot");
-                    add("webroot_path", &format!("{folder},"));
+                    settings.push(("authenticator", "webroot".to_owned()));
+                    settings.push(("webroot_path", format!("{folder},")));
                 }
-                Authenticator::Standalone => add("authenticator", "standalone"),
-                Authenticator::Unchanged | Authenticator::Unrouted(_) => {}
+                Authenticator::Standalone => {
+                    settings.push(("authenticator", "standalone".to_owned()));
+                }
+                Authenticator::Unchanged => {}
+                Authenticator::Unrouted(_) => continue,
+            }
+
+            for (name, value) in settings {
+                lines.extend([name, "\t", &value, "\t", &renewal.file, "\n"]);
             }
         }
         lines
