@@ -113,7 +113,6 @@ impl ChangeWatch {
                 if let ComparisonResult::Worse(regression) = verdict
                     && regression.symptom != Symptom::Looping
                     && let Some(scope) = change.harmed_scope(&site, regression, &after)
-                    && !is_in_maintenance(&site, &after)
                     && !is_due_to_scan(&site, regression, &after, samples, now)
                     && !change.has_worked_at_first(&site, regression, &after)
                     && blamed.insert(site)
@@ -298,14 +297,6 @@ impl Change {
 /// Returns true if most requests with the symptom do not arrive at their site any more.
 fn has_moved(site: &SiteKey, regression: Regression, after: &Period) -> bool {
     regression.symptom.share(&after.sum_of_site(site)).bad * 2 < regression.new.bad
-}
-
-/// Returns true if the operator has switched the whole site off. Beside an open route, a maintenance
-/// could hide what the change has broken.
-fn is_in_maintenance(site: &SiteKey, after: &Period) -> bool {
-    let ended = after.sum_of_site(site).ended;
-    let ordered = ended.count(|one| one.reason == Reason::Maintenance);
-    ordered > 0 && ordered == ended.total()
 }
 
 /// A scan that meets a dip in traffic looks like a regression. Returns true if the site still has

@@ -35,21 +35,6 @@ fn regular_clients_that_each_lose_another_page_are_a_warning() {
     );
 }
 
-#[test]
-fn a_reload_that_switches_a_site_off_is_no_reason_to_roll_back() {
-    let mut world = World::healthy();
-    world.reload("app");
-    for number in 0..90 {
-        let progress = ended(503, Reason::Maintenance);
-        world.add(RequestSample { progress, weight: 9, ..visit(client(number), "/", 0) });
-        world.tick();
-        assert_eq!(world.alerts(), [""; 0]);
-    }
-
-    let text = world.only_problem();
-    assert!(text.contains("`maintenance`") && !text.contains("rollback"), "{text}");
-}
-
 fn stranger(number: u64) -> Option<IpAddr> {
     format!("203.0.113.{number}").parse().ok()
 }
@@ -288,7 +273,7 @@ fn a_broken_section_is_critical_below_a_path_of_scanners_and_for_few_clients() {
 }
 
 #[test]
-fn switching_a_whole_site_off_advises_no_rollback() {
+fn a_reload_that_leads_all_requests_to_a_closed_route_advises_a_rollback() {
     let mut world = World::default();
     for second in 0..60 {
         if second == 30 {
@@ -306,10 +291,8 @@ fn switching_a_whole_site_off_advises_no_rollback() {
     }
 
     let open = world.ledger.open();
-    assert!(
-        open.iter().all(|one| !one.fix.as_deref().unwrap_or_default().contains("rollback")),
-        "{open:#?}"
-    );
+    let fix = open[0].fix.as_deref().unwrap();
+    assert!(fix.starts_with("Run `evenkeel rollback`"), "{open:#?}");
 }
 
 #[test]
