@@ -104,7 +104,8 @@ fn a_ban_that_is_lifted_just_before_a_rollback_stays_lifted() {
     let program = dir.path().join("evenkeel");
     symlink(binary(), &program).unwrap();
     let config = Config::http().target(&origin).top_level(dir.expand("state_dir = '{dir}'"));
-    let proxy = Evenkeel::start(&program, &config);
+    let storing = config.clone().top_level("store_bans = true");
+    let proxy = Evenkeel::start(&program, &storing);
 
     // So many bans make the pause between two writes last a second.
     for number in 0..1_000 {
@@ -114,13 +115,15 @@ fn a_ban_that_is_lifted_just_before_a_rollback_stays_lifted() {
     }
     proxy.admin.change("DELETE", "/api/v1/bans?network=10.1.0.0", "");
 
+    // The earlier binary does not know the key.
+    proxy.write_config(&config);
     fs::remove_file(&program).unwrap();
     symlink(previous, &program).unwrap();
     let response = proxy.admin.change("POST", "/api/v1/upgrade", "");
     drop(NewProcess { pid: serde_json::from_str::<Upgrade>(&response.text()).unwrap().pid });
     drop(proxy);
 
-    let restarted = Evenkeel::start(binary(), &config);
+    let restarted = Evenkeel::start(binary(), &storing);
     let bans = restarted.admin.request("GET", "/api/v1/bans", "").text();
     assert_eq!(serde_json::from_str::<Vec<Ban>>(&bans).unwrap().len(), 999);
 }

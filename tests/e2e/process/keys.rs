@@ -375,7 +375,7 @@ fn needs_own_fixture(key: &str) -> bool {
         route.next_route handed_over route.buffer route.accel_redirect route.internal route.cache discover.kubernetes discover.custom \
         pool.NAME.max_connection_age keep_port agent.ports consecutive_5xx drain_status agent_check affinity.learn";
 
-    key == "history"
+    matches!(key, "history" | "store_bans")
         || TABLES.split(' ').any(|table| key.starts_with(&format!("{table}.")))
         || PARTS.split(' ').any(|part| format!(".{key}.").contains(&format!(".{part}.")))
 }

@@ -148,8 +148,7 @@ fn write_new(
     Ok(())
 }
 
-/// Gives an open file or folder the owner and the group of `model`. Only root can change them.
-pub fn copy_owner(model: &Metadata, file: &File) -> io::Result<()> {
+fn copy_owner(model: &Metadata, file: &File) -> io::Result<()> {
     let own = file.metadata()?;
     if (own.uid(), own.gid()) == (model.uid(), model.gid()) {
         return Ok(());

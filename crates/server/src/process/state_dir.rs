@@ -19,7 +19,7 @@ pub fn certificate_folder(config: &Config, file: Option<&Path>) -> PathBuf {
 /// The file for the deployed targets of a configuration in this file.
 pub(crate) fn deployments_file(config: &Config, file: Option<&Path>) -> Option<PathBuf> {
     let folder = certificate_folder(config, file).with_file_name("deployments");
-    if has_own_folder(config) {
+    if config.state_dir.is_some() || provided().is_some() {
         return Some(folder.join("pools.json"));
     }
 
@@ -47,10 +47,12 @@ pub(crate) fn notifications_file(config: &Config, file: Option<&Path>) -> Option
     Some(deployments_file(config, file)?.with_extension("notifications.json"))
 }
 
-/// The file for the operator's bans. The default folder gets none, since balancers share it.
+/// The file for the operator's bans.
 pub(crate) fn bans_file(config: &Config, file: Option<&Path>) -> Option<PathBuf> {
-    let deployments = deployments_file(config, file).filter(|_| has_own_folder(config))?;
-    Some(deployments.with_extension("bans"))
+    if !config.store_bans {
+        return None;
+    }
+    Some(deployments_file(config, file)?.with_extension("bans"))
 }
 
 /// The file for the history.
@@ -85,6 +87,7 @@ pub(crate) fn prepare_deployments_for(user: u32, config: &Config, file: Option<&
         && (config.admin.is_some()
             || config.fleet.is_some()
             || config.notify.is_some()
+            || config.store_bans
             || config.listeners.iter().any(|one| one.accepts_agents()))
         && std::fs::create_dir_all(folder).is_ok()
     {
@@ -120,10 +123,6 @@ pub(crate) fn state_dirs(config: &Config, file: Option<&Path>) -> StateDirs {
         config_folder: file.and_then(Path::parent).map(Path::to_owned).unwrap_or_default(),
         default: default.unwrap_or_else(|| SYSTEM_STATE_DIR.into()),
     }
-}
-
-fn has_own_folder(config: &Config) -> bool {
-    config.state_dir.is_some() || provided().is_some()
 }
 
 /// systemd's `StateDirectory=`; several folders are separated by colons.

@@ -1,18 +1,16 @@
-//! Keeps the operator's bans in `state_dir`, so that they outlast a restart.
+//! With `store_bans`, keeps the operator's bans in a file, so that they outlast a restart.
 //!
 //! The file has a line with its version, one with the time of writing in milliseconds, and then one
 //! [`BanRecord`] per line. Records keep their versions, so a ban that another node has lifted meanwhile
 //! stays lifted.
 
-use std::fs::{OpenOptions, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use evenkeel_bans::{BanRecord, ChangeCursor};
-use evenkeel_disk::{FileAccess, ReplaceOptions, copy_owner, replace_file};
+use evenkeel_disk::{ReplaceOptions, replace_file};
 use evenkeel_net::task::spawn_blocking;
 use tokio::sync::Mutex;
 use tracing::warn;
@@ -29,7 +27,6 @@ const MAX_FILE_BYTES: usize = 32 << 20;
 /// Each write replaces the whole file, and a script may add thousands of bans in a row.
 const PAUSE_PER_RECORD: Duration = Duration::from_millis(1);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
-const WITHOUT_WRITING_BY_OTHERS: u32 = 0o2775;
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// A hung disk delays a shutdown or an upgrade by at most this time.
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -179,53 +176,17 @@ fn write(path: &Path, records: &[BanRecord]) -> io::Result<()> {
     if records.is_empty() {
         return Ok(());
     }
-    if let Some(folder) = path.parent().filter(|folder| !folder.exists()) {
-        create_folder(folder)?;
+    if let Some(folder) = path.parent() {
+        std::fs::create_dir_all(folder)?;
     }
 
     let mut lines = vec![VERSION_LINE.to_owned(), now().as_millis().to_string()];
     lines.extend(records.iter().map(BanRecord::to_string));
-    let options = ReplaceOptions { access: FileAccess::Owner, ..ReplaceOptions::default() };
-    replace_file(path, &(lines.join("\n") + "\n"), &options)
-}
 
-/// The folder gets the owner and the mode of `state_dir`. After a trial as root, the service could otherwise store
-/// no deployment in it.
-fn create_folder(folder: &Path) -> io::Result<()> {
-    std::fs::create_dir_all(folder)?;
-
-    let Some(Ok(parent)) = folder.parent().map(std::fs::metadata) else { return Ok(()) };
-
-    // The owner of `state_dir` could have replaced the folder by a link.
-    let flags = libc::O_DIRECTORY | libc::O_NOFOLLOW;
-    let opened = OpenOptions::new().read(true).custom_flags(flags).open(folder)?;
-
-    // Only root may give a folder away, and some file systems have no modes.
-    let mode = parent.mode() & WITHOUT_WRITING_BY_OTHERS;
-    let _ = opened.set_permissions(Permissions::from_mode(mode));
-    let _ = copy_owner(&parent, &opened);
-    Ok(())
+    // The file has no secret. If only its owner could read it, a change of the account would lift the bans.
+    replace_file(path, &(lines.join("\n") + "\n"), &ReplaceOptions::default())
 }
 
 fn now() -> Duration {
     UNIX_EPOCH.elapsed().unwrap_or_default()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_new_folder_has_the_owner_and_the_mode_of_its_parent() {
-        const NOBODY: u32 = 65_534;
-        let state = evenkeel_testkit::TempDir::new();
-        // Without root, both folders belong to this user.
-        let _ = std::os::unix::fs::chown(state.path(), Some(NOBODY), Some(NOBODY));
-        std::fs::set_permissions(state.path(), Permissions::from_mode(0o770)).unwrap();
-
-        let folder = state.path().join("deployments");
-        create_folder(&folder).unwrap();
-        let [own, parent] = [&folder, state.path()].map(|path| path.metadata().unwrap());
-        assert_eq!((own.uid(), own.mode()), (parent.uid(), parent.mode()));
-    }
 }

@@ -98,6 +98,9 @@ section! {
     /// (`StateDirectory=`). If there is none, no discovered targets are stored, and the rest goes to a
     /// [default folder](../guides/https.md#storage).
     pub state_dir: Option<PathBuf> = text("a folder such as \"/var/lib/evenkeel\"", MAX_PATH_BYTES).privileged();
+    /// Store an operator's [bans](access-control.md#bans) in `state_dir`, so that they survive a restart.
+    /// Why this default: A ban would create files, which a read-only machine or another account may not expect.
+    pub store_bans: bool = flag(false);
     pub admin: Option<Admin> = one().privileged(),
         read Admin::read(&reader.table_or_defaults(TOP.admin)),
         print |config, out| {

@@ -341,7 +341,7 @@ export function ban(network: string, hours: number): Action {
     effect: [
       "New connections and requests from this network are rejected on all listeners and nodes, also for other sites.",
       "If you reach this dashboard through Evenkeel from that network, you are banned too.",
-      `The ban lasts for ${duration(hours * 3600)}, or until you lift it under Activity, Bans. With a state_dir, it outlasts a restart.`,
+      `The ban lasts for ${duration(hours * 3600)}, or until you lift it under Activity, Bans. With store_bans, it outlasts a restart.`,
     ],
     call: { method: "POST", path: "bans", body: { network, expires_in_s: hours * 3600 } },
     line: ["ban", "add", network, "--for", `${hours}h`],
