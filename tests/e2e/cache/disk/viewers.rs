@@ -296,19 +296,16 @@ fn a_plain_file_is_continued_for_a_client_that_accepts_gzip() {
 }
 
 #[test]
-fn the_signed_ranges_of_an_sdk_are_stored_and_follow_a_new_version() {
+fn a_precondition_gets_a_stored_response_or_follows_a_new_version() {
     let (files, folder) = (FileServer::start(), TempDir::new());
-    let proxy =
-        start_loaded(on_disk(&files, folder.path(), 64, "cache.store_despite = 'credentials'"));
+    let proxy = start_loaded(on_disk(&files, folder.path(), 64, ""));
     let path = "/5000000/a";
 
     // Returns the statuses, and the bytes that the target has sent.
     let download = |version: u64| {
         let parts = [("0-2097151", 0..2 * MIB), ("2097152-", 2 * MIB..5_000_000)];
         let statuses = parts.map(|(written, range)| {
-            let fields = format!(
-                "range: bytes={written}\r\nauthorization: GET bytes={written}\r\nif-match: \"{version}\""
-            );
+            let fields = format!("range: bytes={written}\r\nif-match: \"{version}\"");
             let response = get(&proxy, path, &[&fields]);
             assert!(response.status == 412 || response.body == content(path, version, range));
             response.status
@@ -323,6 +320,23 @@ fn the_signed_ranges_of_an_sdk_are_stored_and_follow_a_new_version() {
 
     files.set_version(1);
     assert_eq!([0, 1, 1].map(download), [([206; 2], 0), ([206; 2], 5_000_000), ([206; 2], 0)]);
+}
+
+#[test]
+fn a_signed_range_is_not_denied_after_an_earlier_signed_request() {
+    let whole_blocks = "range: bytes=0-2097151\r\nauthorization: GET bytes=0-2097151";
+    let small = "range: bytes=0-9\r\nauthorization: GET bytes=0-9";
+    let pinned = format!("{small}\r\nif-match: \"0\"");
+
+    for (earlier, later) in [(whole_blocks, small), ("authorization: GET", &pinned)] {
+        let (files, folder) = (FileServer::start(), TempDir::new());
+        let keys = "cache.store_despite = 'credentials'";
+        let proxy = start_loaded(on_disk(&files, folder.path(), 64, keys));
+
+        get(&proxy, "/5000000/expired", &[earlier]);
+        proxy.admin.assert_idle();
+        assert_eq!(get(&proxy, "/5000000/expired", &[later]).status, 206, "{later}");
+    }
 }
 
 #[test]

@@ -11,7 +11,6 @@ use evenkeel_http1::Method;
 use evenkeel_net::rt::{self, Either};
 
 use super::CacheQuery;
-use super::detached::range_value;
 use crate::cache::blocks::reader::{BlockAccess, BlockReader};
 use crate::cache::disk::copy::{DiskCopy, OpenCopy};
 use crate::cache::disk::level::DiskLevel;
@@ -20,9 +19,6 @@ use crate::cache::fill::{Fill, StoredResponse};
 use crate::exchange::{Exchange, Served};
 use crate::fetch::Purpose;
 use crate::files::conditions::meets_preconditions;
-
-/// A shared fetch is sent without these.
-const REMOVED_CONDITIONS: [&str; 3] = ["if-none-match", "if-modified-since", "if-range"];
 
 impl Exchange<'_> {
     /// `None` if the request does not use the disk. The responses of a canary stay in memory.
@@ -146,26 +142,14 @@ impl Exchange<'_> {
         is_one_block_enough.then(|| start..start.saturating_add(BLOCK_BYTES))
     }
 
-    /// A signature in `Authorization` may cover the range, as it does for S3. So such a range must
-    /// consist of whole blocks already, as those of the SDKs do, and have no condition that a fetch removes.
+    /// A signature in `Authorization` may cover the range, as it does for S3.
     fn widened_range(&self, query: &CacheQuery<'_>) -> Option<Range<u64>> {
-        if !query.policy.config.disk || query.is_repeated.get() || query.key.privacy.forbids_storing
-        {
-            return None;
-        }
-
         let request = &self.request.outgoing;
-        let written = request.get("range")?;
-        let widened = widen_range(written, BLOCK_BYTES)?;
-        let is_unchanged =
-            range_value(&widened).as_bytes() == written && !self.has_signed_range_condition();
-        (request.get("authorization").is_none() || is_unchanged).then_some(widened)
-    }
-
-    /// Whether a shared fetch may break the signature of a request for a range.
-    fn has_signed_range_condition(&self) -> bool {
-        let has = |name: &str| self.request.outgoing.get(name).is_some();
-        has("authorization") && has("range") && REMOVED_CONDITIONS.into_iter().any(has)
+        let may_change = query.policy.config.disk
+            && !query.is_repeated.get()
+            && !query.key.privacy.forbids_storing
+            && request.get("authorization").is_none();
+        widen_range(request.get("range").filter(|_| may_change)?, BLOCK_BYTES)
     }
 
     /// The reader for a range of a body in blocks. `Ok(None)` if the first bytes cannot be had. The
