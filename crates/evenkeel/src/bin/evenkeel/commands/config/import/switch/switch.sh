@@ -228,11 +228,24 @@ apply() {
     systemctl "$1" "$2" || { [ "$1" = reload-or-restart ] && systemctl restart "$2"; }
 }
 
+# Prints the sockets of a third program on a port that Evenkeel cannot get.
+print_blocking_sockets() {
+    port=$("$evenkeel" plan "$config" 2>&1 | sed -n 's/^error: cannot listen on [^ ]*:\([0-9][0-9]*\).*already in use.*/\1/p')
+    [ -n "$port" ] || return
+
+    sockets=$(ss --no-header --listening --tcp --udp --numeric --processes "sport = :$port" 2>/dev/null)
+    case $sockets in
+        '' | *"(\"$program\","* | *"(\"${evenkeel##*/}\","*) return 1 ;;
+    esac
+    say "$sockets"
+}
+
 switch_services() {
     has_switched=yes
     if [ -n "$copy" ]; then
         apply "$original_action" "$program" || return
-    elif [ "$had_evenkeel" = no ]; then
+    elif [ "$evenkeel_action" != reload-or-restart ] || ! systemctl reload evenkeel 2>/dev/null; then
+        # The original may have kept a port that Evenkeel now needs.
         systemctl stop "$program"
     fi
 
@@ -248,7 +261,12 @@ restore_services() {
     if [ "$had_evenkeel" = no ]; then
         return_ports && systemctl stop evenkeel
     elif [ "$had_original" = yes ]; then
-        apply "$original_action" "$program" && apply "$evenkeel_action" evenkeel
+        # Without one of its ports, HAProxy reports a successful reload, and pauses its frontends.
+        if [ "$program" = haproxy ] && [ -n "$copy" ]; then systemctl reload evenkeel 2>/dev/null; fi
+        apply "$original_action" "$program" && apply "$evenkeel_action" evenkeel && return
+
+        # Evenkeel may have taken a port that the original needs.
+        apply "$evenkeel_action" evenkeel && apply "$original_action" "$program"
     else
         apply "$evenkeel_action" evenkeel && systemctl stop "$program"
     fi
@@ -365,10 +383,9 @@ if [ -n "$copy" ]; then
     fi
 fi
 
-# In the last switch, the original keeps its ports until Evenkeel has reloaded. A reload that fails
-# would be followed by a restart, which cuts connections.
-if [ -z "$copy" ] && [ "$had_evenkeel" = yes ] && "$evenkeel" plan "$config" 2>&1 | grep 'already in use' >&2; then
-    fail "a port is in use; if $program has it, stop $program, and repeat the switch"
+# A reload that fails would stop the original and restart Evenkeel, which cuts connections.
+if [ -z "$copy" ] && [ "$had_evenkeel" = yes ] && print_blocking_sockets; then
+    fail 'another program has a port that Evenkeel needs'
 fi
 
 record_responses || fail 'no site responds, so there is nothing to compare with'
