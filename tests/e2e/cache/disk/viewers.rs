@@ -295,31 +295,17 @@ fn a_plain_file_is_continued_for_a_client_that_accepts_gzip() {
     assert_eq!(target.next().request.header("accept-encoding"), Some("identity"));
 }
 
+/// The signature of a presigned URL is in its query, and may cover both fields.
 #[test]
-fn a_precondition_gets_a_stored_response_or_follows_a_new_version() {
+fn a_range_with_a_precondition_reaches_the_target_unchanged() {
     let (files, folder) = (FileServer::start(), TempDir::new());
     let proxy = start_loaded(on_disk(&files, folder.path(), 64, ""));
-    let path = "/5000000/a";
 
-    // Returns the statuses, and the bytes that the target has sent.
-    let download = |version: u64| {
-        let parts = [("0-2097151", 0..2 * MIB), ("2097152-", 2 * MIB..5_000_000)];
-        let statuses = parts.map(|(written, range)| {
-            let fields = format!("range: bytes={written}\r\nif-match: \"{version}\"");
-            let response = get(&proxy, path, &[&fields]);
-            assert!(response.status == 412 || response.body == content(path, version, range));
-            response.status
-        });
+    let response = get(&proxy, "/5000000/a", &["range: bytes=0-9", "if-match: \"0\""]);
+    assert_eq!(response.status, 206);
 
-        proxy.admin.assert_idle();
-        (statuses, files.take_responses().iter().map(|(_, length)| length).sum::<usize>())
-    };
-
-    assert_eq!([0, 0].map(download), [([206; 2], 5_000_000), ([206; 2], 0)]);
-    assert_eq!([7, 0].map(download), [([412; 2], 0), ([206; 2], 0)]);
-
-    files.set_version(1);
-    assert_eq!([0, 1, 1].map(download), [([206; 2], 0), ([206; 2], 5_000_000), ([206; 2], 0)]);
+    proxy.admin.assert_idle();
+    assert_eq!(files.take_responses(), [(206, 10)]);
 }
 
 #[test]

@@ -333,8 +333,7 @@ impl Fill {
         // must expire.
         let is_still_too_large =
             detail == CacheDetail::TooLarge && self.last_refusal == Some(detail);
-        let is_exception =
-            matches!(detail, CacheDetail::Partial | CacheDetail::TemporaryTarget) || status == 412;
+        let is_exception = matches!(detail, CacheDetail::Partial | CacheDetail::TemporaryTarget);
         // One client's bad request must not remove what keeps the site up for the others.
         let is_outdated = status < 400 || matches!(status, 401 | 403 | 404 | 410 | 451);
 

@@ -22,8 +22,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_cache::{
-    CacheDetail, CacheResult, CacheStatus, Entry, FetchEnd, FetchRole, FetchTicket, FetchWaiter,
-    Lookup, is_server_failure,
+    CacheDetail, CacheResult, CacheStatus, FetchEnd, FetchRole, FetchTicket, FetchWaiter, Lookup,
+    is_server_failure,
 };
 use evenkeel_http1::Method;
 use evenkeel_net::rt::{self, Either, Instant};
@@ -34,7 +34,6 @@ use super::{Exchange, Served};
 use crate::cache::disk::copy::DiskCopy;
 use crate::cache::fill::{Fetched, Fill, StoredResponse};
 use crate::fetch::{FetchOutput, Purpose};
-use crate::files::conditions::meets_preconditions;
 use crate::filters::{CacheKey, CachePolicy, CacheRequest, CgiRequest, KeyInput};
 
 /// After so many lookups, a request fetches for itself. Two are usual if responses vary.
@@ -156,28 +155,6 @@ impl Exchange<'_> {
         self.admitted.worker.cache.lookup(key, &mut self.shared.buffers.byte_vec())
     }
 
-    /// A client that asks for another version than the stored one may know of a newer one, so its request
-    /// validates that. Without the disk, such requests bypass the cache.
-    fn acceptable_entry<'l>(
-        &self,
-        query: &CacheQuery<'_>,
-        lookup: &'l Lookup,
-    ) -> Option<&'l Arc<Entry>> {
-        lookup.entry().filter(|entry| {
-            !query.policy.config.disk || meets_preconditions(&self.request.outgoing, &entry.head)
-        })
-    }
-
-    fn response_on_error(&self, query: &CacheQuery<'_>, lookup: &Lookup) -> Option<StoredResponse> {
-        let entry = self.acceptable_entry(query, lookup)?;
-        if !entry.freshness.may_serve_on_error(Instant::now().into_std(), &query.policy.config) {
-            return None;
-        }
-
-        let status = CacheStatus::new(CacheResult::Stale, Some(CacheDetail::TargetFailed));
-        StoredResponse::new(entry, status)
-    }
-
     /// Freshness is judged at the start of the request, so a response cannot expire while that waits for it.
     fn usable_response(
         &self,
@@ -185,7 +162,7 @@ impl Exchange<'_> {
         lookup: &Lookup,
         result: CacheResult,
     ) -> Option<StoredResponse> {
-        let entry = self.acceptable_entry(query, lookup)?;
+        let entry = lookup.entry()?;
         let now = self.started.into_std();
         if entry.freshness.is_fresh(now) {
             return StoredResponse::new(entry, CacheStatus::new(result, None));
@@ -283,7 +260,7 @@ impl Exchange<'_> {
                 Some(FetchEnd::Changed | FetchEnd::NotStored) => {
                     self.usable_response(query, lookup, CacheResult::Collapsed)
                 }
-                Some(FetchEnd::Failed) | None => self.response_on_error(query, lookup),
+                Some(FetchEnd::Failed) | None => response_on_error(query, lookup),
             };
             if let Some(stored) = stored {
                 return Some(Fetched::Entry(stored));
@@ -372,9 +349,7 @@ impl Exchange<'_> {
             _ if query.is_repeated.get() => fetched,
             Fetched::Entry(_) | Fetched::Unusable | Fetched::Failed(Reason::Maintenance) => fetched,
             Fetched::Passed(leased, _) if !is_server_failure(leased.response.status) => fetched,
-            _ => {
-                self.response_on_error(query, &self.look_up(query)).map_or(fetched, Fetched::Entry)
-            }
+            _ => response_on_error(query, &self.look_up(query)).map_or(fetched, Fetched::Entry),
         }
     }
 
@@ -389,4 +364,15 @@ impl Exchange<'_> {
         self.admitted.counters().cache_results[status.result as usize].add(1);
         CacheRequest::set_status(&mut self.request.filter_state, status);
     }
+}
+
+fn response_on_error(query: &CacheQuery<'_>, lookup: &Lookup) -> Option<StoredResponse> {
+    let entry = lookup.entry()?;
+    if !entry.freshness.may_serve_on_error(Instant::now().into_std(), &query.policy.config) {
+        return None;
+    }
+    StoredResponse::new(
+        entry,
+        CacheStatus::new(CacheResult::Stale, Some(CacheDetail::TargetFailed)),
+    )
 }

@@ -69,24 +69,23 @@ impl Selection {
 
         let etag = validators.map(|own| own.etag.as_bytes());
         let modified = validators.map(|own| own.modified);
-        let conditions = Conditions { request, etag, modified };
-        if conditions.precondition_fails() {
-            return Self::PreconditionFailed;
-        }
-        Self::evaluate(&conditions, length)
+        Self::evaluate(&Conditions { request, etag, modified }, length)
     }
 
-    /// The same for a response from the cache (RFC 9111 §4.3.2). Only a target rejects a precondition; see
-    /// [`meets_preconditions`].
+    /// The same for a response from the cache (RFC 9111 §4.3.2).
     pub(crate) fn of_stored(request: &Head, response: &Head, length: u64) -> Self {
         if response.status() != 200 || !has_conditions(request) {
             return Self::Whole;
         }
 
-        Self::evaluate(&Conditions::of_stored(request, response), length)
+        let modified = date_of(response, "last-modified");
+        Self::evaluate(&Conditions { request, etag: response.get("etag"), modified }, length)
     }
 
     fn evaluate(conditions: &Conditions<'_>, length: u64) -> Self {
+        if conditions.precondition_fails() {
+            return Self::PreconditionFailed;
+        }
         if conditions.has_current_copy() {
             return Self::NotModified;
         }
@@ -112,11 +111,6 @@ impl Selection {
     }
 }
 
-/// Whether a stored response is the version that `If-Match` or `If-Unmodified-Since` asks for, if any.
-pub(crate) fn meets_preconditions(request: &Head, response: &Head) -> bool {
-    !has_conditions(request) || !Conditions::of_stored(request, response).precondition_fails()
-}
-
 /// The conditions of a request, applied to one version of a file.
 struct Conditions<'c> {
     request: &'c Head,
@@ -131,11 +125,7 @@ enum Comparison {
     Weak,
 }
 
-impl<'c> Conditions<'c> {
-    fn of_stored(request: &'c Head, response: &'c Head) -> Self {
-        Self { request, etag: response.get("etag"), modified: date_of(response, "last-modified") }
-    }
-
+impl Conditions<'_> {
     fn precondition_fails(&self) -> bool {
         match self.lists_tag("if-match", Comparison::Strong) {
             Some(is_listed) => !is_listed,

@@ -18,7 +18,6 @@ use crate::cache::disk::location::{DiskLocation, Loaded};
 use crate::cache::fill::{Fill, StoredResponse};
 use crate::exchange::{Exchange, Served};
 use crate::fetch::Purpose;
-use crate::files::conditions::meets_preconditions;
 
 impl Exchange<'_> {
     /// `None` if the request does not use the disk. The responses of a canary stay in memory.
@@ -53,10 +52,7 @@ impl Exchange<'_> {
             let request = &self.request.outgoing;
             let entry = ticket.entry(loaded.response, request);
 
-            if loaded.is_for_one_request
-                && entry.freshness.is_fresh(self.started.into_std())
-                && meets_preconditions(request, &entry.head)
-            {
+            if loaded.is_for_one_request && entry.freshness.is_fresh(self.started.into_std()) {
                 return StoredResponse::new(&entry, CacheStatus::new(CacheResult::Hit, None));
             }
             if self.look_up(query).entry().is_none() {

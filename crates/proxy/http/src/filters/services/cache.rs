@@ -15,7 +15,7 @@ use evenkeel_cache::{
 use evenkeel_config::{Caching, HeaderPatterns, NamePattern, Policies};
 use evenkeel_http_filters::filter::WrittenFields;
 use evenkeel_http_filters::{Template, Variable};
-use evenkeel_http1::{FieldKind, FieldKinds, FieldName, Head, Method};
+use evenkeel_http1::{FieldKinds, FieldName, Head, Method};
 use evenkeel_net::Pooled;
 use evenkeel_route::HostPattern;
 use evenkeel_state::FilterScope;
@@ -311,11 +311,7 @@ impl Cache {
             privacy.forbids_storing |= name.is("cache-control") && forbids_storing(field.value);
 
             if name.is("if-match") || name.is("if-unmodified-since") {
-                // A shared fetch changes ranges and conditions, which a signature may cover.
-                if !self.0.config.disk || ctx.request.fields.get(FieldKind::Authorization).is_some()
-                {
-                    request.bypass.get_or_insert(CacheDetail::Precondition);
-                }
+                request.bypass.get_or_insert(CacheDetail::Precondition);
             } else if name.is("cookie")
                 && has_name(field.value, b";, \t", &self.0.config.session_cookies)
             {
