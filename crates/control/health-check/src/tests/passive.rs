@@ -73,14 +73,18 @@ async fn truncated_response_bodies_eject() {
 #[tokio::test]
 async fn a_share_of_server_errors_ejects() {
     let mut harness = Harness::new(&[("p", pool("min_requests = 10\nhttp_5xx_percent = 50"))]);
-    // What happened before the first sample does not count.
-    (0..20).for_each(|_| leased(&harness, "p", |lease| lease.record_response(500, 1)));
+    let fail_half = || {
+        for status in [200, 503].repeat(3) {
+            leased(&harness, "p", |lease| lease.record_response(status, 1));
+        }
+    };
+
+    // Six requests are fewer than `min_requests`.
+    fail_half();
     tokio::time::sleep(crate::SAMPLE_INTERVAL * 2).await;
-    assert_eq!(harness.target("p", 0).status(), TargetStatus::Available);
-    for _ in 0..6 {
-        leased(&harness, "p", |lease| lease.record_response(200, 1));
-        leased(&harness, "p", |lease| lease.record_response(503, 1));
-    }
+    assert!(harness.events.is_empty());
+
+    fail_half();
     assert_eq!(harness.until("p", "ejected").await, ("10.0.0.1:1".to_owned(), Reason::ErrorShare));
 }
 
