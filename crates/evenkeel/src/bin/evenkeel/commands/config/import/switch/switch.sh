@@ -228,24 +228,25 @@ apply() {
     systemctl "$1" "$2" || { [ "$1" = reload-or-restart ] && systemctl restart "$2"; }
 }
 
-# Prints the sockets of a third program on a port that Evenkeel cannot get.
-print_blocking_sockets() {
-    port=$("$evenkeel" plan "$config" 2>&1 | sed -n 's/^error: cannot listen on [^ ]*:\([0-9][0-9]*\).*already in use.*/\1/p')
-    [ -n "$port" ] || return
+# Prints the ports on which the original listens, in this format for awk's printf.
+print_original_ports() {
+    ss --no-header --listening --tcp --udp --numeric --processes |
+        awk -v owner="(\"$program\"," -v format="$1" 'index($0, owner) { sub(/.*:/, "", $5); printf format "\n", $5 }'
+}
 
-    sockets=$(ss --no-header --listening --tcp --udp --numeric --processes "sport = :$port" 2>/dev/null)
-    case $sockets in
-        '' | *"(\"$program\","* | *"(\"${evenkeel##*/}\","*) return 1 ;;
-    esac
-    say "$sockets"
+needs_kept_port() { print_original_ports ':%s"' | grep -qFf - "$config"; }
+
+# A port of the original becomes free, and a restart may gain a permission.
+print_unusable_address() {
+    print_original_ports ':%s:' >"$state/ports"
+    "$evenkeel" plan "$config" 2>&1 | grep '^error: cannot listen on' | grep -vF -e denied -f "$state/ports" >&2
 }
 
 switch_services() {
     has_switched=yes
     if [ -n "$copy" ]; then
         apply "$original_action" "$program" || return
-    elif [ "$evenkeel_action" != reload-or-restart ] || ! systemctl reload evenkeel 2>/dev/null; then
-        # The original may have kept a port that Evenkeel now needs.
+    elif [ "$had_evenkeel" = no ] || needs_kept_port; then
         systemctl stop "$program"
     fi
 
@@ -383,9 +384,9 @@ if [ -n "$copy" ]; then
     fi
 fi
 
-# A reload that fails would stop the original and restart Evenkeel, which cuts connections.
-if [ -z "$copy" ] && [ "$had_evenkeel" = yes ] && print_blocking_sockets; then
-    fail 'another program has a port that Evenkeel needs'
+# A reload that fails would be followed by a restart, which cuts connections.
+if [ -z "$copy" ] && [ "$had_evenkeel" = yes ] && print_unusable_address; then
+    fail 'Evenkeel cannot listen on one of its addresses'
 fi
 
 record_responses || fail 'no site responds, so there is nothing to compare with'
