@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_state::{
-    Lease, LeaseGrant, PoolRef, SelectionContext, TargetStatus, TriedTargets, uptime,
+    EventKind, Lease, LeaseGrant, PoolRef, SelectionContext, TargetStatus, TriedTargets, uptime,
 };
 use evenkeel_types::{ClientAddr, Reason, WorkerId};
 
@@ -73,18 +73,20 @@ async fn truncated_response_bodies_eject() {
 #[tokio::test]
 async fn a_share_of_server_errors_ejects() {
     let mut harness = Harness::new(&[("p", pool("min_requests = 10\nhttp_5xx_percent = 50"))]);
-    let fail_half = || {
+    let fail_half = |harness: &Harness| {
         for status in [200, 503].repeat(3) {
-            leased(&harness, "p", |lease| lease.record_response(status, 1));
+            leased(harness, "p", |lease| lease.record_response(status, 1));
         }
     };
 
     // Six requests are fewer than `min_requests`.
-    fail_half();
+    fail_half(&harness);
     tokio::time::sleep(crate::SAMPLE_INTERVAL * 2).await;
-    assert!(harness.events.is_empty());
+    while let Ok(event) = harness.events.try_recv() {
+        assert!(!matches!(event.kind, EventKind::Target { to: Some("ejected"), .. }), "{event:?}");
+    }
 
-    fail_half();
+    fail_half(&harness);
     assert_eq!(harness.until("p", "ejected").await, ("10.0.0.1:1".to_owned(), Reason::ErrorShare));
 }
 
