@@ -281,7 +281,7 @@ fn with_store_bans_only_the_bans_of_an_operator_outlast_a_restart() {
 #[test]
 fn without_store_bans_a_ban_creates_no_folder() {
     let state = evenkeel_testkit::TempDir::new();
-    let proxy = start(&site("").top_level(state.expand("state_dir = '{dir}'")));
+    let proxy = start(site("").top_level(state.expand("state_dir = '{dir}'")));
 
     run_cli_on(&proxy, &["ban", "add", "192.0.2.7", "--for", "1h"]).expect_success();
     proxy.signal(evenkeel_testkit::signal::SIGTERM);
