@@ -56,7 +56,7 @@ pub(crate) struct Lineage {
     plugin: Plugin,
     has_nginx_installer: bool,
     has_own_webroot: bool,
-    /// Its hosts are read only for a route, or for a webroot of its own.
+    /// The certificate's hosts are read only if it needs a route, or has its own webroot.
     challenges: Challenges,
     /// Whether the challenges get a route, in case the result has their port.
     has_route: bool,
