@@ -1,32 +1,23 @@
-//! Compatibility with released versions: what a release offered must keep working. See `README.md`.
+//! What users have stored, what the manual names, and working together with the last release. See
+//! `README.md`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-mod admin_api;
 mod behaviour;
-mod cli;
-mod config;
-mod docker_labels;
-mod json_output;
-mod library;
-mod logs;
-mod metrics;
+mod json;
 mod mixed_versions;
+mod names;
 mod peers;
 mod release;
-mod restored;
-mod scripts;
-mod sdk;
 mod stored;
-mod stored_state;
-mod surface;
-mod traffic;
 mod upgrade_state;
+mod upgrade_versions;
 
 use std::process::Command;
 
 use evenkeel_testkit::Evenkeel;
 use evenkeel_tests::binary;
+use serde_json::Value;
 
 /// A command for the binary, with an empty environment.
 fn command(args: &[&str]) -> Command {
@@ -46,4 +37,11 @@ fn stdout(command: &mut Command) -> String {
 /// The value of `--api` for this proxy.
 fn admin_url(proxy: &Evenkeel) -> String {
     format!("unix:{}/admin.sock", proxy.dir().display())
+}
+
+/// The output of a command with `--json`.
+fn query(proxy: &Evenkeel, args: &[&str]) -> Value {
+    let mut command = command(args);
+    command.args(["--json", "--api", &admin_url(proxy)]).current_dir(proxy.dir());
+    serde_json::from_str(&stdout(&mut command)).unwrap()
 }

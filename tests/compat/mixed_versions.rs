@@ -1,4 +1,4 @@
-//! Scenarios in which the binary under test works together with an earlier one. Run them with `cargo xtask compat`.
+//! Scenarios in which the binary under test works together with the last release. Run them with `cargo xtask compat`.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use evenkeel_admin_api::{Agent, Ban, Node, Upgrade, VirtualRouter};
+use evenkeel_admin_api::{Agent, Node, Upgrade, VirtualRouter};
 use evenkeel_testkit::{
     Client, Config, Evenkeel, Launcher, Load, LoadPlan, Netns, NewProcess, Origin, TempDir,
     WAIT_TIMEOUT, WebSocket, reconcile, reserve_port, signal, skip, wait_until,
@@ -71,7 +71,6 @@ fn upgrade_under_load(from: &Path, to: &Path) {
         fs::read_link(format!("/proc/{}/exe", new_process.pid)).unwrap(),
         to.canonicalize().unwrap()
     );
-    // It moves only if both versions support that, and works either way.
     loads.iter().for_each(|load| load.wait_responses(100));
     socket.send("hello").unwrap();
     assert_eq!(socket.receive().unwrap(), "hello");
@@ -95,39 +94,6 @@ fn upgrade_under_load(from: &Path, to: &Path) {
     assert!(!proxy.stderr().contains("upgrade: skipped"), "{}", proxy.stderr());
 }
 
-/// The earlier binary may never write the file of bans.
-#[test]
-#[ignore = "needs an earlier binary: cargo xtask compat"]
-fn a_ban_that_is_lifted_just_before_a_rollback_stays_lifted() {
-    let Some(previous) = previous_binary() else { skip!("it needs an earlier binary") };
-    let (origin, dir) = (Origin::start("a"), TempDir::new());
-    let program = dir.path().join("evenkeel");
-    symlink(binary(), &program).unwrap();
-    let config = Config::http().target(&origin).top_level(dir.expand("state_dir = '{dir}'"));
-    let storing = config.clone().top_level("store_bans = true");
-    let proxy = Evenkeel::start(&program, &storing);
-
-    // So many bans make the pause between two writes last a second.
-    for number in 0..1_000 {
-        let network = format!("10.1.{}.{}", number / 250, number % 250);
-        let ban = format!(r#"{{"network": "{network}", "expires_in_s": 3600}}"#);
-        proxy.admin.change("POST", "/api/v1/bans", &ban);
-    }
-    proxy.admin.change("DELETE", "/api/v1/bans?network=10.1.0.0", "");
-
-    // The earlier binary does not know the key.
-    proxy.write_config(&config);
-    fs::remove_file(&program).unwrap();
-    symlink(previous, &program).unwrap();
-    let response = proxy.admin.change("POST", "/api/v1/upgrade", "");
-    drop(NewProcess { pid: serde_json::from_str::<Upgrade>(&response.text()).unwrap().pid });
-    drop(proxy);
-
-    let restarted = Evenkeel::start(binary(), &storing);
-    let bans = restarted.admin.request("GET", "/api/v1/bans", "").text();
-    assert_eq!(serde_json::from_str::<Vec<Ban>>(&bans).unwrap().len(), 999);
-}
-
 fn restart_with_stored_targets(writer: &Path, reader: &Path) {
     let origin = Origin::start("a");
     let dir = TempDir::new();
@@ -144,7 +110,7 @@ fn restart_with_stored_targets(writer: &Path, reader: &Path) {
     assert_eq!(Client::connect(second.web()).get("/").origin(), "a");
 }
 
-/// The peer channel on the port of `[sync]`, with keys from a secret. Releases before 0.3.0 have none.
+/// The peer channel on the port of `[sync]`, with keys from a secret.
 fn shared_ban(sender: &Path, receiver: &Path) {
     let origin = Origin::start("a");
     let ports = [(); 2].map(|()| reserve_port());
@@ -156,10 +122,6 @@ fn shared_ban(sender: &Path, receiver: &Path) {
     });
 
     let bans = |node: &Evenkeel| node.admin.request("GET", "/api/v1/bans", "");
-    if nodes.iter().any(|node| bans(node).status == 404) {
-        skip!("the earlier binary has no bans");
-    }
-
     let ban = r#"{"network": "192.0.2.0/24", "expires_in_s": 3600}"#;
     nodes[0].admin.change("POST", "/api/v1/bans", ban);
     wait_until("the ban", CONVERGENCE_TIMEOUT, || bans(&nodes[1]).text().contains("192.0.2.0/24"));

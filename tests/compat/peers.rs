@@ -1,4 +1,4 @@
-//! The peer channel and certificate storage, from the recordings of `record_peers.py`.
+//! The peer channel of the last release, and stored certificates, from the recordings of `record_peers.py`.
 //!
 //! A CA's folder is named after its address, so each test runs in its own network namespace. The CA
 //! does not run there, so a certificate can only come from the recording.
@@ -11,22 +11,23 @@ use std::io::{Read, Write};
 
 use data_encoding::HEXLOWER;
 use evenkeel_testkit::{
-    Client, Config, Evenkeel, Netns, Stream, TempDir, TestCa, TlsClient, WAIT_TIMEOUT, skip,
+    Client, Evenkeel, Stream, TempDir, TestCa, TlsClient, WAIT_TIMEOUT,
     wait_until,
 };
 use serde_json::{Value, json};
 
-use crate::release::Release;
-use crate::surface::{assert_contains, elements, plain};
-use crate::{binary, command, stdout};
+use crate::release::{Release, in_netns, read_last_release};
+use crate::stored::certificates::storage;
+use crate::json::{assert_contains, elements, plain};
+use crate::binary;
 
 const CERTIFICATES: u8 = 1;
 const HEARTBEAT: u8 = 255;
 
 #[test]
 fn released_messages_take_effect() {
-    for_each_release(|release| {
-        let node = Node::start(release, TempDir::new());
+    in_netns(|| {
+        let node = Node::start(TempDir::new());
         let mut channel = node.connect();
 
         let frames = elements(&node.recording["frames"]).flat_map(|recorded| {
@@ -60,8 +61,8 @@ fn released_messages_take_effect() {
 
 #[test]
 fn stored_certificate_and_account_are_read_and_sent_as_by_the_release() {
-    for_each_release(|release| {
-        let node = Node::start(release, storage(release));
+    in_netns(|| {
+        let node = Node::start(storage(Release::LAST));
         node.wait_certificate();
         let mut channel = node.connect();
 
@@ -79,9 +80,22 @@ fn stored_certificate_and_account_are_read_and_sent_as_by_the_release() {
 }
 
 #[test]
+fn the_stored_certificate_of_each_release_is_served() {
+    for release in Release::since(Release::V0_3_0) {
+        in_netns(|| {
+            let node = Node::start(storage(release));
+            wait_until("the certificate", WAIT_TIMEOUT, || node.certificate()["ends"].is_string());
+
+            let released = release.read("certificate.json").parse().unwrap();
+            assert_contains(&node.certificate(), &released, release.folder());
+        });
+    }
+}
+
+#[test]
 fn released_revocation_is_adopted() {
-    for_each_release_since(Release::V0_4_0, |release| {
-        let node = Node::start(release, TempDir::new());
+    in_netns(|| {
+        let node = Node::start(TempDir::new());
         let mut channel = node.connect();
 
         // The recorded node ends its order before it has replaced the revoked certificate.
@@ -110,71 +124,6 @@ fn released_revocation_is_adopted() {
     });
 }
 
-#[test]
-fn stored_local_authority_keeps_issuing() {
-    for release in Release::since(Release::V0_3_0) {
-        let state = storage(release);
-        state.write("certificates/local/_root.json", &unexpiring_root(release));
-        let proxy = assert_issued_by(release, &state, "a.test");
-
-        let root = release.read("peers/certificates/local/root.pem");
-        assert_eq!(stdout(command(&["certificate", "root", "-c"]).arg(proxy.config_path())), root);
-    }
-}
-
-/// Since 0.4.0, a root lists its domains, and a root of 0.3.0 gets a second one for the others.
-#[test]
-fn stored_local_authority_keeps_its_domains() {
-    for release in Release::since(Release::V0_4_0) {
-        for (first, file) in [(release, "_root.json"), (Release::V0_3_0, "_root-2.json")] {
-            let state = storage(first);
-            state.write("certificates/local/_root.json", &unexpiring_root(first));
-            state.write(&format!("certificates/local/{file}"), &unexpiring_root(release));
-            assert_issued_by(release, &state, "a.lan");
-        }
-    }
-}
-
-/// A root is replaced after ten years, which must not make a test fail.
-fn unexpiring_root(release: Release) -> String {
-    let stored = release.read("peers/certificates/local/_root.json");
-    let mut stored: Value = serde_json::from_str(&stored).unwrap();
-    *stored.get_mut("not_after").unwrap() = u32::MAX.into();
-    stored.to_string()
-}
-
-/// Starts a proxy for a local name, and checks that its certificate is from the release's root.
-fn assert_issued_by(release: Release, state: &TempDir, name: &str) -> Evenkeel {
-    let config = Config::http()
-        .top_level(state.expand("state_dir = '{dir}'"))
-        .listener(format!("tls = {{ timeout = '1m', automatic.names = '{name}' }}"))
-        .route("path = '/'", "respond.status = 204");
-    let proxy = Evenkeel::start(binary(), config);
-
-    let root = release.read("peers/certificates/local/root.pem");
-    let stream = Stream::connect(&proxy.web().into(), WAIT_TIMEOUT).unwrap();
-    TlsClient::trusting_pem(&root).connect(stream, name).unwrap();
-    proxy
-}
-
-fn for_each_release(test: impl Fn(Release) + Sync) {
-    for_each_release_since(Release::V0_3_0, test);
-}
-
-fn for_each_release_since(first: Release, test: impl Fn(Release) + Sync) {
-    for release in Release::since(first) {
-        let Ok(netns) = Netns::new() else { skip!("no network namespaces") };
-        netns.enter(|| test(release));
-    }
-}
-
-/// A `state_dir` with the certificates that a release has stored.
-fn storage(release: Release) -> TempDir {
-    let state = TempDir::new();
-    release.copy("peers/certificates", &state.path().join("certificates"));
-    state
-}
-
 /// The binary under test, with the configuration of a recording.
 struct Node {
     proxy: Evenkeel,
@@ -184,17 +133,17 @@ struct Node {
 }
 
 impl Node {
-    fn start(release: Release, state: TempDir) -> Self {
+    fn start(state: TempDir) -> Self {
         let authority = TestCa::new("nodes");
         let certificate = authority.issue(&["nodes.test"]);
         certificate.write(&state.path().join("node.pem"));
         state.write("ca.pem", &authority.pem());
 
-        let config = release.read("peers/node.toml").replace("{state}", &state.expand("{dir}"));
+        let config = read_last_release("node.toml").replace("{state}", &state.expand("{dir}"));
         Self {
             proxy: Evenkeel::start(binary(), config),
             client: TlsClient::trusting(&authority).with_certificate(&certificate),
-            recording: serde_json::from_str(&release.read("peers/channel.json")).unwrap(),
+            recording: serde_json::from_str(&read_last_release("channel.json")).unwrap(),
             _state: state,
         }
     }

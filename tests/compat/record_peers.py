@@ -1,6 +1,6 @@
 """Records what a release sends on the peer channel, and its certificate storage.
 
-    unshare --net python3 tests/compat/record_peers.py BINARY OUTPUT_FOLDER
+    unshare --net python3 tests/compat/record_peers.py BINARY OUTPUT_FOLDER STORED_FOLDER
 
 Runs BINARY with OUTPUT_FOLDER/node.toml, and is its peer while it orders a certificate from Pebble, revokes and
 replaces it, shares limits and bans, describes its routes, purges its cache, and sends a notification.
@@ -127,7 +127,7 @@ def reject_reload(peer, process, work):
     return json.loads((work / "notifications").read_text().splitlines()[-1])
 
 
-def main(binary, output, work):
+def main(binary, output, stored, work):
     assert [name for _, name in socket.if_nameindex() if name.startswith("e")] == [], "use a new network namespace"
     subprocess.run(
         f"ip link set lo up && openssl req -x509 {KEY} -subj /CN=ca -addext keyUsage=keyCertSign -keyout ca.key -out ca.pem"
@@ -153,11 +153,12 @@ def main(binary, output, work):
             process.kill()
 
     subprocess.run([binary, "certificate", "root", "-c", "node.toml"], cwd=work, check=True, capture_output=True)
-    shutil.copytree(work / "certificates", output / "certificates", ignore=shutil.ignore_patterns(".locks", "*.bak"))
+    shutil.copytree(work / "certificates", stored / "certificates", ignore=shutil.ignore_patterns(".locks", "*.bak"))
     recording = {"hello": peer.hello.hex(), "frames": peer.frames, "certificate": {key: certificate[key] for key in ("names", "issuer", "ends")}}
+    (stored / "certificate.json").write_text(json.dumps(recording["certificate"], indent=1) + "\n")
     (output / "notification.json").write_text(json.dumps(notification, indent=1) + "\n")
     (output / "channel.json").write_text(json.dumps(recording, indent=1) + "\n")
 
 
 with tempfile.TemporaryDirectory() as folder:
-    main(*(pathlib.Path(path).resolve() for path in (sys.argv[1], sys.argv[2], folder)))
+    main(*(pathlib.Path(path).resolve() for path in (*sys.argv[1:4], folder)))

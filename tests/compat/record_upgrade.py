@@ -1,6 +1,6 @@
 """Records the state that a release sends in an upgrade, and the files of targets, deployments and lists that it writes.
 
-    unshare --net python3 tests/compat/record_upgrade.py BINARY OUTPUT_FOLDER
+    unshare --net python3 tests/compat/record_upgrade.py BINARY OUTPUT_FOLDER STORED_FOLDER
 
 Runs BINARY with OUTPUT_FOLDER/upgrade.toml, sends traffic, and starts an upgrade with this script in place of the new
 program. The addresses are fixed because affinity entries contain hashes of them, so it needs its own network namespace.
@@ -38,14 +38,15 @@ def describe(descriptor, label):
 
 def record(output):
     """Acts as the new process. Writes one JSON line per message, including its own replies."""
-    channel, replies, lines = socket.socket(fileno=0), ["prepared\nrelays-1", "ready"], []
+    channel, replies, lines = socket.socket(fileno=0), ["prepared\nrelays-1\ncontrol-1", "ready"], []
     while True:
         message, descriptors, _, _ = socket.recv_fds(channel, 65536, 200)
         if not message:
             break
-        if message.startswith(b"version\n"):
+        if message.startswith(b"old-process\n"):
             # A control channel is a dialogue that cannot be replayed; mixed_versions.rs uses a real one.
-            message = message.removesuffix(b"\ncontrol-1")
+            os.close(descriptors[0])
+            continue
         label, _, rest = message.partition(b"\n")
         line = {"text": label.decode() + "\n", "hex": rest.hex()} if label in BINARY_LABELS else {"text": message.decode()}
         if descriptors:
@@ -53,7 +54,9 @@ def record(output):
         lines.append(line)
         if label == b"relay":
             replies.append("accepted")
-        if label in (b"end", b"relay") and replies:
+        if label == b"confirm":
+            replies.append("serving")
+        if label in (b"end", b"relay", b"confirm") and replies:
             lines.append({"reply": replies[0]})
             channel.send(replies.pop(0).encode())
     (output / "upgrade.jsonl").write_text("".join(json.dumps(line) + "\n" for line in lines))
@@ -187,7 +190,7 @@ def offered_relays(output, logged, connections):
             }
 
 
-def main(binary, output, work):
+def main(binary, output, stored, work):
     assert [name for _, name in socket.if_nameindex() if name.startswith("e")] == [], "use a new network namespace"
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     for port in (8001, 8002, 8003):
@@ -237,9 +240,9 @@ def main(binary, output, work):
         time.sleep(8)
         logged = open_relays(idle)
         time.sleep(1)
-        shutil.copy(work / "state/bans.list.txt", output)
-        shutil.copy(work / "state/discovered.targets.json", output)
-        shutil.copy(work / "state/deployments/pools.json", output / "deployments.json")
+        shutil.copy(work / "state/bans.list.txt", stored)
+        shutil.copy(work / "state/discovered.targets.json", stored)
+        shutil.copy(work / "state/deployments/pools.json", stored / "deployments.json")
         observed = {"clients": clients, "set_cookie": cookie, "udp_mapping": "%s:%d" % mapping, "token": token, "notified": notified(work)}
         read = lambda path: json.loads(request(9900, path=path).body)
         observed["api"] = {path: [{key: one[key] for key in keys if one.get(key) is not None} for one in read(path)] for path, keys in PRESERVED.items()}
@@ -262,4 +265,4 @@ if "RECORD_TO" in os.environ:
     record(pathlib.Path(os.environ["RECORD_TO"]))
 else:
     with tempfile.TemporaryDirectory() as folder:
-        main(*(pathlib.Path(path).resolve() for path in (sys.argv[1], sys.argv[2], folder)))
+        main(*(pathlib.Path(path).resolve() for path in (*sys.argv[1:4], folder)))

@@ -1,7 +1,11 @@
-//! The releases, and the files that were frozen at each.
+//! The releases, and the files that were recorded from them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+
+use evenkeel_testkit::{Netns, skip};
+
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/compat");
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Release {
@@ -13,10 +17,11 @@ pub(crate) enum Release {
     V0_6_0,
     V0_7_0,
     V0_8_0,
+    V0_9_0,
 }
 
 impl Release {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::V0_1_0,
         Self::V0_2_0,
         Self::V0_3_0,
@@ -25,7 +30,9 @@ impl Release {
         Self::V0_6_0,
         Self::V0_7_0,
         Self::V0_8_0,
+        Self::V0_9_0,
     ];
+    pub(crate) const LAST: Self = Self::V0_9_0;
 
     /// `first`, and all later releases.
     pub(crate) fn since(first: Self) -> impl Iterator<Item = Self> {
@@ -42,24 +49,30 @@ impl Release {
             Self::V0_6_0 => "v0.6.0",
             Self::V0_7_0 => "v0.7.0",
             Self::V0_8_0 => "v0.8.0",
+            Self::V0_9_0 => "v0.9.0",
         }
     }
 
-    /// The path of a frozen file.
+    /// The path of a file that the release has stored.
     pub(crate) fn fixture(self, name: &str) -> PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("compat").join(self.folder()).join(name)
+        Path::new(FOLDER).join("stored-data").join(self.folder()).join(name)
     }
 
-    /// The content of a frozen file.
+    /// The content of such a file.
     pub(crate) fn read(self, name: &str) -> String {
         fs::read_to_string(self.fixture(name))
             .unwrap_or_else(|error| panic!("{}/{name}: {error}", self.folder()))
     }
 
-    /// Copies a frozen folder.
+    /// Copies a folder of such files.
     pub(crate) fn copy(self, name: &str, to: &Path) {
         copy_dir(&self.fixture(name), to);
     }
+}
+
+/// A recording of what the last release sends to other processes.
+pub(crate) fn read_last_release(name: &str) -> String {
+    fs::read_to_string(Path::new(FOLDER).join("last-release").join(name)).unwrap()
 }
 
 fn copy_dir(from: &Path, to: &Path) {
@@ -116,7 +129,18 @@ macro_rules! test_each_release {
             fn v0_8_0() {
                 super::$test(crate::release::Release::V0_8_0);
             }
+
+            #[test]
+            fn v0_9_0() {
+                super::$test(crate::release::Release::V0_9_0);
+            }
         }
     )+};
 }
 pub(crate) use test_each_release;
+
+/// Runs a test whose recording has fixed addresses in a network namespace of its own.
+pub(crate) fn in_netns(test: impl FnOnce() + Send) {
+    let Ok(netns) = Netns::new() else { skip!("no network namespaces") };
+    netns.enter(test);
+}

@@ -1,4 +1,4 @@
-//! Upgrades from each release, played from the recordings of `record_upgrade.py`.
+//! Upgrades from the last release, played from the recording of `record_upgrade.py`.
 //!
 //! The recorded addresses are fixed, so each test runs in its own network namespace.
 
@@ -10,24 +10,23 @@ use std::process::{Child, Command};
 
 use evenkeel_admin_api::TargetState;
 use evenkeel_testkit::{
-    AdminClient, Client, Netns, Origin, TempDir, TestCa, WAIT_TIMEOUT, skip, wait_until,
+    AdminClient, Client, Origin, TempDir, WAIT_TIMEOUT, wait_until,
 };
 use serde_json::Value;
 use socket2::{Domain, MsgHdr, Socket, Type};
 
-use crate::release::{Release, test_each_release};
-use crate::surface::{assert_contains, elements, plain};
+use crate::release::{Release, in_netns, read_last_release};
+use crate::json::{assert_contains, elements, plain};
 use crate::{binary, command, stdout};
 
-test_each_release!(released_upgrade_state_is_taken_over);
-fn released_upgrade_state_is_taken_over(release: Release) {
-    let Ok(netns) = Netns::new() else { skip!("no network namespaces") };
-    netns.enter(|| {
+#[test]
+fn released_upgrade_state_is_taken_over() {
+    in_netns(|| {
         // Port 8004 accepts connections now, so only the inherited state keeps that target down.
         let _origins = [8001, 8002, 8003, 8004]
             .map(|port| Origin::start_on(&port.to_string(), local(port), 16));
-        let observed = observed(release);
-        let mut replay = Replay::run(release);
+        let observed = observed();
+        let mut replay = Replay::run();
 
         let admin = AdminClient::new(local(9900), None);
         assert_eq!(admin.status().pid, replay.process.id());
@@ -64,7 +63,7 @@ fn released_upgrade_state_is_taken_over(release: Release) {
 
 #[test]
 fn what_a_reload_preserves_is_taken_over() {
-    replay_since(Release::V0_2_0, |_, observed| {
+    after_upgrade(|_, observed| {
         let admin = AdminClient::new(local(9900), None);
         for (path, before) in observed["api"].as_object().unwrap() {
             assert_contains(&admin.read(path), before, path);
@@ -82,18 +81,16 @@ fn what_a_reload_preserves_is_taken_over() {
 
 #[test]
 fn deployments_and_pauses_are_taken_over() {
-    for release in Release::since(Release::V0_4_0) {
-        let Ok(netns) = Netns::new() else { skip!("no network namespaces") };
-        netns.enter(|| {
+    in_netns(|| {
             let _origins =
                 [8001, 8002].map(|port| Origin::start_on(&port.to_string(), local(port), 16));
-            let replay = Replay::run(release);
+            let replay = Replay::run();
 
             // The new process starts without this file, so all of its content was handed over.
             let path = replay.dir.path().join("state/deployments/pools.json");
             wait_until("the deployments to be stored", WAIT_TIMEOUT, || path.exists());
             let stored = fs::read_to_string(path).unwrap().parse().unwrap();
-            let released = release.read("state/deployments.json").parse().unwrap();
+            let released = Release::LAST.read("state/deployments.json").parse().unwrap();
             assert_contains(&stored, &released, "deployments");
             assert_eq!(Client::connect(local(8085)).get("/").origin(), "8002");
 
@@ -101,12 +98,11 @@ fn deployments_and_pauses_are_taken_over() {
             let held = Client::connect(local(8086)).get("/");
             assert_eq!(held.status_and_reason(), (503, "paused"));
         });
-    }
 }
 
 #[test]
 fn the_scripts_of_revisions_are_taken_over() {
-    replay_since(Release::V0_5_0, |replay, _| {
+    after_upgrade(|replay, _| {
         // Only the inherited revision has the code of its script.
         assert!(!replay.dir.path().join("old.lua").exists());
         stdout(&mut command(&["rollback", "--api", "127.0.0.1:9900"]));
@@ -118,7 +114,7 @@ fn the_scripts_of_revisions_are_taken_over() {
 
 #[test]
 fn fetched_lists_are_taken_over() {
-    replay_since(Release::V0_7_0, |_, _| {
+    after_upgrade(|_, _| {
         // The new process has no stored list, and its server does not respond any more.
         let statuses = [[127, 0, 2, 1], [127, 0, 9, 1]].map(|source| {
             let mut client = Client::connect_from(source.into(), local(8087));
@@ -131,7 +127,7 @@ fn fetched_lists_are_taken_over() {
 
 #[test]
 fn sent_notifications_are_not_repeated() {
-    replay_since(Release::V0_7_0, |replay, observed| {
+    after_upgrade(|replay, observed| {
         let admin = AdminClient::new(local(9900), None);
         let is_notified = |problem: &Value| {
             elements(&observed["notified"])
@@ -156,7 +152,7 @@ fn sent_notifications_are_not_repeated() {
 
 #[test]
 fn relays_are_resumed() {
-    replay_since(Release::V0_2_0, |replay, observed| {
+    after_upgrade(|replay, observed| {
         let admin = AdminClient::new(local(9900), None);
         let relays = observed["relays"].as_array().unwrap();
         assert_eq!((relays.len(), replay.relay_ends.len()), (2, 4));
@@ -191,16 +187,12 @@ fn relays_are_resumed() {
     });
 }
 
-/// Runs `check` after an upgrade from `first`, and from each later release.
-fn replay_since(first: Release, check: impl Fn(&Replay, &Value) + Sync) {
-    for release in Release::since(first) {
-        let Ok(netns) = Netns::new() else { skip!("no network namespaces") };
-        netns.enter(|| check(&Replay::run(release), &observed(release)));
-    }
+fn after_upgrade(check: impl FnOnce(&Replay, &Value) + Send) {
+    in_netns(|| check(&Replay::run(), &observed()));
 }
 
-fn observed(release: Release) -> Value {
-    serde_json::from_str(&release.read("state/upgrade-observed.json")).unwrap()
+fn observed() -> Value {
+    serde_json::from_str(&read_last_release("upgrade-observed.json")).unwrap()
 }
 
 fn local(port: u16) -> SocketAddr {
@@ -220,26 +212,21 @@ struct Replay {
 
 impl Replay {
     /// Starts the new process, and plays the whole recording.
-    fn run(release: Release) -> Self {
-        let mut replay = Self::start(release);
-        for line in release.read("state/upgrade.jsonl").lines() {
+    fn run() -> Self {
+        let mut replay = Self::start();
+        for line in read_last_release("upgrade.jsonl").lines() {
             replay.play(&serde_json::from_str(line).unwrap());
         }
         assert!(!replay.log().contains("upgrade:"), "{}", replay.log());
         replay
     }
 
-    fn start(release: Release) -> Self {
+    fn start() -> Self {
         let dir = TempDir::new();
-        dir.write("upgrade.toml", &release.read("state/upgrade.toml"));
-        if release == Release::V0_1_0 {
-            dir.write("targets.toml", "targets = ['127.0.0.1:8001']");
-            TestCa::new("Test").issue(&["a.test"]).write(&dir.path().join("a.pem"));
-        } else {
-            // Only the inherited state has the discovered targets, the certificate and the log.
-            dir.write("a.pem", "damaged");
-            fs::create_dir(dir.path().join("access.log")).unwrap();
-        }
+        dir.write("upgrade.toml", &read_last_release("upgrade.toml"));
+        // Only the inherited state has the discovered targets, the certificate and the log.
+        dir.write("a.pem", "damaged");
+        fs::create_dir(dir.path().join("access.log")).unwrap();
         let (channel, stdin) = Socket::pair(Domain::UNIX, Type::SEQPACKET, None).unwrap();
         channel.set_read_timeout(Some(3 * WAIT_TIMEOUT)).unwrap();
         let mut command = Command::new(binary());

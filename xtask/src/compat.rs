@@ -8,8 +8,8 @@ use std::{env, fs};
 use crate::process::{cargo, execute, git, path_error};
 use crate::tidy::TaskResult;
 
-/// The commit of release 0.8.0.
-pub(crate) const LAST_RELEASE: &str = "f23f2659";
+/// The commit of release 0.9.0.
+pub(crate) const LAST_RELEASE: &str = "1c932b25";
 /// The path of the earlier binary. The tests read it; if it is already set, that binary is not
 /// built.
 const PREVIOUS_BINARY: &str = "EVENKEEL_PREVIOUS_BINARY";

@@ -139,13 +139,8 @@ pub(super) fn all() -> Vec<Case> {
     sites().iter().map(Site::case).chain(examples).collect()
 }
 
-/// A seed to use instead of that of the committed recordings.
-pub(super) fn other_seed() -> Option<u64> {
-    std::env::var("EVENKEEL_BEHAVIOUR_SEED").ok().map(|seed| seed.parse().unwrap())
-}
-
 pub(super) fn sites() -> Vec<Site> {
-    let random = &mut SplitMix64::new(other_seed().unwrap_or(RECORDED_SEED));
+    let random = &mut SplitMix64::new(RECORDED_SEED);
     let keys = [&GUARDS[..], &OTHER_KEYS].concat();
     let mut sites = Vec::new();
 

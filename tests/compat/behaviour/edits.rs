@@ -1,45 +1,8 @@
 //! `route set … --save` and a reload, for routes that share a table with their site or a snippet.
 
 use super::recording::{Run, Step};
-use super::replay::Change::{Outcome, Words};
-use super::replay::Kind;
 use super::world::World;
 use crate::{admin_url, command};
-
-/// What the target receives unless the cache responds.
-const FORWARDED: &str = "a /docs/* x-account=*";
-
-pub(super) const KINDS: &[Kind] = &[
-    Kind {
-        why: "Removing a key that was not set turned its feature on.",
-        releases: &["0.6.0"],
-        changes: &[Words("", FORWARDED)],
-        applies: |it| it.has(&["cache.ttl= --save"]) && it.input.matches("cache").count() == 1,
-    },
-    Kind {
-        why: "`cache = true` shared personal responses, because a snippet had `store_despite`.",
-        releases: &["0.6.0"],
-        changes: &[Words("", FORWARDED), Words("user=anna", FORWARDED), Words("user=anna", "")],
-        applies: |it| {
-            it.has(&["cache = true", "]\ncache.store_despite"]) && !it.has(&["cache = {"])
-        },
-    },
-    Kind {
-        why: "Saving a key of `cache` beside a snippet overrode the site's `store_despite`.",
-        releases: &["0.7.0"],
-        changes: &[Words(FORWARDED, "")],
-        applies: |it| {
-            it.url() == "/docs/reloaded"
-                && it.has(&["cache = {", "cache = true\nsnippets", "cache.ttl=5m"])
-        },
-    },
-    Kind {
-        why: "A key of `jwt` could not be saved beside a snippet, if the site had `jwt.optional`.",
-        releases: &["0.7.0"],
-        changes: &[Outcome("exit code 1", "exit code 0"), Words("", "x-user=anna")],
-        applies: |it| it.has(&["jwt = true\nsnippets", "jwt.headers.x-user=sub"]),
-    },
-];
 
 /// The places of one table's keys, and the edits that are tried in each combination of them.
 struct Table {

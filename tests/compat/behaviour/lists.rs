@@ -11,66 +11,6 @@ use evenkeel_testkit::{Client, Evenkeel, ScriptedServer, WAIT_TIMEOUT, wait_unti
 use evenkeel_tests::binary;
 
 use super::recording::{Run, Step};
-use super::replay::Change::Outcome;
-use super::replay::Kind;
-
-/// The statuses of the clients, by who is rejected.
-const OLD_BAN: &str = "403 200 200";
-const NEW_BAN: &str = "200 403 200";
-const BYSTANDER: &str = "200 200 403";
-const EVERYONE: &str = "403 403 403";
-
-pub(super) const KINDS: &[Kind] = &[
-    Kind {
-        why: "A short list froze when it gained or lost a column.",
-        releases: &["0.7.0"],
-        changes: &[Outcome(OLD_BAN, NEW_BAN)],
-        applies: |it| it.has(&["1 in lines, 1 in lines\n"]),
-    },
-    Kind {
-        why: "Words in a short list made it count as an error.",
-        releases: &["0.7.0"],
-        changes: &[
-            Outcome(OLD_BAN, NEW_BAN),
-            Outcome(EVERYONE, OLD_BAN),
-            Outcome(EVERYONE, NEW_BAN),
-        ],
-        applies: |it| it.has(&["no error"]) || it.has(&["1 in ip, 1 in ip\n", "too many requests"]),
-    },
-    Kind {
-        why: "A line with an address and a column was rejected, although it is a valid entry.",
-        releases: &["0.7.0"],
-        changes: &[Outcome(OLD_BAN, BYSTANDER)],
-        applies: |it| it.step == "copy 2" && it.has(&["1 in lines, failure", "127.0.0.4,rate"]),
-    },
-    Kind {
-        why: "An error that names an address replaced a list in JSON.",
-        releases: &["0.6.0"],
-        changes: &[Outcome(BYSTANDER, OLD_BAN)],
-        applies: |it| it.step == "copy 2" && it.has(&[", failure, "]) && !it.has(&["in lines"]),
-    },
-    Kind {
-        why: "One new address in another place was followed, but an error looks the same.",
-        releases: &["0.6.0", "0.7.0"],
-        changes: &[Outcome(NEW_BAN, OLD_BAN)],
-        applies: |it| {
-            let copies = it.input.lines().next().and_then(|line| line.split_once(", "));
-            copies.is_some_and(|(first, second)| {
-                first != second && first.starts_with("1 in") && second.starts_with("1 in")
-            })
-        },
-    },
-    Kind {
-        why: "Such a copy was also followed if the first copy was an error that reads as a list.",
-        releases: &["0.6.0"],
-        changes: &[Outcome(NEW_BAN, BYSTANDER)],
-        applies: |it| {
-            it.input.starts_with("failure, 1 in")
-                && it.has(&["127.0.0.4,rate"])
-                && !it.has(&["in lines"])
-        },
-    },
-];
 
 /// Where the addresses are, the text before the entries, one entry, their separator, and the text
 /// after them.

@@ -1,63 +1,39 @@
-//! A configuration does what it did in earlier releases. See "Recorded behaviour" in `README.md`.
+//! Generated configurations have the results in the golden files of this folder. See "Golden
+//! behaviour" in `README.md`.
 
 mod cases;
-mod differences;
 mod edits;
 mod lists;
 mod probes;
 mod recording;
-mod replay;
 mod spellings;
 mod world;
 
-use self::replay::Replay;
+use self::recording::assert_golden;
 use self::world::World;
 
 #[test]
 #[ignore = "takes long"]
-fn configurations_behave_as_in_the_releases() {
-    let replay = Replay {
-        prefix: "",
-        releases: &["0.5.0", "0.6.0", "0.7.0", "0.8.0"],
-        seed: cases::other_seed(),
-        kinds: differences::KINDS,
-    };
+fn configurations_have_their_golden_results() {
     let mut world = World::new();
-    replay.check(&Vec::from_iter(cases::all().iter().map(|case| world.run(case))));
+    let runs = Vec::from_iter(cases::all().iter().map(|case| world.run(case)));
+    assert_golden("configurations", &runs);
 }
 
 #[test]
 #[ignore = "takes long"]
-fn probes_behave_as_in_the_releases() {
-    let replay = Replay {
-        prefix: "probes-",
-        releases: &["0.6.0", "0.7.0", "0.8.0"],
-        seed: None,
-        kinds: probes::KINDS,
-    };
-    replay.check(&probes::run_all());
+fn probes_have_their_golden_results() {
+    assert_golden("probes", &probes::run_all());
 }
 
 #[test]
 #[ignore = "takes long"]
-fn lists_behave_as_in_the_releases() {
-    let replay = Replay {
-        prefix: "lists-",
-        releases: &["0.6.0", "0.7.0", "0.8.0"],
-        seed: None,
-        kinds: lists::KINDS,
-    };
-    replay.check(&lists::run_all());
+fn lists_have_their_golden_results() {
+    assert_golden("lists", &lists::run_all());
 }
 
 #[test]
 #[ignore = "takes long"]
-fn edits_behave_as_in_the_releases() {
-    let replay = Replay {
-        prefix: "edits-",
-        releases: &["0.6.0", "0.7.0", "0.8.0"],
-        seed: None,
-        kinds: edits::KINDS,
-    };
-    replay.check(&edits::run_all());
+fn edits_have_their_golden_results() {
+    assert_golden("edits", &edits::run_all());
 }

@@ -9,44 +9,7 @@ use evenkeel_admin_api::TargetState;
 use evenkeel_testkit::{ScriptedServer, WAIT_TIMEOUT, wait_until};
 
 use super::recording::{Run, Step};
-use super::replay::Change::Outcome;
-use super::replay::Kind;
 use super::world::World;
-
-const UP: &str = "200 -";
-const DOWN: &str = "503 no-target";
-
-pub(super) const KINDS: &[Kind] = &[
-    Kind {
-        why: "A snippet's path replaced the probe by connection that the site asked for.",
-        releases: &["0.7.0"],
-        changes: &[Outcome(DOWN, UP)],
-        applies: |it| it.has(&["health = true\n[snippet.usual]\nhealth = '/missing'"]),
-    },
-    Kind {
-        why: "The timeout of a snippet's probe applied to the site's own probe.",
-        releases: &["0.7.0"],
-        changes: &[Outcome(UP, DOWN)],
-        applies: |it| it.has(&["health = '/slow'", "path = '/missing', timeout"]),
-    },
-    Kind {
-        why: "A site's path dropped the keys of a snippet that sets only the timing of probes.",
-        releases: &["0.6.0"],
-        changes: &[Outcome(DOWN, UP)],
-        applies: |it| it.has(&["health = '/slow'\n[snippet.usual]\nhealth.timeout"]),
-    },
-    Kind {
-        why: "A site's table kept the path of a snippet's table, but not that of its short form.",
-        releases: &["0.6.0"],
-        changes: &[Outcome(UP, DOWN)],
-        applies: |it| {
-            let tables = ["health = {}", "health.interval = '1m'", "health.check = 'http'"];
-            tables
-                .iter()
-                .any(|own| it.has(&[&format!("{own}\n[snippet.usual]\nhealth = '/missing'")]))
-        },
-    },
-];
 
 /// The server passes probes of `/ready` and `/`, has no `/missing`, and is late for `/slow`.
 const OF_SITE: [&str; 12] = [

@@ -1,10 +1,10 @@
-//! The file with a release's results.
+//! A golden file with the results of cases.
 //!
 //! After its header come the distinct results, one per line, and an empty line. Each further line has the
 //! ID of a case, and the numbers of its results. A case without numbers was invalid.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+use std::{env, fmt, fs};
 
 const HEADER: &str = "behaviour, version 1\n";
 
@@ -25,10 +25,26 @@ pub(super) struct Step {
     pub(super) result: String,
 }
 
-pub(super) struct Recording(BTreeMap<String, Vec<String>>);
+/// Compares the results with the file of this name. With `UPDATE_GOLDEN=1`, it prints the differences, and
+/// writes the file.
+pub(super) fn assert_golden(name: &str, runs: &[Run]) {
+    let path = format!("{}/compat/behaviour/{name}.txt", env!("CARGO_MANIFEST_DIR"));
+    let golden = Recording::parse(&fs::read_to_string(&path).unwrap());
+    let differences = Vec::from_iter(runs.iter().filter_map(|run| golden.difference(run)));
+    let report = format!("{} cases differ:\n\n{}", differences.len(), differences.join("\n\n"));
+
+    if env::var_os("UPDATE_GOLDEN").is_some() {
+        println!("{report}");
+        fs::write(path, Recording::of(runs).to_string()).unwrap();
+    } else {
+        assert!(differences.is_empty(), "{report}");
+    }
+}
+
+struct Recording(BTreeMap<String, Vec<String>>);
 
 impl Recording {
-    pub(super) fn parse(text: &str) -> Self {
+    fn parse(text: &str) -> Self {
         let (distinct, cases) = text.strip_prefix(HEADER).unwrap().split_once("\n\n").unwrap();
         let distinct: Vec<_> = distinct.lines().collect();
 
@@ -43,16 +59,26 @@ impl Recording {
         Self(cases.collect())
     }
 
-    pub(super) fn of(runs: &[Run]) -> Self {
+    fn of(runs: &[Run]) -> Self {
         let results = |run: &Run| run.steps.iter().map(|step| step.result.clone()).collect();
         Self(runs.iter().map(|run| (id(run), results(run))).collect())
     }
 
-    pub(super) fn results(&self, run: &Run) -> &[String] {
-        let found = self.0.get(&id(run));
-        found.unwrap_or_else(|| {
-            panic!("record the releases again for this new case:\n{}", run.input)
-        })
+    /// The input of a case with its changed results, if it has any.
+    fn difference(&self, run: &Run) -> Option<String> {
+        let Run { input, steps, diagnostics } = run;
+        let Some(results) = self.0.get(&id(run)) else {
+            return Some(format!("{input}\n> it is new"));
+        };
+        if results.len() != steps.len() {
+            let (before, now) = (results.len(), steps.len());
+            return Some(format!("{input}\n> it had {before} results, and has {now}: {diagnostics}"));
+        }
+
+        let changed = results.iter().zip(steps).filter(|(old, step)| **old != step.result);
+        let line = |(old, step): (_, &Step)| format!("> {}: {old}  =>  {}", step.name, step.result);
+        let lines = Vec::from_iter(changed.map(line));
+        (!lines.is_empty()).then(|| format!("{input}\n{}", lines.join("\n")))
     }
 }
 

@@ -8,17 +8,17 @@ use std::io::{Read, Write};
 use evenkeel_testkit::{TempDir, WAIT_TIMEOUT, wait_until};
 use serde_json::Value;
 
-use super::{Node, for_each_release_since, frame, receive_text};
-use crate::release::Release;
-use crate::surface::plain;
+use super::{Node, frame, receive_text};
+use crate::release::in_netns;
+use crate::json::plain;
 
 const DRIFT: u8 = 4;
 const BANS: u8 = 3;
 
 #[test]
 fn released_summary_is_compared_if_it_has_the_version_of_the_node() {
-    for_each_release_since(Release::V0_4_0, |release| {
-        let node = Node::start(release, TempDir::new());
+    in_netns(|| {
+        let node = Node::start(TempDir::new());
         let mut channel = connect_as_lb2(&node);
         let own = receive(&mut channel);
 
@@ -29,21 +29,16 @@ fn released_summary_is_compared_if_it_has_the_version_of_the_node() {
         send(&mut channel, &header);
         send(&mut channel, &objects);
 
-        let mut expected = titles(&objects);
-        if release == Release::V0_4_0 {
-            // Since 0.5.0, the pools and their servers follow.
-            expected.extend(["pool origin".to_owned(), String::new()]);
-        }
-        assert_eq!(titles(&receive(&mut channel)), expected);
+        assert_eq!(titles(&receive(&mut channel)), titles(&objects));
         wait_until("the comparison", WAIT_TIMEOUT, || is_compared(&node));
     });
 }
 
 #[test]
 fn summary_of_another_version_ends_only_its_topic() {
-    for_each_release_since(Release::V0_4_0, |release| {
+    in_netns(|| {
         for (part, other) in [(0, "99"), (1, "0.0.0")] {
-            let node = Node::start(release, TempDir::new());
+            let node = Node::start(TempDir::new());
             let mut channel = connect_as_lb2(&node);
             let own = plain(&receive(&mut channel)["Header"]["version"]);
             let mut parts = Vec::from_iter(own.split(' '));

@@ -6,18 +6,17 @@ use std::io::Write;
 use evenkeel_testkit::{WAIT_TIMEOUT, wait_until};
 use serde_json::Value;
 
-use super::{Node, for_each_release_since, frame, receive_text, storage};
-use crate::json_output::add_value;
-use crate::release::Release;
-use crate::surface::{Surface, elements};
+use super::{Node, frame, receive_text, storage};
+use crate::release::{Release, in_netns, read_last_release};
+use crate::json::{elements};
 
 const NOTIFICATIONS: u8 = 6;
 const KIND: &str = "reload-rejected";
 
 #[test]
 fn problem_that_a_released_node_has_sent_is_not_sent_again() {
-    for_each_release_since(Release::V0_7_0, |release| {
-        let node = Node::start(release, storage(release));
+    in_netns(|| {
+        let node = Node::start(storage(Release::LAST));
         let mut channel = node.connect();
         let released = node.recorded(NOTIFICATIONS).pop().unwrap();
         channel.write_all(&frame(NOTIFICATIONS, released.as_bytes())).unwrap();
@@ -32,8 +31,8 @@ fn problem_that_a_released_node_has_sent_is_not_sent_again() {
 
 #[test]
 fn beside_a_report_of_an_unknown_version_the_node_sends_what_the_release_has_sent() {
-    for_each_release_since(Release::V0_7_0, |release| {
-        let node = Node::start(release, storage(release));
+    in_netns(|| {
+        let node = Node::start(storage(Release::LAST));
         let mut channel = node.connect();
         let mut later: Value = node.recorded(NOTIFICATIONS).pop().unwrap().parse().unwrap();
         later["version"] = 2.into();
@@ -43,14 +42,10 @@ fn beside_a_report_of_an_unknown_version_the_node_sends_what_the_release_has_sen
 
         wait_until("the notification", 3 * WAIT_TIMEOUT, || notification(&node).is_some());
         let sent = notification(&node).unwrap();
-        let released: Value = release.read("peers/notification.json").parse().unwrap();
+        let released: Value = read_last_release("notification.json").parse().unwrap();
         for pointer in ["/version", "/node", "/problems/0/event", "/problems/0/severity"] {
             assert_eq!(sent.pointer(pointer), released.pointer(pointer), "{pointer}");
         }
-
-        let mut surface = Surface::default();
-        add_value(&mut surface, "notification", &sent);
-        surface.assert_compatible_since(Release::V0_7_0, "json/notification.txt");
     });
 }
 

@@ -10,9 +10,9 @@ use std::thread;
 use evenkeel_testkit::{Client, Origin, TempDir};
 use serde_json::{Value, json};
 
-use super::{Node, for_each_release_since, frame, receive_text};
-use crate::release::Release;
-use crate::surface::{assert_contains, plain};
+use super::{Node, frame, receive_text};
+use crate::release::in_netns;
+use crate::json::{assert_contains, plain};
 
 const PURGES: u8 = 5;
 const TAGGED: &str = "b.test/product";
@@ -102,9 +102,9 @@ fn hello_of_an_unknown_version_is_accepted() {
 
 /// Runs a test with a node that has stored the responses of all [`URLS`].
 fn with_full_cache(test: impl Fn(&Node, &Origin) + Sync) {
-    for_each_release_since(Release::V0_4_0, |release| {
+    in_netns(|| {
         let origin = Origin::start_on("a", SocketAddr::from(([127, 0, 0, 1], 8001)), 16);
-        let node = Node::start(release, TempDir::new());
+        let node = Node::start(TempDir::new());
         assert_eq!(refill(&origin), URLS);
         assert!(refill(&origin).is_empty());
         test(&node, &origin);

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::binary;
 use crate::release::Release;
-use crate::surface::{members, plain};
+use crate::json::{members, plain};
 
 #[test]
 fn each_response_of_a_released_folder_is_a_hit_unless_it_was_purged() {

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::binary;
 use crate::release::Release;
-use crate::surface::plain;
+use crate::json::plain;
 
 const CHALLENGED: (u16, &str) = (503, "challenged");
 

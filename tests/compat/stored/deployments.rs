@@ -7,7 +7,7 @@ use evenkeel_testkit::{Client, Evenkeel, Launcher, Origin, TempDir};
 use serde_json::{Value, json};
 
 use crate::release::Release;
-use crate::surface::assert_contains;
+use crate::json::assert_contains;
 use crate::{admin_url, binary, command, stdout};
 
 const FILE: &str = "deployments/pools.json";

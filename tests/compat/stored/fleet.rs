@@ -10,9 +10,9 @@ use evenkeel_testkit::{
 };
 use serde_json::Value;
 
-use crate::json_output::{add_value, query};
+use crate::query;
 use crate::release::Release;
-use crate::surface::{Surface, assert_contains, plain};
+use crate::json::{assert_contains, plain};
 use crate::{admin_url, binary, command, stdout};
 
 const COPY: &str = "deployments/pools.fleet-default.json";
@@ -68,9 +68,6 @@ fn a_new_node_joins_a_released_fleet_and_rolls_it_back() {
                 && status["status"]["warnings"][0].is_string()
         });
         let status = read_status();
-        let mut surface = Surface::default();
-        add_value(&mut surface, "fleet status", &status);
-        surface.assert_compatible_since(Release::V0_5_0, "json/fleet.txt");
 
         let revision = &stored["content"]["document"]["revision"];
         let recorded = serde_json::json!({ "name": "lb1", "revision": revision });

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::binary;
 use crate::release::Release;
-use crate::surface::{members, plain};
+use crate::json::{members, plain};
 
 #[test]
 fn released_sessions_keep_their_users_and_rights() {

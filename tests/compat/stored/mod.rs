@@ -1,6 +1,8 @@
 //! What releases have stored in files, in etcd and in browsers.
 
+mod bans;
 mod cache;
+pub(crate) mod certificates;
 mod challenge;
 mod deployments;
 mod endpoints;
@@ -10,3 +12,5 @@ mod lists;
 mod login;
 mod notifications;
 mod saved_files;
+mod switch;
+mod targets;

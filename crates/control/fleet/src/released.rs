@@ -11,11 +11,12 @@ use crate::copy::LocalCopy;
 use crate::document::{Document, decode, encode};
 use crate::records::{EarlierConfig, Proposal, Report, Rollout, StoppedNode};
 
-const RELEASES: [&str; 4] = [
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/compat/v0.5.0/fleet"),
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/compat/v0.6.0/fleet"),
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/compat/v0.7.0/fleet"),
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/compat/v0.8.0/fleet"),
+const RELEASES: [&str; 5] = [
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/compat/stored-data/v0.5.0/fleet"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/compat/stored-data/v0.6.0/fleet"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/compat/stored-data/v0.7.0/fleet"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/compat/stored-data/v0.8.0/fleet"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/compat/stored-data/v0.9.0/fleet"),
 ];
 
 /// Nodes of two releases read each other's values, so a value must also be written as it was.

@@ -1,68 +1,29 @@
-//! The flags, annotations, chart values and stored owners of releases; see `tests/compat/README.md`.
+//! The owners of hosts that releases have stored; see `tests/compat/README.md`.
 
 use std::fs;
 use std::io::Write;
-use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
 use evenkeel_testkit::{
-    Evenkeel, Launcher, ScriptedServer, TempDir, WAIT_TIMEOUT, command, need, wait_until,
+    Evenkeel, Launcher, ScriptedServer, TempDir, WAIT_TIMEOUT, wait_until,
 };
 use serde_json::{Value as Json, json};
 
 use crate::BINARY;
-use crate::chart::render;
 use crate::requests::{http, outcome};
 
 const RELEASES: [&str; 6] = [
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/v0.3.0/kubernetes"),
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/v0.4.0/kubernetes"),
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/v0.5.0/kubernetes"),
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/v0.6.0/kubernetes"),
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/v0.7.0/kubernetes"),
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/v0.8.0/kubernetes"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/stored-data/v0.4.0/kubernetes"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/stored-data/v0.5.0/kubernetes"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/stored-data/v0.6.0/kubernetes"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/stored-data/v0.7.0/kubernetes"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/stored-data/v0.8.0/kubernetes"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/stored-data/v0.9.0/kubernetes"),
 ];
-/// Release 0.3.0 stored no owners.
-const RELEASES_WITH_OWNERS: &[&str] = RELEASES.split_at(1).1;
-
-/// They check the released chart's configuration, and an Ingress with each annotation.
-#[test]
-fn command_lines_and_exit_codes_are_kept() {
-    for folder in RELEASES {
-        let lines = fs::read_to_string(format!("{folder}/command-lines.txt")).unwrap();
-        let failing = [("check-ingress -", 1), ("unknown", 2), ("check values.yaml", 78)];
-
-        for (line, code) in lines.lines().map(|line| (line, 0)).chain(failing) {
-            let mut command = command(BINARY);
-            command.args(line.split(' ')).current_dir(folder).stdin(Stdio::null());
-            command.env("EVENKEEL_ADMIN_TOKEN", "Zq3vL8xN2mK7pR4tY9wB5cD1fG6hJ0sA");
-
-            let output = command.output().unwrap();
-            assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
-        }
-    }
-}
-
-#[test]
-#[ignore = "needs helm"]
-fn chart_values_keep_their_defaults() {
-    need!("helm");
-    let render_without_random = |values: &str| {
-        let mut objects = render(values).unwrap();
-        objects.retain(|object| object["kind"] != "Secret");
-        objects
-    };
-
-    let current = render_without_random("");
-    for folder in RELEASES {
-        let values = fs::read_to_string(format!("{folder}/values.yaml")).unwrap();
-        assert_eq!(render_without_random(&values), current);
-    }
-}
 
 #[test]
 fn stored_owner_keeps_its_host() {
-    for folder in RELEASES_WITH_OWNERS {
+    for folder in RELEASES {
         let server = MockApi::start(config_map(folder));
         let replica = server.replica().start();
         assert_eq!(response(&replica), "301 https://new.test/a");
@@ -71,7 +32,7 @@ fn stored_owner_keeps_its_host() {
 
 #[test]
 fn owners_of_an_unknown_version_are_kept_and_a_new_replica_waits() {
-    let released = config_map(RELEASES_WITH_OWNERS[0]);
+    let released = config_map(RELEASES[0]);
     let text = released["data"]["owners.json"].as_str().unwrap();
     let mut later = released.clone();
     later["data"]["owners.json"] = text.replace("\"version\":1", "\"version\":2").into();

@@ -125,26 +125,6 @@ pub(crate) fn numbered(visit: CounterVisitor<'_>, name: &str, counters: &[Counte
 mod tests {
     use super::*;
 
-    fn names(counters: &impl NamedCounters) -> Vec<String> {
-        let mut names = Vec::new();
-        counters.each(&mut |name, part, _| names.push(format!("{name}{part}")));
-        names
-    }
-
-    /// Names may be added. Removing or changing one resets that counter in an upgrade or a
-    /// rollback.
-    #[test]
-    fn counter_names_of_version_1_are_frozen() {
-        let frozen = include_str!("../../../../../tests/compat/v0.1.0/state/upgrade-counters.txt");
-        let target = names(&TargetCounters::default());
-        let listener = names(&ListenerCounters::default());
-        for line in frozen.lines().filter(|line| !line.starts_with('#')) {
-            let (owner, name) = line.split_once(' ').unwrap();
-            let current = if owner == "target" { &target } else { &listener };
-            assert!(current.iter().any(|known| known == name), "{line} is missing");
-        }
-    }
-
     /// `latency.N` identifies a bucket by its index, so the limits are part of the format.
     #[test]
     fn latency_buckets_of_version_1_are_frozen() {
