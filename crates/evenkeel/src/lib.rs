@@ -51,34 +51,6 @@ pub mod extend {
         Headers, LocalResponse, Request, Response, Tls,
     };
     pub use evenkeel_types::TargetAddr;
-
-    /// Deprecated name of [`Picker`].
-    #[deprecated(note = "renamed to `Picker`")]
-    pub type Pick = Picker;
-
-    /// Deprecated name of [`PickContext`].
-    #[deprecated(note = "renamed to `PickContext`")]
-    pub type Ticket = PickContext;
-
-    /// Deprecated name of [`EligibleTarget`].
-    #[deprecated(note = "renamed to `EligibleTarget`")]
-    pub type Eligible = EligibleTarget;
-
-    /// Deprecated name of [`BoxError`].
-    #[deprecated(note = "renamed to `BoxError`")]
-    pub type Failure = BoxError;
-
-    /// Deprecated name of [`DiscoveredTarget`].
-    #[deprecated(note = "renamed to `DiscoveredTarget`")]
-    pub type Listed = DiscoveredTarget;
-
-    /// Deprecated name of [`Response`].
-    #[deprecated(note = "renamed to `Response`")]
-    pub type Answer<'a> = Response<'a>;
-
-    /// Deprecated name of [`TargetIndex`].
-    // A type alias could carry `#[deprecated]`, but cannot be used as a constructor or pattern.
-    pub use evenkeel_balance::TargetIndex as Slot;
 }
 
 /// What most programs need.

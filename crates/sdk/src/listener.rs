@@ -67,12 +67,6 @@ impl Listener {
     pub fn last_error(&self) -> Option<String> {
         self.last_error.as_ref()?.borrow().clone()
     }
-
-    /// Deprecated name of [`last_error`](Self::last_error).
-    #[deprecated(note = "renamed to `last_error`")]
-    pub fn fault(&self) -> Option<String> {
-        self.last_error()
-    }
 }
 
 #[derive(Clone)]

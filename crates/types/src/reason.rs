@@ -350,7 +350,6 @@ reasons! {
     UpgradeFailed "upgrade-failed" [500] "The new process failed to start serving, so this one keeps serving.";
     SaveFailed "save-failed" [500] "The change is in effect, but could not be written to the file.";
     NotConfirmed "not-confirmed" [500, api = 409] "The configuration was not confirmed in time.";
-    NeedsRestart "needs-restart" [500, api = 409] "The change takes effect only after a restart.";
     BadContentType "bad-content-type" [415, api = 415] "The body has the wrong content type.";
     WrongMethod "wrong-method" [405, api = 405] "The path exists, but does not support this method.";
     Starting "starting" [503, api = 503] "The process is not ready yet.";

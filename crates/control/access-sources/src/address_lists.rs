@@ -19,8 +19,6 @@ pub(super) use self::file::follow_database;
 pub use self::prefetch::{ListTrial, UnfetchedList, prefetch_lists, try_lists};
 use crate::refresh::StartupGuard;
 
-/// The name of this module in released log filters.
-const LOG_TARGET: &str = "evenkeel_discovery::sources::address_lists";
 
 /// Runs until it is aborted.
 pub(super) async fn follow_list(

@@ -19,8 +19,6 @@ use self::client::{AddressTrial, ProviderClient};
 pub use self::trial::{LoginTrial, try_logins};
 use crate::refresh::{Retry, Schedule, Source, keep_fresh};
 
-/// The name of this module in released log filters.
-const LOG_TARGET: &str = "evenkeel_discovery::sources::login";
 /// Between checks that no browser has asked for. They keep `evenkeel status` true.
 const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -50,7 +48,7 @@ impl Source for MetadataSource {
     fn apply(&mut self, metadata: Metadata) {
         if self.state.status().error.is_some() {
             let name = &self.state.config.name;
-            info!(target: LOG_TARGET, "login {name}: the provider responds again");
+            info!("login {name}: the provider responds again");
         }
         self.state.record_check(Ok(metadata));
     }
@@ -58,7 +56,7 @@ impl Source for MetadataSource {
     fn report(&mut self, error: LoginError, _failures: u32) {
         if self.state.status().error.is_none() {
             let name = &self.state.config.name;
-            warn!(target: LOG_TARGET, "login {name}: nobody can log in: {error}");
+            warn!("login {name}: nobody can log in: {error}");
         }
         self.state.record_check(Err(error));
     }
@@ -130,7 +128,7 @@ async fn try_address(state: &LoginState, client: &ProviderClient, address: &str)
 
     if let AddressTrial::Rejected(detail) = client.try_address(&metadata, address).await {
         let error = LoginError::new(Reason::LoginAddressRejected, detail);
-        warn!(target: LOG_TARGET, "login {}: {}: {error}", state.config.name, error.reason);
+        warn!("login {}: {}: {error}", state.config.name, error.reason);
         state.record_login(Some(error));
     }
 }

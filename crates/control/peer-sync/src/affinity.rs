@@ -58,5 +58,3 @@ pub fn run(
     }
 }
 
-/// The name by which log filters select its messages.
-const LOG_TARGET: &str = "evenkeel_affinity_sync";

@@ -19,5 +19,3 @@ mod tests;
 
 pub use monitor::DriftMonitor;
 
-/// The name by which log filters select its messages.
-const LOG_TARGET: &str = "evenkeel_drift";

@@ -23,5 +23,3 @@ pub fn run(registry: Arc<Registry>, channel: Arc<PeerChannel>) -> impl Future<Ou
     }
 }
 
-/// The name by which log filters select its messages.
-const LOG_TARGET: &str = "evenkeel_shared_limits";

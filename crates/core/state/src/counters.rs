@@ -298,9 +298,6 @@ pub struct ListenerCounters {
     pub connection_ends: ReasonCounters,
     /// Ended requests (HTTP), or dropped datagrams (UDP), by reason.
     pub request_ends: ReasonCounters,
-    /// HTTP requests that got a local error response, by reason. Only the deprecated
-    /// `evenkeel_ends_total` and the API field `reasons` use it.
-    pub rejected_requests: ReasonCounters,
     /// Requests that were copied to the pools of `mirror`.
     pub mirrored: Counter,
     /// Requests that should have been mirrored, but were not.

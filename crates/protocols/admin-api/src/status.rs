@@ -157,11 +157,6 @@ pub struct Listener {
     /// `requests_ended`, since a request often ends its connection too, without normal endings.
     #[serde(default)]
     pub errors: BTreeMap<String, u64>,
-    /// Deprecated: use `connections_ended` and `requests_ended`. Closed connections and rejected
-    /// requests, by reason.
-    #[serde(default)]
-    #[cfg_attr(feature = "openapi", schema(deprecated))]
-    pub reasons: BTreeMap<String, u64>,
     /// What happened during the last second.
     #[serde(default)]
     pub recent: Traffic,

@@ -135,12 +135,6 @@ impl Request<'_> {
     pub fn on_response(&mut self, edit: impl Fn(&mut Response<'_>) + 'static) {
         self.filtering.edits.push(Box::new(edit));
     }
-
-    /// Deprecated name of [`on_response`](Self::on_response).
-    #[deprecated(note = "renamed to `on_response`")]
-    pub fn on_answer(&mut self, edit: impl Fn(&mut Response<'_>) + 'static) {
-        self.on_response(edit);
-    }
 }
 
 /// A response, before the route's header rules and compression are applied.

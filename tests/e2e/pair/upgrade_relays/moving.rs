@@ -217,7 +217,7 @@ fn a_moved_connection_keeps_its_id_and_is_logged_once_as_if_it_had_not_moved() {
 fn comparable(line: &Value) -> Value {
     let mut line = line.clone();
     for (key, value) in line.as_object_mut().unwrap() {
-        let varies = ["time", "time_ms", "connection", "client", "proxy", "unique_id"];
+        let varies = ["time", "connection", "client", "proxy", "unique_id"];
         if key.ends_with("_us") || varies.contains(&key.as_str()) {
             *value = value.is_null().into();
         }

@@ -142,7 +142,6 @@ fn listener(name: &str, bound: &[&str]) -> Listener {
         connections_ended: std::collections::BTreeMap::new(),
         requests_ended: std::collections::BTreeMap::new(),
         errors: std::collections::BTreeMap::new(),
-        reasons: std::collections::BTreeMap::new(),
         recent: evenkeel_admin_api::Traffic::default(),
         tls: None,
         keys: Vec::new(),

@@ -3,7 +3,6 @@
 use evenkeel_config::{AddressRanges, Live};
 use tracing::{debug, info, warn};
 
-use super::LOG_TARGET;
 use crate::document::DocumentError;
 
 /// Content that can be used.
@@ -18,7 +17,7 @@ pub(super) fn record<T>(title: &str, live: &Live<T>, result: Result<Update<T>, D
     let (problem, effect) = match result {
         Ok(Update { content, skipped }) => {
             live.set(content);
-            debug!(target: LOG_TARGET, "{title}: refreshed");
+            debug!("{title}: refreshed");
             (skipped, "the other lines are used")
         }
         Err(error) if live.is_known() => {
@@ -29,8 +28,8 @@ pub(super) fn record<T>(title: &str, live: &Live<T>, result: Result<Update<T>, D
 
     if live.set_error(problem.clone()) {
         match problem {
-            Some(problem) => warn!(target: LOG_TARGET, "{title}: {problem}; {effect}"),
-            None => info!(target: LOG_TARGET, "{title}: it can be read again"),
+            Some(problem) => warn!("{title}: {problem}; {effect}"),
+            None => info!("{title}: it can be read again"),
         }
     }
 }
@@ -39,6 +38,6 @@ pub(super) fn record<T>(title: &str, live: &Live<T>, result: Result<Update<T>, D
 pub(super) fn warn_of_loss(title: &str, live: &Live<AddressRanges>, before: usize) {
     let now = live.with(AddressRanges::entries).unwrap_or(0);
     if now > 0 && 2 * now < before {
-        warn!(target: LOG_TARGET, "{title}: it has shrunk from {before} to {now} entries; the shorter list is in use");
+        warn!("{title}: it has shrunk from {before} to {now} entries; the shorter list is in use");
     }
 }

@@ -13,7 +13,6 @@ use evenkeel_disk::WatchedFile;
 use evenkeel_net::task::spawn_blocking;
 use tracing::warn;
 
-use super::LOG_TARGET;
 use super::content::{Update, record, warn_of_loss};
 use crate::document::DocumentError;
 use crate::file::read_changed;
@@ -60,7 +59,7 @@ pub(super) async fn follow_list(list: Arc<AddressList>, path: PathBuf) {
 
         // A download that fails often leaves an empty file.
         if before > 0 && list.content.with(AddressRanges::entries) == Some(0) {
-            warn!(target: LOG_TARGET, "{title}: its file has become empty, so the list has no address");
+            warn!("{title}: its file has become empty, so the list has no address");
         } else {
             warn_of_loss(&title, &list.content, before);
         }

@@ -11,7 +11,6 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
-use super::LOG_TARGET;
 use crate::refresh::{Retry, Schedule, Source, StartupGuard, keep_fresh};
 
 /// Runs until it is aborted.
@@ -91,8 +90,8 @@ impl Source for HostName {
         }
         let title = format!("list {}: {}", self.list.name, self.host);
         match error {
-            Some(error) => warn!(target: LOG_TARGET, "{title} {error}"),
-            None => info!(target: LOG_TARGET, "{title} resolves again"),
+            Some(error) => warn!("{title} {error}"),
+            None => info!("{title} resolves again"),
         }
     }
 

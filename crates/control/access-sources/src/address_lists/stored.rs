@@ -15,7 +15,6 @@ use evenkeel_state::ReachedLimits;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use super::LOG_TARGET;
 
 const VERSION: u32 = 1;
 /// The delay between writes grows, because a list may have megabytes.
@@ -45,7 +44,7 @@ pub(super) async fn store(
     let Err(error) = write(list, folder).await else { return true };
     let title = format!("list {}", list.name);
     let path = folder.join(file_name(list));
-    warn!(target: LOG_TARGET, "{title}: it cannot be stored in {}: {}", path.display(), describe_io_error(&error));
+    warn!("{title}: it cannot be stored in {}: {}", path.display(), describe_io_error(&error));
 
     let mut delay = MIN_RETRY_DELAY;
     loop {

@@ -12,7 +12,7 @@ use tracing::warn;
 use super::content::{record, warn_of_loss};
 use super::fetch::{Fetched, fetch, located};
 use super::size_guard::SizeGuard;
-use super::{LOG_TARGET, stored};
+use super::stored;
 use crate::document::DocumentError;
 use crate::refresh::{Retry, Schedule, Source, StartupGuard, keep_fresh};
 
@@ -87,7 +87,7 @@ impl Source for ListUrls {
         live.set(update.content);
         let problem = located(&self.list.urls[empty_url], "it is empty");
         if live.set_error(Some(problem.clone())) {
-            warn!(target: LOG_TARGET, "{}: {problem}; it is fetched again soon", self.title);
+            warn!("{}: {problem}; it is fetched again soon", self.title);
         }
     }
 

@@ -19,7 +19,6 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use super::LOG_TARGET;
 use crate::document;
 
 /// For each request. A browser waits meanwhile.
@@ -114,7 +113,7 @@ impl ProviderClient {
                 return Err(error);
             }
             self.refusal_warning.call_once(|| {
-                warn!(target: LOG_TARGET, "login {}: {error}; only the claims of ID tokens are used", self.config.name);
+                warn!("login {}: {error}; only the claims of ID tokens are used", self.config.name);
             });
         }
         Ok(CompletedLogin { session, logout_hint: tokens.into_logout_hint(metadata) })

@@ -7,7 +7,7 @@ use evenkeel_telemetry::metrics::{Label, MetricSink, MetricType};
 use evenkeel_types::Reason;
 
 use crate::views::certificates::{ciphers, list};
-use crate::views::convert::{ListenerCounts, combined_reasons, listener_counts};
+use crate::views::convert::{ListenerCounts, listener_counts};
 
 type Row<'s> = (Label<'s>, &'s ListenerView, ListenerCounts);
 
@@ -114,14 +114,6 @@ fn close_reasons(sink: &mut dyn MetricSink, rows: &[Row<'_>]) {
     ends("evenkeel_connections_ended_total", help, |counts| &counts.connection_ends);
     let help = "Ended requests (HTTP) or dropped datagrams (UDP), by the reason in the access log.";
     ends("evenkeel_requests_ended_total", help, |counts| &counts.request_ends);
-    let help = "Deprecated: use evenkeel_connections_ended_total and evenkeel_requests_ended_total. \
-                Closed connections and rejected requests, by reason.";
-    sink.family("evenkeel_ends_total", MetricType::Counter, help);
-    for (label, view, _) in rows {
-        for (reason, count) in combined_reasons(view) {
-            sink.sample(&[*label, ("reason", reason.as_str())], count);
-        }
-    }
 }
 
 /// Failed handshakes are counted with the close reasons of connections instead.

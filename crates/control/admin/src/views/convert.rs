@@ -227,7 +227,6 @@ pub(crate) fn listener(
         connections_ended: named(&counts.connection_ends),
         requests_ended: named(&counts.request_ends),
         errors: named(&errors),
-        reasons: named(&combined_reasons(view)),
         recent: history.recent(&SeriesKey::Listener(view.config.name.clone())),
         agent: view.config.agent.as_ref().map(|agent| api::Uplinks {
             connect: agent.to.url.clone(),
@@ -321,21 +320,6 @@ pub(crate) fn listener_counts(view: &ListenerView) -> ListenerCounts {
     sum.connection_ends = close_reasons(view, |cell| &cell.connection_ends);
     sum.request_ends = close_reasons(view, |cell| &cell.request_ends);
     sum
-}
-
-/// The values of the deprecated `evenkeel_ends_total` and `reasons`: closed connections, rejected
-/// HTTP requests, and failed `accept` calls, which count as `overloaded`. Reasons that never
-/// occurred are omitted.
-pub(crate) fn combined_reasons(view: &ListenerView) -> Vec<(Reason, u64)> {
-    let in_cell = |cell: &ListenerCounters, reason| {
-        let accept_errors =
-            if reason == Reason::Overloaded { cell.accept_errors.read() } else { 0 };
-        cell.connection_ends.get(reason) + cell.rejected_requests.get(reason) + accept_errors
-    };
-    let count =
-        |reason: Reason| view.live.worker_counters().map(|cell| in_cell(cell, reason)).sum();
-    let counts = Reason::ALL.iter().map(|reason| (*reason, count(*reason)));
-    counts.filter(|(_, count)| *count > 0).collect()
 }
 
 fn close_reasons(

@@ -124,10 +124,10 @@ impl PeerSender<'_> {
         if error != self.error {
             match &error {
                 Some(error) => {
-                    warn!(target: super::LOG_TARGET, "sync: cannot replicate affinity tables to {}: {error}", self.address);
+                    warn!("sync: cannot replicate affinity tables to {}: {error}", self.address);
                 }
                 None => {
-                    warn!(target: super::LOG_TARGET, "sync: replicating affinity tables to {}", self.address);
+                    warn!("sync: replicating affinity tables to {}", self.address);
                 }
             }
             self.error = error;

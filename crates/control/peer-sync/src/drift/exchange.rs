@@ -77,7 +77,7 @@ async fn receive(
     while let Some(bytes) = receiver.recv().await {
         total_bytes += bytes.len();
         if total_bytes > MAX_SUMMARY_BYTES {
-            return warn!(target: super::LOG_TARGET, %node, "node {node} has too many routes to compare them");
+            return warn!(%node, "node {node} has too many routes to compare them");
         }
 
         match serde_json::from_slice(&bytes) {
@@ -87,7 +87,7 @@ async fn receive(
             }
             Ok(Message::Objects(more)) => theirs.send_modify(|known| known.objects.extend(more)),
             Ok(Message::Header { .. }) | Err(_) => {
-                return info!(target: super::LOG_TARGET, %node, "node {node} runs another version; its routes are not compared");
+                return info!(%node, "node {node} runs another version; its routes are not compared");
             }
         }
     }

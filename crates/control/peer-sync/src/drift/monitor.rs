@@ -110,7 +110,7 @@ impl DriftMonitor {
             known = Some(inputs);
             if !is_known {
                 let Some(summary) = summarize(snapshot, node.clone()).await else {
-                    error!(target: super::LOG_TARGET, "the routes of this node cannot be compared with those of others");
+                    error!("the routes of this node cannot be compared with those of others");
                     break;
                 };
 

@@ -73,8 +73,7 @@ fn ban_offenders(bans: &Bans, offenders: &[Offender]) {
             let Offender { listener, rule, reason, .. } = offender;
             let client = display_network(network);
             let seconds = rule.duration.as_secs();
-            info!(target: super::LOG_TARGET,
-                %listener, %client, %reason,
+            info!(%listener, %client, %reason,
                 "listener {listener}: {client} is banned for {seconds} s ({reason})"
             );
         }

@@ -112,7 +112,6 @@ impl NamedCounters for ListenerCounters {
         for reason in Reason::ALL {
             visit("connections.", reason, &self.connection_ends.0[*reason as usize]);
             visit("requests.", reason, &self.request_ends.0[*reason as usize]);
-            visit("rejected.", reason, &self.rejected_requests.0[*reason as usize]);
         }
     }
 }

@@ -33,16 +33,14 @@ struct ClfFields {
 }
 
 impl<'o> LineWriter<'o> {
-    /// Starts a line with the time, in the format of RFC 3339. JSON also gets the deprecated
-    /// `time_ms`.
+    /// Starts a line with the time, in the format of RFC 3339.
     pub fn begin(out: &'o mut Vec<u8>, format: LineFormat) -> Self {
         let clf = ClfFields { begin: out.len(), ..ClfFields::default() };
         match format {
             LineFormat::Json => {
                 out.extend_from_slice(b"{\"time\":\"");
-                let now = write_time(out);
-                out.extend_from_slice(b"\",\"time_ms\":");
-                write_number(out, now.as_secs() * 1000 + u64::from(now.subsec_millis()));
+                write_time(out);
+                out.push(b'"');
             }
             LineFormat::Text => {
                 out.extend_from_slice(b"time=");

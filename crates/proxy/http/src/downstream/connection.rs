@@ -512,7 +512,6 @@ impl Connection {
     async fn reject(&mut self, reason: Reason, begin: (u64, u64)) -> ConnectionNext {
         let cell = self.admitted.counters();
         cell.request_ends.count(reason);
-        cell.rejected_requests.count(reason);
         let facts = || RequestFacts::of_client(self.admitted.live.client.ip());
         self.admitted.worker.outcomes.reject(&self.admitted.view, reason, &facts);
         self.admitted.worker.count_offence(

@@ -210,7 +210,6 @@ impl Exchange<'_> {
     /// Sends a local error response.
     pub(super) async fn reject(&mut self, reason: Reason) -> ConnectionNext {
         self.stats.reason = Some(reason);
-        self.admitted.counters().rejected_requests.count(reason);
         if reason == Reason::BadTarget {
             let is_routed = self.request.route_match.index().is_some();
             self.stats.own_detail = Some(if is_routed { REWRITE_DETAIL } else { BYPASS_DETAIL });

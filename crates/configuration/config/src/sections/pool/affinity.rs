@@ -48,7 +48,7 @@ section! {
     max_age: Option<Duration> = lifetime(MAX_COOKIE_AGE);
     secret: SubTable<AffinitySecretKeys> = one();
     /// The most clients to remember; the least recently seen one is forgotten first. Values below
-    /// 64 are deprecated, and are treated as 64.
+    /// 64 are treated as 64.
     /// Why this default: It holds an hour's clients of a typical site in bounded memory.
     pub table_size: u32 = count(1, MAX_AFFINITY_CLIENTS).or(100_000);
     /// Clients are forgotten if they have not been seen for this long.
@@ -140,7 +140,7 @@ impl Affinity {
             AffinitySource::Header(name) if self.learn.is_none() && !self.learns() => {
                 let Some(item) = reader.item(AFFINITY.by) else { return };
                 let message =
-                    format!("{name} is not learned from responses, unlike in version 0.6");
+                    format!("{name} is not learned from responses");
                 let advice = "set `affinity.learn = true` if the servers issue its values, and otherwise `false`";
                 reader.cx.hint(&item.position, message, advice);
             }
@@ -151,13 +151,6 @@ impl Affinity {
     fn validate(&self, reader: &Reader<'_, AffinityKeys>) {
         reject_unused_keys(reader, &self.by);
         self.validate_learning(reader);
-        if u64::from(self.table_size) < MIN_AFFINITY_CLIENTS
-            && let Some(item) = reader.item(AFFINITY.table_size)
-        {
-            let message = format!("a `table_size` below {MIN_AFFINITY_CLIENTS} is deprecated");
-            let advice = format!("it is treated as {MIN_AFFINITY_CLIENTS}; write that instead");
-            reader.cx.hint(&item.position, message, advice);
-        }
     }
 }
 

@@ -140,7 +140,6 @@ mod tests {
             connections_ended: BTreeMap::new(),
             requests_ended: BTreeMap::new(),
             errors: BTreeMap::new(),
-            reasons: BTreeMap::new(),
             recent: evenkeel_admin_api::Traffic::default(),
             tls: None,
             keys: Vec::new(),

@@ -221,7 +221,6 @@ app   round-robin          2        3      1.5 k        0   12.3 k  http   -
         connections_ended: std::collections::BTreeMap::new(),
         requests_ended: std::collections::BTreeMap::new(),
         errors: std::collections::BTreeMap::new(),
-        reasons: std::collections::BTreeMap::new(),
         recent: Traffic::default(),
         tls: None,
         keys: Vec::new(),

@@ -230,7 +230,7 @@ fn load(
     }
 
     if program.mentions("bodyChunks") && !reader.has(SCRIPT.empty_last_chunk) {
-        let message = "`bodyChunks()` ends with an empty chunk, unlike in version 0.5";
+        let message = "`bodyChunks()` ends with an empty chunk";
         let advice = "set `empty_last_chunk = false` if the script expects data in every chunk, and otherwise `true`";
         reader.cx.hint(&item.position, message, advice);
     }
