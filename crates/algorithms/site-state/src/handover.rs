@@ -3,9 +3,7 @@
 //! The lines of a record are its version, the listener, the site, its flags, its served clients, the
 //! pool, the outcome of its last failure, `failing` if it is degraded, and the clients that are no
 //! strangers. An absent value is an empty line. Two more lines have the served pages and the failed
-//! pages. 0.7.0 neither writes nor reads these, and has only one record for each site.
-
-use std::cmp::Reverse;
+//! pages.
 
 use evenkeel_outcomes::{Outcome, Page, Scope, SiteKey};
 use evenkeel_types::{PoolName, Reason};
@@ -52,11 +50,7 @@ impl Sites {
     fn export_from(&self, least: Option<State>) -> Vec<String> {
         let mut records = Vec::new();
         for (key, site) in self.iter() {
-            // 0.7.0 takes the first record of a site.
-            let mut destinations: Vec<_> =
-                site.destinations.iter().filter(|(_, one)| one.state >= least).collect();
-            destinations.sort_by_key(|(_, destination)| Reverse(destination.state));
-
+            let destinations = site.destinations.iter().filter(|(_, one)| one.state >= least);
             for (pool, destination) in destinations {
                 records.push(export(key, site, pool.as_ref(), destination));
             }

@@ -1,7 +1,4 @@
 //! Flows between two processes: their text form, and those that wait for their agents.
-//!
-//! Release 0.1.0 reads the first five words of a line, and skips lines that it cannot parse. Flows
-//! that it would resume wrongly therefore begin with `+`.
 
 use std::collections::HashSet;
 use std::fmt::Write;
@@ -44,10 +41,9 @@ impl HandoverFlow {
             }));
         }
         let Self { key, target, is_proven, replies_due, has_sent_header, lane, .. } = self;
-        let mark = if *lane > 0 || *key != key.subflow(0) { "+" } else { "" };
         let session = self.session.map_or("-".to_owned(), |id| id.to_string());
         lines.push(format!(
-            "{mark}{} {} {target} {is_proven} {replies_due} {has_sent_header} {lane} {} {session}",
+            "{} {} {target} {is_proven} {replies_due} {has_sent_header} {lane} {} {session}",
             key.client(),
             key.local(),
             self.ports.encode(),
@@ -71,15 +67,16 @@ impl HandoverFlow {
     }
 
     fn read(line: &str, header: Vec<u8>) -> Option<Self> {
+        // 0.9.0 begins some lines with `+`.
         let mut words = line.trim_start_matches('+').split(' ');
         Some(Self {
             key: FlowKey::new(words.next()?.parse().ok()?, words.next()?.parse().ok()?),
             target: words.next()?.parse().ok()?,
             is_proven: words.next()?.parse().ok()?,
             replies_due: words.next()?.parse().ok()?,
-            has_sent_header: words.next() == Some("true"),
-            lane: words.next().unwrap_or("0").parse().ok()?,
-            ports: TargetPorts::decode(words.next().unwrap_or("0").parse().ok()?),
+            has_sent_header: words.next()?.parse().ok()?,
+            lane: words.next()?.parse().ok()?,
+            ports: TargetPorts::decode(words.next()?.parse().ok()?),
             session: words.next().and_then(|id| id.parse().ok()),
             header,
         })

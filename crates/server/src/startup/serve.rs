@@ -109,7 +109,6 @@ async fn start(config: Config, options: Options) -> Result<RunningServer, StartE
     let pid_file = PidFile::create(options.pid_file, config.pid_file.as_deref())?;
     let preserved = std::mem::take(&mut inherited.preserved);
     let sync_socket = inherited.sync.take();
-    let features = inherited.features;
     let trimmer = Arc::new(MemoryTrimmer::new(options.release_memory));
     let lifecycle = Arc::new(Lifecycle::default());
     let (balancer, workers, threads, router) =
@@ -127,7 +126,6 @@ async fn start(config: Config, options: Options) -> Result<RunningServer, StartE
         sync_socket,
         preserved,
         handover,
-        features,
     };
     let subsystems = subsystems::create(&balancer, resources).await?;
     let config = Arc::clone(&balancer.registry.snapshot().config);

@@ -47,7 +47,6 @@ use crate::process::{fd_limits, health_socket, memory_pressure};
 use crate::startup::error::StartError;
 use crate::startup::options::Options;
 use crate::upgrade::preserved::PreservedState;
-use crate::upgrade::protocol::Features;
 use crate::worker::watchdog;
 
 pub(crate) use admin::socket::AdminSocket;
@@ -68,7 +67,6 @@ pub(crate) struct Resources<'s> {
     pub(crate) preserved: PreservedState,
     /// The connection to the old process.
     pub(crate) handover: Option<FdChannel>,
-    pub(crate) features: Features,
 }
 
 /// Creates every subsystem, in the order that [`crate::lifecycle`] follows.
@@ -101,7 +99,7 @@ pub(crate) async fn create(
     let bans = bans::StoredBans::restore(balancer, handover.is_some());
     let cache_folder = disk_cache::CacheFolder::open(registry(), handover.is_some()).await;
     let is_starting = handover.is_none();
-    let takeover = takeover::begin(balancer, handover, workers.clone(), with.features).await?;
+    let takeover = takeover::begin(balancer, handover, workers.clone()).await?;
     fleet.share_pool_states().await?;
     let history = History::new(Arc::clone(balancer.registry.tail().history()));
     let admin = admin::Admin::new(

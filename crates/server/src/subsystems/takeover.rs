@@ -11,7 +11,6 @@ use evenkeel_worker::{WorkerCommand, WorkerHandles, udp_agents};
 use crate::balancer::Balancer;
 use crate::lifecycle::{BoxFuture, Subsystem, Tasks};
 use crate::startup::error::StartError;
-use crate::upgrade::protocol::Features;
 use crate::upgrade::receive::OldProcess;
 
 pub(super) struct Takeover {
@@ -25,11 +24,10 @@ pub(super) async fn begin(
     balancer: &Arc<Balancer>,
     from: Option<FdChannel>,
     workers: WorkerHandles,
-    features: Features,
 ) -> Result<Takeover, StartError> {
     let mut old_process = None;
     if let Some(from) = from {
-        let requested = OldProcess::request_state(from, balancer, workers.clone(), features);
+        let requested = OldProcess::request_state(from, balancer, workers.clone());
         old_process = Some(requested.await.map_err(StartError::Inherited)?);
     }
     Ok(Takeover { balancer: Arc::clone(balancer), workers, old_process })

@@ -5,7 +5,6 @@ use std::cell::RefCell;
 use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use evenkeel_config::{Config, Hints};
 use evenkeel_net::FdChannel;
@@ -18,8 +17,6 @@ use crate::upgrade::protocol::{FAILED, InheritedState, MAX_ERROR_BYTES, UPGRADE_
 
 /// Static, like the standard input that it was read from.
 static RECEIVED: Mutex<Option<Received>> = Mutex::new(None);
-/// Whether there is an old process that understands [`FAILED`].
-static WANTS_ERROR: AtomicBool = AtomicBool::new(false);
 
 /// Problems are reported later, once the log is open.
 struct Received {
@@ -39,7 +36,7 @@ pub fn load_file_to_run(path: &Path) -> Result<(Config, Hints), LoadError> {
 
 /// In an upgrade, tells the old process why this one is about to exit.
 pub(crate) fn report_failure(error: &str) {
-    if WANTS_ERROR.load(Relaxed)
+    if std::env::var_os(UPGRADE_ENV_VAR).is_some()
         && let Ok(channel) = io::stdin().as_fd().try_clone_to_owned()
     {
         let error = &error[..error.floor_char_boundary(MAX_ERROR_BYTES)];
@@ -71,12 +68,6 @@ impl Received {
         let warnings = RefCell::new(Vec::new());
         let result =
             InheritedState::receive(|warning| warnings.borrow_mut().push(warning.to_owned()));
-        let wants_error = match &result {
-            Ok((state, _)) => state.features.control,
-            // Only a later release has an unknown format.
-            Err(error) => error.kind() == io::ErrorKind::InvalidData,
-        };
-        WANTS_ERROR.store(wants_error, Relaxed);
         Self { result, warnings: warnings.into_inner() }
     }
 }

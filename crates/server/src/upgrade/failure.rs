@@ -56,7 +56,7 @@ pub(super) fn describe(
     }
 }
 
-/// The dynamic linker and older releases write their errors only to standard error. That cannot be
+/// The dynamic linker writes its errors only to standard error. That cannot be
 /// captured in the first run, since a process that succeeds keeps it. The second run gets no
 /// sockets, so it cannot start serving.
 fn capture_error(mut command: Command, expected: Option<ExitStatus>) -> Option<String> {

@@ -21,7 +21,6 @@ const PART: &[u8] = b"preserved\n";
 /// A message has at most 64 KiB.
 const MAX_PART_BYTES: usize = 60 << 10;
 
-/// Release 0.1.0 sends none of it.
 #[derive(Default)]
 pub(crate) struct PreservedState {
     /// The value of `workers.count`.

@@ -19,10 +19,9 @@ pub(crate) struct UpgradeProgress {
     pub(super) is_handing_over: AtomicBool,
     /// Notified once that is final.
     pub(crate) replaced: Notify,
-    /// The number of open control channels from newer processes.
+    /// The number of open control channels from newer processes. The serving process keeps one
+    /// open for as long as it runs.
     pub(super) channels: watch::Sender<usize>,
-    /// The serving process keeps such a channel open for as long as it runs.
-    pub(crate) expects_control: AtomicBool,
     /// Notified when the serving process ends its grace period.
     pub(crate) exit: Notify,
 }

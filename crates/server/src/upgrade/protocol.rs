@@ -37,16 +37,13 @@ use crate::upgrade::preserved::PreservedState;
 
 /// Set for a new process that should read the upgrade state from its standard input.
 pub(crate) const UPGRADE_ENV_VAR: &str = "EVENKEEL_TAKES_OVER";
-/// The version of the message format. Release 0.1.0 uses version 1, but sends no `VERSION` message.
+/// The version of the message format.
 const FORMAT_VERSION: &str = "1";
 /// The first message; followed by the format version.
 const VERSION: &str = "version";
-/// A further field of `VERSION`, and in response to that, of `PREPARED`: the sender supports
-/// version 1 of the messages about relays.
-pub(crate) const RELAYS: &str = "relays-1";
-/// Likewise for version 1 of the next four messages, and of the [control
-/// channels](crate::upgrade::control).
-pub(crate) const CONTROL: &str = "control-1";
+/// The last fields of `VERSION` and of `PREPARED`: the versions of the messages about relays, and of
+/// the [control channels](crate::upgrade::control). Both processes require them.
+pub(crate) const SUBPROTOCOLS: [&str; 2] = ["relays-1", "control-1"];
 /// A control channel; followed by the ID of the old process at its other end.
 pub(crate) const OLD_PROCESS: &str = "old-process";
 /// Asks for `SERVING`, once the workers have everything that was sent before.
@@ -74,7 +71,6 @@ pub(crate) const NOTE: &str = "note\n";
 /// Followed by a binary batch of affinity table entries.
 pub(crate) const CLIENTS: &[u8] = b"clients\n";
 /// An upstream UDP socket; followed by the worker, the listener's address and the socket's number.
-/// The label must stay as it is, because earlier versions send and expect it.
 pub(crate) const MAPPING: &str = "outlet";
 /// Followed by flows of the last such socket.
 pub(crate) const FLOWS: &str = "flows";
@@ -94,24 +90,9 @@ pub(crate) const READY: &str = "ready";
 /// A message, and the socket that it is about.
 pub(crate) type Message = (Vec<u8>, Option<OwnedFd>);
 
-/// The optional parts of the protocol that both processes support.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Features {
-    pub(crate) relays: bool,
-    pub(crate) control: bool,
-}
-
-impl Features {
-    pub(crate) fn of(fields: &[&str]) -> Self {
-        Self { relays: fields.contains(&RELAYS), control: fields.contains(&CONTROL) }
-    }
-
-    /// The message `PREPARED`. Release 0.1.0 accepts no further field.
-    pub(crate) fn prepared(self) -> String {
-        let fields =
-            [Some(PREPARED), self.relays.then_some(RELAYS), self.control.then_some(CONTROL)];
-        fields.into_iter().flatten().collect::<Vec<_>>().join("\n")
-    }
+/// Whether the fields of `VERSION` or `PREPARED` have all [`SUBPROTOCOLS`].
+pub(crate) fn has_subprotocols(fields: &[&str]) -> bool {
+    SUBPROTOCOLS.iter().all(|name| fields.contains(name))
 }
 
 /// The sockets of one address, one per worker.
@@ -141,8 +122,6 @@ pub(crate) struct InheritedState {
     /// The open log files, in case they cannot be opened again.
     pub(crate) logs: Vec<(PathBuf, OwnedFd)>,
     pub(crate) preserved: PreservedState,
-    /// What the old process supports.
-    pub(crate) features: Features,
 }
 
 impl InheritedState {
@@ -159,6 +138,9 @@ impl InheritedState {
             return Ok((inherited, None));
         }
         let from = FdChannel::from(io::stdin().as_fd().try_clone_to_owned()?);
+        let (first, _) = from.receive()?.ok_or(io::ErrorKind::UnexpectedEof)?;
+        check_version(&String::from_utf8_lossy(&first))?;
+
         loop {
             let (label, mut sockets) = from.receive()?.ok_or(io::ErrorKind::UnexpectedEof)?;
             if inherited.preserved.receive(&label) {
@@ -167,10 +149,6 @@ impl InheritedState {
             let label = String::from_utf8_lossy(&label);
             let parts: Vec<&str> = label.split('\n').collect();
             match *parts.as_slice() {
-                [VERSION, FORMAT_VERSION, ref features @ ..] => {
-                    inherited.features = Features::of(features);
-                }
-                [VERSION, version, ..] => return Err(unknown_version(version)),
                 [SOCKETS, name, configured, at] => {
                     let name = or_invalid_data(ListenerName::new(name))?;
                     let configured = parsed(configured)?;
@@ -238,7 +216,7 @@ impl InheritedState {
 
     /// Sends all of it to the process at the other end.
     pub(crate) fn send(&self, to: &FdChannel) -> io::Result<()> {
-        to.send(format!("{VERSION}\n{FORMAT_VERSION}\n{RELAYS}\n{CONTROL}"), &[])?;
+        to.send(format!("{VERSION}\n{FORMAT_VERSION}\n{}", SUBPROTOCOLS.join("\n")), &[])?;
         for entry in &self.sockets {
             let label = format!("{SOCKETS}\n{}\n{}\n{}", entry.name, entry.configured, entry.at);
             to.send(label, &entry.sockets.iter().map(AsFd::as_fd).collect::<Vec<_>>())?;
@@ -276,13 +254,20 @@ pub(crate) fn skipped_warning(message: &[u8]) -> String {
     )
 }
 
-fn unknown_version(version: &str) -> io::Error {
-    let message = format!(
-        "the old process uses upgrade format version {}, but this program supports only version {FORMAT_VERSION}; \
-         the old process keeps serving, and changing to this program needs a restart",
-        version.escape_debug()
-    );
-    io::Error::new(io::ErrorKind::InvalidData, message)
+/// Checks the first message of the old process.
+fn check_version(message: &str) -> io::Result<()> {
+    let fields: Vec<&str> = message.split('\n').collect();
+    let cause = match *fields {
+        [VERSION, FORMAT_VERSION, ..] if has_subprotocols(&fields) => return Ok(()),
+        [VERSION, version, ..] if version != FORMAT_VERSION => format!(
+            "the old process uses upgrade format version {}, but this program supports only version {FORMAT_VERSION}",
+            version.escape_debug()
+        ),
+        _ => "the old process is older than 0.9.0".to_owned(),
+    };
+    let message =
+        format!("{cause}; the old process keeps serving, and changing to this program needs a restart");
+    Err(io::Error::new(io::ErrorKind::InvalidData, message))
 }
 
 fn parsed<T: FromStr>(text: &str) -> io::Result<T> {

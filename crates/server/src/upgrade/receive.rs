@@ -22,7 +22,7 @@ use tracing::warn;
 use crate::balancer::Balancer;
 use crate::upgrade::control::client::OldProcesses;
 use crate::upgrade::protocol::{
-    ACCEPTED, CLIENTS, CONFIRM, END, FLOWS, Features, GIVEN_UP, IDLE, MAPPING, Message, NOTE,
+    ACCEPTED, CLIENTS, CONFIRM, END, FLOWS, PREPARED, SUBPROTOCOLS, GIVEN_UP, IDLE, MAPPING, Message, NOTE,
     OLD_PROCESS, READY, REJECTED, RELAY, RELAY_PART, ROUTER, SERVING, skipped_warning,
 };
 use crate::upgrade::relays::IncomingRelay;
@@ -39,7 +39,6 @@ pub(crate) struct OldProcess {
     messages: mpsc::Receiver<Message>,
     registry: Arc<Registry>,
     balancer: Weak<Balancer>,
-    features: Features,
     /// This one, and those before it.
     all: Arc<OldProcesses>,
     workers: WorkerHandles,
@@ -71,7 +70,6 @@ impl OldProcess {
         from: FdChannel,
         balancer: &Arc<Balancer>,
         workers: WorkerHandles,
-        features: Features,
     ) -> io::Result<Self> {
         let registry = Arc::clone(&balancer.registry);
         let from = Arc::new(from);
@@ -82,14 +80,13 @@ impl OldProcess {
                 && sender.blocking_send((message, sockets.pop())).is_ok()
             {}
         }))?;
-        from.send(features.prepared(), &[])?;
+        from.send(format!("{PREPARED}\n{}", SUBPROTOCOLS.join("\n")), &[])?;
         let (warnings, tables, records, flows, routers) = Default::default();
         let mut old_process = Self {
             from,
             messages,
             registry,
             balancer: Arc::downgrade(balancer),
-            features,
             all: Arc::clone(&balancer.old_processes),
             relay: IncomingRelay::default(),
             workers,
@@ -121,27 +118,14 @@ impl OldProcess {
         }
     }
 
-    /// Receives connections until the old process has made the upgrade final, if it waits for a
-    /// confirmation.
+    /// Receives connections until the old process has made the upgrade final.
     pub(crate) async fn complete(&mut self) {
-        if self.features.control {
-            self.receive_connections().await;
-        }
-        self.all.set_stage(Some(SharingStage::Serving)).await;
-    }
-
-    async fn receive_connections(&mut self) {
         while let Ok(Received::Message) = timeout(RECEIVE_TIMEOUT, self.receive_next()).await {}
+        self.all.set_stage(Some(SharingStage::Serving)).await;
     }
 
     /// Receives the old process's connections and updates until it exits.
     pub(crate) async fn receive_rest(mut self) {
-        if !self.features.control {
-            // The next upgrade waits until the connections are here, for as long as they arrive.
-            let registry = Arc::clone(&self.registry);
-            let _guard = registry.lock_changes().await;
-            self.receive_connections().await;
-        }
         while self.receive_until_end().await == Received::End {
             // These flows arrive too late: their clients have started new ones.
             self.flows.clear();

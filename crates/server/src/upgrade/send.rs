@@ -21,8 +21,8 @@ use tracing::info;
 use crate::upgrade::control::counters::gains;
 use crate::upgrade::outbox::Outbox;
 use crate::upgrade::protocol::{
-    CLIENTS, CONFIRM, END, FAILED, FLOWS, Features, GIVEN_UP, IDLE, InheritedState, MAPPING,
-    Message, NOTE, OLD_PROCESS, PREPARED, READY, ROUTER,
+    CLIENTS, CONFIRM, END, FAILED, FLOWS, GIVEN_UP, IDLE, InheritedState, MAPPING,
+    Message, NOTE, OLD_PROCESS, PREPARED, READY, ROUTER, has_subprotocols,
 };
 use crate::upgrade::relays::{PeerStatus, RelayOffers};
 
@@ -38,8 +38,6 @@ const WORKER_TIMEOUT: Duration = Duration::from_secs(4);
 const UPDATE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the new process may read nothing during the handover, in which only it accepts clients.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a release that sends no confirmation must survive the handover.
-const UNCONFIRMED_DELAY: Duration = Duration::from_millis(200);
 /// How long the last messages may delay the end of this process.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -54,7 +52,6 @@ pub(crate) struct NewProcess {
     outbox: Outbox,
     /// How many of its messages have been written.
     written: Arc<AtomicUsize>,
-    pub(crate) features: Features,
     /// Set once the new process accepts connections.
     relay_offers: Option<Arc<RelayOffers>>,
     counters: Mutex<ReportedCounters>,
@@ -82,10 +79,10 @@ impl NewProcess {
         to: FdChannel,
         state: &InheritedState,
         registry: Arc<Registry>,
-        on_prepared: &dyn Fn(Features) -> io::Result<Vec<(u32, OwnedFd)>>,
+        on_prepared: &dyn Fn() -> io::Result<Vec<(u32, OwnedFd)>>,
     ) -> io::Result<(Self, impl FnOnce() + use<>)> {
-        let features = expect(&to, state.send(&to), PREPARED)?;
-        let channels = on_prepared(features)?;
+        expect(&to, state.send(&to), PREPARED)?;
+        let channels = on_prepared()?;
         let written = Arc::<AtomicUsize>::default();
         let (outbox, mut waiting) = Outbox::new(MAX_QUEUED_MESSAGES);
         let mut new_process = Self {
@@ -94,7 +91,6 @@ impl NewProcess {
             last_update: Mutex::new(None),
             outbox,
             relay_offers: None,
-            features,
             written: Arc::clone(&written),
             counters: Mutex::default(),
             gains_taken: Notify::new(),
@@ -180,16 +176,9 @@ impl NewProcess {
                 let moved = plural(accepted, "relayed connection");
                 info!("upgrade: handed over {moved} to process {}", self.process);
             }
-            if self.features.control {
-                self.send(CONFIRM, None);
-                let _ = offers
-                    .status
-                    .subscribe()
-                    .wait_for(|status| *status != PeerStatus::Starting)
-                    .await;
-            } else {
-                tokio::time::sleep(UNCONFIRMED_DELAY).await;
-            }
+            self.send(CONFIRM, None);
+            let mut status = offers.status.subscribe();
+            let _ = status.wait_for(|status| *status != PeerStatus::Starting).await;
         });
         let mut last_written = 0;
         let mut last_progress = Instant::now();
@@ -304,7 +293,6 @@ impl evenkeel_net::HandoverTarget for ConnectionHandover {
         self.0
             .relay_offers
             .as_ref()
-            .filter(|_| self.0.features.relays)
             .map(|offers| Arc::clone(&offers.permits))
     }
 
@@ -321,7 +309,7 @@ fn write(to: &FdChannel, (message, socket): Message) -> io::Result<()> {
 
 /// Receives the response to what was `sent`. An error that the new process reports instead becomes
 /// the inner error.
-fn expect(from: &FdChannel, sent: io::Result<()>, label: &str) -> io::Result<Features> {
+fn expect(from: &FdChannel, sent: io::Result<()>, label: &str) -> io::Result<()> {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
     let has_closed = |error: &io::Error| matches!(error.kind(), BrokenPipe | ConnectionReset);
     sent.or_else(|error| if has_closed(&error) { Ok(()) } else { Err(error) })?;
@@ -335,5 +323,11 @@ fn expect(from: &FdChannel, sent: io::Result<()>, label: &str) -> io::Result<Fea
         return Err(io::Error::other(error));
     }
     let fields: Vec<_> = message.split('\n').collect();
-    if fields[0] == label { Ok(Features::of(&fields)) } else { Err(UnexpectedEof.into()) }
+    if fields[0] != label {
+        return Err(UnexpectedEof.into());
+    }
+    if label == PREPARED && !has_subprotocols(&fields) {
+        return Err(io::Error::other("the program is older than 0.9.0, so changing to it needs a restart"));
+    }
+    Ok(())
 }

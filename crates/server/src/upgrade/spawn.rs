@@ -25,7 +25,7 @@ use crate::balancer::Balancer;
 use crate::lifecycle::Lifecycle;
 use crate::upgrade::failure::UpgradeError;
 use crate::upgrade::program::{PROGRAM, PROGRAM_ENV_VAR};
-use crate::upgrade::protocol::{Features, InheritedSockets, InheritedState, UPGRADE_ENV_VAR};
+use crate::upgrade::protocol::{InheritedSockets, InheritedState, UPGRADE_ENV_VAR};
 use crate::upgrade::send::NewProcess;
 use crate::upgrade::{carry_over, control, failure};
 use crate::{process::privileges, upgrade::supervisor};
@@ -62,10 +62,9 @@ async fn replace(balancer: Arc<Balancer>) -> Result<u32, UpgradeError> {
     {
         error!("the container will end with this process: {error}");
     }
-    balancer.upgrade.expects_control.store(new_process.features.control, Relaxed);
     let _ = balancer.new_process.set(Arc::clone(&new_process));
     lifecycle.replaced().await;
-    balancer.old_processes.leave(new_process.features.control).await;
+    balancer.old_processes.leave().await;
     balancer.upgrade.replaced.notify_one();
     balancer.tasks.spawn_finite("handover", Arc::clone(&new_process).send_updates());
     Ok(new_process.process)
@@ -88,7 +87,7 @@ async fn hand_over(balancer: &Balancer, started: Started) -> Result<Arc<NewProce
     let flows = listeners.take_flows().await;
     balancer.upgrade.is_handing_over.store(true, Relaxed);
     // Before a relay moves, since its permit must not become free.
-    balancer.registry.require_grants(new_process.features.control);
+    balancer.registry.require_grants(true);
     new_process.send_flows(flows);
     listeners.begin_handover(&new_process).await;
     let Err(error) = new_process.confirm(balancer.workers).await else {
@@ -152,9 +151,9 @@ fn start(
         .map_err(|error| failed(format!("{}: {error}", program.display())))?;
     balancer.upgrade.starting.store(child.id(), Relaxed);
     let is_prepared = Cell::new(false);
-    let on_prepared = |features| {
+    let on_prepared = || {
         is_prepared.set(true);
-        runtime.block_on(runtime.spawn(prepare_export(Arc::clone(balancer), features)))?
+        runtime.block_on(runtime.spawn(prepare_export(Arc::clone(balancer))))?
     };
     match NewProcess::handshake(child.id(), ours, &state, Arc::clone(registry), &on_prepared) {
         Ok((new_process, send_all)) => Ok((
@@ -171,12 +170,8 @@ fn start(
 /// Stops taking changes, and returns control channels to the older processes and to this one.
 async fn prepare_export(
     balancer: Arc<Balancer>,
-    features: Features,
 ) -> io::Result<Vec<(u32, OwnedFd)>> {
     balancer.lifecycle().map_err(io::Error::other)?.freeze().await;
-    if !features.control {
-        return Ok(Vec::new());
-    }
     let mut channels = balancer.old_processes.connect()?;
     let (ours, theirs) = FdChannel::pair()?;
     control::server::serve(&balancer, ours)?;

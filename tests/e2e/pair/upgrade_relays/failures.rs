@@ -37,18 +37,18 @@ fn the_old_process_serves_again_if_the_new_one_dies_in_the_handover() {
     let config = config(echo_server()).add_listener("udp", "udp", "udp", "");
     let (proxy, dir) = start_linked(config.add_pool("udp", [udp_target()], ""));
     let [tcp, udp] = ["tcp", "udp"].map(|name| proxy.listener_addr(name));
-    for (features, last, then) in [
-        ("", "end", "pass"),
-        ("control-1", "note", "pass"),
-        ("control-1", "relay-part", "pass"),
-        ("control-1", "relay-part", "time.sleep(600)"),
+    for (last, then) in [
+        ("end", "pass"),
+        ("note", "pass"),
+        ("relay-part", "pass"),
+        ("relay-part", "time.sleep(600)"),
     ] {
         let script = format!(
             "#!/usr/bin/env python3
 import os, time
 def wait(label):
     while not os.read(0, 1 << 16).startswith(label): pass
-wait(b'end'); os.write(0, b'prepared\\nrelays-1\\n{features}')
+wait(b'end'); os.write(0, b'prepared\\nrelays-1\\ncontrol-1')
 wait(b'end'); os.write(0, b'ready')
 wait(b'{last}'); {then}
 os.kill(os.getpid(), 9)"

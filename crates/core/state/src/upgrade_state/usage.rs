@@ -116,11 +116,6 @@ impl Registry {
                 pool.live.wake(u32::MAX);
             }
         }
-        self.require_listener_grants(is_required);
-    }
-
-    /// The part of [`Registry::require_grants`] for the queues of listeners.
-    pub fn require_listener_grants(&self, is_required: bool) {
         for view in self.snapshot().listeners.values() {
             view.live.queue.shared.set_grants(is_required.then_some(0));
         }

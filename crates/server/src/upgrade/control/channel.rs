@@ -1,5 +1,5 @@
 //! The messages of a control channel, whose version is part of
-//! [`CONTROL`](crate::upgrade::protocol::CONTROL).
+//! [`SUBPROTOCOLS`](crate::upgrade::protocol::SUBPROTOCOLS).
 //!
 //! A request and a response are each a list of records, with one field per line. The first record
 //! of a request names it. An unknown request gets an empty response, and further fields are ignored.
@@ -11,7 +11,7 @@ use evenkeel_net::FdChannel;
 
 /// Revokes unused grants, and asks for what is in flight.
 pub(super) const USAGE: &str = "usage";
-/// A record of that request: its sender also grants the permits of listeners, unlike version 0.6.
+/// A record of that request: its sender also grants the permits of listeners. Only 0.9.0 reads it.
 pub(super) const LISTENER_GRANTS: &str = "listener-grants";
 /// In the response to that: followed by a record of what counters have gained.
 pub(super) const GAINED: &str = "gained\n";
@@ -39,7 +39,7 @@ pub(super) const REOPEN_LOGS: &str = "reopen-logs";
 pub(super) const LOG_FILTER: &str = "log-filter";
 /// Has one end of another control channel.
 pub(super) const CONNECT: &str = "connect";
-/// The sender has been replaced; followed by whether its successor uses control channels.
+/// The sender has been replaced; followed by `true`, which 0.9.0 requires.
 pub(super) const REPLACED: &str = "replaced";
 /// Close all connections, and exit.
 pub(super) const EXIT: &str = "exit";

@@ -243,8 +243,8 @@ impl OldProcesses {
     }
 
     /// Leaves them to the process that has taken over.
-    pub(crate) async fn leave(&self, has_control: bool) {
-        self.broadcast(&format!("{REPLACED}\n{has_control}")).await;
+    pub(crate) async fn leave(&self) {
+        self.broadcast(&format!("{REPLACED}\ntrue")).await;
         lock(&self.peers).clear();
         self.registry.share_limits(&[], SharingStage::Serving);
     }
@@ -419,8 +419,7 @@ fn parse_connection(record: &str) -> Option<Connection> {
         requests: fields.next()?.parse().ok()?,
         bytes_in: fields.next()?.parse().ok()?,
         bytes_out: fields.next()?.parse().ok()?,
-        // Release 0.4.0 has no such field.
-        fetch: fields.next().filter(|kind| !kind.is_empty()).map(str::to_owned),
+        fetch: Some(fields.next()?).filter(|kind| !kind.is_empty()).map(str::to_owned),
     })
 }
 

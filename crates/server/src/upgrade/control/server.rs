@@ -11,7 +11,7 @@ use evenkeel_telemetry::log::ProcessLog;
 use tokio::runtime::Handle;
 
 use super::channel::{
-    AGENTS, BANS, Batch, CLOSE, CONFIG, CONNECT, EXIT, GAINED, GRANT, LIST, LISTENER_GRANTS,
+    AGENTS, BANS, Batch, CLOSE, CONFIG, CONNECT, EXIT, GAINED, GRANT, LIST,
     LOG_FILTER, MIRROR, REOPEN_LOGS, REPLACED, REVOKE, SESSIONS, USAGE,
 };
 use super::{routes, sessions};
@@ -46,9 +46,6 @@ async fn respond(balancer: Arc<Balancer>, request: Batch) -> Vec<String> {
         [USAGE, ..] => {
             if upgrade.is_handing_over.load(Relaxed) {
                 registry.require_grants(true);
-                if !records.iter().any(|record| record == LISTENER_GRANTS) {
-                    registry.require_listener_grants(false);
-                }
             }
             let mut usage = registry.export_usage();
             let gains = new_process.into_iter().flat_map(|new_process| new_process.take_gains());
@@ -80,8 +77,7 @@ async fn respond(balancer: Arc<Balancer>, request: Batch) -> Vec<String> {
         }
         // Without a thread, the channel closes, as if this process had exited.
         [CONNECT, ..] => drop(request.socket.map(|socket| serve(&balancer, socket.into()))),
-        [REPLACED, has_control, ..] => {
-            upgrade.expects_control.store(has_control == "true", Relaxed);
+        [REPLACED, ..] => {
             new_process.into_iter().for_each(|new_process| new_process.switch_to_gains());
         }
         [EXIT, ..] => upgrade.exit.notify_one(),

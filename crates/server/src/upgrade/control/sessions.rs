@@ -34,7 +34,6 @@ impl SessionCursor {
         Some(records)
     }
 
-    /// Version 0.6 responds with no records.
     pub(super) fn handle_response(&mut self, registry: &Registry, records: &[String]) {
         let Some((time, batches)) = records.split_first() else { return };
         self.theirs = Some(time.clone());

@@ -1,6 +1,7 @@
 //! `evenkeel upgrade`: replace the running process without refusing connections.
 
 use evenkeel_admin_api::{PREFIX, Upgrade};
+use serde::Deserialize;
 
 use crate::cli::GlobalArgs;
 use crate::client::{ApiClient, ChangeRequest};
@@ -8,11 +9,44 @@ use crate::exit::Exit;
 use crate::output::{self, CliError};
 use crate::progress::Progress;
 
+/// The major and minor version of the oldest process that can hand over to this program.
+const OLDEST_VERSION: [u32; 2] = [0, 9];
+
+/// The part of the status that every release has.
+#[derive(Deserialize)]
+struct Running {
+    version: String,
+}
+
 /// Waits until the new process serves.
 pub(crate) fn run(global: &GlobalArgs) -> Result<Exit, CliError> {
     let mut client = ApiClient::new(global)?;
+    let Running { version } = client.read(&format!("{PREFIX}/status"))?;
+    if is_too_old(&version) {
+        return Err(CliError::failed(format!(
+            "the running process has version {}, and an upgrade needs 0.9.0 or later; restart it instead",
+            output::sanitize(&version)
+        )));
+    }
+
     let progress = Progress::waiting("waiting for the new process");
     let Upgrade { pid } = client.submit(ChangeRequest::post(&format!("{PREFIX}/upgrade")))?;
     drop(progress);
     output::print(&format!("process {pid} is now serving; the old one finishes its connections\n"))
+}
+
+fn is_too_old(version: &str) -> bool {
+    let numbers = version.split('.').map_while(|number| number.parse::<u32>().ok());
+    numbers.lt(OLDEST_VERSION)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_versions_before_0_9_are_too_old() {
+        let versions = ["0.1.0", "0.8.0", "0.9.0", "0.10.0-rc.1", "1.0.0"];
+        assert_eq!(versions.map(is_too_old), [true, true, false, false, false]);
+    }
 }
