@@ -88,16 +88,7 @@ impl OwnerStore {
     }
 
     async fn synchronize(&mut self, proposal: Option<Proposal>) -> Result<(), StoreError> {
-        match self.read().await {
-            // The Role of release 0.3.0 lacks the permission, and must keep working.
-            Err(StoreError::Read(error)) if error.status == Some(403) => {
-                if self.known.is_none() {
-                    self.publish(Stored::default()).await;
-                }
-                return Err(StoreError::NotKept(error));
-            }
-            other => other?,
-        }
+        self.read().await?;
 
         match proposal.filter(|_| self.leadership.term().is_some()) {
             Some(proposal) => self.write(proposal).await.map_err(StoreError::NotKept),

@@ -138,7 +138,6 @@ pub(crate) fn node(
         agents_address: report.agents_address.clone(),
         zone: report.zone.clone(),
         version: report.version.clone(),
-        relays_early_data: report.relays_early_data,
         state,
         reason: report.reason.as_deref().and_then(|name| name.parse().ok()),
         since,

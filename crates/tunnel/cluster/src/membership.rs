@@ -74,10 +74,10 @@ pub(crate) struct NodeReport {
     /// It takes part in rebalancing.
     #[serde(rename = "has_share")]
     pub(crate) has_share: bool,
-    /// The node needs no [fast gossip](crate::pace). Versions up to 0.6 always do.
+    /// The node needs no [fast gossip](crate::pace).
     #[serde(rename = "is_idle")]
     pub(crate) is_idle: bool,
-    /// The node's links take data before the agent has responded, unlike in versions up to 0.6.
+    /// The node's links take data before the agent has responded. Always true; only 0.9.0 reads it.
     #[serde(rename = "relays_early_data")]
     pub(crate) relays_early_data: bool,
     // The remaining fields are those of a `Load`.

@@ -7,8 +7,7 @@
 //!
 //! A resumable stream need not wait for that response; see [`early`].
 //!
-//! If the agent has no tunnel, the response says whether it has an [outage](crate::outage). Nodes of
-//! version 0.7 close the stream instead, and take any unknown response for a rejection.
+//! If the agent has no tunnel, the response says whether it has an [outage](crate::outage).
 
 pub(crate) mod early;
 

@@ -204,7 +204,7 @@ impl Running<'_> {
         self.claims.handle_connected(id, stream.peer.id);
         let mut link = Link::open(id, stream, inbox);
 
-        // A name in back-off or in an attempt makes no new claim, and a peer of version 0.3 makes no offers.
+        // A name in back-off or in an attempt makes no new claim.
         for (name, records) in lock(&self.peers.names).iter() {
             if records
                 .borrow()

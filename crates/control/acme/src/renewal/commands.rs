@@ -67,9 +67,7 @@ impl RenewalTask {
         let _lock = self.records.lock().await;
         self.records.merge().await;
         if let Some(Record { issued: Some(issued), is_unsaved, .. }) = self.record_of(certificate) {
-            let revoked_at = *issued.revoked_at.get_or_insert(unix_time());
-            // Version 0.3 reads only this.
-            issued.renew_at = issued.renew_at.min(revoked_at);
+            issued.revoked_at.get_or_insert(unix_time());
             *is_unsaved = true;
         }
         self.save_certificates().await;

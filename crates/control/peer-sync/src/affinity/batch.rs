@@ -5,8 +5,7 @@
 //! entry = client (16) · target (8) · first target (8) · age in milliseconds (4)
 //! ```
 //!
-//! If the first target has issued the session, its hash is inverted. Version 0.6 knows no such target,
-//! and takes the entry as one without a first target.
+//! If the first target has issued the session, its hash is inverted.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;

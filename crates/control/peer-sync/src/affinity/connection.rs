@@ -1,18 +1,16 @@
-//! A connection between two machines that know the same secret. If both identities end with
-//! [`HAS_CHANNEL`], it continues as the peer channel. Otherwise, which is the case with version 0.2
-//! and older, it carries rounds in one direction.
+//! The handshake between two machines that know the same secret. The connection then continues as the
+//! peer channel.
 //!
 //! ```text
 //! both:      MAGIC · 16 random bytes        these and the secret yield a key for each direction
 //! both:      [identity]                     [ ]: length (2) · encrypted message
-//! sender:    [batch] … []                   one round
-//! receiver:  [WANT_UPDATES] or [WANT_ALL]   acknowledges the round, and requests the next
 //! ```
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use evenkeel_config::AffinitySyncConfig;
+use evenkeel_peer_channel::PeerId;
 use evenkeel_tls::{MessageCipher, TokenKey};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -21,9 +19,8 @@ use tokio::net::TcpStream;
 const MAGIC: &[u8; 16] = b"evenkeel sync 1\n";
 /// How long any step may take. A peer that works sends something four times a second.
 const IO_TIMEOUT: Duration = Duration::from_secs(5);
-pub(crate) const HAS_CHANNEL: u8 = 1;
-pub(crate) const WANT_UPDATES: &[u8] = b"news";
-pub(crate) const WANT_ALL: &[u8] = b"all";
+/// Follows the ID in an identity.
+const HAS_CHANNEL: u8 = 1;
 
 /// Which end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,21 +29,14 @@ pub(crate) enum Side {
     Receiver,
 }
 
-pub(crate) struct SyncConnection {
-    stream: TcpStream,
-    ours: MessageCipher,
-    theirs: MessageCipher,
-}
-
-impl SyncConnection {
-    /// Returns it with the identity of the other end, once that has proved to know one of the
-    /// secrets. Each end encrypts with its own `secret`.
-    pub(crate) async fn open(
-        mut stream: TcpStream,
-        side: Side,
-        config: &AffinitySyncConfig,
-        identity: &[u8],
-    ) -> io::Result<(Self, Vec<u8>)> {
+/// Returns the connection with the ID of the other end, once that has proved to know one of the
+/// secrets. Each end encrypts with its own `secret`.
+pub(crate) async fn handshake(
+    mut stream: TcpStream,
+    side: Side,
+    config: &AffinitySyncConfig,
+    own_id: PeerId,
+) -> io::Result<(TcpStream, PeerId)> {
         stream.set_nodelay(true)?;
         let random = evenkeel_net::random_bytes::<16>()
             .ok_or_else(|| io::Error::other("the system's random number generator failed"))?;
@@ -64,30 +54,17 @@ impl SyncConnection {
                 .ok_or(ErrorKind::OutOfMemory)
         };
         let mut ours = seal(&config.key, side == Side::Sender, &sent, &received)?;
-        write_message(&mut stream, &mut ours, identity.to_vec()).await?;
+        let identity = [&own_id.to_be_bytes()[..], &[HAS_CHANNEL]].concat();
+        write_message(&mut stream, &mut ours, identity).await?;
 
         let sealed = read_sealed(&mut stream).await?;
         for key in std::iter::once(&config.key).chain(&config.other_key) {
             let mut theirs = seal(key, side != Side::Sender, &received, &sent)?;
             if let Some(other) = theirs.decrypt(sealed.clone()) {
-                return Ok((Self { stream, ours, theirs }, other));
+                return Ok((stream, read_identity(&other)?));
             }
         }
-        Err(different_secret())
-    }
-
-    pub(crate) fn into_socket(self) -> TcpStream {
-        self.stream
-    }
-
-    pub(crate) async fn send(&mut self, message: Vec<u8>) -> io::Result<()> {
-        write_message(&mut self.stream, &mut self.ours, message).await
-    }
-
-    pub(crate) async fn receive(&mut self) -> io::Result<Vec<u8>> {
-        let sealed = read_sealed(&mut self.stream).await?;
-        self.theirs.decrypt(sealed).ok_or_else(different_secret)
-    }
+    Err(io::Error::other("the peer has a different `secret`"))
 }
 
 pub(crate) async fn with_timeout<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
@@ -110,6 +87,9 @@ async fn read_sealed(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     Ok(sealed)
 }
 
-fn different_secret() -> io::Error {
-    io::Error::other("the peer has a different `secret`")
+fn read_identity(identity: &[u8]) -> io::Result<PeerId> {
+    match identity.split_first_chunk() {
+        Some((id, [HAS_CHANNEL, ..])) => Ok(PeerId::from_be_bytes(*id)),
+        _ => Err(io::Error::other("the peer is older than 0.9.0; upgrade it")),
+    }
 }

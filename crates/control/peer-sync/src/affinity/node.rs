@@ -8,9 +8,8 @@ use evenkeel_config::AffinitySyncConfig;
 use evenkeel_mux::Role;
 use evenkeel_peer_channel::{PeerChannel, PeerConnection, PeerId, Route};
 use evenkeel_state::Registry;
+use tokio::net::TcpStream;
 use tokio::sync::watch;
-
-use crate::affinity::connection::{HAS_CHANNEL, SyncConnection};
 
 /// What all connections of this machine share.
 pub(crate) struct LocalNode {
@@ -24,11 +23,6 @@ pub(crate) struct LocalNode {
 }
 
 impl LocalNode {
-    /// By this it also recognises itself in the list of peers.
-    pub(crate) fn identity(&self) -> Vec<u8> {
-        [&self.channel.own().id.to_be_bytes()[..], &[HAS_CHANNEL]].concat()
-    }
-
     /// Waits until the tables of all connected peers have arrived.
     pub(crate) async fn tables_received(&self) {
         let mut received = self.received.subscribe();
@@ -38,23 +32,17 @@ impl LocalNode {
     /// Continues a connection as the peer channel, until that ends.
     pub(crate) async fn run_channel(
         &self,
-        connection: SyncConnection,
+        connection: TcpStream,
         role: Role,
     ) -> io::Result<()> {
         let keys = &self.config.channel_keys;
         let opening = PeerConnection::open(
             &self.channel,
-            connection.into_socket(),
+            connection,
             role,
             Route::Sync,
             keys.clone(),
         );
         Ok(opening.await?.run(&self.channel, || Some(keys.clone())).await?)
     }
-}
-
-/// The ID in an identity, if that peer has the channel.
-pub(crate) fn channel_id(identity: &[u8]) -> Option<PeerId> {
-    let (id, rest) = identity.split_first_chunk()?;
-    rest.starts_with(&[HAS_CHANNEL]).then(|| PeerId::from_be_bytes(*id))
 }

@@ -1,7 +1,6 @@
 //! Accepts the connections of peers.
 
 use std::collections::VecDeque;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,9 +11,8 @@ use evenkeel_net::task::spawn_in;
 use tokio::net::TcpListener;
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::affinity::connection::{Side, SyncConnection};
-use crate::affinity::node::{LocalNode, channel_id};
-use crate::affinity::rounds::RoundReceiver;
+use crate::affinity::connection::{Side, handshake};
+use crate::affinity::node::LocalNode;
 
 /// Maximum number of peer connections; each peer has two processes during an upgrade. The same
 /// limit applies to unauthenticated connections, separately for listed and unlisted addresses,
@@ -36,7 +34,7 @@ pub(crate) async fn accept(node: &Arc<LocalNode>, listener: &TcpListener) {
                     continue;
                 };
                 let config = Arc::clone(&node.config);
-                let identity = node.identity();
+                let own_id = node.channel.own().id;
                 // A peer may connect from another of its addresses, so unlisted addresses may
                 // authenticate too, but in a queue of their own.
                 let is_listed = node.registry.process_stats().peers.borrow().keys().any(|peer| peer.ip() == from.ip().to_canonical());
@@ -44,7 +42,7 @@ pub(crate) async fn accept(node: &Arc<LocalNode>, listener: &TcpListener) {
                     node.registry.process_stats().unauthenticated_connections.add(1);
                     continue;
                 };
-                let proof = async move { SyncConnection::open(stream, Side::Receiver, &config, &identity).await };
+                let proof = async move { handshake(stream, Side::Receiver, &config, own_id).await };
                 let latest = &mut latest[usize::from(is_listed)];
                 latest.push_back(opening.spawn(permit.authenticate(proof)));
                 if latest.len() > MAX_CONNECTIONS {
@@ -52,29 +50,14 @@ pub(crate) async fn accept(node: &Arc<LocalNode>, listener: &TcpListener) {
                 }
             }
             Some(opened) = opening.join_next() => match opened {
-                Ok(Ok((connection, identity))) if connections.len() < MAX_CONNECTIONS => drop(spawn_in(&mut connections, serve(Arc::clone(node), connection, identity))),
+                Ok(Ok((connection, _))) if connections.len() < MAX_CONNECTIONS => {
+                    let node = Arc::clone(node);
+                    spawn_in(&mut connections, async move { node.run_channel(connection, Role::Server).await });
+                }
                 _ => node.registry.process_stats().unauthenticated_connections.add(1),
             },
             // The sender reports why, and connects again.
             Some(_) = connections.join_next() => {}
         }
-    }
-}
-
-async fn serve(
-    node: Arc<LocalNode>,
-    mut connection: SyncConnection,
-    identity: Vec<u8>,
-) -> io::Result<()> {
-    if channel_id(&identity).is_some() {
-        return node.run_channel(connection, Role::Server).await;
-    }
-    let mut rounds = RoundReceiver::default();
-    loop {
-        let batch = connection.receive().await?;
-        if let Some(acknowledgement) = rounds.handle_batch(&node.registry, &batch)? {
-            connection.send(acknowledgement.to_vec()).await?;
-        }
-        tokio::task::yield_now().await;
     }
 }

@@ -1,6 +1,5 @@
-//! Rounds of batches, on either kind of connection.
-//!
-//! On the peer channel they flow both ways, and a first byte tells a batch from an acknowledgement.
+//! Rounds of batches on the peer channel. They flow both ways, and a first byte tells a batch from an
+//! acknowledgement. An empty batch ends a round.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -13,7 +12,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::affinity::connection::{WANT_ALL, WANT_UPDATES};
 use crate::affinity::node::LocalNode;
 use crate::affinity::tables::SyncTables;
 
@@ -25,18 +23,14 @@ const MIN_PAUSE_FACTOR: u32 = 4;
 const MIN_PAUSE: Duration = Duration::from_millis(2);
 const BATCH: u8 = 0;
 const ACKNOWLEDGEMENT: u8 = 1;
-
-/// Where the rounds for one peer go.
-pub(crate) trait RoundSink: Send {
-    /// An empty batch ends the round.
-    fn send(&mut self, batch: Vec<u8>) -> impl Future<Output = io::Result<()>> + Send;
-    fn acknowledgement(&mut self) -> impl Future<Output = io::Result<Vec<u8>>> + Send;
-}
+/// An acknowledgement is one of these, and requests the next round.
+const WANT_UPDATES: &[u8] = b"news";
+const WANT_ALL: &[u8] = b"all";
 
 /// Sends all entries, and then updates, until there is an error.
-pub(crate) async fn send_rounds(
+async fn send_rounds(
     registry: &Registry,
-    sink: &mut impl RoundSink,
+    sink: &mut ChannelSink,
     mut on_confirmed: impl FnMut(),
 ) -> io::Result<()> {
     let mut tables = SyncTables::default();
@@ -104,7 +98,7 @@ struct ChannelSink {
     acknowledgements: mpsc::Receiver<Vec<u8>>,
 }
 
-impl RoundSink for ChannelSink {
+impl ChannelSink {
     async fn send(&mut self, batch: Vec<u8>) -> io::Result<()> {
         self.sender
             .send([&[BATCH][..], &batch].concat())

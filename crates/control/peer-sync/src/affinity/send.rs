@@ -11,9 +11,9 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tracing::warn;
 
-use crate::affinity::connection::{Side, SyncConnection, with_timeout};
-use crate::affinity::node::{LocalNode, channel_id};
-use crate::affinity::rounds::{RoundSink, SYNC_INTERVAL, send_rounds};
+use crate::affinity::connection::{Side, handshake, with_timeout};
+use crate::affinity::node::LocalNode;
+use crate::affinity::rounds::SYNC_INTERVAL;
 
 /// Ends only if the peer turns out to be this process. `first_attempt` is dropped when that is over.
 pub(crate) async fn sync_to_peer(
@@ -39,16 +39,6 @@ pub(crate) async fn sync_to_peer(
     }
 }
 
-impl RoundSink for SyncConnection {
-    async fn send(&mut self, batch: Vec<u8>) -> io::Result<()> {
-        Self::send(self, batch).await
-    }
-
-    async fn acknowledgement(&mut self) -> io::Result<Vec<u8>> {
-        self.receive().await
-    }
-}
-
 struct PeerSender<'n> {
     node: &'n LocalNode,
     address: SocketAddr,
@@ -63,19 +53,16 @@ impl PeerSender<'_> {
     async fn connect(&mut self) -> io::Result<()> {
         let node = self.node;
         let stream = with_timeout(TcpStream::connect(self.address)).await?;
-        let (mut connection, other) =
-            SyncConnection::open(stream, Side::Sender, &node.config, &node.identity()).await?;
-        match channel_id(&other) {
-            Some(id) if id == node.channel.own().id => Ok(()),
-            Some(id) => Err(self.follow_channel(connection, id).await),
-            None => {
-                send_rounds(&node.registry, &mut connection, || self.handle_confirmation()).await
-            }
+        let own_id = node.channel.own().id;
+        let (connection, id) = handshake(stream, Side::Sender, &node.config, own_id).await?;
+        if id == own_id {
+            return Ok(());
         }
+        Err(self.follow_channel(connection, id).await)
     }
 
     /// Returns when neither this connection nor one from the peer is in use.
-    async fn follow_channel(&mut self, connection: SyncConnection, id: PeerId) -> io::Error {
+    async fn follow_channel(&mut self, connection: TcpStream, id: PeerId) -> io::Error {
         let node = self.node;
         let running = async {
             let result = if node.channel.is_connected(Route::Sync, id) {

@@ -87,8 +87,6 @@ pub struct Node {
     pub zone: Option<String>,
     /// The version of its program.
     pub version: String,
-    /// Whether its links take data before the agent has responded.
-    pub relays_early_data: bool,
     /// Its state.
     pub state: NodeState,
     /// Why it is not active, or has no share.

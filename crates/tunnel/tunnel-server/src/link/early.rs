@@ -29,18 +29,17 @@ pub(crate) enum Delivery {
 }
 
 impl NodeLinks {
-    /// Opens a stream without waiting, if there is a working link to a node that supports it.
+    /// Opens a stream without waiting, if there is a working link to the node.
     pub(crate) fn open_early(
         &self,
         local_agents: &LocalAgents,
         node: NodeId,
         agent: AgentId,
     ) -> Option<Stream> {
-        let directory = local_agents.directory()?;
         let links = self.0.borrow();
         let link = links.get(&node)?;
         let is_working = link.liveness.is_heard_since(rt::Instant::now().checked_sub(MAX_SILENCE)?);
-        if !is_working || !directory.others.get(&node)?.relays_early_data {
+        if !is_working {
             return None;
         }
 

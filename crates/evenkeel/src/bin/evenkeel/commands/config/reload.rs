@@ -24,8 +24,7 @@ pub(crate) fn run(global: &GlobalArgs, args: &ReloadArgs) -> Result<Exit, CliErr
     if errors.is_empty() { Ok(Exit::Ok) } else { Err(unused_files(&errors, plan.file_faults)) }
 }
 
-/// A renewal hook must notice that its certificate is not served. Releases up to 0.5.0 send no
-/// `faults`.
+/// A renewal hook must notice that its certificate is not served.
 fn unused_files(errors: &[String], faults: Option<FileFaults>) -> CliError {
     errors.iter().for_each(|error| output::eprint(&format!("error: {}\n", sanitize(error))));
 
