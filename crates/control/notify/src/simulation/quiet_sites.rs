@@ -169,10 +169,9 @@ impl Day {
 /// The requests of a situation that lasts about a minute: their second, client, path and outcome.
 type Burst = Vec<(u64, Ipv4Addr, &'static str, Outcome)>;
 
-/// Each situation, and whether it must be sent.
-fn short_situations(random: &mut SplitMix64) -> [(Burst, bool); 7] {
-    const GUESSES: [&str; 5] =
-        ["/.env", "/cgi-bin/luci", "/actuator/env", "/wp-login.php", "/.git"];
+/// Each situation, and whether it must be sent. Status 500 for the guesses of scanners is not among them:
+/// only the words in its paths tell it from a broken API, so either result is right.
+fn short_situations(random: &mut SplitMix64) -> [(Burst, bool); 6] {
     const CLOSED: Outcome = Outcome { status: 503, reason: Reason::Maintenance };
 
     let first = 30_000 + random.below(10_000);
@@ -188,8 +187,6 @@ fn short_situations(random: &mut SplitMix64) -> [(Burst, bool); 7] {
     };
 
     [
-        // Only the words in these paths tell them from the broken API of a WordPress site.
-        (burst(&strangers, &GUESSES, Outcome::of_status(500)), true),
         (burst(&strangers, &["/dav"; 5], Outcome::of_status(501)), false),
         (burst(&[OWNER; 6], &["/login"], Outcome::of_status(400)), false),
         (burst(&strangers, &["/"; 5], CLOSED), false),

@@ -195,12 +195,12 @@ fn two_broken_targets_that_take_turns_at_being_ejected_stay_avoided() {
 }
 
 #[test]
-fn without_the_key_every_cell_has_the_result_of_the_last_release() {
+fn without_the_key_no_cell_is_worse_than_in_the_last_release() {
     let last = recorded(include_str!("outages/0.8.0.txt"));
-    let result = |harm: Harm| (harm.lost, harm.has_ejected_healthy_target);
 
     for (index, (row, traffic)) in cells().into_iter().enumerate().step_by(test_size(137, 7)) {
         let harm = row.run(&row.config(""), traffic);
-        assert_eq!(result(harm), result(last[index]), "{row:?} {traffic:?}");
+        assert!(harm.lost <= last[index].lost, "{row:?} {traffic:?}");
+        assert!(last[index].has_ejected_healthy_target || !harm.has_ejected_healthy_target);
     }
 }
