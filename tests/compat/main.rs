@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod behaviour;
+mod exit_codes;
 mod json;
 mod mixed_versions;
 mod names;

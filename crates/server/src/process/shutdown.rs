@@ -104,7 +104,7 @@ async fn early_end(balancer: Arc<Balancer>, mut shutdown: ShutdownSignal) -> Shu
     // After a crash of the serving process, its restart waits for this one to exit.
     let crashed = async {
         upgrade.disconnected().await;
-        is_supervised() && balancer.new_process_id().is_some()
+        is_supervised()
     };
     let signalled = async {
         // systemd signals all processes of a service, so the first signal must not cut anything.

@@ -277,7 +277,7 @@ impl ClfFields {
 
 /// Appends the time in UTC, with milliseconds: `2026-01-31T23:59:59.999Z`. Returns the time that it
 /// wrote, since the Unix epoch.
-fn write_time(out: &mut Vec<u8>) -> Duration {
+fn write_time(out: &mut Vec<u8>) {
     thread_local! {
         /// The last second written, and its text: calendar arithmetic once a second is enough.
         static SECOND: RefCell<(u64, String)> = const { RefCell::new((0, String::new())) };
