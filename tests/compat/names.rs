@@ -12,7 +12,8 @@ fn the_references_have_every_name_of_the_last_release() {
     let pages = ["configuration", "commands", "api", "metrics", "reasons"];
     let sections = Vec::from_iter(pages.into_iter().flat_map(sections));
     if env::var_os("EVENKEEL_RECORD_NAMES").is_some() {
-        let line = |(title, names): &(String, Vec<String>)| format!("{title}\t{}\n", names.join(" "));
+        let line =
+            |(title, names): &(String, Vec<String>)| format!("{title}\t{}\n", names.join(" "));
         fs::write(NAMES, String::from_iter(sections.iter().map(line))).unwrap();
     }
 
@@ -28,7 +29,10 @@ fn the_references_have_every_name_of_the_last_release() {
         let names = names.split(' ').map(|name| (title, name));
         missing.extend(names.filter(|name| !current.contains(name)));
     }
-    assert!(missing.is_empty(), "restore these, or give the changelog a step for them: {missing:#?}");
+    assert!(
+        missing.is_empty(),
+        "restore these, or give the changelog a step for them: {missing:#?}"
+    );
 }
 
 /// The tables, commands and operations of a page, each with its keys, flags or fields. The names

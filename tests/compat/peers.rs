@@ -11,15 +11,14 @@ use std::io::{Read, Write};
 
 use data_encoding::HEXLOWER;
 use evenkeel_testkit::{
-    Client, Evenkeel, Stream, TempDir, TestCa, TlsClient, WAIT_TIMEOUT,
-    wait_until,
+    Client, Evenkeel, Stream, TempDir, TestCa, TlsClient, WAIT_TIMEOUT, wait_until,
 };
 use serde_json::{Value, json};
 
+use crate::binary;
+use crate::json::{assert_contains, elements, plain};
 use crate::release::{Release, in_netns, read_last_release};
 use crate::stored::certificates::storage;
-use crate::json::{assert_contains, elements, plain};
-use crate::binary;
 
 const CERTIFICATES: u8 = 1;
 const HEARTBEAT: u8 = 255;

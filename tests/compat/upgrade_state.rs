@@ -9,14 +9,12 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::process::{Child, Command};
 
 use evenkeel_admin_api::TargetState;
-use evenkeel_testkit::{
-    AdminClient, Client, Origin, TempDir, WAIT_TIMEOUT, wait_until,
-};
+use evenkeel_testkit::{AdminClient, Client, Origin, TempDir, WAIT_TIMEOUT, wait_until};
 use serde_json::Value;
 use socket2::{Domain, MsgHdr, Socket, Type};
 
-use crate::release::{Release, in_netns, read_last_release};
 use crate::json::{assert_contains, elements, plain};
+use crate::release::{Release, in_netns, read_last_release};
 use crate::{binary, command, stdout};
 
 #[test]
@@ -82,22 +80,22 @@ fn what_a_reload_preserves_is_taken_over() {
 #[test]
 fn deployments_and_pauses_are_taken_over() {
     in_netns(|| {
-            let _origins =
-                [8001, 8002].map(|port| Origin::start_on(&port.to_string(), local(port), 16));
-            let replay = Replay::run();
+        let _origins =
+            [8001, 8002].map(|port| Origin::start_on(&port.to_string(), local(port), 16));
+        let replay = Replay::run();
 
-            // The new process starts without this file, so all of its content was handed over.
-            let path = replay.dir.path().join("state/deployments/pools.json");
-            wait_until("the deployments to be stored", WAIT_TIMEOUT, || path.exists());
-            let stored = fs::read_to_string(path).unwrap().parse().unwrap();
-            let released = Release::LAST.read("state/deployments.json").parse().unwrap();
-            assert_contains(&stored, &released, "deployments");
-            assert_eq!(Client::connect(local(8085)).get("/").origin(), "8002");
+        // The new process starts without this file, so all of its content was handed over.
+        let path = replay.dir.path().join("state/deployments/pools.json");
+        wait_until("the deployments to be stored", WAIT_TIMEOUT, || path.exists());
+        let stored = fs::read_to_string(path).unwrap().parse().unwrap();
+        let released = Release::LAST.read("state/deployments.json").parse().unwrap();
+        assert_contains(&stored, &released, "deployments");
+        assert_eq!(Client::connect(local(8085)).get("/").origin(), "8002");
 
-            // The pause holds a request for one second. The default would exceed the client's timeout.
-            let held = Client::connect(local(8086)).get("/");
-            assert_eq!(held.status_and_reason(), (503, "paused"));
-        });
+        // The pause holds a request for one second. The default would exceed the client's timeout.
+        let held = Client::connect(local(8086)).get("/");
+        assert_eq!(held.status_and_reason(), (503, "paused"));
+    });
 }
 
 #[test]

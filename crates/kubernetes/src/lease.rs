@@ -180,7 +180,7 @@ impl Candidate {
     }
 
     fn claim(&self, spec: &mut coordination::LeaseSpec) {
-        let now = MicroTime(jiff::Timestamp::now());
+        let now = MicroTime(k8s_openapi::jiff::Timestamp::now());
 
         if spec.holder_identity.as_ref() != Some(&self.identity) {
             spec.holder_identity = Some(self.identity.clone());

@@ -226,7 +226,7 @@ fn event(notice: &Notice, uid: &str, version: &str) -> Event {
     let hash = event_hash(notice, uid);
     let kind = notice.object.kind;
     let name = &notice.object.name;
-    let now = Some(Time(jiff::Timestamp::now()));
+    let now = Some(Time(k8s_openapi::jiff::Timestamp::now()));
 
     Event {
         metadata: ObjectMeta {

@@ -72,7 +72,9 @@ impl Recording {
         };
         if results.len() != steps.len() {
             let (before, now) = (results.len(), steps.len());
-            return Some(format!("{input}\n> it had {before} results, and has {now}: {diagnostics}"));
+            return Some(format!(
+                "{input}\n> it had {before} results, and has {now}: {diagnostics}"
+            ));
         }
 
         let changed = results.iter().zip(steps).filter(|(old, step)| **old != step.result);

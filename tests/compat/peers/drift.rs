@@ -9,8 +9,8 @@ use evenkeel_testkit::{TempDir, WAIT_TIMEOUT, wait_until};
 use serde_json::Value;
 
 use super::{Node, frame, receive_text};
-use crate::release::in_netns;
 use crate::json::plain;
+use crate::release::in_netns;
 
 const DRIFT: u8 = 4;
 const BANS: u8 = 3;

@@ -7,8 +7,8 @@ use evenkeel_testkit::{WAIT_TIMEOUT, wait_until};
 use serde_json::Value;
 
 use super::{Node, frame, receive_text, storage};
+use crate::json::elements;
 use crate::release::{Release, in_netns, read_last_release};
-use crate::json::{elements};
 
 const NOTIFICATIONS: u8 = 6;
 const KIND: &str = "reload-rejected";

@@ -11,8 +11,8 @@ use evenkeel_testkit::{Client, Origin, TempDir};
 use serde_json::{Value, json};
 
 use super::{Node, frame, receive_text};
-use crate::release::in_netns;
 use crate::json::{assert_contains, plain};
+use crate::release::in_netns;
 
 const PURGES: u8 = 5;
 const TAGGED: &str = "b.test/product";

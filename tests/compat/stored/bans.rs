@@ -16,7 +16,8 @@ fn released_bans_are_applied_and_a_lifted_one_stays_lifted() {
         fs::create_dir(state.path().join("deployments")).unwrap();
         state.write("deployments/pools.bans", &release.read("bans/pools.bans"));
         let config = release.read("bans/evenkeel.toml");
-        let proxy = Evenkeel::start(binary(), config.replace("\"state\"", &state.expand("'{dir}'")));
+        let proxy =
+            Evenkeel::start(binary(), config.replace("\"state\"", &state.expand("'{dir}'")));
 
         let mut bans: Vec<Value> = proxy.admin.read("/api/v1/bans");
         bans.sort_by_key(|ban| plain(&ban["network"]));

@@ -6,8 +6,8 @@ use evenkeel_testkit::{Client, Evenkeel, Origin, Response, TempDir, WAIT_TIMEOUT
 use serde_json::Value;
 
 use crate::binary;
-use crate::release::Release;
 use crate::json::{members, plain};
+use crate::release::Release;
 
 #[test]
 fn each_response_of_a_released_folder_is_a_hit_unless_it_was_purged() {

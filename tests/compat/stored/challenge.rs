@@ -4,8 +4,8 @@ use evenkeel_testkit::{Client, Evenkeel, Launcher, Response, reserve_port};
 use serde_json::Value;
 
 use crate::binary;
-use crate::release::Release;
 use crate::json::plain;
+use crate::release::Release;
 
 const CHALLENGED: (u16, &str) = (503, "challenged");
 

@@ -6,8 +6,8 @@ use std::os::unix::ffi::OsStrExt;
 use evenkeel_testkit::{Client, Evenkeel, Launcher, Origin, TempDir};
 use serde_json::{Value, json};
 
-use crate::release::Release;
 use crate::json::assert_contains;
+use crate::release::Release;
 use crate::{admin_url, binary, command, stdout};
 
 const FILE: &str = "deployments/pools.json";

@@ -10,9 +10,9 @@ use evenkeel_testkit::{
 };
 use serde_json::Value;
 
+use crate::json::{assert_contains, plain};
 use crate::query;
 use crate::release::Release;
-use crate::json::{assert_contains, plain};
 use crate::{admin_url, binary, command, stdout};
 
 const COPY: &str = "deployments/pools.fleet-default.json";

@@ -6,9 +6,9 @@ use evenkeel_testkit::{Client, Evenkeel, TempDir, WAIT_TIMEOUT, wait_until};
 use serde_json::Value;
 
 use crate::binary;
+use crate::json::{assert_contains, members};
 use crate::query;
 use crate::release::Release;
-use crate::json::{assert_contains, members};
 
 #[test]
 fn a_released_history_gives_the_same_reports_and_takes_new_requests() {

@@ -10,8 +10,8 @@ use evenkeel_testkit::{Client, Launcher, Netns, Origin, Response, ScriptedServer
 use serde_json::Value;
 
 use crate::binary;
-use crate::release::Release;
 use crate::json::{members, plain};
+use crate::release::Release;
 
 #[test]
 fn released_sessions_keep_their_users_and_rights() {

@@ -6,9 +6,9 @@ use evenkeel_testkit::{Client, Evenkeel, Origin, TempDir, WAIT_TIMEOUT, wait_unt
 use serde_json::Value;
 
 use crate::binary;
+use crate::json::{assert_contains, elements, plain};
 use crate::query;
 use crate::release::Release;
-use crate::json::{assert_contains, elements, plain};
 
 const FILE: &str = "pools.notifications.json";
 /// The files that the commands of the receivers append to.

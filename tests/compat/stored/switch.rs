@@ -8,8 +8,9 @@ use evenkeel_testkit::TempDir;
 use crate::release::Release;
 use crate::{command, stdout};
 
-const COMMON_SCRIPT: &str =
-    include_str!("../../../crates/evenkeel/src/bin/evenkeel/commands/config/import/switch/common.sh");
+const COMMON_SCRIPT: &str = include_str!(
+    "../../../crates/evenkeel/src/bin/evenkeel/commands/config/import/switch/common.sh"
+);
 
 #[test]
 fn a_new_import_keeps_the_ports_of_a_released_copy() {
@@ -22,7 +23,10 @@ fn a_new_import_keeps_the_ports_of_a_released_copy() {
         let mut import = command(&["import", "nginx"]);
         import.arg(dir.write("original", &original)).arg("--keep-original").arg(&copy);
         let config = stdout(&mut import);
-        assert!(config.contains("127.0.0.1:28101") && !config.contains("127.0.0.1:28100"), "{config}");
+        assert!(
+            config.contains("127.0.0.1:28101") && !config.contains("127.0.0.1:28100"),
+            "{config}"
+        );
     }
 }
 

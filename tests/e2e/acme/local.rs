@@ -125,8 +125,10 @@ fn a_public_name_needs_accepted_terms() {
 
 #[test]
 fn names_of_home_networks_get_a_second_root_only_if_the_first_excludes_them() {
-    let released =
-        concat!(env!("CARGO_MANIFEST_DIR"), "/compat/stored-data/v0.3.0/certificates/local/_root.json");
+    let released = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/compat/stored-data/v0.3.0/certificates/local/_root.json"
+    );
     let hosts = ["a.test", "nas.home.arpa", "nas.lan", "nas.local"];
     for has_old_root in [false, true] {
         let state = TempDir::new();

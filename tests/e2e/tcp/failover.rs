@@ -109,9 +109,8 @@ fn a_thousand_connections_do_not_fail_while_a_target_dies_and_returns() {
     };
     let journals: Vec<_> = thread::scope(|scope| {
         let client = || {
-            let take_one = || {
-                left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
-            };
+            let take_one =
+                || left.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
             std::iter::from_fn(|| take_one().ok().map(|_| one())).collect::<Vec<_>>()
         };
         let clients: Vec<_> = (0..8).map(|_| scope.spawn(client)).collect();

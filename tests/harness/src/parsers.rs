@@ -442,7 +442,7 @@ pub fn http2(data: &[u8]) {
         websocket_key: None,
     };
     let rest: Vec<&[u8]> = pieces.collect();
-    let fields = || rest.chunks_exact(2).map(|pair| (pair[0], pair[1]));
+    let fields = || rest.as_chunks::<2>().0.iter().map(|pair| (pair[0], pair[1]));
     for coming in [BodyPresence::Absent, BodyPresence::Streaming] {
         let mut out = Vec::new();
         let Ok(is_chunked) = write_request_from_h2(&mut out, &pseudo, fields, coming, 20) else {

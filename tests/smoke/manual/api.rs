@@ -37,7 +37,7 @@ The API does not use TLS, so expose it only to a trusted network. Its
 neither `explain` nor the configuration of the process, a site or a route, since these may contain credentials.
 A route without a `name` is labelled by its conditions. If such a label [may have a credential](telemetry.md#secrets-in-plans-and-logs),
 the token gets 403 until that route has a name. It does see the body of a `respond`, the URL of a `redirect`, and
-[what earlier releases have recorded](upgrade-notes.md#unreleased). Its responses have `evenkeel-access: read-only`. Without a token, the local user who has opened the connection counts:
+[what earlier releases have recorded](upgrade-notes.md#090). Its responses have `evenkeel-access: read-only`. Without a token, the local user who has opened the connection counts:
 
 | Request | Who may send it |
 |---|---|

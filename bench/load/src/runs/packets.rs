@@ -93,7 +93,7 @@ fn reflect(setup: &RunSetup<'_>, device: &str) -> Result<Ebpf> {
     let program: &mut Xdp =
         load.program_mut("reflect").context("packets.c lacks its program")?.try_into()?;
     program.load()?;
-    program.attach(device, XdpMode::Driver)?;
+    program.attach(&std::ffi::CString::new(device)?, XdpMode::Driver)?;
     Ok(load)
 }
 

@@ -145,7 +145,7 @@ mod tests {
                     failed_addrs.record_failure("dead", now);
                 } else {
                     failed_addrs.record_success(&keys[0]);
-                    first = first.or(Some(now).filter(|_| keys[0] == "dead"));
+                    first = first.or((keys[0] == "dead").then_some(now));
                 }
             }
             // After 30 s, then 1, 2 and 4 minutes, then every 5 minutes.

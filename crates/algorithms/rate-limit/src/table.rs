@@ -188,7 +188,7 @@ impl BudgetTable {
         for bucket in self.levels.iter().filter_map(|level| level.buckets.get()).flatten() {
             for entry in &bucket.0 {
                 // An error means that the entry needed no capping.
-                let _ = entry.fetch_update(Relaxed, Relaxed, cut);
+                let _ = entry.try_update(Relaxed, Relaxed, cut);
             }
         }
         new

@@ -19,7 +19,6 @@ pub(super) use self::file::follow_database;
 pub use self::prefetch::{ListTrial, UnfetchedList, prefetch_lists, try_lists};
 use crate::refresh::StartupGuard;
 
-
 /// Runs until it is aborted.
 pub(super) async fn follow_list(
     list: Arc<AddressList>,

@@ -57,4 +57,3 @@ pub fn run(
         tokio::join!(peer_list::follow(&node, peers), receive::accept(&node, &listener));
     }
 }
-

@@ -18,4 +18,3 @@ mod summary;
 mod tests;
 
 pub use monitor::DriftMonitor;
-

@@ -22,4 +22,3 @@ pub fn run(registry: Arc<Registry>, channel: Arc<PeerChannel>) -> impl Future<Ou
         tokio::join!(rates::run(&registry, &channel, for_limits), bans::run(&registry, for_bans));
     }
 }
-

@@ -46,7 +46,7 @@ pub(crate) async fn monitor(
             .await
             .ok()
             .and_then(|station| station.as_ref().map(|station| station.interface.index()));
-        let Some(index) = index else { return std::future::pending().await };
+        let Some(index) = index else { std::future::pending().await };
 
         let mut link = LinkTest::default();
         let mut firewall = FirewallTest::default();

@@ -39,7 +39,7 @@ impl Reservation {
         let limit = self.memory.limit.load(Relaxed);
         let add = |used: u64| Some(used + more).filter(|sum| *sum <= limit);
 
-        let is_free = self.memory.used.fetch_update(Relaxed, Relaxed, add).is_ok();
+        let is_free = self.memory.used.try_update(Relaxed, Relaxed, add).is_ok();
         if is_free {
             self.bytes.fetch_add(more, Relaxed);
         }

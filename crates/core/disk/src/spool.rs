@@ -141,7 +141,7 @@ impl Spool {
         }
         let add =
             |total: u64| (total + length <= self.limits.max_total_bytes).then_some(total + length);
-        TOTAL_BYTES.fetch_update(Relaxed, Relaxed, add).map_err(|_| ErrorKind::QuotaExceeded)?;
+        TOTAL_BYTES.try_update(Relaxed, Relaxed, add).map_err(|_| ErrorKind::QuotaExceeded)?;
         self.reserved += length;
 
         let block = Arc::new(std::mem::take(&mut self.newest));

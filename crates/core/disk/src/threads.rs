@@ -109,7 +109,7 @@ impl Threads {
             let is_wanted = started < self.unfinished.load(SeqCst).min(MAX_THREADS);
             (is_wanted && started == self.working.load(SeqCst)).then_some(started + 1)
         };
-        let Ok(others) = self.started.fetch_update(SeqCst, SeqCst, one_more) else { return };
+        let Ok(others) = self.started.try_update(SeqCst, SeqCst, one_more) else { return };
 
         let thread = std::thread::Builder::new().name("disk".into());
         if thread.spawn(move || self.run(others)).is_err() {

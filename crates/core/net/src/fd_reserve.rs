@@ -65,7 +65,7 @@ pub fn idle_descriptor_share() -> u64 {
 /// Returns true once for each waiting request. The caller must then close a connection.
 pub fn take_wanted_descriptor() -> bool {
     WAITING_REQUESTS.load(Relaxed) > 0
-        && WANTED.fetch_update(Relaxed, Relaxed, |wanted| wanted.checked_sub(1)).is_ok()
+        && WANTED.try_update(Relaxed, Relaxed, |wanted| wanted.checked_sub(1)).is_ok()
 }
 
 /// The retries of a request that has found no free descriptor.

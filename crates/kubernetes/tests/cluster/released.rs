@@ -4,9 +4,7 @@ use std::fs;
 use std::io::Write;
 use std::sync::{Arc, Mutex};
 
-use evenkeel_testkit::{
-    Evenkeel, Launcher, ScriptedServer, TempDir, WAIT_TIMEOUT, wait_until,
-};
+use evenkeel_testkit::{Evenkeel, Launcher, ScriptedServer, TempDir, WAIT_TIMEOUT, wait_until};
 use serde_json::{Value as Json, json};
 
 use crate::BINARY;

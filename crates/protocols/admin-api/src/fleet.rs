@@ -72,7 +72,7 @@ pub struct FleetNode {
     pub traffic: FleetTraffic,
     /// Its targets that are draining, disabled or removed, and still have work; at most 1,000.
     pub busy: Vec<BusyTarget>,
-    /// The worst ten problems of a running node, without their `evidence`. Release 0.5.0 reports none.
+    /// The worst ten problems of a running node, without their `evidence`.
     #[serde(default)]
     pub problems: Vec<Problem>,
 }

@@ -70,8 +70,8 @@ impl ZoneLookup<'_> {
         } else if kind == RecordType::TXT
             && let Some(values) = targets.challenges(name)
         {
-            for value in values {
-                self.add(0, RData::TXT(TXT::new(vec![value])));
+            for text in values.into_iter().flat_map(TXT::try_from) {
+                self.add(0, RData::TXT(text));
             }
         } else if let Some(index) = self.config.find(name) {
             return self.balance(index, targets);

@@ -142,7 +142,7 @@ impl PinDirectory {
         };
         let mut modes = modes(settings.xdp, link);
         let id = loop {
-            match program.attach_to_if_index(link.index, modes[0].1) {
+            match program.attach(link.index, modes[0].1) {
                 Ok(id) => break id,
                 Err(error) if is_occupied(&error) && begun.elapsed() < DETACH_TIMEOUT => {
                     std::thread::sleep(DETACH_TIMEOUT / 100);
@@ -181,7 +181,7 @@ impl PinDirectory {
                     from.iter().take_while(|_| begun.elapsed() < FLOW_COPY_TIMEOUT).flatten()
                 {
                     // A flow that is not copied falls back to the Maglev table.
-                    let _ = to.insert(key, flow, 0);
+                    let _ = to.insert(&key, &flow, 0);
                 }
             } else {
                 unusable.push(other.clone());

@@ -113,7 +113,7 @@ impl XdpProgram {
         }
         let count = services.len() as u32;
         let mut loader = EbpfLoader::new();
-        loader.btf(None).verifier_log_level(VerifierLogLevel::DISABLE);
+        loader.verifier_log_level(VerifierLogLevel::DISABLE);
         for (map, entries) in [
             ("services", endpoints.len() as u32),
             ("access", access.len() as u32),
@@ -157,7 +157,7 @@ impl XdpProgram {
 
     /// Lets it forward up to this second of the monotonic clock.
     pub(crate) fn lease(&mut self, link: InterfaceState, ends: u32) -> Result<(), DsrError> {
-        Ok(self.device.set(0, map_layout::device(link, ends), 0)?)
+        Ok(self.device.set(0, &map_layout::device(link, ends), 0)?)
     }
 
     /// Gives a service these targets, at most [`MAX_DSR_TARGETS`]. Meanwhile, each entry of its
@@ -176,7 +176,7 @@ impl XdpProgram {
             let counter = counters.get(key).copied().or_else(|| self.free_counters.pop());
             let counter = counter.ok_or_else(|| DsrError::new("there are too many targets"))?;
             counters.insert(*key, counter);
-            self.targets.insert(in_map(*key), map_layout::target(*hop, counter), 0)?;
+            self.targets.insert(&in_map(*key), &map_layout::target(*hop, counter), 0)?;
         }
         let candidates = wanted.iter().map(|(&key, &(_, weight))| Candidate {
             key,

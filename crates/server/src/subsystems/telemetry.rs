@@ -355,7 +355,7 @@ fn detail(collector: &Collector, message: &str) -> String {
 fn retry_delay(text: &str, now: SystemTime) -> Option<Duration> {
     let until_date = || {
         let date = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?;
-        SystemTime::from(date).duration_since(now).ok()
+        SystemTime::try_from(date).ok()?.duration_since(now).ok()
     };
     Some(text.parse().ok().map(Duration::from_secs).or_else(until_date)?.min(MAX_RETRY_AFTER))
 }

@@ -265,8 +265,9 @@ fn check_version(message: &str) -> io::Result<()> {
         ),
         _ => "the old process is older than 0.9.0".to_owned(),
     };
-    let message =
-        format!("{cause}; the old process keeps serving, and changing to this program needs a restart");
+    let message = format!(
+        "{cause}; the old process keeps serving, and changing to this program needs a restart"
+    );
     Err(io::Error::new(io::ErrorKind::InvalidData, message))
 }
 

@@ -22,8 +22,8 @@ use tracing::warn;
 use crate::balancer::Balancer;
 use crate::upgrade::control::client::OldProcesses;
 use crate::upgrade::protocol::{
-    ACCEPTED, CLIENTS, CONFIRM, END, FLOWS, PREPARED, SUBPROTOCOLS, GIVEN_UP, IDLE, MAPPING, Message, NOTE,
-    OLD_PROCESS, READY, REJECTED, RELAY, RELAY_PART, ROUTER, SERVING, skipped_warning,
+    ACCEPTED, CLIENTS, CONFIRM, END, FLOWS, GIVEN_UP, IDLE, MAPPING, Message, NOTE, OLD_PROCESS,
+    PREPARED, READY, REJECTED, RELAY, RELAY_PART, ROUTER, SERVING, SUBPROTOCOLS, skipped_warning,
 };
 use crate::upgrade::relays::IncomingRelay;
 

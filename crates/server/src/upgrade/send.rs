@@ -21,8 +21,8 @@ use tracing::info;
 use crate::upgrade::control::counters::gains;
 use crate::upgrade::outbox::Outbox;
 use crate::upgrade::protocol::{
-    CLIENTS, CONFIRM, END, FAILED, FLOWS, GIVEN_UP, IDLE, InheritedState, MAPPING,
-    Message, NOTE, OLD_PROCESS, PREPARED, READY, ROUTER, has_subprotocols,
+    CLIENTS, CONFIRM, END, FAILED, FLOWS, GIVEN_UP, IDLE, InheritedState, MAPPING, Message, NOTE,
+    OLD_PROCESS, PREPARED, READY, ROUTER, has_subprotocols,
 };
 use crate::upgrade::relays::{PeerStatus, RelayOffers};
 
@@ -290,10 +290,7 @@ impl evenkeel_net::HandoverTarget for ConnectionHandover {
     }
 
     fn relay_permits(&self) -> Option<Arc<Semaphore>> {
-        self.0
-            .relay_offers
-            .as_ref()
-            .map(|offers| Arc::clone(&offers.permits))
+        self.0.relay_offers.as_ref().map(|offers| Arc::clone(&offers.permits))
     }
 
     fn offer_relay(&self, relay: PausedRelay) -> oneshot::Receiver<bool> {
@@ -327,7 +324,9 @@ fn expect(from: &FdChannel, sent: io::Result<()>, label: &str) -> io::Result<()>
         return Err(UnexpectedEof.into());
     }
     if label == PREPARED && !has_subprotocols(&fields) {
-        return Err(io::Error::other("the program is older than 0.9.0, so changing to it needs a restart"));
+        return Err(io::Error::other(
+            "the program is older than 0.9.0, so changing to it needs a restart",
+        ));
     }
     Ok(())
 }

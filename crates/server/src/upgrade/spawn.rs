@@ -168,9 +168,7 @@ fn start(
 }
 
 /// Stops taking changes, and returns control channels to the older processes and to this one.
-async fn prepare_export(
-    balancer: Arc<Balancer>,
-) -> io::Result<Vec<(u32, OwnedFd)>> {
+async fn prepare_export(balancer: Arc<Balancer>) -> io::Result<Vec<(u32, OwnedFd)>> {
     balancer.lifecycle().map_err(io::Error::other)?.freeze().await;
     let mut channels = balancer.old_processes.connect()?;
     let (ours, theirs) = FdChannel::pair()?;

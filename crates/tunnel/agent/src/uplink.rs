@@ -2,6 +2,7 @@
 //! node on command.
 
 use std::cell::RefCell;
+use std::convert::Infallible;
 use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
@@ -306,7 +307,7 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
         let renewing = async {
             if renews {
                 let report = |error: Option<&str>| self.runtime.report_renewal(error);
-                return token.keep_renewed(&tunnel, sent_token, buffers, report).await;
+                match token.keep_renewed(&tunnel, sent_token, buffers, report).await {}
             }
             token.wait_for_change(sent_token.as_deref()).await;
             let _ = end.try_send(Reason::Draining);
@@ -315,7 +316,7 @@ impl<H: AgentRuntime> TunnelSupervisor<H> {
             self.tunnel_opened.notified().await;
             rt::sleep(TOKEN_CHANGE_OVERLAP).await;
             outdated.notify_one();
-            pending().await
+            pending::<Infallible>().await
         };
         let leaving = async {
             rt::either(self.runtime.leaving(), outdated.notified()).await;

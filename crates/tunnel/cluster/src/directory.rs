@@ -184,7 +184,6 @@ pub(crate) mod tests {
             agents: Arc::new(agents.iter().map(agent).collect()),
             share: None,
             headroom_percent: 100,
-            relays_early_data: true,
             usage_percent: [0; 3],
         }
     }

@@ -39,7 +39,7 @@ impl Origins {
         let config = Config::http().listener(format!("max_connections = {}", 1000 + n));
         let config = config.pool(format!("algorithm = '{}'", ALGORITHMS[n % ALGORITHMS.len()]));
         // Origin c is removed and added again with requests in progress.
-        let third = Some(c).filter(|_| !n.is_multiple_of(3));
+        let third = (!n.is_multiple_of(3)).then_some(c);
         let mut config = config.target_with(a, &weight).target(b).targets(third);
         config = config.add_listener("db", "tcp", "db", "").add_pool("db", [&self.tcp], "");
         config = config

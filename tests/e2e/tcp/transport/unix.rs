@@ -53,7 +53,7 @@ fn every_kind_of_listener_reaches_every_kind_of_target() {
                 send(&mut client, 1, request).unwrap();
                 client.shutdown(Shutdown::Write);
                 let response = receive_all(&mut client, request, 3 << 20);
-                assert_eq!(response, Ok(()), "{bind} to {}, {request} bytes", &server);
+                assert_eq!(response, Ok(()), "{bind} to {server}, {request} bytes");
             }
         }
     }

@@ -40,7 +40,7 @@ impl LoadShared {
             return None;
         }
         let one_less = |left: u64| left.checked_sub(1);
-        self.requests_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).ok()?;
+        self.requests_left.try_update(Ordering::Relaxed, Ordering::Relaxed, one_less).ok()?;
         Some(self.sent.fetch_add(1, Ordering::Relaxed))
     }
 

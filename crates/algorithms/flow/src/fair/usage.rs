@@ -149,7 +149,7 @@ impl DecayingTime {
     }
 
     fn add(&self, time_us: u64, now: Duration) {
-        let _ = self.0.fetch_update(Relaxed, Relaxed, |bits| {
+        let _ = self.0.try_update(Relaxed, Relaxed, |bits| {
             let (period, before_us) = Self::decay(bits, now);
             Some(period << TIME_BITS | (before_us + time_us).min(Self::MAX_US))
         });

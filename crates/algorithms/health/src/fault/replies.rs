@@ -41,7 +41,7 @@ impl ReplyHistory {
     /// Returns true for the first few callers during a streak.
     pub fn take_test(&self) -> bool {
         self.streak() > 0
-            && self.tests_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
+            && self.tests_left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
     }
 
     /// Records the first reply on a connection.

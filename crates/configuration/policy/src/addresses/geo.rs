@@ -209,7 +209,7 @@ impl GeoDatabase {
     /// The library's own verification is not used, since it rejects files that work.
     fn parse(bytes: Vec<u8>) -> Result<Self, GeoError> {
         // The format has no checksum, and a file with gaps would only find fewer addresses.
-        let has_gap = bytes.chunks_exact(GAP_BYTES).any(|chunk| chunk == [0; GAP_BYTES]);
+        let has_gap = bytes.as_chunks().0.contains(&[0; GAP_BYTES]);
         let reader = maxminddb::Reader::from_source(bytes)?;
         if has_gap {
             return Err(GeoError::Gap);

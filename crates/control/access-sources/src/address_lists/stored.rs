@@ -15,7 +15,6 @@ use evenkeel_state::ReachedLimits;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-
 const VERSION: u32 = 1;
 /// The delay between writes grows, because a list may have megabytes.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);

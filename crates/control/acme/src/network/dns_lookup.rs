@@ -19,8 +19,13 @@ pub(crate) struct TxtRecord {
 }
 
 impl TxtRecord {
-    pub(super) fn data(&self) -> RData {
-        RData::TXT(TXT::new(vec![self.value.clone()]))
+    /// `None` for a value above 255 bytes, which no challenge has.
+    pub(super) fn data(&self) -> Option<RData> {
+        TXT::try_from(self.value.clone()).ok().map(RData::TXT)
+    }
+
+    pub(super) fn is_among(&self, values: &[RData]) -> bool {
+        self.data().is_some_and(|data| values.contains(&data))
     }
 }
 

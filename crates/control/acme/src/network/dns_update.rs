@@ -47,8 +47,9 @@ pub(super) async fn apply(
     };
     let zone = zone_of(names, &addresses, &record.name).await;
     let zone = zone.ok_or_else(|| failed(format!("no zone was found for {}", record.name)))?;
+    let data = record.data().ok_or_else(|| failed("the value is too long".to_owned()))?;
     // Other values of the record stay, since they may belong to another ACME client.
-    let set = Record::from_rdata(record.name.clone(), TTL_S, record.data()).into();
+    let set = Record::from_rdata(record.name.clone(), TTL_S, data).into();
     let mut request = match action {
         Action::Present => update_message::append(set, zone.clone(), false, false),
         Action::Cleanup => update_message::delete_by_rdata(set, zone.clone(), false),

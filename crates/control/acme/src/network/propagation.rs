@@ -64,12 +64,12 @@ pub(super) async fn is_replaced(names: &NameResolver, record: &TxtRecord) -> boo
     let Some(server) = resolved_servers(names, record).await.pop() else { return false };
     let values = values_at(names, server, record).await;
 
-    !values.is_empty() && !values.contains(&record.data())
+    !values.is_empty() && !record.is_among(&values)
 }
 
 async fn have_record(names: &NameResolver, servers: &[Server], record: &TxtRecord) -> bool {
     for server in servers {
-        if !values_at(names, server.clone(), record).await.contains(&record.data()) {
+        if !record.is_among(&values_at(names, server.clone(), record).await) {
             return false;
         }
     }

@@ -37,33 +37,33 @@ pub(crate) async fn handshake(
     config: &AffinitySyncConfig,
     own_id: PeerId,
 ) -> io::Result<(TcpStream, PeerId)> {
-        stream.set_nodelay(true)?;
-        let random = evenkeel_net::random_bytes::<16>()
-            .ok_or_else(|| io::Error::other("the system's random number generator failed"))?;
-        let sent = [*MAGIC, random].concat();
-        let mut received = [0; 32];
-        with_timeout(stream.write_all(&sent)).await?;
-        with_timeout(stream.read_exact(&mut received)).await?;
-        if !received.starts_with(MAGIC) {
-            return Err(io::Error::other("the peer does not speak the sync protocol"));
-        }
-        // The side is part of the key derivation, so our own messages cannot be reflected back to
-        // us.
-        let seal = |key: &TokenKey, is_sender: bool, from: &[u8], to: &[u8]| {
-            MessageCipher::new(key, &[&[u8::from(is_sender)], from, to].concat())
-                .ok_or(ErrorKind::OutOfMemory)
-        };
-        let mut ours = seal(&config.key, side == Side::Sender, &sent, &received)?;
-        let identity = [&own_id.to_be_bytes()[..], &[HAS_CHANNEL]].concat();
-        write_message(&mut stream, &mut ours, identity).await?;
+    stream.set_nodelay(true)?;
+    let random = evenkeel_net::random_bytes::<16>()
+        .ok_or_else(|| io::Error::other("the system's random number generator failed"))?;
+    let sent = [*MAGIC, random].concat();
+    let mut received = [0; 32];
+    with_timeout(stream.write_all(&sent)).await?;
+    with_timeout(stream.read_exact(&mut received)).await?;
+    if !received.starts_with(MAGIC) {
+        return Err(io::Error::other("the peer does not speak the sync protocol"));
+    }
+    // The side is part of the key derivation, so our own messages cannot be reflected back to
+    // us.
+    let seal = |key: &TokenKey, is_sender: bool, from: &[u8], to: &[u8]| {
+        MessageCipher::new(key, &[&[u8::from(is_sender)], from, to].concat())
+            .ok_or(ErrorKind::OutOfMemory)
+    };
+    let mut ours = seal(&config.key, side == Side::Sender, &sent, &received)?;
+    let identity = [&own_id.to_be_bytes()[..], &[HAS_CHANNEL]].concat();
+    write_message(&mut stream, &mut ours, identity).await?;
 
-        let sealed = read_sealed(&mut stream).await?;
-        for key in std::iter::once(&config.key).chain(&config.other_key) {
-            let mut theirs = seal(key, side != Side::Sender, &received, &sent)?;
-            if let Some(other) = theirs.decrypt(sealed.clone()) {
-                return Ok((stream, read_identity(&other)?));
-            }
+    let sealed = read_sealed(&mut stream).await?;
+    for key in std::iter::once(&config.key).chain(&config.other_key) {
+        let mut theirs = seal(key, side != Side::Sender, &received, &sent)?;
+        if let Some(other) = theirs.decrypt(sealed.clone()) {
+            return Ok((stream, read_identity(&other)?));
         }
+    }
     Err(io::Error::other("the peer has a different `secret`"))
 }
 

@@ -30,19 +30,10 @@ impl LocalNode {
     }
 
     /// Continues a connection as the peer channel, until that ends.
-    pub(crate) async fn run_channel(
-        &self,
-        connection: TcpStream,
-        role: Role,
-    ) -> io::Result<()> {
+    pub(crate) async fn run_channel(&self, connection: TcpStream, role: Role) -> io::Result<()> {
         let keys = &self.config.channel_keys;
-        let opening = PeerConnection::open(
-            &self.channel,
-            connection,
-            role,
-            Route::Sync,
-            keys.clone(),
-        );
+        let opening =
+            PeerConnection::open(&self.channel, connection, role, Route::Sync, keys.clone());
         Ok(opening.await?.run(&self.channel, || Some(keys.clone())).await?)
     }
 }

@@ -114,8 +114,8 @@ impl Batch {
     pub fn new() -> Self {
         let mut bytes = vec![0; BATCH_SLOTS * SLOT_BYTES];
         let message_buffers = |bytes: &mut Vec<u8>| -> Vec<MessageBuffers> {
-            let space = bytes.chunks_exact_mut(SLOT_BYTES);
-            let vector = |space: &mut [u8]| iovec {
+            let space = bytes.as_chunks_mut::<SLOT_BYTES>().0.iter_mut();
+            let vector = |space: &mut [u8; SLOT_BYTES]| iovec {
                 iov_base: space.as_mut_ptr().cast(),
                 iov_len: SLOT_BYTES,
             };

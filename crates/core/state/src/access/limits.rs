@@ -198,7 +198,7 @@ impl Drop for ConcurrencyPermit {
 
 /// Increases a count that is below `max`.
 fn take_below(count: &AtomicU32, max: u32) -> bool {
-    count.fetch_update(AcqRel, Acquire, |held| (held < max).then(|| held + 1)).is_ok()
+    count.try_update(AcqRel, Acquire, |held| (held < max).then(|| held + 1)).is_ok()
 }
 
 #[cfg(test)]

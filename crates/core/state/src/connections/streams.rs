@@ -108,7 +108,7 @@ impl Connections {
             let table = lock(&self.streams[usize::from(view.id.worker)]);
             for StreamEntry { target, waker } in table.get(&view.id.count).into_iter().flatten() {
                 let close = |id| targets.contains(&TargetId(id)).then_some(CLOSED);
-                match target.fetch_update(Relaxed, Relaxed, close) {
+                match target.try_update(Relaxed, Relaxed, close) {
                     Ok(_) => closed.push(waker.clone()),
                     Err(FREE | CLOSED) => {}
                     Err(_) => has_others = true,

@@ -70,7 +70,7 @@ impl IdleConnections {
 
     /// Counts a further connection, unless there would be more than `max`.
     pub(crate) fn acquire(self: &Arc<Self>, max: u32) -> Option<IdlePermit> {
-        let added = self.count.fetch_update(SeqCst, SeqCst, |idle| (idle < max).then(|| idle + 1));
+        let added = self.count.try_update(SeqCst, SeqCst, |idle| (idle < max).then(|| idle + 1));
         added.ok().map(|_| IdlePermit(Arc::clone(self)))
     }
 

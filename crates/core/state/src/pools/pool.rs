@@ -215,7 +215,7 @@ impl TargetSlot {
 }
 
 fn take_one(left: &AtomicU32) -> bool {
-    left.fetch_update(AcqRel, Acquire, |left| left.checked_sub(1)).is_ok()
+    left.try_update(AcqRel, Acquire, |left| left.checked_sub(1)).is_ok()
 }
 
 /// How long requests for an endpoint wait after its last agent has gone. An agent that lost its

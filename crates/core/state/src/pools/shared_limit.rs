@@ -38,12 +38,12 @@ impl SharedLimit {
     pub(crate) fn take(&self, own: &AtomicU32, max: u32) -> bool {
         if !self.is_restricted() {
             let max = max.saturating_sub(self.reserved.load(SeqCst));
-            return own.fetch_update(SeqCst, SeqCst, |own| (own < max).then(|| own + 1)).is_ok();
+            return own.try_update(SeqCst, SeqCst, |own| (own < max).then(|| own + 1)).is_ok();
         }
         // Counted first, so that a report never misses a grant that has just been used.
         own.fetch_add(1, SeqCst);
         let take = |grants: u32| grants.checked_sub((grants != UNRESTRICTED).into());
-        let is_granted = self.grants.fetch_update(SeqCst, SeqCst, take).is_ok();
+        let is_granted = self.grants.try_update(SeqCst, SeqCst, take).is_ok();
         own.fetch_sub((!is_granted).into(), SeqCst);
         is_granted
     }

@@ -666,5 +666,5 @@ impl Pool {
 /// Never goes below zero: after a reload that introduces a limit, leases end that were never
 /// counted.
 pub(crate) fn release_permit(count: &std::sync::atomic::AtomicU32) {
-    let _ = count.fetch_update(AcqRel, Acquire, |held| held.checked_sub(1));
+    let _ = count.try_update(AcqRel, Acquire, |held| held.checked_sub(1));
 }

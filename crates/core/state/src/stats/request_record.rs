@@ -117,7 +117,7 @@ impl RequestSampler {
     #[inline]
     pub fn should_record(&self, total: Duration, is_failure: bool) -> bool {
         let take = |left: &AtomicU32| {
-            left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
+            left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
         };
         if is_failure {
             return take(&self.failed_left);

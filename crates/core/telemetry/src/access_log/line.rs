@@ -295,7 +295,6 @@ fn write_time(out: &mut Vec<u8>) {
     });
     let digit = |place: u32| b'0' + (now.subsec_millis() / place % 10) as u8;
     out.extend_from_slice(&[b'.', digit(100), digit(10), digit(1), b'Z']);
-    now
 }
 
 #[inline]

@@ -11,8 +11,8 @@ use evenkeel_telemetry::log::ProcessLog;
 use tokio::runtime::Handle;
 
 use super::channel::{
-    AGENTS, BANS, Batch, CLOSE, CONFIG, CONNECT, EXIT, GAINED, GRANT, LIST,
-    LOG_FILTER, MIRROR, REOPEN_LOGS, REPLACED, REVOKE, SESSIONS, USAGE,
+    AGENTS, BANS, Batch, CLOSE, CONFIG, CONNECT, EXIT, GAINED, GRANT, LIST, LOG_FILTER, MIRROR,
+    REOPEN_LOGS, REPLACED, REVOKE, SESSIONS, USAGE,
 };
 use super::{routes, sessions};
 use crate::balancer::Balancer;

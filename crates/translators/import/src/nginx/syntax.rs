@@ -149,7 +149,7 @@ impl<'t> Parser<'t> {
     fn word(&mut self, first: char) -> Option<String> {
         let quote = Some(first).filter(|c| matches!(c, '"' | '\''));
         let mut word = String::new();
-        let mut first = Some(first).filter(|_| quote.is_none());
+        let mut first = quote.is_none().then_some(first);
         loop {
             let ends = |c: &char| {
                 c.is_ascii_whitespace() || *c == ';' || (*c == '{' && !word.ends_with('$'))

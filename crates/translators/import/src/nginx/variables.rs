@@ -325,7 +325,7 @@ impl<'a, 'l> Variables<'a, 'l> {
                 );
             }
         };
-        Some(Some(value.to_owned())).filter(|_| name != "server_name" || !value.contains('$'))
+        (name != "server_name" || !value.contains('$')).then(|| Some(value.to_owned()))
     }
 
     /// Cites the definition of a variable, or notes that it is lost.

@@ -84,6 +84,6 @@ fn alphabet(automata: &[DFA]) -> Vec<u8> {
     let mut seen = BTreeSet::new();
     let classes =
         |byte| automata.iter().map(|dfa| dfa.byte_classes().get(byte)).collect::<Vec<_>>();
-    let bytes = (b'a'..=b'z').chain(b'/'..=b'9').chain(b' '..=u8::MAX).chain([b'\t']);
+    let bytes = (b'a'..=b'z').chain(b'/'..=b'9').chain(b' '..=u8::MAX).chain(*b"\t");
     bytes.filter(|byte| seen.insert(classes(*byte))).collect()
 }

@@ -139,8 +139,7 @@ impl Affinity {
             }
             AffinitySource::Header(name) if self.learn.is_none() && !self.learns() => {
                 let Some(item) = reader.item(AFFINITY.by) else { return };
-                let message =
-                    format!("{name} is not learned from responses");
+                let message = format!("{name} is not learned from responses");
                 let advice = "set `affinity.learn = true` if the servers issue its values, and otherwise `false`";
                 reader.cx.hint(&item.position, message, advice);
             }

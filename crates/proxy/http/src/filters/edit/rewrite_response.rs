@@ -96,7 +96,7 @@ impl Filter for ResponseRewriteFilter {
         };
         if self.lacks_slash(ctx) {
             state.response_fields(ctx.parse_ctx.buffers).add_with("location", |out| {
-                out.extend(self.stripped.bytes().chain([b'/']));
+                out.extend(self.stripped.bytes().chain(*b"/"));
                 ctx.write(&Variable::Query, out);
             });
             return Err(Stop::Respond(308));

@@ -56,7 +56,7 @@ impl<'h> H2RequestHead<'h> {
 
 /// Percent-encodes the characters that clients send but strict HTTP/2 servers reject.
 fn escaped(target: &str) -> Cow<'_, str> {
-    const UNSAFE: [u8; 4] = [b'"', b'<', b'>', b'`'];
+    const UNSAFE: [u8; 4] = *b"\"<>`";
     if !target.is_ascii() {
         return escaped(&utf8_percent_encode(target, CONTROLS).to_string()).into_owned().into();
     }

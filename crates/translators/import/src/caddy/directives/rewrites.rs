@@ -22,9 +22,8 @@ pub(in crate::caddy) fn rewrite(
 }
 
 pub(in crate::caddy) fn uri(arguments: &[&str], line: &Line, request: &mut Request<'_>) -> Flow {
-    let escaped = |text: &str| {
-        Some(regex_syntax::escape(text)).filter(|_| !text.contains(['{', '?', '=', '&']))
-    };
+    let escaped =
+        |text: &str| (!text.contains(['{', '?', '=', '&'])).then(|| regex_syntax::escape(text));
 
     let done = match *arguments {
         ["strip_prefix", prefix] => request.uri.strip_prefix(prefix, request.case, line),

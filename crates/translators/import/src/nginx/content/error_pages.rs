@@ -215,7 +215,7 @@ fn login(
     let named = scope.named(target).map(|named| named.innermost());
     let redirect = match named.map(|named| named.all("return, rewrite, if, set")).as_deref() {
         Some([only]) if only.is("return 30*") => Some((only.word(2), *only)),
-        _ => Some((target, line)).filter(|_| !target.starts_with('@')),
+        _ => (!target.starts_with('@')).then_some((target, line)),
     };
     let to = redirect.and_then(|(to, line)| Some((variables.template(to, false)?, line)));
     match to {

@@ -262,10 +262,7 @@ impl ProbeSpec {
             Check::Http(check) => http(out, check),
             Check::Dns { query, record, codes, address } => {
                 out.maybe_text(HEALTH.query, Some(query).filter(|query| !query.is_empty()));
-                out.maybe_text(
-                    HEALTH.record,
-                    Some(record.as_str()).filter(|_| *record != DnsRecord::A),
-                );
+                out.maybe_text(HEALTH.record, (*record != DnsRecord::A).then_some(record.as_str()));
                 let mut expect = TableEntries::inline();
                 expect.texts(EXPECT.code, codes.iter().map(|code| code.as_str()));
                 expect.maybe_text(EXPECT.address, *address);
