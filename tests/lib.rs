@@ -60,10 +60,10 @@ fn build(program: &str, arguments: &[&str]) -> String {
     path.display().to_string()
 }
 
-/// `target/debug` for a test executable in `target/debug/deps`.
+/// `target/debug` for a test executable in `target/debug/build/PACKAGE/HASH/out`.
 fn profile_dir() -> PathBuf {
     let test = std::env::current_exe().expect("the path of this test");
-    test.ancestors().nth(2).expect("a test runs in target/PROFILE/deps").to_owned()
+    test.ancestors().nth(5).expect("a test runs below target/PROFILE/build").to_owned()
 }
 
 fn modified(path: &Path) -> Option<SystemTime> {
