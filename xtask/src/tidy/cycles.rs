@@ -14,7 +14,7 @@ use super::source::File;
 use super::violation;
 
 /// The name of the crate root's node.
-pub(super) const ROOT: &str = "lib";
+const ROOT: &str = "lib";
 /// Through how many modules a re-export is followed.
 const MAX_REEXPORT_DEPTH: u32 = 5;
 
@@ -30,7 +30,7 @@ struct PathRef<'a> {
 pub(super) fn check(files: &[File]) -> Vec<String> {
     let packages: BTreeSet<&str> = files.iter().filter_map(|file| Some(source(file)?.0)).collect();
     let cycle = |package| {
-        let edges = edges_in_cycles(imports(files, package, is_group));
+        let edges = edges_in_cycles(imports(files, package));
         let edges: Vec<String> = edges.iter().map(|(from, to)| format!("{from} → {to}")).collect();
         let message = format!("files import each other in a cycle: {}", edges.join(", "));
         (!edges.is_empty()).then(|| violation("cycle", package, message))
@@ -52,11 +52,7 @@ fn edges_in_cycles(mut edges: BTreeSet<(String, String)>) -> BTreeSet<(String, S
 }
 
 /// The imports between sibling modules, as importer and imported. Groups are not nodes.
-pub(super) fn imports(
-    files: &[File],
-    package: &str,
-    is_group: fn(&File) -> bool,
-) -> BTreeSet<(String, String)> {
+fn imports(files: &[File], package: &str) -> BTreeSet<(String, String)> {
     let is_of_it = |file: &&File| source(file).is_some_and(|(its, _)| its == package);
     let files: Vec<(Vec<&str>, &File)> =
         files.iter().filter(is_of_it).filter_map(|file| Some((source(file)?.1, file))).collect();

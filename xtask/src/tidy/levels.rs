@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::layers::DependencyEdge;
+use super::dependencies::DependencyEdge;
 use super::source::File;
 use super::{text, violation};
 
@@ -17,21 +17,23 @@ pub(super) fn check(needs: &[DependencyEdge], files: &[File]) -> Vec<String> {
         found.push(violation("level", package, message));
     }
 
-    for need in needs.iter().filter(|need| !need.for_tests) {
-        if let Some(own) = folder(need)
-            && let Some(other) = folders.get(need.name.as_str())
-            && own != *other
-            && levels.get(other) >= levels.get(own)
-        {
-            let message = format!("depends on {}, but {other} is not below {own}", need.name);
-            found.push(violation("level", &need.dependent, message));
-        }
+    for need in needs.iter().filter(|need| need.is_workspace_member && !need.for_tests) {
+        let Some(own) = folder(need) else { continue };
+        let problem = match folders.get(need.name.as_str()) {
+            None => "it is not in crates/".to_owned(),
+            Some(other) if own != *other && levels.get(other) >= levels.get(own) => {
+                format!("{other} is not below {own}")
+            }
+            Some(_) => continue,
+        };
+        let message = format!("depends on {}, but {problem}", need.name);
+        found.push(violation("level", &need.dependent, message));
     }
     found
 }
 
 /// The level of each folder, from lines in `ARCHITECTURE.md` such as ` level 5  control  proxy │ remark`.
-fn levels(files: &[File]) -> BTreeMap<&str, u8> {
+pub(super) fn levels(files: &[File]) -> BTreeMap<&str, u8> {
     let mut levels = BTreeMap::new();
     for line in text(files, "ARCHITECTURE.md").lines().filter_map(|it| it.strip_prefix(" level ")) {
         let mut words = line.split_whitespace().take_while(|word| *word != "│");
@@ -43,41 +45,32 @@ fn levels(files: &[File]) -> BTreeMap<&str, u8> {
 }
 
 /// The folder of `crates/` that has the dependent.
-fn folder(need: &DependencyEdge) -> Option<&str> {
+pub(super) fn folder(need: &DependencyEdge) -> Option<&str> {
     need.home.strip_prefix("crates/")?.split('/').next()
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::dependencies::tests::edge;
     use super::super::source::tests::files;
     use super::*;
-
-    fn edge(path: &str, name: &str) -> DependencyEdge {
-        DependencyEdge {
-            dependent: path.rsplit('/').next().unwrap().to_owned(),
-            home: format!("crates/{path}/"),
-            name: name.to_owned(),
-            for_tests: false,
-            is_workspace_member: true,
-            has_features: false,
-        }
-    }
 
     #[test]
     fn a_folder_may_depend_only_on_itself_and_on_lower_levels() {
         let files = files(&[("ARCHITECTURE.md", " level 1  control  proxy │ new\n level 0  core")]);
         let needs = [
-            edge("core/net", "tokio"),
+            DependencyEdge { is_workspace_member: false, ..edge("core/net", "tokio") },
             edge("core/state", "net"),
             edge("core/disk", "tcp"),
             edge("proxy/tcp", "state"),
             edge("control/admin", "tcp"),
-            edge("new/thing", "tokio"),
+            edge("control/fleet", "testkit"),
+            DependencyEdge { is_workspace_member: false, ..edge("new/thing", "tokio") },
             DependencyEdge { for_tests: true, ..edge("core/cache", "tcp") },
         ];
 
         let found = check(&needs, &files);
         let packages: Vec<_> = found.iter().filter_map(|it| it.split(": ").next()).collect();
-        assert_eq!(packages, ["thing", "disk", "admin"]);
+        assert_eq!(packages, ["thing", "disk", "admin", "fleet"]);
     }
 }

@@ -2,10 +2,10 @@
 //! first.
 
 mod cycles;
+mod dependencies;
 mod errors;
-mod layers;
 mod levels;
-mod order;
+mod pure;
 mod rules;
 mod source;
 mod unused;
@@ -30,12 +30,11 @@ fn violation(rule: &str, place: impl Display, message: impl Display) -> String {
 /// If a rule is broken, or the workspace cannot be read.
 pub(crate) fn run(root: &Path) -> TaskResult {
     let files = source::read(root)?;
-    let needs = layers::needs(root)?;
-    let mut found = layers::check(&needs, &files);
-    found.extend(levels::check(&needs, &files));
+    let needs = dependencies::needs(root)?;
+    let mut found = levels::check(&needs, &files);
+    found.extend(pure::check(&needs, &files));
     found.extend(unused::check(&needs, &files));
     found.extend(cycles::check(&files));
-    found.extend(order::check(&files));
     found.extend(errors::check(&files));
     found.extend(rules::check(&files));
     found.sort();

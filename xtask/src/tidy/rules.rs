@@ -1,10 +1,8 @@
 //! Rules that look at one file: `marker`, `workplace`, `unsafe`, `engine`, `boundary`, `file-size`,
-//! `folder-size`, `command`, `packaged` and `symbol`.
-
-use std::collections::BTreeMap;
+//! `command`, `packaged` and `symbol`.
 
 use super::source::File;
-use super::{layers, text, violation};
+use super::{dependencies, text, violation};
 
 /// Words that must not appear in Rust code (or, if they begin with `/`, anywhere), each with its
 /// rule and the remedy. They are split, or this file would violate the rules itself.
@@ -21,8 +19,6 @@ const FORBIDDEN_WORDS: &[(&str, &str, &str)] = &[
 ];
 /// The most lines of a Rust file: longer ones are hard to understand as a whole.
 const MAX_FILE_LINES: usize = 800;
-/// The most Rust files in a folder. The aim is about 15.
-const MAX_FOLDER_FILES: usize = 20;
 /// The command that newcomers type, which continuous integration must run too.
 const TEST_COMMANDS: [(&str, &str); 2] =
     [("README.md", "cargo test"), (".ci/run", "cargo test --no-fail-fast")];
@@ -33,7 +29,6 @@ const ITEM_PREFIXES: &[&str] =
 pub(super) fn check(files: &[File]) -> Vec<String> {
     let mut found = Vec::new();
     packaged(files, &mut found);
-    folder_sizes(files, &mut found);
     for file in files {
         forbidden_words(file, &mut found);
         if file.path.ends_with(".rs") {
@@ -85,7 +80,6 @@ fn code(file: &File, found: &mut Vec<String>) {
             "does not open with what the crate owns, and what it does not know".to_owned(),
         );
     }
-    // The proxy crates need no such check: they may not depend on tokio at all.
     let names_engine =
         |words: &[String]| words[0] == "tokio" && words[1] == ":" && words[3] != "sync";
     if file.crate_name() == Some("state") && file.words.windows(4).any(names_engine) {
@@ -93,19 +87,6 @@ fn code(file: &File, found: &mut Vec<String>) {
             "engine",
             "names more of tokio than tokio::sync: state must not depend on the runtime".to_owned(),
         );
-    }
-}
-
-fn folder_sizes(files: &[File], found: &mut Vec<String>) {
-    let mut counts = BTreeMap::<&str, usize>::new();
-    let sources = files.iter().filter(|file| file.path.ends_with(".rs"));
-    for (folder, _) in sources.filter_map(|file| file.path.rsplit_once('/')) {
-        *counts.entry(folder).or_default() += 1;
-    }
-    for (folder, count) in counts.into_iter().filter(|(_, count)| *count > MAX_FOLDER_FILES) {
-        let message =
-            format!("{count} Rust files, at most {MAX_FOLDER_FILES}: group them by subject");
-        found.push(violation("folder-size", folder, message));
     }
 }
 
@@ -135,7 +116,8 @@ fn symbols(page: &File, files: &[File], found: &mut Vec<String>) {
             let parts: Vec<&str> = quoted.trim_end_matches("()").split("::").collect();
             let name = parts[0].strip_prefix("evenkeel_").unwrap_or(parts[0]);
             let is_outer = || {
-                layers::workspace_dependencies(files).any(|outer| outer.replace('-', "_") == name)
+                dependencies::workspace_dependencies(files)
+                    .any(|outer| outer.replace('-', "_") == name)
             };
             if parts.len() == 1 || !parts.iter().all(is_name) || name == "std" || is_outer() {
                 continue;
@@ -270,14 +252,5 @@ mod tests {
             format!("{nowhere}: met has no rt [symbol]"),
         ];
         assert_eq!(check(&files), expected);
-    }
-
-    #[test]
-    fn crowded_folders_are_reported() {
-        let paths: Vec<String> = (0..=MAX_FOLDER_FILES).map(|n| format!("a/{n}.rs")).collect();
-        let texts: Vec<(&str, &str)> = paths.iter().map(|path| (&**path, "")).collect();
-        assert!(check(&files(&texts[1..])).is_empty());
-        let expected = "a: 21 Rust files, at most 20: group them by subject [folder-size]";
-        assert_eq!(check(&files(&texts)), [expected]);
     }
 }

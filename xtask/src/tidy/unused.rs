@@ -1,11 +1,11 @@
 //! Rule `unused`: every dependency is used. Each one costs build time and maintenance.
 //!
 //! `cargo machete` would not replace this rule. It accepts a regular dependency that only tests use,
-//! and checks neither the table of the workspace nor the allowances of the layers.
+//! and does not check the table of the workspace.
 
 use std::collections::BTreeSet;
 
-use super::layers::{ALLOWED_EXTERNAL, DependencyEdge, MAY_LINK, folder, workspace_dependencies};
+use super::dependencies::{DependencyEdge, workspace_dependencies};
 use super::source::File;
 use super::violation;
 
@@ -29,18 +29,6 @@ pub(super) fn check(needs: &[DependencyEdge], files: &[File]) -> Vec<String> {
     for name in workspace_dependencies(files).filter(|name| !needed.contains(name)) {
         found.push(violation("unused", "Cargo.toml", format!("no crate depends on {name}")));
     }
-    for (crates, names) in ALLOWED_EXTERNAL {
-        let uses = |need: &DependencyEdge, name: &str| {
-            need.name == name && crates.split(' ').any(|one| one == folder(&need.dependent))
-        };
-        for name in names
-            .split(' ')
-            .filter(|name| !needs.iter().any(|need| !need.for_tests && uses(need, name)))
-        {
-            let message = format!("{name} is granted to {crates}, none of which uses it");
-            found.push(violation("unused", "xtask/src/tidy/layers.rs", message));
-        }
-    }
     found
 }
 
@@ -55,9 +43,7 @@ fn only_sets_features(need: &DependencyEdge) -> bool {
 fn is_named(need: &DependencyEdge, files: &[File]) -> bool {
     // The library of the package `md-5` has another name.
     let name = if need.name == "md-5" { "md5".to_owned() } else { need.name.replace('-', "_") };
-    let in_tests = need.for_tests
-        || need.home.starts_with("tests/")
-        || MAY_LINK.contains(&folder(&need.dependent));
+    let in_tests = need.for_tests || need.home.starts_with("tests/") || need.home == "bench/micro/";
     let is_its = |file: &&File| file.path.starts_with(&need.home);
     let names_it =
         |file: &File| file.words.contains(&name) || in_tests && file.text.contains(&name);
@@ -98,14 +84,9 @@ mod tests {
     }
 
     #[test]
-    fn unused_workspace_and_allowed_dependencies_are_reported() {
+    fn unused_workspace_dependencies_are_reported() {
         let found =
             check(&[], &files(&[("Cargo.toml", "[workspace.dependencies]\nclap = \"4\"\n")]));
-        assert_eq!(found[0], "Cargo.toml: no crate depends on clap [unused]");
-        assert!(
-            found
-                .iter()
-                .any(|message| message.contains("arc-swap is granted to state, none of which"))
-        );
+        assert_eq!(found, ["Cargo.toml: no crate depends on clap [unused]"]);
     }
 }

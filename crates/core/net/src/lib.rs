@@ -1,4 +1,4 @@
-//! The lowest layer: the only crate that touches sockets, timers and the kernel.
+//! The only crate that touches sockets, timers and the kernel.
 //!
 //! Owns: the async runtime's types under our own names ([`rt`]), listening, dialling, buffers, the
 //! byte relay with `splice(2)`, batches of datagrams ([`datagram`]), QUIC ([`quic`]), the system

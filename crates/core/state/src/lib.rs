@@ -8,24 +8,6 @@
 //!
 //! Does not know: sockets, HTTP, probes, the admin API's wire form, or how a configuration was
 //! written.
-//!
-//! A module may import only from lower levels. `cargo xtask tidy` reads this list to enforce that.
-//!
-//! ```text
-//! level 10 attempt
-//! level 9  admission
-//! level 8  worker  upgrade_state
-//! level 7  registry
-//! level 6  store  flight_recorder  outcome_log
-//! level 5  snapshot
-//! level 4  select
-//! level 3  pools  events
-//! level 2  access  certificates  cluster  connections  stats  notifications
-//! level 1  atomic  clock  command_queue  counters  status  tail
-//! ```
-//!
-//! Up to `snapshot`, the modules are the state itself. `store` and `registry` change it, and those
-//! above use it.
 
 mod access;
 mod admission;
