@@ -46,5 +46,5 @@ pub use number::whole_number;
 pub use random::SplitMix64;
 pub use reason::{Reason, UnknownReason};
 pub use regex::{CaptureGroups, MAX_REGEX_BYTES, Regex, RegexError, find_at_top_level};
-pub use text::{TextEncoding, TextError, decode_text, decode_text_lossy, encode_like};
+pub use text::{TextError, decode_text, decode_text_lossy};
 pub use unsafe_chars::is_unsafe_char;

@@ -47,9 +47,9 @@ unused pool or an `include` pattern that matches no file; they have no other eff
   the writing direction, since logs and terminals would show different text. The exceptions are the
   body of a response, the text that a probe expects, and the values of `query` in a route's `when`.
 * **Files** named in a configuration must be regular files, not pipes, sockets or devices.
-* **Text** is UTF-8, with or without a byte order mark, or UTF-16. This applies to the
-  configuration, the files that it names, discovery responses and API bodies. A change saved through
-  the API writes the file as UTF-8.
+* **Text** is UTF-8, with or without a byte order mark, or UTF-16 with one. This applies to the
+  configuration, the files that it names, discovery responses and API bodies. A saved change writes
+  the file as UTF-8.
 
 In the tables, a default of – means that the key is unset; its description says what happens then.
 "#;

@@ -5,8 +5,6 @@ use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use evenkeel_types::encode_like;
-
 /// How [`replace_file`] writes.
 #[derive(Debug, Clone, Default)]
 pub struct ReplaceOptions {
@@ -43,18 +41,15 @@ pub fn replace_file(path: &Path, text: &str, options: &ReplaceOptions) -> io::Re
     replace_bytes(path, text.as_bytes(), options)
 }
 
-/// Gives a file of the user a new text, and keeps its encoding, owner, group, mode, ACL and hard links.
+/// Gives a file of the user a new text, and keeps its owner, group, mode, ACL and hard links.
 /// The file is replaced atomically where that is possible. If this process may write only the
-/// folder, the new file belongs to the process, and has the encoding and the permissions of the
-/// old one.
+/// folder, the new file belongs to the process, and has the permissions of the old one.
 ///
 /// # Errors
 /// If the file can neither be replaced nor written.
 pub fn rewrite_file(path: &Path, text: &str) -> io::Result<()> {
-    let content = encode_like(text, &fs::read(path)?);
-    let replace = |access| {
-        replace_bytes(path, &content, &ReplaceOptions { access, ..ReplaceOptions::default() })
-    };
+    let replace =
+        |access| replace_file(path, text, &ReplaceOptions { access, ..ReplaceOptions::default() });
 
     if path.metadata()?.nlink() == 1 {
         // A service may write its file but not the folder, and a mount cannot be replaced.
@@ -64,7 +59,7 @@ pub fn rewrite_file(path: &Path, text: &str) -> io::Result<()> {
         }
     }
 
-    match overwrite_file(path, &content) {
+    match overwrite_file(path, text.as_bytes()) {
         Err(error) if is_protected(&error) => replace(FileAccess::PermissionsOf(path.to_owned())),
         written => written,
     }

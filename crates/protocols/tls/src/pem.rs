@@ -11,7 +11,7 @@ pub(crate) mod write;
 use std::borrow::Cow;
 
 use data_encoding::BASE64_NOPAD;
-use evenkeel_types::{TextEncoding, decode_text, decode_text_lossy};
+use evenkeel_types::{decode_text, decode_text_lossy};
 use rustls::pki_types::PrivateKeyDer;
 use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
@@ -84,13 +84,10 @@ pub fn pem_text(bytes: &[u8]) -> Result<Cow<'_, str>, PemError> {
     if text.contains("--BEGIN ") {
         return Ok(text);
     }
-    if let (TextEncoding::Utf32, Err(error)) = (TextEncoding::detect(bytes), decode_text(bytes)) {
-        return Err(PemError(error.to_string()));
+    if let Some(format) = binary_format(bytes) {
+        return Err(format.error());
     }
-    match binary_format(bytes) {
-        Some(format) => Err(format.error()),
-        None => Ok(text),
-    }
+    decode_text(bytes).map_err(|error| PemError(error.to_string()))
 }
 
 impl PemFile {

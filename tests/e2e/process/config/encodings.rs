@@ -268,7 +268,8 @@ fn every_source_file_that_reads_a_file_uses_the_decoder() {
             };
             if source.lines().any(reads) && !OTHER_READERS.iter().any(|other| path.ends_with(other))
             {
-                let decodes = source.contains("decode_text") || source.contains("TextEncoding");
+                let decodes =
+                    source.contains("decode_text") || source.contains("DecodeReaderBytes");
                 assert!(decodes, "{path:?}: use `decode_text`, or add it to OTHER_READERS");
                 readers += 1;
             }

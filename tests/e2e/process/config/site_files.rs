@@ -237,7 +237,7 @@ fn a_plan_is_outdated_by_a_change_of_anything_that_it_has_read() {
 }
 
 #[test]
-fn each_way_of_saving_keeps_the_encoding_the_owner_and_the_links_of_a_file() {
+fn each_way_of_saving_writes_utf8_and_keeps_the_owner_and_the_links_of_a_file() {
     let proxy = start_with_shop(config());
     let path = proxy.dir().join("sites/shop.toml");
     // Only root can give a file away.
@@ -262,7 +262,8 @@ fn each_way_of_saving_keeps_the_encoding_the_owner_and_the_links_of_a_file() {
             .expect_success();
 
         let expected = SHOP_TEXT.replace(":1\"]", ":1\", \"127.0.0.1:2\"]") + "max_requests = 6\n";
-        assert_eq!(fs::read(&path).unwrap(), encode(&expected), "{round}");
+        let line_end = if round == 0 { "\r\n" } else { "\n" };
+        assert_eq!(fs::read_to_string(&path).unwrap(), expected.replace('\n', line_end), "{round}");
         assert_eq!(access(), before);
         fs::hard_link(&path, proxy.dir().join(format!("link-{round}"))).unwrap();
     }

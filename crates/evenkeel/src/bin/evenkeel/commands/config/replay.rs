@@ -9,7 +9,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
-use evenkeel_types::TextEncoding;
+use encoding_rs_io::DecodeReaderBytes;
 use serde::Serialize;
 
 use crate::cli::ReplayArgs;
@@ -35,7 +35,7 @@ pub(crate) fn run(args: &ReplayArgs) -> Result<Exit, CliError> {
     let report = if args.log == Path::new("-") {
         replay(&routing, io::stdin().lock())
     } else {
-        File::open(&args.log).and_then(|file| replay(&routing, BufReader::new(file)))
+        File::open(&args.log).and_then(|file| replay(&routing, file))
     };
     let report = report
         .map_err(|error| CliError::failed(format!("cannot read {log}: {}", cause(&error))))?;
@@ -70,13 +70,13 @@ struct ChangeGroup {
     examples: Vec<String>,
 }
 
-fn replay(routing: &RouteTables<'_>, mut log: impl BufRead) -> io::Result<Report> {
+fn replay(routing: &RouteTables<'_>, log: impl Read) -> io::Result<Report> {
+    let mut log = BufReader::new(DecodeReaderBytes::new(log));
     let mut report = Report::default();
     let mut line = Vec::new();
     let mut groups: BTreeMap<RoutingChange, (usize, Vec<String>)> = BTreeMap::new();
-    let encoding = TextEncoding::detect(log.fill_buf()?);
     for number in 1.. {
-        read_line(&mut log, encoding, &mut line)?;
+        read_line(&mut log, &mut line)?;
         if line.is_empty() {
             break;
         }
@@ -112,30 +112,13 @@ fn replay(routing: &RouteTables<'_>, mut log: impl BufRead) -> io::Result<Report
     Ok(report)
 }
 
-/// Reads the next line, still encoded, and skips what exceeds [`MAX_LINE_BYTES`]. At the end of the
-/// log, `line` is empty.
-fn read_line(log: &mut impl BufRead, encoding: TextEncoding, line: &mut Vec<u8>) -> io::Result<()> {
+/// Reads the next line, and skips what exceeds [`MAX_LINE_BYTES`]. At the end of the log, `line` is
+/// empty.
+fn read_line(log: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<()> {
     line.clear();
-    let line_feed = match encoding {
-        TextEncoding::Utf16Le => b"\n\0",
-        TextEncoding::Utf16Be => b"\0\n",
-        TextEncoding::Utf8 | TextEncoding::Utf32 => {
-            log.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', line)?;
-            if !line.is_empty() && !line.ends_with(b"\n") {
-                log.skip_until(b'\n')?;
-            }
-            return Ok(());
-        }
-    };
-    let mut unit = [0; 2];
-    while unit != *line_feed {
-        match log.read_exact(&mut unit) {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break,
-            read => read?,
-        }
-        if (line.len() as u64) < MAX_LINE_BYTES {
-            line.extend(unit);
-        }
+    log.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', line)?;
+    if !line.is_empty() && !line.ends_with(b"\n") {
+        log.skip_until(b'\n')?;
     }
     Ok(())
 }
