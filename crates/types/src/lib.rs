@@ -21,6 +21,7 @@ pub mod line;
 mod name;
 mod nat;
 mod number;
+pub mod percent;
 mod random;
 mod reason;
 mod regex;

@@ -128,12 +128,3 @@ impl Client {
         }
     }
 }
-
-/// Encodes a path segment or the value of a query parameter.
-pub fn percent_encode(text: &str) -> String {
-    let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"._-".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    text.bytes().map(encode).collect()
-}

@@ -12,7 +12,7 @@ mod error;
 mod retry_after;
 mod tunnel;
 
-pub use client::{CONNECT_TIMEOUT, Client, percent_encode};
+pub use client::{CONNECT_TIMEOUT, Client};
 pub use connection::{Connection, Response};
 pub use error::Error;
 pub use hyper::body::Bytes;

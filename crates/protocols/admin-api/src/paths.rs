@@ -1,7 +1,8 @@
 //! The API's paths. Names and addresses are percent-encoded, so that `unix:/run/a.sock` is a single
 //! segment.
 
-use std::fmt::Write as _;
+use evenkeel_types::percent::COMPONENT;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// The prefix of every path, except `/health`, `/ready` and `/metrics`.
 pub const PREFIX: &str = "/api/v1";
@@ -67,18 +68,9 @@ pub fn slow_path(pool: Option<&str>) -> String {
 /// allowed in a segment. If a segment has only dots, they are encoded too, because it would
 /// otherwise be removed when the path is normalised.
 pub fn segment(text: &str) -> String {
-    let only_dots = !text.is_empty() && text.bytes().all(|b| b == b'.');
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        let is_plain =
-            byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'~' | b':');
-        if is_plain && !only_dots {
-            out.push(char::from(byte));
-        } else {
-            let _ = write!(out, "%{byte:02X}");
-        }
-    }
-    out
+    const SEGMENT: &AsciiSet = &COMPONENT.remove(b':');
+    let only_dots = text.bytes().all(|byte| byte == b'.');
+    utf8_percent_encode(text, if only_dots { NON_ALPHANUMERIC } else { SEGMENT }).to_string()
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Changes the path and the query that a target gets.
 
 use evenkeel_types::{CaptureGroups, Regex};
+use percent_encoding::percent_encode_byte;
 
 use crate::{Template, TemplatePart, TemplateValues, Variable};
 
@@ -125,7 +126,9 @@ impl QueryRules {
     pub fn write(&self, query: Option<&str>, values: &impl TemplateValues, out: &mut Vec<u8>) {
         let is_dropped = |pair: &&str| {
             let is_it = |known: &str| {
-                known.bytes().eq(unescaped(pair.split('=').next().unwrap_or_default()))
+                form_urlencoded::parse(pair.as_bytes())
+                    .next()
+                    .is_some_and(|(name, _)| name == **known)
             };
             self.remove.iter().any(|known| &**known == "*" || is_it(known))
                 || self.set.iter().any(|(known, _)| is_it(known))
@@ -186,27 +189,13 @@ fn escape(text: &mut Vec<u8>, begin: usize, is_fine: impl Fn(u8) -> bool) {
         return;
     };
     let end = text.len();
-    let digit = |value: u8| b"0123456789ABCDEF"[usize::from(value)];
     for at in first..end {
         match text[at] {
             byte if is_fine(byte) => text.push(byte),
-            byte => text.extend([b'%', digit(byte >> 4), digit(byte & 15)]),
+            byte => text.extend(percent_encode_byte(byte).bytes()),
         }
     }
     text.drain(first..end);
-}
-
-/// The bytes that a form-encoded name represents.
-fn unescaped(text: &str) -> impl Iterator<Item = u8> {
-    let mut rest = text.as_bytes();
-    std::iter::from_fn(move || {
-        let (byte, tail) = rest.split_first()?;
-        let digits =
-            tail.get(..2).filter(|_| *byte == b'%').and_then(|two| std::str::from_utf8(two).ok());
-        let decoded = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        rest = if decoded.is_some() { &tail[2..] } else { tail };
-        Some(decoded.unwrap_or(if *byte == b'+' { b' ' } else { *byte }))
-    })
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use data_encoding::{BASE64, HEXLOWER};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use rustls::RootCertStore;
 use rustls::SupportedCipherSuite;
 use rustls::crypto::aws_lc_rs;
@@ -226,16 +227,9 @@ fn names(certificate: &X509Certificate<'_>) -> Vec<String> {
 
 /// Percent-encodes characters that would end a name in a list, or that are not allowed in a URI.
 fn percent_encode(name: &str) -> String {
-    let mut text = String::with_capacity(name.len());
-    for byte in name.bytes() {
-        match byte {
-            b'"' | b',' | b';' | b'\\' | b'<' | b'>' | 0..=b' ' | 0x7f.. => {
-                let _ = write!(text, "%{byte:02X}");
-            }
-            byte => text.push(char::from(byte)),
-        }
-    }
-    text
+    const ESCAPED: &AsciiSet =
+        &CONTROLS.add(b' ').add(b'"').add(b',').add(b';').add(b'\\').add(b'<').add(b'>');
+    utf8_percent_encode(name, ESCAPED).to_string()
 }
 
 /// The form of RFC 4514, but only with ASCII, and with quotes and backslashes only in two-digit

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use evenkeel_http_filters::{Template, TemplatePart, TemplateValues, Variable, without_prefix};
 use evenkeel_route::UrlReplacement;
 use evenkeel_types::Regex;
+use evenkeel_types::percent::NOT_IN_URL;
+use percent_encoding::{percent_encode, percent_encode_byte};
 
 use crate::diagnostics::value_error::ValueError;
 
@@ -147,7 +149,7 @@ fn keep_host(text: &mut Vec<u8>, begin: usize, later: &[TemplatePart]) {
     let mut is_in_host = true;
     for byte in text.split_off(begin) {
         if is_in_host && (byte == b'@' || (host_continues && ends_host(byte))) {
-            text.extend_from_slice(format!("%{byte:02X}").as_bytes());
+            text.extend(percent_encode_byte(byte).bytes());
         } else {
             is_in_host &= !ends_host(byte);
             text.push(byte);
@@ -182,14 +184,8 @@ impl<V: TemplateValues> TemplateValues for UrlEncodedValues<'_, V> {
 }
 
 fn write_escaped(value: &[u8], out: &mut Vec<u8>) {
-    for byte in value {
-        // Values come from the client; these characters are in no URL.
-        if byte.is_ascii_graphic() && !b"\"<>\\^`{|}".contains(byte) {
-            out.push(*byte);
-        } else {
-            out.extend_from_slice(format!("%{byte:02X}").as_bytes());
-        }
-    }
+    // Values come from the client; these characters are in no URL.
+    out.extend(percent_encode(value, NOT_IN_URL).flat_map(str::bytes));
 }
 
 impl fmt::Display for RedirectLocation {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use evenkeel_config::TargetList;
 use evenkeel_config::limits::{MAX_FILE_BYTES, MAX_RESPONSE_VALUES};
 use evenkeel_config::parse_json;
-use evenkeel_http_client::percent_encode;
 use evenkeel_types::TargetAddr;
+use evenkeel_types::percent::encode_component;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::listing::{self, InstanceId};
@@ -88,7 +88,7 @@ impl ConsulSource {
         let query = path.split_once('?').map_or("", |(_, query)| query);
         let is_scope = |pair: &&str| SCOPE_PARAMETERS.iter().any(|name| pair.starts_with(name));
         let scope: Vec<&str> = query.split('&').filter(is_scope).collect();
-        let path = format!("/v1/catalog/node/{}?{}", percent_encode(node), scope.join("&"));
+        let path = format!("/v1/catalog/node/{}?{}", encode_component(node), scope.join("&"));
         let client = self.service.client().await.ok()?;
         let reply = client.get(&path, &[], Duration::ZERO).await.ok()?.require_ok().ok()?;
         if reply.header("x-consul-results-filtered-by-acls") == Some("true") {

@@ -9,7 +9,9 @@ use evenkeel_http1::{
     ParseStatus, RepairOutcome, RequestInfo, ResponseDefect, parse_response, repair_response_head,
     response_error_reason,
 };
+use evenkeel_types::percent::NOT_IN_URL;
 use evenkeel_types::{Reason, Regex};
+use percent_encoding::utf8_percent_encode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::checks::substring::SubstringSearch;
@@ -169,16 +171,7 @@ impl<'c> BodyMatcher<'c> {
 /// The configuration allows any visible ASCII in a path. What RFC 3986 does not allow is sent as
 /// %XX.
 pub(crate) fn escaped(path: &str) -> String {
-    let mut text = String::with_capacity(path.len());
-    for c in path.chars() {
-        match c {
-            '"' | '<' | '>' | '\\' | '^' | '`' | '{' | '|' | '}' => {
-                text.push_str(&format!("%{:02X}", u32::from(c)));
-            }
-            _ => text.push(c),
-        }
-    }
-    text
+    utf8_percent_encode(path, NOT_IN_URL).to_string()
 }
 
 /// A response being read.

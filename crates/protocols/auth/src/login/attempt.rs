@@ -45,7 +45,7 @@ pub enum Prompt {
 #[derive(Default)]
 pub struct Callback {
     state: Option<String>,
-    code: Option<String>,
+    pub(super) code: Option<String>,
     issuer: Option<String>,
     error: Option<String>,
     description: Option<String>,
@@ -132,8 +132,8 @@ impl Callback {
     /// `None` if a parameter is repeated (RFC 6749 §3.1).
     pub fn parse(query: &str) -> Option<Self> {
         let mut callback = Self::default();
-        for (name, value) in query.split('&').filter_map(|pair| pair.split_once('=')) {
-            let slot = match name {
+        for (name, value) in form_urlencoded::parse(query.as_bytes()) {
+            let slot = match &*name {
                 "state" => &mut callback.state,
                 "code" => &mut callback.code,
                 "iss" => &mut callback.issuer,
@@ -141,7 +141,7 @@ impl Callback {
                 "error_description" => &mut callback.description,
                 _ => continue,
             };
-            if slot.replace(form::unescape(value)).is_some() {
+            if slot.replace(value.into_owned()).is_some() {
                 return None;
             }
         }

@@ -132,7 +132,8 @@ fn an_attempt_belongs_to_one_browser_for_an_hour() {
 #[test]
 fn parameters_survive_their_encoding() {
     let text = "a b+c/%41&=é~";
-    assert_eq!(form::unescape(&form::escape(text)), text);
-    assert_eq!(form::unescape("a+b%zz%+1%4"), "a b%zz% 1%4");
+    let code = |query: &str| Callback::parse(query).unwrap().code.unwrap();
+    assert_eq!(code(&form::encode(&[("code", text)])), text);
+    assert_eq!(code("code=a+b%zz%+1%4"), "a b%zz% 1%4");
     assert_eq!(form::add_to_url("/a?p=1", &[("q", "2 3")]), "/a?p=1&q=2%203");
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use data_encoding::BASE64;
 use evenkeel_types::Reason;
+use evenkeel_types::percent::encode_component;
 use serde_json::Value;
 
 use super::{
@@ -53,7 +54,7 @@ impl TokenRequest {
                 parameters.extend([("client_id", client.id), ("client_secret", secret)]);
             }
             Some(secret) => {
-                let pair = format!("{}:{}", form::escape(client.id), form::escape(secret));
+                let pair = format!("{}:{}", encode_component(client.id), encode_component(secret));
                 authorization = Some(format!("Basic {}", BASE64.encode(pair.as_bytes())));
             }
         }

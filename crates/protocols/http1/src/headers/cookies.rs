@@ -1,5 +1,7 @@
 //! Cookies of a request (RFC 6265 §5.4).
 
+use percent_encoding::percent_decode;
+
 use crate::Head;
 use crate::char_class::trim;
 use crate::fields::{FieldKind, Fields};
@@ -82,14 +84,9 @@ fn may_be_read_as(pair: &[u8], name: &str) -> bool {
 
 /// A name as the most lenient frameworks read it: percent-decoded, in any case, and with all
 /// punctuation alike.
-fn lenient_name(mut name: &[u8]) -> impl Iterator<Item = u8> {
-    std::iter::from_fn(move || {
-        let hex = name.strip_prefix(b"%").and_then(|rest| str::from_utf8(rest.get(..2)?).ok());
-        let decoded = hex.and_then(|hex| u8::from_str_radix(hex, 16).ok());
-        let byte = decoded.unwrap_or(*name.first()?);
-        name = &name[if decoded.is_some() { 3 } else { 1 }..];
-        Some(if byte.is_ascii_alphanumeric() { byte.to_ascii_lowercase() } else { b'_' })
-    })
+fn lenient_name(name: &[u8]) -> impl Iterator<Item = u8> {
+    percent_decode(name)
+        .map(|byte| if byte.is_ascii_alphanumeric() { byte.to_ascii_lowercase() } else { b'_' })
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use evenkeel_types::Reason;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use crate::Head;
 use crate::head_writer::push_digits;
@@ -120,16 +121,10 @@ pub fn write_grpc_timeout(out: &mut Vec<u8>, left: Duration) {
 
 /// Adds `grpc-status` and `grpc-message`, percent-encoded as gRPC requires.
 pub fn add_grpc_status(head: &mut Head, status: GrpcStatus, message: &str) {
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
     head.add_number(GRPC_STATUS, status as u64);
     head.add_unchecked("grpc-message", |out| {
-        for byte in message.bytes() {
-            if matches!(byte, b' '..=b'~') && byte != b'%' {
-                out.push(byte);
-            } else {
-                const HEX: &[u8; 16] = b"0123456789ABCDEF";
-                out.extend([b'%', HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]]);
-            }
-        }
+        out.extend(utf8_percent_encode(message, ESCAPED).flat_map(str::bytes));
     });
 }
 

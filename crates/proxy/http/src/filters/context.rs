@@ -6,6 +6,8 @@ use std::net::IpAddr;
 
 use evenkeel_http_filters::{TemplateValues, Variable};
 use evenkeel_http1::{FieldKind, FieldKinds, ForwardingInfo, Head, RequestHead, write_ip};
+use evenkeel_types::percent::COMPONENT;
+use percent_encoding::utf8_percent_encode;
 
 use crate::message::grpc::GrpcCall;
 use crate::message::request_context::{
@@ -226,12 +228,8 @@ impl TemplateValues for RequestContext<'_> {
                 let query = self.target.query.into_iter().flat_map(|query| ["?", query]);
                 let origin = [self.scheme(), "://", self.request.host];
                 let origin = origin.into_iter().filter(|_| *variable == Variable::EncodedUrl);
-                for byte in origin.chain([&*self.target.path]).chain(query).flat_map(str::bytes) {
-                    if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-                        out.push(byte);
-                    } else {
-                        let _ = write!(out, "%{byte:02X}");
-                    }
+                for part in origin.chain([&*self.target.path]).chain(query) {
+                    out.extend(utf8_percent_encode(part, COMPONENT).flat_map(str::bytes));
                 }
                 return;
             }

@@ -83,15 +83,7 @@ pub struct Collector {
 /// Decodes a value in one of OpenTelemetry's lists of `name=value`. A `+`, and a `%` that no two
 /// hexadecimal digits follow, stand for themselves.
 pub fn percent_decoded(text: &str) -> String {
-    let mut pieces = text.split('%');
-    let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
-    for piece in pieces {
-        let digits = piece.get(..2).filter(|two| two.bytes().all(|byte| byte.is_ascii_hexdigit()));
-        let decoded = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        bytes.push(decoded.unwrap_or(b'%'));
-        bytes.extend_from_slice(&piece.as_bytes()[if decoded.is_some() { 2 } else { 0 }..]);
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 /// The keys of a collector, which several tables have.

@@ -5,7 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use data_encoding::BASE64;
 use evenkeel_config::{DnsChallenge, ServiceUrl};
-use evenkeel_http_client::{Bytes, percent_encode};
+use evenkeel_http_client::Bytes;
+use evenkeel_types::percent::encode_component;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use http::{Method, Request, Response, StatusCode};
 use serde_json::Value;
@@ -139,7 +140,7 @@ impl Api<'_> {
 
         let mut text = text.to_owned();
         for secret in secrets.into_iter().filter(|secret| !secret.is_empty()) {
-            text = text.replace(secret, "***").replace(&percent_encode(secret), "***");
+            text = text.replace(secret, "***").replace(&encode_component(secret), "***");
         }
         printable(&text)
     }
@@ -167,7 +168,7 @@ pub(super) fn id_of(object: &Value) -> Result<String, ApiError> {
     match &object["id"] {
         Value::Number(id) => Ok(id.to_string()),
         // With an empty id or with dots, a request would address the whole list or its zone.
-        Value::String(id) if !id.trim_matches('.').is_empty() => Ok(percent_encode(id)),
+        Value::String(id) if !id.trim_matches('.').is_empty() => Ok(encode_component(id)),
         _ => Err(ApiError::InvalidResponse),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evenkeel_http_client::percent_encode;
+use evenkeel_types::percent::encode_component;
 use http::Method;
 
 use super::api::{Api, ApiRequest};
@@ -48,7 +48,7 @@ pub(super) fn domain_of(name: &str) -> Option<&str> {
 
 async fn update(api: &Api<'_>, record: &ZoneRecord<'_>, change: &str) -> Result<(), ApiError> {
     let label = record.zone.name.trim_end_matches(SUFFIX);
-    let path = format!("/update?domains={label}&token={}&{change}", percent_encode(api.token()));
+    let path = format!("/update?domains={label}&token={}&{change}", encode_component(api.token()));
     let request = ApiRequest { method: Method::GET, path, authorization: None, body: None };
     let response = api.send(request).await?;
 

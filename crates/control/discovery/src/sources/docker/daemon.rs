@@ -6,7 +6,8 @@ use std::time::Duration;
 use evenkeel_config::JsonBudget;
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_docker_labels::containers::{self, ContainerReader};
-use evenkeel_http_client::{Error, Response, percent_encode};
+use evenkeel_http_client::{Error, Response};
+use evenkeel_types::percent::encode_component;
 use evenkeel_types::{TargetAddr, decode_text_lossy};
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, timeout_at};
@@ -104,7 +105,7 @@ impl Daemon {
             let filters =
                 format!(r#"{{"type":["container","network"],"event":{}}}"#, json!(EVENTS));
             let response =
-                self.get(&format!("/events?filters={}", percent_encode(&filters))).await?;
+                self.get(&format!("/events?filters={}", encode_component(&filters))).await?;
             self.events = Some(EventStream { response, partial_line: Vec::new() });
         }
         let mut filters = label.map_or_else(|| json!({}), |label| json!({ "label": [label] }));
@@ -130,7 +131,7 @@ impl Daemon {
     }
 
     async fn get_filtered(&self, filters: &Json) -> Result<Response, Error> {
-        self.get(&format!("/containers/json?filters={}", percent_encode(&filters.to_string())))
+        self.get(&format!("/containers/json?filters={}", encode_component(&filters.to_string())))
             .await
     }
 

@@ -6,7 +6,7 @@ use evenkeel_http1::{Head, request_fields_for_h2};
 use evenkeel_http2::{ClientCodec, RequestHandle, RequestLine, StreamError};
 use evenkeel_tunnel_transport::websocket::{self, AcceptKey};
 use http::uri::PathAndQuery;
-use percent_encoding::{CONTROLS, utf8_percent_encode};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 /// The protocol's name, in `Upgrade` and in `:protocol`.
 pub(super) const WEBSOCKET: &str = "websocket";
@@ -57,6 +57,8 @@ impl<'h> H2RequestHead<'h> {
 /// Percent-encodes the characters that clients send but strict HTTP/2 servers reject.
 fn escaped(target: &str) -> Cow<'_, str> {
     const UNSAFE: [u8; 4] = *b"\"<>`";
+    const ESCAPED: &AsciiSet =
+        &CONTROLS.add(UNSAFE[0]).add(UNSAFE[1]).add(UNSAFE[2]).add(UNSAFE[3]);
     if !target.is_ascii() {
         return escaped(&utf8_percent_encode(target, CONTROLS).to_string()).into_owned().into();
     }
@@ -64,6 +66,5 @@ fn escaped(target: &str) -> Cow<'_, str> {
     if !is_unsafe || PathAndQuery::try_from(target).is_ok() {
         return target.into();
     }
-    let escape = |text: String, byte: &u8| text.replace(char::from(*byte), &format!("%{byte:02X}"));
-    UNSAFE.iter().fold(target.to_owned(), escape).into()
+    utf8_percent_encode(target, ESCAPED).into()
 }

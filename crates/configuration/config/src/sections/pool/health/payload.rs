@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use evenkeel_types::Regex;
 
 use evenkeel_schema::prelude::*;
@@ -22,24 +23,12 @@ pub(super) fn bytes<T: Table>(
         return Some(Some(text.as_bytes().into()));
     }
     let Some(digits) = reader.text(hex) else { return Some(None) };
-    let read = from_hex(digits);
+    let read = HEXLOWER_PERMISSIVE.decode(digits.replace(' ', "").as_bytes()).ok();
     if read.is_none() {
         let message = format!("{digits:?} does not consist of bytes in hexadecimal form");
         reader.conflict(hex, message, "write two digits for each byte, such as \"0a ff\"");
     }
     read.map(|bytes| Some(bytes.into()))
-}
-
-/// Two digits per byte; spaces are ignored.
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digits: Option<Vec<u8>> = text
-        .chars()
-        .filter(|c| *c != ' ')
-        .map(|c| c.to_digit(16).map(|digit| digit as u8))
-        .collect();
-    let pairs = digits?;
-    let (pairs, rest) = pairs.as_chunks::<2>();
-    rest.is_empty().then(|| pairs.iter().map(|[high, low]| high << 4 | low).collect())
 }
 
 /// Bytes as text, if they are one.
