@@ -87,33 +87,9 @@ pub(crate) fn is_local(address: &TargetAddr) -> bool {
 
 /// The absolute form of a reference, without its fragment.
 fn resolve(base: &ServiceUrl, reference: &str) -> Option<String> {
-    let reference = reference.split('#').next()?;
-    let scheme = if base.tls.is_some() { "https" } else { "http" };
-    if let Some((own, rest)) =
-        reference.split_once(':').filter(|(own, _)| !own.contains(['/', '?']))
-    {
-        return Some(format!("{}:{rest}", own.to_ascii_lowercase()));
-    }
-    if reference.starts_with("//") {
-        return Some(format!("{scheme}:{reference}"));
-    }
-    let (path, query) = reference.split_at(reference.find('?').unwrap_or(reference.len()));
-    let base_path = base.path.split('?').next()?;
-    let merged = match path {
-        "" => base_path.to_owned(),
-        _ if path.starts_with('/') => path.to_owned(),
-        _ => format!("{}/{path}", base_path.rsplit_once('/')?.0),
-    };
-    let mut segments = Vec::new();
-    for segment in merged.split('/').skip(1) {
-        match segment {
-            "." => {}
-            ".." => segments.truncate(segments.len().saturating_sub(1)),
-            _ => segments.push(segment),
-        }
-    }
-    let authority = base.url.split_once("://")?.1.split(['/', '?']).next()?;
-    Some(format!("{scheme}://{authority}/{}{query}", segments.join("/")))
+    let mut target = ::url::Url::parse(&base.url).ok()?.join(reference).ok()?;
+    target.set_fragment(None);
+    Some(target.into())
 }
 
 #[cfg(test)]
@@ -136,7 +112,8 @@ mod tests {
             ("https://no-authorities.test/", None),
             ("file:///keys.json", None),
             ("http://user:password@cdn.test/", None),
-            ("/a b", None),
+            ("/a b", Some("http://id.test:81/a%20b")),
+            ("c/d/..", Some("http://id.test:81/a/c/")),
         ] {
             let to = redirected_url(&from, location, None).ok();
             assert_eq!(to.map(|to| to.url).as_deref(), expected, "{location}");
