@@ -25,6 +25,7 @@ pub mod percent;
 mod random;
 mod reason;
 mod regex;
+mod shell;
 mod text;
 mod unsafe_chars;
 
@@ -47,5 +48,6 @@ pub use number::whole_number;
 pub use random::SplitMix64;
 pub use reason::{Reason, UnknownReason};
 pub use regex::{CaptureGroups, MAX_REGEX_BYTES, Regex, RegexError, find_at_top_level};
+pub use shell::shell_word;
 pub use text::{TextError, decode_text, decode_text_lossy};
 pub use unsafe_chars::is_unsafe_char;

@@ -128,7 +128,7 @@ impl QueryRules {
             let is_it = |known: &str| {
                 form_urlencoded::parse(pair.as_bytes())
                     .next()
-                    .is_some_and(|(name, _)| name == **known)
+                    .is_some_and(|(name, _)| name == known)
             };
             self.remove.iter().any(|known| &**known == "*" || is_it(known))
                 || self.set.iter().any(|(known, _)| is_it(known))

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use evenkeel_config::{Config, DsrService};
 use evenkeel_net::netlink::route::{InterfaceState, is_permitted};
+use evenkeel_types::shell_word;
 use evenkeel_types::{ListenerName, TargetAddr};
 
 use crate::error::DsrError;
@@ -77,7 +78,7 @@ fn check_capabilities() -> Result<(), DsrError> {
                 `evenkeel doctor` prints, instead of setcap)";
     let command = format!(
         "setcap cap_bpf,cap_perfmon,cap_net_admin,cap_net_raw+ep {}",
-        quoted(&program.to_string_lossy())
+        shell_word(&program.to_string_lossy())
     );
     Err(DsrError { what: what.to_owned(), commands: vec![command] })
 }
@@ -95,7 +96,10 @@ fn check_bpf_fs(settings: &DsrService) -> Result<(), DsrError> {
     let commands = if Path::new(folder).starts_with(DEFAULT_BPF_MOUNT) {
         vec![format!("mount -t bpf bpf {DEFAULT_BPF_MOUNT}")]
     } else {
-        vec![format!("mkdir -p {}", quoted(folder)), format!("mount -t bpf bpf {}", quoted(folder))]
+        vec![
+            format!("mkdir -p {}", shell_word(folder)),
+            format!("mount -t bpf bpf {}", shell_word(folder)),
+        ]
     };
     Err(DsrError {
         what: format!("`pin_directory` {folder} is not in a BPF file system"),
@@ -114,9 +118,4 @@ fn check_jit() -> Result<(), DsrError> {
         });
     }
     Ok(())
-}
-
-/// As one word for a shell.
-fn quoted(path: &str) -> String {
-    format!("'{}'", path.replace('\'', "'\\''"))
 }

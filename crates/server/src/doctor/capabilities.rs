@@ -8,10 +8,11 @@ use std::process::Command;
 
 use evenkeel_config::Config;
 use evenkeel_types::Capability;
+use evenkeel_types::shell_word;
 
 use super::MissingRequirement;
 use crate::process::privileges;
-use crate::service::{Service, UNIT, quoted};
+use crate::service::{Service, UNIT};
 
 /// Adapts the `setcap` commands among the requirements to how `program` is run.
 pub(super) fn adapt(
@@ -46,7 +47,7 @@ fn file_capabilities(program: &str) -> Option<MissingRequirement> {
     let output = ["getcap", "/usr/sbin/getcap", "/sbin/getcap"].into_iter().find_map(run)?;
     (!output.stdout.is_empty()).then(|| MissingRequirement {
         what: format!("{UNIT} cannot run a program that has file capabilities"),
-        commands: vec![format!("setcap -r {}", quoted(program))],
+        commands: vec![format!("setcap -r {}", shell_word(program))],
     })
 }
 

@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 
 use evenkeel_disk::has_acl;
 use evenkeel_net::process::{find_group, find_user, is_in_group};
+use evenkeel_types::shell_word;
 
 use super::environment::split_quoted;
-use super::unit::{Service, quoted};
+use super::unit::Service;
 
 const HOMES: [&str; 3] = ["/home", "/root", "/run/user"];
 const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
@@ -136,8 +137,9 @@ impl Service {
 
         let first = missing.first()?.path.display();
         let mut denial = Denial::new(format!("the user {name} has no permission for {first}"), []);
-        let own_group =
-            self.value("Group").map_or_else(|| format!("\"$(id -g {})\"", quoted(name)), quoted);
+        let own_group = self
+            .value("Group")
+            .map_or_else(|| format!("\"$(id -g {})\"", shell_word(name)), shell_word);
         // Write access to a shared folder, such as `/var/log`, would give away too much.
         let may_change_group = user.is_some() && matches!(access, Access::Read | Access::Run);
 
@@ -151,7 +153,7 @@ impl Service {
                 denial.settings.push(format!("SupplementaryGroups={group}"));
             } else if may_change_group && is_group_unused {
                 let mode = if *needed == READ { "g=r" } else { "g=rx" };
-                let path = quoted(&path.to_string_lossy());
+                let path = shell_word(&path.to_string_lossy());
                 denial.commands.push(format!("chmod {mode} {path}"));
                 denial.commands.push(format!("chgrp {own_group} {path}"));
             }

@@ -7,4 +7,4 @@ mod unit;
 
 pub(crate) use access::{Access, Denial};
 pub use unit::Service;
-pub(crate) use unit::{UNIT, quoted};
+pub(crate) use unit::UNIT;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use evenkeel_acme::StateDirs;
 use evenkeel_config::Config;
+use evenkeel_types::shell_word;
 
 use super::environment;
 
@@ -88,10 +89,10 @@ impl Service {
 
     /// The commands that append settings to a drop-in.
     pub(crate) fn drop_in_commands(&self, name: &str, lines: &[String]) -> Vec<String> {
-        let words: Vec<String> = lines.iter().map(|line| quoted(line)).collect();
-        let file = quoted(&self.folder.join(name).to_string_lossy());
+        let words: Vec<String> = lines.iter().map(|line| shell_word(line)).collect();
+        let file = shell_word(&self.folder.join(name).to_string_lossy());
         vec![
-            format!("mkdir -p {}", quoted(&self.folder.to_string_lossy())),
+            format!("mkdir -p {}", shell_word(&self.folder.to_string_lossy())),
             format!("printf '%s\\n' '[Service]' {} >>{file}", words.join(" ")),
             "systemctl daemon-reload".to_owned(),
         ]
@@ -148,11 +149,6 @@ impl Service {
         let text = text.replace("\\\n", " ");
         Some(Self { text, folder: folders.first()?.join(DROP_IN_FOLDER) })
     }
-}
-
-/// A word for a shell.
-pub(crate) fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "'\\''"))
 }
 
 fn is_same_file(one: &Path, other: &Path) -> bool {

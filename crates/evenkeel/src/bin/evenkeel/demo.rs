@@ -16,6 +16,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::time::Duration;
 
 use evenkeel_server::load_text;
+use evenkeel_types::shell_word;
 
 use self::state::DemoState;
 use crate::cli::Demo;
@@ -70,7 +71,7 @@ pub(crate) fn run(demo: &Demo) -> Result<Exit, CliError> {
     let config = load_text(&text, Path::new("demo"))
         .map_err(|problems| CliError::failed(problems.render(false)))?;
     // Print the program's name as it was called, so that the examples can be pasted.
-    let program = quoted(std::env::args().next().unwrap_or_else(|| "evenkeel".to_owned()));
+    let program = shell_word(&std::env::args().next().unwrap_or_else(|| "evenkeel".to_owned()));
     drop(progress);
     if !demo.no_traffic {
         print_line(&format!(
@@ -89,12 +90,6 @@ pub(crate) fn run(demo: &Demo) -> Result<Exit, CliError> {
         addrs.web
     ));
     Ok(exit)
-}
-
-/// Quotes a word for the shell, if necessary.
-fn quoted(word: String) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "/._-+".contains(c);
-    if word.chars().all(is_plain) { word } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
 /// The addresses of the demo.
@@ -303,11 +298,11 @@ mod tests {
     #[test]
     fn program_path_is_quoted_for_the_shell() {
         for path in ["target/release/evenkeel", "/my tools/evenkeel", "/it's/$HOME/evenkeel"] {
-            let printed = quoted(path.to_owned());
+            let printed = shell_word(path);
             let read =
                 Command::new("sh").args(["-c", &format!("printf %s {printed}")]).output().unwrap();
             assert_eq!(String::from_utf8_lossy(&read.stdout), path, "{printed}");
         }
-        assert_eq!(quoted("./evenkeel".to_owned()), "./evenkeel");
+        assert_eq!(shell_word("./evenkeel"), "./evenkeel");
     }
 }

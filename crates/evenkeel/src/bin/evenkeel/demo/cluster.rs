@@ -14,13 +14,12 @@ use std::time::Duration;
 
 use evenkeel_admin_api::{Agent, Listener, Moved, Node, PREFIX};
 use evenkeel_server::load_text;
+use evenkeel_types::shell_word;
 use parking_lot::Mutex;
 
 use super::server::DOWNLOAD_PATH;
 use super::traffic::send_request;
-use super::{
-    ADMIN_PORT, DemoServer, LOOPBACK, NAMES, PortClaims, WEB_PORT, commented, print_line, quoted,
-};
+use super::{ADMIN_PORT, DemoServer, LOOPBACK, NAMES, PortClaims, WEB_PORT, commented, print_line};
 use crate::cli::GlobalArgs;
 use crate::client::{ApiClient, ChangeRequest};
 use crate::exit::Exit;
@@ -253,7 +252,7 @@ fn cannot_start(error: impl std::fmt::Display) -> CliError {
 }
 
 fn print_hints(first: &DemoNode, last: &DemoNode) {
-    let program = quoted(std::env::args().next().unwrap_or_else(|| "evenkeel".to_owned()));
+    let program = shell_word(&std::env::args().next().unwrap_or_else(|| "evenkeel".to_owned()));
     print_line(&format!(
         "{AGENTS} agents have connected to {}, which spreads their tunnels, two each, over the cluster.",
         first.name

@@ -24,6 +24,7 @@ use evenkeel_config::{CertificateName, Source as _};
 use evenkeel_import::{Dialect, KeptOriginal, Note, Source, SourceConfig, Status};
 use evenkeel_server::{FileSource, LoadError, load_text};
 use evenkeel_telemetry::humanize::{cause, plural};
+use evenkeel_types::shell_word;
 
 use crate::cli::ImportArgs;
 use crate::commands::config::check::summary;
@@ -135,8 +136,7 @@ fn read(import: &ImportArgs) -> Result<(Folder, String, String), CliError> {
             ));
         }
         let words = import.arguments.iter().skip_while(|word| *word == "pen");
-        let quoted: String =
-            words.map(|word| format!(" '{}'", word.replace('\'', r"'\''"))).collect();
+        let quoted: String = words.map(|word| format!(" {}", shell_word(word))).collect();
         return Ok((here, "arguments".to_owned(), format!("pen{quoted}")));
     };
     let files =

@@ -8,6 +8,7 @@ use std::path::{self, Path, PathBuf};
 use evenkeel_config::Config;
 use evenkeel_import::{Authenticator, COPY_HEADER, Dialect, KeptOriginal};
 use evenkeel_telemetry::humanize::cause;
+use evenkeel_types::shell_word;
 
 use super::kept;
 use crate::output::{self, CliError};
@@ -164,7 +165,7 @@ impl Switch<'_> {
 fn script(variables: &[(&str, String)], steps: &str) -> String {
     let mut text = COPY_HEADER.to_owned();
     for (name, value) in variables {
-        text.extend([name, "='", &value.replace('\'', r"'\''"), "'\n"]);
+        text.extend([name, "=", &shell_word(value), "\n"]);
     }
     format!("{text}\n{COMMON}\n{steps}")
 }
