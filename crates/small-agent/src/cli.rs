@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use clap::{Args, Parser};
 use evenkeel_agent::TunnelUrl;
-use evenkeel_types::{PoolName, TargetAddr, TargetName};
+use evenkeel_types::{PoolName, TargetAddr, TargetName, parse_duration_argument};
 
 use crate::log::log;
 
@@ -141,23 +141,11 @@ fn tenant(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// Parses a whole number with one unit. A number alone means seconds.
 fn duration(text: &str) -> Result<Duration, &'static str> {
-    const ADVICE: &str = "write a time such as 500ms, 30s, 5m or 2h, and at most 30d";
-
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let unit = match unit {
-        "ms" => Duration::from_millis(1),
-        "" | "s" => Duration::from_secs(1),
-        "m" => Duration::from_secs(60),
-        "h" => Duration::from_secs(3600),
-        "d" => Duration::from_secs(24 * 3600),
-        _ => return Err(ADVICE),
-    };
-
-    let time = number.parse().ok().and_then(|number| unit.checked_mul(number));
-    time.filter(|time| *time <= MAX_DURATION).ok_or(ADVICE)
+    match parse_duration_argument(text) {
+        Ok(time) if time <= MAX_DURATION => Ok(time),
+        _ => Err("write a time such as 500ms, 30s, 5m or 1h30m, and at most 30d"),
+    }
 }
 
 fn positive_duration(text: &str) -> Result<Duration, &'static str> {
@@ -170,8 +158,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_have_one_unit_and_a_limit() {
-        for (text, ms) in [("0", 0), ("500ms", 500), ("9", 9000), ("5m", 300_000)] {
+    fn durations_have_units_and_a_limit() {
+        for (text, ms) in [("0", 0), ("500ms", 500), ("9", 9000), ("1m30s", 90_000)] {
             assert_eq!(duration(text), Ok(Duration::from_millis(ms)), "{text}");
         }
         for wrong in ["", "s", "-1s", "1é", "31d", "99999999999d"] {

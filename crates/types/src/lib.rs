@@ -15,6 +15,7 @@ mod congestion;
 mod content_coding;
 pub mod copy;
 mod destination;
+mod duration;
 mod handover;
 mod id_map;
 pub mod line;
@@ -36,6 +37,7 @@ pub use capability::Capability;
 pub use congestion::{CongestionControl, CongestionControlError};
 pub use content_coding::{CompressionLevel, ContentCoding};
 pub use destination::{Destination, DialAddr, OriginalClient, ProxyVersion};
+pub use duration::{DURATION_UNITS, DurationError, parse_duration, parse_duration_argument};
 pub use handover::HandoverRecord;
 pub use id_map::{IdHasher, IdMap};
 pub use name::{

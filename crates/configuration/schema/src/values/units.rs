@@ -2,47 +2,23 @@
 
 use std::time::Duration;
 
-use crate::diagnostics::value_error::ValueError;
+use evenkeel_types::{DURATION_UNITS, DurationError, parse_duration};
 
-const DURATION_UNITS: [(&str, u64); 5] =
-    [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+use crate::diagnostics::value_error::ValueError;
 
 /// Reads a duration as a configuration has it: `500ms`, `2s`, `1h30m`, or `0`.
 ///
 /// # Errors
 /// What is wrong with it, and what to write.
 pub fn read_duration(text: &str) -> Result<Duration, ValueError> {
-    let advice = "write a number and a unit: \"500ms\", \"2s\", \"5m\", \"1h\" or \"1d\"";
-    if text == "0" {
-        return Ok(Duration::ZERO);
+    Ok(parse_duration(text)?)
+}
+
+impl From<DurationError> for ValueError {
+    fn from(error: DurationError) -> Self {
+        let advice = "write a number and a unit: \"500ms\", \"2s\", \"5m\", \"1h\" or \"1d\"";
+        Self::new(error.to_string(), advice)
     }
-    let mut rest = text;
-    let mut total: u64 = 0;
-    while !rest.is_empty() {
-        let (number, after) = split_number(rest);
-        let unit_end = after.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(after.len());
-        let (unit, after) = after.split_at(unit_end);
-        if number.is_empty() {
-            return Err(ValueError::new(format!("{text:?} is not a duration"), advice));
-        }
-        let Some((_, millis)) = DURATION_UNITS.iter().find(|(name, _)| *name == unit) else {
-            let message = match unit {
-                "" if after.is_empty() => format!("{text:?} has no unit"),
-                "" => format!("{text:?} is not a duration"),
-                unit => format!("{unit:?} is not a unit of time"),
-            };
-            return Err(ValueError::new(message, advice));
-        };
-        let part = number.parse::<u64>().ok().and_then(|n| n.checked_mul(*millis));
-        total = part
-            .and_then(|part| total.checked_add(part))
-            .ok_or_else(|| ValueError::new(format!("{text:?} is too long"), advice))?;
-        rest = after;
-    }
-    if text.is_empty() {
-        return Err(ValueError::new("the duration is empty", advice));
-    }
-    Ok(Duration::from_millis(total))
 }
 
 /// The shortest form that [`read_duration`] reads back; fractions of a millisecond are lost.

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use evenkeel_translation::syntax::go_duration;
 /// Traefik reserves the higher priorities for itself.
 const MAX_PRIORITY: i64 = i64::MAX - 1_000;
 
@@ -139,32 +140,7 @@ pub(super) fn integer(text: &str) -> Option<i64> {
 
 /// A number of seconds, or a Go duration such as `1m30s`.
 pub(super) fn duration(text: &str) -> Option<Duration> {
-    if let Ok(seconds) = text.parse() {
-        return Some(Duration::from_secs(seconds));
-    }
-
-    let is_numeric = |c: char| c.is_ascii_digit() || c == '.';
-    let mut seconds = 0.0;
-    let mut rest = text;
-    loop {
-        let (number, tail) = rest.split_at(rest.find(|c| !is_numeric(c))?);
-        let (unit, tail) = tail.split_at(tail.find(is_numeric).unwrap_or(tail.len()));
-        let unit = match unit {
-            "ns" => 1e-9,
-            "us" | "µs" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3_600.0,
-            _ => return None,
-        };
-        seconds += number.parse::<f64>().ok()? * unit;
-
-        rest = tail;
-        if rest.is_empty() {
-            return Duration::try_from_secs_f64(seconds).ok();
-        }
-    }
+    text.parse().ok().map(Duration::from_secs).or_else(|| go_duration(text))
 }
 
 fn is_duration(text: &str) -> bool {

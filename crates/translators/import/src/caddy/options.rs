@@ -1,6 +1,7 @@
 //! The global options, and the syntax of values.
 
 use evenkeel_config::Value;
+use evenkeel_translation::syntax::caddy_duration;
 
 use super::dns;
 use super::order::DirectiveOrder;
@@ -8,7 +9,7 @@ use crate::networks::network;
 use crate::statement::Status::{Changed, Missing, Required, Unneeded};
 use crate::statement::{Line, NoteRule, UNKNOWN_DIRECTIVE_NOTE};
 use crate::table::{MAX_TIMEOUT_MS, RuleResult, Table};
-use crate::values::{duration, list, milliseconds};
+use crate::values::{duration, list};
 
 const TRANSLATED: &str = "http_port, https_port, default_bind, order, servers, auto_https, email, acme_ca, acme_ca_root, local_certs, \
     on_demand_tls";
@@ -184,7 +185,7 @@ pub(super) fn networks(words: &[&str]) -> Option<Value> {
 
 /// One of our timeouts. Zero means no limit.
 pub(super) fn time(word: &str) -> Option<Value> {
-    let ms = milliseconds(word, 1)?;
+    let ms = u64::try_from(caddy_duration(word)?.as_nanos().div_ceil(1_000_000)).ok()?;
     Some(duration(if ms == 0 { MAX_TIMEOUT_MS } else { ms.min(MAX_TIMEOUT_MS) }))
 }
 

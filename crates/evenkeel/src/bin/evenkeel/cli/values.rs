@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValue, RangedI64ValueParser, TypedValueParser};
 use evenkeel_admin_api::{NodeState, Target, TargetState};
-use evenkeel_config::{
-    ValueError, bind_address, limits, read_duration, target_address, with_default_host,
-};
+use evenkeel_config::{ValueError, bind_address, limits, target_address, with_default_host};
+use evenkeel_types::parse_duration_argument;
 use evenkeel_types::{BindAddr, TargetAddr, TargetName, Weight, whole_number};
 
 /// The maximum number of data workers, as in a configuration.
@@ -275,8 +274,7 @@ pub(super) fn milliseconds(text: &str) -> Result<u32, String> {
 
 /// A time as in a configuration; a number without a unit is in seconds.
 pub(super) fn period(text: &str) -> Result<Duration, String> {
-    let is_bare = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-    Ok(read_duration(&if is_bare { format!("{text}s") } else { text.to_owned() })?)
+    Ok(parse_duration_argument(text).map_err(ValueError::from)?)
 }
 
 /// A [`period`] that a clock can wait for.

@@ -1,12 +1,14 @@
 //! The options of `reverse_proxy` and its relatives that make a pool.
 
+use evenkeel_translation::syntax::caddy_duration;
+
 use crate::caddy::options::{bytes, time};
 use crate::caddy::request::{Request, unsupported};
 use crate::draft::Pool;
 use crate::statement::Status::{Changed, Missing, Required, Unneeded};
 use crate::statement::{Line, NoteRule};
 use crate::table::{Key, RuleResult, Table};
-use crate::values::{list, milliseconds, number};
+use crate::values::{list, number};
 
 const MAX_PORT_RANGE: usize = 1_000;
 
@@ -218,7 +220,7 @@ fn balancing(line: &Line, pool: &mut Pool) -> Option<()> {
         ["max_fails", count] => {
             table.set(key!("passive.connect_errors"), number(count)?.max(1), line);
         }
-        ["fail_duration", value] if milliseconds(value, 1) != Some(0) => {
+        ["fail_duration", value] if !is_zero(value) => {
             table.set(key!("passive.max_eject_for"), time(value)?, line);
             table.set(key!("passive.eject_for"), time(value)?, line);
         }
@@ -247,7 +249,7 @@ fn health(line: &Line, pool: &mut Table) -> Option<()> {
         "passes" => pool.set(key!("health.rise"), number(value)?, line),
         "fails" => pool.set(key!("health.fall"), number(value)?, line),
         // Caddy then uses its default.
-        "interval" | "timeout" if milliseconds(value, 1) == Some(0) => pool.cite(line),
+        "interval" | "timeout" if is_zero(value) => pool.cite(line),
         "interval" => pool.set(key!("health.interval"), time(value)?, line),
         "timeout" => pool.set(key!("health.timeout"), time(value)?, line),
         "body" => pool.set(key!("health.expect.regex"), value, line),
@@ -301,4 +303,8 @@ fn transport(line: &Line, request: &mut Request<'_>, pool: &mut Table) -> Option
         _ => return None,
     }
     Some(())
+}
+
+fn is_zero(time: &str) -> bool {
+    caddy_duration(time).is_some_and(|time| time.is_zero())
 }
