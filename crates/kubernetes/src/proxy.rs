@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use evenkeel_http_client::ProxySettings;
 use kube::Config;
 
 /// Does not quote the value, which may have a password.
@@ -31,11 +32,7 @@ fn is_direct(config: &Config) -> bool {
     let host = server.host().unwrap_or_default().trim_matches(['[', ']']).to_ascii_lowercase();
     let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
 
-    // A domain includes the names below it.
-    let exceptions = variable("NO_PROXY").to_ascii_lowercase();
-    let mut entries = exceptions.split(',').map(str::trim);
-    let is_listed = entries.any(|entry| entry == host || host.ends_with(&format!(".{entry}")));
-
+    let is_listed = ProxySettings::from_environment().is_exception(server);
     is_loopback || is_listed || server.scheme_str() == Some("http")
 }
 

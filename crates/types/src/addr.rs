@@ -106,6 +106,19 @@ pub fn parse_host_name(host: &str) -> Result<Arc<str>, AddrError> {
     Ok(Arc::from(host.to_ascii_lowercase()))
 }
 
+/// Whether an address belongs to this machine, a private network or a link, and so is not routed on
+/// the internet.
+pub fn is_private_ip(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(v4) => {
+            // VPNs and clouds use the shared address space of RFC 6598.
+            let is_shared = matches!(v4.octets(), [100, 64..128, ..]);
+            v4.is_private() || v4.is_loopback() || v4.is_link_local() || is_shared
+        }
+        IpAddr::V6(v6) => v6.is_loopback() || v6.is_unique_local() || v6.is_unicast_link_local(),
+    }
+}
+
 /// The address of a target.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum TargetAddr {

@@ -30,7 +30,9 @@ mod shell;
 mod text;
 mod unsafe_chars;
 
-pub use addr::{AddrError, BindAddr, ClientAddr, TargetAddr, effective_addr, parse_host_name};
+pub use addr::{
+    AddrError, BindAddr, ClientAddr, TargetAddr, effective_addr, is_private_ip, parse_host_name,
+};
 pub use backoff::Backoff;
 pub use byte_reader::{ByteReader, Truncated};
 pub use capability::Capability;

@@ -1,6 +1,8 @@
 //! Tells a stranger from a client that may stand for all of a site's users, such as a CDN.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
+
+use evenkeel_types::is_private_ip;
 
 /// A client from the Internet is a stranger until it has sent requests in this many minutes.
 const MIN_MINUTES: u8 = 5;
@@ -62,13 +64,6 @@ impl Visits {
 
 /// Such a client is the operator's own proxy, service or user.
 fn is_private(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(v4) => {
-            // VPNs and clouds use the shared address space of RFC 6598.
-            let is_shared = matches!(v4.octets(), [100, 64..128, ..]);
-            v4.is_private() || v4.is_loopback() || v4.is_link_local() || is_shared
-        }
-        // A client is known by its /64, which is all zeros for loopback.
-        IpAddr::V6(v6) => v6.is_unspecified() || v6.is_unique_local() || v6.is_unicast_link_local(),
-    }
+    // A client is known by its /64, which is all zeros for loopback.
+    address == Ipv6Addr::UNSPECIFIED || is_private_ip(address)
 }

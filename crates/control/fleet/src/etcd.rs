@@ -314,7 +314,7 @@ impl Etcd {
     }
 
     async fn connect(&self, url: &ServiceUrl) -> Result<Connection, Error> {
-        RemoteService::of(url, self.names.clone()).client().await?.connect(None).await
+        RemoteService::of(url, self.names.clone()).client().await?.connect().await
     }
 }
 

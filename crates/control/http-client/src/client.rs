@@ -21,8 +21,10 @@ const USER_AGENT: &str = concat!("evenkeel/", env!("CARGO_PKG_VERSION"));
 
 /// A client for one server.
 pub struct Client {
-    /// The server's addresses.
+    /// The addresses of the server or, with a `tunnel`, of the proxy.
     pub destination: Destination,
+    /// What a proxy is asked for; `None` for a direct connection.
+    pub tunnel: Option<Tunnel>,
     /// `None` for plain HTTP.
     pub tls: Option<TlsConnector>,
     /// The Host header, unless a request has its own.
@@ -67,21 +69,6 @@ impl Client {
     /// Like [`get`](Self::get).
     pub async fn request(
         &self,
-        request: Builder,
-        headers: &[(&str, &str)],
-        body: Bytes,
-        wait: Duration,
-    ) -> Result<Response, Error> {
-        self.request_through(None, request, headers, body, wait).await
-    }
-
-    /// Like [`request`](Self::request). With a tunnel, `destination` is that of the proxy.
-    ///
-    /// # Errors
-    /// Like [`get`](Self::get).
-    pub async fn request_through(
-        &self,
-        tunnel: Option<&Tunnel>,
         mut request: Builder,
         headers: &[(&str, &str)],
         body: Bytes,
@@ -102,7 +89,7 @@ impl Client {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
         let request = request.body(body)?;
-        let exchange = async { self.connect(tunnel).await?.send(request).await };
+        let exchange = async { self.connect().await?.send(request).await };
         let response = timeout(CONNECT_TIMEOUT + RESPONSE_TIMEOUT + wait, exchange).await;
         response.unwrap_or(Err(Error::Timeout))
     }
@@ -111,12 +98,13 @@ impl Client {
     ///
     /// # Errors
     /// If connecting or a handshake fails.
-    pub async fn connect(&self, tunnel: Option<&Tunnel>) -> Result<Connection, Error> {
-        let mut socket = connect(&self.destination).await.map_err(Error::Dial)?;
+    pub async fn connect(&self) -> Result<Connection, Error> {
+        let dial_error = if self.tunnel.is_some() { Error::ProxyDial } else { Error::Dial };
+        let mut socket = connect(&self.destination).await.map_err(dial_error)?;
         // A watch is quiet for minutes, during which its server may vanish or a NAT may forget it.
         socket.set_probing(evenkeel_net::Probing::Regular);
 
-        if let Some(tunnel) = tunnel {
+        if let Some(tunnel) = &self.tunnel {
             tunnel.open(&mut socket).await?;
         }
 

@@ -3,6 +3,7 @@
 use evenkeel_net::DialError;
 use hyper::StatusCode;
 
+use crate::proxy::InvalidProxy;
 use crate::tunnel::TunnelError;
 
 /// Why a request has failed. Each text is a phrase that follows the name of the server.
@@ -20,6 +21,12 @@ pub enum Error {
     /// Connecting or the TLS handshake has failed.
     #[error("{}", describe(.0))]
     Dial(DialError),
+    /// The server needs a proxy, whose URL is invalid.
+    #[error(transparent)]
+    InvalidProxy(#[from] InvalidProxy),
+    /// Connecting to the proxy has failed.
+    #[error("the proxy in HTTPS_PROXY cannot be reached ({})", .0.reason)]
+    ProxyDial(DialError),
     /// A proxy has opened no tunnel to the server.
     #[error(transparent)]
     Tunnel(#[from] TunnelError),

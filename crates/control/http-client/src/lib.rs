@@ -1,7 +1,8 @@
 //! The HTTP/1.1 client of the control plane and the command line.
 //!
 //! Owns: sending a request and reading its response, within limits of time and size. [`Client`]
-//! opens a connection for each request; a [`Connection`] can be kept for several.
+//! opens a connection for each request; a [`Connection`] can be kept for several. It also chooses
+//! the outgoing [`Proxy`].
 //!
 //! Does not know: the configured resolver, redirects, retries, or what a response means. Proxied
 //! requests and probes never pass through it.
@@ -9,6 +10,7 @@
 mod client;
 mod connection;
 mod error;
+mod proxy;
 mod retry_after;
 mod tunnel;
 
@@ -17,5 +19,6 @@ pub use connection::{Connection, Response};
 pub use error::Error;
 pub use hyper::body::Bytes;
 pub use hyper::{Method, Request, StatusCode, Uri, header};
+pub use proxy::{InvalidProxy, Proxy, ProxySettings};
 pub use retry_after::retry_after;
 pub use tunnel::{Tunnel, TunnelError};

@@ -54,6 +54,7 @@ pub(super) async fn ask(
             destination: target.destination.clone(),
             tls: target.peer.as_deref().cloned(),
             host: target.address.host_header(target.peer.is_some()),
+            tunnel: None,
             token: None,
         };
         cause = match client.get(&path, &[], Duration::ZERO).await.map(|response| response.status) {

@@ -6,7 +6,6 @@ pub(crate) mod dns_lookup;
 mod dns_update;
 mod propagation;
 mod providers;
-mod proxy;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,7 +15,7 @@ use evenkeel_config::{
     AskService, CertificateName, DnsChallenge, DnsProvider, JsonBudget, ServiceUrl,
 };
 use evenkeel_discovery::{NameResolver, RemoteService};
-use evenkeel_http_client::Bytes;
+use evenkeel_http_client::{Bytes, Proxy, ProxySettings};
 use evenkeel_state::Registry;
 use hickory_proto::rr::Name;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
@@ -27,7 +26,6 @@ pub(crate) use self::dns_lookup::TxtRecord;
 pub(crate) use self::dns_update::Action;
 pub(crate) use self::providers::shared_record;
 use self::providers::{HttpSender, Providers};
-use self::proxy::{Proxy, ProxySettings};
 use crate::error::OrderError;
 use crate::schedule::FailureKind;
 
@@ -127,10 +125,9 @@ impl HttpSender for SystemNetwork {
     ) -> Reply<'r, Response<Bytes>, SendError> {
         Box::pin(async move {
             let proxy = self.proxy_for(url)?;
+            let way = proxy.as_ref().map(|proxy| format!(", through the proxy {}", proxy.address));
             let failed = |source| {
-                let way =
-                    proxy.as_ref().map(|proxy| format!(", through the proxy {}", proxy.address));
-                let server = format!("{}{}", url.address, way.unwrap_or_default());
+                let server = format!("{}{}", url.address, way.as_deref().unwrap_or_default());
                 SendError::NoResponse { server, source }
             };
 
@@ -139,6 +136,7 @@ impl HttpSender for SystemNetwork {
             let mut client =
                 RemoteService::at(next_hop, self.names.clone()).client().await.map_err(failed)?;
             client.tls = url.tls_connector();
+            client.tunnel = proxy.map(|proxy| proxy.tunnel);
 
             let (head, body) = request.into_parts();
             // CAs compare the signed URL with `Host`, so a default port must not be added.
@@ -153,9 +151,7 @@ impl HttpSender for SystemNetwork {
 
             let has_body = head.headers.contains_key(CONTENT_TYPE);
             let wait = if has_body { SLOW_RESPONSE_ALLOWANCE } else { Duration::ZERO };
-            let tunnel = proxy.as_ref().map(|proxy| &proxy.tunnel);
-            let mut received =
-                client.request_through(tunnel, request, &[], body, wait).await.map_err(failed)?;
+            let mut received = client.request(request, &[], body, wait).await.map_err(failed)?;
 
             let mut response = Response::new(Bytes::new());
             *response.status_mut() = received.status;

@@ -4,9 +4,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use evenkeel_config::{HostLookup, Resolver, ServiceUrl, TargetList};
-use evenkeel_http_client::{CONNECT_TIMEOUT, Client, Error};
+use evenkeel_http_client::{CONNECT_TIMEOUT, Client, Error, ProxySettings, Tunnel};
 use evenkeel_state::Registry;
-use evenkeel_types::{Destination, DialAddr, TargetAddr};
+use evenkeel_types::{Destination, DialAddr, TargetAddr, is_private_ip};
 use hickory_proto::op::{Message, Query};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
@@ -156,20 +156,13 @@ impl RemoteService {
         Self { address: endpoint.address.clone(), endpoint: Some(endpoint.clone()), names }
     }
 
-    /// Resolves the server's current address, and returns a client for it.
+    /// Resolves the server's current address, and returns a client for it. An `https://` server is
+    /// reached through the proxy in `HTTPS_PROXY`, unless all its addresses are private.
     ///
     /// # Errors
-    /// [`Error::Unresolved`].
+    /// [`Error::Unresolved`] or [`Error::InvalidProxy`].
     pub async fn client(&self) -> Result<Client, Error> {
-        let way = match &self.address {
-            TargetAddr::Ip(address) => DialAddr::Addresses(Arc::new([*address])),
-            TargetAddr::Unix(path) => DialAddr::Unix(Arc::from(path.as_path())),
-            TargetAddr::Agent(agent) => DialAddr::Agent(*agent),
-            TargetAddr::Name { host, port } => {
-                let ips = self.names.addresses(host).await?;
-                DialAddr::Addresses(ips.iter().map(|ip| (*ip, *port).into()).collect())
-            }
-        };
+        let (way, tunnel) = self.first_hop().await?;
         let token = self.endpoint.as_ref().and_then(|endpoint| endpoint.token.as_ref());
         let host = match &self.endpoint {
             Some(url) => url.host_header(),
@@ -178,9 +171,40 @@ impl RemoteService {
 
         Ok(Client {
             destination: Destination::new(way, None, CONNECT_TIMEOUT),
+            tunnel,
             tls: self.endpoint.as_ref().and_then(ServiceUrl::tls_connector),
             host,
             token: token.map(|token| token.0.clone()),
+        })
+    }
+
+    async fn first_hop(&self) -> Result<(DialAddr, Option<Tunnel>), Error> {
+        // Behind a proxy, this machine may be unable to resolve the server's name.
+        let direct = self.resolve(&self.address).await;
+        let is_https = self.endpoint.as_ref().is_some_and(|url| url.tls.is_some());
+        let is_private = matches!(
+            &direct,
+            Ok(DialAddr::Addresses(addresses)) if addresses.iter().all(|at| is_private_ip(at.ip()))
+        );
+
+        if is_https
+            && !is_private
+            && let Some(proxy) = ProxySettings::from_environment().proxy_for(&self.address)?
+        {
+            return Ok((self.resolve(&proxy.address).await?, Some(proxy.tunnel)));
+        }
+        Ok((direct?, None))
+    }
+
+    async fn resolve(&self, address: &TargetAddr) -> Result<DialAddr, Error> {
+        Ok(match address {
+            TargetAddr::Ip(address) => DialAddr::Addresses(Arc::new([*address])),
+            TargetAddr::Unix(path) => DialAddr::Unix(Arc::from(path.as_path())),
+            TargetAddr::Agent(agent) => DialAddr::Agent(*agent),
+            TargetAddr::Name { host, port } => {
+                let ips = self.names.addresses(host).await?;
+                DialAddr::Addresses(ips.iter().map(|ip| (*ip, *port).into()).collect())
+            }
         })
     }
 }
