@@ -12,7 +12,7 @@ use evenkeel_testkit::{
 
 use super::harness::{Incident, Server, ok, response, run_advised};
 use crate::process::helpers::run_cli_on;
-use crate::support::start;
+use crate::support::{launch, start};
 
 /// Responds to one request with each status, and then closes its port.
 struct Webhook {
@@ -259,6 +259,30 @@ fn a_failing_receiver_is_a_problem_that_does_not_show_its_url() {
     run_cli_on(&proxy, &["notify", "test"]).expect_success();
     webhook.expect(&["application/json", r#"{"text":"Evenkeel on "#]);
     assert_eq!(proxy.admin.status().problems, []);
+}
+
+#[test]
+fn https_proxy_is_used_unless_the_receiver_is_private() {
+    let outbound = Webhook::start(&[403]);
+    let outbound_url = std::fs::read_to_string(outbound.dir.path().join("url")).unwrap();
+    let closed = reserve_port();
+    let notify = |url: &str| {
+        outbound.dir.write("url", url);
+        let resolver = format!("[resolver]\nnameservers = ['{closed}']\ntimeout = '200ms'");
+        let config = Config::http().target(closed.addr()).append(outbound.table("url"));
+        let proxy = launch(config.append(resolver))
+            .env("HTTPS_PROXY", &outbound_url)
+            .env("NO_PROXY", "other.test")
+            .start();
+        run_cli_on(&proxy, &["notify", "test"]).stderr
+    };
+
+    let direct = notify(&format!("https://{closed}/"));
+    assert!(direct.contains("refused") && !direct.contains("proxy"), "{direct}");
+
+    let proxied = notify("https://receiver.test/");
+    assert!(proxied.contains("the proxy responded with status 403"), "{proxied}");
+    outbound.expect(&["CONNECT receiver.test:443 "]);
 }
 
 #[test]
