@@ -157,8 +157,16 @@ impl RouteConditions {
         self.constraints.iter().all(|constraint| constraint.holds(request))
     }
 
+    /// Whether the request would match with this canonical path, for a server that ignores letter
+    /// case and a final slash.
+    pub fn matches_loosely_at(&self, request: &impl Request, path: &str) -> bool {
+        self.path.as_ref().is_none_or(|pattern| pattern.matches_loosely(path))
+            && self.matches_apart_from_path(request)
+            && self.meets_constraints(request)
+    }
+
     /// Whether the request may match with some path.
-    pub(crate) fn matches_apart_from_path(&self, request: &impl Request) -> bool {
+    pub fn matches_apart_from_path(&self, request: &impl Request) -> bool {
         !self.is_handed_over
             && self.host.as_ref().is_none_or(|host| host.matches(request.host()))
             && self.further_match(request)
@@ -355,6 +363,12 @@ impl Alternative<'_> {
         }) && self.host.is_none_or(|host| !host.is_regex() || host.matches(request.host()))
             && self.when.further_match(request)
             && self.when.meets_constraints(request)
+    }
+
+    /// The same for a server that ignores letter case and a final slash.
+    pub(crate) fn rest_matches_loosely(self, request: &impl Request) -> bool {
+        self.path.is_none_or(|path| path.matches_regex_loosely(request.path()))
+            && Self { path: None, ..self }.rest_matches(request)
     }
 
     /// See [`RouteConditions::precedence`].

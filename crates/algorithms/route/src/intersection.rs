@@ -79,6 +79,14 @@ fn hosts_may_overlap(one: &HostPattern, other: &HostPattern) -> bool {
 }
 
 fn paths_may_overlap(one: &PathPattern, other: &PathPattern) -> bool {
+    let are_different = |(one, other): (&Option<Box<str>>, &Option<Box<str>>)| {
+        let both = one.as_ref().zip(other.as_ref());
+        both.is_some_and(|(one, other)| one != other && !one.contains('%') && !other.contains('%'))
+    };
+    if one.segments().iter().zip(other.segments()).any(are_different) {
+        return false;
+    }
+
     let texts = [one, other].map(ToString::to_string);
     let has_one_spelling = |text: &String| text.is_ascii() && !text.contains(['%', ';', ' ']);
     let are_regexes = one.regex().is_some() && other.regex().is_some();

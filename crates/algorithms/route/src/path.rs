@@ -4,9 +4,10 @@
 //! A path has one [`canonical`] form, which selects the route and is forwarded. A server may decode
 //! or shorten it further, so it also has [`variants`], none of which may avoid a guard. The name of
 //! a static [`mod@file`] is always one of these. Patterns are brought to the same form by
-//! [`spellings`].
+//! [`spellings`]. Another letter [`case`] or a final slash must not avoid a guard either.
 
 pub(crate) mod canonical;
+pub(crate) mod case;
 pub(crate) mod file;
 pub(crate) mod spellings;
 pub(crate) mod variants;

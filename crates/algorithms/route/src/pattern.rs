@@ -6,7 +6,10 @@ use std::str::FromStr;
 use evenkeel_types::{CaptureGroups, Regex, RegexError};
 
 use crate::path::RequestPath;
-use crate::path::spellings::{canonical_segment, unescaped_segment, with_path_spellings};
+use crate::path::case::{any_lower_case, caseless_hash};
+use crate::path::spellings::{
+    canonical_segment, for_lower_case, unescaped_segment, with_path_spellings,
+};
 use crate::path::variants::{decoded_text, with_single_slashes};
 use crate::path_regex::literal_prefix_segments;
 use crate::whole_folders::WholeFolders;
@@ -243,6 +246,8 @@ pub struct PathPattern {
     end: PathEnd,
     /// With a regex, `segments` are those with which every match begins.
     regex: Option<Regex>,
+    /// `regex` for paths in lower case, if it has capitals.
+    lower_case_regex: Option<Box<Regex>>,
     /// The folders in which `regex` matches everything.
     whole_folders: WholeFolders,
     /// The same without the escapes that a client may omit, if `segments` have any.
@@ -301,10 +306,10 @@ impl PathPattern {
         let Ok(variants) = variants else { return self.list.iter().any(is_wanted) };
 
         let readings = std::iter::once(path).chain(variants.iter().map(String::as_str));
-        let decoded =
-            self.list.iter().filter(|entry| path.contains('%') && entry.matches_decoded(path));
+        let loose =
+            self.list.iter().filter(|entry| !entry.matches(path) && entry.matches_loosely(path));
         let mut selected =
-            readings.filter_map(|reading| self.entry_for(reading)).chain(decoded).peekable();
+            readings.filter_map(|reading| self.entry_for(reading)).chain(loose).peekable();
 
         if selected.peek().is_none() {
             return self.list.iter().any(is_wanted);
@@ -330,11 +335,16 @@ impl PathPattern {
         let Ok(path) = RequestPath::parse(path, true) else { return true };
         let Ok(variants) = path.variants() else { return true };
 
-        std::iter::once(&*path).chain(variants.iter().map(String::as_str)).any(|reading| {
-            self.matches(reading)
-                || (reading.contains('%')
-                    && self.entries().iter().any(|entry| entry.matches_decoded(reading)))
-        })
+        let mut readings = std::iter::once(&*path).chain(variants.iter().map(String::as_str));
+        readings.any(|reading| self.matches_loosely(reading))
+    }
+
+    /// Whether it matches this canonical path for a server that decodes it, and ignores letter case
+    /// and a final slash.
+    pub fn matches_loosely(&self, path: &str) -> bool {
+        self.entries()
+            .iter()
+            .any(|entry| entry.matches_segments_loosely(path) && entry.matches_regex_loosely(path))
     }
 
     /// Whether it lists its paths, without a wildcard or a regular expression.
@@ -354,8 +364,16 @@ impl PathPattern {
 
     fn single(segments: Vec<Option<Box<str>>>, end: PathEnd, regex: Option<Regex>) -> Self {
         let whole_folders = WholeFolders::default();
-        let written =
-            Self { segments, end, regex, whole_folders, unescaped: None, list: Box::default() };
+        let lower_case_regex = regex.as_ref().and_then(for_lower_case).map(Box::new);
+        let written = Self {
+            segments,
+            end,
+            regex,
+            lower_case_regex,
+            whole_folders,
+            unescaped: None,
+            list: Box::default(),
+        };
         if !written.segments.iter().flatten().any(|segment| segment.contains('%')) {
             return written;
         }
@@ -401,6 +419,39 @@ impl PathPattern {
             PathEnd::Here => rest.is_empty(),
             PathEnd::Slash => next_segment(rest).is_none() && !rest.is_empty(),
         }
+    }
+
+    fn matches_segments_loosely(&self, path: &str) -> bool {
+        let mut segments = path.split('/').filter(|segment| !segment.is_empty());
+        let has_all = self.segments.iter().all(|wanted| match (wanted, segments.next()) {
+            (Some(wanted), Some(segment)) => {
+                caseless_hash(wanted.as_bytes()) == caseless_hash(segment.as_bytes())
+            }
+            (_, segment) => segment.is_some(),
+        });
+        has_all && (self.end == PathEnd::Below || segments.next().is_none())
+    }
+
+    /// The part of [`Self::matches_loosely`] that the table does not look up.
+    pub(crate) fn matches_regex_loosely(&self, path: &str) -> bool {
+        let Some(regex) = &self.regex else { return true };
+        let matches = |regex: &Regex, path: &str| {
+            let path = with_single_slashes(path);
+            regex.matches(path.as_bytes())
+                || (path.contains('%') && regex.matches(&decoded_text(&path)))
+        };
+
+        let lower_case = self.lower_case_regex.as_deref().unwrap_or(regex);
+        matches(regex, path) || any_lower_case(path, |path| matches(lower_case, path))
+    }
+
+    /// Whether it can loosely match a path in lower case and without a final slash that it does not
+    /// match as it is.
+    pub(crate) fn has_capitals_or_final_slash(&self) -> bool {
+        let has_capital = |text: &str| text.contains(|c: char| c.is_ascii_uppercase());
+        self.lower_case_regex.is_some()
+            || self.segments.iter().flatten().any(|segment| has_capital(segment))
+            || (self.end == PathEnd::Slash && !self.segments.is_empty())
     }
 
     pub(crate) fn matches_regex(&self, path: &str) -> bool {

@@ -5,6 +5,7 @@
 //! and path, which differ just in method, header, query or network, are tried one after the other.
 
 mod bypass;
+mod loose;
 mod mismatch;
 mod preflight;
 mod update;
@@ -35,6 +36,8 @@ pub struct RouteTable {
     /// `%40`.
     has_reserved: bool,
     has_regex: bool,
+    /// Whether some pattern has a capital letter or a final slash.
+    has_loose_patterns: bool,
     has_random: bool,
 }
 
@@ -70,6 +73,8 @@ struct PathTree(Arc<Vec<PathNode>>);
 #[derive(Debug, Clone, Default)]
 struct PathNode {
     literal: HashMap<Box<[u8]>, usize>,
+    /// The same children by the [`caseless_hash`](crate::path::case::caseless_hash) of their segments.
+    caseless: HashMap<u64, Vec<usize>>,
     /// Longer segments cannot match, so they need not be hashed.
     longest_literal: usize,
     star: Option<usize>,

@@ -46,6 +46,25 @@ pub(crate) fn text_with_path_spellings(text: &str) -> String {
     text
 }
 
+/// The same expression for paths in lower case; `None` if it has no capitals. Its classes stay as
+/// they are, so that a rule against capitals does not match every path.
+pub(crate) fn for_lower_case(regex: &Regex) -> Option<Regex> {
+    let lower = regex.clone().translated(|text| {
+        let mut capitals = Vec::new();
+        if let Ok(ast) = Parser::new().parse(text) {
+            collect_capitals(&ast, &mut capitals);
+        }
+
+        let mut text = text.to_owned();
+        for Literal { span, c, .. } in capitals.into_iter().rev() {
+            let letter = c.to_ascii_lowercase().to_string();
+            text.replace_range(span.start.offset..span.end.offset, &letter);
+        }
+        text
+    });
+    lower.ok().filter(|lower| lower != regex)
+}
+
 /// [`canonical_text`] for one segment.
 pub(crate) fn canonical_segment(segment: &str) -> Option<String> {
     let is_word = segment.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
@@ -95,6 +114,18 @@ fn collect_replacements(ast: &Ast, out: &mut Vec<Replacement>) {
             }
         }
         // Classes see the characters of an escape. The table also tries them on the decoded path.
+        _ => {}
+    }
+}
+
+/// Adds the capital letters outside of classes, in the order of the text.
+fn collect_capitals(ast: &Ast, out: &mut Vec<Literal>) {
+    match ast {
+        Ast::Literal(literal) if literal.c.is_ascii_uppercase() => out.push((**literal).clone()),
+        Ast::Repetition(repetition) => collect_capitals(&repetition.ast, out),
+        Ast::Group(group) => collect_capitals(&group.ast, out),
+        Ast::Alternation(all) => all.asts.iter().for_each(|ast| collect_capitals(ast, out)),
+        Ast::Concat(all) => all.asts.iter().for_each(|ast| collect_capitals(ast, out)),
         _ => {}
     }
 }

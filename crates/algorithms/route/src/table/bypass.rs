@@ -9,6 +9,7 @@ use super::RouteTable;
 use crate::conditions::Request;
 use crate::path::RequestPath;
 use crate::path::canonical::lenient_variant;
+use crate::path::case::has_one_reading;
 use crate::path::variants::{is_ambiguous, may_traverse, path_variants};
 use crate::pattern::{PathPattern, PathRank};
 
@@ -34,18 +35,15 @@ impl RouteTable {
     ///
     /// # Errors
     /// [`Reason::BadTarget`] if some targets would read the path as another one (`/admin%2Fx`,
-    /// `/admin;a=b`, `/%2561dmin`) whose route is bypassed according to `is_bypass`.
+    /// `/admin;a=b`, `/%2561dmin`, `/Admin`, `/admin/`) whose route is bypassed according to `is_bypass`.
     pub fn route(
         &self,
         request: &impl Request,
         is_bypass: impl Fn(PathBypass) -> bool,
     ) -> Result<Option<usize>, Reason> {
         let found = self.find_entry(request);
-        if is_ambiguous(request.path(), self.has_reserved) {
-            self.check_variants(request, found, &is_bypass)?;
-        }
-        if self.has_regex && request.path().contains('%') {
-            self.check_decoded(request, request.path(), found, &is_bypass)?;
+        if self.has_loose_patterns || !has_one_reading(request.path()) {
+            self.check_readings(request, found, &is_bypass)?;
         }
         Ok(self.route_of(found))
     }
@@ -119,6 +117,25 @@ impl RouteTable {
         }
     }
 
+    #[inline(never)]
+    fn check_readings(
+        &self,
+        request: &impl Request,
+        found: Option<usize>,
+        is_bypass: &dyn Fn(PathBypass) -> bool,
+    ) -> Result<(), Reason> {
+        if is_ambiguous(request.path(), self.has_reserved) {
+            self.check_variants(request, found, is_bypass)?;
+        }
+        if self.has_regex && request.path().contains('%') {
+            self.check_decoded(request, request.path(), found, is_bypass)?;
+        }
+        if self.is_bypassed_loosely(request, found, self.route_of(found), is_bypass) {
+            return Err(Reason::BadTarget);
+        }
+        Ok(())
+    }
+
     /// Tries regular expressions on the decoded `path`, for which their classes may be written.
     #[cold]
     fn check_decoded(
@@ -163,7 +180,12 @@ impl RouteTable {
                 self.check_decoded(request, &variant.path, taken, is_bypass)?;
             }
 
-            let other = self.find_entry(&VariantRequest::new(request, &variant.path));
+            let decoded = VariantRequest::new(request, &variant.path);
+            let other = self.find_entry(&decoded);
+            if self.is_bypassed_loosely(&decoded, other, self.route_of(taken), is_bypass) {
+                return Err(Reason::BadTarget);
+            }
+
             let is_lower = self.rank(other) < self.rank(taken);
             let is_fallback = is_lower && !variant.is_shortened;
             let bypass = PathBypass {

@@ -407,6 +407,46 @@ fn route_of(protected: &str, open: &str, path: &str) -> Result<Option<usize>, Re
 }
 
 #[test]
+fn letter_case_and_a_final_slash_do_not_avoid_a_guard() {
+    for (protected, path) in [
+        ("/admin/**", "/Admin/users"),
+        ("/admin/**", "/ADMIN"),
+        ("/admin/**", "/Admin%2Fusers"),
+        ("/admin/**", "/Admin;a=b/users"),
+        ("/Admin/**", "/admin/users"),
+        ("/metrics", "/metrics/"),
+        ("/metrics", "/Metrics//"),
+        ("/metrics/", "/metrics"),
+        ("/users/*/secrets", "/Users/Anna/SECRETS/"),
+        ("/büro/**", "/B%C3%9CRO/x"),
+        ("/secret", "/%C5%BFecret"),
+        ("~/api/(admin|root)", "/API/Root/"),
+        ("~/api/Admin[0-9]+", "/api/admin1"),
+        (r"~.*\.sql", "/dump.SQL"),
+    ] {
+        assert_eq!(route_of(protected, "/**", path), Err(Reason::BadTarget), "{protected} {path}");
+        assert!(protected.parse::<crate::PathPattern>().unwrap().matches_any_reading(path));
+    }
+}
+
+#[test]
+fn letter_case_and_a_final_slash_do_not_matter_beside_a_guard() {
+    for (protected, open, path) in [
+        ("/admin/**", "/**", "/About/Team/"),
+        ("/admin/**", "/**", "/Administration"),
+        ("/metrics", "/**", "/Metrics/x"),
+        ("/admin/**", "/admin/login", "/admin/login"),
+        ("/admin/**", "/admin/assets/**", "/admin/assets/Logo.PNG"),
+        ("/admin/**", "/Admin/**", "/Admin/x"),
+        ("/docs/", "/docs", "/docs"),
+        ("~.*[A-Z].*", "/**", "/about/"),
+        ("~/.+/", "/**", "/About"),
+    ] {
+        assert_eq!(route_of(protected, open, path), Ok(Some(1)), "{protected} {path}");
+    }
+}
+
+#[test]
 fn an_open_route_does_not_expose_protected_paths() {
     for (protected, open, path) in [
         ("/**", "/public/**", "/public/%252e%252e/admin"),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::{Entry, OrderLevel, PathNode, PathTree, REMOVED, RouteTable};
 use crate::conditions::{Combination, RouteConditions};
+use crate::path::case::caseless_hash;
 use crate::pattern::{HostMatcher, HostPattern, PathEnd, PathPattern};
 
 impl RouteTable {
@@ -39,8 +40,9 @@ impl RouteTable {
         // A constraint may have any pattern.
         let has_constraints = routes.iter().any(|route| !route.constraints.is_empty());
         table.has_reserved = has_constraints || routes.iter().any(|route| has_reserved(route));
-        let mut paths = routes.iter().flat_map(|route| &route.path).flat_map(PathPattern::entries);
-        table.has_regex = has_constraints || paths.any(|path| path.regex().is_some());
+        let paths = || routes.iter().flat_map(|route| &route.path).flat_map(PathPattern::entries);
+        table.has_regex = has_constraints || paths().any(|path| path.regex().is_some());
+        table.has_loose_patterns = paths().any(PathPattern::has_capitals_or_final_slash);
         table.has_random = routes.iter().any(|route| route.random_below.is_some());
         table
     }
@@ -140,6 +142,9 @@ impl PathTree {
                 }
             };
             if at == fresh {
+                if let Some(text) = segment {
+                    node.caseless.entry(caseless_hash(text.as_bytes())).or_default().push(fresh);
+                }
                 nodes.push(PathNode::default());
             }
         }

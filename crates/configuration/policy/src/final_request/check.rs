@@ -191,12 +191,17 @@ impl<R: Request> Check<'_, R> {
     fn has_route(&self, url: &str, is_wanted: &dyn Fn(Guard<'_>) -> bool) -> bool {
         let RoutedRequest { routes, table, request, taken, .. } = *self.routed;
         let Ok(url) = RequestPath::parse(url, true) else { return true };
+        // The final slash after `add_prefix` is ours, so a rule for the bare prefix does not close `/`.
+        let is_home_page =
+            request.path() == "/" && url.strip_suffix('/') == Some(self.mount().add_prefix);
 
         table.is_guarded_at(&EditedRequest { request, served: self.served }, &url, |index| {
             let other = &routes.routes[index];
             other.label != taken.label
                 && self.only.is_none_or(|only| only.label == other.label)
-                && other.any_entry_for(&url, &|entry| is_wanted(Guard { index, entry }))
+                && other.any_entry_for(&url, &|entry| {
+                    (!is_home_page || entry.matches(&url)) && is_wanted(Guard { index, entry })
+                })
         })
     }
 

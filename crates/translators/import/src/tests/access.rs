@@ -238,11 +238,17 @@ fn routes_match_the_rules_or_note_that_they_reject_more() {
                 from: [[10, 0, 0, 1], [10, 1, 0, 1], [11, 0, 0, 1], [12, 0, 0, 1]][pick(4)],
                 tag: ["", "a", "b", "a, b"][pick(4)],
             };
-            let first = rules.iter().find(|(_, terms)| {
-                terms.iter().all(|(wanted, (_, holds))| holds(&request) == *wanted)
-            });
-            let is_right = passes(request) == first.is_none_or(|(admits, _)| *admits)
-                || (is_closed && !passes(request));
+            let is_admitted = |request: TestRequest| {
+                let first = rules.iter().find(|(_, terms)| {
+                    terms.iter().all(|(wanted, (_, holds))| holds(&request) == *wanted)
+                });
+                first.is_none_or(|(admits, _)| *admits)
+            };
+            // A rule for a path also keeps out its other letter cases.
+            let is_denied_variant =
+                request.path == "/A/b" && !is_admitted(TestRequest { path: "/a/b", ..request });
+            let is_right = passes(request) == is_admitted(request)
+                || ((is_closed || is_denied_variant) && !passes(request));
             assert!(is_right, "seed {seed}: {request:?}\n{lines:#?}\n{}", translation.toml);
         }
     }
