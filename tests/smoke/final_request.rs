@@ -174,6 +174,9 @@ fn check_random_sites(seeds: Range<u64>) {
         let site = format!("seed {seed}: {rewrite}; {protected}");
         let mut browser = serve("", pick(random, &[GUARD, "snippets = 'guarded'"]));
         for (url, delivered) in &expected {
+            // A route for a path outranks one for a query, but does not lift its guard.
+            let is_own_query = protected.starts_with("when.query") && url.ends_with("?page=admin");
+            let delivered = if is_own_query { &None } else { delivered };
             assert_eq!(browser.delivers(url), *delivered, "{url} with {site}");
         }
 
@@ -735,7 +738,7 @@ fn check_names_a_limit_by_a_header_that_a_script_removes() {
         let route = format!("when.path = '/a', {of_route}");
         let hints = world.hints_of_site(&format!("pool = 'app'\n{of_site}"), &[&route]);
         assert_eq!(
-            hints.contains("can avoid the rate limit"),
+            hints.contains("also counts by address"),
             has_hint,
             "{of_site} {route}: {hints}"
         );
@@ -769,10 +772,6 @@ fn the_hint_at_a_removed_header_knows_the_limit_and_the_scripts_of_the_listener(
 
         let (is_valid, printed) = run_in(dir.path(), &["check", "a.toml"]);
         assert!(is_valid, "{printed}");
-        assert_eq!(
-            printed.matches("can avoid the rate limit").count(),
-            hints,
-            "{config}: {printed}"
-        );
+        assert_eq!(printed.matches("also counts by address").count(), hints, "{config}: {printed}");
     }
 }

@@ -176,12 +176,13 @@ reasons! {
     EndpointDenied "endpoint-denied" [401] "The token, its tenant or the client certificate does not permit this endpoint.";
     PortDenied "port-denied" [403] "A balancer has asked an agent for a port that is not in `agent.ports`.";
     EndpointUnknown "endpoint-unknown" [503] "No pool discovers agents for the endpoint that the agent wants to serve.";
-    EndpointGuarded "endpoint-guarded" [403] "The request names an endpoint through a wildcard pool, but the endpoint's own route has a guard that the request would avoid.";
+    EndpointGuarded "endpoint-guarded" [403] "The request names an endpoint through a wildcard pool, but the endpoint has a guard that the request would avoid, or is not meant for HTTP clients.";
     EndpointMissing "endpoint-missing" [400] "The request names no endpoint, either in x-piko-endpoint or in its host.";
     RouteResponse "route-response" [500] "A route responded directly, without a target.";
     FileMissing "file-missing" [404] "There is no such file.";
     FileForbidden "file-forbidden" [403] "The process has no permission to read the file, or it is an index file or fallback whose own URL has stricter access rules.";
     RewriteForbidden "rewrite-forbidden" [403] "After any `rewrite` or script, the request is for a path or a query that another route rejects, or guards more strictly.";
+    GuardsConflict "guards-conflict" [403] "Two routes to the same destination match the request, and each has a guard that the other lacks.";
     FileMethodRefused "file-method-refused" [405] "Files can only be read, with GET or HEAD.";
     NoRoute "no-route" [404] "No route matches, and the listener has no default pool.";
     RouteInvalid "route-invalid" [503] "The route was contributed with an error. It rejects its requests, so that no other route serves them without its access rules.";

@@ -18,6 +18,7 @@ pub(crate) mod identity_headers;
 pub mod model;
 mod next_routes;
 pub mod origin;
+mod outranked_guards;
 pub(crate) mod parsed_files;
 pub mod path_bypass;
 mod path_entry;
@@ -40,10 +41,11 @@ pub use addresses::list_shape::ListShape;
 pub use addresses::list_text::EntryError;
 pub use addresses::live::Live;
 pub use addresses::ranges::{AddressRanges, ListCopy, ListError};
-pub use final_request::endpoints::{AgentPools, EndpointGuards, WildcardRoute};
+pub use final_request::endpoints::{AgentPools, EndpointGuards, Entrance, WildcardRoute};
 pub use final_request::other_urls::{Effect as GuardEffect, OpenCause, OtherUrl, other_urls};
 pub use final_request::table::GuardTable;
 pub use final_request::{FinalDecision, RoutedRequest, Served, ServedKind};
+pub use htaccess::Htaccess;
 pub use identity_headers::{HeaderPatterns, IdentityHeaders};
 pub use model::declared::{authentication_of, combination_of, guard_keys};
 pub use model::description::{
@@ -52,6 +54,7 @@ pub use model::description::{
 pub use model::list::policy_roles;
 pub use model::wider_access::GuardChange;
 pub use next_routes::{MAX_CHAIN_ROUTES, NextRoutes};
+pub use outranked_guards::OutrankedGuards;
 pub use path_bypass::RouteSet;
 pub use policies::action::tables::files::StaticFiles;
 pub use policies::action::tables::php::{FastCgi, FrontScript, Php};

@@ -16,8 +16,10 @@ use crate::final_request::{hints, table};
 use crate::guards::has_role;
 use crate::identity_headers::IdentityHeaders;
 use crate::next_routes;
+use crate::path_bypass::RouteSet;
 use crate::policies::action::tables::php::Php;
 use crate::policies::guard::tables::jwt::Jwt;
+use crate::policies::guard::tables::jwt::hint_at_audience;
 use crate::policies::limit::tables::client_key::ClientKey;
 use crate::removed_limit_keys::{self, ListenerRules};
 use crate::route_keys::{Policies, ROUTE, RouteKeys};
@@ -78,11 +80,18 @@ pub fn read_with_rules(
             next_routes::hint_at_lost_keys(first.cx, &routes, &positions);
         }
         table::mark_sites(&mut routes);
+        crate::htaccess::exempt(first.cx, &mut routes);
         hints::hint(first.cx, &routes, &positions, jwt);
-        shadowing::hint(first.cx, &routes, &positions);
+        let set = RouteSet { routes: &routes, pool: listener.pool, jwt, policies: None };
+        shadowing::hint(first.cx, set, &positions);
         crate::htaccess::hint(first.cx, &routes, &positions);
         removed_limit_keys::hint(first.cx, &routes, &positions, listener);
         hint_at_identity_conditions(first.cx, &routes, &positions, jwt);
+        for (route, position) in routes.iter().zip(&positions) {
+            if let Some(tokens) = route.policies.access_control.tokens(jwt) {
+                hint_at_audience(first.cx, position, tokens, route.when.host.is_some());
+            }
+        }
     }
     routes
 }

@@ -124,8 +124,9 @@ section! {
     pub rewrite_response: Option<ResponseRewrite> = switch(false),
         read ResponseRewrite::of_route(reader, ROUTE.rewrite_response, &rewrite);
     /// Serves what `rewrite`, an index file or a fallback leads to, even if another route has
-    /// [stricter rules for that path](../reference/routing.md#guards-after-a-rewrite). With a wildcard
-    /// pool, it also serves the endpoints that other routes guard. It is off unless the route's site sets it.
+    /// [stricter rules for that path](../reference/routing.md#guards-after-a-rewrite). It also
+    /// lifts the guards of [routes that this one outranks](../reference/routing.md#outranked-guards), and lets
+    /// a wildcard pool serve all endpoints. It is off unless the route's site sets it.
     pub serve_guarded: Option<bool> = inherited_flag().privileged();
     headers: SubTable<HeadersKeys> = one(),
         print |policies, out| headers::print(ROUTE.headers, &policies.request, &policies.response, out);

@@ -1,20 +1,38 @@
-//! Hints at guards that some of their requests never reach.
-
-use std::sync::Arc;
+//! Hints at guarded routes that another route outranks.
 
 use evenkeel_route::shadowed_routes;
 
-use crate::Route;
+use crate::outranked_guards::missing_guards;
+use crate::{OutrankedGuards, RouteSet};
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::read::ReadContext;
 
 /// Hints once at each guarded route that loses requests to a route without its guards. `positions`
 /// has one entry per route.
-pub(crate) fn hint(cx: &ReadContext<'_>, routes: &[Arc<Route>], positions: &[Position]) {
+pub(crate) fn hint(cx: &ReadContext<'_>, set: RouteSet<'_>, positions: &[Position]) {
+    let routes = set.routes;
+    let in_force = OutrankedGuards::new(routes).pairs(set);
+    for &(route, guard) in &in_force {
+        if routes[route].policies.serve_guarded.is_none() {
+            let message = format!(
+                "this route leads to what route {:?} protects, so its `{}` applies to the requests that match both",
+                routes[guard].shown_label(),
+                missing_guards(&routes[route], &routes[guard]).join("`, `"),
+            );
+            let advice =
+                "set serve_guarded = false to confirm this, or serve_guarded = true to serve them";
+            cx.hint(&positions[route], message, advice);
+        }
+    }
+
     let whens: Vec<_> = routes.iter().map(|route| &route.when).collect();
     let guarded = (0..routes.len()).filter(|at| routes[*at].is_protected());
     let skipped = |guard: usize, taken: usize| routes[guard].guards_skipped_by(&routes[taken]);
-    let matters = |guard, taken| !skipped(guard, taken).is_empty();
+    let matters = |guard, taken: usize| {
+        in_force.binary_search(&(taken, guard)).is_err()
+            && routes[taken].policies.serve_guarded != Some(true)
+            && !skipped(guard, taken).is_empty()
+    };
     for (guard, taken) in shadowed_routes(&whens, guarded, matters) {
         let message = format!(
             "route {:?} is shadowed by route {:?}: requests that match both skip its `{}`",

@@ -98,6 +98,7 @@ advice! {
     FileForbidden => "Give the user of the process permission to read the file and to enter its folders.";
     FileMethodRefused => "Send these requests to a `pool` instead of `files`.";
     RewriteForbidden => "Give both routes the same guards; `evenkeel explain` names the other route.";
+    GuardsConflict => "Add a route with the conditions and the guards of both; `evenkeel check` names them.";
     TlsNotExpected => "Add `tls` to the listener, or make clients use `http://` for this port.";
     PlainHttpOnTls => "Make clients, or the proxy in front, use `https://` for this port.";
     TlsFailed => "Check that clients use TLS, and support the listener's `tls.min_version` and `tls.ciphers`.";

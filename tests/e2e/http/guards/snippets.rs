@@ -23,10 +23,7 @@ fn switching_the_cache_on_keeps_the_snippets_session_cookies() {
 #[test]
 fn switching_tokens_on_keeps_the_snippets_claims() {
     let origin = Origin::start("a");
-    let config = with_routes(
-        with_jwt(&origin, "audience = 'shop'"),
-        &[("/", "jwt = true\nsnippets = 'writers'")],
-    );
+    let config = with_routes(with_jwt(&origin, ""), &[("/", "jwt = true\nsnippets = 'writers'")]);
     let proxy = start(config.append("[snippet.writers]\njwt.require.scope = 'write'"));
 
     assert_eq!(["anna", "otto"].map(|user| get(&proxy, "/", &[&bearer(user)]).status), [200, 403]);
@@ -37,7 +34,7 @@ fn switching_a_check_on_overrides_a_snippet_that_waives_it() {
     let origin = Origin::start("a");
     let routes =
         [("/on", "name = 'on'\njwt = true\nsnippets = 'guests'"), ("/", "snippets = 'guests'")];
-    let config = with_routes(with_jwt(&origin, "audience = 'shop'"), &routes)
+    let config = with_routes(with_jwt(&origin, ""), &routes)
         .append("[snippet.guests]\njwt.optional = true\n[snippet.lax]\ntls.verify = false")
         .append(format!("[site.'tls.test']\nlistener = 'web'\ntargets = ['{origin}']"))
         .append("tls = true\nsnippets = 'lax'");

@@ -11,6 +11,7 @@ use serde_json::{Map, Value as Json};
 use super::EditError;
 use super::routes::RouteKeys;
 use super::waivers::Surroundings;
+use crate::load::snippets::merge::JOINED_LISTS;
 
 /// The forms of one key. Null stands for a key that is absent.
 #[derive(Clone, Copy)]
@@ -37,6 +38,15 @@ pub(super) fn keep_references(
     let [complete, changed, loaded] =
         &[&complete, changed, loaded].map(|keys| Json::from(keys.json().clone()));
     let mut keys = own_keys(Versions { written, loaded, changed, complete })?;
+    for name in JOINED_LISTS {
+        // The snippet would add such an entry again.
+        let is_lost =
+            |entry: &Json| !has_entry(&written[name], entry) && !has_entry(&changed[name], entry);
+        let keeps_some = changed[name].as_array().is_some_and(|list| !list.is_empty());
+        if keeps_some && loaded[name].as_array().is_some_and(|list| list.iter().any(is_lost)) {
+            return Err(EditError::FromSnippet(name.to_owned()));
+        }
+    }
     if let Some(written) = written.as_object() {
         surroundings.keep_checks(written, &mut keys);
     }
@@ -46,6 +56,10 @@ pub(super) fn keep_references(
         keys.insert(ROUTE.name.name().to_owned(), name.clone());
     }
     Ok(RouteKeys::of_json(keys))
+}
+
+fn has_entry(list: &Json, entry: &Json) -> bool {
+    list.as_array().map_or(list == entry, |entries| entries.contains(entry))
 }
 
 fn own_keys(table: Versions<'_>) -> Result<Map<String, Json>, EditError> {

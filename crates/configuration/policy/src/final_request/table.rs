@@ -7,7 +7,7 @@ use evenkeel_types::{PoolName, RouteName};
 
 use super::mapping::{Mapping, NextRoute, Origin};
 use crate::next_routes::NextRoutes;
-use crate::{Action, Route};
+use crate::{Action, OutrankedGuards, Route};
 
 /// The mappings that concern a route outside of sites, apart from the second URLs of its pools.
 static WITHOUT_SITE: [Mapping; 2] =
@@ -20,12 +20,14 @@ pub struct GuardTable {
     /// The second URLs outside of sites.
     by_pool: HashMap<PoolName, Vec<Mapping>>,
     has_second_urls: bool,
+    /// The guards that stay in force although another route outranks them.
+    pub outranked: OutrankedGuards,
 }
 
 impl GuardTable {
     /// Maps the guards among all routes of a listener forward.
     pub fn new(routes: &[Arc<Route>]) -> Self {
-        let mut table = Self::default();
+        let mut table = Self { outranked: OutrankedGuards::new(routes), ..Self::default() };
         let mut sites = HashMap::<_, Vec<_>>::new();
 
         for (index, route) in routes.iter().enumerate() {

@@ -242,7 +242,9 @@ fn a_route_that_shadows_a_protection_gets_a_hint() {
         let open = "[[listener.main.route]]\nwhen.host = 'site.test'\npool = 'app'\ncache = true";
         let (_, hints) = world.load(&(shadowed(sample.value) + open)).unwrap();
 
-        let has_hint = hints.contains(&format!("skip its `{}`", sample.key));
+        let outcomes =
+            [format!("skip its `{}`", sample.key), format!("its `{}` applies", sample.key)];
+        let has_hint = outcomes.iter().any(|outcome| hints.contains(outcome));
         assert_eq!(has_hint, sample.role != Role::Edit, "{}: {hints}", sample.key);
     }
 }

@@ -9,7 +9,7 @@ use evenkeel_policy::model::merge::{Layer, add_missing};
 use evenkeel_policy::policies::guard::tables::jwt::JWT;
 use evenkeel_policy::policies::privacy::tables::cache::CACHE;
 use evenkeel_policy::route_keys::ROUTE;
-use evenkeel_schema::tree::{Data, Table};
+use evenkeel_schema::tree::{Data, Table, Value};
 
 /// `jwt = true` asks for a check, so it must not take the key of a snippet that waives this check.
 static WAIVERS: [Waiver; 3] = [
@@ -21,6 +21,10 @@ static WAIVERS: [Waiver; 3] = [
         strict: Data::Array(Vec::new()),
     },
 ];
+
+/// The lists in which each entry restricts access, so that replacing one would lift a guard.
+pub(crate) const JOINED_LISTS: [&str; 4] =
+    [ROUTE.deny.name(), ROUTE.ban_on.name(), ROUTE.scripts.name(), ROUTE.filters.name()];
 
 /// The state of one table's merge. A key that is there already stays, so the last snippet goes first.
 #[derive(Default)]
@@ -81,6 +85,7 @@ impl SnippetMerge {
             advice: format!("write `{key}` as a table in both places if this is intended"),
         }));
 
+        hints.extend(JOINED_LISTS.into_iter().filter_map(|key| join_lists(own, &snippet, key)));
         add_missing(own, &snippet, Layer::Snippet);
         hints
     }
@@ -112,6 +117,29 @@ impl Waiver {
             ),
         })
     }
+}
+
+/// Puts the snippet's entries before those that are written. An empty list drops them on purpose.
+fn join_lists(own: &mut Table, snippet: &Table, key: &str) -> Option<MergeHint> {
+    fn entries(list: &Value) -> &[Value] {
+        list.data.as_array().unwrap_or(std::slice::from_ref(list))
+    }
+
+    let written = entries(own.get(key)?);
+    let is_missing = |entry: &&Value| written.iter().all(|own| own.data != entry.data);
+    let mut joined: Vec<Value> =
+        entries(snippet.get(key)?).iter().filter(is_missing).cloned().collect();
+    if written.is_empty() || joined.is_empty() {
+        return None;
+    }
+
+    joined.extend_from_slice(written);
+    own.value_mut(key).data = Data::Array(joined);
+    Some(MergeHint {
+        message: format!("`{key}` is set both here and in this snippet, and both lists apply"),
+        advice: "repeat the snippet's entries to confirm this, or stop using the snippet here"
+            .to_owned(),
+    })
 }
 
 /// `health = "/up"` describes a whole probe, and replaces a snippet's probe with all its keys. Only a
