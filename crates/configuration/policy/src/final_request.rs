@@ -134,12 +134,12 @@ impl Route {
         self.action.serves_path() && (is_moved_in_site || !self.policies.rewrite.query.is_empty())
     }
 
-    fn serves_guarded_paths(&self) -> bool {
+    pub(crate) fn serves_guarded_paths(&self) -> bool {
         // An application has chosen the path of an internal route, and not a client.
         self.policies.serve_guarded == Some(true) || self.policies.internal
     }
 
-    fn runs_scripts(&self) -> bool {
+    pub(crate) fn runs_scripts(&self) -> bool {
         self.policies.front_script().is_some() || self.policies.php.is_some()
     }
 

@@ -99,18 +99,46 @@ fn only_what_the_guard_would_reject_is_closed() {
 }
 
 #[test]
-fn on_another_listener_only_a_site_respects_the_guard() {
+fn a_guard_also_holds_against_another_listener() {
     let origin = Origin::start("a");
     let config = sites("", "pool = 'app'\nsnippets = 'staff'")
         .add_listener("inner", "http", "app", "")
-        .append("[site.'*.inner.test']\nlistener = 'inner'\npool = 'app'");
+        .append("[site.'*.inner.test']\nlistener = 'inner'\npool = 'app'")
+        .append("[site.'*.all.test']\nlistener = 'inner'\npool = 'app'\nserve_guarded = true");
     let proxy = start(config);
     let _agent = start_agent(&proxy, "admin", &origin);
 
-    for (host, status) in [("admin.inner.test", 403), ("admin.other.test", 200)] {
+    for (host, status) in
+        [("admin.inner.test", 403), ("admin.other.test", 403), ("admin.all.test", 200)]
+    {
         let mut client = Client::connect(proxy.listener_addr("inner"));
         client.send(format!("GET / HTTP/1.1\r\nhost: {host}\r\n\r\n"));
         assert_eq!(client.response("GET").status, status, "{host}");
+    }
+}
+
+#[test]
+fn a_wildcard_pool_omits_the_endpoints_of_restricted_listeners() {
+    let origin = Origin::start("a");
+
+    for (protocol, keys, is_served) in [
+        ("tcp", "", false),
+        ("udp", "", false),
+        ("http", "allow = '192.0.2.0/24'", false),
+        ("http", "allow = '127.0.0.1'", true),
+        ("http", "", true),
+    ] {
+        let config = balancer().add_listener("own", protocol, "wiki", keys);
+        let proxy = start(config.append("[pool.wiki]\ndiscover.agents = 'wiki'"));
+        let _agents = ["wiki", "shop"].map(|name| start_agent(&proxy, name, &origin));
+
+        for fields in
+            ["host: wiki.example.test", "host: shop.example.test\r\nx-piko-endpoint: wiki"]
+        {
+            let status = get(&proxy, "/", fields).status;
+            assert_eq!(status, if is_served { 200 } else { 403 }, "{protocol} {keys}");
+        }
+        assert_eq!(get(&proxy, "/", "host: shop.example.test").status, 200);
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use evenkeel_policy::{Action, AgentPools, EndpointGuards, WildcardRoute};
+use evenkeel_policy::{Action, AgentPools, EndpointGuards, Entrance, WildcardRoute};
 use evenkeel_schema::prelude::*;
 use evenkeel_types::PoolName;
 
-use crate::{DiscoverySource, Listener, Pool};
+use crate::{ClientPolicy, DiscoverySource, Listener, Pool};
 
 const MAX_NAMED_ENDPOINTS: usize = 10;
 
@@ -22,8 +22,30 @@ pub(super) fn find(
     let mut guards = EndpointGuards::default();
     for listener in listeners {
         guards.add(&listener.name, listener.route_set(), pools);
+        if let Some(entrance) = entrance(listener) {
+            guards.restrict_listener(listener.route_set(), pools, entrance);
+        }
+
+        let services = listener.routes().iter().flat_map(|route| route.policies.guard_pools());
+        let endpoints = services.filter_map(|pool| *pools.get(pool)?).map(PoolName::as_str);
+        guards.restrict(endpoints, Entrance { is_closed: true, ..Entrance::default() });
     }
     (!guards.is_empty()).then_some(guards)
+}
+
+/// `None` for an HTTP listener that admits every client.
+fn entrance(listener: &Listener) -> Option<Entrance> {
+    let Some(http) = listener.http() else {
+        return Some(Entrance { is_closed: true, ..Entrance::default() });
+    };
+
+    let clients = listener.tls.as_ref().and_then(|tls| tls.clients.as_ref());
+    let is_closed = clients.is_some_and(|clients| clients.policy == ClientPolicy::Required)
+        || listener.jwt().is_some_and(|jwt| !jwt.is_optional)
+        || http.policies.may_reject_by_code();
+    let access = listener.access.clone();
+    let is_restricted = is_closed || access.allow.is_some() || !access.deny.is_empty();
+    is_restricted.then(|| Entrance { listener: Some(listener.name.clone()), access, is_closed })
 }
 
 /// The entry of [`AgentPools`] for a pool, if its targets are agents.

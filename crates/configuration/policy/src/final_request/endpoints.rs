@@ -4,10 +4,10 @@
 //! lead to the same agent as the guarded `admin.example.com`. The request is rejected if that route has a
 //! guard for its path that the request's own route lacks.
 //!
-//! Guards on another listener count only against a site. A listener that has the wildcard pool without a
-//! site is the way to give an internal network access to all endpoints.
+//! The same holds for the guards of a whole listener. An endpoint that a TCP or UDP listener uses, or that a
+//! guard asks, is not served at all.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use super::mount::Mount;
 use crate::model::description::{Comparison, Policy};
 use crate::model::list::POLICIES;
 use crate::policies::guard::addresses::{Allow, Deny};
-use crate::{Action, Authentication, Policies, Route, RouteSet};
+use crate::{AccessList, Action, Authentication, Policies, Route, RouteSet};
 
 /// The pools that have `discover.agents`, each with its endpoint; `None` for a wildcard pool.
 pub type AgentPools<'p> = HashMap<&'p PoolName, Option<&'p PoolName>>;
@@ -27,8 +27,21 @@ pub type AgentPools<'p> = HashMap<&'p PoolName, Option<&'p PoolName>>;
 #[derive(Debug, Default)]
 pub struct EndpointGuards {
     by_endpoint: BTreeMap<String, Vec<Guard>>,
+    /// What other listeners require of all clients of each endpoint.
+    entrances: BTreeMap<String, Vec<Arc<Entrance>>>,
     /// The policies of a request that has no route.
     no_policies: Policies,
+}
+
+/// The restrictions on a way to an endpoint, apart from those of routes.
+#[derive(Debug, Default)]
+pub struct Entrance {
+    /// The HTTP listener, whose own requests meet them anyway.
+    pub listener: Option<ListenerName>,
+    /// The clients that it admits.
+    pub access: AccessList,
+    /// It requires more than an address, or is not for HTTP clients.
+    pub is_closed: bool,
 }
 
 /// A way to a wildcard pool.
@@ -96,9 +109,29 @@ impl EndpointGuards {
         }
     }
 
+    /// Restricts all endpoints to which the routes of a listener lead.
+    pub fn restrict_listener(
+        &mut self,
+        routes: RouteSet<'_>,
+        pools: &AgentPools<'_>,
+        entrance: Entrance,
+    ) {
+        let of_routes = routes.routes.iter().flat_map(|route| endpoints(route, route, pools));
+        let of_listener = routes.pool.and_then(|pool| *pools.get(pool)?).map(PoolName::as_str);
+        self.restrict(of_routes.chain(of_listener), entrance);
+    }
+
+    /// Restricts these endpoints.
+    pub fn restrict<'e>(&mut self, endpoints: impl Iterator<Item = &'e str>, entrance: Entrance) {
+        let entrance = Arc::new(entrance);
+        for endpoint in endpoints {
+            self.entrances.entry(endpoint.to_owned()).or_default().push(Arc::clone(&entrance));
+        }
+    }
+
     /// Whether no endpoint has a guard.
     pub fn is_empty(&self) -> bool {
-        self.by_endpoint.is_empty()
+        self.by_endpoint.is_empty() && self.entrances.is_empty()
     }
 
     /// Whether a request would avoid a guard of this endpoint. `path` is its path as it is forwarded.
@@ -109,7 +142,11 @@ impl EndpointGuards {
         request: &impl Request,
         path: &str,
     ) -> bool {
-        let Some(guards) = self.by_endpoint.get(endpoint) else { return false };
+        let guards = self.by_endpoint.get(endpoint);
+        let entrances = self.entrances.get(endpoint);
+        if guards.is_none() && entrances.is_none() {
+            return false;
+        }
 
         // A route that names the endpoint's host publishes it on purpose.
         let is_own_label = first_label(request.host()) == endpoint;
@@ -117,7 +154,12 @@ impl EndpointGuards {
             return false;
         }
 
-        guards.iter().any(|guard| {
+        let mut entrances = entrances.into_iter().flatten().filter(|one| one.concerns(taken));
+        if entrances.any(|one| one.is_closed || !one.access.admits(request.client())) {
+            return true;
+        }
+
+        guards.into_iter().flatten().any(|guard| {
             let Some(comparison) = self.compare(taken, guard) else { return false };
 
             // Under the guard's own host, routing has already decided whether the guard applies.
@@ -143,7 +185,10 @@ impl EndpointGuards {
         };
 
         let closed = self.by_endpoint.iter().filter(|(_, guards)| guards.iter().any(closes));
-        closed.map(|(endpoint, _)| endpoint.as_str()).collect()
+        let restricted =
+            self.entrances.iter().filter(|(_, all)| all.iter().any(|one| one.concerns(taken)));
+        let names = closed.map(|(name, _)| name).chain(restricted.map(|(name, _)| name));
+        Vec::from_iter(names.map(String::as_str).collect::<BTreeSet<_>>())
     }
 
     fn is_stricter(
@@ -170,8 +215,7 @@ impl EndpointGuards {
     /// `None` if the guard does not concern this route.
     fn compare<'c>(&'c self, taken: WildcardRoute<'c>, guard: &'c Guard) -> Option<Comparison<'c>> {
         let is_same_listener = guard.listener == *taken.listener;
-        let is_site = taken.route.is_some_and(|route| route.site.is_some());
-        if !(is_same_listener || is_site) || taken.route.is_some_and(Route::serves_guarded_paths) {
+        if taken.route.is_some_and(Route::serves_guarded_paths) {
             return None;
         }
 
@@ -180,6 +224,13 @@ impl EndpointGuards {
             other: &guard.route.policies,
             listener_jwt: if is_same_listener { taken.routes.jwt } else { None },
         })
+    }
+}
+
+impl Entrance {
+    fn concerns(&self, taken: WildcardRoute<'_>) -> bool {
+        self.listener.as_ref() != Some(taken.listener)
+            && !taken.route.is_some_and(Route::serves_guarded_paths)
     }
 }
 

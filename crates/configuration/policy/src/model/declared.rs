@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use evenkeel_types::PoolName;
 
-use super::description::{Authentication, Combination, Effective, HeaderUse, Policy, Role, Secret};
+use super::description::{
+    Authentication, Combination, Comparison, Effective, HeaderUse, Policy, Role, Secret,
+};
 use super::list::{POLICIES, policy_of, policy_roles};
 use crate::{Jwt, Policies};
 
@@ -46,6 +48,20 @@ impl Policies {
     /// The pools that get the client's request besides that of the action.
     pub(crate) fn further_pools(&self) -> impl Iterator<Item = &PoolName> {
         POLICIES.iter().flat_map(|entry| entry.policy.pools(self))
+    }
+
+    /// The pools that their guards ask.
+    pub fn guard_pools(&self) -> impl Iterator<Item = &PoolName> {
+        let services = &self.subrequests;
+        let auth = services.forward_auth.iter().map(|auth| &auth.pool);
+        let external = services.external.iter().map(|filter| &filter.pool);
+        auth.chain(external).chain(services.firewall.iter().map(|one| &one.service.pool))
+    }
+
+    /// Whether a script or a filter among them could reject a request.
+    pub fn may_reject_by_code(&self) -> bool {
+        let comparison = Comparison { taken: &Self::default(), other: self, listener_jwt: None };
+        self.effective(None).has_custom_guard() && comparison.lacks_guard_against(None)
     }
 
     /// What they have read from files and variables.
