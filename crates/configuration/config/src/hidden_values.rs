@@ -1,6 +1,6 @@
 //! The values that a configuration spells out although they may be secrets. Plans, events, logs and
 //! the excerpts of diagnostics hide them. The printed configuration has them, since it must load
-//! again.
+//! again, and the admin API replaces them there by [placeholders](crate::Placeholders).
 
 use evenkeel_schema::entries::Value;
 use evenkeel_schema::values::credentials::{HIDDEN, before_credential, is_credential_name};

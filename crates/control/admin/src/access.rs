@@ -46,6 +46,11 @@ impl AdminAccess {
         self.rules.write().read_token = token;
     }
 
+    /// Whether the local user who sends a request to this path decides about it.
+    pub(crate) fn needs_operator(&self, path: &str) -> bool {
+        self.rules.read().token.is_none() && !is_public(path) && path != "/metrics"
+    }
+
     /// Whether there is a token, and the request has it.
     pub(crate) fn has_token(&self, headers: &HeaderMap) -> bool {
         carries(headers, self.rules.read().token.as_ref())
@@ -62,10 +67,7 @@ impl AdminAccess {
         if rules.token.is_none() {
             return Ok(());
         }
-        let is_open = matches!(path, "/health" | "/ready")
-            || path == "/metrics" && rules.open_metrics
-            || crate::dashboard::is_dashboard_path(path);
-        if is_open {
+        if is_public(path) || (path == "/metrics" && rules.open_metrics) {
             return Ok(());
         }
         let reject = |message: &str| Err(ApiRejection::new(Reason::Unauthorized, message));
@@ -78,6 +80,10 @@ impl AdminAccess {
             _ => reject("the admin token is wrong"),
         }
     }
+}
+
+fn is_public(path: &str) -> bool {
+    matches!(path, "/health" | "/ready") || crate::dashboard::is_dashboard_path(path)
 }
 
 fn carries(headers: &HeaderMap, token: Option<&Secret>) -> bool {

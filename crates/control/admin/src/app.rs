@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicU64;
 
 use axum::body::Bytes;
 use axum::extract::State;
-use evenkeel_config::Config;
 use evenkeel_config::privileged::{key_in_config, key_in_part};
+use evenkeel_config::{Config, Placeholders};
 use evenkeel_net::task::spawn_blocking;
 use evenkeel_state::{ListenerView, Pool, PoolEdit, Registry};
 use evenkeel_types::{ClientAddr, Reason};
@@ -41,6 +41,7 @@ pub(crate) struct AppState {
     pub(crate) registry: Arc<Registry>,
     pub(crate) control: Arc<dyn ProcessControl>,
     pub(crate) access: AdminAccess,
+    pub(crate) placeholders: Placeholders,
     pub(crate) audit: Arc<dyn AuditLog>,
     pub(crate) transitions: Arc<TransitionCounters>,
     pub(crate) rates: Arc<TlsRates>,
@@ -70,6 +71,8 @@ pub(crate) type ApiResult<T> = Result<T, ApiRejection>;
 pub(crate) struct PeerInfo {
     pub(crate) client: ClientAddr,
     pub(crate) caller: Caller,
+    /// The local user who has opened the connection, once a request has needed that.
+    pub(crate) owner: Arc<std::sync::OnceLock<u32>>,
     /// The address listened on, if it is a loopback one.
     pub(crate) loopback: Option<SocketAddr>,
     /// Becomes true when the server stops.
@@ -88,6 +91,7 @@ impl AppState {
             control,
             access,
             audit,
+            placeholders: Placeholders::new(std::hash::RandomState::new()),
             transitions: Arc::default(),
             rates: Arc::default(),
             history: Arc::default(),

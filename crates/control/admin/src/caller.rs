@@ -1,6 +1,7 @@
-//! Which local user sends a request, and what that user may change without the token.
+//! Which local user sends a request, and what that user may do without the token.
 
 use std::net::SocketAddr;
+use std::sync::OnceLock;
 
 use axum::http::HeaderMap;
 use evenkeel_net::process::{has_socket, is_in_group, own_user, tcp_socket_owner};
@@ -26,10 +27,33 @@ pub(crate) enum Caller {
         from: SocketAddr,
         to: SocketAddr,
     },
+    /// The owner of a connection, once it has been looked up.
+    User(u32),
     Unknown,
 }
 
 impl Caller {
+    /// Looks up the owner of a connection, unless an earlier request has left it in `known`. The
+    /// look-up reads the system's whole table of sockets.
+    pub(crate) async fn identify(
+        self,
+        known: &OnceLock<u32>,
+        control: &dyn ProcessControl,
+    ) -> Self {
+        if matches!(self, Self::Token | Self::Unknown) {
+            return self;
+        }
+        if let Some(user) = known.get() {
+            return Self::User(*user);
+        }
+
+        let balancer = control.process_ids();
+        match spawn_blocking(move || self.user(&balancer)).await {
+            Ok(Some(user)) => Self::User(*known.get_or_init(|| user)),
+            _ => Self::Unknown,
+        }
+    }
+
     /// A proxy's connection says nothing about its client.
     pub(crate) fn unless_proxied(self, headers: &HeaderMap) -> Self {
         let names = ["forwarded", "x-forwarded-for", "via"];
@@ -80,15 +104,48 @@ impl Caller {
         })
     }
 
-    /// Rejects a caller that `admin.group` does not admit to changes.
-    pub(crate) async fn check_group(
+    /// Rejects a caller that may not use the API without a token. `group` is `admin.group`.
+    pub(crate) async fn check_operator(
         self,
-        group: &str,
+        group: Option<String>,
         control: &dyn ProcessControl,
     ) -> Result<(), ApiRejection> {
-        self.check(Some(group.to_owned()), control).await.map_err(|denial| {
-            let message =
-                format!("changes need root or the group {group} (`admin.group`); {denial}");
+        let checked = self.check(group.clone(), control).await;
+        checked.map_err(|denial| {
+            let (members, join) = match &group {
+                Some(group) => (
+                    format!("the group {group} (`admin.group`)"),
+                    format!("add the user to {group}"),
+                ),
+                None => (
+                    "`admin.group`".to_owned(),
+                    "set `admin.group` to a group of that user".to_owned(),
+                ),
+            };
+            let cure = match denial {
+                Denial::User(_) => format!(
+                    ". Use sudo, {join}, or set `admin.token`. Through `ssh -L`, the caller is \
+                     the user who has logged in"
+                ),
+                Denial::Unknown => String::new(),
+            };
+            let message = format!(
+                "without a token, the admin API serves only root, the user of the process and \
+                 {members}; {denial}{cure}"
+            );
+            ApiRejection::new(Reason::Forbidden, message)
+        })
+    }
+
+    /// Rejects a caller that could not read the credentials in the configuration file anyway.
+    pub(crate) async fn check_credential_access(
+        self,
+        control: &dyn ProcessControl,
+    ) -> Result<(), ApiRejection> {
+        self.check(None, control).await.map_err(|denial| {
+            let message = format!(
+                "reading credentials needs the admin token, root or the user of the process; {denial}"
+            );
             ApiRejection::new(Reason::Forbidden, message)
         })
     }
@@ -102,10 +159,7 @@ impl Caller {
             return Ok(());
         }
 
-        // Old processes come first, since connections move from them to this one.
-        let mut balancer: Vec<u32> = control.old_processes().iter().map(|old| old.pid).collect();
-        balancer.push(std::process::id());
-
+        let balancer = control.process_ids();
         let decide = move || {
             let user = self.user(&balancer).ok_or(Denial::Unknown)?;
             let is_admitted = [ROOT, own_user()].contains(&user)
@@ -120,6 +174,7 @@ impl Caller {
     fn user(self, balancer: &[u32]) -> Option<u32> {
         match self {
             Self::Token | Self::Unknown => None,
+            Self::User(user) => Some(user),
             Self::Unix { user, pid } => {
                 pid.is_none_or(|pid| !balancer.contains(&pid)).then_some(user)
             }

@@ -79,7 +79,7 @@ pub trait ProcessControl: Send + Sync + 'static {
         change: RouteChange,
     ) -> ControlFuture<'_, (Plan, Option<RouteKeys>)>;
 
-    /// The current configuration as TOML, without secrets, and its etag (letters, digits and `-`,
+    /// The current configuration as TOML, with the credentials that it spells out, and its etag (letters, digits and `-`,
     /// without quotes).
     fn config(&self) -> (String, String);
 
@@ -116,6 +116,13 @@ pub trait ProcessControl: Send + Sync + 'static {
 
     /// Listeners by name, each with its actual addresses, including ports chosen by the kernel.
     fn bound_addrs(&self) -> Vec<(String, Vec<String>)>;
+
+    /// The processes that serve clients. Old ones come first, since connections move from them to
+    /// this one.
+    fn process_ids(&self) -> Vec<u32> {
+        let old = self.old_processes().into_iter().map(|old| old.pid);
+        old.chain([std::process::id()]).collect()
+    }
 
     /// Information about the process.
     fn process_info(&self) -> ProcessInfo;

@@ -28,7 +28,7 @@ pub(crate) async fn authorize(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let mut peer = request.extensions_mut().remove().unwrap_or_else(default_peer);
+    let mut peer: PeerInfo = request.extensions_mut().remove().unwrap_or_else(default_peer);
     let only_reads = app.access.has_read_token(request.headers());
     let caller = if app.access.has_token(request.headers()) {
         Caller::Token
@@ -39,16 +39,16 @@ pub(crate) async fn authorize(
         peer.caller.unless_proxied(request.headers())
     };
     peer.caller = caller;
-    request.extensions_mut().insert(peer);
+    request.extensions_mut().insert(peer.clone());
 
     let mut admitted = admit(&app, &request);
     if admitted.is_ok() && only_reads {
         admitted = admit_reader(&app, &request);
     }
-    if admitted.is_ok()
-        && let Some(group) = required_group(&app, &request)
-    {
-        admitted = caller.check_group(&group, &*app.control).await;
+    if admitted.is_ok() && app.access.needs_operator(request.uri().path()) {
+        peer.caller = caller.identify(&peer.owner, &*app.control).await;
+        admitted = admit_operator(&app, &peer).await;
+        request.extensions_mut().insert(peer);
     }
 
     let mut response = match admitted.and_then(|()| node_forwarding::requested_node(&app, &request))
@@ -132,12 +132,17 @@ fn label_with_credential(app: &AppState) -> Option<String> {
     Some(route.shown_label().to_owned())
 }
 
-/// `admin.group`, if the request is a change.
-fn required_group(app: &AppState, request: &Request) -> Option<String> {
-    if !is_change(request) {
-        return None;
+/// Admits root, the user of the process and `admin.group`. Without that key, the permissions of a
+/// unix socket decide, so that it can also admit its group, or be the target of a guarded site.
+async fn admit_operator(app: &AppState, peer: &PeerInfo) -> ApiResult<()> {
+    let config = Arc::clone(&app.registry.snapshot().config);
+    let group = config.admin.as_ref().and_then(|admin| admin.group.clone());
+    let has_restricted_socket = peer.client == ClientAddr::Unix
+        && config.admin.as_ref().is_some_and(|admin| !admin.mode.admits_others());
+    if group.is_none() && has_restricted_socket {
+        return Ok(());
     }
-    app.registry.snapshot().config.admin.as_ref()?.group.clone()
+    peer.caller.check_operator(group, &*app.control).await
 }
 
 fn shows_written_values(path: &str) -> bool {
@@ -163,6 +168,7 @@ fn default_peer() -> PeerInfo {
     PeerInfo {
         client: ClientAddr::Unix,
         caller: Caller::Unknown,
+        owner: Arc::default(),
         loopback: Some(SocketAddr::from(([127, 0, 0, 1], 0))),
         closing,
     }

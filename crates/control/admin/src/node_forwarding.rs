@@ -121,6 +121,7 @@ async fn handle_call(app: Arc<AppState>, handlers: Router, call: ApiCall) -> Opt
     let peer = PeerInfo {
         client: ClientAddr::from_socket(call.peer),
         caller: Caller::Unknown,
+        owner: Arc::default(),
         loopback: None,
         closing: watch::channel(false).1,
     };

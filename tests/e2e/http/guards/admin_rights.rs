@@ -33,6 +33,38 @@ fn config(bind: &str, keys: &str) -> Config {
     Config::http().access_log().append(format!("[admin]\nbind = '{bind}'\nmode = '0666'\n{keys}"))
 }
 
+/// The key that admits the user `nobody`.
+fn group_of_nobody() -> String {
+    let group = command("id").args(["-gn", &NOBODY.to_string()]).output().unwrap().stdout;
+    format!("group = '{}'", String::from_utf8_lossy(&group).trim())
+}
+
+#[test]
+#[ignore = "needs curl"]
+fn another_user_gets_only_health_and_metrics_unless_admitted() {
+    need!("curl");
+    if !evenkeel_net::process::is_root() {
+        skip!("it needs root");
+    }
+    let port = reserve_port();
+    for bind in [&*port.to_string(), "unix:{dir}/admin.sock"] {
+        let proxy = start(config(bind, ""));
+        std::fs::set_permissions(proxy.dir(), PermissionsExt::from_mode(0o755)).unwrap();
+        let requests =
+            [("GET", "status"), ("GET", "config"), ("GET", "clients"), ("POST", "reload")];
+        let statuses = || requests.map(|(method, path)| as_nobody(&proxy, method, path, ""));
+
+        assert_eq!(statuses(), [403; 4], "{bind}");
+        for path in ["../../health", "../../metrics"] {
+            assert_eq!(as_nobody(&proxy, "GET", path, ""), 200, "{bind} {path}");
+        }
+
+        proxy.reload(config(bind, &group_of_nobody()));
+        assert_eq!(statuses(), [200; 4], "{bind}");
+        assert_eq!(as_nobody(&proxy, "GET", "config?credentials=1", ""), 403);
+    }
+}
+
 #[test]
 #[ignore = "needs curl"]
 fn another_user_cannot_name_files_sockets_or_variables() {
@@ -42,7 +74,10 @@ fn another_user_cannot_name_files_sockets_or_variables() {
     }
     let port = reserve_port();
     for bind in [&*port.to_string(), "unix:{dir}/admin.sock"] {
-        let proxy = launch(config(bind, "")).env("TOKEN", "secret").admin_token("secret").start();
+        let proxy = launch(config(bind, &group_of_nobody()))
+            .env("TOKEN", "secret")
+            .admin_token("secret")
+            .start();
         std::fs::set_permissions(proxy.dir(), PermissionsExt::from_mode(0o755)).unwrap();
         let running = proxy.admin.config();
 
@@ -68,7 +103,7 @@ fn another_user_cannot_name_files_sockets_or_variables() {
         assert_eq!(as_nobody(&proxy, "POST", "rollback", ""), 403);
 
         proxy.reload(config(bind, "group = 'root'"));
-        assert_eq!(as_nobody(&proxy, "GET", "status", ""), 200);
+        assert_eq!(as_nobody(&proxy, "GET", "status", ""), 403);
         assert_eq!(as_nobody(&proxy, "POST", "reload", ""), 403);
         proxy.reload(config(bind, "group = 'root'\ntoken.env = 'TOKEN'"));
         assert_eq!(as_nobody(&proxy, "PUT", ROUTE, FILES), 201);
@@ -96,12 +131,11 @@ fn another_user_needs_the_token_to_export_or_revoke_a_certificate() {
     if !evenkeel_net::process::is_root() {
         skip!("it needs root");
     }
-    let group = command("id").args(["-gn", &NOBODY.to_string()]).output().unwrap().stdout;
-    let as_member = format!("group = '{}'", String::from_utf8_lossy(&group).trim());
+    let as_member = group_of_nobody();
 
     // `local` cannot revoke, so a caller that is admitted gets 400.
     for (keys, expected) in [
-        ("", [200, 403, 403]),
+        ("", [403, 403, 403]),
         (&as_member, [200, 403, 403]),
         ("group = 'root'", [403, 403, 403]),
         ("token.env = 'TOKEN'", [200, 200, 400]),

@@ -179,19 +179,14 @@ fn an_unknown_caller_cannot_use_the_rights_of_the_process() {
     let config = config().append(format!("[admin]\nbind = '{bind}'")).add_pool("api", [bind], "");
     let proxy = start_with_shop(config.add_listener("relay", "tcp", "api", ""));
     let relayed = AdminClient::new(proxy.listener_addr("relay"), None);
-    let set_mode = |name: &str, mode| {
-        fs::set_permissions(proxy.dir().join(name), PermissionsExt::from_mode(mode)).unwrap();
-    };
 
     let folder = r#"{"files": {"root": "/usr/share"}}"#;
-    assert_eq!(relayed.request("PATCH", &format!("{SHOP}?dry_run=1"), folder).status, 403);
-    assert_eq!(relayed.request("PATCH", SHOP, r#"{"targets": ["${HOME}"]}"#).status, 403);
+    for keys in [folder, r#"{"targets": ["${HOME}"]}"#, r#"{"max_requests": 5}"#] {
+        assert_eq!(relayed.request("PATCH", SHOP, keys).status, 403, "{keys}");
+    }
     assert_eq!(proxy.admin.request("PATCH", SHOP, folder).status, 200);
 
-    // As with `--save`, neither a folder that is named already nor a private file prevents this.
-    set_mode("sites/shop.toml", 0o600);
-    assert_eq!(relayed.request("PATCH", SHOP, r#"{"max_requests": 5}"#).status, 200);
-    assert_eq!(relayed.read::<Vec<ConfigFile>>(FILES)[1].text, None);
+    assert_eq!(relayed.request("GET", FILES, "").status, 403);
     assert!(proxy.admin.read::<Vec<ConfigFile>>(FILES)[1].text.is_some());
     assert_eq!(put_file(&relayed, SHOP_FILE, "*", SHOP_TEXT).status, 403);
 }

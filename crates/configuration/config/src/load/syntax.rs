@@ -27,6 +27,12 @@ pub(super) fn parse(cx: &ReadContext<'_>, file: usize, text: &str) -> Option<Tab
         cx.problem(&start, "the file is too large", Some(error.to_string()));
         return None;
     }
+    if let Some(span) = crate::placeholders::find(text) {
+        let advice = "write the value itself; `GET /api/v1/config?credentials=1` shows it";
+        let message = "this placeholder stands for a credential that is not known here";
+        cx.problem(&Position { file, span }, message, Some(advice.into()));
+        return None;
+    }
     let max_tables = MAX_DENSE_TABLES.max(text.len() / MIN_BYTES_PER_TABLE);
     if has_more_tables(text, max_tables) {
         if has_unclosed_brackets(text) {

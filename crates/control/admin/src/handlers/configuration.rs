@@ -10,25 +10,54 @@ use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::{Extension, Json};
 use evenkeel_admin_api::{Plan, Upgrade};
+use evenkeel_net::task::spawn_blocking;
+use evenkeel_types::Reason;
 use serde::Deserialize;
 
 use crate::app::{ApiResult, AppState, PeerInfo, SharedState, outcome};
 use crate::audit::AuditEntry;
-use crate::control::ReloadMode;
+use crate::control::{ApiRejection, ReloadMode};
 use crate::extract::{EmptyBody, EmptyQuery, QueryParams, TomlBody, bad_input, flag};
 
 pub(crate) type Headers<const N: usize> = [(HeaderName, HeaderValue); N];
 
-/// The current configuration as TOML, with all runtime changes, but without secrets. Send its
-/// `ETag` as the `If-Match` of a `PUT`.
+/// Whether to show credentials.
+#[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, into_params(parameter_in = Query))]
+pub(crate) struct ShowQuery {
+    /// `1`: show the credentials, as for a backup. This needs the token, root or the user of the process.
+    #[serde(default, deserialize_with = "flag")]
+    credentials: bool,
+}
+
+/// The current configuration as TOML, with all runtime changes. Each credential that it spells out is
+/// replaced by a placeholder, which keeps its value in a `PUT`. Send its `ETag` as the `If-Match` of that.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/config", operation_id = "show_config", tag = "configuration",
+    params(ShowQuery),
     responses((status = 200, body = String, content_type = "application/toml", headers(("ETag" = String))))))]
-pub(crate) async fn show(State(app): SharedState, _: EmptyQuery) -> (Headers<2>, String) {
-    let (text, etag) = app.control.config();
-    (
-        [(header::CONTENT_TYPE, HeaderValue::from_static("application/toml")), etag_header(&etag)],
-        text,
-    )
+pub(crate) async fn show(
+    State(app): SharedState,
+    Extension(peer): Extension<PeerInfo>,
+    QueryParams(query): QueryParams<ShowQuery>,
+) -> ApiResult<(Headers<2>, String)> {
+    let (mut text, etag) = app.control.config();
+    if query.credentials {
+        peer.caller.check_credential_access(&*app.control).await?;
+    } else {
+        let placeholders = app.placeholders.clone();
+        text = edit_text(move || placeholders.hide(&text)).await?;
+    }
+
+    let media_type = (header::CONTENT_TYPE, HeaderValue::from_static("application/toml"));
+    Ok(([media_type, etag_header(&etag)], text))
+}
+
+/// Parsing megabytes would delay probes.
+async fn edit_text(edit: impl FnOnce() -> Option<String> + Send + 'static) -> ApiResult<String> {
+    let edited = spawn_blocking(edit).await.ok().flatten();
+    edited.ok_or_else(|| ApiRejection::new(Reason::Internal, "an internal error; see the log"))
 }
 
 /// Whether to apply the configuration.
@@ -65,7 +94,10 @@ pub(crate) async fn replace(
     TomlBody(text, _permit): TomlBody,
 ) -> ApiResult<(Headers<1>, Json<Plan>)> {
     let _alone = if query.dry_run { None } else { Some(app.registry.lock_changes().await) };
-    let if_match = if_match(&headers, app.control.config().1)?;
+    let (current, etag) = app.control.config();
+    let if_match = if_match(&headers, etag)?;
+    let placeholders = app.placeholders.clone();
+    let text = edit_text(move || Some(placeholders.restore(text, &current))).await?;
     let result = match app.check_config_rights(&peer, &text).await {
         Ok(()) => app.control.replace(text, if_match, query.dry_run).await,
         Err(rejection) => Err(rejection),

@@ -159,6 +159,7 @@ async fn next(
 ) -> io::Result<std::pin::Pin<Box<dyn Future<Output = ()> + Send>>> {
     let router = shared.router.clone();
     let closing = shared.stopped.clone();
+    let owner = Arc::default();
     Ok(match acceptor {
         AsyncListener::Tcp(listener, bound) => {
             let (stream, peer) = listener.accept().await?;
@@ -167,8 +168,13 @@ async fn next(
             let _ = stream.set_nodelay(true);
             let loopback = bound.ip().to_canonical().is_loopback().then_some(*bound);
             let caller = Caller::Tcp { from: peer, to: *bound };
-            let peer =
-                PeerInfo { client: ClientAddr::from_socket(peer), caller, loopback, closing };
+            let peer = PeerInfo {
+                client: ClientAddr::from_socket(peer),
+                caller,
+                owner,
+                loopback,
+                closing,
+            };
             Box::pin(connection(stream, router, peer, permits.acquire()))
         }
         AsyncListener::Unix(listener) => {
@@ -177,7 +183,8 @@ async fn next(
                 user: peer.uid(),
                 pid: peer.pid().map(i32::cast_unsigned),
             });
-            let peer = PeerInfo { client: ClientAddr::Unix, caller, loopback: None, closing };
+            let peer =
+                PeerInfo { client: ClientAddr::Unix, caller, owner, loopback: None, closing };
             Box::pin(connection(stream, router, peer, permits.acquire()))
         }
     })

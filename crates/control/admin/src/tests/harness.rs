@@ -180,6 +180,11 @@ impl ProcessControl for FakeProcess {
         })
     }
 
+    /// The clients of these tests run in the same process.
+    fn process_ids(&self) -> Vec<u32> {
+        Vec::new()
+    }
+
     fn config(&self) -> (String, String) {
         let snapshot = self.registry.snapshot();
         (evenkeel_config::to_toml(&snapshot.config), format!("g{}", snapshot.generation))

@@ -40,8 +40,8 @@ section! {
     pub read_token as read_token_from: Option<SecretSource> = one(),
         read read_from;
     /// Without a `token`, only root, the user of the process and the members of this group, given
-    /// by name or number, may [change anything](api.md#who-may-change-what). Without this key, every
-    /// local user may.
+    /// by name or number, may [use the API](api.md#who-may-change-what). Every local user gets
+    /// `/health`, `/ready` and `/metrics`.
     pub group: Option<String> = text("the name of a group", 256);
     /// Serve `/metrics` without a token.
     /// Why this default: Metrics reveal the names of pools and targets.
@@ -64,6 +64,11 @@ pub struct FileMode(u32);
 impl FileMode {
     /// Access only for the owner.
     pub const PRIVATE: Self = Self(0o600);
+
+    /// Whether every user may connect to a socket with these permissions.
+    pub fn admits_others(self) -> bool {
+        self.0 & 0o002 != 0
+    }
 
     /// The mode as a number, for system calls.
     pub fn bits(self) -> u32 {
