@@ -14,6 +14,7 @@
 mod certificate_expiry;
 mod certificates;
 pub mod contribution;
+mod credential_files;
 mod diff;
 pub mod edit;
 mod export_files;
@@ -24,6 +25,7 @@ mod inherited_files;
 mod json_budget;
 mod known_key;
 mod load;
+mod placeholders;
 mod print;
 pub mod privileged;
 mod restart;
@@ -34,6 +36,7 @@ mod toml_tables;
 
 pub use certificate_expiry::expiries;
 pub use certificates::{CertificateChange, certificate_changes, certificate_errors};
+pub use credential_files::{CredentialFile, Credentials};
 pub use diff::{Change, ChangeSubject, diff, route_texts};
 pub use evenkeel_auth::unwrap_secret;
 pub use evenkeel_policy::conditions::conditions_text;
@@ -55,7 +58,7 @@ pub use evenkeel_schema::values::certificate_name::{
 };
 pub use evenkeel_schema::values::command::{is_script_argument, is_shell_safe};
 pub use evenkeel_schema::values::credentials::{
-    HIDDEN, before_credential, url_without_credentials,
+    HIDDEN, before_credential, is_credential_name, url_without_credentials,
 };
 pub use evenkeel_schema::values::expiry::{EXPIRY_WARNING_DAYS, ExpiryWarning};
 pub use evenkeel_schema::values::log_filter::{LogFilter, LogLevel};
@@ -72,6 +75,7 @@ pub use inherited_files::{InheritedFile, InheritedFiles};
 pub use json_budget::{JsonBudget, JsonTooLarge};
 pub use known_key::is_known_key;
 pub use load::{expands_all, load, load_shared, load_tree, load_with_hints, parse_tree};
+pub use placeholders::Placeholders;
 pub use print::{DeferredText, print_unshared, to_toml, to_tree};
 pub use restart::effective_config;
 pub use sections::pool::tls_files::last_authorities;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use evenkeel_auth::Users;
 use evenkeel_route::RouteConditions;
 use evenkeel_types::{PoolName, RouteName};
 
@@ -10,6 +11,7 @@ use crate::conditions;
 use crate::model::inherit::WrittenTables;
 use crate::origin::Origin;
 use crate::policies::edit::tables::errors::Page;
+use crate::policies::guard::tables::basic_auth::BasicAuth;
 use crate::policies::guard::tables::login::RouteLogin;
 use crate::policies::limit::tables::rate_limit::RateLimit;
 use crate::route_keys::{Policies, ROUTE, SiteGuard};
@@ -100,6 +102,26 @@ impl Route {
         let login = self.policies.access_control.login.as_ref()?;
         let is_for_host = || self.when.host.as_ref().is_none_or(|pattern| pattern.matches(host));
         (login.provider.name.as_str() == provider && is_for_host()).then_some(login)
+    }
+
+    /// The same route with the new content of a password file; `None` if that changes nothing.
+    pub fn with_users(&self, file: &str, users: &Arc<Users>) -> Option<Self> {
+        let names_file = |auth: &BasicAuth| auth.file.as_deref() == Some(file);
+        let auth = self.policies.access_control.basic_auth.as_ref()?;
+        if !names_file(auth) || auth.users == *users {
+            return None;
+        }
+
+        let mut route = self.clone();
+        let own = route.site.as_mut().map(|site| &mut Arc::make_mut(site).own);
+        for policies in own.into_iter().chain([&mut route.policies]) {
+            if let Some(auth) = &mut policies.access_control.basic_auth
+                && names_file(auth)
+            {
+                auth.users = Arc::clone(users);
+            }
+        }
+        Some(route)
     }
 
     /// The `file` of its `respond`.

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_auth::jwt::VerifyingKeys;
-use evenkeel_config::JwksLocation;
 use evenkeel_config::limits::MAX_CERTIFICATE_BYTES;
+use evenkeel_config::{JwksLocation, SecretSource};
 use evenkeel_discovery::{MAX_RETRY_DELAY, NameResolver};
 use evenkeel_disk::WatchedFile;
 use evenkeel_state::KeySet;
@@ -51,7 +51,10 @@ pub(super) async fn follow(
     startup: StartupGuard,
 ) {
     let location = match &set.source.location {
-        JwksLocation::Secret(_) => return,
+        JwksLocation::Secret(SecretSource::Env(_)) => return,
+        JwksLocation::Secret(SecretSource::File(path)) => {
+            KeyLocation::File(WatchedFile::new(folder.join(path)))
+        }
         JwksLocation::PublicKey(name) | JwksLocation::JwksFile(name) => {
             KeyLocation::File(WatchedFile::new(folder.join(name)))
         }

@@ -3,6 +3,7 @@
 pub(crate) mod certificates;
 pub(crate) mod check;
 pub(crate) mod contributions;
+pub(crate) mod credential_files;
 pub(crate) mod edit_route;
 pub(crate) mod file_state;
 pub(crate) mod file_watcher;

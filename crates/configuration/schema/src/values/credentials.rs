@@ -1,6 +1,6 @@
-//! Recognises credentials that a configuration spells out, so that plans and logs can hide them.
+//! Recognises credentials, so that plans and logs can hide them, and the cache keeps their responses apart.
 //!
-//! This goes by names, and errs towards hiding. It never changes what happens to a request.
+//! This goes by names, and errs towards taking a value for a credential.
 
 use std::borrow::Cow;
 
@@ -28,14 +28,40 @@ const BEARER: &str = "bearer ";
 /// Whether a header, a cookie or a parameter with this name may carry a credential.
 pub fn is_credential_name(name: &str) -> bool {
     // `Access-Control-Allow-Credentials` is only a flag.
-    if find(name, "access-control-").is_some() {
+    if !has_name_part(name) || find(name, "access-control-").is_some() {
         return false;
     }
 
     let words = name.split(['-', '_', '.']);
     let mut words =
         words.filter(|word| !HARMLESS_WORDS.iter().any(|own| word.eq_ignore_ascii_case(own)));
-    words.any(|word| NAME_PARTS.iter().any(|part| find(word, part).is_some()))
+    words.any(has_name_part)
+}
+
+/// The cache asks this for each header, so the parts are compared only where one of them could begin.
+fn has_name_part(text: &str) -> bool {
+    /// For each letter, one bit for each letter that follows it at the beginning of a part.
+    const SECOND_LETTERS: [u32; 32] = {
+        let mut table = [0; 32];
+        let mut at = 0;
+        while at < NAME_PARTS.len() {
+            let part = NAME_PARTS[at].as_bytes();
+            table[(part[0] % 32) as usize] |= 1 << (part[1] % 32);
+            at += 1;
+        }
+        table
+    };
+
+    let text = text.as_bytes();
+    text.windows(2).enumerate().any(|(at, pair)| {
+        let begins_with = |part: &&str| {
+            text[at..]
+                .get(..part.len())
+                .is_some_and(|own| own.eq_ignore_ascii_case(part.as_bytes()))
+        };
+        SECOND_LETTERS[usize::from(pair[0] % 32)] & (1 << (pair[1] % 32)) != 0
+            && NAME_PARTS.iter().any(begins_with)
+    })
 }
 
 /// The text up to its first credential, which follows `Bearer` or a name such as `api_key=`. `None`

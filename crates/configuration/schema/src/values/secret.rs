@@ -144,11 +144,18 @@ pub fn password(item: &Item<'_>, value: &str) -> Option<Secret> {
 
 /// The secret that `item` refers to, if it can be sent in an HTTP header.
 pub fn header_safe(item: &Item<'_>, value: &str) -> Option<Secret> {
-    let value = unwrap_secret(value);
+    parse_token(value).map_err(|error| item.report(error)).ok()
+}
+
+/// Checks a secret that is sent in an HTTP header.
+///
+/// # Errors
+/// What is wrong with it, without the secret.
+pub fn parse_token(text: &str) -> Result<Secret, ValueError> {
+    let value = unwrap_secret(text);
     if value.contains('\n') {
         let advice = "write a single secret, on one line";
-        item.problem("the secret has several lines", Some(advice.into()));
-        return None;
+        return Err(ValueError::new("the secret has several lines", advice));
     }
     if value.is_empty() || !value.bytes().all(|b| b.is_ascii_graphic()) {
         let advice = if value.starts_with("Bearer ") || value.contains(" = ") {
@@ -156,13 +163,11 @@ pub fn header_safe(item: &Item<'_>, value: &str) -> Option<Secret> {
         } else {
             "use one or more letters, digits and punctuation characters"
         };
-        item.problem(
-            "the secret is empty, or has characters that are not allowed in an HTTP header",
-            Some(advice.into()),
-        );
-        return None;
+        let message =
+            "the secret is empty, or has characters that are not allowed in an HTTP header";
+        return Err(ValueError::new(message, advice));
     }
-    Some(Secret(value))
+    Ok(Secret(value))
 }
 
 /// The secret that `item` refers to, by one of the keys `env` and `file` of its table; `title` is

@@ -79,6 +79,8 @@ pub enum Limit {
     CachePurges,
     /// The memory for the index of the cache on disk.
     CacheIndex,
+    /// A file with passwords or a token has changed, and cannot be used.
+    CredentialFile,
     /// The disk of the state folder.
     StoredState,
     /// `cpu_time` or `memory` of a script.
@@ -129,6 +131,7 @@ impl Limit {
                 | Self::Descriptors
                 | Self::Memory
                 | Self::ScriptResources
+                | Self::CredentialFile
                 | Self::StoredState
         )
     }
@@ -202,6 +205,10 @@ impl Limit {
             Self::UdpLanes => "So many UDP targets share an IP address that replies from their \
                 other ports are dropped"
                 .into(),
+            Self::CredentialFile => format!(
+                "{subject} cannot be used, so its earlier passwords or token stay valid; the log \
+                 has the cause"
+            ),
             Self::HostsFile => "The hosts file is so large that its end is ignored".into(),
             Self::StoppedContainers => "So many containers have stopped that requests do not \
                 wait for the restart of some"

@@ -20,7 +20,7 @@ section! {
 
     /// A file with a line `NAME:HASH` or `NAME:HASH:COMMENT` for each user, as `htpasswd -B` writes
     /// it. Hashes may be bcrypt, Argon2 or SHA-crypt; apr1, MD5-crypt and SHA-1 are accepted with a
-    /// hint. Changes take effect with a reload. Required without `hashes`.
+    /// hint. The file is read again when it changes. Required without `hashes`.
     pub users as file: Option<String> = text("a file name", MAX_PATH_BYTES).privileged();
     /// The users with their hashes, instead of a file. Unlike a file's content, they are part of the
     /// configuration that the admin API shows. Plans and logs hide them.

@@ -60,7 +60,8 @@ impl JwksLocation {
     /// The file or the URL for messages, if it is watched for changes.
     pub fn shown_name(&self) -> Option<String> {
         match self {
-            Self::Secret(_) => None,
+            Self::Secret(SecretSource::Env(_)) => None,
+            Self::Secret(SecretSource::File(path)) => Some(path.display().to_string()),
             Self::PublicKey(name) | Self::JwksFile(name) => Some(name.clone()),
             Self::Url(endpoint) => Some(endpoint.shown().into_owned()),
         }
@@ -71,19 +72,17 @@ impl JwksLocation {
     /// # Errors
     /// What is wrong with them, in one phrase.
     pub fn read(&self, text: &[u8]) -> Result<VerifyingKeys, ValueError> {
+        let decoded =
+            || decode_text(text).map_err(|error| ValueError::without_advice(error.to_string()));
         let keys = match self {
-            Self::Secret(_) => VerifyingKeys::secrets(text),
+            Self::Secret(_) => VerifyingKeys::secrets(decoded()?.as_bytes()),
             Self::PublicKey(_) => {
                 let keys = PemFile::parse(text).and_then(|file| file.public_keys());
                 VerifyingKeys::public(
                     &keys.map_err(|error| ValueError::without_advice(error.to_string()))?,
                 )
             }
-            Self::JwksFile(_) | Self::Url(_) => VerifyingKeys::jwks(
-                decode_text(text)
-                    .map_err(|error| ValueError::without_advice(error.to_string()))?
-                    .as_bytes(),
-            ),
+            Self::JwksFile(_) | Self::Url(_) => VerifyingKeys::jwks(decoded()?.as_bytes()),
         };
         keys.map_err(|bad| match self.skipped_keys(text) {
             Some(skipped) => ValueError::new(bad.to_string(), skipped),
