@@ -20,9 +20,11 @@ pub fn bearer(name: &str) -> String {
     format!("authorization: Bearer {}", token(name))
 }
 
-/// A listener that verifies tokens, with further keys of `jwt`.
+/// A listener that verifies tokens for the audience `shop`, with further keys of `jwt`.
 pub fn with_jwt(origin: &Origin, keys: &str) -> Config {
-    Config::http().target(origin).listener(format!("jwt = {{ public_key = '{KEYS}', {keys} }}"))
+    Config::http()
+        .target(origin)
+        .listener(format!("jwt = {{ public_key = '{KEYS}', audience = 'shop', {keys} }}"))
 }
 
 /// Adds routes to the pool `app`, each with its path and its keys.

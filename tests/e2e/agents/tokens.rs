@@ -68,7 +68,7 @@ fn token_limits_an_agents_endpoints_and_lifetime() {
         (&[SECRET, "600", "{}"], 401, "endpoint not permitted"),
         (&[SECRET, "600", "blog"], 401, "endpoint not permitted"),
         (&[SECRET, "600", "blog", "shop"], 101, ""),
-        (&[SECRET, "600"], 101, ""),
+        (&[SECRET, "600"], 401, "endpoint not permitted"),
     ] {
         let (response, _) = connect(words);
         assert!(
@@ -78,7 +78,7 @@ fn token_limits_an_agents_endpoints_and_lifetime() {
         let is_denied = response.header("x-evenkeel-reason") == Some("endpoint-denied");
         assert_eq!(is_denied, printed == "endpoint not permitted", "{words:?}: {response:?}");
     }
-    let (response, _open) = connect(&[SECRET, "8"]);
+    let (response, _open) = connect(&[SECRET, "8", "shop"]);
     assert_eq!(response.status, 101);
     let expired =
         || balancer.admin.listener("agents").connections_ended.get("token-expired").copied();
@@ -131,7 +131,7 @@ fn outlive_the_first_token() {
     let mut client = connected_client(&balancer);
     // This one does not renew, so its end shows that the first token has expired.
     let (response, _witness) =
-        connect_with_token(&balancer, "/piko/v1/upstream/shop", "", &[SECRET, "8"]);
+        connect_with_token(&balancer, "/piko/v1/upstream/shop", "", &[SECRET, "8", "shop"]);
     assert_eq!(response.status, 101);
 
     fs::rename(dir.write("next", &sign(&[SECRET, "600", "shop"])), &file).unwrap();
@@ -233,8 +233,8 @@ fn without_renewal_a_new_token_opens_a_new_tunnel_and_no_request_fails() {
     let heads = Arc::clone(&open);
     let way = ScriptedServer::start(move |call| drop(hide_renewal(call.stream, to, &heads)));
     let is_open = |token: &str| open.lock().unwrap().iter().any(|head| head.contains(token));
-    let [first, bad, second] =
-        [[SECRET, "600"], ["another secret", "600"], [SECRET, "6000"]].map(|words| sign(&words));
+    let [first, bad, second] = [[SECRET, "600"], ["another secret", "600"], [SECRET, "6000"]]
+        .map(|[secret, seconds]| sign(&[secret, seconds, "shop"]));
     let file = dir.write("token", &first);
     let agent = start(
         agent(to.port(), "http", &origin)
@@ -266,8 +266,10 @@ fn without_renewal_a_new_token_opens_a_new_tunnel_and_no_request_fails() {
 fn token_without_expiry_is_accepted_for_agents_but_not_for_http() {
     need!("python3");
     let jwt = "jwt.secret.env = 'JWT'";
-    let config =
-        Config::http().listener(jwt).pool("discover.agents = 'shop'").append(listener(jwt));
+    let config = Config::http()
+        .listener(jwt)
+        .pool("discover.agents = 'shop'")
+        .append(listener(&format!("{jwt}\ntunnel.require_endpoints = false")));
     let balancer = launch(config).env("JWT", SECRET).start();
     let (response, _open) =
         connect_with_token(&balancer, "/piko/v1/upstream/shop", "", &[SECRET, "0"]);
@@ -334,7 +336,7 @@ fn removing_a_key_disconnects_only_its_agents() {
             &balancer,
             &format!("/piko/v1/upstream/{endpoint}"),
             "",
-            &[secret, "600"],
+            &[secret, "600", endpoint],
         )
     });
     assert!(agents.iter().all(|(response, _)| response.status == 101));

@@ -134,7 +134,8 @@ pub(crate) fn authorize(
     let unknown = || Rejection::new(Reason::AgentRefused, "unknown tenant");
     let signed = |tokens: &Arc<TokenVerifier>| -> Result<Permission, Rejection> {
         let keys = tokens.keys().version();
-        let requires_endpoints = service.requires_endpoints;
+        // The tokens of a tenant are limited to its own endpoints anyway.
+        let requires_endpoints = service.requires_endpoints.unwrap_or(credentials.tenant.is_none());
         let inputs = VerificationInputs { tokens: Arc::clone(tokens), keys, requires_endpoints };
         let verified = match before {
             Some(same @ Permission { inputs: Some(previous), .. })
@@ -259,6 +260,9 @@ fn verify(
             _ => Rejection::new(reason, "invalid token"),
         }
     })?;
+    if !bearer.is_for(None) {
+        return Err(Rejection::new(Reason::TokenMisdirected, "invalid token"));
+    }
     let lacks_endpoints = inputs.requires_endpoints && bearer.endpoints.is_none();
     if !bearer.is_entitled || lacks_endpoints || !bearer.permits(endpoint.as_bytes()) {
         return Err(not_permitted());

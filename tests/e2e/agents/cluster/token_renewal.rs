@@ -28,7 +28,7 @@ fn renew_and_move() {
         .map(|number| site.launch(site.config(number, "") + guarded).env("JWT", SECRET).start());
     [&first, &second, &third].iter().for_each(|node| wait_healthy(node, 3));
     // The short token comes by a renewal, so that starting takes none of its time.
-    let file = dir.write("token", &sign(&[SECRET, "600"]));
+    let file = dir.write("token", &sign(&[SECRET, "600", "shop"]));
     let config = site.agents_config(&site.tunnels[1], 1, 1);
     let agent = start(config.replace("connect =", &format!("token.file = {file:?}, connect =")));
     wait_agents(&first, 2, &["n1"]);
@@ -40,7 +40,7 @@ fn renew_and_move() {
         assert_eq!(client.reader().bytes(text.len()).unwrap(), text.as_bytes());
     };
     let renew = |seconds: &str, accepted: usize| {
-        fs::rename(dir.write("next", &sign(&[SECRET, seconds])), &file).unwrap();
+        fs::rename(dir.write("next", &sign(&[SECRET, seconds, "shop"])), &file).unwrap();
         wait_until("both tunnels to be renewed", LONG_TIMEOUT, || {
             agent.stderr().matches("has accepted the new token").count() >= accepted
         });
@@ -50,7 +50,7 @@ fn renew_and_move() {
     renew("12", 2);
     // This one does not renew, so its end shows that the short token has expired.
     let (response, _witness) =
-        connect_with_token(&second, "/piko/v1/upstream/shop", "", &[SECRET, "12"]);
+        connect_with_token(&second, "/piko/v1/upstream/shop", "", &[SECRET, "12", "shop"]);
     assert_eq!(response.status, 101);
     renew("6000", 4);
     drop(hurry);

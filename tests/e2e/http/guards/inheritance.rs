@@ -44,8 +44,11 @@ fn omitting_an_optional_token_avoids_no_requirement() {
 #[test]
 fn a_list_requires_every_value_and_inherit_false_drops_the_listeners_rules() {
     let origin = Origin::start("a");
-    let config = with_jwt(&origin, "audience = 'shop', require.scope = ['read', 'write']");
-    let proxy = start(with_routes(config, &[("/any", "jwt.inherit = false")]));
+    let config = with_jwt(&origin, "require.scope = ['read', 'write']");
+    let proxy = start(with_routes(
+        config,
+        &[("/any", "jwt.inherit = false\njwt.audience = ['shop', 'bank']")],
+    ));
     let statuses = |path| {
         ["anna", "otto", "eve", "forged"].map(|user| get(&proxy, path, &[&bearer(user)]).status)
     };
@@ -56,7 +59,7 @@ fn a_list_requires_every_value_and_inherit_false_drops_the_listeners_rules() {
 #[test]
 fn a_printed_route_keeps_its_overrides_and_follows_its_listener() {
     let origin = Origin::start("a");
-    let config = with_jwt(&origin, "optional = true, audience = 'shop'");
+    let config = with_jwt(&origin, "optional = true");
     let proxy = start(with_routes(config, &[("/r", "jwt.optional = false")]));
     let printed = proxy.admin.config().replacen("\"shop\"", "\"bank\"", 1);
     std::fs::write(proxy.config_path(), printed).unwrap();
@@ -74,8 +77,7 @@ fn check_names_lost_rules_and_explain_shows_effective_ones() {
         ("/partner", "jwt.jwks = 'http://127.0.0.1:1/'"),
         ("/passwords", &passwords),
     ];
-    let config =
-        with_jwt(&origin, "audience = 'shop', require.org = 'ours', headers.x-user = 'sub'");
+    let config = with_jwt(&origin, "require.org = 'ours', headers.x-user = 'sub'");
     let config = with_routes(config, &routes).route("header.x-user = 'admin'", "pool = 'app'");
     let dir = TempDir::new();
     dir.write("evenkeel.toml", &config.to_string());

@@ -57,7 +57,7 @@ fn the_claims_of_a_token_are_under_the_configured_key() {
     let show = "local all = h:streamInfo():dynamicMetadata():get('envoy.filters.http.jwt_authn')
         local key, claims = next(all or {})
         h:respond({ [':status'] = 200 }, key and key .. ' ' .. claims.sub)";
-    let jwt = format!("jwt = {{ public_key = '{KEYS}', optional = true }}");
+    let jwt = format!("jwt = {{ public_key = '{KEYS}', audience = 'shop', optional = true }}");
     let table = scripts.table("own", show, "");
 
     let proxy = start(through(&origin, &table).listener(&jwt));

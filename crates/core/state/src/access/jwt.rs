@@ -61,6 +61,8 @@ pub struct VerifiedToken {
     pub is_entitled: bool,
     /// The only endpoints that it permits; `None` if it lists none.
     pub endpoints: Option<Box<[String]>>,
+    /// The hosts that `aud` names, if the token has that claim and no `audience` has verified it.
+    audience_hosts: Option<Box<[String]>>,
 }
 
 impl TokenVerifier {
@@ -134,6 +136,17 @@ impl VerifiedToken {
             .is_none_or(|names| names.iter().any(|name| name.as_bytes() == endpoint))
     }
 
+    /// Whether the token is meant for this recipient (RFC 7519 §4.1.3). Without `audience`, a token
+    /// with `aud` must name the host. `host` is `None` if the client could choose any.
+    #[inline]
+    pub fn is_for(&self, host: Option<&str>) -> bool {
+        let Some(named) = &self.audience_hosts else { return true };
+        host.is_some_and(|host| {
+            let host = host.strip_suffix('.').unwrap_or(host);
+            named.iter().any(|named| named.eq_ignore_ascii_case(host))
+        })
+    }
+
     fn new(claims: Claims, config: &Jwt) -> Self {
         let mut lines = Vec::new();
         for (name, claim) in &config.headers {
@@ -152,8 +165,18 @@ impl VerifiedToken {
         let is_entitled = config.require.iter().all(|(claim, wanted)| has(claim, wanted));
         let endpoints = (!claims.is_empty(ENDPOINTS_CLAIM))
             .then(|| claims.values(ENDPOINTS_CLAIM).into_iter().map(Cow::into_owned).collect());
-        Self { claims, lines, is_entitled, endpoints }
+        let has_unverified_audience = config.rules.audiences.is_empty() && !claims.is_empty("aud");
+        let audience_hosts = has_unverified_audience
+            .then(|| claims.values("aud").iter().map(|one| host_of(one).to_owned()).collect());
+        Self { claims, lines, is_entitled, endpoints, audience_hosts }
     }
+}
+
+/// The host of an audience that is a URL, or else the audience itself.
+fn host_of(audience: &str) -> &str {
+    let url = audience.strip_prefix("https://").or_else(|| audience.strip_prefix("http://"));
+    let Some(rest) = url else { return audience };
+    evenkeel_http1::without_port(rest.split(['/', '?', '#']).next().unwrap_or_default())
 }
 
 /// Numbers that are never used twice.
@@ -199,6 +222,24 @@ impl KeySet {
         }
         is_other
     }
+}
+
+/// The watched key sets, each with a name for metrics and problems. URLs that differ only in a hidden
+/// credential are numbered, so that no two sources share a name.
+pub fn named_key_sets(sets: &[Arc<KeySet>]) -> Vec<(String, &KeySet)> {
+    let mut urls_by_name = HashMap::<String, Vec<_>>::new();
+    let named = sets.iter().filter_map(|set| {
+        let name = set.source.location.shown_name()?;
+        let JwksLocation::Url(endpoint) = &set.source.location else { return Some((name, &**set)) };
+
+        let urls = urls_by_name.entry(name.clone()).or_default();
+        let position = urls.iter().position(|url| *url == &endpoint.url).unwrap_or_else(|| {
+            urls.push(&endpoint.url);
+            urls.len() - 1
+        });
+        Some((if position == 0 { name } else { format!("{name} #{}", position + 1) }, &**set))
+    });
+    named.collect()
 }
 
 /// All key sets of a configuration.
@@ -377,5 +418,29 @@ mod tests {
         assert!(!set.put(keys(&one)));
         sets.apply(&secret(&other));
         assert!(Arc::ptr_eq(&sets.all()[0], &set) && !set.put(keys(&other)));
+    }
+
+    #[test]
+    fn urls_that_differ_in_a_credential_have_different_names() {
+        let sets = ["a", "b", "a"].map(|key| {
+            let config = config(&format!("jwks = 'http://[::1]/?key={key}'"), "");
+            Arc::new(KeySet::new(&config.listeners[0].jwt().unwrap().keys))
+        });
+        let names: Vec<_> = named_key_sets(&sets).into_iter().map(|(name, _)| name).collect();
+        let shown = "http://[::1]/?key=(hidden)";
+        assert_eq!(names, [shown, &format!("{shown} #2"), shown]);
+    }
+
+    #[test]
+    fn without_an_audience_a_token_must_name_the_host() {
+        for (audience, host) in [
+            ("shop.test", "shop.test"),
+            ("https://shop.test", "shop.test"),
+            ("https://shop.test:8443/api?v=1", "shop.test"),
+            ("https://shop.test@bank.test/", "shop.test@bank.test"),
+            ("api://shop.test", "api://shop.test"),
+        ] {
+            assert_eq!(host_of(audience), host);
+        }
     }
 }

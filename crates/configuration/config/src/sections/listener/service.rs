@@ -229,8 +229,20 @@ fn http<'a>(reader: &ListenerReader<'a>, added: AddedRoutes<'a>) -> Option<HttpS
 
     let rate_limit = limit.and_then(|limit| RateLimit::read(&limit, reader.has(LISTENER.jwt)));
     let scripts = named_scripts(reader, LISTENER.scripts);
-    let rules =
-        ListenerRules { jwt: jwt.as_ref(), rate_limit: rate_limit.as_ref(), scripts: &scripts };
+    let rules = ListenerRules {
+        pool: pool.as_ref(),
+        jwt: jwt.as_ref(),
+        rate_limit: rate_limit.as_ref(),
+        scripts: &scripts,
+    };
+    if let Some(jwt) = &jwt
+        && pool.is_some()
+    {
+        let position = reader.key_position(LISTENER.jwt);
+        evenkeel_policy::policies::guard::tables::jwt::hint_at_audience(
+            reader.cx, &position, jwt, false,
+        );
+    }
     hint_at_listener(reader.cx, &reader.key_position(LISTENER.rate_limit), rules);
     let routes = routes::read_with_rules(
         &added.with(reader.tables(LISTENER.route)),

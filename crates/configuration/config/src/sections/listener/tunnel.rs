@@ -57,9 +57,9 @@ section! {
     /// Why this default: These clients bypass routes and their access rules.
     pub forward as forwards: bool = flag(false);
     /// With `jwt`, reject signed tokens that do not list their endpoints (`piko.endpoints`), and so
-    /// would be valid for all.
-    /// Why this default: Piko accepts such tokens, too.
-    pub require_endpoints as requires_endpoints: bool = flag(false);
+    /// would be valid for all. Without this key, only the tokens of tenants need no such list. Piko
+    /// behaves as with `false`.
+    pub require_endpoints as requires_endpoints: Option<bool> = inherited_flag();
     /// Let TCP connections and WebSockets [continue in another tunnel](../reference/agents.md#outages)
     /// if theirs is lost. A change applies to new tunnels. A cluster always resumes streams.
     /// Why this default: Otherwise a new address or a short outage resets every shell.
@@ -192,7 +192,17 @@ pub(super) fn read(listener: &ListenerReader<'_>) -> Option<TunnelService> {
         let message = "this listener would accept neither agents nor clients";
         reader.conflict(TUNNEL.agents, message, "add forward = true");
     }
-    if service.requires_endpoints && !listener.has(LISTENER.jwt) && !reader.has(TUNNEL.tenant) {
+    if service.jwt.is_some() && service.requires_endpoints.is_none() {
+        listener.cx.hint(
+            &listener.key_position(LISTENER.jwt),
+            "tokens that list no endpoints in the claim `piko.endpoints` are rejected",
+            "set tunnel.require_endpoints = true to confirm this, or false to let them serve every endpoint",
+        );
+    }
+    if service.requires_endpoints == Some(true)
+        && !listener.has(LISTENER.jwt)
+        && !reader.has(TUNNEL.tenant)
+    {
         let message = "`require_endpoints` only applies to signed tokens";
         reader.conflict(TUNNEL.require_endpoints, message, "add `jwt` to the listener");
     }
@@ -510,7 +520,7 @@ mod tests {
             forwards: false,
             resumes: true,
             resumes_requests: false,
-            requires_endpoints: false,
+            requires_endpoints: None,
             max_per_address: None,
             tenants: Vec::new(),
         };

@@ -58,7 +58,15 @@ impl Jwt {
         };
         let token = std::str::from_utf8(token).map_err(|_| Reason::TokenMalformed)?;
         let verified = ctx.parse_ctx.worker.verify(&self.tokens, token);
-        verified.map(Some).inspect_err(|reason| self.refresh_keys(token, *reason, ctx))
+        let verified = verified.inspect_err(|reason| self.refresh_keys(token, *reason, ctx))?;
+
+        // On a route for any host, a client could send the name of the service that its token is for.
+        let route = ctx.route_match.route(ctx.parse_ctx.view);
+        let has_host = route.is_some_and(|route| route.when.host.is_some());
+        if !verified.is_for(has_host.then(|| ctx.request.host_name())) {
+            return Err(Reason::TokenMisdirected);
+        }
+        Ok(Some(verified))
     }
 
     /// Makes the request wait for newer keys, if they might verify its rejected token.

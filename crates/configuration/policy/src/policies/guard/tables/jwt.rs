@@ -13,6 +13,7 @@ use crate::policies::guard::tables::jwt_keys::{JwksLocation, KeySource, TokenLoc
 use crate::policies::guard::tables::openid::{OpenId, metadata_path};
 use crate::redirects::{is_local, redirect_tls};
 use evenkeel_schema::definition::quoted;
+use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::prelude::*;
 use evenkeel_schema::values::pem_hints::hint_notes;
 use evenkeel_schema::values::secret::{SECRET, SecretKeys, SecretSource, secret, token};
@@ -73,8 +74,8 @@ section! {
     /// The accepted issuers (`iss`).
     issuer: Vec<String> = one_or_list(&TEXT, MAX_ENTRIES),
         print print_issuers;
-    /// The accepted audiences (`aud`). Without this key, tokens that the issuer has made for other
-    /// services are accepted, too.
+    /// The accepted audiences (`aud`). Without this key, a token that has `aud` must name the request's
+    /// host there, and the route must have a `when.host`.
     audience: Vec<String> = one_or_list(&TEXT, MAX_ENTRIES),
         print |jwt, out| out.put(JWT.audience, &jwt.rules.audiences);
     /// The allowed clock skew between the issuer and this machine.
@@ -134,7 +135,22 @@ pub fn of_agents<T: Table, V: Holds<One = JwtKeys>>(
             "remove them",
         );
     }
+    hint_at_audience(owner.cx, &owner.key_position(key), &jwt, false);
     Some(Arc::new(jwt))
+}
+
+/// Says which tokens are rejected for lack of an `audience`. `has_host`: the route names its hosts.
+pub fn hint_at_audience(cx: &ReadContext<'_>, position: &Position, jwt: &Jwt, has_host: bool) {
+    if jwt.rules.audiences.is_empty() {
+        let unless = if has_host { ", unless it names the request's host" } else { "" };
+        let message =
+            format!("without `jwt.audience`, a token with `aud` is rejected here{unless}");
+        cx.hint(
+            position,
+            message,
+            "set `jwt.audience` to the name that the issuer gives this service",
+        );
+    }
 }
 
 fn rules(reader: &JwtReader<'_>, openid: Option<&OpenId>) -> ValidationRules {

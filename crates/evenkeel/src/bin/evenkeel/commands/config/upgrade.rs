@@ -1,6 +1,6 @@
 //! `evenkeel upgrade`: replace the running process without refusing connections.
 
-use evenkeel_admin_api::{PREFIX, Upgrade};
+use evenkeel_admin_api::{PREFIX, Plan, Upgrade};
 use serde::Deserialize;
 
 use crate::cli::GlobalArgs;
@@ -32,6 +32,12 @@ pub(crate) fn run(global: &GlobalArgs) -> Result<Exit, CliError> {
     let progress = Progress::waiting("waiting for the new process");
     let Upgrade { pid } = client.submit(ChangeRequest::post(&format!("{PREFIX}/upgrade")))?;
     drop(progress);
+
+    // Only the new release knows which lines it treats differently. Without a file, there are none.
+    let dry_run = format!("{PREFIX}/reload?dry_run=1");
+    if let Ok(plan) = ApiClient::new(global)?.submit::<Plan>(ChangeRequest::post(&dry_run)) {
+        super::reload::print_hints(&plan);
+    }
     output::print(&format!("process {pid} is now serving; the old one finishes its connections\n"))
 }
 
