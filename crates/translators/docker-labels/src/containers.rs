@@ -1,6 +1,7 @@
 //! Converts the entries of `/containers/json` into targets.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use evenkeel_config::listing::{at, collect, weight_of};
 use evenkeel_config::{Target, TargetList};
@@ -55,6 +56,9 @@ pub struct ContainerReader<'a> {
     pub all: &'a [Json],
     /// The networks in which this process has no address.
     pub unshared_networks: &'a [String],
+    /// Set if the daemon is on another machine: the networks that reach beyond that machine. An address
+    /// in any other network may be that of an unrelated container here.
+    pub remote_networks: Option<&'a [String]>,
 }
 
 impl ContainerReader<'_> {
@@ -135,7 +139,10 @@ impl ContainerReader<'_> {
     /// The address in the chosen network, or else in the first that has one. Shared networks come first.
     fn network_ip<'c>(&self, networks: &'c Json, chosen: Option<&str>) -> Option<&'c str> {
         let networks = networks.as_object()?.iter();
-        let allowed = networks.filter(|(name, _)| chosen.is_none_or(|only| only == *name));
+        let allowed = networks.filter(|(name, _)| {
+            chosen.is_none_or(|only| only == *name)
+                && self.remote_networks.is_none_or(|reachable| reachable.contains(name))
+        });
 
         let addresses = ADDRESS_KEYS.iter().flat_map(|key| {
             allowed.clone().filter_map(move |(name, network)| Some((name, network[key].as_str()?)))
@@ -172,17 +179,23 @@ impl ContainerReader<'_> {
             ip
         } else if networks["host"].is_object() {
             self.daemon_host
+        } else if self.remote_networks.is_some() {
+            let advice =
+                format!("is on another machine; publish its port {port} on that machine's address");
+            let mut published = self.published_ports(owner, port);
+            let published = published.find(|one| !is_loopback(&one["IP"])).ok_or(advice)?;
+            port = published["PublicPort"].as_u64().unwrap_or(0);
+            self.published_host(published)
         } else if let Some(name) = chosen {
             return Err(format!("has no address in the network {name:?}"));
         } else if networks.is_null()
             || ["pasta", "slirp4netns"].iter().any(|mode| networks[mode].is_object())
         {
             // Rootless Podman: only published ports can be reached.
-            let published = self.published_port(owner, port);
+            let published = self.published_ports(owner, port).next();
             let published = published.ok_or(format!("has no address; publish its port {port}"))?;
             port = published["PublicPort"].as_u64().unwrap_or(0);
-            let is_specific = |ip: &&str| !["", "0.0.0.0", "::"].contains(ip);
-            published["IP"].as_str().filter(is_specific).unwrap_or(self.daemon_host)
+            self.published_host(published)
         } else {
             return Err("has no address".to_owned());
         };
@@ -211,9 +224,18 @@ impl ContainerReader<'_> {
         }
     }
 
-    fn published_port<'c>(&self, container: &'c Json, private: u64) -> Option<&'c Json> {
+    fn published_host<'c>(&'c self, published: &'c Json) -> &'c str {
+        let is_specific = |ip: &&str| !["", "0.0.0.0", "::"].contains(ip);
+        published["IP"].as_str().filter(is_specific).unwrap_or(self.daemon_host)
+    }
+
+    fn published_ports<'c>(
+        &self,
+        container: &'c Json,
+        private: u64,
+    ) -> impl Iterator<Item = &'c Json> {
         let protocol = if self.is_udp { "udp" } else { "tcp" };
-        ports(container).find(|port| {
+        ports(container).filter(move |port| {
             port["Type"] == protocol
                 && port["PrivatePort"] == private
                 && port["PublicPort"].as_u64().is_some_and(|public| public > 0)
@@ -224,6 +246,10 @@ impl ContainerReader<'_> {
 /// The ID or name of the container whose network this one shares (`--network container:…`).
 pub fn network_owner(container: &Json) -> Option<&str> {
     container["HostConfig"]["NetworkMode"].as_str()?.strip_prefix("container:")
+}
+
+fn is_loopback(address: &Json) -> bool {
+    address.as_str().and_then(|text| text.parse::<IpAddr>().ok()).is_some_and(|ip| ip.is_loopback())
 }
 
 fn is_named(container: &Json, id_or_name: &str) -> bool {
@@ -278,6 +304,7 @@ mod tests {
             unhealthy: &[json!({ "Id": "sick" })],
             all: &[owner],
             unshared_networks: &[],
+            remote_networks: None,
         };
         let found = reader.read(&PoolName::new("app").unwrap(), &[container]);
         let TargetList { targets, skipped } = found.list();
@@ -378,6 +405,30 @@ mod tests {
             (json!({ "evenkeel.pool": "other" }), ""),
         ] {
             assert_eq!(read(&members, false), expected, "{members}");
+        }
+    }
+
+    #[test]
+    fn a_remote_container_is_reached_at_its_published_port() {
+        let reachable = ["overlay".to_owned()];
+        let reader = ContainerReader {
+            daemon_host: "192.0.2.1",
+            remote_networks: Some(&reachable),
+            ..ContainerReader::default()
+        };
+        let address = |network: &str, ip: &str, public: u16| {
+            let container = json!({
+                "Ports": [{ "IP": ip, "PrivatePort": 80, "PublicPort": public, "Type": "tcp" }],
+                "NetworkSettings": { "Networks": { network: { "IPAddress": "172.17.0.2" } } },
+            });
+            reader.target(&container, None, None).map(|target| target.address.to_string())
+        };
+
+        assert_eq!(address("bridge", "0.0.0.0", 8000).unwrap(), "192.0.2.1:8000");
+        assert_eq!(address("bridge", "192.0.2.7", 8000).unwrap(), "192.0.2.7:8000");
+        assert_eq!(address("overlay", "", 0).unwrap(), "172.17.0.2:80");
+        for (ip, public) in [("", 0), ("127.0.0.1", 8000)] {
+            assert!(address("bridge", ip, public).unwrap_err().contains("on another machine"));
         }
     }
 }

@@ -40,6 +40,7 @@ impl LabelReport {
             unhealthy: &[],
             all: containers,
             unshared_networks: &[],
+            remote_networks: None,
         };
         let (contribution, mut findings) = translate(config, docker, &reader, containers);
         sources.set("docker", contribution);

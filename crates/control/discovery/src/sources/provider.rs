@@ -10,7 +10,7 @@ use evenkeel_types::{PoolName, TargetAddr};
 
 use super::consul::ConsulSource;
 use super::custom::CustomSource;
-use super::dns::{DnsAddressSource, DnsSrvSource};
+use super::dns::{DnsAddressSource, DnsSrvSource, Queries};
 use super::docker::DockerSource;
 use super::file::FileSource;
 use super::http::HttpSource;
@@ -43,12 +43,15 @@ impl Provider {
         let interval = discover.interval;
         let service = |endpoint: &ServiceUrl| RemoteService::of(endpoint, names.clone());
         Some(match &discover.discovery_source {
-            DiscoverySource::Addresses { host, port } => {
-                Self::Addresses(DnsAddressSource::new(names, Arc::clone(host), *port))
-            }
-            DiscoverySource::SrvRecords(name) => {
-                Self::Services(DnsSrvSource::new(names, Arc::clone(name)))
-            }
+            DiscoverySource::Addresses { host, port } => Self::Addresses(DnsAddressSource::new(
+                Queries::new(names, pool.clone()),
+                Arc::clone(host),
+                *port,
+            )),
+            DiscoverySource::SrvRecords(name) => Self::Services(DnsSrvSource::new(
+                Queries::new(names, pool.clone()),
+                Arc::clone(name),
+            )),
             DiscoverySource::File(name) => Self::File(FileSource::new(folder.join(name), interval)),
             DiscoverySource::Http(endpoint) => {
                 Self::Http(HttpSource::new(service(endpoint), interval))
@@ -73,7 +76,7 @@ impl Provider {
     /// Whether the source delays its own retries after an error. For all other sources, the caller
     /// must do so.
     pub(super) fn has_own_retry_delay(&self) -> bool {
-        matches!(self, Self::File(_) | Self::Kubernetes(_) | Self::Custom(_))
+        !matches!(self, Self::Http(_) | Self::Docker(_) | Self::Consul(_))
     }
 
     /// Whether the source yields its list again when that has expired. An unlisted target is then
@@ -89,6 +92,12 @@ impl Provider {
             Self::Docker(source) => source.confirm_removed(unlisted),
             Self::Consul(source) => source.confirm_removed(unlisted).await,
             Self::Kubernetes(_) => unlisted.iter().cloned().collect(),
+            Self::Addresses(DnsAddressSource { queries, .. })
+            | Self::Services(DnsSrvSource { queries, .. })
+                if queries.is_gone =>
+            {
+                unlisted.iter().cloned().collect()
+            }
             Self::Addresses(_)
             | Self::Services(_)
             | Self::File(_)

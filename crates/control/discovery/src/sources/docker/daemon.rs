@@ -1,12 +1,13 @@
 //! Lists the containers of a daemon, and waits for the events that make a listing outdated.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use evenkeel_config::JsonBudget;
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_docker_labels::containers::{self, ContainerReader};
 use evenkeel_http_client::{Error, Response};
+use evenkeel_net::{host_name, is_local};
 use evenkeel_types::percent::encode_component;
 use evenkeel_types::{TargetAddr, decode_text_lossy};
 use serde_json::{Value as Json, json};
@@ -49,6 +50,7 @@ pub(super) struct Listing {
     unhealthy: Vec<Json>,
     all: Vec<Json>,
     unshared_networks: Vec<String>,
+    remote_networks: Option<Vec<String>>,
     daemon_host: String,
 }
 
@@ -120,14 +122,29 @@ impl Daemon {
             unhealthy = read_list(self.get_filtered(&filters).await?, &mut budget).await?;
         }
         let mut all = Vec::new();
-        if members.iter().any(|container| containers::network_owner(container).is_some()) {
+        let client = self.service.client().await?;
+        let addresses: Vec<_> = client.destination.addresses().iter().map(SocketAddr::ip).collect();
+        let is_own_address = addresses.is_empty() || addresses.iter().any(|ip| is_local(*ip));
+        if !is_own_address || members.iter().any(|one| containers::network_owner(one).is_some()) {
             all = read_list(self.get("/containers/json").await?, &mut budget).await?;
         }
+        let is_remote = !is_own_address
+            && !networks::shows_same_machine(&all, &addresses, host_name().as_deref());
+        let remote_networks =
+            if is_remote { Some(self.reachable_networks(&mut budget).await?) } else { None };
         let has_event = std::mem::take(&mut self.has_event);
         self.due = Instant::now() + if has_event { RECHECK_DELAY } else { RESYNC_INTERVAL };
 
         let unshared_networks = networks::unshared(members.iter().chain(&all));
-        Ok(Listing { members, unhealthy, all, unshared_networks, daemon_host: self.host.clone() })
+        let daemon_host = self.host.clone();
+        Ok(Listing { members, unhealthy, all, unshared_networks, remote_networks, daemon_host })
+    }
+
+    /// The networks that reach beyond the daemon's machine. A proxy may forbid that request.
+    async fn reachable_networks(&self, budget: &mut JsonBudget) -> Result<Vec<String>, FetchError> {
+        let response = self.service.client().await?.get("/networks", &[], Duration::ZERO).await?;
+        let Ok(response) = response.require_ok() else { return Ok(Vec::new()) };
+        Ok(networks::beyond_one_machine(&read_list(response, budget).await?))
     }
 
     async fn get_filtered(&self, filters: &Json) -> Result<Response, Error> {
@@ -148,6 +165,7 @@ impl Listing {
             unhealthy: &self.unhealthy,
             all: &self.all,
             unshared_networks: &self.unshared_networks,
+            remote_networks: self.remote_networks.as_deref(),
         }
     }
 }
