@@ -164,11 +164,9 @@ pub(super) fn certificates(sink: &mut dyn MetricSink, snapshot: &Snapshot) {
     let help = "1 while the JWT keys cannot be read from this file or URL; the last valid keys stay in use.";
     sink.family("evenkeel_token_keys_broken", MetricType::Gauge, help);
     let mut by_source = BTreeMap::new();
-    for set in &snapshot.key_sets {
-        if let Some(source) = set.source.location.shown_name() {
-            *by_source.entry(source).or_insert(false) |=
-                set.live.status().is_some_and(|heard| heard.error.is_some());
-        }
+    for (source, set) in evenkeel_state::named_key_sets(&snapshot.key_sets) {
+        *by_source.entry(source).or_insert(false) |=
+            set.live.status().is_some_and(|heard| heard.error.is_some());
     }
     for (source, is_broken) in by_source {
         sink.sample(&[("source", &source)], is_broken);

@@ -67,6 +67,11 @@ fn of_rejections(
 ) -> Finding {
     let mut key = FindingKey::new(ProblemKind::FirewallWouldReject, Some(route.shown_label()));
     key.variant = view.config.name.to_string();
+    // Several routes may have the same label up to a credential.
+    if route.shown_label() != &*route.label {
+        let position = view.config.routes().iter().position(|own| own.label == route.label);
+        key.variant = format!("{} {}", key.variant, position.unwrap_or_default());
+    }
 
     let message = format!(
         "On route {}, the firewall {} would have rejected {}{} of {}",

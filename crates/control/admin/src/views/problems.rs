@@ -467,10 +467,9 @@ impl Problems {
             }
         }
         let mut seen = HashSet::new();
-        for set in &snapshot.key_sets {
+        for (source, set) in evenkeel_state::named_key_sets(&snapshot.key_sets) {
             let status = set.live.status();
-            if let Some(source) = set.source.location.shown_name()
-                && let Some(error) = status.as_ref().and_then(|status| status.error.as_ref())
+            if let Some(error) = status.as_ref().and_then(|status| status.error.as_ref())
                 && seen.insert(source.clone())
             {
                 let (severity, effect) = if set.is_known() {

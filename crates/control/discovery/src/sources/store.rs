@@ -9,6 +9,7 @@ use evenkeel_config::{DiscoverySource, Target, TargetList, targets_of_json, targ
 use evenkeel_config::{parse_json, url_without_credentials};
 use evenkeel_disk::{ReplaceOptions, WatchedFile, describe_io_error, replace_file};
 use evenkeel_net::task::spawn_blocking;
+use evenkeel_tls::sha256;
 use evenkeel_types::PoolName;
 use serde_json::Value as Json;
 use tokio::time::Instant;
@@ -28,7 +29,8 @@ pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct TargetStore {
     file: String,
-    /// Identifies the source. Targets stored for another source are ignored.
+    /// Identifies the source, with any credentials in its URL. Targets stored for another source are
+    /// ignored.
     source: String,
     /// The last error, so that it is reported only once.
     last_error: Option<String>,
@@ -43,7 +45,7 @@ impl TargetStore {
         let (key, value) = source.key_and_value();
         Self {
             file: format!("{pool}.targets.json"),
-            source: format!("{key} {}", url_without_credentials(&value)),
+            source: format!("{key} {value}"),
             last_error: None,
             last_written: None,
             retry_at: None,
@@ -61,8 +63,7 @@ impl TargetStore {
         let (cause, fate) =
             match loaded.unwrap_or_else(|error| Err(LoadError::Io(io::Error::other(error)))) {
                 Ok(None) => return Ok(Vec::new()),
-                // Releases up to 0.8.0 have stored the credentials too.
-                Ok(Some(stored)) if url_without_credentials(&stored.source) == self.source => {
+                Ok(Some(stored)) if stored.is_of(&self.source) => {
                     return Ok(stored.targets);
                 }
                 Ok(Some(_)) => {
@@ -79,7 +80,12 @@ impl TargetStore {
     /// Stores the targets. An existing file that cannot be used is renamed first. Returns what is
     /// wrong, if that is news.
     pub(super) async fn write(&mut self, dir: PathBuf, targets: &[Target]) -> Option<String> {
-        let members = [("version", FORMAT_VERSION.into()), ("feed", self.source.as_str().into())];
+        let shown_source = url_without_credentials(&self.source);
+        let mut members =
+            vec![("version", FORMAT_VERSION.into()), ("feed", (*shown_source).into())];
+        if shown_source != self.source {
+            members.push(("feed_sha256", sha256(self.source.as_bytes()).into()));
+        }
         let text = targets_to_json(targets, &members);
         let path = dir.join(&self.file);
         let shown = path.display().to_string();
@@ -119,7 +125,19 @@ impl TargetStore {
 /// The content of a valid file.
 struct StoredTargets {
     source: String,
+    /// The hash of the whole source, if `source` hides a part of it.
+    source_sha256: Option<String>,
     targets: Vec<Target>,
+}
+
+impl StoredTargets {
+    /// A text with hidden parts fits several sources, so without a hash it identifies none.
+    fn is_of(&self, source: &str) -> bool {
+        match &self.source_sha256 {
+            Some(hash) => *hash == sha256(source.as_bytes()),
+            None => self.source == source,
+        }
+    }
 }
 
 /// Why an existing file cannot be used.
@@ -159,7 +177,8 @@ fn load(file: &mut WatchedFile) -> Result<Option<StoredTargets>, LoadError> {
     // Release 0.1.0 also stored socket paths with shell syntax.
     let list = listing::validate(TargetList { targets, skipped: Vec::new() });
     let targets = list.map_err(LoadError::Damaged)?.targets;
-    Ok(Some(StoredTargets { source: source.to_owned(), targets }))
+    let source_sha256 = json["feed_sha256"].as_str().map(str::to_owned);
+    Ok(Some(StoredTargets { source: source.to_owned(), source_sha256, targets }))
 }
 
 /// Renames an unusable file to the first free `NAME.N.bak`, and returns a log message if it did.
@@ -245,5 +264,29 @@ mod tests {
         assert!(store.write(place(), &targets).await.unwrap().contains("app.targets.json.1.bak"));
         assert_eq!(store.read(place()).await.unwrap(), targets);
         assert_eq!(std::fs::read_to_string(dear).unwrap(), "dear");
+    }
+
+    #[tokio::test]
+    async fn sources_that_differ_only_in_a_credential_share_no_targets() {
+        let dir = TempDir::new();
+        let place = || dir.path().to_owned();
+        let store = |key: &str| {
+            let text = format!(
+                "[listener.a]\nbind = ':1'\nprotocol = 'tcp'\npool = 'app'\n\
+                 [pool.app]\ndiscover.http = 'http://127.0.0.1:1/?key={key}'"
+            );
+            let config = evenkeel_config::load(&text, "x", &evenkeel_config::EmptySource).unwrap();
+            let pool = &config.pools[0];
+            TargetStore::new(&pool.name, &pool.discover.as_ref().unwrap().discovery_source)
+        };
+        let targets = targets_of_json(br#"["a:1"]"#).unwrap();
+
+        assert_eq!(store("staging").write(place(), &targets).await, None);
+        assert_eq!(store("staging").read(place()).await.unwrap(), targets);
+        assert!(
+            store("live").read(place()).await.unwrap_err().contains("another discovery source")
+        );
+        let file = std::fs::read_to_string(place().join("app.targets.json")).unwrap();
+        assert!(!file.contains("staging"), "{file}");
     }
 }
