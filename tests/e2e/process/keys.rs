@@ -248,7 +248,7 @@ impl Backends {
             "resolver.timeout" => resolver("timeout = '1s'"),
             "resolver.min_ttl" => resolver("min_ttl = '5s'"),
             "resolver.max_ttl" => resolver("max_ttl = '60s'"),
-            "resolver.on_nxdomain" => resolver("on_nxdomain = 'drop'"),
+            "resolver.on_nxdomain" => resolver("on_nxdomain = 'keep'"),
             "resolver.max_stale" => resolver("max_stale = '5m'"),
             "resolver.max_addresses" => resolver("max_addresses = 5"),
             _ => return None,

@@ -37,7 +37,7 @@ mod upgrade_state;
 mod worker;
 
 pub use access::firewall::{FirewallFailure, FirewallRecord, ObservedRejections};
-pub use access::jwt::{KeySet, TokenVerifier, VerifiedToken};
+pub use access::jwt::{KeySet, TokenVerifier, VerifiedToken, named_key_sets};
 pub use access::key_refresh::{KeyFetch, KeyRefresh, KeyRefresher};
 pub use access::limits::{ConcurrencyLimit, ConcurrencyPermit, RateLimiter, rate_limit_seed};
 pub use access::login::{LoginCall, LoginState, ProviderStatus, ReturnedLogin};
@@ -99,6 +99,7 @@ pub use pools::activity::ActivityWatch;
 pub use pools::activity_flag::CounterReader;
 pub use pools::affinity_cookies::AffinityCookies;
 pub use pools::affinity_table::{AffinityTables, ClientAffinity, flow_affinity_key};
+pub use pools::answer_age::{ANSWER_REFRESH_AGE, AnswerAge};
 pub use pools::content_version::ContentVersion;
 pub use pools::deployed::{
     DeployedPools, DeployedTargets, continued_deployments, follow_renames,

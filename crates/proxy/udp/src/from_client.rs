@@ -20,6 +20,7 @@ use crate::agents::leads_to;
 use crate::commands::MAX_SURPLUS_FLOWS;
 use crate::flow::{FlowAffinity, FlowState};
 use crate::handler::{AFFINITY_REFRESH_INTERVAL, REPLY_TIMEOUT, SocketHandler};
+use crate::handover::HeldDatagram;
 use crate::listener::CloseMode;
 use crate::reply_port::{TargetPorts, is_tftp_request};
 use crate::upstream::SocketId;
@@ -30,6 +31,10 @@ const MAX_LANES: u16 = 256;
 impl SocketHandler {
     /// Receives and forwards the datagrams of clients.
     pub(crate) fn poll_clients(&mut self, cx: &mut Context<'_>, batch: &mut Batch) -> Poll<()> {
+        // Further datagrams wait in the kernel.
+        if !self.awaiting_addresses.is_empty() && !self.release_datagrams(batch) {
+            return Poll::Pending;
+        }
         if self.ending.is_draining() && self.listener.closing() == CloseMode::Replaced {
             return Poll::Pending;
         }
@@ -58,6 +63,11 @@ impl SocketHandler {
             self.respond(batch, count);
             return Poll::Ready(());
         }
+        if self.awaits_fresh_addresses() {
+            self.hold_datagrams(batch, count);
+            return Poll::Ready(());
+        }
+
         let now = evenkeel_state::uptime();
         for slot in 0..count {
             if self.is_copy(batch, slot) {
@@ -74,6 +84,44 @@ impl SocketHandler {
         }
         self.send_to_targets(batch, now);
         Poll::Ready(())
+    }
+
+    #[inline]
+    fn awaits_fresh_addresses(&self) -> bool {
+        let pool = self.view.as_ref().and_then(|view| view.default_pool());
+        pool.is_some_and(|pool| pool.awaits_fresh_addresses()) && !self.ending.is_draining()
+    }
+
+    #[cold]
+    fn hold_datagrams(&mut self, batch: &Batch, count: usize) {
+        for slot in 0..count {
+            if batch.meta(slot).is_truncated {
+                self.drop_datagrams(Reason::DatagramTooLarge, 1);
+            } else if !self.is_copy(batch, slot) {
+                self.awaiting_addresses.extend(HeldDatagram::all_in(batch, slot));
+            }
+        }
+    }
+
+    /// Forwards the datagrams that have waited for a lookup. Returns false if that has not ended.
+    #[cold]
+    fn release_datagrams(&mut self, batch: &mut Batch) -> bool {
+        if self.awaits_fresh_addresses() {
+            return false;
+        }
+        self.refresh();
+        let held = std::mem::take(&mut self.awaiting_addresses);
+        self.handle_held(held, batch);
+        true
+    }
+
+    pub(crate) fn handle_held(&mut self, held: Vec<HeldDatagram>, batch: &mut Batch) {
+        let now = evenkeel_state::uptime();
+        for HeldDatagram { from, to, bytes } in held {
+            batch.put(0, from, to, &bytes);
+            self.handle_datagram(batch, 0, now);
+            self.send_to_targets(batch, now);
+        }
     }
 
     /// The socket of every worker gets a broadcast, and only the first worker handles it.

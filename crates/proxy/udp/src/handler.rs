@@ -16,7 +16,7 @@ use evenkeel_types::Reason;
 
 use crate::agents::AgentStreams;
 use crate::flow::{FlowState, close};
-use crate::handover::AwaitedFlows;
+use crate::handover::{AwaitedFlows, HeldDatagram};
 use crate::listener::{CloseMode, UdpListener};
 use crate::proxied_clients::ProxiedClients;
 use crate::upstream::{SocketId, UpstreamSockets};
@@ -33,6 +33,7 @@ pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const AFFINITY_REFRESH_INTERVAL: Duration = Duration::from_secs(900);
 /// How often flows from the old process look for their agents.
 const AGENT_POLL_INTERVAL: Duration = Duration::from_millis(5);
+const LOOKUP_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How long to wait for the kernel to have memory again.
 const RECEIVE_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// A distant deadline, used while there is nothing to do until a datagram arrives.
@@ -53,6 +54,8 @@ pub(crate) struct SocketHandler {
     /// They continue in a new process.
     pub(crate) has_handed_over: bool,
     pub(crate) awaited: Option<AwaitedFlows>,
+    /// The first batch after a pause, while the names of its pool are looked up again.
+    pub(crate) awaiting_addresses: Vec<HeldDatagram>,
     /// The listener, as soon as it is known.
     pub(crate) view: Option<CachedView>,
     generation: u64,
@@ -117,6 +120,7 @@ impl SocketHandler {
             drain_checked: Duration::ZERO,
             has_handed_over: false,
             awaited: None,
+            awaiting_addresses: Vec::new(),
             view,
             generation: 0,
             settings: ListenerSettings {
@@ -223,7 +227,7 @@ impl SocketHandler {
     }
 
     /// Picks up a new configuration or listener.
-    fn refresh(&mut self) {
+    pub(crate) fn refresh(&mut self) {
         if let Some(name) = self.listener.take_new_name() {
             self.view = self.worker.view(&name);
         } else if self.generation == self.worker.generation() {
@@ -297,8 +301,10 @@ impl SocketHandler {
 
     /// Ends idle flows, and closes sockets that are no longer needed.
     fn poll_timers(&mut self, cx: &mut Context<'_>) {
-        let is_idle =
-            self.flows.is_empty() && self.upstream.open() == 0 && self.agents.streams.is_empty();
+        let is_idle = self.flows.is_empty()
+            && self.upstream.open() == 0
+            && self.agents.streams.is_empty()
+            && self.awaiting_addresses.is_empty();
         if is_idle && !self.ending.is_draining() && !self.is_starved && self.awaited.is_none() {
             return;
         }
@@ -326,7 +332,9 @@ impl SocketHandler {
             });
         }
         self.count_sockets();
-        let longest = if self.awaited.is_some() {
+        let longest = if !self.awaiting_addresses.is_empty() {
+            LOOKUP_POLL_INTERVAL
+        } else if self.awaited.is_some() {
             AGENT_POLL_INTERVAL
         } else if self.is_starved {
             RECEIVE_RETRY_DELAY

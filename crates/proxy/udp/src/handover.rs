@@ -97,12 +97,24 @@ pub(crate) struct AwaitedFlows {
     pub(crate) checked_generation: Option<u16>,
 }
 
-/// A datagram that waits for an agent.
+/// A datagram that waits for an agent, or for the addresses of its pool.
 #[derive(Debug)]
 pub(crate) struct HeldDatagram {
     pub(crate) from: SocketAddr,
     pub(crate) to: IpAddr,
     pub(crate) bytes: Vec<u8>,
+}
+
+impl HeldDatagram {
+    /// Copies the datagrams of a slot.
+    pub(crate) fn all_in(batch: &Batch, slot: usize) -> Vec<Self> {
+        let meta = batch.meta(slot);
+        let copy = |bytes: &[u8]| Self { from: meta.from, to: meta.to, bytes: bytes.to_vec() };
+        match usize::from(meta.segment) {
+            0 => vec![copy(batch.bytes(slot))],
+            segment => batch.bytes(slot).chunks(segment).map(copy).collect(),
+        }
+    }
 }
 
 impl AwaitedFlows {
@@ -130,12 +142,7 @@ impl AwaitedFlows {
             return false;
         }
         self.held_bytes += size;
-        let copy =
-            |bytes: &[u8]| HeldDatagram { from: meta.from, to: meta.to, bytes: bytes.to_vec() };
-        match usize::from(meta.segment) {
-            0 => self.held.push(copy(batch.bytes(slot))),
-            segment => self.held.extend(batch.bytes(slot).chunks(segment).map(copy)),
-        }
+        self.held.extend(HeldDatagram::all_in(batch, slot));
         true
     }
 

@@ -17,7 +17,7 @@ use evenkeel_types::{ClientAddr, DialAddr, ProxyVersion, Reason, TargetId};
 
 use crate::agents::{AgentStream, address_of, with_port};
 use crate::handler::SocketHandler;
-use crate::handover::{AwaitedFlows, HandoverFlow, HeldDatagram};
+use crate::handover::{AwaitedFlows, HandoverFlow};
 use crate::listener::HandoverSocket;
 use crate::upstream::SocketId;
 
@@ -181,11 +181,7 @@ impl SocketHandler {
             Some(awaited) => awaited.checked_generation = Some(generation),
             None => self.agents.inherited.clear(),
         }
-        for HeldDatagram { from, to, bytes } in held {
-            batch.put(0, from, to, &bytes);
-            self.handle_datagram(batch, 0, now);
-            self.send_to_targets(batch, now);
-        }
+        self.handle_held(held, batch);
     }
 
     /// If the new configuration does not allow the flow as it was, its next datagram begins another

@@ -2,11 +2,13 @@
 
 use std::io::Write;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use evenkeel_testkit::dns::{A, NameServer, SRV, a, srv};
 use evenkeel_testkit::{
     Client, Config, Evenkeel, Origin, ScriptedServer, TempDir, WAIT_TIMEOUT, wait_until,
 };
+use evenkeel_tests::common::udp::{EchoServer, UdpClient};
 use serde_json::json;
 
 use crate::support::start;
@@ -82,4 +84,69 @@ fn admin_api() {
     assert_follows_names(Config::http(), |proxy, host, port| {
         proxy.admin.add_target("app", &format!("{host}:{port}"));
     });
+}
+
+/// One origin on each of two addresses, with the same port, and a name server that lists the first.
+fn moving_name() -> ([Origin; 2], u16, NameServer) {
+    let first = Origin::start("first");
+    let port = first.to_string().rsplit(':').next().unwrap().parse().unwrap();
+    let second = Origin::start_on("second", ([127, 0, 0, 2], port).into(), 128);
+    let name_server = NameServer::with_records(|| vec![a(600, "127.0.0.1")]);
+    ([first, second], port, name_server)
+}
+
+fn with_named_pools(port: u16, name_server: &NameServer) -> Config {
+    Config::http()
+        .target(format!("app.test:{port}"))
+        .route("path = '/listed'", "pool = 'listed'")
+        .route("path = '/idle'", "pool = 'idle'")
+        .append(format!(
+            "[pool.listed]\ndiscover.dns = 'listed.test:{port}'\n\
+             [pool.idle]\ntargets = ['idle.test:{port}']\n\
+             [resolver]\nnameservers = '{}'",
+            name_server.addr
+        ))
+}
+
+#[test]
+fn the_first_client_after_a_pause_gets_the_new_address_whatever_the_ttl() {
+    let (origins, port, name_server) = moving_name();
+    let servers = [1, 2].map(|host| ([127, 0, 0, host], port).into());
+    let _servers = [EchoServer::at(servers[0], "first"), EchoServer::at(servers[1], "second")];
+    let config = with_named_pools(port, &name_server).add_listener("udp", "udp", "udp", "");
+    let proxy = start(config.add_pool("udp", [format!("udp.test:{port}")], ""));
+    let served_by = || {
+        let [named, listed] = ["/", "/listed"].map(|path| Client::connect(proxy.web()).get(path));
+        let datagram = UdpClient::new(proxy.listener_addr("udp")).server_name();
+        [named.origin().to_owned(), listed.origin().to_owned(), datagram]
+    };
+    assert_eq!(served_by(), ["first"; 3]);
+    let idle_queries = name_server.count("idle.test");
+
+    name_server.set_responder(|query| vec![query.response(&[a(600, "127.0.0.2")])]);
+    origins[0].close_connections();
+    std::thread::sleep(Duration::from_millis(5_200));
+    assert_eq!(served_by(), ["second"; 3]);
+    assert_eq!(name_server.count("idle.test"), idle_queries);
+}
+
+#[test]
+fn a_vanished_name_loses_its_address_but_a_failing_name_server_changes_nothing() {
+    const SERVFAIL: u8 = 2;
+    const NXDOMAIN: u8 = 3;
+    let (_origins, port, name_server) = moving_name();
+    let proxy = start(with_named_pools(port, &name_server));
+    let statuses = || ["/", "/listed"].map(|path| Client::connect(proxy.web()).get(path).status);
+
+    name_server.set_responder(|query| vec![query.empty_response(SERVFAIL)]);
+    let before = name_server.count("listed.test");
+    wait_until("several lookups have failed", WAIT_TIMEOUT, || {
+        assert_eq!(statuses(), [200; 2]);
+        name_server.count("listed.test") >= before + 6
+    });
+
+    name_server.set_responder(|query| vec![query.empty_response(NXDOMAIN)]);
+    wait_until("the addresses have ended", WAIT_TIMEOUT, || statuses() == [503; 2]);
+    name_server.set_responder(|query| vec![query.response(&[a(600, "127.0.0.1")])]);
+    wait_until("the names are back", WAIT_TIMEOUT, || statuses() == [200; 2]);
 }

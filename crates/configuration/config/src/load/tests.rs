@@ -75,7 +75,7 @@ fn defaults_match_the_specification() {
         min_ttl: seconds(1),
         max_ttl: seconds(300),
         max_addresses: 256,
-        on_nxdomain: crate::OnNxdomain::Keep,
+        on_nxdomain: crate::OnNxdomain::Drop,
         max_stale: None,
     };
     assert_eq!((config.resolver.clone(), Resolver::default()), (resolver.clone(), resolver));

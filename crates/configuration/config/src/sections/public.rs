@@ -79,7 +79,7 @@ pub use evenkeel_policy::{
     Effective, EndpointGuards, ErrorPages, ExternalFilter, FastCgi, FinalDecision, Firewall,
     FirewallMode, FirewallProtocol, ForwardAuth, FrontScript, Geo, GeoFile, GuardChange,
     GuardEffect, GuardTable, Handshake, HeaderPatterns, HeaderUse, HostError, HostHandshake,
-    HostLookup, IdentityHeaders, InheritedSetting, JwksLocation, Jwt, JwtRule, KeySource,
+    HostLookup, Htaccess, IdentityHeaders, InheritedSetting, JwksLocation, Jwt, JwtRule, KeySource,
     LargeBodies, ListCopy, ListError, ListHost, ListShape, Live, LoginProvider, MAX_CHAIN_ROUTES,
     Mirror, NamePattern, NamePatternError, NextRoutes, OnFilterError, OpenId, OtherUrl, Page,
     ParseClientKeyError, ParseTokenLocationError, Php, Policies, PolicySecret, RateLimit,

@@ -2,7 +2,7 @@
 //! been unconfirmed.
 
 use std::net::IpAddr;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use evenkeel_config::{OnNxdomain, Resolver as ResolverSettings};
 use evenkeel_state::{Limit, Registry, StaleAddresses};
@@ -14,6 +14,23 @@ use crate::dns::response::{DnsResult, FamilyResult};
 /// How many consecutive failures count as persistent. A single lost or wrong response is corrected
 /// a second later.
 const FAILURE_THRESHOLD: u32 = 2;
+
+/// After this time without a confirmation, another service may have the address already, so a single
+/// negative response is enough.
+const MAX_UNCONFIRMED_TIME: Duration = Duration::from_secs(30);
+
+/// Whether `on_nxdomain` drops the addresses of a name after this many negative responses in a row.
+/// `confirmed` is when a name server has last listed them.
+pub(crate) fn is_gone(
+    settings: &ResolverSettings,
+    negative_count: u32,
+    confirmed: Option<Instant>,
+    now: Instant,
+) -> bool {
+    let is_old = confirmed.is_some_and(|at| now >= at + MAX_UNCONFIRMED_TIME);
+    let needed = if is_old { 1 } else { FAILURE_THRESHOLD };
+    settings.on_nxdomain == OnNxdomain::Drop && negative_count >= needed
+}
 
 /// The addresses of a name. A bad response does not replace a good one:
 ///
@@ -32,6 +49,7 @@ pub(crate) struct CachedAddrs {
 struct FamilyCache {
     addresses: Vec<IpAddr>,
     last_result: LastResult,
+    confirmed: Option<Instant>,
     staleness: Option<Staleness>,
 }
 
@@ -146,7 +164,9 @@ impl FamilyCache {
         let is_denied = match family {
             FamilyResult::Pending => return,
             FamilyResult::Found { addresses, .. } => {
-                *self = Self { addresses, last_result: LastResult::Found, staleness: None };
+                let confirmed = Some(now.monotonic);
+                *self =
+                    Self { addresses, last_result: LastResult::Found, confirmed, staleness: None };
                 return;
             }
             FamilyResult::NoData | FamilyResult::NxDomain => true,
@@ -165,8 +185,7 @@ impl FamilyCache {
     fn expire(&mut self, other: LastResult, settings: &ResolverSettings, now: Timestamp) {
         let Some(staleness) = self.staleness else { return };
         let is_replaced = self.last_result == LastResult::Negative && other == LastResult::Found;
-        let is_gone = settings.on_nxdomain == OnNxdomain::Drop
-            && staleness.negative_count >= FAILURE_THRESHOLD;
+        let is_gone = is_gone(settings, staleness.negative_count, self.confirmed, now.monotonic);
         let age = now.monotonic.saturating_duration_since(staleness.since.monotonic);
         if is_replaced || is_gone || settings.max_stale.is_some_and(|max| age >= max) {
             self.addresses.clear();
@@ -193,14 +212,16 @@ mod tests {
         known.addresses(3).iter().map(ToString::to_string).collect()
     }
 
-    /// The addresses that remain after these results; at most three.
+    /// The addresses that remain after these results with `on_nxdomain = "keep"`; at most three.
     fn after(
         answers: impl IntoIterator<Item = (FamilyResult, FamilyResult)>,
         before: &[&str],
     ) -> Vec<String> {
+        let keep =
+            ResolverSettings { on_nxdomain: OnNxdomain::Keep, ..ResolverSettings::default() };
         let mut known = known(before);
         for (v4, v6) in answers {
-            known.update(DnsResult { v4, v6 }, &ResolverSettings::default(), Timestamp::now());
+            known.update(DnsResult { v4, v6 }, &keep, Timestamp::now());
         }
         texts(&known)
     }
@@ -288,7 +309,8 @@ mod tests {
         use FamilyResult::{Failed, NoData, NxDomain};
         const GONE: Option<Reason> = Some(Reason::NameGone);
         const UNANSWERED: Option<Reason> = Some(Reason::NameUnanswered);
-        let keep = ResolverSettings::default();
+        let keep =
+            ResolverSettings { on_nxdomain: OnNxdomain::Keep, ..ResolverSettings::default() };
         run_scenario(
             &keep,
             &[(NxDomain, 2, None), (NxDomain, 2, GONE), (Failed, 2, UNANSWERED), (NoData, 2, GONE)],
@@ -298,8 +320,7 @@ mod tests {
             &keep,
             &[(NxDomain, 2, None), (good(), 1, None), (Failed, 1, None), (Failed, 1, UNANSWERED)],
         );
-        let drop =
-            ResolverSettings { on_nxdomain: OnNxdomain::Drop, ..ResolverSettings::default() };
+        let drop = ResolverSettings::default();
         run_scenario(&drop, &[(NxDomain, 2, None), (NoData, 0, None), (good(), 1, None)]);
         // A single negative response between failures does not count as persistent.
         let shaky =

@@ -19,6 +19,9 @@ use crate::dns::resolv_conf::ResolvConf;
 use crate::dns::response::{self, DnsResult, FamilyResult, MAX_ALIASES};
 use crate::dns::system_files::{HOSTS_TTL, SystemFiles};
 
+/// What is wrong with a name about which no name server has said anything.
+pub(crate) const UNANSWERED: &str = "no name server gives a valid response";
+
 /// How long to wait for the second address family once the first has a result. RFC 8305 §3 waits 50
 /// ms before dialing; a little longer is worthwhile for a busy name server.
 const SECOND_FAMILY_TIMEOUT: Duration = Duration::from_millis(100);
@@ -143,7 +146,7 @@ impl DnsClient {
                 }
                 Err(QueryError::NxDomain) => {}
                 Err(QueryError::Failed) => {
-                    problem = Some("no name server gives a valid response");
+                    problem = Some(UNANSWERED);
                     self.end_search_on_timeout(&mut candidates, &candidate, &name, started);
                 }
             }

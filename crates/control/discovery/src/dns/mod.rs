@@ -5,6 +5,7 @@ pub(crate) mod client_cache;
 pub(crate) mod hosts;
 pub(crate) mod lookup;
 pub(crate) mod name_servers;
+pub(crate) mod refresh;
 pub(crate) mod resolv_conf;
 pub(crate) mod response;
 pub(crate) mod scheduler;

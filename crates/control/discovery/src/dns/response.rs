@@ -70,6 +70,16 @@ impl DnsResult {
         [of(&self.v4), of(&self.v6)].concat()
     }
 
+    /// Whether a name server has said that there is no address.
+    pub(crate) fn is_negative(&self) -> bool {
+        let is_denied =
+            |family: &FamilyResult| matches!(family, FamilyResult::NoData | FamilyResult::NxDomain);
+        match self.v4 {
+            FamilyResult::NxDomain => self.ttl().is_none(),
+            _ => is_denied(&self.v4) && is_denied(&self.v6),
+        }
+    }
+
     /// Why there is no address.
     pub(crate) fn failure_cause(&self) -> &'static str {
         match (&self.v4, &self.v6) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use evenkeel_state::{Snapshot, Target, TargetStatus};
+use evenkeel_state::{Pool, Snapshot, Target, TargetStatus};
 use evenkeel_types::TargetAddr;
 
 /// The names of all targets, including emergency targets.
@@ -18,6 +18,11 @@ pub(crate) fn failing_names(snapshot: &Snapshot) -> BTreeSet<Arc<str>> {
         matches!(target.status(), Failing(_) | Down(_) | Ejected(_) | Open(_) | HalfOpen(_))
     };
     targets(snapshot).filter(is_failing).filter_map(host).collect()
+}
+
+/// The names of one pool's targets.
+pub(crate) fn names_of(pool: &Pool) -> impl Iterator<Item = Arc<str>> {
+    pool.targets.iter().filter_map(|target| host(target))
 }
 
 fn targets(snapshot: &Snapshot) -> impl Iterator<Item = &Target> {

@@ -18,6 +18,7 @@ use crate::dns::cache::{CachedAddrs, Timestamp};
 use crate::dns::client_cache::DnsClientCache;
 use crate::dns::lookup::{DnsClient, LateLookup, LookupOutcome, WantedFamilies};
 use crate::dns::name_servers::WantedRecords;
+use crate::dns::refresh::Refreshes;
 use crate::dns::response::DnsResult;
 use crate::dns::scheduler::LookupScheduler;
 use crate::dns::target_names::{failing_names, target_names};
@@ -35,6 +36,8 @@ const FAILING_TTL: Duration = Duration::from_secs(5);
 ///
 /// * A name is looked up again when its TTL expires, but no sooner than `min_ttl` and no later than
 ///   `max_ttl` (for the hosts file: [`HOSTS_TTL`](crate::HOSTS_TTL)).
+/// * While its pool has traffic, a name is also looked up
+///   [every few seconds](evenkeel_state::AnswerAge).
 /// * A and AAAA records are queried together and used as they arrive; a slow response is added
 ///   later.
 /// * A response replaces the previous one. `NXDOMAIN`, an empty answer section, or a failing or
@@ -66,6 +69,7 @@ pub struct DnsWatcher {
     in_flight: HashMap<Id, RunningLookup>,
     /// The names of targets that fail, whose servers may have moved.
     failing: BTreeSet<Arc<str>>,
+    refreshes: Refreshes,
     requests: mpsc::Receiver<QueuedCommand<Arc<str>, ()>>,
     /// Who waits for the next result of each name.
     waiting: HashMap<Arc<str>, Vec<oneshot::Sender<()>>>,
@@ -88,6 +92,7 @@ impl DnsWatcher {
             requests: registry.discovery().lookups().take_receiver(),
             waiting: HashMap::new(),
             failing: BTreeSet::new(),
+            refreshes: Refreshes::default(),
             registry,
             config: None,
             resolver: DnsClientCache::new(),
@@ -147,6 +152,7 @@ impl DnsWatcher {
             self.registry.discovery().prune_addresses(&names);
         }
 
+        self.refreshes.apply(&snapshot, &names);
         let failing = failing_names(&snapshot);
         for name in failing.difference(&self.failing) {
             self.scheduler.schedule_no_later_than(name, now + snapshot.config.resolver.min_ttl);
@@ -171,7 +177,9 @@ impl DnsWatcher {
 
     /// Starts what is due and waits for one event. Returns whether that was a new snapshot.
     async fn step(&mut self, changes: &mut watch::Receiver<u64>) -> bool {
+        self.refreshes.complete(&self.registry, Instant::now());
         self.start_due().await;
+        let requested = Arc::clone(&self.refreshes.requested);
         let due = self.scheduler.next_due().filter(|_| self.has_room());
         tokio::select! {
             _ = changes.changed() => return true,
@@ -179,6 +187,12 @@ impl DnsWatcher {
                 self.finish(ended);
             }
             Some((name, reply)) = self.requests.recv() => self.handle_request(name, reply),
+            () = requested.notified() => {
+                let now = Instant::now();
+                for name in self.refreshes.handle_requests(&self.registry.snapshot(), now) {
+                    self.scheduler.schedule_no_later_than(&name, now);
+                }
+            }
             () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
         }
         false
@@ -264,6 +278,10 @@ impl DnsWatcher {
             || CachedAddrs::new(&registry.discovery().addresses(&name).unwrap_or_default());
         let known = self.cache.entry(Arc::clone(&name)).or_insert_with(before);
         let problem = lookup_result.result.failure_cause();
+        if late.is_none() {
+            let is_answered = again.is_some() || lookup_result.result.is_negative();
+            self.refreshes.handle_result(&name, is_answered, now);
+        }
         known.update(lookup_result.result, settings, moment);
         let addresses = known.addresses(settings.max_addresses);
         known.report_excess(&name, settings, registry);

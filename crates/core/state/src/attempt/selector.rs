@@ -317,6 +317,11 @@ impl TargetSelector {
         {
             return Ok(None);
         }
+        if self.pool.awaits_fresh_addresses()
+            && Box::pin(self.wait_for_addresses(&sleep, &mut gone)).await
+        {
+            return Ok(None);
+        }
 
         self.refresh_pool(worker);
         loop {
@@ -455,6 +460,28 @@ impl TargetSelector {
 
         if let Some(clients) = &self.pool.clients {
             clients.count_vain_wait();
+        }
+        false
+    }
+
+    /// Waits for a lookup of the pool's names. Returns whether the client has disconnected meanwhile.
+    async fn wait_for_addresses<S: Future<Output = ()>>(
+        &self,
+        sleep: impl Fn(Duration) -> S,
+        gone: &mut impl FnMut(&mut Context<'_>) -> Poll<()>,
+    ) -> bool {
+        for age in [&self.pool.live.listing_answer, &self.pool.live.name_answers] {
+            // Created before the check, so that it misses no notification.
+            let mut renewed = pin!(age.renewed.notified());
+            let Some(limit) = age.handle_use(uptime()) else { continue };
+            let mut timer = pin!(sleep(limit));
+            let ended = poll_fn(|cx| match renewed.as_mut().poll(cx) {
+                Poll::Ready(()) => Poll::Ready(()),
+                Poll::Pending => timer.as_mut().poll(cx),
+            });
+            if is_gone_during(ended, gone).await {
+                return true;
+            }
         }
         false
     }

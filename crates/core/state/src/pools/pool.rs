@@ -18,6 +18,7 @@ use crate::atomic::{AtomicU32, AtomicU64};
 use crate::counters::{Counter, PerWorker, PoolCounters};
 use crate::pools::affinity_cookies::AffinityCookies;
 use crate::pools::affinity_table::AffinityTables;
+use crate::pools::answer_age::AnswerAge;
 use crate::pools::content_version::ContentVersion;
 use crate::pools::fair_queue::FairQueue;
 use crate::pools::restart::RestartWindow;
@@ -136,6 +137,8 @@ pub struct Pool {
     pub cookies: Option<Arc<AffinityCookies>>,
     /// Whether affinity depends on the request; see [`Pool::affinity_key`].
     pub reads_requests: bool,
+    /// Whether a target has a host name, or the targets are listed in DNS.
+    pub uses_dns: bool,
     /// For clients that are known by a header.
     pub(crate) header_hash_table: Option<Table>,
     pub(crate) canary: Option<Box<Canary>>,
@@ -429,6 +432,10 @@ pub struct PoolLive {
     pub(crate) signals: mpsc::Sender<TargetReport>,
     /// The status of its discovery source, if it has one.
     pub discovery: DiscoveryState,
+    /// How old the addresses are that the names of its targets have.
+    pub name_answers: AnswerAge,
+    /// How old the list of its `discover.dns` is.
+    pub listing_answer: AnswerAge,
     /// Which of its requests the flight recorder wants.
     pub sampler: RequestSampler,
     /// Which cached responses are its own.
@@ -483,6 +490,8 @@ impl PoolLive {
             version: AtomicU64::new(0),
             signals,
             discovery: DiscoveryState::default(),
+            name_answers: AnswerAge::default(),
+            listing_answer: AnswerAge::default(),
             sampler: RequestSampler::default(),
             content_version: ContentVersion::default(),
             canary_version: ContentVersion::default(),

@@ -131,6 +131,8 @@ impl DnsPools {
         max: usize,
     ) -> Option<Vec<SocketAddr>> {
         let pool = &*self.pools[name];
+        // A query cannot wait, but has the addresses refreshed for the next one.
+        pool.awaits_fresh_addresses();
         let tried = TriedTargets::default();
         let loads = PoolLoads { pool, tried: &tried, now: context.now, is_upgrade: false };
         let of_any_family = AnswerCandidates::best(&loads)?;

@@ -11,7 +11,7 @@ use evenkeel_balance::{
 };
 use evenkeel_config::edit::AdminState;
 use evenkeel_config::{
-    Action, AffinitySource, EligibleTarget, ReplicationRole, Service, SourceAddr,
+    Action, AffinitySource, DiscoverySource, EligibleTarget, ReplicationRole, Service, SourceAddr,
 };
 use evenkeel_health::{HealthState, ServerReport};
 use evenkeel_types::{AgentId, Destination, DialAddr, IdMap, PoolName, Reason, TargetAddr, Weight};
@@ -261,8 +261,15 @@ fn build_pool(
     });
     let canary = build_canary(state, &targets);
     let slots = (0..).map(TargetIndex).zip(&targets).map(|(slot, target)| (target.id, slot));
+    let source = state.config.discover.as_ref().map(|discover| &discover.discovery_source);
+    let uses_dns = targets.iter().any(|target| matches!(target.address, TargetAddr::Name { .. }))
+        || matches!(
+            source,
+            Some(DiscoverySource::Addresses { .. } | DiscoverySource::SrvRecords(_))
+        );
     Pool {
         number: state.number,
+        uses_dns,
         config: Arc::clone(&state.config),
         admin_state,
         is_deployed: state.is_deployed,

@@ -48,7 +48,7 @@ const REMARKS: &[NoteRule] = &[
     (
         Changed,
         "-C, control_acl, -w, web_stats",
-        "the admin API and its dashboard replace it, for all local users at 127.0.0.1:9900; see `[admin]`",
+        "the admin API and its dashboard replace it, at 127.0.0.1:9900; see `[admin]`",
     ),
     (
         Changed,

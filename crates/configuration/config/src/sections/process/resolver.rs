@@ -23,19 +23,20 @@ section! {
     /// Names are looked up again no sooner than this, even if their TTL is shorter.
     /// Why this default: A TTL of 0 must not cause a query for every request.
     pub min_ttl: Duration = keep(seconds(1));
-    /// Names are looked up again after this time, even if their TTL is longer.
-    /// Why this default: A server that moves is noticed within minutes, even if its record has a
+    /// Names are looked up again after this time, even if their TTL is longer. The names of a pool with
+    /// traffic are looked up every few seconds.
+    /// Why this default: Probes follow a server that moves within minutes, even if its record has a
     /// TTL of a day.
     pub max_ttl: Duration = keep(seconds(300));
     /// The most addresses to use for one name; further ones are ignored.
     /// Why this default: It is about what a response of 4 KiB holds. One over TCP could list
     /// thousands, each of which takes memory.
     pub max_addresses: u16 = count(1, MAX_ADDRESSES).or(256);
-    /// What to do with known addresses if name servers report twice in a row that the name does not
-    /// exist or has no address. `keep`: continue to use them, and report it. `drop`: drain them.
-    /// Why this default: A missing name is more often a mistake in the zone than the end of a
-    /// service. Use `drop` where names exist only as long as their service, as in Kubernetes.
-    pub on_nxdomain: OnNxdomain = word().or_text("keep");
+    /// What to do with known addresses if name servers report that the name does not exist or has no
+    /// address. `drop`: drain them, once that is repeated or they are 30 seconds old. `keep`: continue
+    /// to use them, and report it.
+    /// Why this default: Another service may get the address of one that has ended.
+    pub on_nxdomain: OnNxdomain = word().or_text("drop");
     /// Addresses are dropped if no name server has confirmed them for this long, whatever the
     /// cause.
     /// Why this default: The length of a DNS outage is unpredictable, and old addresses are better
