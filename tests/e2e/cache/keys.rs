@@ -20,7 +20,7 @@ const CASES: [Case; 13] = [
     ("listener.NAME.route.cache.max_bytes", ["cache.max_bytes = 9", "cache.max_bytes = 10"], [&[FRESH], &[]]),
     ("listener.NAME.route.cache.store_despite", [ON, "cache.store_despite = 'credentials'"], [&[FRESH, "x-api-key: a"], &[]]),
     ("cookie", [TTL, "cache = { ttl = '1h', store_despite = 'cookie' }"], [&["cookie: a=1"], &[]]),
-    ("set-cookie", [ON, "cache.store_despite = 'set-cookie'"], [&[FRESH, "re-set-cookie: a=1"], &[]]),
+    ("set-cookie", [ON, "cache.store_despite = 'set-cookie'"], [&[FRESH, "x-field: set-cookie: a=1"], &[]]),
     ("cache-control", [TTL, "cache = { ttl = '1h', store_despite = 'cache-control' }"], [&["re-cache-control: private"], &[]]),
     ("cache.memory", ["cache = true\n[cache]\nmemory = '1MiB'", ON], [&[FRESH, "x-bytes: 200000"], &[]]),
     (

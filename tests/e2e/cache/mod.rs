@@ -29,7 +29,8 @@ const FRESH: &str = "re-cache-control: max-age=600";
 const EXPIRED: &str = "re-cache-control: max-age=600\r\nre-age: 600";
 
 /// A target that responds as the request says: with each `re-NAME` as `NAME`, `x-status` as its status and
-/// `x-bytes` as its length. It numbers its responses, and reports each field as `saw-NAME`.
+/// `x-bytes` as its length. It numbers its responses, and reports each field as `saw-NAME`. `x-field` has
+/// a whole line, for a name that would make the request one with credentials.
 fn app() -> ScriptedServer {
     let count = AtomicU64::new(0);
     ScriptedServer::start(move |connection| {
@@ -44,6 +45,10 @@ fn app() -> ScriptedServer {
             );
 
             for (name, value) in &request.headers {
+                if name == "x-field" {
+                    write!(text, "{value}\r\n").unwrap();
+                    continue;
+                }
                 let name = name.strip_prefix("re-").map_or(format!("saw-{name}"), str::to_owned);
                 write!(text, "{name}: {value}\r\n").unwrap();
             }

@@ -46,7 +46,7 @@ const CHOICES: [(&str, &[&str]); 15] = [
     ("x-lang", &["", "de", "en"]),
     ("x-status", &["", "503"]),
     ("re-age", &["", "600"]),
-    ("re-set-cookie", &["", "id=new"]),
+    ("x-field", &["", "set-cookie: id=new"]),
     ("re-vary", &["", "x-lang", "Cookie", "authorization, x-lang", "*"]),
     (
         "re-cache-control",
@@ -90,7 +90,10 @@ impl RandomRequest {
             "public, max-age=600" => true,
             "public" => !either_has("cookie"),
             "max-age=600" | "max-age=600, must-revalidate" => {
-                !is_guarded && !either_has("authorization")
+                let is_per_user = first.field("re-vary") == "Cookie";
+                !is_guarded
+                    && !either_has("authorization")
+                    && (is_per_user || !either_has("cookie"))
             }
             "" => !is_guarded && !either_has("authorization") && !either_has("cookie"),
             _ => false,
@@ -98,7 +101,7 @@ impl RandomRequest {
         is_allowed
             && CHOICES[..6].iter().all(|(name, _)| is_same(name))
             && (!is_guarded || is_same("x-token"))
-            && first.field("re-set-cookie").is_empty()
+            && first.field("x-field").is_empty()
             && first.field("re-vary").split(", ").all(|name| name != "*" && is_same(name))
     }
 }

@@ -17,7 +17,7 @@ fn a_purge_removes_what_it_names_and_nothing_else() {
     let proxy = start(config(&app, "cache.ttl = '1h'"));
     let pages = [
         ("/news", "re-cache-tag: home,news"),
-        ("/news?page=2", "re-surrogate-key: old news"),
+        ("/news?page=2", "x-field: surrogate-key: old news"),
         ("/news", "host: a.test.example"),
         ("/caf%C3%A9", "re-cache-tag: newsletter"),
     ];

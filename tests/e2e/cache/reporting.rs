@@ -19,7 +19,7 @@ fn the_header_the_log_tail_and_explain_say_why_a_response_was_not_stored() {
         ("no-cache", &["re-cache-control: no-cache"]),
         ("no-store", &[FRESH, "re-cache-control: no-store"]),
         ("private", &["re-cache-control: max-age=9; Private"]),
-        ("set-cookie", &[FRESH, "re-set-cookie: a=1"]),
+        ("set-cookie", &[FRESH, "x-field: set-cookie: a=1"]),
         ("credentials", &[FRESH, "authorization: Bearer a"]),
         ("vary", &[FRESH, "re-vary: a, *"]),
         ("status", &[FRESH, "x-status: 429"]),

@@ -63,7 +63,8 @@ fn a_first_range_is_forwarded_and_the_whole_is_fetched_only_if_it_fits() {
 fn a_304_renews_a_response_and_its_cookie_reaches_only_its_client() {
     let app = app();
     let proxy = start(config(&app, "cache = true"));
-    for (path, field, is_kept) in [("/a", "re-x-new: 1", true), ("/b", "re-set-cookie: a=1", false)]
+    for (path, field, is_kept) in
+        [("/a", "re-x-new: 1", true), ("/b", "x-field: set-cookie: a=1", false)]
     {
         get(&proxy, path, &[EXPIRED, "re-etag: \"a\""]);
         let response = get(&proxy, path, &[FRESH, "x-status: 304", field]);

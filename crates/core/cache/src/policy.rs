@@ -183,6 +183,46 @@ impl Freshness {
     }
 }
 
+impl Privacy {
+    /// Whether a request may get this response, which may have been stored for one without a cookie.
+    pub fn may_get(self, head: &Head) -> bool {
+        !self.has_cookie || is_asset(head) || varies_by_cookie(head) || {
+            let directives = Directives::of(head, SystemTime::UNIX_EPOCH);
+            directives.public || directives.s_maxage.is_some()
+        }
+    }
+}
+
+fn varies_by_cookie(head: &Head) -> bool {
+    list_items(head, "vary").any(|name| name.eq_ignore_ascii_case(b"cookie"))
+}
+
+/// Whether a response is a part of a page. With `max-age` alone, applications often mean the browser
+/// of one user, but browsers also send cookies for the styles, scripts and images that all users share.
+fn is_asset(head: &Head) -> bool {
+    const PREFIXES: [&str; 12] = [
+        "image/",
+        "text/css",
+        "text/javascript",
+        "application/javascript",
+        "application/x-javascript",
+        "application/wasm",
+        "font/",
+        "application/font-",
+        "application/x-font-",
+        "application/vnd.ms-fontobject",
+        "video/",
+        "audio/",
+    ];
+
+    let media_type = head.get("content-type").unwrap_or_default();
+    PREFIXES.iter().any(|prefix| {
+        media_type
+            .get(..prefix.len())
+            .is_some_and(|own| own.eq_ignore_ascii_case(prefix.as_bytes()))
+    })
+}
+
 /// Whether `stale-if-error` applies to this status (RFC 5861 §4).
 pub fn is_server_failure(status: u16) -> bool {
     matches!(status, 500 | 502..=504)
@@ -213,6 +253,12 @@ fn check_shareable(
         CacheDetail::Status
     } else if list_items(head, "vary").any(|name| name == b"*") {
         CacheDetail::Vary
+    } else if privacy.has_cookie
+        && !allows_credentials
+        && !is_asset(head)
+        && !varies_by_cookie(head)
+    {
+        CacheDetail::Cookie
     } else {
         return Ok(());
     })

@@ -69,7 +69,7 @@ impl World {
                     ["cookie", "forwarded"].map(|name| head.header(name).unwrap_or_default());
                 let body = format!("{} {}", head.word(1), seen.join(" "));
                 let head = format!(
-                    "HTTP/1.1 200 OK\r\ncache-control: max-age=600\r\ncontent-length: {}",
+                    "HTTP/1.1 200 OK\r\ncontent-type: text/css\r\ncache-control: max-age=600\r\ncontent-length: {}",
                     body.len()
                 );
                 let _ = wire.stream().write_all(format!("{head}\r\n\r\n{body}").as_bytes());
@@ -77,7 +77,10 @@ impl World {
         });
         let php = ScriptedServer::fastcgi(|request| {
             let seen = ["REQUEST_URI", "HTTP_COOKIE"].map(|name| request.param(name));
-            format!("cache-control: max-age=600\r\n\r\n{}", seen.join(" "))
+            format!(
+                "content-type: text/css\r\ncache-control: max-age=600\r\n\r\n{}",
+                seen.join(" ")
+            )
         });
         let refusing =
             ScriptedServer::responding_with("HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n");

@@ -120,7 +120,7 @@ impl Exchange<'_> {
     }
 
     /// Declines if the request has moved to another pool of its split.
-    pub(super) async fn serve_cached(&mut self, query: CacheQuery<'_>) -> Served {
+    pub(super) async fn serve_cached(&mut self, mut query: CacheQuery<'_>) -> Served {
         if self.request.logged.is_some() {
             self.stats.pool = Some(self.admitted.worker.hold(query.pool));
         }
@@ -132,12 +132,19 @@ impl Exchange<'_> {
         let mut lookup = self.look_up(&query);
         let needs_disk = query.policy.config.disk
             && lookup.entry().is_none_or(|own| DiskCopy::is_lost(&own.body));
-        let stored = if needs_disk {
+        let mut stored = if needs_disk {
             Box::pin(self.look_up_on_disk(&query, &mut lookup)).await
         } else {
             None
         };
 
+        // A client with a session must neither get nor replace the page for anonymous ones.
+        let found = stored.as_ref().map(|stored| &stored.entry).or(lookup.entry());
+        if found.is_some_and(|entry| !query.key.privacy.may_get(&entry.head)) {
+            query.key.separate_by_cookie();
+            lookup = self.look_up(&query);
+            stored = None;
+        }
         let Some(stored) =
             stored.or_else(|| self.usable_response(&query, &lookup, CacheResult::Hit))
         else {
@@ -257,6 +264,9 @@ impl Exchange<'_> {
 
             *lookup = self.look_up(query);
             let stored = match end {
+                _ if lookup.entry().is_some_and(|own| !query.key.privacy.may_get(&own.head)) => {
+                    break;
+                }
                 Some(FetchEnd::Changed | FetchEnd::NotStored) => {
                     self.usable_response(query, lookup, CacheResult::Collapsed)
                 }
@@ -368,7 +378,9 @@ impl Exchange<'_> {
 
 fn response_on_error(query: &CacheQuery<'_>, lookup: &Lookup) -> Option<StoredResponse> {
     let entry = lookup.entry()?;
-    if !entry.freshness.may_serve_on_error(Instant::now().into_std(), &query.policy.config) {
+    if !entry.freshness.may_serve_on_error(Instant::now().into_std(), &query.policy.config)
+        || !query.key.privacy.may_get(&entry.head)
+    {
         return None;
     }
     StoredResponse::new(

@@ -29,7 +29,7 @@ section! {
     /// For how long an expired response is sent if the targets fail or respond with 500, 502, 503 or 504,
     /// unless the response says otherwise.
     pub stale_if_error: Option<Duration> = lifetime(MAX_LIFETIME);
-    /// Requests with one of these cookies bypass the cache, and other cookies no longer prevent `ttl`.
+    /// Requests with one of these cookies bypass the cache, and requests with other cookies count as anonymous.
     pub session_cookies: Vec<NamePattern> = one_or_list(&NAME, MAX_ENTRIES);
     /// Requests with one of these query parameters bypass the cache; `*` stands for any query.
     pub bypass_query: Vec<NamePattern> = one_or_list(&NAME, MAX_ENTRIES);

@@ -77,6 +77,10 @@ fn describe_rule(policy: &CachePolicy, privacy: Privacy) -> String {
         Some(_) if privacy.has_cookie => {
             "`ttl` does not apply, since the request has a cookie; see `session_cookies`".into()
         }
+        None if privacy.has_cookie => {
+            "stores a document only if it is marked as public, since the request has a cookie"
+                .into()
+        }
         Some(ttl) => format!("stores a response without a lifetime for {} s", ttl.as_secs()),
         None => "stores only a response that states its lifetime, since there is no `ttl`".into(),
     }

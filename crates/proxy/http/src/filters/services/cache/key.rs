@@ -12,20 +12,18 @@
 //! | The pool's name, the request target, and the CGI parameters | One text each |
 //! | Each field in the key, in the order of the request | Its name in lower case, `:`, and its value as a text |
 //! | Each pair of `Forwarded` that names no node | `forwarded:`, the number of its element in 32 bits, and a text |
-//! | TLS, credentials, and a cookie beside a `ttl` | One byte each, 1 or 0 |
+//! | TLS, credentials, and a cookie beside a `ttl` or a page for anonymous clients | One byte each, 1 or 0 |
 
 use std::sync::Arc;
 
 use evenkeel_cache::{DiskKey, Privacy, RequestKey};
-use evenkeel_config::{CacheOverride, Caching, HeaderPatterns};
+use evenkeel_config::{CacheOverride, Caching, HeaderPatterns, is_credential_name};
 use evenkeel_http1::{FieldName, Head};
 use evenkeel_net::{BufferPool, Pooled};
 use evenkeel_state::{AffinityCookies, Pool};
 
 use crate::filters::{CacheRequest, CgiRequest};
 
-/// The fields by which clients commonly authenticate to a target.
-const CREDENTIALS: [&str; 3] = ["authorization", "x-api-key", "x-auth-token"];
 /// These differ for nearly every request. A target whose response depends on them must say so.
 const NEVER_IN_KEY: [&str; 5] =
     ["x-forwarded-for", "forwarded", "x-request-id", "traceparent", "tracestate"];
@@ -134,6 +132,13 @@ impl CacheKey {
         key
     }
 
+    /// Moves the key away from that of requests without a cookie.
+    pub(crate) fn separate_by_cookie(&mut self) {
+        if let Some(flag) = self.bytes.last_mut() {
+            *flag = 1;
+        }
+    }
+
     pub(crate) fn with<'k>(&'k self, head: &'k Head) -> RequestKey<'k> {
         let (url, context) = self.bytes.split_at(self.url_length);
         RequestKey { url, context, head }
@@ -196,6 +201,7 @@ fn names_node(pair: &[u8]) -> bool {
     node.iter().all(|byte| NODE_BYTES[usize::from(*byte)])
 }
 
+/// Most cookies identify no user, so they have a rule of their own.
 pub(crate) fn is_credential(name: FieldName<'_>) -> bool {
-    CREDENTIALS.iter().any(|known| name.is_read_as(known))
+    !name.is("cookie") && str::from_utf8(name.as_bytes()).is_ok_and(is_credential_name)
 }
