@@ -80,7 +80,7 @@ fn check_hints_at_php_scripts() {
 
         let (is_valid, printed) = run_in(site.0.path(), &["check", "a.toml"]);
         assert!(is_valid, "{printed}");
-        assert_eq!(printed.contains("are sent as source"), is_script, "{printed}");
+        assert_eq!(printed.contains("are treated as missing"), is_script, "{printed}");
     }
 }
 

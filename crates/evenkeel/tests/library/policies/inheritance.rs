@@ -9,6 +9,10 @@ use super::world::{Content, World, site};
 fn policies(config: &Config) -> Policies {
     let mut routes = config.listeners[0].routes().iter();
     let mut policies = routes.rfind(|route| !route.when.is_handed_over).unwrap().policies.clone();
+    // A route with a guard of its own replaces the `.htaccess` of its paths.
+    if let Some(files) = &mut policies.files {
+        std::sync::Arc::make_mut(files).obeys_htaccess = true;
+    }
     // It also remembers which of its keys were written.
     if let JwtRule::Own(jwt, _) = &policies.access_control.jwt {
         policies.request.remove.push(format!("{jwt:?}").into());

@@ -246,6 +246,10 @@ impl Candidate<'_> {
                     return Err(ErrorKind::NotFound.into());
                 }
                 root.open_any(&path, Metadata::is_file)?;
+                // The configuration itself names the front script.
+                if role != Role::Fallback && root.is_denied(&path, true)? {
+                    return Err(ErrorKind::NotFound.into());
+                }
 
                 let real = config.folder.canonicalize()?;
                 let real = real.as_os_str().as_bytes();

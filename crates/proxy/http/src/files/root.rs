@@ -2,14 +2,17 @@
 
 use std::cell::OnceCell;
 use std::fs::{File, Metadata};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
-use evenkeel_config::StaticFiles;
+use evenkeel_config::{Htaccess, StaticFiles};
 use evenkeel_disk::{Folder, is_private, is_spelled_exactly, leaves_folder};
+use evenkeel_types::decode_text_lossy;
 
 use super::links::RefusedLink;
 use super::php_source::is_hidden_source;
+
+const MAX_HTACCESS_BYTES: u64 = 1 << 20;
 
 /// The open `files.root`.
 pub(super) struct Root<'c> {
@@ -31,10 +34,31 @@ impl<'c> Root<'c> {
         is_wanted: fn(&Metadata) -> bool,
     ) -> io::Result<(File, Metadata)> {
         let (file, metadata) = self.open_any(path, is_wanted)?;
-        if metadata.is_file() && is_hidden_source(self.config, path, &file)? {
+        let is_hidden = match metadata.is_file() {
+            true => is_hidden_source(self.config, path, &file)? || self.is_denied(path, false)?,
+            false => self.is_denied(&path.join("*"), false)?,
+        };
+        if is_hidden {
             return Err(ErrorKind::NotFound.into());
         }
         Ok((file, metadata))
+    }
+
+    /// Whether the nearest `.htaccess` with a rule for this file denies access. That of the root does not
+    /// count, since the configuration publishes this very folder.
+    pub(super) fn is_denied(&self, path: &Path, is_script: bool) -> io::Result<bool> {
+        if !self.config.obeys_htaccess {
+            return Ok(false);
+        }
+
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        for folder in path.ancestors().skip(1).filter(|folder| !folder.as_os_str().is_empty()) {
+            let rules = read_htaccess(&self.config.folder.join(folder).join(".htaccess"))?;
+            if let Some(is_denied) = rules.and_then(|rules| rules.denies(&name, is_script)) {
+                return Ok(is_denied);
+            }
+        }
+        Ok(false)
     }
 
     /// Opens a path that is of the wanted kind, and not one of our own secrets. All else is missing.
@@ -92,6 +116,18 @@ impl<'c> Root<'c> {
         }
         Err(ErrorKind::NotFound.into())
     }
+}
+
+/// As in Apache, a file that cannot be read closes its folder.
+fn read_htaccess(path: &Path) -> io::Result<Option<Htaccess>> {
+    // Opening a pipe would block.
+    if !path.is_file() {
+        return Ok(None);
+    }
+
+    let mut bytes = Vec::new();
+    File::open(path)?.take(MAX_HTACCESS_BYTES).read_to_end(&mut bytes)?;
+    Ok(Some(Htaccess::parse(&decode_text_lossy(&bytes))))
 }
 
 fn or_current(path: &Path) -> &Path {

@@ -55,7 +55,7 @@ section! {
     pub scripts: Option<Vec<PathPattern>> = one_or_list(&SCRIPT, MAX_ENTRIES),
         read reader.has(FILES.scripts).then(|| reader.entries(FILES.scripts).iter().filter_map(Item::parse).collect()),
         print |files, out| files.scripts.iter().for_each(|all| out.push(FILES.scripts, Value::texts(all), false));
-    /// Send files with names such as `a.php` and `a.php.bak` although another route runs PHP. In, above
+    /// Send files with names such as `a.php` and `a.php.bak`. In, above
     /// and below a folder in which PHP runs, they stay hidden.
     /// Why this default: PHP source often has passwords in it.
     pub serve_php_source: bool = flag(false).privileged();
@@ -85,7 +85,7 @@ section! {
     let hides_scripts = reader.cx.shared::<PhpFolders>().overlap(reader.cx, root.iter().chain(&allow_links_to));
     let folder = root.as_ref().and_then(|root| folder(reader, &reader.item(FILES.root)?, root, "no file is served until it can"));
     let has_php = reader.cx.shared::<PhpFolders>().has_php.get();
-    let () = folder.iter().filter(|_| !has_php && !serve_php_source).for_each(|folder| hint_at_source(reader, folder));
+    let () = if let Some(folder) = &folder && !has_php && !reader.has(FILES.serve_php_source) { hint_at_source(reader, folder) };
     let () = if hides_scripts && serve_php_source { hint_at_hidden_source(reader) };
     let folder_url = folder.as_deref().map(as_url).unwrap_or_default();
     /// `folder`, escaped like the path of a URL. A relative one begins with a dot.
@@ -97,8 +97,10 @@ section! {
     pub link_folders: Vec<PathBuf> => link_folders;
     /// Some route runs PHP from this folder, or from one above or below it, so no PHP source is served.
     pub hides_scripts: bool => hides_scripts;
-    /// Some route runs PHP, so names that end in a script's extension are not served.
-    pub hides_script_names: bool => has_php && !serve_php_source;
+    /// Names that end in a script's extension are not served.
+    pub hides_script_names: bool => !serve_php_source;
+    /// What an `.htaccess` in a subfolder keeps from clients is missing.
+    pub obeys_htaccess: bool => true;
     /// The folders of an `internal` site whose host this route serves from outside. Their files are missing.
     pub private_folders: Vec<PathBuf> => Vec::new();
 }
@@ -124,6 +126,11 @@ impl PhpFolders {
     /// Notes that a route runs PHP.
     pub fn note_php(cx: &ReadContext<'_>) {
         cx.shared::<Self>().has_php.set(true);
+    }
+
+    /// Whether some route runs PHP.
+    pub(crate) fn has_php(cx: &ReadContext<'_>) -> bool {
+        cx.shared::<Self>().has_php.get()
     }
 
     /// Adds the folders of a route's `files`, as it is written. All must be added before any route is
@@ -200,11 +207,8 @@ fn folder(
 
 fn hint_at_source(reader: &Reader<'_, FilesKeys>, folder: &Path) {
     if let Some(script) = reader.cx.source().php_script(folder) {
-        let message = format!(
-            "PHP scripts such as {script:?} are sent as source, with any passwords in them"
-        );
-        let advice =
-            r"add `php`, serve a folder without them, or give '~(?i).*\.php' a route of its own";
+        let message = format!("PHP scripts such as {script:?} are treated as missing");
+        let advice = "add `php` to run them, or set files.serve_php_source to false to confirm this, or to true to send them as source";
         reader.cx.hint(&reader.key_position(FILES.root), message, advice);
     }
 }
