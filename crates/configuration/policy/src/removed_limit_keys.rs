@@ -1,10 +1,11 @@
-//! Hints at a rate limit by a header that a script removes. Only the client's own value counts then.
+//! Hints at a rate limit by a header that a script removes. Its requests then count by address too.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::read::ReadContext;
+use evenkeel_types::PoolName;
 
 use crate::identity_headers::HeaderPatterns;
 use crate::policies::guard::tables::jwt::Jwt;
@@ -17,6 +18,8 @@ use crate::routes::Route;
 /// What a listener applies to the requests of all its routes.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ListenerRules<'l> {
+    /// Where requests without a route go.
+    pub pool: Option<&'l PoolName>,
     /// The tokens that the listener requires.
     pub jwt: Option<&'l Arc<Jwt>>,
     /// The limit that all requests of the listener count towards.
@@ -61,10 +64,10 @@ pub(crate) fn hint(
 
 fn add_hint(cx: &ReadContext<'_>, position: &Position, script: &Script, header: &str) {
     let message = format!(
-        "a client can avoid the rate limit by varying `{header}`, because the script {:?} removes that header",
+        "the rate limit by `{header}` also counts by address, because the script {:?} removes that header",
         script.name.as_str()
     );
-    let advice = "add a limit by address to the site or the listener, unless the script rejects unknown values";
+    let advice = "if many clients share an address, let the script set a header of its own, and count by that";
     cx.hint(position, message, advice);
 }
 

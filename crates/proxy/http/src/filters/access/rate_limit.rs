@@ -219,12 +219,6 @@ fn after_scripts(key: RateLimitKey) -> RateLimitKey {
     RateLimitKey(!key.0)
 }
 
-/// Whether a target could read a value for the header by which `limiter` counts.
-fn has_key_header(limiter: &RateLimiter, head: &Head) -> bool {
-    let ClientKey::Header(name) = limiter.by() else { return false };
-    head.iter().any(|(own, value)| own.is_read_as(name) && !value.is_empty())
-}
-
 /// All limits of a route. It applies those of the first stage.
 #[derive(Debug)]
 struct RateLimits(Vec<Limit>);
@@ -336,10 +330,10 @@ impl LimitsAfterWaiting {
             request.state.get().copied().unwrap_or_default();
 
         for Limit { stage, scope, limiter, .. } in &self.0 {
-            // The client's own value has counted, so only a value that scripts leave counts again.
-            let counts_again = || is_verified && has_key_header(limiter, request.head);
-            let is_counted = (counted_early.contains(scope) && !counts_again())
-                || charged_before.contains(scope);
+            // The client's own value has counted. What scripts leave counts again, or else the address,
+            // since the client could vary a value that they remove.
+            let is_counted =
+                (counted_early.contains(scope) && !is_verified) || charged_before.contains(scope);
             if is_counted || (*scope == ROUTE && is_borrowed(request.state)) {
                 continue;
             }
