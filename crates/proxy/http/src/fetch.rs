@@ -197,8 +197,7 @@ impl Fetch<'_> {
     pub(crate) fn selector(&self, pool: &Arc<Pool>) -> TargetSelector {
         let mut selector = TargetSelector::new(self.admitted.worker.hold(pool), self.client_addr());
         selector.set_upgrade(self.request.upgrade);
-        let is_subrequest = matches!(self.purpose, Purpose::Subrequest | Purpose::Script);
-        selector.set_page(&self.request.outgoing, is_subrequest);
+        selector.set_page(&self.request.outgoing, self.is_subrequest());
         selector.set_queue_client(|| crate::filters::queue_client(&self.request.filter_state));
         if let Some(affinity_key) = self.request.affinity_key {
             selector.set_affinity_key(affinity_key);
@@ -219,6 +218,12 @@ impl Fetch<'_> {
     #[inline]
     fn is_routed(&self) -> bool {
         matches!(self.purpose, Purpose::Client | Purpose::Cache)
+    }
+
+    /// Whether a guard or a script acts on the response.
+    #[inline]
+    fn is_subrequest(&self) -> bool {
+        matches!(self.purpose, Purpose::Subrequest | Purpose::Script)
     }
 
     /// Waits for the next target, and shows it in the list of connections.
@@ -246,6 +251,10 @@ impl Fetch<'_> {
             }
 
             match found {
+                // The 200 of a maintenance page would admit every client of a guard.
+                Ok(Some(lease)) if self.is_subrequest() && lease.target().emergency => {
+                    return Err(FetchError::Failed(Reason::NoTarget));
+                }
                 Ok(Some(lease)) => {
                     // A reload may have changed the pool's protocol meanwhile.
                     self.check_protocol(lease.pool())?;
