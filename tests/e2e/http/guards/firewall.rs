@@ -14,6 +14,7 @@ const DENIED: (u16, &str) = (403, "firewall-denied");
 const TOO_LARGE: (u16, &str) = (413, "firewall-body-too-large");
 const FORM: &str = "application/x-www-form-urlencoded";
 const JSON: &str = "application/json";
+const HEAD_OF_LARGE: &str = "firewall = { name = 'main', large_bodies = 'head' }";
 const ENFORCE: &str = "firewall.name = 'main'";
 const OBSERVE: &str = "firewall = { name = 'main', mode = 'observe' }";
 
@@ -197,8 +198,7 @@ fn only_a_rejection_counts_towards_a_ban() {
 fn padding_carries_no_form_or_json_past_the_firewall() {
     let origin = Origin::start("a");
     let firewall = MockFirewall::http();
-    let lenient = "firewall = { name = 'main', large_bodies = 'head' }";
-    let routes = [("/**", ENFORCE), ("/import", lenient)];
+    let routes = [("/**", ENFORCE), ("/import", HEAD_OF_LARGE)];
     let proxy = start(firewall.add_to(config(&origin, &routes), "body_bytes = 2000"));
 
     let padded = |bytes: usize| format!("{}{WORD}", " ".repeat(bytes - WORD.len()));
@@ -228,10 +228,11 @@ fn padding_carries_no_form_or_json_past_the_firewall() {
 }
 
 #[test]
-fn large_uploads_pass_and_are_marked_in_the_log() {
+fn large_uploads_pass_only_where_a_route_allows_it_and_are_marked_in_the_log() {
     let origin = Origin::start("a");
     let firewall = MockFirewall::http();
-    let proxy = start(firewall.add_to(config(&origin, &[("/**", ENFORCE)]), "body_bytes = 2000"));
+    let routes = [("/**", HEAD_OF_LARGE), ("/strict", ENFORCE)];
+    let proxy = start(firewall.add_to(config(&origin, &routes), "body_bytes = 2000"));
 
     let large = upload("text", 100_000);
     for (path, media_type, body, checked_bytes, expected) in [
@@ -245,6 +246,13 @@ fn large_uploads_pass_and_are_marked_in_the_log() {
         assert_eq!(mark(&proxy, path).as_deref(), expected, "{path}");
     }
     assert!(firewall.checks()[1].body.ends_with("\r\n--edge--\r\n"));
+
+    for post in [post, post_chunked] {
+        for media_type in [MULTIPART, "image/png"] {
+            let response = post(&proxy, "/strict", media_type, &upload("text", 3000));
+            assert_eq!(response.status_and_reason(), TOO_LARGE, "{media_type}");
+        }
+    }
 }
 
 #[test]
@@ -471,7 +479,7 @@ fn a_limit_of_the_firewall_below_body_bytes_is_named() {
 
     for (body_bytes, is_too_large) in [("1MiB", false), ("2MiB", true)] {
         let keys = format!("body_bytes = '{body_bytes}'\ntest_path = '/{WORD}'\ntimeout = '1h'");
-        let proxy = start(firewall.add_to(config(&origin, &[("/**", ENFORCE)]), &keys));
+        let proxy = start(firewall.add_to(config(&origin, &[("/**", HEAD_OF_LARGE)]), &keys));
 
         let response = post(&proxy, "/", MULTIPART, &upload("text", 1_500_000));
         assert_eq!(response.status, if is_too_large { 413 } else { 200 });

@@ -5,7 +5,9 @@ use evenkeel_tests::common::firewall::{MULTIPART, MockFirewall, WORD, upload};
 use super::*;
 
 fn add_firewall(pair: &Fixture, firewall: &MockFirewall, mode: &str) {
-    let keys = format!("pool = 'app'\nfirewall = {{ name = 'main', mode = '{mode}' }}");
+    let keys = format!(
+        "pool = 'app'\nfirewall = {{ name = 'main', mode = '{mode}', large_bodies = 'head' }}"
+    );
     let config = pair.config.clone().route("path = '/**'", keys);
     pair.proxy.reload(firewall.add_to(config, "body_bytes = 100_000\ntimeout = '1h'"));
 }

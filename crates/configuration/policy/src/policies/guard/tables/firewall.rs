@@ -65,8 +65,9 @@ section! {
     /// what would be rejected.
     /// Why this default: A guard that is configured should protect.
     pub mode: FirewallMode = word().or_text("enforce");
-    /// What to do with a form, JSON or XML that exceeds the firewall's `body_bytes`. `refuse`: reject
-    /// it with `firewall-body-too-large` (413). `head`: check the request without its body.
+    /// What to do with a body that exceeds the firewall's `body_bytes`. `refuse`: reject it with
+    /// `firewall-body-too-large` (413). `head`: check the request without its body, or with only the
+    /// beginning of a multipart upload.
     /// Why this default: Otherwise padding would carry any content past the firewall.
     pub large_bodies: LargeBodies = word().or_text("refuse");
 
@@ -96,7 +97,7 @@ keyword_enum! {
 }
 
 keyword_enum! {
-    /// What to do with a form, JSON or XML that is too large for the firewall.
+    /// What to do with a body that is too large for the firewall.
     pub enum LargeBodies {
         /// Reject the request.
         Reject = "refuse",

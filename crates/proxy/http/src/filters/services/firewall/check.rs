@@ -172,6 +172,12 @@ impl Check {
     fn apply_large_bodies(&self, excerpt: Excerpt) -> Excerpt {
         match (excerpt, self.service.config.large_bodies) {
             (Excerpt::TooLarge, LargeBodies::Head) => Excerpt::Omitted,
+            // The client chooses the type, and what follows a file may be fields of the form.
+            (Excerpt::Beginning(_) | Excerpt::Omitted, LargeBodies::Reject)
+                if self.body_kind != BodyKind::Stream =>
+            {
+                Excerpt::TooLarge
+            }
             (excerpt, _) => excerpt,
         }
     }
