@@ -227,6 +227,13 @@ impl Watch {
         if status == Some(403) && kind == Kind::RoutePolicy && self.is_undefined().await {
             return Some(Interruption::NoDefinition);
         }
+        // A role that was written by hand may lack such a kind, which must not stop every route.
+        if status == Some(403) && kind.is_foreign_policy() {
+            if !self.is_undefined().await {
+                self.report(message);
+            }
+            return Some(Interruption::NoDefinition);
+        }
 
         match status {
             Some(404) if kind.is_custom() => return Some(Interruption::NoDefinition),

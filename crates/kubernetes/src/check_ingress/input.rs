@@ -58,7 +58,7 @@ pub(super) fn gateway_kinds() -> Vec<Kind> {
 
 /// `None` for a kind that we do not read. Istio has a `Gateway` too, and Knative a `Service`.
 pub(super) fn kind_of(object: &Json) -> Option<Kind> {
-    let kind = Kind::named(object["kind"].as_str()?)?;
+    let kind = Kind::named(object["kind"].as_str()?).filter(|kind| !kind.is_foreign_policy())?;
     let Some(version) = object["apiVersion"].as_str() else { return Some(kind) };
     (version.rsplit_once('/').map_or("", |(group, _)| group) == kind.group()).then_some(kind)
 }

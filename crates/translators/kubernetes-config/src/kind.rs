@@ -56,6 +56,9 @@ kinds! {
     ReferenceGrant = "ReferenceGrant", GATEWAY_GROUP, "referencegrants";
     BackendTlsPolicy = "BackendTLSPolicy", GATEWAY_GROUP, "backendtlspolicies";
     RoutePolicy = "RoutePolicy", OWN_GROUP, "routepolicies";
+    SecurityPolicy = "SecurityPolicy", "gateway.envoyproxy.io", "securitypolicies";
+    AuthorizationPolicy = "AuthorizationPolicy", "security.istio.io", "authorizationpolicies";
+    AuthPolicy = "AuthPolicy", "kuadrant.io", "authpolicies";
 }
 
 impl Kind {
@@ -83,7 +86,8 @@ impl Kind {
         match self {
             Self::ReferenceGrant => &["v1", "v1beta1"],
             Self::TlsRoute | Self::TcpRoute | Self::UdpRoute => &["v1", "v1alpha2"],
-            Self::RoutePolicy => &["v1alpha1"],
+            Self::RoutePolicy | Self::SecurityPolicy => &["v1alpha1"],
+            Self::AuthorizationPolicy => &["v1", "v1beta1"],
             _ => &["v1"],
         }
     }
@@ -95,7 +99,12 @@ impl Kind {
 
     /// Whether a cluster may lack its definition.
     pub fn is_custom(self) -> bool {
-        [GATEWAY_GROUP, OWN_GROUP].contains(&self.group())
+        [GATEWAY_GROUP, OWN_GROUP].contains(&self.group()) || self.is_foreign_policy()
+    }
+
+    /// Whether another implementation of Gateway API restricts access with it.
+    pub fn is_foreign_policy(self) -> bool {
+        matches!(self, Self::SecurityPolicy | Self::AuthorizationPolicy | Self::AuthPolicy)
     }
 }
 

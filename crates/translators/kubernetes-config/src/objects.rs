@@ -40,6 +40,7 @@ pub struct Objects {
     pub(crate) tls_policies: Store<BackendTlsPolicy>,
     /// As they are written, so that even one that is damaged closes its targets.
     pub(crate) route_policies: Store<Json>,
+    pub(crate) foreign_policies: BTreeMap<Kind, Store<Json>>,
     versions: HashMap<ObjectId, Version, foldhash::fast::RandomState>,
     unreadable: BTreeMap<ObjectId, String>,
     last_revision: u64,
@@ -220,6 +221,9 @@ impl Objects {
             Kind::ReferenceGrant => update(&mut self.grants, id, json, spec),
             Kind::BackendTlsPolicy => update(&mut self.tls_policies, id, json, spec),
             Kind::RoutePolicy => update(&mut self.route_policies, id, json, spec),
+            Kind::SecurityPolicy | Kind::AuthorizationPolicy | Kind::AuthPolicy => {
+                update(self.foreign_policies.entry(id.kind).or_default(), id, json, spec)
+            }
             Kind::HttpRoute
             | Kind::GrpcRoute
             | Kind::TlsRoute
@@ -254,7 +258,17 @@ fn update<T: PartialEq>(
         created: digits(metadata["creationTimestamp"].as_str().unwrap_or_default()),
         generation: metadata["generation"].as_i64().unwrap_or_default(),
         revision: old.map_or(revision, |old| old.revision),
-        labels: map("labels", &[Kind::Namespace, Kind::EndpointSlice, Kind::Service]),
+        labels: map(
+            "labels",
+            &[
+                Kind::Namespace,
+                Kind::EndpointSlice,
+                Kind::Service,
+                Kind::Gateway,
+                Kind::HttpRoute,
+                Kind::GrpcRoute,
+            ],
+        ),
         annotations: map(
             "annotations",
             &[Kind::Service, Kind::Ingress, Kind::IngressClass, Kind::Gateway],

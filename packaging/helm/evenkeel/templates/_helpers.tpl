@@ -111,6 +111,9 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 - {apiGroups: [gateway.networking.k8s.io], resources: [referencegrants], verbs: [list, watch]}
 - {apiGroups: [gateway.evenkeel], resources: [routepolicies], verbs: [list, watch]}
 - {apiGroups: [gateway.evenkeel], resources: [routepolicies/status], verbs: [patch]}
+- {apiGroups: [gateway.envoyproxy.io], resources: [securitypolicies], verbs: [list, watch]}
+- {apiGroups: [security.istio.io], resources: [authorizationpolicies], verbs: [list, watch]}
+- {apiGroups: [kuadrant.io], resources: [authpolicies], verbs: [list, watch]}
 {{- range list "gateways" "listenersets" "httproutes" "grpcroutes" "tlsroutes" "tcproutes" "udproutes" "backendtlspolicies" }}
 - {apiGroups: [gateway.networking.k8s.io], resources: [{{ . }}], verbs: [list, watch]}
 - {apiGroups: [gateway.networking.k8s.io], resources: [{{ . }}/status], verbs: [patch]}

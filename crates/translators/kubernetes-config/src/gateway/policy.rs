@@ -11,6 +11,7 @@
 mod combine;
 #[cfg(test)]
 pub(crate) mod definition;
+mod foreign;
 mod keys;
 mod read;
 mod targets;
@@ -31,6 +32,7 @@ use crate::kind::{Kind, ObjectId};
 use crate::objects::oldest_first;
 use crate::output::Output;
 use crate::spec::routes::Rule;
+use foreign::ForeignPolicies;
 use read::Policy;
 
 /// The name of the file with the users of `basic_auth`.
@@ -54,6 +56,7 @@ pub(super) struct RoutePolicies<'o> {
     by_target: HashMap<ObjectId, Vec<(usize, Option<String>)>>,
     /// The policies that a route inherits for a host on a listener of the balancer.
     inherited: HashMap<Place<'o>, Vec<usize>>,
+    foreign: ForeignPolicies<'o>,
 }
 
 /// What applies to each rule of a route on one listener. It is empty without policies.
@@ -79,8 +82,13 @@ impl<'o> RoutePolicies<'o> {
         listeners: &[Listener<'o>],
         backends: &Backends<'_, 'o>,
     ) -> Self {
-        let mut policies =
-            Self { config, all: Vec::new(), by_target: HashMap::new(), inherited: HashMap::new() };
+        let mut policies = Self {
+            config,
+            all: Vec::new(),
+            by_target: HashMap::new(),
+            inherited: HashMap::new(),
+            foreign: ForeignPolicies::new(references.objects),
+        };
         for object in oldest_first(references.objects.route_policies.values()).into_iter().rev() {
             let mut policy = Policy::read(object, references, backends);
             for (id, section) in std::mem::take(&mut policy.targets) {
@@ -131,6 +139,17 @@ impl<'o> RoutePolicies<'o> {
         listener: &Listener<'o>,
         backends: &mut Backends<'_, 'o>,
     ) -> RulePolicies {
+        if let Some(policy) = self.unreplaced_foreign_policy(attachment, listener) {
+            let closed = |_| {
+                let mut effective = EffectivePolicy::default();
+                let why = "belongs to another implementation; attach a RoutePolicy to its target, or delete it";
+                effective.close(policy, why);
+                Some(effective)
+            };
+            return RulePolicies(
+                (0..attachment.route.spec.rules.len().max(1)).map(closed).collect(),
+            );
+        }
         if self.all.is_empty() {
             return RulePolicies::default();
         }
@@ -172,6 +191,23 @@ impl<'o> RoutePolicies<'o> {
             outcomes.push(outcome);
         }
         outcomes
+    }
+
+    /// A policy of another implementation for the route or its parents, if no RoutePolicy has its target.
+    fn unreplaced_foreign_policy(
+        &self,
+        attachment: &Attachment<'o>,
+        listener: &Listener<'o>,
+    ) -> Option<&'o ObjectId> {
+        let targets = [
+            (&listener.gateway.id, &listener.gateway.labels),
+            (&listener.owner.id, &listener.owner.labels),
+            (&attachment.route.id, &attachment.route.labels),
+        ];
+        targets.into_iter().find_map(|(id, labels)| {
+            let policy = self.foreign.attached_to(id, labels)?;
+            (!self.by_target.contains_key(id)).then_some(policy)
+        })
     }
 
     fn of_listener(&self, listener: &Listener<'_>) -> Vec<usize> {

@@ -67,6 +67,40 @@ fn admin(merged: &Merged) -> String {
 }
 
 #[test]
+fn a_guard_of_another_implementation_closes_its_target_until_it_is_replaced() {
+    const ROUTE: &str = "targetRefs: [{kind: HTTPRoute, name: r}]";
+    let by_label = "selector: {matchLabels: {gateway.networking.k8s.io/gateway-name: g}}";
+
+    for (policy, spec, closed) in [
+        ("SecurityPolicy a/p", format!("{ROUTE}, jwt: {{}}"), Some("HTTPRoute r")),
+        (
+            "SecurityPolicy a/p",
+            "targetSelectors: [{kind: Gateway}], oidc: {}".into(),
+            Some("Gateway g"),
+        ),
+        ("AuthPolicy a/p", "targetRef: {kind: HTTPRoute, name: r}".into(), Some("HTTPRoute r")),
+        ("AuthorizationPolicy a/p", by_label.into(), Some("Gateway g")),
+        ("SecurityPolicy a/p", format!("{ROUTE}, cors: {{}}"), None),
+        ("SecurityPolicy b/p", format!("{ROUTE}, jwt: {{}}"), None),
+        (
+            "SecurityPolicy a/p",
+            "targetSelectors: [{kind: Gateway, matchLabels: {a: b}}], jwt: {}".into(),
+            None,
+        ),
+    ] {
+        let mut cluster = cluster("");
+        cluster.add(policy, &format!("spec: {{{spec}}}"));
+        assert_eq!(admin(&cluster.evaluate("").1) == "route-invalid", closed.is_some(), "{spec}");
+
+        if let Some(target) = closed {
+            assert!(cluster.events().contains(policy), "{}", cluster.events());
+            cluster.policy("a/own", target, OFFICE);
+            assert!(admin(&cluster.evaluate("").1).contains("10.0.0.0/8"), "{spec}");
+        }
+    }
+}
+
+#[test]
 fn a_policy_applies_to_its_target_and_all_below_it() {
     let requests = [("http", "/"), ("gateway-81", "/"), ("http", "/app"), ("http", "/app/admin")];
     for (namespace, target, expected) in [
