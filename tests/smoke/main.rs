@@ -13,6 +13,7 @@ mod fastcgi;
 mod final_request;
 mod manual;
 mod operation;
+mod private_content;
 mod protocols;
 mod response_rules;
 mod secrets;
