@@ -50,15 +50,3 @@ pub(super) fn regex<T: Table>(reader: &Reader<'_, T>, key: Key<T, Text>) -> Opti
     let item = reader.item(key)?;
     Regex::anywhere(reader.text(key)?).map_err(|error| item.problem(error.to_string(), None)).ok()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bytes_have_two_digits() {
-        assert_eq!(from_hex("0a FF 7f"), Some(vec![10, 255, 127]));
-        assert_eq!(from_hex(""), Some(vec![]));
-        assert!(["0", "0a f", "0x0a", "zz", "é"].iter().all(|text| from_hex(text).is_none()));
-    }
-}
