@@ -240,7 +240,7 @@ reasons! {
     AgentTooHeavy "agent-too-heavy" [500] "An agent stays at an overloaded node, because it would overload any other one.";
     TunnelLost "tunnel-lost" [502] "The tunnel to an agent broke, or its peer stopped responding.";
     TunnelRetired "tunnel-retired" [503] "The agent accepts no new streams on this tunnel.";
-    TunnelFull "tunnel-full" [503] "The tunnel to an agent has reached its stream limit.";
+    TunnelFull "tunnel-full" [503] "Each tunnel of the agent has as many streams as it accepts. It does not count against the agent.";
     DatagramDropped "datagram-dropped" [503] "The tunnel peer reads datagrams more slowly than they arrive, and the queue is full.";
     StreamReset "stream-reset" [502] "The tunnel peer reset a stream.";
     BadStream "bad-stream" [500] "The tunnel peer used a stream that it may not open, that already exists, or that it had finished.";
@@ -433,7 +433,10 @@ impl Reason {
     /// Whether the proxy temporarily ran out of a resource, which must not count against the
     /// target.
     pub const fn is_local_exhaustion(self) -> bool {
-        matches!(self, Self::Overloaded | Self::LocalPortsExhausted | Self::QueueTimeout)
+        matches!(
+            self,
+            Self::Overloaded | Self::LocalPortsExhausted | Self::QueueTimeout | Self::TunnelFull
+        )
     }
 }
 

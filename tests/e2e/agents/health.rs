@@ -91,7 +91,8 @@ fn probes_do_not_take_an_agent_down_because_its_tunnel_is_full() {
     let balancer = start(config());
     let mut busy = Client::connect(balancer.listener_addr("agents"));
     busy.send(
-        handshake_request("/piko/v1/upstream/shop", "").replace("websocket", "evenkeel-tunnel/1"),
+        handshake_request("/piko/v1/upstream/shop", "evenkeel-streams: 256\r\n")
+            .replace("websocket", "evenkeel-tunnel/1"),
     );
     assert_eq!(busy.response("GET").status, 101);
     wait_target(&balancer, "app", Unknown);
@@ -101,7 +102,6 @@ fn probes_do_not_take_an_agent_down_because_its_tunnel_is_full() {
             std::thread::sleep(std::time::Duration::from_millis(10));
         }
     });
-    // A tunnel takes no more than these until the agent acknowledges one.
     let _clients: Vec<_> = (0..256).map(|_| Client::connect(balancer.web())).collect();
     wait_until("the tunnel to be full", 3 * WAIT_TIMEOUT, || {
         balancer.admin.pool("app").in_flight == 256

@@ -34,6 +34,8 @@ pub(crate) struct Keepalive {
     second: u64,
     peer_pings: u32,
     idle_frames: u32,
+    /// How many frames are still excused by streams that have ended.
+    late_frames: u32,
 }
 
 impl Keepalive {
@@ -113,6 +115,10 @@ impl Keepalive {
     /// # Errors
     /// If it sends too many.
     pub(crate) fn count_idle_frame(&mut self) -> Result<(), Reason> {
+        if self.late_frames > 0 {
+            self.late_frames -= 1;
+            return Ok(());
+        }
         self.idle_frames += 1;
         if self.idle_frames > MAX_IDLE_FRAMES_PER_SECOND { Err(Reason::FrameFlood) } else { Ok(()) }
     }
@@ -120,7 +126,7 @@ impl Keepalive {
     /// A stream is over for us, but the peer's last frames for it may be on their way. With many
     /// requests, these are no flood.
     pub(crate) fn excuse_late_frames(&mut self) {
-        self.idle_frames = self.idle_frames.saturating_sub(2);
+        self.late_frames = (self.late_frames + 2).min(2 * MuxLimits::MAX_STREAMS);
     }
 
     /// What is due: a ping, nothing until some time, or the end.

@@ -26,7 +26,8 @@ impl Role {
 pub struct MuxLimits {
     /// How many streams we may have open at once.
     pub streams: u32,
-    /// How many of these the peer may not have acknowledged yet. Go's yamux resets those above 256.
+    /// How many of these the peer may not have acknowledged yet. Further ones wait before they are
+    /// sent, since Go's yamux resets those above 256.
     pub unacknowledged: u32,
     /// How many streams the peer may have open at once; more are rejected. With 0, opening one is a
     /// protocol error.
@@ -52,6 +53,8 @@ impl MuxLimits {
     pub const MAX_WINDOW: u32 = 16 * 1024 * 1024;
     /// The smallest window, while unread data fills our memory. It keeps every stream moving.
     pub const MIN_WINDOW: u32 = 16 * 1024;
+    /// The most streams in a tunnel or a link. A process has as many ports towards one server.
+    pub const MAX_STREAMS: u32 = 65_536;
     /// A tunnel without streams for this long is idle.
     pub const IDLE_AFTER: Duration = Duration::from_secs(30);
     /// Longer than an agent waits before its own ping, so that only one side sends them.
@@ -71,7 +74,7 @@ impl MuxLimits {
 impl Default for MuxLimits {
     fn default() -> Self {
         Self {
-            streams: 1024,
+            streams: Self::MAX_STREAMS,
             unacknowledged: 256,
             accepted: 0,
             received_bytes: 8 * 1024 * 1024,

@@ -77,8 +77,10 @@ pub struct Mux {
     next_id: u32,
     /// How many of `streams` the peer has opened.
     peer_streams: u32,
-    /// How many of ours it has not acknowledged.
+    /// How many of ours were sent, and not acknowledged.
     unacknowledged: u32,
+    /// Streams of ours that wait until fewer are unacknowledged. They count as scheduled.
+    backlog: VecDeque<u32>,
     /// Streams that the peer has opened, and that have not been accepted yet.
     accept_queue: VecDeque<u32>,
 
@@ -120,6 +122,7 @@ impl Mux {
             next_id: role.first_id(),
             peer_streams: 0,
             unacknowledged: 0,
+            backlog: VecDeque::new(),
             accept_queue: VecDeque::new(),
             header: PartialHeader::default(),
             payload: None,
@@ -176,12 +179,10 @@ impl Mux {
         // There are two billion ids; a tunnel that has used them all retires.
         let next_id = self.next_id.checked_add(2);
         let Some(next_id) = next_id else { return Err(Reason::TunnelRetired) };
-        let ours = self.streams.len() as u32 - self.peer_streams;
-        if ours >= self.limits.streams || self.unacknowledged >= self.limits.unacknowledged {
+        if self.is_full() {
             return Err(Reason::TunnelFull);
         }
         let id = std::mem::replace(&mut self.next_id, next_id);
-        self.unacknowledged += 1;
         self.streams.insert(id, StreamState::new(OpenState::Unsent, self.budget));
         Ok(StreamId(id))
     }
@@ -484,6 +485,11 @@ impl Mux {
         self.streams.len()
     }
 
+    /// Whether we have as many streams as we may open.
+    pub fn is_full(&self) -> bool {
+        self.streams.len() as u32 - self.peer_streams >= self.limits.streams
+    }
+
     /// Whether there has been no stream for [`MuxLimits::IDLE_AFTER`].
     pub fn is_idle(&self, now: Duration) -> bool {
         self.streams.is_empty() && now >= self.keepalive.last_used + MuxLimits::IDLE_AFTER
@@ -526,6 +532,7 @@ impl Mux {
         self.pong = None;
         self.round_trip_meter = None;
         self.scheduler = Scheduler::default();
+        self.backlog.clear();
         self.accept_queue.clear();
         self.payload = None;
         self.streams
@@ -564,7 +571,7 @@ impl Mux {
         self.queued_bytes -= stream.unsent.discard(&mut self.buffer_pool);
         self.buffer_pool.recycle(&mut stream.received);
         match stream.open_state {
-            OpenState::Unsent | OpenState::Sent => self.unacknowledged -= 1,
+            OpenState::Sent => self.unacknowledged -= 1,
             _ if self.is_ours(id) => {}
             _ => self.peer_streams -= 1,
         }

@@ -9,7 +9,8 @@ use evenkeel_net::{BufferPool, Stream, rt};
 use evenkeel_tunnel_io::{Liveness, Tunnel};
 use evenkeel_tunnel_transport::{
     AGENT_HEADER, AGENT_PATH, CLUSTER_FEATURE, EndpointUrl, FEATURES_HEADER, NAME_HEADER,
-    NODE_HEADER, PORTS_FEATURE, QUIET_FEATURE, RENEW_FEATURE, RESUME_FEATURE, WEIGHT_HEADER,
+    NODE_HEADER, PORTS_FEATURE, QUIET_FEATURE, RENEW_FEATURE, RESUME_FEATURE, STREAMS_HEADER,
+    WEIGHT_HEADER,
 };
 use evenkeel_types::{AgentId, NodeName, Reason, TargetAddr};
 
@@ -19,8 +20,6 @@ use crate::remote::RemoteEndpoint;
 
 /// How long to wait for the peer's GoAway. Piko never sends one.
 const GO_AWAY_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many streams a balancer may open at once.
-const MAX_STREAMS: u32 = 10_000;
 
 /// A connection that was accepted by the other balancer, and is not used yet.
 #[derive(Debug)]
@@ -62,6 +61,7 @@ pub(crate) async fn register(
         write_field(&mut fields, NAME_HEADER, name.as_str().as_bytes());
     }
     write_field(&mut fields, WEIGHT_HEADER, remote.weight.to_string().as_bytes());
+    write_field(&mut fields, STREAMS_HEADER, MuxLimits::MAX_STREAMS.to_string().as_bytes());
     let mut features =
         vec![CLUSTER_FEATURE, RENEW_FEATURE.as_bytes(), RESUME_FEATURE, QUIET_FEATURE];
     features.extend(remote.has_ports.then_some(PORTS_FEATURE));
@@ -78,7 +78,7 @@ pub(crate) async fn register(
     Ok(RegisteredTunnel {
         tunnel: Tunnel::new(
             Role::Client,
-            MuxLimits { accepted: MAX_STREAMS, is_quiet_when_idle: true, ..limits },
+            MuxLimits { accepted: MuxLimits::MAX_STREAMS, is_quiet_when_idle: true, ..limits },
         ),
         liveness: Liveness::default(),
         sent_token,

@@ -127,6 +127,11 @@ impl Tunnel {
         self.0.mux.borrow().streams()
     }
 
+    /// See [`Mux::is_full`].
+    pub(crate) fn is_full(&self) -> bool {
+        self.0.mux.borrow().is_full()
+    }
+
     /// See [`Mux::is_idle`].
     pub fn is_idle(&self) -> bool {
         self.0.mux.borrow().is_idle(self.0.started_at.elapsed())

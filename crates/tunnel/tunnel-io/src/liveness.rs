@@ -40,6 +40,7 @@ struct SharedLiveness {
     asked_us: AtomicU64,
     is_closed: AtomicBool,
     is_distant: AtomicBool,
+    is_full: AtomicBool,
     /// Wakes those that wait for a sign of life.
     heard: Notify,
     /// Wakes [`Liveness::monitor`].
@@ -54,6 +55,7 @@ impl Default for Liveness {
             asked_us: AtomicU64::new(0),
             is_closed: AtomicBool::new(false),
             is_distant: AtomicBool::new(false),
+            is_full: AtomicBool::new(false),
             heard: Notify::new(),
             asked: Notify::new(),
         }))
@@ -79,6 +81,11 @@ impl Liveness {
     /// Whether the peer is known to be so far away that clients notice the wait for a pong.
     pub fn is_distant(&self) -> bool {
         self.0.is_distant.load(Relaxed)
+    }
+
+    /// Whether the tunnel had no room for another stream when its task last ran.
+    pub fn is_full(&self) -> bool {
+        self.0.is_full.load(Relaxed)
     }
 
     /// Has a ping sent, unless one is outstanding.
@@ -118,6 +125,7 @@ impl Liveness {
         let _closed = CloseOnDrop(self);
         let mut received = connection.received();
         let listening = poll_fn(|_| {
+            self.0.is_full.store(tunnel.is_full(), Relaxed);
             if std::mem::replace(&mut received, connection.received()) != received {
                 self.0
                     .is_distant

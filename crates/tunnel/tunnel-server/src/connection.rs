@@ -74,6 +74,10 @@ impl AgentConnection {
         let limits =
             if agent.is_movable() { MuxLimits::of_cluster() } else { MuxLimits::default() };
         let limits = MuxLimits { is_quiet_when_idle: handshake.is_quiet, ..limits };
+        let limits = match handshake.max_streams.map(|max| max.min(limits.streams)) {
+            Some(streams) => MuxLimits { streams, unacknowledged: streams, ..limits },
+            None => limits,
+        };
         let limits = if handshake.renews {
             MuxLimits { accepted: MAX_RENEWAL_STREAMS, ..limits }
         } else {

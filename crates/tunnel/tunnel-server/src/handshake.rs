@@ -1,5 +1,6 @@
 //! The tunnel handshake: an HTTP upgrade request whose path names an endpoint, as in Piko.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use evenkeel_tunnel_transport::{
     AGENT_HEADER, AGENT_PATH, CLUSTER_FEATURE, CONGESTION_HEADER, EndpointUrl, FEATURES_HEADER,
     FORWARD_PATH, HALF_CLOSE_FEATURE, HANDSHAKE_LIMITS, LockClaim, NAME_HEADER, NODE_HEADER,
     PORTS_FEATURE, QUIET_FEATURE, RAW_UPGRADE_PROTOCOL, RENEW_FEATURE, RESUME_FEATURE,
-    WEIGHT_HEADER, has_feature,
+    STREAMS_HEADER, WEIGHT_HEADER, has_feature,
 };
 use evenkeel_types::{AgentId, ClientAddr, NodeName, PoolName, Reason, TargetName, Weight};
 
@@ -33,6 +34,9 @@ use crate::rejection_log::describe_agent;
 /// would blame the agent.
 const VERIFY_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How many streams an agent accepts if it offers `resume`, and states no number.
+const MIN_STREAMS_WITH_RESUME: u32 = 10_000;
+
 /// An accepted handshake.
 pub(crate) struct AcceptedHandshake {
     pub(crate) endpoint: PoolName,
@@ -44,6 +48,8 @@ pub(crate) struct AcceptedHandshake {
     lock: Option<HeldLock>,
     pub(crate) name: Option<TargetName>,
     pub(crate) weight: Weight,
+    /// How many streams the agent accepts at once, if that is known.
+    pub(crate) max_streams: Option<u32>,
     /// The name of this node, for an agent that can be moved.
     node: Option<NodeName>,
     /// The agent may send new tokens later.
@@ -226,6 +232,7 @@ fn check_request(
         agent,
         name: request.fields.find(NAME_HEADER).and_then(name),
         weight,
+        max_streams: max_streams(request, features),
         node,
         renews,
         resumes,
@@ -277,6 +284,12 @@ fn held_lock(request: &RequestHead<'_>, endpoint: &PoolName, peer: ClientAddr) -
 
 fn no_route(message: &str) -> Rejection {
     Rejection::new(Reason::NoRoute, message)
+}
+
+fn max_streams(request: &RequestHead<'_>, features: Option<&[u8]>) -> Option<u32> {
+    let text = request.fields.find(STREAMS_HEADER).and_then(|value| str::from_utf8(value).ok());
+    let stated = text.and_then(|text| text.parse::<NonZeroU32>().ok()).map(NonZeroU32::get);
+    stated.or(has_feature(features, RESUME_FEATURE).then_some(MIN_STREAMS_WITH_RESUME))
 }
 
 fn agent_has_bbr(request: &RequestHead<'_>) -> bool {

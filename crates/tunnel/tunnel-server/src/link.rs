@@ -40,7 +40,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A link that works is never silent for this long, since it is pinged after a second.
 const MAX_SILENCE: Duration = Duration::from_millis(1500);
-const MAX_STREAMS: u32 = 65_536;
 /// The agent is there, and its tunnel has room.
 const AGENT_FOUND: [u8; 1] = *b"+";
 /// The agent has gone silent, and long-lived streams should wait for it.
@@ -168,7 +167,7 @@ pub(crate) async fn accept(
         return;
     };
     drop(permit);
-    let link = Link::new(Role::Server, MAX_STREAMS);
+    let link = Link::new(Role::Server, MuxLimits::MAX_STREAMS);
     let agents = local_agents.clone();
     link.tunnel
         .accept_resumable(move |stream| agents.track(early::forward(agents.clone(), stream)));
@@ -182,8 +181,7 @@ fn limits(accepted: u32) -> MuxLimits {
     let ping_after = Duration::from_secs(1);
     let ping_timeout = Duration::from_secs(5);
     MuxLimits {
-        streams: MAX_STREAMS,
-        unacknowledged: MAX_STREAMS,
+        unacknowledged: MuxLimits::MAX_STREAMS,
         accepted,
         ping_after,
         ping_timeout,

@@ -17,8 +17,9 @@ pub(crate) use self::load::{Reservation, TunnelLoad};
 use crate::admission::TunnelAdmission;
 use crate::outage::Outages;
 
-/// How many handoffs may be queued for a worker. They wait only until it is next scheduled.
-const MAX_PENDING_HANDOFFS: usize = 4096;
+/// How many handoffs may be queued for a worker. They wait only until it is next scheduled, but
+/// all other workers may send a burst at once.
+const MAX_PENDING_HANDOFFS: usize = 65_536;
 
 /// Work that is handed to a worker.
 pub(crate) enum WorkerHandoff {
@@ -139,6 +140,9 @@ impl WorkerRouter {
         route: &TunnelRoute,
         opened: Option<oneshot::Sender<()>>,
     ) -> Result<DuplexStream, Reason> {
+        if route.liveness.is_full() {
+            return Err(Reason::TunnelFull);
+        }
         let (ours, theirs) = DuplexStream::pair();
         let sender = self.senders.get(usize::from(route.worker.0)).ok_or(Reason::AgentGone)?;
         sender

@@ -74,7 +74,8 @@ advice! {
     AgentGone TunnelLost TunnelRetired StreamReset => "Read the agent's log, and check its network and its service.";
     EndpointGuarded => "Use the endpoint's own host, or give the route to the wildcard pool the same guard.";
     EndpointUnknown => "Add a pool whose `discover.agents` names the endpoint.";
-    TunnelFull DatagramDropped AgentTooHeavy => "Raise the agent's `connections`, or run more agents.";
+    TunnelFull AgentTooHeavy => "Run more agents for the endpoint.";
+    DatagramDropped => "Check the bandwidth of the agent's line, or run more agents for the endpoint.";
     BadStream BadOffset BadWebSocket TextMessage WindowExceeded => "Update the agent, and check any proxy between it and the balancer.";
     LinkFailed NodeUnreachable => "Check that the other node runs with the same `cluster.key`, and the firewall and routes between the nodes.";
     NodeNameTaken => "Give each node a name of its own.";

@@ -24,6 +24,7 @@ impl Mux {
         !self.control.is_empty()
             || self.pong.is_some()
             || !self.scheduler.is_empty()
+            || (!self.backlog.is_empty() && self.backlog_room() > 0)
             || self.round_trip_meter.as_ref().is_some_and(RoundTripMeter::is_due)
     }
 
@@ -77,6 +78,7 @@ impl Mux {
             Frame { kind: FrameType::Ping, flags: ACK, stream: 0, length }.write(out);
         }
         out.append(&mut self.control);
+        self.schedule_backlog();
         while out.len() < end
             && let Some((id, lane)) = self.scheduler.pop()
         {
@@ -114,11 +116,38 @@ impl Mux {
         }
     }
 
+    /// How many further streams the peer may be told of.
+    fn backlog_room(&self) -> u32 {
+        self.limits.unacknowledged.saturating_sub(self.unacknowledged)
+    }
+
+    /// Gives the streams that have waited longest their turn, as far as there is room.
+    fn schedule_backlog(&mut self) {
+        let mut room = self.backlog_room();
+        while room > 0
+            && let Some(id) = self.backlog.pop_front()
+        {
+            // It may have been reset in the meantime.
+            if let Some(stream) = self.streams.get_mut(&id) {
+                self.scheduler.push(id, &mut stream.share);
+                room -= 1;
+            }
+        }
+    }
+
     /// Writes the header of a stream's next frame, if it has one, and returns the payload.
     fn next_frame(&mut self, id: u32, lane: Lane, out: &mut Vec<u8>) -> Payload {
         let max_unsent = self.max_unsent();
+        let has_room = self.backlog_room() > 0;
         // It may have been reset in the meantime.
         let Some(stream) = self.streams.get_mut(&id) else { return Payload::NONE };
+        if stream.open_state == OpenState::Unsent {
+            if !has_room {
+                self.backlog.push_back(id);
+                return Payload::NONE;
+            }
+            self.unacknowledged += 1;
+        }
         if !stream.has_output() && stream.open_state != OpenState::Unsent {
             stream.is_scheduled = false;
             return Payload::NONE;

@@ -356,10 +356,36 @@ fn small_messages_wait_for_more_only_while_more_come_and_only_briefly() {
 }
 
 #[test]
-fn limits_open_streams_and_queued_bytes() {
-    let (mut server, mut client) = pair();
+fn streams_wait_until_the_peer_acknowledges_earlier_ones() {
+    let limits = MuxLimits { streams: 700, ..MuxLimits::default() };
+    let mut server = Mux::new(Role::Server, limits, START);
+    let mut client = Mux::new(Role::Client, MuxLimits { accepted: 700, ..limits }, START);
     let ids: Vec<StreamId> = std::iter::from_fn(|| server.open().ok()).collect();
-    assert_eq!((ids.len(), server.open()), (256, Err(Reason::TunnelFull)), "none acknowledged");
+    assert_eq!((ids.len(), server.open()), (700, Err(Reason::TunnelFull)));
+    for id in &ids {
+        assert_eq!(server.write(*id, b"x"), Ok(1));
+    }
+
+    for (round, expected) in [&ids[..256], &ids[256..512], &ids[513..]].into_iter().enumerate() {
+        pass(&mut server, &mut client).unwrap();
+        assert!(!server.has_output());
+        let accepted: Vec<_> = std::iter::from_fn(|| client.accept()).collect();
+        assert_eq!(accepted, expected);
+        if round == 1 {
+            assert!(server.is_unread(ids[512]));
+            server.reset(ids[512]);
+        }
+        for id in accepted {
+            assert_eq!(client.read(id, &mut [0]), Ok(ReadOutcome::Bytes(1)));
+        }
+        pass(&mut client, &mut server).unwrap();
+    }
+}
+
+#[test]
+fn limits_queued_bytes() {
+    let (mut server, mut client) = pair();
+    let ids: Vec<StreamId> = (0..256).map(|_| server.open().unwrap()).collect();
     for id in &ids {
         server.read(*id, &mut [0]).unwrap();
     }
@@ -477,11 +503,12 @@ fn protocol_violations_get_go_away_and_a_reason() {
         ("stream 0", data(0, 0, 1), Reason::BadStream),
         ("data after the end", [window(FIN, 2, 0), data(0, 2, 1)].concat(), Reason::BadStream),
         ("endless pings", flood(frame(FrameType::Ping, SYN, 0, 1), 101), Reason::PingFlood),
-        ("endless nothing", flood(data(0, 2, 0), 10_001), Reason::FrameFlood),
-        ("endless zero windows", flood(window(0, 2, 0), 10_001), Reason::FrameFlood),
+        // The stream that is over excuses two frames.
+        ("endless nothing", flood(data(0, 2, 0), 10_003), Reason::FrameFlood),
+        ("endless zero windows", flood(window(0, 2, 0), 10_003), Reason::FrameFlood),
         (
             "endless data for nobody",
-            flood([&data(0, 4, 1)[..], b"x"].concat(), 10_001),
+            flood([&data(0, 4, 1)[..], b"x"].concat(), 10_003),
             Reason::FrameFlood,
         ),
         ("it gives up", frame(FrameType::GoAway, 0, 0, 2), Reason::TunnelLost),
