@@ -114,6 +114,8 @@ struct ResumableState {
     /// No new transport stream was found in time. This flag stays set, although transport streams
     /// may still attach to notify the peer.
     is_lost: bool,
+    /// The user has written since it last read.
+    awaits_response: bool,
     /// What reads fail with, if the peer has never responded.
     unconfirmed: Option<Unconfirmed>,
     wakers: [Option<Waker>; 5],
@@ -163,6 +165,11 @@ impl ResumableStream {
     /// Whether the user has dropped its stream, and the peer has received everything written to it.
     pub fn is_delivered(&self) -> bool {
         self.lock().resume.is_delivered()
+    }
+
+    /// Whether the user has written since it last read.
+    pub fn awaits_response(&self) -> bool {
+        self.lock().awaits_response
     }
 
     /// Breaks the stream, unless a newer transport stream has attached since this attempt. Returns
@@ -412,7 +419,10 @@ impl UserHandle {
 impl VirtualStream for UserHandle {
     fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         self.with(|state| match state.resume.read(space) {
-            Ok(ReadOutcome::Bytes(count)) => Poll::Ready(Ok(count)),
+            Ok(ReadOutcome::Bytes(count)) => {
+                state.awaits_response = false;
+                Poll::Ready(Ok(count))
+            }
             Ok(ReadOutcome::End) => Poll::Ready(Ok(0)),
             Ok(ReadOutcome::Empty) => state.wait(READER, cx),
             Err(_) => Poll::Ready(Err(match state.unconfirmed {
@@ -424,6 +434,7 @@ impl VirtualStream for UserHandle {
 
     fn poll_write(&self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         self.with(|state| {
+            state.awaits_response = true;
             let mut written = 0;
             for slice in slices {
                 let Ok(taken) = state.resume.write(slice) else {

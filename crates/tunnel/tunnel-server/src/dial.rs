@@ -29,6 +29,11 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an open stream waits for that, not counting stalls of its worker. During an
 /// [outage](crate::outage), it checks this often whether to go on waiting.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(5);
+/// Outside a cluster, how long a request without a response waits through an outage if another agent
+/// could take it. A request that cannot be repeated fails then, so this outlasts a short outage.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a stream that its tunnel has never sent waits for another tunnel of the same agent.
+const UNSENT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a stream may take to deliver its remaining data after its user has dropped it.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a control plane stream may take to close; then it is reset, so that it does not block a
@@ -260,6 +265,7 @@ impl TunnelDialer {
     async fn find_next_transport(
         &self,
         agent: AgentId,
+        end: &ResumableStream,
         due: &mut rt::Instant,
         attached: rt::Instant,
     ) -> Option<Stream> {
@@ -274,12 +280,21 @@ impl TunnelDialer {
 
         // Gossip is about to remove them.
         let nodes = self.paths.nodes_of(agent);
+        let target = AgentId::new(agent.0, self.is_clustered());
+        let endpoint = self.local_agents.endpoint_of(target);
+        let failover_timeout = if self.is_clustered() { Duration::ZERO } else { FAILOVER_TIMEOUT };
+        let failover_at = rt::Instant::now() + failover_timeout;
         loop {
             if let Some(transport) = retry_until(due, search).await {
                 return Some(transport);
             }
             let waiting = self.paths.waiting_streams(agent, &nodes).await?;
-            if waiting == WaitingStreams::LongLived && !self.is_long_lived {
+            let may_fail_over = || {
+                end.awaits_response()
+                    && rt::Instant::now() >= failover_at
+                    && endpoint.as_ref().is_some_and(|it| self.local_agents.has_other(target, it))
+            };
+            if !self.is_long_lived && (waiting == WaitingStreams::LongLived || may_fail_over()) {
                 return None;
             }
             *due = rt::Instant::now() + RESUME_TIMEOUT;
@@ -360,15 +375,21 @@ impl TunnelDialer {
                 && transport.is_rejected()
                 && !self.is_clustered()
             {
-                // The tunnel is full or has just ended, so another agent should get the client.
-                return end.reject();
+                // The tunnel has just ended. If the agent has too, another one should get the client.
+                let search = self.search(agent, UNSENT_TIMEOUT);
+                let search = PathSearch { reconnect_timeout: UNSENT_TIMEOUT, ..search };
+                let Ok(next) = Box::pin(self.paths.find(search)).await else { return end.reject() };
+                transport = next;
+                header.attempt = 1;
+                continue;
             }
             drop(transport);
             if has_response || attached.elapsed() > RECONNECT_TIMEOUT {
                 due = rt::Instant::now() + RESUME_TIMEOUT;
             }
             let searched = rt::Instant::now();
-            let connected = Box::pin(self.find_next_transport(agent, &mut due, attached)).await;
+            let connected =
+                Box::pin(self.find_next_transport(agent, end, &mut due, attached)).await;
             let Some(next) = connected else {
                 // A stream that was only waiting for another request does not count as lost.
                 local_agents

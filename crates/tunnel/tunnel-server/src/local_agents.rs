@@ -17,7 +17,7 @@ use evenkeel_net::{
 };
 use evenkeel_state::{ClientInfo, NodeDirectory, Registry};
 use evenkeel_tunnel_io::{Liveness, Tunnel};
-use evenkeel_types::{AgentId, Reason, WorkerId};
+use evenkeel_types::{AgentId, PoolName, Reason, WorkerId};
 
 use crate::admission::TunnelAdmission;
 use crate::outage::Outages;
@@ -206,6 +206,24 @@ impl LocalAgents {
         self.0
             .router
             .with_routes(agent, |routes| routes.iter().all(|one| one.liveness.is_overdue()))
+    }
+
+    /// The endpoint of an agent that has a tunnel to any node.
+    pub(crate) fn endpoint_of(&self, agent: AgentId) -> Option<PoolName> {
+        let tunnels = self.0.registry.tunnels().list();
+        match tunnels.binary_search_by_key(&agent, |tunnel| tunnel.agent) {
+            Ok(index) => Some(tunnels[index].endpoint.clone()),
+            Err(_) => Some(self.directory()?.agents.get(&agent)?.endpoint.clone()),
+        }
+    }
+
+    /// Whether the endpoint has another agent than this one, at any node.
+    pub(crate) fn has_other(&self, agent: AgentId, endpoint: &PoolName) -> bool {
+        let is_other = |id: AgentId, served: &PoolName| id != agent && served == endpoint;
+        self.0.registry.tunnels().list().iter().any(|one| is_other(one.agent, &one.endpoint))
+            || self.directory().is_some_and(|directory| {
+                directory.agents.iter().any(|(id, one)| is_other(*id, &one.endpoint))
+            })
     }
 
     /// Whether a tunnel of this agent was opened with `tunnel.resume_requests`.

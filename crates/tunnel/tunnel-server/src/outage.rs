@@ -1,7 +1,7 @@
 //! Lets long-lived streams wait for an agent that has gone silent, with or without a cluster.
 //!
-//! The ID of an agent says whether its streams are resumable. Outside a cluster, only TCP and upgraded
-//! connections are by default, so that requests do not pay for it. Each tunnel is therefore also listed
+//! The ID of an agent says whether its streams are resumable. Outside a cluster, probes are not, and
+//! requests are not without `tunnel.resume_requests`. Each tunnel is therefore also listed
 //! under the [`resumable_id`] of its agent, which is never a target.
 //!
 //! A stream waits long only if its tunnel has gone silent. A tunnel that is closed or reset mostly

@@ -60,15 +60,15 @@ section! {
     /// would be valid for all. Without this key, only the tokens of tenants need no such list. Piko
     /// behaves as with `false`.
     pub require_endpoints as requires_endpoints: Option<bool> = inherited_flag();
-    /// Let TCP connections and WebSockets [continue in another tunnel](../reference/agents.md#outages)
+    /// Let TCP connections, UDP flows and WebSockets [continue in another tunnel](../reference/agents.md#outages)
     /// if theirs is lost. A change applies to new tunnels. A cluster always resumes streams.
     /// Why this default: Otherwise a new address or a short outage resets every shell.
     pub resume as resumes: bool = flag(true);
     /// Let all requests, such as downloads and event streams, continue in another tunnel and
     /// [wait through an outage](../reference/agents.md#outages), as TCP connections do. A change
     /// applies to new tunnels. Without a cluster, it needs `resume`.
-    /// Why this default: It costs CPU time for each request, and delays the failover to another agent.
-    pub resume_requests as resumes_requests: bool = flag(false);
+    /// Why this default: Otherwise a new address cuts every download, and fails requests that cannot be repeated.
+    pub resume_requests as resumes_requests: bool = flag(true);
     /// The most tunnels of agents from one IP address; further ones get 429. Without this key there
     /// is no limit, since all agents behind a NAT or another balancer have the same. Clients of
     /// `forward` count only towards the listener's limits.
@@ -519,7 +519,7 @@ mod tests {
             accepts_agents: true,
             forwards: false,
             resumes: true,
-            resumes_requests: false,
+            resumes_requests: true,
             requires_endpoints: None,
             max_per_address: None,
             tenants: Vec::new(),
