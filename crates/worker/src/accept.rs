@@ -101,7 +101,7 @@ impl WorkerContext {
             udp: evenkeel_udp::UdpProxy::new(
                 &worker,
                 evenkeel_dns::respond_to_datagram,
-                reach.clone(),
+                reach.long_lived(),
                 buffers.clone(),
             ),
             worker,

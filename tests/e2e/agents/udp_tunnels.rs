@@ -60,7 +60,8 @@ fn flows_stay_with_their_agent_until_it_stops_or_dies() {
     agents[1].signal(signal::SIGKILL);
     assert!(agents[0].wait_exit(WAIT_TIMEOUT).success());
     wait_until("them to be gone", WAIT_TIMEOUT, || agent_count(&balancer, "app") == 1);
-    assert_eq!(who(), ["c"; 12]);
+    // The flows of the killed agent first wait for it to reconnect.
+    assert_eq!(clients.each_ref().map(UdpClient::server_name_with_retries), ["c"; 12]);
 }
 
 #[test]

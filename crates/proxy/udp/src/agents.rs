@@ -51,6 +51,11 @@ pub(crate) struct AgentStreams {
     pub(crate) streams: BTreeMap<TargetPeer, AgentStream>,
     /// The sessions of the old process, by agent, until they have a stream again.
     pub(crate) inherited: HashMap<SocketAddr, u64>,
+    /// Those that have got one, by agent and port.
+    continued: HashMap<(SocketAddr, Option<u16>), u64>,
+    /// Derives the ids of all other sessions. Every stream to an agent offers the same id, so that the
+    /// agent keeps the source ports of its flows when it has reconnected.
+    session_ids: RandomState,
     /// See [`SessionOffer::idle_timeout_ms`].
     idle_timeout_ms: u64,
     /// With `keep_port`, the port that agents with a range are asked for.
@@ -91,6 +96,8 @@ impl AgentStreams {
             buffers,
             streams: BTreeMap::new(),
             inherited: HashMap::new(),
+            continued: HashMap::new(),
+            session_ids: RandomState::new(),
             idle_timeout_ms: 0,
             kept_port: None,
         }
@@ -120,6 +127,11 @@ impl AgentStreams {
         }
         let inherited = self.inherited.remove(&peer.address);
         let port = target.agent_port().map(|own| self.kept_port.unwrap_or(own));
+        self.continued.extend(inherited.map(|id| ((peer.address, port), id)));
+        let id = match self.continued.get(&(peer.address, port)) {
+            Some(id) => *id,
+            None => self.session_ids.hash_one((peer.group, peer.address, port)),
+        };
         let dialer = SessionDialer {
             dial: Rc::clone(&self.dial),
             buffers: self.buffers.clone(),
@@ -127,7 +139,7 @@ impl AgentStreams {
             to: Destination::new(target.addr().clone(), None, target.timeout())
                 .with_agent_port(port),
             offer: SessionOffer {
-                id: inherited.unwrap_or_else(|| RandomState::new().hash_one(now)),
+                id,
                 is_resumed: inherited.is_some(),
                 idle_timeout_ms: self.idle_timeout_ms,
             },

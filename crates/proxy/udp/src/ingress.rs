@@ -16,6 +16,9 @@ use evenkeel_types::Reason;
 /// its agents.
 const NEXT_STREAM_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The same after a stream has ended unannounced, as in an outage of the agent's line.
+const LOST_STREAM_TIMEOUT: Duration = Duration::from_secs(90);
+
 /// Each method behaves like the one of the same name on [`DatagramListener`].
 #[derive(Debug)]
 pub(crate) enum Ingress {
@@ -94,7 +97,9 @@ impl SessionStreams {
                 return Poll::Ready(count);
             }
             self.current = None;
-            self.next_due = peer.is_moving.then(|| rt::Deadline::after(NEXT_STREAM_TIMEOUT));
+            let timeout = if peer.is_moving { NEXT_STREAM_TIMEOUT } else { LOST_STREAM_TIMEOUT };
+            // Without an offer, no other stream can name the session.
+            self.next_due = peer.offer.map(|_| rt::Deadline::after(timeout));
         }
         match &mut self.next_due {
             Some(due) if !self.is_leaving => due.poll_expired(cx).map(|()| 0),

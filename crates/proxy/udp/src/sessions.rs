@@ -1,5 +1,5 @@
 //! An agent's side of the streams from balancers. A session's flows and sockets outlast a stream if
-//! the balancer or the agent is upgraded; see [`DatagramControl`]. Sessions belong to a worker, so
+//! its tunnel is lost, or either process is upgraded; see [`DatagramControl`]. Sessions belong to a worker, so
 //! all tunnels of a listener must be on the same one.
 
 use std::future::{pending, poll_fn};
