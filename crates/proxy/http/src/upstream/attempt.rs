@@ -410,6 +410,9 @@ impl<'a> Attempt<'a> {
         {
             failure = AttemptFailure::SlowClient;
         }
+        // An agent that only relays bytes rejects a stream if it cannot connect to its server.
+        let is_refused = is_unread && !is_stale && transport.connection().is_rejected();
+        let reason = if is_refused { Reason::ConnectRefused } else { reason };
         AttemptError::Target { reason, failure, is_unread }
     }
 }
