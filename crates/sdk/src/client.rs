@@ -6,7 +6,7 @@ use std::{fmt, io};
 
 use evenkeel_agent::{AgentToken, RemoteEndpoint, TunnelUrl, dial, system_authorities};
 use evenkeel_tls::{ClientTlsConfig, TlsConnector, TrustStore};
-use evenkeel_types::{PoolName, TargetAddr};
+use evenkeel_types::{AgentKind, PoolName, TargetAddr};
 
 use crate::connection::Connection;
 use crate::listener::Listener;
@@ -106,6 +106,7 @@ impl Client {
             weight: 1,
             congestion_control: None,
             has_ports: false,
+            kind: AgentKind::Streams,
         })
     }
 

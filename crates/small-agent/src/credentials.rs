@@ -66,6 +66,7 @@ pub(crate) fn remote_endpoint(args: &AgentArgs) -> Result<RemoteEndpoint, Creden
         weight: 1,
         congestion_control: None,
         has_ports: false,
+        kind: evenkeel_types::AgentKind::Streams,
     })
 }
 

@@ -8,6 +8,7 @@
 //! Does not know: sockets, clocks, configuration files, HTTP, or any other crate here.
 
 mod addr;
+mod agent_kind;
 mod backoff;
 mod byte_reader;
 mod capability;
@@ -33,6 +34,7 @@ mod unsafe_chars;
 pub use addr::{
     AddrError, BindAddr, ClientAddr, TargetAddr, effective_addr, is_private_ip, parse_host_name,
 };
+pub use agent_kind::AgentKind;
 pub use backoff::Backoff;
 pub use byte_reader::{ByteReader, Truncated};
 pub use capability::Capability;

@@ -25,6 +25,7 @@ use evenkeel_state::{
     AcceptedConnection, Admission, AdmittedConnection, ClientInfo, HandshakeCounters,
     ProxyHeaderInfo, TlsInfo, Worker,
 };
+use evenkeel_tcp::Routed;
 use evenkeel_tls::{ClientIdentity, client_cert, sha256};
 use evenkeel_tls::{Ja4, ja4};
 use evenkeel_tunnel_server::{Arrival, ForwardedClient};
@@ -263,10 +264,11 @@ impl WorkerContext {
         arrival: Arrival,
         drain: DrainSignal,
     ) {
-        if let Some(ForwardedClient { admitted, client, pool }) =
+        if let Some(ForwardedClient { admitted, client, pool, kind }) =
             self.tunnel.serve(admitted, arrival, drain.clone()).await
         {
-            self.tcp.serve_with_pool(pool, self.buffers.buffer(), admitted, client, drain).await;
+            let routed = Routed { pool, ahead: self.buffers.buffer(), kind };
+            self.tcp.serve_routed(routed, admitted, client, drain).await;
         }
     }
 

@@ -2,7 +2,7 @@
 //! agent.
 
 use std::cell::Cell;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::future::poll_fn;
 use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ use evenkeel_config::{Agent, SecretSource, ServiceUrl};
 use evenkeel_net::{BufferPool, Drain, DrainSignal, Stream, rt};
 use evenkeel_state::{ListenerLive, TargetStatus, uptime};
 use evenkeel_tls::TokenKey;
-use evenkeel_types::{AgentId, ClientAddr, ListenerName, NodeName, Reason};
+use evenkeel_types::{AgentId, AgentKind, ClientAddr, ListenerName, NodeName, Reason};
 use parking_lot::Mutex;
 use tracing::{error, info};
 
@@ -37,7 +37,7 @@ const MAX_TUNNEL_LOG_LINES: u32 = 20;
 const TUNNEL_LOG_PERIOD: Duration = Duration::from_secs(600);
 
 /// Converts an agent's settings into the remote balancer to connect to.
-pub fn remote(agent: &Agent) -> RemoteEndpoint {
+pub fn remote(agent: &Agent, kind: AgentKind) -> RemoteEndpoint {
     let secret = |of: &ServiceUrl| of.token.as_ref().map(|token| token.0.clone());
     RemoteEndpoint {
         address: agent.to.address.clone(),
@@ -54,6 +54,7 @@ pub fn remote(agent: &Agent) -> RemoteEndpoint {
         weight: agent.weight,
         congestion_control: agent.congestion_control.clone(),
         has_ports: !agent.ports.is_empty(),
+        kind,
     }
 }
 
@@ -122,27 +123,40 @@ pub(crate) struct AgentListeners {
     id: AgentIdentity,
     workers: usize,
     active: HashMap<ListenerName, (Arc<Agent>, Drain)>,
-    /// Those of them that relay datagrams.
-    udp: HashSet<ListenerName>,
+    /// The traffic that each of them serves.
+    kinds: HashMap<ListenerName, AgentKind>,
 }
 
 impl AgentListeners {
     pub(crate) fn new(shared: Rc<WorkerContext>, id: AgentIdentity, workers: usize) -> Self {
-        Self { shared, id, workers, active: HashMap::new(), udp: HashSet::new() }
+        Self { shared, id, workers, active: HashMap::new(), kinds: HashMap::new() }
     }
 
     fn is_udp(&self, listener: &ListenerName) -> bool {
-        self.udp.contains(listener)
+        self.kind(listener) == AgentKind::Datagrams
+    }
+
+    fn kind(&self, listener: &ListenerName) -> AgentKind {
+        self.kinds.get(listener).copied().unwrap_or_default()
     }
 
     /// Keeps tunnels for exactly these listeners. A listener whose settings have changed opens new
     /// tunnels, then drains the old ones.
     pub(crate) fn apply(&mut self, listeners: Vec<(Rc<WorkerListener>, Arc<Agent>)>) {
-        let udp = listeners.iter().map(|(listener, _)| listener.name.clone()).filter(|name| {
-            self.shared.worker.view(name).is_some_and(|view| view.config.udp().is_some())
+        let kinds = listeners.iter().filter_map(|(listener, _)| {
+            let view = self.shared.worker.view(&listener.name)?;
+            let kind = if view.config.udp().is_some() {
+                AgentKind::Datagrams
+            } else if view.config.http().is_some() && view.default_pool().is_none() {
+                AgentKind::Routes
+            } else {
+                AgentKind::Streams
+            };
+            Some((listener.name.clone(), kind))
         });
-        let udp = udp.collect();
-        let was_udp = std::mem::replace(&mut self.udp, udp);
+        let kinds = kinds.collect();
+        let kinds_before = std::mem::replace(&mut self.kinds, kinds);
+
         let own = listeners.iter().flat_map(|(listener, agent)| {
             let numbers = evenkeel_tunnel_server::agent_ids(
                 self.id.agent_id(&listener.name, agent, self.is_udp(&listener.name)),
@@ -154,9 +168,9 @@ impl AgentListeners {
         let mut before = std::mem::take(&mut self.active);
         for (listener, agent) in listeners {
             let name = listener.name.clone();
-            let keeps_id = was_udp.contains(&name) == self.is_udp(&name);
+            let keeps_kind = kinds_before.get(&name) == self.kinds.get(&name);
             let active = match before.remove(&name) {
-                Some((same, drain)) if keeps_id && needs_no_new_tunnels(&same, &agent) => {
+                Some((same, drain)) if keeps_kind && needs_no_new_tunnels(&same, &agent) => {
                     (same, drain)
                 }
                 old => {
@@ -193,7 +207,7 @@ impl AgentListeners {
             // One worker logs for all.
             logs_urls: Cell::new(worker == 0 && view.config.http().is_some()),
         };
-        let remote = Rc::new(remote(agent));
+        let remote = Rc::new(remote(agent, self.kind(&agent_listener.listener.name)));
         if let Some(SecretSource::File(path)) = &agent.to.token_from {
             let files = self.id.token_files.clone();
             let path = self.id.folder.join(path);

@@ -92,7 +92,7 @@ fn datagrams_for_an_unresponsive_agent_are_dropped_and_counted() {
 }
 
 #[test]
-fn replies_from_a_non_udp_agent_reach_no_client() {
+fn an_agent_for_streams_gets_no_datagrams() {
     let server = Origin::start("a");
     let balancer = balancer("");
     let _agent = start_agent(&balancer, "http", "app", &server);
@@ -100,6 +100,6 @@ fn replies_from_a_non_udp_agent_reach_no_client() {
     wait_until("a reason", WAIT_TIMEOUT, || {
         client.send(b"hello\r\n\r\n");
         assert_eq!(client.receive_within(Duration::from_millis(20)), None);
-        balancer.admin.requests_ended("bad-frame") > 0
+        balancer.admin.requests_ended("no-target") > 0
     });
 }

@@ -52,6 +52,7 @@ impl Keepalive {
             second: 0,
             peer_pings: 0,
             idle_frames: 0,
+            late_frames: 0,
         }
     }
 

@@ -34,6 +34,8 @@ pub const AGENT_HEADER: &str = "evenkeel-agent";
 pub const NAME_HEADER: &str = "evenkeel-name";
 /// The header with the agent's weight as a target.
 pub const WEIGHT_HEADER: &str = "evenkeel-weight";
+/// The header with the kind of traffic that an agent serves, or that a client has.
+pub const KIND_HEADER: &str = "evenkeel-traffic";
 /// The header with the number of streams that an agent accepts in a tunnel, acknowledged or not.
 pub const STREAMS_HEADER: &str = "evenkeel-streams";
 /// The header with which an agent says that it sends with BBR.

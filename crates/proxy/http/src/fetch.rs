@@ -36,7 +36,7 @@ use evenkeel_net::rt::{self, Either, Instant};
 use evenkeel_net::{Buffer, DrainSignal};
 use evenkeel_outcomes::Phase::{Client, Queue, Target};
 use evenkeel_state::{AdmittedConnection, AttemptFailure, CachedView, Lease, Pool, TargetSelector};
-use evenkeel_types::{ClientAddr, Reason, TargetId};
+use evenkeel_types::{AgentKind, ClientAddr, Reason, TargetId};
 
 pub(crate) use self::connect::PinnedUpstream;
 use self::hedging::{Hedge, RaceOutcome};
@@ -198,6 +198,7 @@ impl Fetch<'_> {
         let mut selector = TargetSelector::new(self.admitted.worker.hold(pool), self.client_addr());
         selector.set_upgrade(self.request.upgrade);
         selector.set_page(&self.request.outgoing, self.is_subrequest());
+        selector.set_host(&self.request.outgoing);
         selector.set_queue_client(|| crate::filters::queue_client(&self.request.filter_state));
         if let Some(affinity_key) = self.request.affinity_key {
             selector.set_affinity_key(affinity_key);
@@ -434,9 +435,18 @@ impl Fetch<'_> {
             }
         };
 
+        if response.unsent == Some(Reason::NoRoute) && self.skip_agent(selector, lease, upload)? {
+            self.restore_request(output);
+            return Ok(AttemptOutcome::Retry(Retry::OtherTarget));
+        }
         self.stats.may_be_read = true;
-        retry::record_response(lease, &response, upload, &clock, now, waited);
-        self.attribute_response(lease, &response, upload, &clock);
+        if response.status >= 500 && lease.target().agent_kind == AgentKind::Routes {
+            // Only one of the agent's services has failed.
+            lease.record_early_response(response.status, true);
+        } else {
+            retry::record_response(lease, &response, upload, &clock, now, waited);
+            self.attribute_response(lease, &response, upload, &clock);
+        }
         if !target.reused {
             lease.set_protocol_error(None);
         }

@@ -14,7 +14,7 @@ use evenkeel_state::{
     AdmittedConnection, AttemptFailure, ByteMeter, ClientInfo, ErrorDetail, FailedAttempt, Lease,
     Pool, RetryDecision, SendState, TargetSelector,
 };
-use evenkeel_types::{ClientAddr, Destination, Reason};
+use evenkeel_types::{AgentKind, ClientAddr, Destination, Reason};
 
 use crate::context::WorkerContext;
 use crate::early_data::send_early_data;
@@ -27,9 +27,14 @@ use crate::peek;
 const UNSENT: SendState = SendState { is_whole: true, is_idempotent: false, is_unread: true };
 
 /// The pool that another part has chosen for a client, and the bytes that it has read for that.
-pub(crate) struct Routed {
-    pub(crate) pool: Arc<Pool>,
-    pub(crate) ahead: Buffer,
+#[derive(Debug)]
+pub struct Routed {
+    /// The client's pool.
+    pub pool: Arc<Pool>,
+    /// What the target gets first.
+    pub ahead: Buffer,
+    /// The traffic in the connection, which decides which agents can serve it.
+    pub kind: AgentKind,
 }
 
 /// Serves one client from its first byte to its last. `wanted`: its pool, if that is not up to the
@@ -49,6 +54,7 @@ pub(crate) async fn serve(
     };
     let ClientConnection { admitted, client, stats, .. } = &mut connection;
     let mut ahead = shared.buffers.buffer();
+    let kind = wanted.as_ref().map_or(AgentKind::Streams, |routed| routed.kind);
     let pool = if let Some(routed) = &mut wanted {
         std::mem::swap(&mut ahead, &mut routed.ahead);
         Ok(&routed.pool)
@@ -67,6 +73,7 @@ pub(crate) async fn serve(
     };
     stats.pool = Some(pool.name().clone());
     let mut selector = TargetSelector::new(admitted.worker.hold(pool), admitted.live.client);
+    selector.set_traffic(kind);
     let mut begun = rt::Instant::now();
     stats.outcome = PendingOutcome::begin(admitted, selector.pool(), begun);
     let reason = match connect(

@@ -17,6 +17,7 @@ mod proxy;
 #[cfg(test)]
 mod tests;
 
+pub use connection::Routed;
 pub use context::LoopDetector;
 pub use peek::{ConnectionInfo, match_route};
 pub use proxy::TcpProxy;

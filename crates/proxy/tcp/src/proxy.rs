@@ -2,10 +2,9 @@
 
 use std::future::Future;
 use std::rc::Rc;
-use std::sync::Arc;
 
-use evenkeel_net::{Buffer, BufferPool, Dial, DrainSignal, ResumedRelay, Stream};
-use evenkeel_state::{AdmittedConnection, ClientInfo, Pool};
+use evenkeel_net::{BufferPool, Dial, DrainSignal, ResumedRelay, Stream};
+use evenkeel_state::{AdmittedConnection, ClientInfo};
 use evenkeel_types::Reason;
 
 use crate::connection;
@@ -40,18 +39,15 @@ impl TcpProxy {
         connection::serve(Rc::clone(&self.0), admitted, client, None, drain)
     }
 
-    /// Like [`TcpProxy::serve`], for a client that has requested this pool. The target first gets
-    /// `ahead`.
-    pub fn serve_with_pool(
+    /// Like [`TcpProxy::serve`], for a client whose pool has been chosen.
+    pub fn serve_routed(
         &self,
-        pool: Arc<Pool>,
-        ahead: Buffer,
+        routed: connection::Routed,
         admitted: AdmittedConnection,
         client: Stream,
         drain: DrainSignal,
     ) -> impl Future<Output = ()> + use<> {
-        let routed = Box::new(connection::Routed { pool, ahead });
-        connection::serve(Rc::clone(&self.0), admitted, client, Some(routed), drain)
+        connection::serve(Rc::clone(&self.0), admitted, client, Some(Box::new(routed)), drain)
     }
 
     /// Continues a connection that the old process of an upgrade has relayed so far.

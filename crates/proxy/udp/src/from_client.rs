@@ -14,7 +14,7 @@ use evenkeel_net::datagram::{Batch, RecvMeta, Transmit, is_own_socket};
 use evenkeel_net::socket::failed_addrs;
 use evenkeel_state::{CachedView, Lease, ListenerPermit, TargetSelector, flow_affinity_key};
 use evenkeel_tunnel_transport::FlowAddrs;
-use evenkeel_types::{ClientAddr, Destination, Reason, TargetId};
+use evenkeel_types::{AgentKind, ClientAddr, Destination, Reason, TargetId};
 
 use crate::agents::leads_to;
 use crate::commands::MAX_SURPLUS_FLOWS;
@@ -254,6 +254,7 @@ impl SocketHandler {
         let view = self.view.as_ref().ok_or(Reason::Draining)?;
         let pool = self.worker.hold(view.default_pool().ok_or(Reason::NoRoute)?);
         let mut selector = TargetSelector::new(pool, ClientAddr::Ip(client));
+        selector.set_traffic(AgentKind::Datagrams);
         let is_by_address = self.settings.flow == FlowKeyMode::ClientAddress;
         let flow_affinity = is_by_address.then(|| view.live.flow_affinity(|| self.worker.random()));
         match rejected_by {

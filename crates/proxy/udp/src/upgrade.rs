@@ -13,7 +13,7 @@ use evenkeel_net::datagram::Batch;
 use evenkeel_proxy_protocol::{ProxyHeader, read_datagram_header, write_proxy_header};
 use evenkeel_state::{TargetSelector, uptime};
 use evenkeel_tunnel_transport::DatagramControl;
-use evenkeel_types::{ClientAddr, DialAddr, ProxyVersion, Reason, TargetId};
+use evenkeel_types::{AgentKind, ClientAddr, DialAddr, ProxyVersion, Reason, TargetId};
 
 use crate::agents::{AgentStream, address_of, with_port};
 use crate::handler::SocketHandler;
@@ -209,6 +209,7 @@ impl SocketHandler {
         self.admit(sender, client).ok().filter(|()| self.flows.find(&key).is_none())?;
         let mut selector =
             TargetSelector::new(self.worker.hold(view.default_pool()?), ClientAddr::Ip(client));
+        selector.set_traffic(AgentKind::Datagrams);
         selector.prefer(target);
         let lease = selector.try_next(&self.worker, Instant::now()).ok()?;
         self.excuse_chosen_port(&lease);

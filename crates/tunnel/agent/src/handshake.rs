@@ -18,8 +18,8 @@ use evenkeel_tunnel_io::Framing;
 use evenkeel_tunnel_transport::websocket;
 use evenkeel_tunnel_transport::{
     CONGESTION_HEADER, EndpointUrl, FEATURES_HEADER, FORWARD_PATH, HALF_CLOSE_FEATURE,
-    HANDSHAKE_LIMITS, LockClaim, NODE_HEADER, PORTS_FEATURE, RAW_UPGRADE_PROTOCOL, RENEW_FEATURE,
-    TENANT_HEADER, has_feature,
+    HANDSHAKE_LIMITS, KIND_HEADER, LockClaim, NODE_HEADER, PORTS_FEATURE, RAW_UPGRADE_PROTOCOL,
+    RENEW_FEATURE, TENANT_HEADER, has_feature,
 };
 use evenkeel_types::{Destination, NodeName, Reason, TargetAddr, is_unsafe_char};
 
@@ -233,6 +233,9 @@ impl Handshake<'_> {
             .tenant
             .iter()
             .for_each(|tenant| write_field(&mut out, TENANT_HEADER, tenant.as_bytes()));
+        if let Some(word) = remote.kind.word() {
+            write_field(&mut out, KIND_HEADER, word.as_bytes());
+        }
         if congestion::uses_bbr(connection) {
             write_field(&mut out, CONGESTION_HEADER, congestion::BBR.as_bytes());
         }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use evenkeel_tls::TlsConnector;
-use evenkeel_types::{CongestionControl, PoolName, TargetAddr, TargetName};
+use evenkeel_types::{AgentKind, CongestionControl, PoolName, TargetAddr, TargetName};
 
 use crate::token::AgentToken;
 
@@ -31,6 +31,8 @@ pub struct RemoteEndpoint {
     pub congestion_control: Option<CongestionControl>,
     /// The agent serves a range of ports, so each stream must name one.
     pub has_ports: bool,
+    /// The traffic that the agent serves, or that the client has.
+    pub kind: AgentKind,
 }
 
 /// An HTTP proxy that allows CONNECT.

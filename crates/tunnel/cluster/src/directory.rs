@@ -98,7 +98,8 @@ fn agents(
     let mut all = HashMap::new();
     for node in ranked {
         let headroom_tenths = steps.get(&node.id).map_or(10, |percent| percent / 10);
-        for (id, Registration { endpoint, name, weight, has_ports, .. }) in node.agents.iter() {
+        for (id, Registration { endpoint, name, weight, has_ports, kind, .. }) in node.agents.iter()
+        {
             let priority = match preference {
                 AgentPreference::Near(busy) if !busy.contains(endpoint) => {
                     1 + u16::from(node.zone != own.zone)
@@ -110,6 +111,7 @@ fn agents(
                 name: name.clone(),
                 weight: *weight,
                 has_ports: *has_ports,
+                kind: *kind,
                 nodes: Vec::new(),
                 priority,
                 headroom_tenths,
@@ -166,6 +168,7 @@ pub(crate) mod tests {
                     name: None,
                     weight: Weight::ONE,
                     has_ports: false,
+                    kind: evenkeel_types::AgentKind::Unknown,
                     tunnels: 1,
                 },
             )

@@ -298,6 +298,7 @@ impl<M: Membership> LocalNode<M> {
                 name: tunnel.name.clone(),
                 weight: tunnel.weight,
                 has_ports: tunnel.has_ports,
+                kind: tunnel.kind,
                 tunnels: 0,
             };
             agents.entry(tunnel.agent).or_insert_with(new).tunnels += 1;

@@ -189,6 +189,7 @@ async fn a_change_reaches_all_within_a_second() {
     for count in [2_000, 1] {
         let of = |id| Registration {
             has_ports: false,
+            kind: evenkeel_types::AgentKind::Unknown,
             endpoint: format!("e{id}").parse().unwrap(),
             name: None,
             weight: Weight::ONE,

@@ -91,6 +91,7 @@ impl AgentConnection {
             name: handshake.name.clone(),
             weight: handshake.weight,
             has_ports: handshake.has_ports,
+            kind: handshake.kind,
             token_owner: handshake.permission.owner.clone().into(),
             client,
             since: Instant::now(),

@@ -17,11 +17,13 @@ use evenkeel_tunnel_io::Framing;
 use evenkeel_tunnel_transport::websocket;
 use evenkeel_tunnel_transport::{
     AGENT_HEADER, AGENT_PATH, CLUSTER_FEATURE, CONGESTION_HEADER, EndpointUrl, FEATURES_HEADER,
-    FORWARD_PATH, HALF_CLOSE_FEATURE, HANDSHAKE_LIMITS, LockClaim, NAME_HEADER, NODE_HEADER,
-    PORTS_FEATURE, QUIET_FEATURE, RAW_UPGRADE_PROTOCOL, RENEW_FEATURE, RESUME_FEATURE,
+    FORWARD_PATH, HALF_CLOSE_FEATURE, HANDSHAKE_LIMITS, KIND_HEADER, LockClaim, NAME_HEADER,
+    NODE_HEADER, PORTS_FEATURE, QUIET_FEATURE, RAW_UPGRADE_PROTOCOL, RENEW_FEATURE, RESUME_FEATURE,
     STREAMS_HEADER, WEIGHT_HEADER, has_feature,
 };
-use evenkeel_types::{AgentId, ClientAddr, NodeName, PoolName, Reason, TargetName, Weight};
+use evenkeel_types::{
+    AgentId, AgentKind, ClientAddr, NodeName, PoolName, Reason, TargetName, Weight,
+};
 
 use crate::authorize::{Credentials, Permission, authorize, refresh_keys, with_latest_keys};
 use crate::endpoint_urls::UrlSearch;
@@ -62,6 +64,8 @@ pub(crate) struct AcceptedHandshake {
     pub(crate) is_quiet: bool,
     /// The agent serves a range of ports.
     pub(crate) has_ports: bool,
+    /// The traffic that the agent serves, or that the client has.
+    pub(crate) kind: AgentKind,
     /// Both ends send with BBR.
     pub(crate) has_bbr: bool,
     /// The client half-closes with a message.
@@ -240,6 +244,7 @@ fn check_request(
         has_bbr: agent_has_bbr(request) && congestion::uses_bbr(sender),
         is_quiet: has_feature(features, QUIET_FEATURE),
         has_ports: has_feature(features, PORTS_FEATURE),
+        kind: AgentKind::from_word(request.fields.find(KIND_HEADER).unwrap_or_default()),
         half_closes: !is_agent && accept.is_some() && offers_half_close(request),
         credentials,
         permission,

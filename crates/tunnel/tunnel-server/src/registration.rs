@@ -183,6 +183,7 @@ fn endpoints(registry: &Registry) -> EndpointAgents {
             *id,
             Target {
                 priority: agent.priority,
+                agent_kind: agent.kind,
                 ..target(*id, agent.name.clone(), agent.weight, agent.has_ports)
             },
         );
@@ -190,7 +191,10 @@ fn endpoints(registry: &Registry) -> EndpointAgents {
     for tunnel in registry.tunnels().list().iter() {
         endpoints.entry(tunnel.endpoint.clone()).or_default().insert(
             tunnel.agent,
-            target(tunnel.agent, tunnel.name.clone(), tunnel.weight, tunnel.has_ports),
+            Target {
+                agent_kind: tunnel.kind,
+                ..target(tunnel.agent, tunnel.name.clone(), tunnel.weight, tunnel.has_ports)
+            },
         );
     }
     endpoints

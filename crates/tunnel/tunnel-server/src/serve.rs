@@ -22,7 +22,7 @@ use evenkeel_net::stream::preamble::send;
 use evenkeel_net::{Buffer, DrainSignal, Stream, rt};
 use evenkeel_state::{AdmittedConnection, ClientInfo, Pool};
 use evenkeel_tunnel_io::upgraded_stream;
-use evenkeel_types::{AgentId, ListenerName, PoolName, Reason};
+use evenkeel_types::{AgentId, AgentKind, ListenerName, PoolName, Reason};
 use tracing::debug;
 
 use self::stall_detector::StallDetector;
@@ -72,6 +72,8 @@ pub struct ForwardedClient {
     pub client: Stream,
     /// The agents of the endpoint.
     pub pool: Arc<Pool>,
+    /// The traffic that the client has.
+    pub kind: AgentKind,
 }
 
 /// Serves one agent from its first byte to its last, unless it turns out to be a client.
@@ -93,7 +95,8 @@ pub(crate) async fn serve(
             // If this fails, so does what follows.
             send(&agent, &greeting.response()).await;
             let client = upgraded_stream(agent, greeting.framing(), received);
-            return Some(ForwardedClient { admitted: open, client, pool: Arc::clone(pool) });
+            let pool = Arc::clone(pool);
+            return Some(ForwardedClient { admitted: open, client, pool, kind: greeting.kind });
         }
         Some(handshake_result) => handshake_result,
     };

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use evenkeel_config::{ClientAuth, Handshake};
 use evenkeel_net::{Buffer, DrainSignal, Stream};
 use evenkeel_state::{AdmittedConnection, ListenerView, Pool, RouteClient, TlsInfo};
+use evenkeel_tcp::Routed;
 use evenkeel_tls::{ClientHelloPeek, escaped_client_cert, peek_hello};
-use evenkeel_types::Reason;
+use evenkeel_types::{AgentKind, Reason};
 
 use super::{WorkerContext, unexpired_identity};
 
@@ -27,8 +28,12 @@ impl WorkerContext {
         match pool {
             Ok(pool) => {
                 let cell = admitted.live.state();
-                let abort =
-                    self.track(self.tcp.serve_with_pool(pool, hello, admitted, stream, drain));
+                let abort = self.track(self.tcp.serve_routed(
+                    Routed { pool, ahead: hello, kind: AgentKind::Streams },
+                    admitted,
+                    stream,
+                    drain,
+                ));
                 cell.on_close(move || abort.abort());
             }
             Err(reason) => {

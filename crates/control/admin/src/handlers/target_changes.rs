@@ -274,6 +274,7 @@ fn validate_new_target(new: NewTarget) -> ApiResult<evenkeel_config::Target> {
     let NewTarget { address: written, name, weight, priority, max_connections, save: _ } = new;
     Ok(evenkeel_config::Target {
         has_ports: false,
+        agent_kind: evenkeel_types::AgentKind::Unknown,
         address: address(&written, "address")?,
         name: name.as_deref().map(validate_name).transpose()?,
         weight: weight.map_or(Ok(Weight::ONE), validate_weight)?,

@@ -157,6 +157,7 @@ impl SourceWatcher {
         found
             .map(|target| Target {
                 has_ports: false,
+                agent_kind: evenkeel_types::AgentKind::Unknown,
                 address: target.address.clone(),
                 name: target.name.clone(),
                 weight: target.weight,

@@ -21,6 +21,7 @@ fn target(address: &str) -> Target {
         max_connections: None,
         health_port: None,
         has_ports: false,
+        agent_kind: evenkeel_types::AgentKind::Unknown,
     }
 }
 

@@ -193,6 +193,7 @@ fn agents_are_scheduled_separately_and_retried_soon_when_unreachable() {
     let agent = evenkeel_config::Target {
         health_port: None,
         has_ports: false,
+        agent_kind: evenkeel_types::AgentKind::Unknown,
         address,
         weight: Weight::ONE,
         name: None,

@@ -1,5 +1,7 @@
 //! Target selection across all attempts of one request or connection.
 
+mod agents;
+
 use std::future::{Future, poll_fn};
 use std::net::IpAddr;
 use std::pin::pin;
@@ -13,7 +15,7 @@ use evenkeel_config::Affinity;
 use evenkeel_flow::{ClientClass, Consumer};
 use evenkeel_health::{MIN_TEST_INTERVAL, retry_delay};
 use evenkeel_http1::Head;
-use evenkeel_types::{ClientAddr, Reason, TargetId};
+use evenkeel_types::{AgentKind, ClientAddr, Reason, TargetId};
 
 use crate::attempt::lease::Lease;
 use crate::attempt::queue::{Availability, LeaseGrant, QueueEntry};
@@ -87,6 +89,9 @@ pub struct TargetSelector {
     /// See [`QueueClient::can_be_challenged`].
     can_be_challenged: bool,
     page: Option<RequestedPage>,
+    traffic: AgentKind,
+    /// The hash of the request's host, if agents of the pool have routes.
+    host: u64,
     /// Set for a pool with `limits.fair`. Boxed, so that it does not enlarge the state of every request.
     consumer: Option<Box<Consumer>>,
 }
@@ -115,6 +120,8 @@ impl TargetSelector {
             has_restarted: false,
             can_be_challenged: false,
             page: None,
+            traffic: AgentKind::Streams,
+            host: 0,
             consumer: None,
         }
     }
@@ -232,6 +239,7 @@ impl TargetSelector {
         let id = |slot: TargetIndex| self.pool.targets.get(slot.0 as usize).map(|target| target.id);
         self.tried.renumber(|slot| id(slot).map_or(slot, |id| now.slot_of(id, slot)));
         self.pool = now;
+        self.exclude_unsuitable();
     }
 
     fn reset_attempts(&mut self) {
@@ -330,6 +338,7 @@ impl TargetSelector {
                 self.prepare_fair_queue(worker);
             }
 
+            self.exclude_unsuitable();
             let grant = self.pool.lease_for(&context, &self.tried, self.consumer.as_deref());
             match grant {
                 Err(_) if self.has_other_agents(worker) => {}
@@ -521,6 +530,7 @@ impl TargetSelector {
     /// Why there is no lease.
     pub fn try_next(&mut self, worker: &Worker, now: Instant) -> Result<Lease, Reason> {
         self.refresh_pool(worker);
+        self.exclude_unsuitable();
         match self
             .pool
             .lease(&self.selection_context(worker, now), &self.tried)

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use evenkeel_types::{AgentId, NodeId, NodeName, PoolName, Reason, TargetName, Weight};
+use evenkeel_types::{AgentId, AgentKind, NodeId, NodeName, PoolName, Reason, TargetName, Weight};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
 
@@ -68,6 +68,8 @@ pub struct Registration {
     pub weight: Weight,
     /// It serves a range of ports.
     pub has_ports: bool,
+    /// The traffic that it serves.
+    pub kind: AgentKind,
     /// How many tunnels it has there.
     pub tunnels: u32,
 }
@@ -116,6 +118,8 @@ pub struct RemoteAgent {
     pub weight: Weight,
     /// It serves a range of ports.
     pub has_ports: bool,
+    /// The traffic that it serves.
+    pub kind: AgentKind,
     /// Its nodes, the best one first.
     pub nodes: Vec<NodeId>,
     /// Its priority as a target, unless it is connected to this node, too.

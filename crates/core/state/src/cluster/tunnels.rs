@@ -9,7 +9,7 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 use crossbeam_utils::CachePadded;
 use evenkeel_types::{
-    AgentId, ClientAddr, NodeName, PoolName, Reason, TargetName, Weight, WorkerId,
+    AgentId, AgentKind, ClientAddr, NodeName, PoolName, Reason, TargetName, Weight, WorkerId,
 };
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -30,6 +30,8 @@ pub struct TunnelLive {
     pub weight: Weight,
     /// It serves a range of ports.
     pub has_ports: bool,
+    /// The traffic that it serves.
+    pub kind: AgentKind,
     /// Whose token it has. The lock is held only for a copy.
     pub token_owner: Mutex<Option<Arc<str>>>,
     /// Where it comes from.
@@ -274,6 +276,7 @@ mod tests {
             Arc::new(TunnelLive {
                 agent: AgentId(agent),
                 has_ports: false,
+                kind: AgentKind::Unknown,
                 endpoint: PoolName::new("app").unwrap(),
                 name: None,
                 weight: Weight::ONE,

@@ -4,6 +4,7 @@ pub(crate) mod activity;
 pub(crate) mod activity_flag;
 pub(crate) mod affinity_cookies;
 pub(crate) mod affinity_table;
+pub(crate) mod agent_kinds;
 pub(crate) mod answer_age;
 pub(crate) mod content_version;
 pub(crate) mod deployed;

@@ -18,6 +18,7 @@ use crate::atomic::{AtomicU32, AtomicU64};
 use crate::counters::{Counter, PerWorker, PoolCounters};
 use crate::pools::affinity_cookies::AffinityCookies;
 use crate::pools::affinity_table::AffinityTables;
+use crate::pools::agent_kinds::AgentSlots;
 use crate::pools::answer_age::AnswerAge;
 use crate::pools::content_version::ContentVersion;
 use crate::pools::fair_queue::FairQueue;
@@ -147,6 +148,7 @@ pub struct Pool {
     /// Requests that find no target should wait: the last agent has just disconnected and should be
     /// back soon, or all targets still await their first probe.
     pub awaits_agents: bool,
+    pub(crate) agent_slots: AgentSlots,
     /// See [`Target::tier`].
     pub(crate) tiers: [Table; TIERS],
     /// What `tiers` were built with.
@@ -299,6 +301,12 @@ impl Target {
 }
 
 impl Pool {
+    /// Whether an agent may pass a request on to another one, because it has no route for it.
+    #[inline]
+    pub fn has_choice_of_routes(&self) -> bool {
+        self.agent_slots.has_choice_of_routes()
+    }
+
     /// The pool's name.
     pub fn name(&self) -> &PoolName {
         &self.config.name

@@ -10,7 +10,9 @@ use evenkeel_balance::ResponseHistory;
 use evenkeel_config::edit::AdminState;
 use evenkeel_health::{Activity, HealthState, Outcome, ServerReport, TargetRecord};
 use evenkeel_tls::TlsConnector;
-use evenkeel_types::{Destination, Reason, TargetAddr, TargetId, TargetName, Weight, WorkerId};
+use evenkeel_types::{
+    AgentKind, Destination, Reason, TargetAddr, TargetId, TargetName, Weight, WorkerId,
+};
 
 use super::activity_flag::ActivityFlag;
 use crate::atomic::AtomicU32;
@@ -135,6 +137,8 @@ pub struct Target {
     pub address: TargetAddr,
     /// Shown beside its address.
     pub name: Option<TargetName>,
+    /// The traffic that it serves, if it is an agent.
+    pub agent_kind: AgentKind,
     /// How to reach it.
     pub destination: Destination,
     /// Whom its certificate must name, and the TLS parameters; `None`: no TLS.

@@ -76,6 +76,8 @@ pub struct TriedTargets {
     again: bool,
     /// The client cannot wait, so a target that turns its clients away is better than none.
     accepts_refusing: bool,
+    /// The slots of agents that cannot serve the client, as bits.
+    pub(crate) excluded: u64,
 }
 
 impl TriedTargets {
@@ -110,9 +112,10 @@ impl TriedTargets {
             .for_each(|slot| *slot = new(TargetIndex(*slot)).0);
     }
 
-    /// Whether this slot was tried.
+    /// Whether this slot was tried, or must not be.
     pub fn contains(&self, slot: TargetIndex) -> bool {
-        self.slots[..usize::from(self.len)].contains(&slot.0)
+        self.excluded.unbounded_shr(slot.0) & 1 == 1
+            || self.slots[..usize::from(self.len)].contains(&slot.0)
     }
 
     /// How many were tried.

@@ -252,6 +252,7 @@ mod tests {
             max_connections: None,
             health_port: None,
             has_ports: false,
+            agent_kind: evenkeel_types::AgentKind::Unknown,
         };
         ids.iter().map(target).collect()
     }

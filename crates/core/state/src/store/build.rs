@@ -18,6 +18,7 @@ use evenkeel_types::{AgentId, Destination, DialAddr, IdMap, PoolName, Reason, Ta
 
 use super::agents::{Vacancy, headroom_of, uses_headroom};
 use super::{CompiledListener, PoolState, RoutingState, TargetState};
+use crate::pools::agent_kinds::AgentSlots;
 use crate::pools::pool::{Canary, FailOpen, Pool, PoolAdminState, TIERS, TargetSlot};
 use crate::pools::target::{StaleAddresses, Target, TargetOrigin, TargetStatus};
 use crate::select::dns_selection::DnsPools;
@@ -279,6 +280,7 @@ fn build_pool(
         slots: if state.config.affinity.is_some() { slots.collect() } else { IdMap::default() },
         target_slots: targets.iter().map(|target| TargetSlot::of(target)).collect(),
         weights: weights.into(),
+        agent_slots: AgentSlots::of(&targets),
         targets,
         live: Arc::clone(&state.live),
         clients: state.clients.clone(),
@@ -444,6 +446,7 @@ fn build_target(
         id: member.id,
         address: config.address.clone(),
         name: config.name.clone(),
+        agent_kind: config.agent_kind,
         destination,
         peer: member.peer.clone(),
         is_looked_up: location.is_looked_up,

@@ -223,11 +223,13 @@ impl Exchange<'_> {
             self.stats.status = status;
             return ConnectionNext::Close;
         }
-        let is_down = matches!(reason, Reason::NoTarget | Reason::BreakerOpen)
-            || (reason.is_dial_failure()
-                && reason != Reason::Loop
-                && !reason.is_local_exhaustion());
-        let is_unsent = is_down && !self.stats.may_be_read && self.client.transport.is_tunnelled();
+        let is_unserved =
+            matches!(reason, Reason::NoTarget | Reason::BreakerOpen | Reason::NoRoute)
+                || (reason.is_dial_failure()
+                    && reason != Reason::Loop
+                    && !reason.is_local_exhaustion());
+        let is_unsent =
+            is_unserved && !self.stats.may_be_read && self.client.transport.is_tunnelled();
         let state = &self.request.filter_state;
         let mut page =
             login_page(reason, state).or_else(|| error_page(self.chain()?, status, reason, state));

@@ -7,7 +7,7 @@ use evenkeel_net::rt::Instant;
 use evenkeel_state::{
     AttemptClient, AttemptFailure, AttemptResult, Lease, RetryDecision, SendState, TargetSelector,
 };
-use evenkeel_types::Reason;
+use evenkeel_types::{AgentKind, Reason};
 
 use super::{Fetch, FetchError, Purpose};
 use crate::body::transfer::Transfer;
@@ -89,6 +89,23 @@ impl Fetch<'_> {
                 Err(FetchError::Failed(reason))
             }
         }
+    }
+
+    /// Whether another target gets the request, for which this lease's agent has no route.
+    ///
+    /// # Errors
+    /// The failure of an earlier target, which says more than the agent's 404.
+    #[cold]
+    pub(super) fn skip_agent(
+        &self,
+        selector: &mut TargetSelector,
+        lease: &Lease,
+        upload: &Transfer,
+    ) -> Result<bool, FetchError> {
+        if lease.target().agent_kind != AgentKind::Routes || !upload.is_replayable() {
+            return Ok(false);
+        }
+        selector.skip_agent(&self.admitted.worker, lease).map_err(FetchError::Failed)
     }
 
     /// Whether the request may be sent again after its target may have read it.

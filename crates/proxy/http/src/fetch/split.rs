@@ -61,6 +61,7 @@ impl Fetch<'_> {
             request.affinity_key = pool.affinity_key(&fields);
         }
         let mut selector = TargetSelector::new(self.admitted.worker.hold(pool), client);
+        selector.set_host(&request.outgoing);
         selector.set_queue_client(|| crate::filters::queue_client(&request.filter_state));
         if let Some(affinity_key) = request.affinity_key {
             selector.set_affinity_key(affinity_key);

@@ -183,7 +183,7 @@ impl ResponseContext {
         }
         reply.close = !upgrade && (!self.keep_alive || reply.is_close_delimited());
         write_downstream_head(&mut reply, &upstream, self.version, &shared.clock);
-        if (upstream.status >= 500 || self.grpc)
+        if (upstream.status >= 500 || upstream.status == 404 || self.grpc)
             && let Some(value) = upstream.fields.find(UNSENT_HEADER)
         {
             reply.unsent = Some(unsent_reason(value));
@@ -214,10 +214,10 @@ impl Response {
     }
 }
 
-/// Maps to a reason that counts against the target, so that an agent's resource shortage is not
-/// mistaken for ours.
+/// Maps unknown values to a reason that counts against the target, so that an agent's resource
+/// shortage is not mistaken for ours.
 fn unsent_reason(value: &[u8]) -> Reason {
-    [Reason::ConnectRefused, Reason::ConnectTimeout, Reason::Unreachable]
+    [Reason::ConnectRefused, Reason::ConnectTimeout, Reason::Unreachable, Reason::NoRoute]
         .into_iter()
         .find(|reason| reason.as_str().as_bytes() == value)
         .unwrap_or(Reason::ConnectFailed)

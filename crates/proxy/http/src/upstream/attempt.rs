@@ -9,7 +9,7 @@ use evenkeel_http1::{ParseProgress, ResponseDefect, Version};
 use evenkeel_net::rt::Instant;
 use evenkeel_net::{Buffer, DrainSignal, Stream, Unconfirmed};
 use evenkeel_state::{AttemptFailure, Lease};
-use evenkeel_types::Reason;
+use evenkeel_types::{AgentKind, Reason};
 
 use crate::body::endpoints::Message;
 use crate::body::reader::TransferError;
@@ -146,7 +146,14 @@ impl<'a> Attempt<'a> {
                 polled
             })
             .await?;
-            if let Some(reason) = response.unsent.filter(|_| self.target.transport.is_tunnelled()) {
+            if self.lease.target().agent_kind == AgentKind::Routes {
+                // The agent has responded, so a failure concerns only one of its services.
+                self.lease.excuse_failures();
+            }
+            if let Some(reason) = response.unsent
+                && reason != Reason::NoRoute
+                && self.target.transport.is_tunnelled()
+            {
                 return Err(AttemptError::Target {
                     reason,
                     failure: AttemptFailure::Dial,

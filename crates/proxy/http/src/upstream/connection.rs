@@ -194,7 +194,10 @@ impl Upstream {
     pub(crate) fn max_replay_bytes(&self, lease: &Lease) -> usize {
         /// HTTP/2's initial window, which we send before a refusal can arrive.
         const MIN_HTTP2_BYTES: usize = 64 * 1024;
+        /// More than the windows on the way to an agent take, before it says that it has no route.
+        const MIN_ROUTED_BYTES: usize = 1024 * 1024;
         match (lease.pool().config.retry.body_bytes as usize, &self.transport) {
+            (bytes, _) if lease.pool().has_choice_of_routes() => bytes.max(MIN_ROUTED_BYTES),
             (bytes @ 1.., Transport::Frames(_)) => bytes.max(MIN_HTTP2_BYTES),
             (bytes, _) => bytes,
         }

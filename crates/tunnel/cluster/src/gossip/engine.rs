@@ -16,7 +16,7 @@ use chitchat::{
     NodeState, Serializable, spawn_chitchat,
 };
 use evenkeel_state::{NodeAgents, Registration};
-use evenkeel_types::{NodeId, PoolName, Reason, Weight};
+use evenkeel_types::{AgentKind, NodeId, PoolName, Reason, Weight};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 
@@ -37,6 +37,8 @@ const REPORT_KEY: &str = "report";
 const AGENT_KEY_PREFIX: &str = "a:";
 /// Ends the value for an agent that serves a range of ports. Older nodes ignore it, since it is no valid name.
 const PORTS_WORD: &str = " +ports";
+/// Begins the word with an agent's kind, which older nodes ignore for the same reason.
+const KIND_PREFIX: char = '=';
 
 /// A message and the other node's address.
 pub(crate) type Packet = (SocketAddr, Vec<u8>);
@@ -120,14 +122,15 @@ impl Membership for Gossip {
         for agent in before.keys().filter(|agent| !agents.contains_key(agent)) {
             own.delete(&format!("{AGENT_KEY_PREFIX}{agent}"));
         }
-        for (agent, Registration { endpoint, tunnels, name, weight, has_ports }) in
+        for (agent, Registration { endpoint, tunnels, name, weight, has_ports, kind }) in
             agents.iter().filter(|(agent, now)| before.get(agent) != Some(now))
         {
             let name = name.as_ref().map_or_else(String::new, |name| format!(" {name}"));
+            let kind = kind.word().map_or_else(String::new, |word| format!(" {KIND_PREFIX}{word}"));
             let ports = if *has_ports { PORTS_WORD } else { "" };
             own.set(
                 format!("{AGENT_KEY_PREFIX}{agent}"),
-                format!("{endpoint} {tunnels} {}{name}{ports}", weight.as_u16()),
+                format!("{endpoint} {tunnels} {}{name}{kind}{ports}", weight.as_u16()),
             );
         }
         // Cannot fail with such plain types.
@@ -209,10 +212,12 @@ fn parse(state: &NodeState, before: Option<&Arc<NodeAgents>>) -> Option<Member> 
         let tunnels = words.next()?.parse().ok()?;
         let weight =
             words.next().and_then(|word| Weight::new(word.parse().ok()?)).unwrap_or(Weight::ONE);
+        let kind = words.clone().find_map(|word| word.strip_prefix(KIND_PREFIX));
+        let kind = AgentKind::from_word(kind.unwrap_or_default().as_bytes());
         let name = words.next().and_then(|word| word.parse().ok());
         Some((
             key.strip_prefix(AGENT_KEY_PREFIX)?.parse().ok()?,
-            Registration { endpoint, name, weight, has_ports, tunnels },
+            Registration { endpoint, name, weight, has_ports, kind, tunnels },
         ))
     };
     let agents: Arc<NodeAgents> =
@@ -430,6 +435,7 @@ mod tests {
                 name: None,
                 weight: Weight::ONE,
                 has_ports: false,
+                kind: AgentKind::Unknown,
                 tunnels: 1,
             };
             let agents: Arc<NodeAgents> =
@@ -479,6 +485,7 @@ mod tests {
             name: None,
             weight: Weight::ONE,
             has_ports: false,
+            kind: AgentKind::Unknown,
             tunnels: 1,
         };
         let mut test_node =

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use evenkeel_types::{TargetAddr, TargetName, Weight};
+use evenkeel_types::{AgentKind, TargetAddr, TargetName, Weight};
 
 use evenkeel_schema::prelude::*;
 use evenkeel_schema::values::address;
@@ -63,6 +63,8 @@ section! {
 
     /// It is an agent that serves a range of ports.
     pub has_ports: bool => false;
+    /// The traffic that it serves, if it is an agent.
+    pub agent_kind: AgentKind => AgentKind::Unknown;
 }
 
 impl Target {
@@ -76,6 +78,7 @@ impl Target {
             max_connections: None,
             health_port: None,
             has_ports: false,
+            agent_kind: AgentKind::Unknown,
         }
     }
 

@@ -6,6 +6,7 @@ use evenkeel_agent::{RemoteEndpoint, forward_connections, forward_datagrams};
 use evenkeel_config::Protocol;
 use evenkeel_net::datagram::DatagramListener;
 use evenkeel_net::{AcceptQueue, BoundSocket, Listener, Transport, rt};
+use evenkeel_types::AgentKind;
 
 use crate::cli::ForwardArgs;
 use crate::exit::Exit;
@@ -30,7 +31,10 @@ pub(crate) fn run(args: &ForwardArgs) -> Result<Exit, CliError> {
         "forwarding {at} ({protocol}) to the endpoint {endpoint} at {}\n",
         agent.to.url
     ));
-    rt::run_worker(serve(socket, evenkeel_server::remote(agent))).flatten().map_err(failed)?;
+    let kind = if protocol == "udp" { AgentKind::Datagrams } else { AgentKind::Streams };
+    rt::run_worker(serve(socket, evenkeel_server::remote(agent, kind)))
+        .flatten()
+        .map_err(failed)?;
     Ok(Exit::Ok)
 }
 
