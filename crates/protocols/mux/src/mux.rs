@@ -315,19 +315,43 @@ impl Mux {
     /// # Errors
     /// If the stream has ended before them.
     pub fn read_header<const N: usize>(&mut self, id: StreamId) -> Result<Option<[u8; N]>, Reason> {
-        let context = self.window_context();
+        let mut header = [0; N];
+        let Some(_) = self.peek(id, N, &mut header)? else { return Ok(None) };
+        self.skip_header(id, N);
+        Ok(Some(header))
+    }
+
+    /// Copies received bytes to `space` without taking them, and returns how many; `None` until there
+    /// are at least `min`. This does not acknowledge the stream.
+    ///
+    /// # Errors
+    /// If the stream has ended before that.
+    pub fn peek(
+        &mut self,
+        id: StreamId,
+        min: usize,
+        space: &mut [u8],
+    ) -> Result<Option<usize>, Reason> {
         let stream = self.streams.get_mut(&id.0).ok_or(Reason::Internal)?;
-        if stream.received.len() < N {
+        if stream.received.len() < min {
             stream.reader_waits = true;
             let is_open = stream.recv_state == HalfState::None && self.error.is_none();
             return if is_open { Ok(None) } else { Err(Reason::StreamReset) };
         }
+        for (copy, byte) in space.iter_mut().zip(&stream.received) {
+            *copy = *byte;
+        }
+        Ok(Some(space.len().min(stream.received.len())))
+    }
 
-        let header = std::array::from_fn(|index| stream.received[index]);
-        stream.received.drain(..N);
-        self.received_bytes -= N;
-        stream.return_window(id.0, N, context, &mut self.control);
-        Ok(Some(header))
+    /// Discards bytes that [`Mux::peek`] has shown, without acknowledging the stream.
+    pub fn skip_header(&mut self, id: StreamId, length: usize) {
+        let context = self.window_context();
+        let Some(stream) = self.streams.get_mut(&id.0) else { return };
+        let length = length.min(stream.received.len());
+        stream.received.drain(..length);
+        self.received_bytes -= length;
+        stream.return_window(id.0, length, context, &mut self.control);
     }
 
     /// Ends our direction, after everything written.

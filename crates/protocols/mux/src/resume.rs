@@ -74,8 +74,8 @@ pub struct ResumeState {
     /// What our reader has not taken, from the offset `taken` on.
     received: ByteQueue,
     taken: u64,
-    /// How many of those bytes were taken with [`ResumeState::read_header`].
-    header_bytes: u8,
+    /// How many of those bytes were taken with [`ResumeState::skip_header`].
+    header_bytes: u32,
     window: ResumeWindow,
     has_end: bool,
     /// Our reader has seen EOF.
@@ -147,14 +147,8 @@ impl ResumeState {
                 None => Ok(ReadOutcome::Empty),
             };
         }
-        let mut count = 0;
-        for slice in self.received.slices(0, space.len()) {
-            space[count..count + slice.len()].copy_from_slice(slice);
-            count += slice.len();
-        }
-        self.received.discard(count);
-        self.taken += count as u64;
-        self.update_window();
+        let count = self.copy_received(space);
+        self.take_received(count);
         Ok(ReadOutcome::Bytes(count))
     }
 
@@ -163,15 +157,44 @@ impl ResumeState {
     /// # Errors
     /// If the stream has ended before these bytes.
     pub fn read_header<const N: usize>(&mut self) -> Result<Option<[u8; N]>, Reason> {
-        if self.received.len() < N {
+        let mut header = [0; N];
+        let Some(_) = self.peek(N, &mut header)? else { return Ok(None) };
+        self.skip_header(N);
+        Ok(Some(header))
+    }
+
+    /// Like [`Mux::peek`](crate::Mux::peek).
+    ///
+    /// # Errors
+    /// If the stream has ended before `min` bytes.
+    pub fn peek(&self, min: usize, space: &mut [u8]) -> Result<Option<usize>, Reason> {
+        if self.received.len() < min {
             let is_open = !self.has_end && self.peer_closed.is_none();
             return if is_open { Ok(None) } else { Err(Reason::StreamReset) };
         }
+        Ok(Some(self.copy_received(space)))
+    }
 
-        let mut header = [0; N];
-        self.read(&mut header)?;
-        self.header_bytes = N as u8;
-        Ok(Some(header))
+    /// Like [`Mux::skip_header`](crate::Mux::skip_header).
+    pub fn skip_header(&mut self, length: usize) {
+        let length = length.min(self.received.len());
+        self.take_received(length);
+        self.header_bytes += length as u32;
+    }
+
+    fn copy_received(&self, space: &mut [u8]) -> usize {
+        let mut count = 0;
+        for slice in self.received.slices(0, space.len()) {
+            space[count..count + slice.len()].copy_from_slice(slice);
+            count += slice.len();
+        }
+        count
+    }
+
+    fn take_received(&mut self, count: usize) {
+        self.received.discard(count);
+        self.taken += count as u64;
+        self.update_window();
     }
 
     /// Ends our direction, after everything written.

@@ -492,6 +492,17 @@ impl VirtualStream for TunnelStream {
         Poll::Ready(self.port.get())
     }
 
+    fn poll_peek(&self, cx: &mut Context<'_>, min: usize, space: &mut [u8]) -> Poll<Option<usize>> {
+        let peeked = self.tunnel.mux.borrow_mut().peek(self.id, min, space);
+        let Some(peeked) = peeked.transpose() else { return self.tunnel.wait(self.id, READER, cx) };
+        Poll::Ready(peeked.ok())
+    }
+
+    fn skip_header(&self, length: usize) {
+        self.tunnel.mux.borrow_mut().skip_header(self.id, length);
+        self.wake_driver_for_output();
+    }
+
     fn requested_port(&self) -> Option<u16> {
         self.port.get()
     }

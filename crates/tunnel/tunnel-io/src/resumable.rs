@@ -502,6 +502,17 @@ impl VirtualStream for UserHandle {
         })
     }
 
+    fn poll_peek(&self, cx: &mut Context<'_>, min: usize, space: &mut [u8]) -> Poll<Option<usize>> {
+        self.with(|state| match state.resume.peek(min, space).transpose() {
+            Some(peeked) => Poll::Ready(peeked.ok()),
+            None => state.wait(READER, cx),
+        })
+    }
+
+    fn skip_header(&self, length: usize) {
+        self.with(|state| state.resume.skip_header(length));
+    }
+
     fn requested_port(&self) -> Option<u16> {
         self.port.get()
     }

@@ -115,7 +115,8 @@ section! {
             out.put(LISTENER.trusted, &proxies.trusted);
         };
     /// The addresses of the proxies whose headers are trusted. Required for `proxy_protocol`,
-    /// except on unix sockets, which have file permissions. Without `proxy_protocol`, it limits
+    /// except on unix sockets, which have file permissions, and for an agent's tunnels.
+    /// Without `proxy_protocol`, it limits
     /// `http.trust_forwarded = true` to these proxies.
     trusted: Vec<AddressGroup> = one_or_list(&PROXIES, MAX_NETWORKS);
     let proxies = proxies(reader, &bind, &mut service);

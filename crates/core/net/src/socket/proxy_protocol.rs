@@ -27,12 +27,14 @@ pub async fn receive_proxy_header<T>(
     buffers: &BufferPool,
     take: impl FnOnce(&ProxyHeader<'_>) -> T,
 ) -> Result<Option<T>, Reason> {
-    // Accepted connections are always sockets; any other stream is internal.
-    let Some(socket) = stream.socket() else { return Ok(None) };
+    // Clients come through sockets and tunnels; any other stream is internal.
+    if stream.socket().is_none() && !stream.is_tunnelled() {
+        return Ok(None);
+    }
     let mut first = buffers.buffer();
     let mut peeked = 0;
     loop {
-        match socket.peek_beyond(peeked, &mut first).await {
+        match stream.peek_beyond(peeked, &mut first).await {
             Ok(true) => {}
             Ok(false) if peeked == 0 => return Err(Reason::ClientClosed),
             Ok(false) => return Err(Reason::ProxyHeaderBad),
@@ -48,7 +50,7 @@ pub async fn receive_proxy_header<T>(
             ProxyHeaderParse::Header(header, len) => {
                 let taken = take(&header);
                 first.consume(peeked);
-                socket.skip(len, &mut first).map_err(|_| Reason::ClientReset)?;
+                stream.skip_header(len, &mut first).map_err(|_| Reason::ClientReset)?;
                 return Ok(Some(taken));
             }
         }

@@ -397,6 +397,33 @@ impl Stream {
         }
     }
 
+    /// Appends unread bytes to the empty `buffer` without taking them, once there are more than
+    /// `seen`. Returns `false` if the stream ends first. Only for a stream without TLS.
+    pub(crate) async fn peek_beyond(&self, seen: usize, buffer: &mut Buffer) -> io::Result<bool> {
+        match self.transport() {
+            StreamTransport::Socket(socket) => socket.peek_beyond(seen, buffer).await,
+            StreamTransport::Virtual(inner) => {
+                let peeking = std::future::poll_fn(|cx| {
+                    buffer.poll_fill(usize::MAX, |space| {
+                        inner.poll_peek(cx, seen + 1, space).map(|count| Ok(count.unwrap_or(0)))
+                    })
+                });
+                Ok(peeking.await? > seen)
+            }
+        }
+    }
+
+    /// Discards bytes that [`Stream::peek_beyond`] has shown. `space` must be empty.
+    pub(crate) fn skip_header(&self, length: usize, space: &mut Buffer) -> io::Result<()> {
+        match self.transport() {
+            StreamTransport::Socket(socket) => socket.skip(length, space),
+            StreamTransport::Virtual(inner) => {
+                inner.skip_header(length);
+                Ok(())
+            }
+        }
+    }
+
     /// The port from [`Stream::poll_port_header`], unless that was 0.
     pub fn requested_port(&self) -> Option<u16> {
         match self.transport() {

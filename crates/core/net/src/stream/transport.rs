@@ -73,6 +73,18 @@ pub trait VirtualStream: fmt::Debug {
     fn poll_port_header(&self, _cx: &mut Context<'_>) -> Poll<Option<u16>> {
         Poll::Ready(None)
     }
+    /// At an agent, copies at least `min` received bytes to `space` without taking them, and returns
+    /// how many; `None` if the stream ends first. The stream can still be rejected afterwards.
+    fn poll_peek(
+        &self,
+        _cx: &mut Context<'_>,
+        _min: usize,
+        _space: &mut [u8],
+    ) -> Poll<Option<usize>> {
+        Poll::Ready(None)
+    }
+    /// Discards bytes that [`VirtualStream::poll_peek`] has shown.
+    fn skip_header(&self, _length: usize) {}
     /// See [`Stream::requested_port`](crate::Stream::requested_port).
     fn requested_port(&self) -> Option<u16> {
         None
