@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{Args, Parser};
-use evenkeel_agent::TunnelUrl;
+use evenkeel_agent::{ServiceLine, ServiceProtocol, TunnelUrl};
 use evenkeel_types::{PoolName, TargetAddr, TargetName, parse_duration_argument};
 
 use crate::log::log;
@@ -15,11 +15,12 @@ const EXAMPLES: &str = "\
 Examples:
   evenkeel-agent http shop 3000 --connect https://lb.example.com:8001
   evenkeel-agent tcp db 10.0.0.5:5432 --connect https://lb.example.com:8001
+  evenkeel-agent http shop 3000 tcp ssh 22 udp game 2456 --connect https://lb.example.com:8001
 
 The agent sends the token in EVENKEEL_AGENT_TOKEN, if that is set.";
 
 const FULL_PROGRAM: &str = "\
-For UDP, several servers, a configuration file, --host-header, --timeout and all other options, \
+For several servers of one endpoint, ranges of ports, a configuration file, --host-header, --timeout and all other options, \
 use the full program: `evenkeel agent`.";
 
 /// A longer time is a mistake, and could overflow the clock.
@@ -35,16 +36,20 @@ enum Command {
     /// Connect to a balancer, and pass its TCP connections to a server
     #[command(after_help = EXAMPLES)]
     Tcp(AgentArgs),
+    /// Connect to a balancer, and pass its UDP datagrams to a server
+    #[command(after_help = EXAMPLES)]
+    Udp(AgentArgs),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct AgentArgs {
     /// The name under which the balancer's clients find the server
     #[arg(value_parser = PoolName::endpoint)]
-    pub(crate) endpoint: PoolName,
-    /// The server: PORT on this machine, HOST:PORT or unix:/path
-    #[arg(value_name = "ADDRESS", value_parser = server_address)]
-    pub(crate) server: ServerAddress,
+    endpoint: PoolName,
+    /// The server: PORT on this machine, HOST:PORT or unix:/path. Further services may follow, as in
+    /// `tcp ssh 22`
+    #[arg(required = true, value_name = "ADDRESS")]
+    words: Vec<String>,
     /// URL of the balancer's tunnel listener, with a path if a proxy publishes it under one
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8001", value_parser = url)]
     pub(crate) connect: TunnelUrl,
@@ -73,9 +78,19 @@ pub(crate) struct AgentArgs {
     /// Wait this long for a connection to the server
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = positive_duration)]
     pub(crate) connect_timeout: Duration,
-    /// End a connection after this time without data; 0: never
-    #[arg(long, value_name = "TIME", default_value = "0", value_parser = duration)]
-    pub(crate) idle_timeout: Duration,
+    /// End a connection or UDP flow after this time without data; 0: never [default: connections
+    /// last as long as the balancer keeps them, flows 10m]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub(crate) idle_timeout: Option<Duration>,
+}
+
+/// An endpoint, and the server behind it.
+#[derive(Debug)]
+pub(crate) struct Service {
+    pub(crate) endpoint: PoolName,
+    pub(crate) server: ServerAddress,
+    /// Otherwise bytes are relayed, for HTTP and TCP alike.
+    pub(crate) is_udp: bool,
 }
 
 /// Where the server listens.
@@ -87,18 +102,45 @@ pub(crate) enum ServerAddress {
 }
 
 /// Exits with code 2 if the command line is invalid.
-pub(crate) fn parse() -> AgentArgs {
-    match Command::try_parse() {
-        // Bytes are relayed, so both protocols are served alike.
-        Ok(Command::Http(args) | Command::Tcp(args)) => args,
-        Err(error) => {
-            let _ = error.print();
-            if matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand) {
-                log!("\n{FULL_PROGRAM}");
-            }
-            std::process::exit(error.exit_code())
+pub(crate) fn parse() -> (AgentArgs, Vec<Service>) {
+    try_parse().unwrap_or_else(|error| {
+        let _ = error.print();
+        if matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand) {
+            log!("\n{FULL_PROGRAM}");
         }
+        std::process::exit(error.exit_code())
+    })
+}
+
+fn try_parse() -> Result<(AgentArgs, Vec<Service>), clap::Error> {
+    let (protocol, args) = match Command::try_parse()? {
+        Command::Http(args) => (ServiceProtocol::Http, args),
+        Command::Tcp(args) => (ServiceProtocol::Tcp, args),
+        Command::Udp(args) => (ServiceProtocol::Udp, args),
+    };
+    let lines = ServiceLine::split(protocol, &args.endpoint, &args.words).map_err(invalid)?;
+    if args.insecure_server && lines.iter().all(ServiceLine::is_udp) {
+        return Err(invalid("--insecure-server does not apply to UDP"));
     }
+    let services = lines.into_iter().map(service).collect::<Result<_, _>>()?;
+    Ok((args, services))
+}
+
+fn service(line: ServiceLine) -> Result<Service, clap::Error> {
+    let [address] = &line.addresses[..] else {
+        return Err(invalid(format!("{} has several addresses. {FULL_PROGRAM}", line.endpoint)));
+    };
+    let server =
+        server_address(address).map_err(|advice| invalid(format!("{address:?}: {advice}")))?;
+    let is_udp = line.is_udp();
+    if is_udp && matches!(server, ServerAddress::Other(TargetAddr::Unix(_))) {
+        return Err(invalid(format!("{address:?}: for UDP, write PORT or HOST:PORT")));
+    }
+    Ok(Service { endpoint: line.endpoint, server, is_udp })
+}
+
+fn invalid(message: impl std::fmt::Display) -> clap::Error {
+    clap::Error::raw(ErrorKind::ValueValidation, format!("{message}\n"))
 }
 
 /// Parses a URL, or `PORT` or `:PORT` for one on this machine.

@@ -12,9 +12,9 @@ use evenkeel_agent::{AgentToken, HttpProxy, RemoteEndpoint, system_authorities};
 use evenkeel_auth::unwrap_secret;
 use evenkeel_net::rt::{self, mpsc};
 use evenkeel_tls::{Certificate, ClientTlsConfig, TlsClient, TlsConnector, TrustStore, pem_text};
-use evenkeel_types::{TargetAddr, decode_text};
+use evenkeel_types::{AgentKind, TargetAddr, decode_text};
 
-use crate::cli::{self, AgentArgs, ServerAddress};
+use crate::cli::{self, AgentArgs, ServerAddress, Service};
 use crate::log::log;
 
 const TOKEN_VARIABLE: &str = "EVENKEEL_AGENT_TOKEN";
@@ -44,8 +44,11 @@ pub(crate) enum CredentialsError {
     Proxy,
 }
 
-/// The endpoint at the balancer, with all that is needed to connect to it.
-pub(crate) fn remote_endpoint(args: &AgentArgs) -> Result<RemoteEndpoint, CredentialsError> {
+/// The endpoint of each service, with all that is needed to connect to it.
+pub(crate) fn remote_endpoints(
+    args: &AgentArgs,
+    services: &[Service],
+) -> Result<Vec<Rc<RemoteEndpoint>>, CredentialsError> {
     let token = match &args.token_file {
         Some(path) => Some(read_token(path)?),
         None => {
@@ -54,39 +57,47 @@ pub(crate) fn remote_endpoint(args: &AgentArgs) -> Result<RemoteEndpoint, Creden
         }
     };
 
-    Ok(RemoteEndpoint {
-        address: args.connect.address.clone(),
-        path_prefix: args.connect.path_prefix.clone(),
-        tls: balancer_tls(args)?,
-        proxy: args.proxy.as_deref().map(proxy).transpose()?,
-        endpoint: args.endpoint.clone(),
-        token: AgentToken::new(token),
-        tenant: args.tenant.clone(),
-        name: args.name.clone(),
-        weight: 1,
-        congestion_control: None,
-        has_ports: false,
-        kind: evenkeel_types::AgentKind::Streams,
-    })
+    let tls = balancer_tls(args)?;
+
+    let remote = |service: &Service| {
+        Ok(Rc::new(RemoteEndpoint {
+            address: args.connect.address.clone(),
+            path_prefix: args.connect.path_prefix.clone(),
+            tls: tls.clone(),
+            proxy: args.proxy.as_deref().map(proxy).transpose()?,
+            endpoint: service.endpoint.clone(),
+            token: AgentToken::new(token.clone()),
+            tenant: args.tenant.clone(),
+            name: args.name.clone(),
+            weight: 1,
+            congestion_control: None,
+            has_ports: false,
+            kind: if service.is_udp { AgentKind::Datagrams } else { AgentKind::Streams },
+        }))
+    };
+    services.iter().map(remote).collect()
 }
 
 /// The TLS client for `--insecure-server`.
-pub(crate) fn server_tls(args: &AgentArgs) -> Result<Option<TlsConnector>, CredentialsError> {
+pub(crate) fn server_tls(
+    args: &AgentArgs,
+    server: &ServerAddress,
+) -> Result<Option<TlsConnector>, CredentialsError> {
     if !args.insecure_server {
         return Ok(None);
     }
 
-    let name = match &args.server {
+    let name = match server {
         ServerAddress::Other(TargetAddr::Name { host, .. }) => host,
         _ => "localhost",
     };
     connector(name, None, None).map(Some)
 }
 
-/// Gives `remote` each new token in the file. While there is none, it keeps its last one. A thread
+/// Gives `remotes` each new token in the file. While there is none, they keep the last one. A thread
 /// reads the file, so that a file system that hangs holds up no connection.
-pub(crate) fn follow_token_file(path: PathBuf, remote: Rc<RemoteEndpoint>) -> io::Result<()> {
-    let (sender, mut tokens) = mpsc::channel(1);
+pub(crate) fn follow_token_file(path: PathBuf, remotes: Vec<Rc<RemoteEndpoint>>) -> io::Result<()> {
+    let (sender, mut tokens) = mpsc::channel::<String>(1);
     let poll = move || {
         let mut failures = 0_u32;
         while !sender.is_closed() {
@@ -110,7 +121,7 @@ pub(crate) fn follow_token_file(path: PathBuf, remote: Rc<RemoteEndpoint>) -> io
 
     rt::spawn_local(async move {
         while let Some(token) = tokens.recv().await {
-            remote.token.replace(token);
+            remotes.iter().for_each(|remote| remote.token.replace(token.clone()));
         }
     });
     Ok(())

@@ -1,7 +1,7 @@
-//! `evenkeel-agent`: a small program that is only an agent. It relays the bytes of each stream to
-//! one server.
+//! `evenkeel-agent`: a small program that is only an agent. It relays the bytes or datagrams of
+//! each endpoint to one server.
 //!
-//! Owns: its command line, its credentials, its connections to the server, and its graceful stop.
+//! Owns: its command line, its credentials, its connections to the servers, and its graceful stop.
 //!
 //! Does not know: HTTP, configuration files, or how tunnels are made, moved and resumed. That is the
 //! code of every agent (the crate `evenkeel-agent`).
@@ -12,17 +12,18 @@ mod log;
 mod runtime;
 mod server;
 mod shutdown;
+mod udp;
 
 use std::process::ExitCode;
-use std::rc::Rc;
 
 use evenkeel_net::rt;
 
-use crate::cli::AgentArgs;
+use crate::cli::{AgentArgs, Service};
 use crate::log::log;
-use crate::runtime::Agent;
+use crate::runtime::{Agent, Backend};
 use crate::server::Server;
 use crate::shutdown::ShutdownSignals;
+use crate::udp::UdpServer;
 
 /// The exit codes are those of `evenkeel`.
 #[derive(Debug, Clone, Copy)]
@@ -44,12 +45,12 @@ enum StartError {
 }
 
 fn main() -> ExitCode {
-    let args = cli::parse();
+    let (args, services) = cli::parse();
 
     // With a lower limit, the agent still works for fewer connections.
     let _ = evenkeel_net::raise_descriptor_limit();
 
-    let outcome = rt::run_worker(run(&args)).unwrap_or_else(|error| Err(error.into()));
+    let outcome = rt::run_worker(run(&args, &services)).unwrap_or_else(|error| Err(error.into()));
     let exit = outcome.unwrap_or_else(|error| {
         log!("error: {error}");
         match error {
@@ -60,15 +61,26 @@ fn main() -> ExitCode {
     ExitCode::from(exit as u8)
 }
 
-async fn run(args: &AgentArgs) -> Result<Exit, StartError> {
-    let remote = Rc::new(credentials::remote_endpoint(args)?);
-    let server = Server::new(args, credentials::server_tls(args)?);
+async fn run(args: &AgentArgs, services: &[Service]) -> Result<Exit, StartError> {
+    let remotes = credentials::remote_endpoints(args, services)?;
+    let mut backends = Vec::new();
+    for service in services {
+        backends.push(if service.is_udp {
+            Backend::Datagrams(UdpServer::new(args, service))
+        } else {
+            Backend::Streams(Server::new(
+                args,
+                service,
+                credentials::server_tls(args, &service.server)?,
+            ))
+        });
+    }
     let mut signals = ShutdownSignals::install()?;
 
     if let Some(path) = &args.token_file {
-        credentials::follow_token_file(path.clone(), Rc::clone(&remote))?;
+        credentials::follow_token_file(path.clone(), remotes.clone())?;
     }
-    let agent = Agent::start(&remote, server);
+    let agent = Agent::start(remotes.into_iter().zip(backends));
 
     signals.next().await;
     log!("stopping; open connections may finish for {}s", shutdown::GRACE.as_secs());

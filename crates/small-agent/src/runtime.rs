@@ -12,11 +12,21 @@ use evenkeel_types::{AgentId, NodeName};
 
 use crate::log::log;
 use crate::server::Server;
+use crate::udp::UdpServer;
 
 /// A cluster moves the tunnels to different nodes, so that one node can fail.
 const TUNNEL_COUNT: usize = 2;
 /// How often spare buffers are freed.
 const TRIM_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a stopping agent relays datagrams. The balancer may still send some, and replies follow.
+const DATAGRAM_GRACE: Duration = Duration::from_secs(2);
+
+/// What the streams of an endpoint lead to.
+pub(crate) enum Backend {
+    Streams(Server),
+    Datagrams(Rc<UdpServer>),
+}
 
 /// An agent that is serving.
 pub(crate) struct Agent {
@@ -26,29 +36,36 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    pub(crate) fn start(remote: &Rc<RemoteEndpoint>, server: Server) -> Self {
+    pub(crate) fn start(services: impl Iterator<Item = (Rc<RemoteEndpoint>, Backend)>) -> Self {
         let drain = Drain::default();
         let (sender, tasks) = mpsc::channel(1);
-        let runtime = Runtime {
-            remote: Rc::clone(remote),
-            server: Rc::new(server),
-            buffers: BufferPool::default(),
-            tasks: sender.downgrade(),
-            leaving: drain.signal(),
-            has_logged_urls: Rc::default(),
-        };
-
-        let id = AgentId(RandomState::new().hash_one(()));
+        let buffers = BufferPool::default();
         let resume_table = ResumeTable::default();
-        for _ in 0..TUNNEL_COUNT {
-            let (remote, resume_table) = (Rc::clone(remote), resume_table.clone());
-            runtime.track(TunnelSupervisor::supervise(runtime.clone(), remote, id, resume_table));
+        for (remote, backend) in services {
+            let runtime = Runtime {
+                remote,
+                backend: Rc::new(backend),
+                buffers: buffers.clone(),
+                tasks: sender.downgrade(),
+                leaving: drain.signal(),
+                has_logged_urls: Rc::default(),
+            };
+            let id = AgentId(RandomState::new().hash_one(()));
+            for _ in 0..TUNNEL_COUNT {
+                let (remote, resume_table) = (Rc::clone(&runtime.remote), resume_table.clone());
+                runtime.track(TunnelSupervisor::supervise(
+                    runtime.clone(),
+                    remote,
+                    id,
+                    resume_table,
+                ));
+            }
         }
 
         rt::spawn_local(async move {
             loop {
                 rt::sleep(TRIM_INTERVAL).await;
-                runtime.buffers.tick();
+                buffers.tick();
             }
         });
         Self { drain, tasks }
@@ -64,7 +81,7 @@ impl Agent {
 #[derive(Clone)]
 struct Runtime {
     remote: Rc<RemoteEndpoint>,
-    server: Rc<Server>,
+    backend: Rc<Backend>,
     buffers: BufferPool,
     tasks: mpsc::WeakSender<()>,
     leaving: DrainSignal,
@@ -81,9 +98,22 @@ impl Runtime {
 
 impl AgentRuntime for Runtime {
     fn serve(&self, stream: Stream) {
-        let server = Rc::clone(&self.server);
+        let backend = Rc::clone(&self.backend);
         let buffers = self.buffers.clone();
-        self.track(async move { server.serve(stream, &buffers).await });
+        let leaving = self.leaving.clone();
+        self.track(async move {
+            match &*backend {
+                Backend::Streams(server) => server.serve(stream, &buffers).await,
+                Backend::Datagrams(server) => {
+                    let stopped = async {
+                        leaving.started().await;
+                        rt::sleep(DATAGRAM_GRACE).await;
+                    };
+                    // Boxed, since a connection has no use for its memory.
+                    Box::pin(rt::either(server.serve(stream, &buffers), stopped)).await;
+                }
+            }
+        });
     }
 
     fn track(&self, task: impl Future<Output = ()> + 'static) {
@@ -96,12 +126,13 @@ impl AgentRuntime for Runtime {
 
     fn report_error(&self, error: Option<&str>) {
         if let Some(cause) = error {
-            log!("error: cannot connect to {} as an agent: {cause}; trying again", self.peer(None));
+            let (peer, endpoint) = (self.peer(None), &self.remote.endpoint);
+            log!("error: {endpoint}: cannot connect to {peer} as an agent: {cause}; trying again");
         }
     }
 
     fn report_tunnel(&self, node: Option<&NodeName>) {
-        log!("opened a tunnel to {}", self.peer(node));
+        log!("{}: opened a tunnel to {}", self.remote.endpoint, self.peer(node));
     }
 
     fn report_urls(&self, urls: &[EndpointUrl]) {
@@ -118,7 +149,7 @@ impl AgentRuntime for Runtime {
     }
 
     fn report_loss(&self, node: Option<&NodeName>, cause: &str) {
-        log!("lost a tunnel to {}: {cause}", self.peer(node));
+        log!("{}: lost a tunnel to {}: {cause}", self.remote.endpoint, self.peer(node));
     }
 
     fn report_renewal(&self, error: Option<&str>) {

@@ -1,21 +1,17 @@
 //! Relays a stream of the balancer to the server.
 
-use std::cell::Cell;
 use std::time::Duration;
 
 use evenkeel_agent::{describe_dial_error, resolve};
-use evenkeel_net::rt::{self, Instant};
+use evenkeel_net::rt;
 use evenkeel_net::{
     BufferPool, DirectDialer, RelayDirection, RelayTimeouts, Stream, dial_with_tls, relay,
 };
 use evenkeel_tls::TlsConnector;
 use evenkeel_types::{Destination, DialAddr};
 
-use crate::cli::{AgentArgs, ServerAddress};
-use crate::log::log;
-
-/// The shortest time between two log lines about failed connections.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
+use crate::cli::{AgentArgs, ServerAddress, Service};
+use crate::log::FailureLog;
 
 /// The server that the agent publishes.
 pub(crate) struct Server {
@@ -23,17 +19,17 @@ pub(crate) struct Server {
     tls: Option<TlsConnector>,
     connect_timeout: Duration,
     idle_timeout: Option<Duration>,
-    last_logged: Cell<Option<Instant>>,
+    failures: FailureLog,
 }
 
 impl Server {
-    pub(crate) fn new(args: &AgentArgs, tls: Option<TlsConnector>) -> Self {
+    pub(crate) fn new(args: &AgentArgs, service: &Service, tls: Option<TlsConnector>) -> Self {
         Self {
-            address: args.server.clone(),
+            address: service.server.clone(),
             tls,
             connect_timeout: args.connect_timeout,
-            idle_timeout: Some(args.idle_timeout).filter(|timeout| !timeout.is_zero()),
-            last_logged: Cell::new(None),
+            idle_timeout: args.idle_timeout.filter(|timeout| !timeout.is_zero()),
+            failures: FailureLog::new(service.endpoint.clone()),
         }
     }
 
@@ -45,7 +41,7 @@ impl Server {
         // Boxed, since an open connection has no use for its memory.
         let server = match Box::pin(self.connect(buffers)).await {
             Ok(server) => server,
-            Err(cause) => return self.log_failure(&cause),
+            Err(cause) => return self.failures.log(cause),
         };
 
         let direction = || RelayDirection::new(buffers, buffers.buffer(), None, true);
@@ -54,24 +50,23 @@ impl Server {
     }
 
     async fn connect(&self, buffers: &BufferPool) -> Result<Stream, String> {
-        let address = match &self.address {
-            ServerAddress::Loopback(addresses) => DialAddr::Addresses((*addresses).into()),
-            ServerAddress::Other(address) => {
-                let resolved = rt::timeout(self.connect_timeout, resolve(address)).await;
-                let resolved = resolved.ok_or("its name was not resolved in time")?;
-                resolved.map_err(|error| error.to_string())?
-            }
-        };
-
+        let address = self.address.resolve(self.connect_timeout).await?;
         let destination = Destination::new(address, None, self.connect_timeout);
         let dialled = dial_with_tls(&DirectDialer, &destination, self.tls.as_ref(), buffers).await;
         dialled.map_err(|error| describe_dial_error(&error))
     }
+}
 
-    fn log_failure(&self, cause: &str) {
-        if self.last_logged.get().is_none_or(|time| time.elapsed() >= LOG_INTERVAL) {
-            self.last_logged.set(Some(Instant::now()));
-            log!("error: cannot reach the server: {cause}");
+impl ServerAddress {
+    /// The addresses to try, in order.
+    pub(crate) async fn resolve(&self, timeout: Duration) -> Result<DialAddr, String> {
+        match self {
+            Self::Loopback(addresses) => Ok(DialAddr::Addresses((*addresses).into())),
+            Self::Other(address) => {
+                let resolved = rt::timeout(timeout, resolve(address)).await;
+                let resolved = resolved.ok_or("its name was not resolved in time")?;
+                resolved.map_err(|error| error.to_string())
+            }
         }
     }
 }

@@ -147,7 +147,7 @@ fn unusable_options_exit_with_2() {
 fn the_small_program_names_the_full_one_for_what_it_lacks() {
     let closed = reserve_port();
     for line in [
-        "udp dns 53",
+        "udp game 5000-5100",
         "run",
         "http shop 1 2",
         "http shop https://localhost:1",

@@ -12,12 +12,13 @@ Examples:
   evenkeel agent http shop 3000 --connect https://lb.example.com:8001
   evenkeel agent tcp db 10.0.0.5:5432 --connect https://lb.example.com:8001
   evenkeel agent udp dns 53 --connect https://lb.example.com:8001
+  evenkeel agent http shop 3000 tcp ssh 22 udp game 2456 --connect https://lb.example.com:8001
   evenkeel agent run -c agent.toml
   evenkeel agent move 5f0c91d2a7b3e841 --to lb2
   evenkeel agent drain 5f0c91d2a7b3e841
   evenkeel agent enable 5f0c91d2a7b3e841
 
-An agent sends the token in EVENKEEL_AGENT_TOKEN, if that is set. For several endpoints, probes, metrics or a dashboard, write
+An agent sends the token in EVENKEEL_AGENT_TOKEN, if that is set. For probes, metrics or a dashboard, write
 --print-config to a file, add to it, and use `evenkeel agent run`.";
 
 pub(super) const FORWARD: &str = "\
@@ -88,7 +89,8 @@ pub(crate) struct AgentArgs {
     /// The name under which the balancer's clients find the server
     #[arg(value_parser = PoolName::endpoint)]
     pub(crate) endpoint: PoolName,
-    /// The server: PORT on this machine, HOST:PORT or unix:/path; for TCP and UDP also a range, such as 5000-5100
+    /// The server: PORT on this machine, HOST:PORT or unix:/path; for TCP and UDP also a range, such as 5000-5100.
+    /// Further services may follow, as in `tcp ssh 22`
     #[arg(required = true, value_name = "ADDRESS")]
     pub(crate) targets: Vec<String>,
     #[command(flatten)]

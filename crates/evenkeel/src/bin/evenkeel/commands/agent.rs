@@ -4,6 +4,7 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use evenkeel_admin_api::{Moved, Node, NodeState, PREFIX};
+use evenkeel_agent::{ServiceLine, ServiceProtocol};
 use evenkeel_config::{Config, PortRange, Protocol, Table, to_toml, with_default_host};
 use evenkeel_types::{AgentId, MAX_NAME_BYTES, PoolName, Reason, TargetName};
 
@@ -30,9 +31,9 @@ const GRPC_TYPES: &str = "~application/grpc([+;].*)?";
 
 pub(crate) fn run(global: &GlobalArgs, args: AgentCommand) -> Result<Exit, CliError> {
     match args {
-        AgentCommand::Http(line) => serve_line(Protocol::Http, &line),
-        AgentCommand::Tcp(line) => serve_line(Protocol::Tcp, &line),
-        AgentCommand::Udp(line) => serve_line(Protocol::Udp, &line),
+        AgentCommand::Http(line) => serve_line(ServiceProtocol::Http, &line),
+        AgentCommand::Tcp(line) => serve_line(ServiceProtocol::Tcp, &line),
+        AgentCommand::Udp(line) => serve_line(ServiceProtocol::Udp, &line),
         AgentCommand::Run(run) => serve::run_file(run.file()),
         AgentCommand::Drain(agent) => change_on_all_nodes(global, agent.id, "drain", "draining"),
         AgentCommand::Enable(agent) => change_on_all_nodes(global, agent.id, "enable", "enabled"),
@@ -90,25 +91,40 @@ fn change_on_all_nodes(
     }
 }
 
-fn serve_line(protocol: Protocol, line: &AgentArgs) -> Result<Exit, CliError> {
-    let mut keys = limits(protocol, line)?;
-    let targets = add_port_keys(&mut keys, protocol, &line.targets)?;
-    let config = config(
-        protocol,
-        &line.endpoint,
-        &targets,
-        &line.balancer,
-        line.token_file.as_deref(),
-        line.name.as_ref(),
-        keys,
-    )?;
+fn serve_line(first: ServiceProtocol, line: &AgentArgs) -> Result<Exit, CliError> {
+    let lines = ServiceLine::split(first, &line.endpoint, &line.targets);
+    let lines = lines.map_err(|error| CliError::usage(error.to_string()))?;
+    check_options(&lines, line)?;
+
+    let mut services = Vec::new();
+    for ServiceLine { protocol, endpoint, addresses } in lines {
+        let protocol = match protocol {
+            ServiceProtocol::Http => Protocol::Http,
+            ServiceProtocol::Tcp => Protocol::Tcp,
+            ServiceProtocol::Udp => Protocol::Udp,
+        };
+        let mut keys = limits(protocol, line);
+        let targets = add_port_keys(&mut keys, protocol, &addresses)?;
+        services.push(Service { protocol, endpoint, targets, keys });
+    }
+    let has_http = services.iter().any(|service| service.protocol == Protocol::Http);
+    let config = config(services, &line.balancer, line.token_file.as_deref(), line.name.as_ref())?;
     if line.print_config {
         output::print(&to_toml(&config))
-    } else if protocol == Protocol::Http && std::io::stdout().is_terminal() {
+    } else if has_http && std::io::stdout().is_terminal() {
         serve::run_printing_requests(config)
     } else {
         serve::run_config(config)
     }
+}
+
+/// An endpoint, and the servers behind it.
+#[derive(Debug)]
+pub(super) struct Service {
+    pub(super) protocol: Protocol,
+    pub(super) endpoint: PoolName,
+    pub(super) targets: Vec<String>,
+    pub(super) keys: ExtraKeys,
 }
 
 /// Further keys for the listener and for its pool.
@@ -121,8 +137,23 @@ pub(super) struct ExtraKeys {
     agent: Table,
 }
 
+/// Rejects an option that applies to none of the services.
+fn check_options(services: &[ServiceLine], line: &AgentArgs) -> Result<(), CliError> {
+    let has_http = services.iter().any(|service| service.protocol == ServiceProtocol::Http);
+    if line.timeout.is_some() && !has_http {
+        return Err(CliError::usage("--timeout applies only to HTTP; use --idle-timeout"));
+    }
+    if line.host_header.is_some() && !has_http {
+        return Err(CliError::usage("--host-header applies only to HTTP"));
+    }
+    if line.insecure_server && services.iter().all(ServiceLine::is_udp) {
+        return Err(CliError::usage("--insecure-server does not apply to UDP"));
+    }
+    Ok(())
+}
+
 /// Leaves timeouts and size limits to the balancer, unless an option sets them.
-fn limits(protocol: Protocol, line: &AgentArgs) -> Result<ExtraKeys, CliError> {
+fn limits(protocol: Protocol, line: &AgentArgs) -> ExtraKeys {
     let mut keys = ExtraKeys::default();
     if protocol == Protocol::Http {
         keys = highest_http_limits();
@@ -130,8 +161,9 @@ fn limits(protocol: Protocol, line: &AgentArgs) -> Result<ExtraKeys, CliError> {
         if line.timeout.is_some() {
             keys.listener.set("timeouts.max_grpc", Duration::ZERO);
         }
-    } else if line.timeout.is_some() {
-        return Err(CliError::usage("--timeout applies only to HTTP; use --idle-timeout"));
+        if let Some(host) = &line.host_header {
+            keys.route.set("rewrite.host", host.as_str());
+        }
     }
     // The balancer does not tell an agent that a UDP flow has ended, so flows keep their default.
     let never = (protocol != Protocol::Udp).then_some(Duration::ZERO);
@@ -141,30 +173,10 @@ fn limits(protocol: Protocol, line: &AgentArgs) -> Result<ExtraKeys, CliError> {
     if let Some(timeout) = line.connect_timeout {
         keys.pool.set("connect_timeout", timeout);
     }
-    add_server_keys(&mut keys, protocol, line)?;
-    Ok(keys)
-}
-
-/// Adds the keys for how the server wants to be addressed.
-fn add_server_keys(
-    keys: &mut ExtraKeys,
-    protocol: Protocol,
-    line: &AgentArgs,
-) -> Result<(), CliError> {
-    if let Some(host) = &line.host_header {
-        if protocol != Protocol::Http {
-            return Err(CliError::usage("--host-header applies only to HTTP"));
-        }
-        keys.route.set("rewrite.host", host.as_str());
-    }
-
-    if line.insecure_server {
-        if protocol == Protocol::Udp {
-            return Err(CliError::usage("--insecure-server does not apply to UDP"));
-        }
+    if line.insecure_server && protocol != Protocol::Udp {
         keys.pool.set("tls.verify", false);
     }
-    Ok(())
+    keys
 }
 
 /// If one of the addresses has a range, they all name ports of one server. Adds the keys for that, and
@@ -246,22 +258,56 @@ fn server_address(protocol: Protocol, text: &str) -> String {
 
 /// The configuration of an agent, so that options are checked like keys.
 pub(super) fn config(
-    protocol: Protocol,
-    endpoint: &PoolName,
-    targets: &[String],
+    services: Vec<Service>,
     to: &ConnectArgs,
     token_file: Option<&str>,
     name: Option<&TargetName>,
-    limits: ExtraKeys,
 ) -> Result<Config, CliError> {
-    // Checked here, because the advice for a list in a file does not fit a command line.
-    for target in targets.iter().filter(|target| target.contains(',')) {
-        let advice = |error| CliError::usage(format!("{error}; separate addresses with spaces"));
-        evenkeel_config::target_address(target).map_err(advice)?;
+    let mut listeners = Table::new();
+    let mut pools = Table::new();
+    for (index, mut service) in services.into_iter().enumerate() {
+        // Checked here, because the advice for a list in a file does not fit a command line.
+        for target in service.targets.iter().filter(|target| target.contains(',')) {
+            let advice =
+                |error| CliError::usage(format!("{error}; separate addresses with spaces"));
+            evenkeel_config::target_address(target).map_err(advice)?;
+        }
+
+        // An endpoint may have a longer name than a listener, and two services may share it.
+        let endpoint = service.endpoint.to_string();
+        let suffix = if index == 0 { String::new() } else { format!("-{}", index + 1) };
+        let shortened = |max: usize| endpoint.get(..max).unwrap_or(&endpoint);
+        let mut listener = shortened(MAX_NAME_BYTES).to_owned();
+        if listeners.contains_key(&listener) {
+            listener = format!("{}{suffix}", shortened(MAX_NAME_BYTES - suffix.len()));
+        }
+
+        let mut agent = std::mem::take(&mut service.keys.agent);
+        if listener != endpoint {
+            agent.set("endpoint", endpoint.as_str());
+        }
+        let agent = with_connection_keys(agent, to, token_file, name);
+        *listeners.table_mut(&listener) =
+            add_pools(service, &suffix, &mut pools).with("agent", agent);
     }
-    let mut agent = limits.agent.with("connect", url(&to.connect));
-    // An endpoint may have a longer name than a listener.
-    let listener = endpoint.as_str().get(..MAX_NAME_BYTES).unwrap_or(endpoint.as_str());
+
+    // Without an admin API, since there are often several agents on a machine.
+    let tree = Table::new()
+        .with("admin.bind", "off")
+        .with("workers.count", 1)
+        .with("pool", pools)
+        .with("listener", listeners);
+    check(tree)
+}
+
+/// Adds the keys that all services of an agent share.
+fn with_connection_keys(
+    agent: Table,
+    to: &ConnectArgs,
+    token_file: Option<&str>,
+    name: Option<&TargetName>,
+) -> Table {
+    let mut agent = agent.with("connect", url(&to.connect));
     let is_wanted =
         |key: &str| if key == "token" { token_file.is_none() } else { to.proxy.is_some() };
     for (key, variable) in SECRETS.into_iter().filter(|(key, _)| is_wanted(key)) {
@@ -270,7 +316,6 @@ pub(super) fn config(
         }
     }
     for (key, value) in [
-        ("endpoint", Some(endpoint.as_str()).filter(|endpoint| *endpoint != listener)),
         ("name", name.map(TargetName::as_str)),
         ("token.file", token_file),
         ("ca", to.ca.as_deref()),
@@ -283,27 +328,27 @@ pub(super) fn config(
         }
     }
 
-    let mut keys = limits.listener.with("protocol", protocol.as_str()).with("pool", "main");
+    agent
+}
+
+/// Adds the pools of a service, whose names end in `suffix`, and returns the keys of its listener.
+fn add_pools(service: Service, suffix: &str, pools: &mut Table) -> Table {
+    let Service { protocol, targets, keys, .. } = service;
+    let [main, grpc] = ["main", "grpc"].map(|name| format!("{name}{suffix}"));
+    let mut listener =
+        keys.listener.with("protocol", protocol.as_str()).with("pool", main.as_str());
     let targets: Vec<_> = targets.iter().map(|target| server_address(protocol, target)).collect();
-    let pool = limits.pool.with("targets", targets);
-    let mut pools = Table::new().with("main", pool.clone());
+    let pool = keys.pool.with("targets", targets);
+    pools.set(&main, pool.clone());
     if protocol == Protocol::Http {
-        let grpc =
-            limits.route.clone().with("when.header.content-type", GRPC_TYPES).with("pool", "grpc");
-        let mut routes = vec![grpc];
-        if !limits.route.members().is_empty() {
-            routes.push(limits.route.with("when.path", "/**").with("pool", "main"));
+        let grpc_route = keys.route.clone().with("when.header.content-type", GRPC_TYPES);
+        let mut routes = vec![grpc_route.with("pool", grpc.as_str())];
+        if !keys.route.members().is_empty() {
+            routes.push(keys.route.with("when.path", "/**").with("pool", main.as_str()));
             routes[0].set("when.path", "/**");
         }
-        keys.set("route", routes);
-        pools.set("grpc", pool.with("protocol", "http2"));
+        listener.set("route", routes);
+        pools.set(&grpc, pool.with("protocol", "http2"));
     }
-
-    // Without an admin API, since there are often several agents on a machine.
-    let tree = Table::new()
-        .with("admin.bind", "off")
-        .with("workers.count", 1)
-        .with("pool", pools)
-        .with("listener", Table::from_iter([(listener, keys.with("agent", agent))]));
-    check(tree)
+    listener
 }

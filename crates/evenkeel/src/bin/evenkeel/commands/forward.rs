@@ -8,6 +8,7 @@ use evenkeel_net::datagram::DatagramListener;
 use evenkeel_net::{AcceptQueue, BoundSocket, Listener, Transport, rt};
 use evenkeel_types::AgentKind;
 
+use super::agent::{ExtraKeys, Service};
 use crate::cli::ForwardArgs;
 use crate::exit::Exit;
 use crate::output::{self, CliError};
@@ -17,8 +18,13 @@ const QUEUE: AcceptQueue = AcceptQueue { backlog: 1024, defer: false };
 /// Runs until a signal ends the process.
 pub(crate) fn run(args: &ForwardArgs) -> Result<Exit, CliError> {
     let ForwardArgs { protocol, local, endpoint, balancer } = args;
-    let limits = super::agent::ExtraKeys::default();
-    let config = super::agent::config(Protocol::Tcp, endpoint, &[], balancer, None, None, limits)?;
+    let service = Service {
+        protocol: Protocol::Tcp,
+        endpoint: endpoint.clone(),
+        targets: Vec::new(),
+        keys: ExtraKeys::default(),
+    };
+    let config = super::agent::config(vec![service], balancer, None, None)?;
     let agent = config.listeners.iter().find_map(|listener| listener.agent.as_deref());
     let transport = if protocol == "udp" { Transport::Datagram } else { Transport::Stream };
     let bound = evenkeel_net::bind(transport, local, 1, false, false);

@@ -1,0 +1,254 @@
+//! Relays the datagrams in the balancer's streams to a UDP server.
+//!
+//! Each client has a socket of its own until it is idle. The socket belongs to a session and not to a
+//! stream, so the client keeps its source port when a tunnel is replaced.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::future::{pending, poll_fn};
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::rc::{Rc, Weak};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use evenkeel_net::datagram::{Batch, DatagramStream};
+use evenkeel_net::rt::{self, AbortHandle, Instant};
+use evenkeel_net::{BufferPool, Stream};
+use evenkeel_tunnel_transport::{DatagramControl, FlowAddrs, SessionOffer};
+use evenkeel_types::DialAddr;
+use socket2::SockRef;
+use tokio::net::UdpSocket;
+
+use crate::cli::{AgentArgs, ServerAddress, Service};
+use crate::log::FailureLog;
+
+/// Beyond this, a new flow replaces the one that has been idle longest.
+const MAX_FLOWS: usize = 16_384;
+/// As for a listener of the full program.
+const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_mins(10);
+const MAX_DATAGRAM_BYTES: usize = 65_535;
+
+/// A session's id, and a client in it.
+type FlowKey = (u64, FlowAddrs);
+
+/// The server that an endpoint's datagrams go to.
+pub(crate) struct UdpServer {
+    address: ServerAddress,
+    resolve_timeout: Duration,
+    /// From the command line; zero means never.
+    idle_timeout: Option<Duration>,
+    failures: FailureLog,
+    sessions: RefCell<HashMap<u64, Weak<Session>>>,
+    flows: RefCell<HashMap<FlowKey, (Rc<Flow>, AbortHandle)>>,
+    batch: RefCell<Batch>,
+    reply: RefCell<Vec<u8>>,
+}
+
+/// A series of streams from one socket of a balancer.
+struct Session {
+    id: u64,
+    /// The latest stream, which gets the replies.
+    link: RefCell<Weak<Link>>,
+    /// `None`: never.
+    idle_timeout: Cell<Option<Duration>>,
+}
+
+/// One stream, and the task that serves it.
+struct Link {
+    stream: RefCell<DatagramStream>,
+    waker: RefCell<Waker>,
+}
+
+struct Flow {
+    socket: UdpSocket,
+    session: Rc<Session>,
+    used_at: Cell<Instant>,
+}
+
+impl UdpServer {
+    pub(crate) fn new(args: &AgentArgs, service: &Service) -> Rc<Self> {
+        Rc::new(Self {
+            address: service.server.clone(),
+            resolve_timeout: args.connect_timeout,
+            idle_timeout: args.idle_timeout,
+            failures: FailureLog::new(service.endpoint.clone()),
+            sessions: RefCell::default(),
+            flows: RefCell::default(),
+            batch: RefCell::new(Batch::new()),
+            reply: RefCell::new(vec![0; MAX_DATAGRAM_BYTES]),
+        })
+    }
+
+    /// Serves a stream until it ends.
+    pub(crate) async fn serve(self: &Rc<Self>, stream: Stream, buffers: &BufferPool) {
+        let Some(server) = self.resolve().await else { return stream.reset_on_drop(true) };
+        let mut stream = DatagramStream::new(Box::pin(async { Ok(stream) }), buffers);
+        let offer = poll_fn(|cx| stream.poll_offer(cx)).await;
+        if offer.is_some() {
+            stream.send_control(DatagramControl::Accepted);
+        }
+
+        // A client of `forward` offers no session, so nothing can continue its stream.
+        let id = offer.map_or_else(|| RandomState::new().hash_one(()), |offer| offer.id);
+        let session = self.session(id);
+        let link = Rc::new(Link { stream: stream.into(), waker: Waker::noop().clone().into() });
+        session.link.replace(Rc::downgrade(&link));
+        poll_fn(|cx| self.poll_link(cx, &link, &session, server)).await;
+    }
+
+    /// UDP has no handshake that would show which of several addresses has the server.
+    async fn resolve(&self) -> Option<SocketAddr> {
+        match self.address.resolve(self.resolve_timeout).await {
+            Ok(DialAddr::Addresses(all)) => all.iter().min_by_key(|one| one.is_ipv6()).copied(),
+            Ok(DialAddr::Unix(_) | DialAddr::Agent(_)) => None,
+            Err(cause) => {
+                self.failures.log(cause);
+                None
+            }
+        }
+    }
+
+    fn session(&self, id: u64) -> Rc<Session> {
+        let mut sessions = self.sessions.borrow_mut();
+        sessions.retain(|_, session| session.strong_count() > 0);
+        if let Some(session) = sessions.get(&id).and_then(Weak::upgrade) {
+            return session;
+        }
+        let session =
+            Rc::new(Session { id, link: RefCell::default(), idle_timeout: Cell::default() });
+        sessions.insert(id, Rc::downgrade(&session));
+        session
+    }
+
+    /// Sends the queued replies, and passes one batch on to the server. Ready when the stream ends.
+    fn poll_link(
+        self: &Rc<Self>,
+        cx: &mut Context<'_>,
+        link: &Link,
+        session: &Rc<Session>,
+        server: SocketAddr,
+    ) -> Poll<()> {
+        link.waker.borrow_mut().clone_from(cx.waker());
+        let mut stream = link.stream.borrow_mut();
+        let mut batch = self.batch.borrow_mut();
+        stream.flush(cx);
+        let received = stream.poll_receive(cx, &mut batch);
+        session.idle_timeout.set(self.idle_timeout(stream.peer().offer));
+        let Ok(count) = ready!(received) else { return Poll::Ready(()) };
+
+        for slot in 0..count {
+            let addrs = FlowAddrs { client: batch.meta(slot).from, local: batch.meta(slot).to };
+            let sent =
+                self.flow(session, addrs, server).and_then(|flow| flow.send(batch.bytes(slot)));
+            sent.unwrap_or_else(|error| self.failures.log(error));
+        }
+        rt::wake_next_turn(cx.waker());
+        Poll::Pending
+    }
+
+    /// Without an option, flows last as long as they do at the balancer.
+    fn idle_timeout(&self, offer: Option<SessionOffer>) -> Option<Duration> {
+        match (self.idle_timeout, offer.map_or(0, |offer| offer.idle_timeout_ms)) {
+            (Some(Duration::ZERO), _) | (None, u64::MAX) => None,
+            (Some(own), _) => Some(own),
+            (None, 0) => Some(DEFAULT_IDLE_TIMEOUT),
+            (None, offered_ms) => Some(Duration::from_millis(offered_ms)),
+        }
+    }
+
+    /// The flow of a client, which is started if there is none.
+    fn flow(
+        self: &Rc<Self>,
+        session: &Rc<Session>,
+        addrs: FlowAddrs,
+        server: SocketAddr,
+    ) -> io::Result<Rc<Flow>> {
+        let key = (session.id, addrs);
+        if let Some((flow, _)) = self.flows.borrow().get(&key) {
+            return Ok(Rc::clone(flow));
+        }
+        if self.flows.borrow().len() >= MAX_FLOWS {
+            self.end_longest_idle();
+        }
+
+        // If the process is out of descriptors, that makes room for the client's next datagram.
+        let socket = connect(server).inspect_err(|_| self.end_longest_idle())?;
+        let used_at = Cell::new(Instant::now());
+        let flow = Rc::new(Flow { socket, session: Rc::clone(session), used_at });
+        let task = rt::spawn_local(Rc::clone(self).run_flow(key, Rc::clone(&flow)));
+        self.flows.borrow_mut().insert(key, (Rc::clone(&flow), task.abort_handle()));
+        Ok(flow)
+    }
+
+    fn end_longest_idle(&self) {
+        let mut flows = self.flows.borrow_mut();
+        let oldest = flows.iter().min_by_key(|(_, (flow, _))| flow.used_at.get());
+        if let Some(key) = oldest.map(|(key, _)| *key)
+            && let Some((_, task)) = flows.remove(&key)
+        {
+            task.abort();
+        }
+    }
+
+    async fn run_flow(self: Rc<Self>, key: FlowKey, flow: Rc<Flow>) {
+        let replying = async {
+            while flow.socket.readable().await.is_ok() {
+                self.pass_reply(&flow, key.1);
+                // Waiting for readiness never yields while the socket has datagrams.
+                tokio::task::coop::consume_budget().await;
+            }
+        };
+        rt::either(replying, flow.idle()).await;
+        self.flows.borrow_mut().remove(&key);
+    }
+
+    /// A reply is dropped if its session has no stream, or that has no room.
+    fn pass_reply(&self, flow: &Flow, addrs: FlowAddrs) {
+        let mut reply = self.reply.borrow_mut();
+        let length = match flow.socket.try_recv(&mut reply) {
+            Ok(length) => length,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return,
+            Err(error) => return self.failures.log(error),
+        };
+        flow.used_at.set(Instant::now());
+
+        let Some(link) = flow.session.link.borrow().upgrade() else { return };
+        let mut batch = self.batch.borrow_mut();
+        batch.put(0, addrs.client, addrs.local, &reply[..length]);
+        if link.stream.borrow_mut().send(&batch, 0, addrs).is_ok() {
+            link.waker.borrow().wake_by_ref();
+        }
+    }
+}
+
+impl Flow {
+    fn send(&self, payload: &[u8]) -> io::Result<()> {
+        self.used_at.set(Instant::now());
+        // tokio's `try_send` would fail until the runtime has polled a new socket.
+        match SockRef::from(&self.socket).send(payload) {
+            Err(error) if error.kind() != ErrorKind::WouldBlock => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Waits until the flow has been unused for its timeout.
+    async fn idle(&self) {
+        while let Some(timeout) = self.session.idle_timeout.get() {
+            let Some(left) = timeout.checked_sub(self.used_at.get().elapsed()) else { return };
+            rt::sleep(left).await;
+        }
+        pending::<()>().await;
+    }
+}
+
+/// A socket that exchanges datagrams only with the server.
+fn connect(server: SocketAddr) -> io::Result<UdpSocket> {
+    let any: IpAddr =
+        if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = std::net::UdpSocket::bind((any, 0))?;
+    socket.connect(server)?;
+    socket.set_nonblocking(true)?;
+    UdpSocket::from_std(socket)
+}
