@@ -42,7 +42,9 @@ pub(crate) use cache::CacheCommand;
 pub(crate) use certificate::{
     AcmeArgs, CertificateCommand, ExportArgs, LocalCaArgs, LocalCaCommand,
 };
-pub(crate) use cluster::{AgentArgs, AgentCommand, ConnectArgs, ForwardArgs, NodeCommand};
+pub(crate) use cluster::{
+    AgentArgs, AgentCommand, ConnectArgs, ForwardArgs, LocalEnd, NodeCommand,
+};
 pub(crate) use config_changes::{PlanArgs, ReloadArgs, ReplayArgs, RollbackArgs};
 pub(crate) use deploy::DeployArgs;
 pub(crate) use explain::ExplainArgs;

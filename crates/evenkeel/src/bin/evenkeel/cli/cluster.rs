@@ -24,6 +24,7 @@ An agent sends the token in EVENKEEL_AGENT_TOKEN, if that is set. For probes, me
 pub(super) const FORWARD: &str = "\
 Examples:
   evenkeel forward tcp 5432 db --connect https://lb.example.com:8001
+  evenkeel forward tcp - ssh --connect https://lb.example.com:8001 --token-file token
   evenkeel forward udp 127.0.0.1:5353 dns --connect https://lb.example.com:8001
 
 The balancer's listener needs tunnel.forward = true. If EVENKEEL_AGENT_TOKEN is set, its value is sent as the token.";
@@ -128,14 +129,25 @@ pub(crate) struct ForwardArgs {
     /// The protocol that the endpoint's agents serve
     #[arg(value_parser = ["tcp", "udp"])]
     pub(crate) protocol: String,
-    /// Where to listen: PORT on 127.0.0.1, or ADDRESS:PORT
-    #[arg(value_parser = local_address)]
-    pub(crate) local: BindAddr,
+    /// Where to listen: PORT on 127.0.0.1, or ADDRESS:PORT. With -, standard input and output are
+    /// the only connection
+    #[arg(value_parser = local_end)]
+    pub(crate) local: LocalEnd,
     /// The name under which the agents serve
     #[arg(value_parser = PoolName::endpoint)]
     pub(crate) endpoint: PoolName,
     #[command(flatten)]
     pub(crate) balancer: ConnectArgs,
+    /// Take the token from this file instead of EVENKEEL_AGENT_TOKEN
+    #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+    pub(crate) token_file: Option<String>,
+}
+
+/// Where the clients of `forward` come from.
+#[derive(Debug, Clone)]
+pub(crate) enum LocalEnd {
+    Listener(BindAddr),
+    Stdio,
 }
 
 /// How to connect to a balancer.
@@ -182,9 +194,12 @@ fn parse_agent_id(text: &str) -> Result<AgentId, &'static str> {
         .map_err(|_| "write 16 hexadecimal digits, as `evenkeel status agents` shows them")
 }
 
-fn local_address(text: &str) -> Result<BindAddr, String> {
+fn local_end(text: &str) -> Result<LocalEnd, String> {
+    if text == "-" {
+        return Ok(LocalEnd::Stdio);
+    }
     match values::local_bind(text)? {
         BindAddr::Unix(_) => Err("write a port, or an address such as 127.0.0.1:5432".to_owned()),
-        address => Ok(address),
+        address => Ok(LocalEnd::Listener(address)),
     }
 }
