@@ -2,16 +2,20 @@
 
 mod mesh;
 
+use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::process::Command;
 
 use evenkeel_testkit::{
-    ChildProcess, Client, Evenkeel, ReadErrorKind, ScriptedServer, WAIT_TIMEOUT, signal, wait_until,
+    ChildProcess, Client, Evenkeel, ReadErrorKind, ScriptedServer, TempDir, WAIT_TIMEOUT, signal,
+    wait_until,
 };
 
-use crate::agents::helpers::{forwarder, port, spawn, start_agent};
+use crate::agents::helpers::{agent_count, forwarder, listener, port, spawn, start_agent};
 use crate::agents::rejections::handshake_request;
 use crate::agents::udp_tunnels::assert_echoes_every_size;
+use crate::support::{binary, start};
 use crate::udp::helpers::EchoServer;
 
 fn forward(balancer: &Evenkeel, protocol: &str) -> (ChildProcess, SocketAddr) {
@@ -50,6 +54,32 @@ fn forward_relays_large_transfers_half_closes_and_failures() {
     wait_until("the greeting", WAIT_TIMEOUT, || cut.is_readable());
     agent.signal(signal::SIGKILL);
     assert_eq!(cut.read_to_end().1, ReadErrorKind::Reset);
+}
+
+#[test]
+fn forward_relays_standard_input_and_output_with_a_token_file() {
+    let dir = TempDir::new();
+    let token = dir.write("token", "a-token-that-is-long-enough-for-a-listener\r\n");
+    let keys = format!("tunnel = {{ forward = true, token.file = {token:?} }}");
+    let balancer = start(format!("[pool.app]\ndiscover.agents = 'shop'\n{}", listener(&keys)));
+    let options = format!("--connect {} --token-file {}", port(&balancer), token.display());
+    let sent = "0123456789".repeat(100_000);
+    let input = dir.write("input", &sent);
+    let forward = || {
+        let mut command = Command::new(binary());
+        command.args(format!("forward tcp - shop {options}").split(' '));
+        command.stdin(File::open(&input).unwrap()).output().unwrap()
+    };
+
+    let failed = forward();
+    assert_eq!((failed.status.code(), &failed.stdout[..]), (Some(1), &b""[..]));
+
+    let server = ScriptedServer::echo("a");
+    let _agent = spawn(&format!("agent tcp shop {server} {options}"));
+    wait_until("the agent", WAIT_TIMEOUT, || agent_count(&balancer, "app") == 1);
+    let output = forward();
+    assert!(output.status.success() && output.stderr.is_empty(), "{:?}", output.stderr);
+    assert!(output.stdout == format!("a\n{sent}").as_bytes());
 }
 
 #[test]

@@ -12,7 +12,7 @@ use evenkeel_testkit::{
 use super::helpers::{LONG_TIMEOUT, TestCluster, wait_agents};
 use super::network_loss::drop_port;
 use super::partitions::{heal, prepare_firewall};
-use crate::agents::helpers::{agent, agent_count, listener};
+use crate::agents::helpers::{agent, agent_count, listener, start_agent};
 use crate::support::start;
 
 /// Makes the line hold back all data, or pass it on again.
@@ -137,10 +137,10 @@ fn requests_wait_for_a_known_agent_after_a_restart() {
 }
 
 #[test]
-fn a_get_without_a_response_is_repeated_at_its_only_agent_and_a_post_is_not() {
+fn without_resumption_a_get_is_repeated_at_its_only_agent_and_a_post_is_not() {
     let origin = Origin::start("a");
-    let balancer =
-        start(Config::http().workers(2).pool("discover.agents = 'shop'").append(listener("")));
+    let config = Config::http().workers(2).pool("discover.agents = 'shop'");
+    let balancer = start(config.append(listener("tunnel.resume_requests = false")));
     let line = Link::start(balancer.listener_addr("agents"), LinkPlan::default());
     let config = agent(line.addr().port(), "tcp", &origin);
     let _agent = start(config.replace("agent = {", "agent = { connections = 1,"));
@@ -166,7 +166,7 @@ fn a_get_without_a_response_is_repeated_at_its_only_agent_and_a_post_is_not() {
 
 #[test]
 #[ignore = "takes long"]
-fn connections_of_every_node_wait_through_an_outage_but_requests_do_not() {
+fn connections_and_requests_of_every_node_wait_through_an_outage() {
     let site = TestCluster::new();
     let nodes: [Evenkeel; 2] = site.nodes();
     let line = Link::start(site.tunnels[1].addr(), LinkPlan::default());
@@ -179,7 +179,7 @@ fn connections_of_every_node_wait_through_an_outage_but_requests_do_not() {
         assert_eq!(client.response("GET").status, 101);
         client
     });
-    site.shop.set(|behaviour| behaviour.delay_head = Duration::from_secs(3600));
+    site.shop.set(|behaviour| behaviour.delay_head = Duration::from_secs(5));
     let mut waiting = Client::connect(nodes[0].web()).with_timeout(LONG_TIMEOUT);
     assert!(waiting.send_request("POST", "waiting", b""));
     wait_until("the request", WAIT_TIMEOUT, || {
@@ -189,11 +189,12 @@ fn connections_of_every_node_wait_through_an_outage_but_requests_do_not() {
     // A paused agent cannot go to a node's own address instead.
     agents.signal(signal::SIGSTOP);
     set_dark(&line, true);
-    assert_eq!(waiting.response("POST").status, 502);
-    thread::sleep(Duration::from_secs(7));
+    thread::sleep(Duration::from_secs(20));
     set_dark(&line, false);
     agents.signal(signal::SIGCONT);
 
+    assert_eq!(waiting.response("POST").status, 200);
+    assert_eq!(site.shop.journal().entries_with_id("waiting").len(), 1);
     for client in &mut upgraded {
         assert!(client.send("x"));
         client.reader().stream().read_exact(&mut [0]).unwrap();
@@ -231,10 +232,10 @@ fn connections_wait_for_their_silent_agent_although_a_replica_connects() {
 }
 
 #[test]
-fn a_response_continues_in_another_tunnel_if_requests_resume() {
+fn a_response_continues_in_another_tunnel() {
     let origin = Origin::start("a");
     let config = Config::http().workers(2).pool("discover.agents = 'shop'");
-    let balancer = start(config.append(listener("tunnel.resume_requests = true")));
+    let balancer = start(config.append(listener("")));
     let line = Link::start(balancer.listener_addr("agents"), LinkPlan::default());
     let _agent = start(agent(line.addr().port(), "tcp", &origin));
     wait_until("the agent", WAIT_TIMEOUT, || agent_count(&balancer, "app") == 1);
@@ -249,4 +250,21 @@ fn a_response_continues_in_another_tunnel_if_requests_resume() {
         assert_eq!(client.response(method).status, 200);
         assert_eq!(origin.journal().entries_with_id(method).len(), 1);
     }
+}
+
+#[test]
+#[ignore = "takes long"]
+fn a_request_without_a_response_leaves_a_silent_agent_for_another_one() {
+    let [hanging, working] = ["a", "b"].map(Origin::start);
+    hanging.set(|behaviour| behaviour.delay_head = Duration::from_secs(3600));
+    let balancer = start(Config::http().pool("discover.agents = 'shop'").append(listener("")));
+    let silent = start_agent(&balancer, "tcp", "app", &hanging);
+    let mut client = Client::connect(balancer.web()).with_timeout(LONG_TIMEOUT);
+    assert!(client.send_request("GET", "1", b""));
+    wait_until("the request", WAIT_TIMEOUT, || hanging.journal().len() == 1);
+
+    silent.signal(signal::SIGSTOP);
+    let _other = start_agent(&balancer, "tcp", "app", &working);
+    assert_eq!(client.response("GET").status, 200);
+    assert_eq!(working.journal().entries_with_id("1").len(), 1);
 }
