@@ -15,6 +15,7 @@ use evenkeel_testkit::{
 
 use crate::agents::helpers::{agent, agent_count, listener};
 use crate::support::{launch, need_linux, start};
+use crate::udp::helpers::{EchoServer, UdpClient};
 
 const LONG_TIMEOUT: Duration = Duration::from_secs(90);
 const SLOW: LinePlan = LinePlan { loss: 0.005, ..LinePlan::new(1, Duration::from_millis(20)) };
@@ -317,4 +318,65 @@ fn without_bbr_each_distant_tunnel_gets_an_equal_share_of_the_transfers() {
             received().iter().map(|bytes| bytes / BYTES as u64).eq([3, 3, 3])
         });
     }
+}
+
+/// Counts bytes instead of time, so that the machine's speed does not matter.
+#[test]
+#[ignore = "needs python3"]
+fn a_datagram_does_not_wait_behind_the_download_of_another_agent_at_its_home() {
+    const QUEUE_BYTES: u64 = 500_000;
+    need_linux!("TCP_WINDOW_CLAMP");
+    let queue = Some(Duration::from_millis(400));
+    let line = match EmulatedLine::new(LinePlan {
+        queue,
+        ..LinePlan::new(10, Duration::from_millis(4))
+    }) {
+        Ok(line) => line,
+        Err(why) => skip!("{why}"),
+    };
+    let (near, far) = (EmulatedLine::NEAR, EmulatedLine::FAR);
+    let config = Config::http().workers(1).pool("discover.agents = 'files'");
+    let config = config.add_listener("game", "udp", "game", "").append(format!(
+        "[pool.game]\ndiscover.agents = 'game'\n\
+         [listener.agents]\nbind = '{near}:7000'\nprotocol = 'tunnel'\nallow = ['{far}']\n"
+    ));
+    let balancer = line.near.enter(|| start(config));
+    let dir = TempDir::new();
+    let socket = Addr::Unix(dir.path().join("server.sock"));
+    let files = ScriptedServer::start_on(&socket, |call| serve(call, &Progress::default()));
+    let game = line.far.enter(|| EchoServer::start("a"));
+    let services = [("files", "http", files.to_string()), ("game", "udp", game.to_string())];
+    let _agents = services.map(|(endpoint, protocol, server)| {
+        let config = format!(
+            "[workers]\ncount = 1\n[listener.{endpoint}]\nprotocol = '{protocol}'\npool = 'app'\n\
+             agent = {{ connect = 'http://{near}:7000', congestion_control = 'reno' }}\n\
+             [pool.app]\ntargets = ['{server}']\n"
+        );
+        line.far.enter(|| start(config))
+    });
+    for pool in ["app", "game"] {
+        wait_until("the agents", LONG_TIMEOUT, || agent_count(&balancer, pool) == 1);
+    }
+
+    let (web, game_port) = (balancer.web(), balancer.listener_addr("game"));
+    let player = line.near.enter(|| UdpClient::new(game_port));
+    let mut download = line.near.enter(|| TcpStream::connect(web)).unwrap();
+    download.write_all(b"GET /endless HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
+    let progress = Progress::default();
+    let counting = progress.clone();
+    thread::spawn(move || counting.count(download));
+    let overtaking = || {
+        let before = progress.total();
+        assert_eq!(player.server_name(), "a");
+        progress.total() - before
+    };
+
+    // Without the limit, Reno keeps the queue at least half full once it has filled it.
+    wait_until("some progress", LONG_TIMEOUT, || {
+        overtaking();
+        progress.total() > 12 * QUEUE_BYTES
+    });
+    let mut samples: Vec<u64> = (0..21).map(|_| overtaking()).collect();
+    samples.sort_unstable();
+    assert!(samples[10] < QUEUE_BYTES / 5, "{samples:?}");
 }

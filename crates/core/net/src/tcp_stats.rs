@@ -9,6 +9,8 @@ use evenkeel_types::line::MIN_DISTANT_ROUND_TRIP;
 pub struct TcpStats {
     /// The round trip without queues; `None` if none was measured.
     pub min_round_trip: Option<Duration>,
+    /// The smoothed round trip of what we have sent lately.
+    pub round_trip: Duration,
     pub(crate) retransmission_timeout: Duration,
     /// The time since data was last sent.
     pub(crate) since_sent: Duration,

@@ -27,6 +27,7 @@ mod local_agents;
 mod old_agents;
 mod outage;
 mod path_finder;
+mod queue_limit;
 mod reauthorize;
 mod registration;
 mod rejection;

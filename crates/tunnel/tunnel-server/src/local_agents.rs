@@ -21,6 +21,7 @@ use evenkeel_types::{AgentId, PoolName, Reason, WorkerId};
 
 use crate::admission::TunnelAdmission;
 use crate::outage::Outages;
+use crate::queue_limit::DatagramLines;
 use crate::registration::AgentRegistry;
 use crate::rejection_log::RejectionLimiter;
 use crate::worker_router::{RouteGuard, TunnelLoad, TunnelRoute, WorkerRouter};
@@ -190,6 +191,10 @@ impl LocalAgents {
 
     pub(crate) fn outages(&self) -> &Outages {
         &self.0.router.outages
+    }
+
+    pub(crate) fn datagram_lines(&self) -> &DatagramLines {
+        &self.0.router.datagram_lines
     }
 
     /// Limits token verification, since thousands of agents may connect at once.

@@ -31,6 +31,7 @@ use crate::connection::AgentConnection;
 use crate::handshake::{AcceptedHandshake, read_handshake};
 use crate::local_agents::LocalAgents;
 use crate::old_agents::OldAgentListing;
+use crate::queue_limit::QueueLimiter;
 use crate::reauthorize::Reauthorizer;
 use crate::rejection::Rejection;
 use crate::rejection_log::describe_agent;
@@ -268,12 +269,15 @@ impl AgentSession {
         let mut listing = None;
         let mut revoked: Option<rt::Instant> = None;
         let mut stall_detector = StallDetector::default();
+        let address = self.open.live.client.ip();
+        let mut queue_limiter =
+            QueueLimiter::new(local_agents.datagram_lines(), &self.agent, address, handshake.kind);
         let log_rejection = |reason, detail| {
             let peer = describe_agent(handshake.name.as_ref(), &handshake.endpoint);
             local_agents.log_rejection(&self.open.client_info(), Some(&peer), reason, detail);
         };
         while revoked.is_none_or(|since| since.elapsed() < REVOCATION_GRACE_PERIOD) {
-            rt::sleep(POLL_INTERVAL).await;
+            queue_limiter.run_for(POLL_INTERVAL, connection.tunnel.is_idle()).await;
             let received = self.agent.received();
             let sent = self.agent.sent();
             self.open.count_bytes(received, sent);

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 pub(crate) use self::load::{Reservation, TunnelLoad};
 use crate::admission::TunnelAdmission;
 use crate::outage::Outages;
+use crate::queue_limit::DatagramLines;
 
 /// How many handoffs may be queued for a worker. They wait only until it is next scheduled, but
 /// all other workers may send a burst at once.
@@ -61,6 +62,7 @@ pub struct WorkerRouter {
     next_worker: Arc<AtomicUsize>,
     pub(crate) admission: TunnelAdmission,
     pub(crate) outages: Outages,
+    pub(crate) datagram_lines: DatagramLines,
 }
 
 impl WorkerRouter {
@@ -76,6 +78,7 @@ impl WorkerRouter {
                 next_worker: Arc::default(),
                 admission: TunnelAdmission::default(),
                 outages: Outages::default(),
+                datagram_lines: DatagramLines::default(),
             },
             handoffs,
         )

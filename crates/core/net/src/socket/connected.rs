@@ -309,6 +309,14 @@ impl Socket {
         self.write_mode.set(if separates { WriteMode::Separate } else { WriteMode::Plain });
     }
 
+    /// Limits how many bytes the peer may have in flight (TCP, on Linux); `None` lifts the limit.
+    pub fn limit_receive_window(&self, bytes: Option<u32>) {
+        /// The largest window of TCP (RFC 7323 §2.3).
+        const MAX_WINDOW: u32 = 1 << 30;
+        // Without the limit, the peer's congestion control still applies.
+        let _ = sys::socket::limit_receive_window(self.fd.as_fd(), bytes.unwrap_or(MAX_WINDOW));
+    }
+
     /// Whether the kernel is known to have bytes that it has not sent yet (TCP).
     pub fn has_unsent(&self) -> bool {
         sys::socket::tcp_unsent_bytes(self.fd.get_ref().as_fd()).is_ok_and(|bytes| bytes > 0)

@@ -45,6 +45,12 @@ pub(crate) fn limit_unsent(socket: BorrowedFd<'_>, bytes: u32) -> bool {
     SockRef::from(&socket).set_tcp_notsent_lowat(bytes).is_ok()
 }
 
+/// Limits the window that a TCP socket advertises.
+pub(crate) fn limit_receive_window(socket: BorrowedFd<'_>, bytes: u32) -> io::Result<()> {
+    let bytes = bytes.try_into().unwrap_or(libc::c_int::MAX);
+    set_option(socket, libc::IPPROTO_TCP, libc::TCP_WINDOW_CLAMP, bytes)
+}
+
 /// Limits the back-off of retransmissions and of the probes of a closed window. Needs Linux 6.15.
 pub(crate) fn limit_retransmission_pause(
     socket: BorrowedFd<'_>,
@@ -141,6 +147,7 @@ pub(crate) fn tcp_stats(socket: BorrowedFd<'_>) -> io::Result<TcpStats> {
     const LAST_DATA_SENT: usize = 44;
     const LAST_DATA_RECV: usize = 52;
     const LAST_ACK_RECV: usize = 56;
+    const RTT: usize = 68;
     const SND_CWND: usize = 80;
     const NOTSENT_BYTES: usize = 144;
     const MIN_RTT: usize = 148;
@@ -160,6 +167,7 @@ pub(crate) fn tcp_stats(socket: BorrowedFd<'_>) -> io::Result<TcpStats> {
         retransmissions,
         probes,
         since_received: Duration::from_millis(since_received_ms.into()),
+        round_trip: Duration::from_micros(field(RTT).into()),
         min_round_trip: min_rtt_us.map(|us| Duration::from_micros(us.into())),
         retransmission_timeout: Duration::from_micros(field(RTO).into()),
         since_sent: Duration::from_millis(field(LAST_DATA_SENT).into()),

@@ -45,6 +45,10 @@ pub(crate) fn limit_unsent(_: BorrowedFd<'_>, _bytes: u32) -> bool {
     false
 }
 
+pub(crate) fn limit_receive_window(_: BorrowedFd<'_>, _bytes: u32) -> io::Result<()> {
+    Err(Unsupported.into())
+}
+
 pub(crate) fn limit_retransmission_pause(
     _: BorrowedFd<'_>,
     _pause: std::time::Duration,
