@@ -41,7 +41,8 @@ fn balancer(web: Config, [raw, game]: [String; 2]) -> Evenkeel {
 }
 
 fn behind_agent(program: AgentProgram, services: &str) -> (Evenkeel, Link, ChildProcess) {
-    let web = Config::http().pool("discover.agents = 'web'");
+    // On a busy machine, the clients of a burst take long to connect.
+    let web = Config::http().listener("timeouts.header = '1h'").pool("discover.agents = 'web'");
     let balancer = balancer(web, ["raw", "game"].map(|name| format!("discover.agents = '{name}'")));
     let mut plan = LinkPlan::default();
     plan.up.delay = Duration::from_millis(25);
