@@ -62,6 +62,24 @@ fn random_bytes(random: &mut SplitMix64, max_length: u64) -> Vec<u8> {
     (0..length).map(|_| random.next_u64() as u8).collect()
 }
 
+/// Sends random bytes over one TCP connection until the run is over.
+fn count_damaged_echoes(balancer: &Evenkeel, is_over: &AtomicBool) -> usize {
+    let mut random = SplitMix64::new(SEED);
+    let mut stream = TcpStream::connect(balancer.listener_addr("raw")).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    stream.read_exact(&mut [0; 2]).unwrap();
+
+    let mut damaged = 0;
+    while !is_over.load(Relaxed) {
+        let sent = random_bytes(&mut random, 50_000);
+        let mut echoed = vec![0; sent.len()];
+        stream.write_all(&sent).and_then(|()| stream.read_exact(&mut echoed)).unwrap();
+        damaged += usize::from(echoed != sent);
+        thread::sleep(Duration::from_millis(10));
+    }
+    damaged
+}
+
 /// Runs each kind of traffic to listed servers, or through an agent whose line is reset meanwhile.
 fn run_traffic(program: Option<AgentProgram>) -> Faults {
     let origin = Origin::start("a");
@@ -100,20 +118,7 @@ fn run_traffic(program: Option<AgentProgram>) -> Faults {
         }
         results
     };
-    let long_stream = || {
-        let mut random = SplitMix64::new(SEED);
-        let mut stream = TcpStream::connect(balancer.listener_addr("raw")).unwrap();
-        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
-        stream.read_exact(&mut [0; 2]).unwrap();
-        let is_damaged = |_: &u64| {
-            let sent = random_bytes(&mut random, 50_000);
-            let mut echoed = vec![0; sent.len()];
-            stream.write_all(&sent).and_then(|()| stream.read_exact(&mut echoed)).unwrap();
-            thread::sleep(Duration::from_millis(10));
-            echoed != sent
-        };
-        rounds().filter(is_damaged).count()
-    };
+    let long_stream = || count_damaged_echoes(&balancer, &is_over);
     let player = || {
         let client = UdpClient::new(balancer.listener_addr("game"));
         let mut ports = BTreeSet::new();
