@@ -30,13 +30,13 @@ fn hints(proxy: &Evenkeel) -> String {
 #[test]
 fn letter_case_and_a_final_slash_do_not_pass_a_guard() {
     let origin = Origin::start("a");
-    let routes = [("/admin/**", OFFICE), ("/metrics", OFFICE)];
+    let routes = [("/admin/**", OFFICE), ("/admin/login", ""), ("/metrics", OFFICE)];
     let proxy = start(with_routes(Config::http().target(&origin), &routes));
 
     for path in ["/Admin/users", "/ADMIN", "/metrics/", "/Metrics"] {
         assert_eq!(get(&proxy, path, &[]).status_and_reason(), (400, "bad-target"), "{path}");
     }
-    for path in ["/About/Team/", "/Administration", "/metrics/x"] {
+    for path in ["/About/Team/", "/Administration", "/Admin/login", "/metrics/x"] {
         assert_eq!(get(&proxy, path, &[]).status, 200, "{path}");
     }
 }

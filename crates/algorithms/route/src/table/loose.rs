@@ -1,5 +1,7 @@
 //! Finds the routes that match a path for a server that ignores letter case and a final slash.
 
+use std::cmp::Reverse;
+
 use super::bypass::PathBypass;
 use super::{OrderLevel, PathNode, PathTree, RouteTable, folded};
 use crate::conditions::{Precedence, Request};
@@ -11,7 +13,8 @@ impl RouteTable {
     /// `found` is the entry for `path` as it is.
     ///
     /// Only a route that outranks `found` counts. So `/admin/login` stays an exception to
-    /// `/admin/**`, and a route for `/Admin/**` can differ from that for `/admin/**`.
+    /// `/admin/**`, also as `/Admin/login`, and a route for `/Admin/**` can differ from that for
+    /// `/admin/**`.
     #[inline(never)]
     pub(super) fn is_bypassed_loosely(
         &self,
@@ -20,17 +23,21 @@ impl RouteTable {
         taken: Option<usize>,
         is_bypass: &dyn Fn(PathBypass) -> bool,
     ) -> bool {
-        let lookup = LooseLookup {
+        let mut lookup = LooseLookup {
             table: self,
             request,
             precedence: found.map(|entry| self.alternative(entry).precedence()),
             taken,
             is_bypass,
+            bypassed: None,
+            exception: None,
         };
         let mut buffer = [0_u8; MAX_HOST_BYTES];
         let host = folded(request.host(), &mut buffer);
-        let mut trees = self.levels.iter().flat_map(|level| level.trees_of(host));
-        trees.any(|tree| lookup.finds_bypass(&tree.0, 0, request.path().as_bytes()))
+        for tree in self.levels.iter().flat_map(|level| level.trees_of(host)) {
+            lookup.search(&tree.0, 0, request.path().as_bytes());
+        }
+        lookup.bypassed > lookup.exception
     }
 }
 
@@ -44,6 +51,9 @@ impl OrderLevel {
     }
 }
 
+/// Of routes with equal precedence, the first one wins.
+type Rank = (Precedence, Reverse<usize>);
+
 struct LooseLookup<'s, R> {
     table: &'s RouteTable,
     request: &'s R,
@@ -52,40 +62,51 @@ struct LooseLookup<'s, R> {
     /// The request's route.
     taken: Option<usize>,
     is_bypass: &'s dyn Fn(PathBypass) -> bool,
+    /// The rank of the best entry that the request bypasses.
+    bypassed: Option<Rank>,
+    /// The same for the entries that would treat it as its own route does.
+    exception: Option<Rank>,
 }
 
 impl<R: Request> LooseLookup<'_, R> {
     /// Searches at and below the node `at`. Visits each node at most once.
-    fn finds_bypass(&self, nodes: &[PathNode], at: usize, rest: &[u8]) -> bool {
+    fn search(&mut self, nodes: &[PathNode], at: usize, rest: &[u8]) {
         let node = &nodes[at];
-        if self.has_bypassed(&node.below) || self.has_bypassed(&node.regex) {
-            return true;
-        }
-        let Some((segment, tail)) = next_segment(rest) else {
-            return self.has_bypassed(&node.here) || self.has_bypassed(&node.slash);
-        };
+        self.compare(&node.below);
+        self.compare(&node.regex);
 
-        let mut children = node.caseless_children(segment).iter().chain(&node.star);
-        children.any(|child| self.finds_bypass(nodes, *child, tail))
+        let Some((segment, tail)) = next_segment(rest) else {
+            self.compare(&node.here);
+            return self.compare(&node.slash);
+        };
+        for child in node.caseless_children(segment).iter().chain(&node.star) {
+            self.search(nodes, *child, tail);
+        }
     }
 
-    fn has_bypassed(&self, entries: &[usize]) -> bool {
-        entries.iter().any(|entry| {
-            let Self { table, request, taken, .. } = *self;
+    fn compare(&mut self, entries: &[usize]) {
+        let Self { table, request, taken, is_bypass, .. } = *self;
+        for entry in entries {
             let index = table.entries[*entry].route;
             let route = table.alternative(*entry);
+            let precedence = Some(route.precedence());
+            if precedence <= self.precedence
+                || request.skips(index)
+                || !route.rest_matches_loosely(request)
+            {
+                continue;
+            }
+
+            let rank = Some((route.precedence(), Reverse(index)));
             let other = Some(index);
-            other != taken
-                && Some(route.precedence()) > self.precedence
-                && !request.skips(index)
-                && route.rest_matches_loosely(request)
-                && (self.is_bypass)(PathBypass {
-                    taken,
-                    other,
-                    is_fallback: false,
-                    is_more_specific: false,
-                })
-        })
+            let bypass = PathBypass { taken, other, is_fallback: false, is_more_specific: false };
+            if other != taken && is_bypass(bypass) {
+                self.bypassed = self.bypassed.max(rank);
+            } else if other == taken || !is_bypass(PathBypass { is_more_specific: true, ..bypass })
+            {
+                self.exception = self.exception.max(rank);
+            }
+        }
     }
 }
 
