@@ -118,7 +118,7 @@ fn rule_07_header_count_is_limited() {
 #[test]
 fn request_targets_up_to_their_limit_pass() {
     let origin = Origin::start("a");
-    let proxy = limited(&origin, "max_target_bytes = 100");
+    let proxy = limited(&origin, "max_target_bytes = 100, path = 'canonical'");
     let too_long = (414, "target-too-long");
     for (bytes, expected) in
         [(99, (200, "-")), (100, (200, "-")), (101, too_long), (5_000, too_long)]

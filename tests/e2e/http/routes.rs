@@ -70,7 +70,7 @@ fn rule_01_one_canonical_path_is_matched_logged_and_forwarded() {
     let [admin] = ["admin"].map(Origin::start);
     let config =
         pools(&app, std::slice::from_ref(&admin)).route("path = '/admin/**'", "pool = 'admin'");
-    let proxy = start(config.access_log());
+    let proxy = start(config.listener("http.path = 'canonical'").access_log());
     let mut client = Client::connect(proxy.web());
     let canonical = [
         ("/v1/../admin", "admin", "/admin"),

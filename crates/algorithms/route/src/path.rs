@@ -1,7 +1,7 @@
 //! What the path of a request may mean. Routes, guards, authorization services and static files
 //! all take it from here.
 //!
-//! A path has one [`canonical`] form, which selects the route and is forwarded. A server may decode
+//! A path has one [`canonical`] form, which selects the route. A server may decode
 //! or shorten it further, so it also has [`variants`], none of which may avoid a guard. The name of
 //! a static [`mod@file`] is always one of these. Patterns are brought to the same form by
 //! [`spellings`]. Another letter [`case`] or a final slash must not avoid a guard either.
@@ -54,6 +54,12 @@ impl<'r> RequestPath<'r> {
     #[inline]
     pub fn forwarded(&self) -> &str {
         self.as_received.unwrap_or(&self.text)
+    }
+
+    /// Whether the target gets another spelling than routes see.
+    #[inline]
+    pub fn is_forwarded_as_received(&self) -> bool {
+        self.as_received.is_some()
     }
 
     /// Whether the forwarded path has dot segments or invalid escapes, so that it may not name the

@@ -66,6 +66,19 @@ impl RouteSet<'_> {
         Ok(found)
     }
 
+    /// Whether a server that decodes nothing could serve `path`, as it is forwarded, past a rule that
+    /// the route `taken` lacks.
+    pub fn is_bypassed_by_spelling(
+        &self,
+        table: &RouteTable,
+        request: &impl Request,
+        path: &RequestPath<'_>,
+        taken: Option<usize>,
+    ) -> bool {
+        let Ok(other) = table.route_at(request, path.forwarded(), |_| false) else { return true };
+        other != taken && self.misses_check(self.route(taken), self.route(other), false)
+    }
+
     /// Repeats the checks of [`find_route`](Self::find_route) that depend on the route which serves the
     /// request. `earlier` are the routes that have handed the request over to `next`.
     ///

@@ -22,11 +22,35 @@ fn characters_that_clients_leave_unescaped_are_accepted() {
     let proxy = start(config);
     for (url, expected) in [
         ("/find?city=Zürich", "/find?city=Zürich"),
-        ("/Zürich", "/Z%C3%BCrich"),
-        ("/users/CORP\\anna", "/users/CORP%5Canna"),
+        ("/Zürich", "/Zürich"),
+        ("/users/CORP\\anna", "/users/CORP\\anna"),
         ("/ä/x", "address-denied"),
         ("/ä\\x", "bad-target"),
         ("/x\\..\\ä/x", "bad-target"),
+    ] {
+        assert_eq!(forwarded(&proxy, &origin, url), expected);
+    }
+}
+
+#[test]
+fn a_path_keeps_its_spelling_unless_that_could_bypass_a_rule() {
+    let origin = Origin::start("a");
+    let open = Config::http().target(&origin);
+    let proxy = start(&open);
+    for url in ["/a/./b", "/a/../b", "/caf%c3%a9", "/%7Eanna/photo%2Ejpg"] {
+        assert_eq!(forwarded(&proxy, &origin, url), url);
+    }
+    for url in ["/../a", "/a%00"] {
+        assert_eq!(forwarded(&proxy, &origin, url), "bad-target");
+    }
+
+    let guarded = open.route("path = '/**'", "pool = 'app'\nallow = []");
+    proxy.reload(guarded.route("path = '/public/**'", "pool = 'app'"));
+    for (url, expected) in [
+        ("/public/%7Eanna", "/public/%7Eanna"),
+        ("/%70ublic/a", "/public/a"),
+        ("/private/../public/a", "/public/a"),
+        ("/public/../private", "address-denied"),
     ] {
         assert_eq!(forwarded(&proxy, &origin, url), expected);
     }

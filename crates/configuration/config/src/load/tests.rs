@@ -107,7 +107,7 @@ fn defaults_match_the_specification() {
         max_streams: 100,
         max_connection_requests: None,
         max_connection_age: None,
-        path: crate::PathForm::Canonical,
+        path: crate::PathForm::Auto,
         trust_forwarded: crate::ForwardedTrust::Off,
         request_id: false,
     };

@@ -30,9 +30,7 @@ use crate::body::filter_chain::BodyFilters;
 use crate::failpoint;
 use crate::filters::{FilterChain, FilterState, KeptRequest, Phase, RequestContext};
 use crate::message::grpc::GrpcCall;
-use crate::message::request_context::{
-    ParseContext, RequestClient, RequestTarget, RouteMatch, prefers_html,
-};
+use crate::message::request_context::{ParseContext, RequestClient, RouteMatch, prefers_html};
 use crate::telemetry::trace::{self, Trace};
 
 /// A parsed request. It owns its data, because the bytes it was parsed from have been consumed.
@@ -220,9 +218,9 @@ impl ParseContext<'_> {
         failpoint::check(&request.fields);
         let [before_routing, after_routing] = &mut [None, None];
         self.hide_dropped_fields(&mut request, before_routing);
-        let target = RequestTarget::of(&request, self.view.http.settings.path)?;
         let client = self.client_of(&request);
-        let route_match = routing::route(self, &request, &target, client.addr(self.client).ip());
+        let (target, route_match) =
+            routing::resolve(self, &request, client.addr(self.client).ip())?;
         self.hide_identity_headers(&mut request, after_routing, route_match);
         let trace = match self.hand_over {
             Some(kept) => kept.trace,

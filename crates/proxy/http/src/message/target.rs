@@ -28,7 +28,11 @@ impl<'r> RequestTarget<'r> {
             Some(at) => (&request.target[..at], Some(&request.target[at + 1..])),
             None => (request.target, None),
         };
-        Ok(Self { path: RequestPath::parse(received, form == PathForm::AsReceived)?, query })
+        let path = RequestPath::parse(received, form != PathForm::Canonical)?;
+        if path.is_unresolved() && form == PathForm::Auto && path_defect(received).is_some() {
+            return Err(Reason::BadTarget);
+        }
+        Ok(Self { path, query })
     }
 }
 

@@ -51,12 +51,12 @@ section! {
     pub max_connection_requests: Option<u32> = count(1, u32::MAX as u64);
     /// The same for the first request after this time, less a random part of up to a tenth.
     pub max_connection_age: Option<Duration> = inherited_wait();
-    /// The path that targets get. `canonical`: as routes see it (`/c` for `/%7Eb/../c`).
-    /// `as-received`: unchanged, as signed URLs need it; a path is rejected (`bad-target`) only if
-    /// a target might read it in a way that bypasses a rule.
-    /// Why this default: The target sees the path that selected the route, so no other spelling can
-    /// bypass a rule.
-    pub path: PathForm = word().or_text("canonical");
+    /// The path that targets get. `as-received`: unchanged, as signed URLs need it; a path is
+    /// rejected (`bad-target`) only if a target might read it in a way that bypasses a rule.
+    /// `canonical`: as routes see it (`/c` for `/%7Eb/../c`). `auto`: unchanged, but canonical
+    /// where its spelling could bypass a rule.
+    /// Why this default: Signed URLs work, and no spelling gets past a rule.
+    pub path: PathForm = word().or_text("auto");
     /// The proxies in front whose X-Forwarded-* and Forwarded headers are kept and appended to;
     /// those of other peers are replaced. The client is then the last address in X-Forwarded-For
     /// that is not in these networks, and its scheme is that of X-Forwarded-Proto. `true` trusts
@@ -168,6 +168,8 @@ table! {
 keyword_enum! {
     /// In which form a path is forwarded. Routes always match the canonical form.
     pub enum PathForm {
+        /// As the client sent it, or in canonical form if it could bypass a rule.
+        Auto = "auto",
         /// In canonical form.
         Canonical = "canonical",
         /// As the client sent it; rejected if it could bypass a rule.

@@ -20,7 +20,7 @@ use crate::filters::{
     RouteRequirement, ScriptSamples, ScriptTrial,
 };
 use crate::message::hand_over::HandOver;
-use crate::message::request_context::{ParseContext, RequestTarget, Reread};
+use crate::message::request_context::{ParseContext, Reread};
 use crate::message::route_input::RouteInput;
 use crate::sources::local::ErrorFormat;
 use crate::sources::origin::Origin;
@@ -131,14 +131,10 @@ fn explain_route(
     let [before_routing, after_routing] = &mut [None, None];
     parse_ctx.hide_dropped_fields(&mut request, before_routing);
     parse_ctx.hide_identity_headers(&mut request, after_routing, parsed.route_match);
-    let target = RequestTarget::of(&request, view.http.settings.path)?;
-    let routed = RouteInput {
-        view,
-        request: &request,
-        target: &target,
-        client: parsed.client.addr(client).ip(),
-        random: 0,
-    };
+    let client_ip = parsed.client.addr(client).ip();
+    let (target, _) = super::routing::resolve(&parse_ctx, &request, client_ip)?;
+    let routed =
+        RouteInput { view, request: &request, target: &target, client: client_ip, random: 0 };
     let own = view.table.find(&routed);
     // They differ for a preflight that is routed as the request that it announces.
     let route = parsed.route_match.index();

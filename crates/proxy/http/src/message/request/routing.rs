@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use evenkeel_config::{ClientKey, HashInput};
+use evenkeel_config::{ClientKey, HashInput, PathForm};
 use evenkeel_http_filters::{TemplateValues as _, Variable};
 use evenkeel_http1::{FieldKind, Head, Method, RequestHead, cookie, is_loop};
 use evenkeel_route::random_number;
@@ -16,8 +16,42 @@ use crate::message::request_context::{ParseContext, RequestTarget, RouteMatch};
 use crate::message::route_input::RouteInput;
 use crate::piko;
 
+/// The target of a request, in the form that is forwarded, and its route.
 #[inline]
-pub(super) fn route(
+pub(super) fn resolve<'r>(
+    parse_ctx: &ParseContext<'_>,
+    request: &RequestHead<'r>,
+    client: Option<IpAddr>,
+) -> Result<(RequestTarget<'r>, RouteMatch), Reason> {
+    let view = parse_ctx.view;
+    let mut form = view.http.settings.path;
+    loop {
+        let target = RequestTarget::of(request, form)?;
+        let found = route(parse_ctx, request, &target, client);
+        let needs_canonical_path = target.path.is_forwarded_as_received()
+            && form == PathForm::Auto
+            && is_unsafe_spelling(
+                &RouteInput { view, request, target: &target, client, random: 0 },
+                found,
+            );
+        if !needs_canonical_path {
+            return Ok((target, found));
+        }
+        form = PathForm::Canonical;
+    }
+}
+
+/// Whether the path could bypass a rule as the client has spelt it.
+#[cold]
+fn is_unsafe_spelling(input: &RouteInput<'_>, found: RouteMatch) -> bool {
+    let RouteInput { view, target, .. } = *input;
+    let routes = view.config.route_set();
+    matches!(found, RouteMatch::Reject(_))
+        || routes.is_bypassed_by_spelling(&view.table, input, &target.path, found.index())
+}
+
+#[inline]
+fn route(
     parse_ctx: &ParseContext<'_>,
     request: &RequestHead<'_>,
     target: &RequestTarget<'_>,

@@ -101,7 +101,7 @@ fn forwards_all_but_hop_by_hop_headers() {
         ),
         (
             "GET /%7ea/./b?c=/../d HTTP/1.1\r\nhost: api.example\r\n\r\n",
-            "GET /~a/b?c=/../d HTTP/1.1\r\nhost: api.example\r\n[forwarded]\r\n",
+            "GET /%7ea/./b?c=/../d HTTP/1.1\r\nhost: api.example\r\n[forwarded]\r\n",
         ),
         (
             "GET http://api.example/a HTTP/1.1\r\nhost: api.example\r\nx-forwarded-for: 10.1.1.1\r\n\r\n",
@@ -153,7 +153,7 @@ fn missing_host_defaults_to_the_pool_name() {
 fn route_rules_edit_the_request_and_variables_use_the_original() {
     let input = "GET /rules/./a?b HTTP/1.1\r\nhost: b.example:80\r\nX-A: 1\r\ncookie: c\r\nx-kept: 2\r\n\r\n";
     let sent = read(input).unwrap().outgoing.to_string();
-    let begin = "GET /rules/a?b HTTP/1.1\r\nhost: b.example:80\r\nx-kept: 2\r\n";
+    let begin = "GET /rules/./a?b HTTP/1.1\r\nhost: b.example:80\r\nx-kept: 2\r\n";
     let end = "x-a: GET b.example/rules/a?b\r\nx-b: 1\r\n\r\n";
     assert!(sent.starts_with(begin) && sent.ends_with(end), "{sent}");
 }

@@ -156,7 +156,7 @@ fn request_is_proxied_to_an_http1_target() {
         let (response, _) = client.send.send_request(forwarded, true).unwrap();
         let mut target = accept(world).await;
         let received = target.read_request().await;
-        assert!(received.head.starts_with("GET /b?c HTTP/1.1\r\n"), "{}", received.head);
+        assert!(received.head.starts_with("GET /a/../b?c HTTP/1.1\r\n"), "{}", received.head);
         assert_eq!(
             (received.field("host"), received.field("cookie")),
             (Some("a.example"), Some("a=1; b=2"))

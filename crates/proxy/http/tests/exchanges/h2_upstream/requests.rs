@@ -107,7 +107,7 @@ fn http1_request_is_proxied_to_an_http2_target() {
         client.send("POST /a/../b?c HTTP/1.1\r\nHost: a.example\r\nX-A: b\r\nTE: trailers\r\nContent-Length: 4\r\n\r\nbody").await;
         let mut target_conn = accept(world).await;
         let mut received = target_conn.next().await;
-        assert_eq!(received.request.uri().to_string(), "http://a.example/b?c");
+        assert_eq!(received.request.uri().to_string(), "http://a.example/a/../b?c");
         assert_eq!(
             (received.field("x-a"), received.field("content-length")),
             (Some("b"), Some("4"))
