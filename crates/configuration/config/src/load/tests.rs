@@ -88,13 +88,13 @@ fn defaults_match_the_specification() {
     );
     let http = HttpSettings {
         client_ack_timeout: Duration::from_secs(120),
-        max_head_bytes: 16384,
+        max_head_bytes: 32768,
         max_headers: 100,
         max_target_bytes: 8192,
         max_body_bytes: None,
         header_timeout: seconds(10),
         body_timeout: seconds(30),
-        response_timeout: seconds(30),
+        response_timeout: seconds(60),
         stream_idle_timeout: None,
         event_idle_timeout: Some(seconds(3_600)),
         total_timeout: None,
@@ -518,7 +518,7 @@ fn every_default_is_a_valid_value() {
                 ("pool.NAME.health", "tls") => "verify = true\n",
                 ("pool.NAME.health", "verify") => "tls = true\n",
                 // Once they are set, they limit these pauses, too.
-                ("listener.NAME.timeouts", "response") => "event_idle = '30s'\n",
+                ("listener.NAME.timeouts", "response") => "event_idle = '60s'\n",
                 ("listener.NAME.timeouts", "write") => "download = '30s'\n",
                 _ => "",
             };

@@ -7,7 +7,6 @@ use evenkeel_state::TargetSelector;
 use evenkeel_types::Reason;
 
 use super::{Fetch, FetchError};
-use crate::message::event_stream::accepts_stream;
 use crate::message::grpc::write_remaining_timeout;
 use crate::upstream::connection::Upstream;
 use crate::upstream::wait_clock::WaitClock;
@@ -26,7 +25,7 @@ impl Fetch<'_> {
             return Some(total.saturating_sub(used));
         }
         (self.stats.waited > timeouts.response()).then(|| {
-            let each = self.head_timeout();
+            let each = timeouts.response();
             (each * DEFAULT_TOTAL_RESPONSE_TIMEOUTS).saturating_sub(self.stats.waited)
         })
     }
@@ -115,16 +114,6 @@ impl Fetch<'_> {
                 &mut self.request.outgoing,
                 until.saturating_duration_since(Instant::now()),
             );
-        }
-    }
-
-    /// How long one attempt waits for the response head.
-    #[inline(never)]
-    fn head_timeout(&self) -> Duration {
-        let is_stream = self.request.grpc.is_some() || accepts_stream(&self.request.outgoing);
-        match self.timeouts.event_head() {
-            Some(timeout) if is_stream => timeout,
-            _ => self.timeouts.response(),
         }
     }
 }

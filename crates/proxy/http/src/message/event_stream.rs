@@ -1,7 +1,5 @@
 //! Recognizes event streams, which may be quiet for longer than other responses.
 
-use evenkeel_http1::Head;
-
 /// The media types of responses that stay open for further events.
 const EVENT_STREAM_TYPES: [&[u8]; 5] = [
     b"text/event-stream",
@@ -15,9 +13,4 @@ const EVENT_STREAM_TYPES: [&[u8]; 5] = [
 pub(crate) fn is_stream_type(value: &[u8]) -> bool {
     let name = value.split(|byte| *byte == b';').next().unwrap_or(value).trim_ascii();
     EVENT_STREAM_TYPES.iter().any(|listed| name.eq_ignore_ascii_case(listed))
-}
-
-/// Whether a request names an event stream in `Accept`.
-pub(crate) fn accepts_stream(request: &Head) -> bool {
-    request.get("accept").is_some_and(|list| list.split(|byte| *byte == b',').any(is_stream_type))
 }

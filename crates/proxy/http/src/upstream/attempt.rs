@@ -15,7 +15,6 @@ use crate::body::endpoints::Message;
 use crate::body::reader::TransferError;
 use crate::body::transfer::{BlockedOn, Transfer};
 use crate::downstream::client::Downstream;
-use crate::message::event_stream::accepts_stream;
 use crate::message::response::{Response, ResponseContext};
 use crate::upstream::connection::Upstream;
 use crate::upstream::peer_checks::PeerChecks;
@@ -227,25 +226,7 @@ impl<'a> Attempt<'a> {
         }
         let waiting = self.wait_phase(response_ctx);
         ready!(self.poll_deadline(cx, waiting))?;
-        self.poll_event_head_deadline(cx, response_ctx).map(|()| Err(self.timed_out(waiting)))
-    }
-
-    /// Extends an expired response timeout if the request is for a stream. Deciding this only now
-    /// keeps a header lookup off the hot path.
-    #[cold]
-    fn poll_event_head_deadline(
-        &mut self,
-        cx: &mut Context<'_>,
-        response_ctx: &ResponseContext,
-    ) -> Poll<()> {
-        let now = Instant::now();
-        match self.clock.event_head_time_left(&self.timeouts, now) {
-            Some(left) if response_ctx.grpc || accepts_stream(self.request.head) => {
-                self.requester.set_deadline(now, left);
-                self.requester.poll_deadline(cx)
-            }
-            _ => Poll::Ready(()),
-        }
+        Poll::Ready(Err(self.timed_out(waiting)))
     }
 
     fn poll_rest_of_upload(

@@ -118,17 +118,6 @@ impl WaitClock {
         }
     }
 
-    /// How much longer the wait for the response head may last, if it is that of an event stream.
-    pub(crate) fn event_head_time_left(
-        &self,
-        timeouts: &RequestTimeouts<'_>,
-        now: Instant,
-    ) -> Option<Duration> {
-        let timeout = timeouts.event_head()?.min(self.head_limit.unwrap_or(Duration::MAX));
-        let left = timeout.saturating_sub(now - self.since);
-        (matches!(self.phase, Some(WaitPhase::Response(_))) && !left.is_zero()).then_some(left)
-    }
-
     /// What the attempt waits for; `None` before its first wait.
     pub(crate) fn phase(&self) -> Option<WaitPhase> {
         self.phase

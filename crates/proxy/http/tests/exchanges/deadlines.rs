@@ -119,7 +119,7 @@ fn response_timeout_starts_after_the_request_and_restarts_on_body_reads() {
         }
         assert_eq!(
             (client.read_response().await.status_and_reason(), world.now()),
-            ((504, "request-timeout"), secs(50))
+            ((504, "request-timeout"), secs(80))
         );
     });
     run_scenario(ONE_TARGET, async |world| {
@@ -130,7 +130,7 @@ fn response_timeout_starts_after_the_request_and_restarts_on_body_reads() {
         target.send("half").await;
         let response = client.read_response().await;
         assert!(!response.is_complete && response.body == b"half");
-        assert_eq!(world.now(), secs(88));
+        assert_eq!(world.now(), secs(118));
     });
 }
 
@@ -363,7 +363,7 @@ fn keep_alive_timeout_is_independent_of_the_previous_request() {
 fn hanging_target_fails_at_most_three_posts() {
     run_scenario("algorithm = 'first'\ntargets = ['10.0.0.1:1', '10.0.0.1:2']", async |world| {
         let mut signals = world.registry.health().take_reports().unwrap();
-        for seconds in [30, 60, 90] {
+        for seconds in [60, 120, 180] {
             let (mut client, _target) = start_exchange(world, POST).await;
             let rejection = client.read_response().await;
             assert_eq!(
@@ -377,7 +377,7 @@ fn hanging_target_fails_at_most_three_posts() {
         }
         let (mut client, target) = start_exchange(world, POST).await;
         target.send(OK_RESPONSE).await;
-        assert_eq!((client.read_response().await.status(), world.now()), (200, secs(90)));
+        assert_eq!((client.read_response().await.status(), world.now()), (200, secs(180)));
         assert_eq!(world.network.dialled(), [1, 1, 1, 2]);
     });
 }

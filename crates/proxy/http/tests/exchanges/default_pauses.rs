@@ -48,20 +48,20 @@ fn a_download_may_pause_for_45_seconds() {
 
 #[test]
 fn a_configured_timeout_applies_even_if_it_equals_the_default() {
-    for (key, bytes) in [("response", 1), ("write", 2_000_000)] {
-        let config = format!("{ONE_TARGET}\n[listener.front.timeouts]\n{key} = '30s'");
+    for (key, seconds, bytes) in [("response", 60, 1), ("write", 30, 2_000_000)] {
+        let config = format!("{ONE_TARGET}\n[listener.front.timeouts]\n{key} = '{seconds}s'");
         run_scenario(&config, async |world| {
             let (_client, target) = start_exchange(world, GET).await;
             target.send("HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\r\n").await;
             tokio::join!(target.send(vec![b'x'; bytes]), world.wait_all_closed());
-            assert_eq!(world.now(), secs(30), "{key}");
+            assert_eq!(world.now(), secs(seconds), "{key}");
         });
     }
 }
 
 #[test]
-fn the_head_of_a_stream_may_take_45_seconds() {
-    for header in ["accept: text/event-stream", "content-type: application/grpc"] {
+fn a_head_may_take_45_seconds() {
+    for header in ["accept: */*", "accept: text/event-stream", "content-type: application/grpc"] {
         run_scenario(ONE_TARGET, async |world| {
             let request = format!("POST / HTTP/1.1\r\nhost: a\r\n{header}\r\n\r\n");
             let (mut client, target) = start_exchange(world, &request).await;
@@ -76,10 +76,10 @@ fn the_head_of_a_stream_may_take_45_seconds() {
 fn the_wait_for_the_head_of_a_stream_is_limited() {
     for (accept, keys, seconds) in [
         ("application/json, text/event-stream;q=0.9", "", 60),
-        ("*/*", "", 30),
+        ("*/*", "", 60),
         ("text/event-stream", "response = '30s'", 30),
         ("text/event-stream", "response = '5s'\nevent_idle = '1h'", 5),
-        ("text/event-stream", "event_idle = '30s'", 30),
+        ("text/event-stream", "event_idle = '30s'", 60),
         ("text/event-stream", "total = '40s'", 40),
     ] {
         run_scenario(&format!("{ONE_TARGET}\n[listener.front.timeouts]\n{keys}"), async |world| {

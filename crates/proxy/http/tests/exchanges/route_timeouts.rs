@@ -22,12 +22,12 @@ fn routed(pool: &str, timeouts: &str) -> String {
 #[test]
 fn timeout_is_retried_only_on_request_and_within_the_total() {
     for (on, timeouts, dialled, seconds) in [
-        ("", "", &[1][..], 30),
-        ("retry.on = 'failure'", "", &[1], 30),
-        ("retry.on = 'timeout'", "", &[1, 2], 60),
+        ("", "", &[1][..], 60),
+        ("retry.on = 'failure'", "", &[1], 60),
+        ("retry.on = 'timeout'", "", &[1, 2], 120),
         ("retry.on = 'timeout'", "response = '5s'", &[1, 2], 10),
-        ("retry.on = 'timeout'", "total = '70s'", &[1, 2, 3], 70),
-        ("retry.on = 'timeout'", "total = '0'", &[1, 2, 3], 90),
+        ("retry.on = 'timeout'", "total = '130s'", &[1, 2, 3], 130),
+        ("retry.on = 'timeout'", "total = '0'", &[1, 2, 3], 180),
         ("retry.on = 'timeout'", "total = '10s'", &[1], 10),
     ] {
         run_scenario(&routed(&format!("{THREE_TARGETS}\n{on}"), timeouts), async |world| {
@@ -94,9 +94,9 @@ fn each_timeout_of_a_route_replaces_that_of_the_listener() {
     let other = "GET /other HTTP/1.1\r\nhost: a\r\n\r\n";
     for (timeouts, request, sent, seconds) in [
         ("response = '100s'", GET, "", 100..=100),
-        ("response = '100s'", other, "", 30..=30),
+        ("response = '100s'", other, "", 60..=60),
         ("response = '100s'", GET, STREAM, 100..=100),
-        ("stream_idle = '1h'", GET, "", 30..=30),
+        ("stream_idle = '1h'", GET, "", 60..=60),
         ("stream_idle = '1h'", GET, STREAM, 3_600..=3_600),
         ("stream_idle = '5s'", GET, STREAM, 5..=5),
         ("stream_idle = '80s'", upgrade, switch, 80..=90),
@@ -132,8 +132,8 @@ fn grpc_timeout_extends_the_response_timeout_up_to_a_limit() {
         ("", "100S", "", 100),
         ("", "100S", STREAM, 100),
         ("", "5H", "", 3_600),
-        ("max_grpc = '50s'", "100S", "", 50),
-        ("max_grpc = '0'", "100S", "", 30),
+        ("max_grpc = '80s'", "100S", "", 80),
+        ("max_grpc = '0'", "100S", "", 60),
         ("stream_idle = '40s'", "100S", STREAM, 40),
     ] {
         run_scenario(&routed(ONE_TARGET, timeouts), async |world| {

@@ -34,12 +34,12 @@ fn missing_response_is_reported_with_its_reason_on_time() {
     for (sent, then, expected, after) in [
         ("", Closes, (502, "target-closed-early"), 0),
         ("", Resets, (502, "target-reset"), 0),
-        ("", Waits, (504, "request-timeout"), 30),
+        ("", Waits, (504, "request-timeout"), 60),
         ("HTTP/1.1 200 O", Closes, (502, "target-closed-early"), 0),
         ("HTTP/1.1 200 O", Resets, (502, "target-reset"), 0),
-        ("HTTP/1.1 200 O", Waits, (504, "request-timeout"), 30),
+        ("HTTP/1.1 200 O", Waits, (504, "request-timeout"), 60),
         ("HTTP/1.1 100 Continue\r\n\r\n", Closes, (502, "target-closed-early"), 0),
-        ("HTTP/1.1 100 Continue\r\n\r\n", Waits, (504, "request-timeout"), 30),
+        ("HTTP/1.1 100 Continue\r\n\r\n", Waits, (504, "request-timeout"), 60),
         ("SSH-2.0-OpenSSH_9.9\r\n", Waits, (502, "bad-response"), 0),
         (
             "HTTP/1.1 200 OK\r\ncontent-length: 1\r\ncontent-length: 2\r\n\r\n",
@@ -74,17 +74,17 @@ fn partial_response_never_looks_complete() {
     for (version, sent, then, over, after) in [
         ("1.1", length, Closes, CloseKind::Closed, 0),
         ("1.1", length, Resets, CloseKind::Closed, 0),
-        ("1.1", length, Waits, CloseKind::Closed, 30),
+        ("1.1", length, Waits, CloseKind::Closed, 60),
         ("1.1", chunks, Closes, CloseKind::Closed, 0),
         ("1.1", chunks, Resets, CloseKind::Closed, 0),
-        ("1.1", chunks, Waits, CloseKind::Closed, 30),
+        ("1.1", chunks, Waits, CloseKind::Closed, 60),
         // Such a response is forwarded in chunks, and the last chunk marks its end.
         ("1.1", to_end, Resets, CloseKind::Closed, 0),
-        ("1.1", to_end, Waits, CloseKind::Closed, 30),
+        ("1.1", to_end, Waits, CloseKind::Closed, 60),
         // An HTTP/1.0 client can detect truncation only by a reset.
         ("1.0", chunks, Closes, CloseKind::Reset, 0),
         ("1.0", to_end, Resets, CloseKind::Reset, 0),
-        ("1.0", to_end, Waits, CloseKind::Reset, 30),
+        ("1.0", to_end, Waits, CloseKind::Reset, 60),
     ] {
         run_scenario(ONE_TARGET, async |world| {
             let (mut client, target) = start_exchange(world, &GET.replace("1.1", version)).await;

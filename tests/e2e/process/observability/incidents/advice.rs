@@ -28,7 +28,7 @@ fn a_key_of_a_listener_comes_with_the_lines_that_a_site_lacks() {
     let site = format!("[site.'http://shop.test:{}']\npool = 'app'", address.port());
     let get = move || {
         let mut client = Client::connect(address);
-        client.send(request("/", &format!("cookie: {}\r\n", "x".repeat(20_000))));
+        client.send(request("/", &format!("cookie: {}\r\n", "x".repeat(40_000))));
         client.response("GET").status
     };
 
@@ -38,7 +38,7 @@ fn a_key_of_a_listener_comes_with_the_lines_that_a_site_lacks() {
 
     incident
         .proxy
-        .reload(server.config().append(&site).append(lines + "\nhttp.max_head_bytes = 32768"));
+        .reload(server.config().append(&site).append(lines + "\nhttp.max_head_bytes = 65536"));
     assert_eq!(get(), 200);
 }
 

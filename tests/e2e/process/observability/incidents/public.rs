@@ -232,12 +232,12 @@ fn allow_list_behind_proxy() {
 #[ignore = "takes long"]
 fn request_cookies_large() {
     let server = Server::working(ok);
-    let cookie = format!("cookie: s={}\r\n", "x".repeat(20_000));
+    let cookie = format!("cookie: s={}\r\n", "x".repeat(40_000));
     let requests = [request("/", ""), request("/", &cookie)];
     let incident = Incident::start(server.config(), &requests);
     let problem = incident.expect(&["431", "`http.max_head_bytes = "]);
 
-    let line = advised(&problem, "http.max_head_bytes = '32KiB'");
+    let line = advised(&problem, "http.max_head_bytes = '64KiB'");
     incident.cure_by_reload(&problem, server.config().listener(line));
 }
 

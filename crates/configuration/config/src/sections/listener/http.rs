@@ -7,12 +7,11 @@ use evenkeel_policy::addresses::group::{AddressGroup, PROXIES, read_proxies};
 use super::forwarded::ForwardedTrust;
 use evenkeel_schema::prelude::*;
 
-/// The default of `timeouts.body`, `timeouts.response` and `timeouts.write`.
+/// The default of `timeouts.body` and `timeouts.write`.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+const DEFAULT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const DEFAULT_EVENT_IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
 const DEFAULT_DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(60);
-/// As in nginx. It is not longer, because a gRPC watch looks like a call to a target that hangs.
-const MAX_EVENT_HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 section! {
     /// Limits and options for HTTP requests. Only with `protocol = "http"`.
@@ -21,9 +20,8 @@ section! {
 
     /// The maximum size of the request line and header fields together. Larger requests are
     /// rejected with `head-too-large` (431).
-    /// Why this default: It fits large single sign-on cookies, and is about the limit of HAProxy
-    /// and Node.js.
-    pub max_head_bytes: u32 = size(MIN_HEAD_BYTES, MAX_HEAD_BYTES).or(16 << 10);
+    /// Why this default: It fits large single sign-on cookies and tokens, and is the limit of nginx.
+    pub max_head_bytes: u32 = size(MIN_HEAD_BYTES, MAX_HEAD_BYTES).or(32 << 10);
     /// The maximum number of header fields. Requests with more are rejected with `too-many-headers`
     /// (431). In HTTP/2, all cookies count as one field.
     /// Why this default: Browsers send 15 to 30. Apache and HAProxy allow about 100, too.
@@ -93,7 +91,7 @@ section! {
     /// The longest pause within an event stream; `None`: as in other responses.
     pub event_idle_timeout: Option<Duration> => timeouts.get(TIMEOUTS.event_idle).or_else(|| {
         let response = timeouts.has(TIMEOUTS.response).then_some(response);
-        implied_timeout(response, DEFAULT_EVENT_IDLE_TIMEOUT)
+        implied_timeout(response, DEFAULT_RESPONSE_TIMEOUT, DEFAULT_EVENT_IDLE_TIMEOUT)
             .filter(|_| !timeouts.has(TIMEOUTS.stream_idle))
     });
     /// Until the response head, over all attempts and without the upload; zero: no limit; `None`:
@@ -106,7 +104,7 @@ section! {
     /// How long a client may accept no bytes of a response; `None`: the write timeout.
     pub download_timeout: Option<Duration> => timeouts.get(TIMEOUTS.download).or_else(|| {
         let write = timeouts.has(TIMEOUTS.write).then_some(write);
-        implied_timeout(write, DEFAULT_DOWNLOAD_TIMEOUT)
+        implied_timeout(write, DEFAULT_TIMEOUT, DEFAULT_DOWNLOAD_TIMEOUT)
     });
     /// How long a target may accept no bytes of a request; `None`: the write timeout.
     pub send_timeout: Option<Duration> => timeouts.get(TIMEOUTS.send);
@@ -129,15 +127,13 @@ table! {
     /// Why this default: An upload may take hours, but must not stall.
     body: Duration = wait(DEFAULT_TIMEOUT);
     /// From the end of the request to the response head, for each attempt (`request-timeout`, 504).
-    /// Why this default: Most users have left by then, and a 504 shows where the request got stuck.
-    /// nginx waits 60 s.
-    response: Duration = wait(DEFAULT_TIMEOUT);
+    /// Why this default: Applications are written for nginx, which waits as long.
+    response: Duration = wait(DEFAULT_RESPONSE_TIMEOUT);
     /// The longest pause after a response has begun, such as between two server-sent events
     /// (`idle-timeout`). Without this key, `response` limits the pauses (`request-timeout`).
     stream_idle: Option<Duration> = inherited_wait().zero_is("no limit");
     /// The longest pause in an event stream or a gRPC stream. Without this key, `stream_idle` or
-    /// `response` if one is set, and otherwise an hour. While `response` has its default value, up
-    /// to 60 s of this also apply to the head of such a stream.
+    /// `response` if one is set, and otherwise an hour.
     event_idle: Option<Duration> = inherited_wait();
     /// From the request head to the response head, over all attempts and including queueing and
     /// connecting, but without the upload (`request-timeout`, 504). Without this key, the attempts
@@ -194,11 +190,6 @@ impl HttpSettings {
         self.download_timeout == Some(DEFAULT_DOWNLOAD_TIMEOUT)
     }
 
-    /// How far `event_idle` may extend the wait for the head of a stream.
-    pub(crate) fn max_event_head_timeout(&self) -> Option<Duration> {
-        (self.response_timeout == DEFAULT_TIMEOUT).then_some(MAX_EVENT_HEAD_TIMEOUT)
-    }
-
     fn validate(&self, reader: &Reader<'_, HttpKeys>) {
         // A default that exceeds a lowered `max_head_bytes` is harmless, as the limit on the head
         // applies first.
@@ -226,7 +217,7 @@ impl HttpSettings {
         out.put(TIMEOUTS.event_idle, &self.event_idle_timeout);
         if let Some(entry) = out.entry_mut(TIMEOUTS.event_idle) {
             entry.is_default = self.event_idle_timeout == Some(DEFAULT_EVENT_IDLE_TIMEOUT)
-                && self.response_timeout == DEFAULT_TIMEOUT
+                && self.response_timeout == DEFAULT_RESPONSE_TIMEOUT
                 && self.stream_idle_timeout.is_none();
         }
         out.put(TIMEOUTS.total, &self.total_timeout);
@@ -251,8 +242,12 @@ impl Default for HttpSettings {
 
 /// The value of an absent key that has `default` only while `general` is absent, too. A `general`
 /// key that is set to its own default is not saved, so its value is copied.
-fn implied_timeout(general: Option<Duration>, default: Duration) -> Option<Duration> {
-    general.map_or(Some(default), |value| (value == DEFAULT_TIMEOUT).then_some(value))
+fn implied_timeout(
+    general: Option<Duration>,
+    general_default: Duration,
+    default: Duration,
+) -> Option<Duration> {
+    general.map_or(Some(default), |value| (value == general_default).then_some(value))
 }
 
 /// `trusts` is the default.

@@ -83,13 +83,6 @@ impl RequestTimeouts<'_> {
         Some(if self.grpc.is_some() { idle.max(self.response()) } else { idle })
     }
 
-    /// The response timeout of a request for an event stream, whose head may come only with the
-    /// first event; `None`: as for other requests.
-    pub fn event_head(&self) -> Option<Duration> {
-        let timeout = self.event_idle()?.min(self.listener.max_event_head_timeout()?);
-        (self.grpc.is_none() && timeout > self.response()).then_some(timeout)
-    }
-
     /// The time until the response head over all attempts, if it is configured.
     #[inline]
     pub fn total(&self) -> Option<Duration> {

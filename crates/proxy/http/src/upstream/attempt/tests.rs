@@ -121,7 +121,7 @@ fn target_errors_have_the_right_reason_and_retry_class() {
         (false, TargetResets, failed(Reason::TargetReset, Broken, false), 0),
         (true, TargetResets, failed(Reason::TargetReset, Stale, false), 0),
         (true, TargetSends("no HTTP\r\n"), failed(Reason::BadResponse, Invalid, false), 0),
-        (true, TargetSends("HTTP/1.1 20"), failed(Reason::RequestTimeout, Timeout, false), 30),
+        (true, TargetSends("HTTP/1.1 20"), failed(Reason::RequestTimeout, Timeout, false), 60),
         (false, ClientResets, Err(AttemptError::ClientGone(Reason::ClientReset)), 0),
     ] {
         assert_eq!(
@@ -140,7 +140,7 @@ fn bad_request_bodies_are_client_errors() {
             ClientSendsAndCloses("half"),
             // The request is complete, but its client may have left.
             AttemptError::Client(Reason::RequestTimeout),
-            30,
+            60,
         ),
         (
             Framing::Length(9),

@@ -358,7 +358,7 @@ fn rejects_with_the_same_reasons_as_http1() {
 
 #[test]
 fn a_malformed_grpc_call_gets_a_grpc_status_wherever_its_content_type_is() {
-    let large = "x".repeat(20_000);
+    let large = "x".repeat(40_000);
     for (name, value, status, reason) in [
         ("x", " padded", "13", "bad-header-value"),
         ("host", "b.example", "13", "bad-host"),
@@ -380,7 +380,7 @@ fn a_malformed_grpc_call_gets_a_grpc_status_wherever_its_content_type_is() {
 
 #[test]
 fn rejected_head_request_has_no_body_even_if_unparsed() {
-    for (size, expected) in [(5, (400, "bad-header-value")), (20_000, (431, "head-too-large"))] {
+    for (size, expected) in [(5, (400, "bad-header-value")), (35_000, (431, "head-too-large"))] {
         run_scenario(&h2c(ONE_TARGET), async |world| {
             let mut client = connect(world).await;
             let mut forwarded = request("HEAD", "/");
@@ -463,7 +463,7 @@ fn silent_target_affects_only_its_stream() {
         target.send(OK_RESPONSE).await;
         assert_eq!(quick.await.unwrap().status(), 200);
         assert_eq!(status_and_reason(&late.await.unwrap()), (504, "request-timeout"));
-        assert!(world.now() < secs(31));
+        assert!(world.now() < secs(61));
     });
 }
 

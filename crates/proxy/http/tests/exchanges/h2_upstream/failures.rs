@@ -448,7 +448,7 @@ fn idle_connection_times_out_and_silent_one_fails_its_ping() {
                     client.read_response().await.status_and_reason(),
                     (504, "request-timeout")
                 );
-                assert_eq!((world.now() - begun).as_secs(), 30);
+                assert_eq!((world.now() - begun).as_secs(), 60);
             })
             .await;
         },
