@@ -329,8 +329,8 @@ fn scan_in_pieces(data: &[u8], piece: impl Fn(usize) -> usize) -> Scan {
     while at < data.len() && !decoder.is_done() {
         let end = data.len().min(at + piece(at));
         let scanned = decoder.scan(&data[at..end])?;
-        assert!(scanned.consumed + scanned.trailers > 0 || scanned.done, "it makes no progress");
-        at += scanned.consumed + scanned.trailers;
+        assert!(scanned.consumed + scanned.skipped > 0 || scanned.done, "it makes no progress");
+        at += scanned.consumed + scanned.skipped;
         payload += scanned.payload_bytes;
     }
     Ok((at, payload, decoder.is_done()))

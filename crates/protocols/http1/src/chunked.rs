@@ -26,7 +26,7 @@ pub struct ChunkLimits {
     pub trailers: usize,
     /// Allow white space after a chunk size and after a trailer's name, and lines that end in a
     /// lone LF, as sent by old servers. The grammar forbids these and not every recipient accepts
-    /// them, so such a body must be framed anew rather than passed on.
+    /// them, so [`ChunkDecoder::scan`] does not pass them on.
     pub lenient: bool,
 }
 
@@ -46,9 +46,11 @@ pub struct ChunkStep {
 pub struct ChunkScan {
     /// Valid bytes that may be passed on unchanged.
     pub consumed: usize,
-    /// Bytes of a trailer section, in which case `consumed` is 0. They are not passed on as they
-    /// are: see [`ChunkDecoder::take_trailers`].
-    pub trailers: usize,
+    /// Bytes that are not passed on, in which case `consumed` is 0: white space after a size, or a
+    /// trailer section, for which see [`ChunkDecoder::take_trailers`].
+    pub skipped: usize,
+    /// A lone LF comes next, so a CR must be passed on first. Nothing was consumed.
+    pub inserts_cr: bool,
     /// How many of the consumed bytes are payload.
     pub payload_bytes: u64,
     /// The body is complete; bytes after `consumed` belong to another message.
@@ -80,6 +82,7 @@ pub struct ChunkDecoder {
     trailer_lines: Vec<u8>,
     /// Where the line being read begins in `trailer_lines`.
     line_at: u32,
+    is_repaired: bool,
 }
 
 impl ChunkDecoder {
@@ -94,6 +97,7 @@ impl ChunkDecoder {
             trailer_bytes: 0,
             trailer_lines: Vec::new(),
             line_at: 0,
+            is_repaired: false,
         }
     }
 
@@ -108,11 +112,12 @@ impl ChunkDecoder {
         self.step(bytes, false)
     }
 
-    fn step(&mut self, bytes: &[u8], up_to_trailers: bool) -> Result<ChunkStep, Reason> {
+    /// With `up_to_edit`, it stops before bytes that cannot be passed on unchanged.
+    fn step(&mut self, bytes: &[u8], up_to_edit: bool) -> Result<ChunkStep, Reason> {
         let mut at = 0;
         while let Some(&byte) = bytes.get(at) {
             match self.state {
-                State::LineStart if up_to_trailers && byte != b'\r' => break,
+                State::LineStart if up_to_edit && byte != b'\r' => break,
                 State::Payload => {
                     let run = &bytes[at..];
                     let taken =
@@ -126,6 +131,12 @@ impl ChunkDecoder {
                 }
                 State::Done => break,
                 _ => {
+                    if self.needs_repair(byte) {
+                        if up_to_edit {
+                            break;
+                        }
+                        self.is_repaired = true;
+                    }
                     self.state = self.frame(byte).unwrap_or_else(State::Failed);
                     at += 1;
                 }
@@ -140,8 +151,8 @@ impl ChunkDecoder {
         }
     }
 
-    /// Consumes all given bytes, to be passed on unchanged, except for a trailer section; see
-    /// [`ChunkScan::trailers`].
+    /// Consumes all given bytes, to be passed on unchanged, except for a trailer section and
+    /// malformed framing; see [`ChunkScan::skipped`] and [`ChunkScan::inserts_cr`].
     ///
     /// # Errors
     /// Like [`ChunkDecoder::advance`], but only after everything before the error has been
@@ -154,7 +165,10 @@ impl ChunkDecoder {
                 self.trailers > 0 || (self.state == State::LineStart && *next != b'\r');
             if is_trailer && scanned.consumed == 0 {
                 let step = self.step(rest, false)?;
-                return Ok(ChunkScan { trailers: step.consumed, done: step.done, ..scanned });
+                return Ok(ChunkScan { skipped: step.consumed, done: step.done, ..scanned });
+            }
+            if !is_trailer && self.needs_repair(*next) {
+                return if scanned.consumed == 0 { self.repair(rest) } else { Ok(scanned) };
             }
             // Return what is already scanned before going on to trailers, which do not pass
             // unchanged, or to an error.
@@ -171,6 +185,37 @@ impl ChunkDecoder {
             State::Failed(reason) if scanned.consumed == 0 => Err(reason),
             _ => Ok(scanned),
         }
+    }
+
+    /// Whether this byte is one that only a lenient decoder is sure to accept.
+    #[inline]
+    fn needs_repair(&self, byte: u8) -> bool {
+        if !matches!(byte, b' ' | b'\t' | b'\n') || !self.limits.lenient {
+            return false;
+        }
+        match self.state {
+            State::Size => self.count > 0,
+            State::Gap | State::Name => true,
+            State::Ext | State::PayloadCr | State::LineStart | State::Value | State::Dropped => {
+                byte == b'\n'
+            }
+            _ => false,
+        }
+    }
+
+    /// Drops the white space at the front of `bytes`, or supplies the CR before their LF.
+    #[cold]
+    fn repair(&mut self, bytes: &[u8]) -> Result<ChunkScan, Reason> {
+        self.is_repaired = true;
+        let blanks = bytes.iter().take_while(|byte| matches!(byte, b' ' | b'\t')).count();
+        let inserts_cr = blanks == 0;
+        self.step(if inserts_cr { b"\r" } else { &bytes[..blanks] }, false)?;
+        Ok(ChunkScan { skipped: blanks, inserts_cr, ..ChunkScan::default() })
+    }
+
+    /// Whether the framing so far has had an error that [`ChunkLimits::lenient`] allows.
+    pub fn is_repaired(&self) -> bool {
+        self.is_repaired
     }
 
     /// The allowed trailer lines, each with its line break.

@@ -23,7 +23,7 @@ advice! {
     TargetReset TargetClosedEarly => "Read the target's log: it may have crashed, restarted or reached a timeout of its own. If it expects HTTPS or HTTP/2, set the pool's `tls` or `protocol`.";
     TargetVanished => "Check the target's machine and the network to it. A firewall in between may have dropped the connection.";
     TargetFailed => "Read the application's log, since the application itself sends these errors.";
-    BadResponse => "Check that the target's port serves HTTP. The pool may need `tls` or another `protocol`, or `lenient` for an old server.";
+    BadResponse => "Check that the target's port serves HTTP. The pool may need `tls` or another `protocol`.";
     AnswerHeadTooLarge => "Raise the pool's `max_head_bytes`, or make the application send smaller headers and cookies.";
     AnswerTooManyHeaders => "Raise the pool's `max_headers`.";
     TlsVerifyFailed => "Check the expiry of the target's certificate, and the pool's `tls.ca` and `tls.server_name`.";

@@ -142,7 +142,7 @@ fn unambiguous_irregularities_are_normalised() {
 #[test]
 fn malformed_responses_become_a_502_and_close_the_target_connection() {
     let origin = Origin::start("a");
-    let proxy = start(Config::http().target(&origin).pool("retry = { attempts = 3 }"));
+    let proxy = start(Config::http().target(&origin).pool("retry = { attempts = 3 }\nlenient = false"));
     let mut client = Client::connect(proxy.web());
     for (n, (what, bytes)) in MALFORMED_RESPONSES.iter().enumerate() {
         origin.once(|b| {
@@ -164,7 +164,7 @@ fn malformed_responses_become_a_502_and_close_the_target_connection() {
 #[test]
 fn response_with_malformed_chunks_never_looks_complete() {
     let origin = Origin::start("a");
-    let proxy = start(Config::http().target(&origin));
+    let proxy = start(Config::http().target(&origin).pool("lenient = false"));
     for (what, bytes, _) in MALFORMED_CHUNKED {
         for version in ["1.1", "1.0"] {
             let head = b"HTTP/1.1 200 OK\r\nx-origin: a\r\ntransfer-encoding: chunked\r\n\r\n";

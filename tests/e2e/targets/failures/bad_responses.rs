@@ -16,6 +16,7 @@ const PADDED_CHUNK: &[u8] =
     b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2 \r\nhi\r\n0\r\n\r\n";
 /// What an HTTP/2 server begins with.
 const SETTINGS: &[u8] = b"\0\0\0\x04\0\0\0\0\0";
+const STRICT: &str = "lenient = false";
 const PROBED: &str = "health = { check = 'http', interval = '1h', timeout = '20s' }";
 
 /// The output of a command, without the line breaks that wrapping adds.
@@ -59,7 +60,7 @@ fn bare_line_feeds_suggest_lenient_until_it_is_set() {
     let server = ScriptedServer::responding_with(BARE_LINE_FEEDS);
     let target = server.to_string();
     let advice = "bare line feeds (LF without CR); set `lenient = true`";
-    let proxy = assert_explained(&target, "", advice);
+    let proxy = assert_explained(&target, STRICT, advice);
     for view in [&[][..], &["targets"], &["errors"], &["events"], &["slow"]] {
         let page = unwrapped(&proxy, &[&["status"], view].concat());
         assert!(page.contains(advice), "{view:?}: {page}");
@@ -78,7 +79,7 @@ fn other_malformed_responses_and_protocols_are_named() {
         (b"HTTP/1.1 OK\r\n\r\n", "its status line"),
     ] {
         let server = ScriptedServer::responding_with(bytes);
-        assert_explained(&server.to_string(), "", advice);
+        assert_explained(&server.to_string(), STRICT, advice);
     }
 }
 
@@ -90,7 +91,7 @@ fn probes_give_the_same_advice() {
         (SETTINGS, "set `protocol = \"http2\"`"),
     ] {
         let server = ScriptedServer::responding_with(bytes);
-        assert_probe_explained(&server.to_string(), "", advice);
+        assert_probe_explained(&server.to_string(), STRICT, advice);
     }
 }
 
@@ -102,7 +103,7 @@ fn a_passing_probe_clears_the_advice() {
             .target(&server)
             .pool("health = { check = 'http', interval = '1s', timeout = '1s' }")
     };
-    let proxy = start(config());
+    let proxy = start(config().pool(STRICT));
     let fault = || proxy.admin.target("app", &server).fault;
     wait_until("the advice", WAIT_TIMEOUT, || fault().is_some());
     proxy.reload(config().pool("lenient = true"));
@@ -158,7 +159,7 @@ fn one_broken_page_does_not_flood_the_events() {
             let _ = wire.stream().write_all(if is_broken { BARE_LINE_FEEDS } else { good });
         }
     });
-    let proxy = start(Config::http().target(&server).pool("passive = false"));
+    let proxy = start(Config::http().target(&server).pool("passive = false").pool(STRICT));
     for status in [502, 200].repeat(10) {
         assert_eq!(Client::connect(proxy.web()).get("/").status, status);
     }

@@ -39,7 +39,7 @@ fn scan_all(bytes: &[u8], cut: usize, limits: ChunkLimits) -> Result<(usize, u64
     let mut payload = 0;
     while at < bytes.len() && !decoder.is_done() {
         let scanned = decoder.scan(&bytes[at..bytes.len().min(at + cut)])?;
-        at += scanned.consumed + scanned.trailers;
+        at += scanned.consumed + scanned.skipped;
         payload += scanned.payload_bytes;
     }
     Ok((at, payload, decoder.is_done()))
@@ -171,9 +171,9 @@ fn forwards_trailers_except_forbidden_ones() {
         while !decoder.is_done() {
             let piece = &body[at..body.len().min(at + cut)];
             let scanned = decoder.scan(piece).unwrap();
-            assert!(scanned.consumed == 0 || scanned.trailers == 0);
+            assert!(scanned.consumed == 0 || scanned.skipped == 0);
             passed.extend_from_slice(&piece[..scanned.consumed]);
-            at += scanned.consumed + scanned.trailers;
+            at += scanned.consumed + scanned.skipped;
         }
         assert_eq!(at, body.len() - 4, "in {cut}");
         assert_eq!(passed, b"5\r\nhello\r\n0\r\n", "in {cut}");
@@ -273,4 +273,27 @@ proptest! {
         prop_assert!(decoder.scan(&coded).is_ok());
         prop_assert_eq!(decoder.payload_left(), size);
     }
+}
+
+#[test]
+fn a_lenient_scan_passes_on_only_valid_framing() {
+    let body = b"2 \t\r\nab\r\n1 ;x\nc\n1\n \r\n0 \r\n\r\n";
+    for piece in 1..=body.len() {
+        let mut decoder = ChunkDecoder::new(ChunkLimits { lenient: true, ..LIMITS });
+        let mut passed = Vec::new();
+        for mut rest in body.chunks(piece) {
+            while !rest.is_empty() {
+                let scan = decoder.scan(rest).unwrap();
+                passed.extend(scan.inserts_cr.then_some(b'\r'));
+                passed.extend(&rest[..scan.consumed]);
+                rest = &rest[scan.consumed + scan.skipped..];
+            }
+        }
+        assert_eq!(passed, b"2\r\nab\r\n1;x\r\nc\r\n1\r\n \r\n0\r\n\r\n", "{piece}");
+        assert!(decoder.is_done() && decoder.is_repaired());
+    }
+
+    let mut decoder = ChunkDecoder::new(ChunkLimits { lenient: true, ..LIMITS });
+    let scans = [&b"1 2\r\n"[..], b" 2\r\n", b"2\r\n"].map(|rest| decoder.scan(rest).map(drop));
+    assert_eq!(scans, [Ok(()), Ok(()), Err(Reason::BadChunk)], "the digits are not joined");
 }

@@ -57,6 +57,10 @@ pub(crate) struct BodySegment {
     /// How many of those are payload, which counts towards the limit on bodies.
     pub(crate) payload: u64,
     pub(crate) trailers: Option<Box<Trailers>>,
+    /// A CR is forwarded, which the sender has left out.
+    pub(crate) inserts_cr: bool,
+    /// The framing so far was malformed, but its meaning is certain.
+    pub(crate) is_repaired: bool,
 }
 
 /// The fields that follow a body.
@@ -156,15 +160,17 @@ fn next_chunks(
     bytes: &[u8],
     keeps_chunks: bool,
 ) -> Result<BodySegment, Reason> {
-    let (skipped, ready, payload) = if keeps_chunks {
+    let (skipped, ready, payload, inserts_cr) = if keeps_chunks {
         let scanned = decoder.scan(bytes)?;
-        (scanned.trailers, scanned.consumed, scanned.payload_bytes)
+        (scanned.skipped, scanned.consumed, scanned.payload_bytes, scanned.inserts_cr)
     } else {
         let step = decoder.advance(bytes)?;
         let run = step.data.unwrap_or(step.consumed..step.consumed);
-        (run.start, run.len(), run.len() as u64)
+        (run.start, run.len(), run.len() as u64, false)
     };
-    let mut segment = BodySegment { skipped, ready, payload, trailers: None };
+    let is_repaired = decoder.is_repaired();
+    let mut segment =
+        BodySegment { skipped, ready, payload, trailers: None, inserts_cr, is_repaired };
     if decoder.is_done() {
         let mut lines = decoder.take_trailers();
         // In pass-through, the blank line is still owed even if all fields were forbidden.
@@ -174,7 +180,7 @@ fn next_chunks(
             fields.add_lines(&lines);
             segment.trailers = Some(Box::new(Trailers { fields, as_received: Some(lines) }));
         }
-    } else if skipped + ready == 0 {
+    } else if skipped + ready == 0 && !inserts_cr {
         // A decoder that consumes nothing and yields nothing would loop forever.
         return Err(Reason::BadChunk);
     }

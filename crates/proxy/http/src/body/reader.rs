@@ -39,15 +39,26 @@ pub(crate) struct ReadOptions {
     pub(crate) awaits_end: bool,
 }
 
+/// Where the next bytes to forward are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum DataOrigin {
+    /// At the front of the sender's buffer.
+    Buffer,
+    /// At the end of a body that was in memory from the start.
+    WholeBody,
+    /// They are the CR that the sender has left out before an LF.
+    MissingCr,
+}
+
 /// A body that is being read.
 #[derive(Debug)]
 pub(crate) struct BodyReader {
     pub(super) decoder: BodyDecoder,
-    /// How many bytes are forwarded next: the last ones of a whole body, otherwise the first ones
-    /// of the sender's buffer.
+    /// How many bytes are forwarded next.
     ready: usize,
-    /// All of the payload was in memory from the start.
-    is_whole: bool,
+    origin: DataOrigin,
+    /// See [`BodyReader::is_repaired`].
+    is_repaired: bool,
     /// They count only once the decoder is done.
     pub(super) trailers: Option<Box<Trailers>>,
     /// Reported once the data that came before it has been forwarded.
@@ -70,7 +81,8 @@ impl BodyReader {
         Self {
             decoder,
             ready: whole_bytes,
-            is_whole: whole_bytes > 0,
+            origin: if whole_bytes > 0 { DataOrigin::WholeBody } else { DataOrigin::Buffer },
+            is_repaired: false,
             trailers: None,
             error: None,
             remaining_limit: u64::MAX,
@@ -84,6 +96,13 @@ impl BodyReader {
     #[inline]
     pub(crate) fn is_done(&self) -> bool {
         self.decoder.is_done()
+    }
+
+    /// Whether its framing was malformed. The sender may then see its end elsewhere, so that the
+    /// connection must not be reused.
+    #[inline]
+    pub(crate) fn is_repaired(&self) -> bool {
+        self.is_repaired
     }
 
     /// The trailers of a body that is done.
@@ -100,10 +119,10 @@ impl BodyReader {
     /// The bytes to forward next. `whole` is the body, if it is in memory.
     #[inline]
     pub(crate) fn data<'d>(&self, whole: &'d [u8], buffer: &'d Buffer) -> &'d [u8] {
-        if self.is_whole {
-            &whole[whole.len() - self.ready..]
-        } else {
-            &buffer.filled()[..self.ready]
+        match self.origin {
+            DataOrigin::Buffer => &buffer.filled()[..self.ready],
+            DataOrigin::WholeBody => &whole[whole.len() - self.ready..],
+            DataOrigin::MissingCr => &b"\r"[..self.ready],
         }
     }
 
@@ -111,8 +130,10 @@ impl BodyReader {
     #[inline]
     pub(crate) fn consume(&mut self, buffer: &mut Buffer, n: usize) {
         self.ready -= n;
-        if !self.is_whole {
-            self.take_from(buffer, n);
+        match self.origin {
+            DataOrigin::Buffer => self.take_from(buffer, n),
+            DataOrigin::MissingCr if self.ready == 0 => self.origin = DataOrigin::Buffer,
+            DataOrigin::MissingCr | DataOrigin::WholeBody => {}
         }
     }
 
@@ -146,6 +167,10 @@ impl BodyReader {
         let segment = segment.map_err(TransferError::Rejected)?;
         self.take_from(buffer, segment.skipped);
         self.ready = segment.ready;
+        self.is_repaired |= segment.is_repaired;
+        if segment.inserts_cr {
+            (self.origin, self.ready) = (DataOrigin::MissingCr, 1);
+        }
         if let Some(trailers) = segment.trailers {
             self.set_trailers(trailers);
         }

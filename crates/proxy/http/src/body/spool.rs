@@ -51,6 +51,11 @@ pub(crate) enum Filled {
 }
 
 impl SpooledBody {
+    /// See [`BodyReader::is_repaired`].
+    pub(crate) fn is_repaired(&self) -> bool {
+        self.reader.borrow().is_repaired()
+    }
+
     pub(crate) fn new(
         decoder: BodyDecoder,
         max_bytes: u64,

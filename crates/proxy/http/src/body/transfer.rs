@@ -177,6 +177,12 @@ impl Transfer {
         self.reader.sender_reset = true;
     }
 
+    /// See [`BodyReader::is_repaired`].
+    #[inline]
+    pub(crate) fn is_repaired(&self) -> bool {
+        self.reader.is_repaired()
+    }
+
     /// Whether none of the sender's bytes have been consumed.
     pub(crate) fn is_untouched(&self) -> bool {
         !self.reader.is_touched

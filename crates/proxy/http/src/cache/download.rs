@@ -264,6 +264,7 @@ impl Download {
         let LeasedResponse { lease, mut target, mut recv_buffer, response, reuse_check, .. } =
             *self.leased;
         target.count_bytes(&lease);
+        target.is_repaired = self.reader.is_repaired();
 
         let now = Instant::now();
         match result {

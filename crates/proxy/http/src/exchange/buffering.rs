@@ -161,7 +161,10 @@ impl Exchange<'_> {
             let filled = body.poll_fill(cx, &mut pool.target.transport.source(pool.recv_buffer));
             match ready!(filled) {
                 Ok(Filled::Part | Filled::Full) => return Poll::Pending,
-                Ok(Filled::All) => pool.finish(&request, &received, None, Instant::now()),
+                Ok(Filled::All) => {
+                    pool.target.is_repaired = body.is_repaired();
+                    pool.finish(&request, &received, None, Instant::now());
+                }
                 Err(error) => {
                     let reason = pool.target.body_error_reason(error);
                     pool.lease.report_broken_body(&request, reason);

@@ -155,6 +155,7 @@ impl Exchange<'_> {
             address: self.client_addr().ip(),
             affinity_key: self.request.affinity_key.as_ref(),
         };
+        pool.target.is_repaired = download.is_repaired();
         pool.finish_for(client, &self.request.outgoing, response, grpc_trailers, self.ended);
         if self.request.grpc.is_some() {
             let status = grpc_trailers.and_then(status_from_trailers).or(response.grpc_status);

@@ -126,7 +126,10 @@ impl ResponseContext {
                 RepairOutcome::Unrepairable => Err(reason),
                 RepairOutcome::Repaired(taken, head) => {
                     buffer.replace(taken, &head);
-                    self.read_strict(buffer, progress, shared)
+                    let repaired = self.read_strict(buffer, progress, shared);
+                    // The target may see the end of such a response elsewhere.
+                    repaired
+                        .map(|read| read.map(|own| Response { target_keep_alive: false, ..own }))
                 }
             }
             .map_err(response_error_reason)
@@ -156,10 +159,6 @@ impl ResponseContext {
         let mode = match (upstream.framing, self.version) {
             (Framing::UntilClose, Version::Http11) => FramingMode::Reframe { chunked: true },
             (Framing::Chunked, Version::Http10) => FramingMode::Reframe { chunked: false },
-            // Framing that we merely tolerate must not be passed on.
-            (Framing::Chunked, Version::Http11) if self.lenient => {
-                FramingMode::Reframe { chunked: true }
-            }
             _ => FramingMode::PassThrough,
         };
         let upgrade = upstream.status == 101;

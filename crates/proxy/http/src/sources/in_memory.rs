@@ -64,6 +64,7 @@ impl BodyDownload<'_, '_> {
 
         let trailers = reader.take_trailers();
         if let ResponseBody::Pool(pool) = self.source {
+            pool.target.is_repaired = reader.is_repaired();
             pool.finish(self.request.head, self.response, trailers.as_ref(), Instant::now());
         }
         Ok(Some(MemoryBody::new(bytes, trailers)))

@@ -28,6 +28,8 @@ pub(crate) struct Upstream {
     pub(crate) reused: bool,
     /// Its request is complete, and it can serve another one.
     pub(crate) reusable: bool,
+    /// The body of its response had to be repaired.
+    pub(crate) is_repaired: bool,
     /// It gets keep-alive probes while it is idle.
     is_probed: bool,
     /// Why its response was rejected, if the unparsed bytes do not show that.
@@ -80,6 +82,7 @@ impl DetachedUpstream {
             reusable: true,
             is_probed,
             defect: None,
+            is_repaired: false,
             terms,
             server_name,
             peer,
@@ -120,6 +123,7 @@ impl Upstream {
             is_probed: is_probed(lease),
             reusable: false,
             defect: None,
+            is_repaired: false,
             terms,
             server_name: lease.server_name().cloned(),
             peer,
@@ -136,6 +140,7 @@ impl Upstream {
             is_probed: false,
             reusable: false,
             defect: None,
+            is_repaired: false,
             terms: 0,
             server_name: None,
             peer: None,

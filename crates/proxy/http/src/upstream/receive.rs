@@ -78,14 +78,19 @@ impl Upstream {
                 }
             }
         });
-        read.await.map_err(|error| self.body_error_reason(error))
+        let result = read.await;
+        self.is_repaired = reader.is_repaired();
+        result.map_err(|error| self.body_error_reason(error))
     }
 
     /// Whether the connection can serve another request after this complete response. `buffer`
     /// holds what has arrived behind it.
     #[inline]
     pub(crate) fn can_reuse_after(&self, response: &Response, buffer: &Buffer) -> bool {
-        self.transport.http1().is_some() && response.target_keep_alive && buffer.is_empty()
+        self.transport.http1().is_some()
+            && response.target_keep_alive
+            && !self.is_repaired
+            && buffer.is_empty()
     }
 
     /// The reason to report for a response body that has failed.

@@ -43,8 +43,28 @@ fn repairs_space_before_colon_and_repeated_content_length() {
 }
 
 #[test]
-fn lenient_pool_accepts_and_reframes_a_padded_chunk_size() {
-    run_scenario(&format!("{ONE_TARGET}\nlenient = true"), async |world| {
+fn a_repaired_response_ends_its_connection_to_the_target() {
+    for response in [
+        "HTTP/1.1 200 OK\ncontent-length: 2\n\nok",
+        "HTTP/1.1 200 OK\r\nx-a: b\r\n c\r\ncontent-length: 2\r\n\r\nok",
+        "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2 \r\nok\r\n0\r\n\r\n",
+        "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\nok\n0\n\n",
+    ] {
+        run_scenario(ONE_TARGET, async |world| {
+            let (mut client, mut target) = start_exchange(world, GET).await;
+            target.send(response).await;
+            assert_eq!(client.read_response().await.body, b"ok", "{response:?}");
+
+            let sent = world.now();
+            target.read_to_end(&mut Vec::new()).await;
+            assert_eq!(world.now(), sent, "{response:?}");
+        });
+    }
+}
+
+#[test]
+fn a_padded_chunk_size_is_repaired() {
+    run_scenario(ONE_TARGET, async |world| {
         let (mut client, target) =
             start_exchange(world, &GET.replace("\r\n\r\n", "\r\nconnection: close\r\n\r\n")).await;
         target

@@ -130,10 +130,11 @@ section! {
     /// (502).
     /// Why this default: It is twice the limit for requests, since servers may set many cookies.
     pub max_headers: u16 = count(1, MAX_HEADER_FIELDS).or(200);
-    /// HTTP: accept responses with bare line feeds, folded header fields or padded chunk sizes, as
-    /// old and embedded servers send them. Applies to probes, too.
-    /// Why this default: Parsers disagree about such messages, which enables request smuggling.
-    pub lenient: bool = flag(false);
+    /// HTTP: repair responses with bare line feeds, folded header fields or padded chunk sizes, as
+    /// old and embedded servers send them. With `false`, they cause 502. Applies to probes, too.
+    /// Why this default: Clients get only the repaired response, and its connection to the target
+    /// is not reused, so nothing can be smuggled.
+    pub lenient: bool = flag(true);
     /// If no target is available, use those that are down according to probes.
     /// Why this default: Probes are rarely wrong about every target, and sending traffic to dead
     /// servers is the worse surprise.
