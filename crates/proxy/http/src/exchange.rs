@@ -16,6 +16,7 @@ mod outcome;
 mod respond;
 mod response_scripts;
 mod serve;
+mod short_upload;
 mod upgraded;
 
 use evenkeel_config::RequestTimeouts;

@@ -29,7 +29,12 @@ impl Exchange<'_> {
             Source::Pool(pool) if let Some(max_bytes) = self.request_buffer_limit(pool) => {
                 Box::pin(self.forward_buffered(pool, max_bytes)).await
             }
-            Source::Pool(pool) => self.forward(pool).await,
+            Source::Pool(pool) => {
+                if self.may_have_short_upload() {
+                    Box::pin(self.take_short_upload()).await;
+                }
+                self.forward(pool).await
+            }
             Source::Files => return self.serve_file().await,
             Source::Fixed(status, text) => self.serve_text(status, text).await,
             Source::FixedPage(status, page) => {

@@ -69,7 +69,7 @@ fn bodies_arrive_intact_in_both_directions() {
                     );
                     assert_eq!(
                         request.field("transfer-encoding").is_some(),
-                        up == Chunked,
+                        up == Chunked && size > 16 * 1024,
                         "{what}"
                     );
                 });

@@ -331,7 +331,7 @@ fn body_timeout_fires_wherever_the_body_stalls() {
             let rejection = client.read_response().await;
             assert_eq!(
                 (rejection.status_and_reason(), world.now()),
-                ((408, "body-timeout"), secs(30)),
+                ((408, "body-timeout"), secs(30) + std::time::Duration::from_millis(10)),
                 "{part:?}"
             );
         });

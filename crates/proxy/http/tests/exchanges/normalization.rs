@@ -108,3 +108,21 @@ fn path_as_received_is_routed_by_its_canonical_form() {
         }
     });
 }
+
+#[test]
+fn a_short_chunked_upload_gets_a_length_and_a_stream_does_not() {
+    const HEAD: &str = "POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n";
+    for (pause_ms, length) in [(0, Some("5")), (5, Some("5")), (50, None)] {
+        run_scenario(ONE_TARGET, async |world| {
+            let client = connect(world);
+            client.send(format!("{HEAD}2\r\nhe\r\n")).await;
+            tokio::time::sleep(std::time::Duration::from_millis(pause_ms)).await;
+            client.send("3\r\nllo\r\n0\r\n\r\n").await;
+
+            let mut target = evenkeel_test_harness::http_proxy::accept(world).await;
+            let request = target.read_request().await;
+            assert_eq!((request.field("content-length"), &*request.body), (length, &b"hello"[..]));
+            assert_eq!(request.field("transfer-encoding").is_none(), length.is_some());
+        });
+    }
+}
