@@ -241,6 +241,24 @@ impl Head {
         }
     }
 
+    /// Spells the names of all fields as HTTP/1 clients usually do, such as `Content-Length`.
+    pub fn capitalize_names(&mut self) {
+        const IRREGULAR_WORDS: [&[u8]; 5] = [b"WebSocket", b"MD5", b"TE", b"DNT", b"SOAPAction"];
+
+        for line in &self.lines {
+            let name = &mut self.text[line.at as usize..line.colon as usize];
+            for word in name.split_mut(|byte| *byte == b'-') {
+                if let Some(known) =
+                    IRREGULAR_WORDS.iter().find(|own| own.eq_ignore_ascii_case(word))
+                {
+                    word.copy_from_slice(known);
+                } else if let Some(first) = word.first_mut() {
+                    first.make_ascii_uppercase();
+                }
+            }
+        }
+    }
+
     /// Adds a field whose value is a decimal number.
     pub fn add_number(&mut self, name: &str, number: u64) {
         self.add_with(name, |out| push_digits::<10>(out, number));

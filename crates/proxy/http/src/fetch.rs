@@ -46,6 +46,7 @@ pub(crate) use self::subrequest::Subrequests;
 use crate::body::framing::{BodyDecoder, FramingMode};
 use crate::body::transfer::Transfer;
 use crate::downstream::client::Downstream;
+use crate::downstream::client_stream::ClientVersion;
 use crate::filters::{FilterChain, Phase, RequestBodyPlan, SentRequest, TrailerRules};
 use crate::message::request::{ConnectionAuth, Request, request_limits};
 use crate::message::response::{ATTEMPTS_HEADER, Response, ResponseContext, response_limits};
@@ -375,6 +376,11 @@ impl Fetch<'_> {
         recv_buffer: &mut Buffer,
         output: &mut FetchOutput,
     ) -> Result<AttemptOutcome, FetchError> {
+        // HTTP/2 and HTTP/3 have only lower case, and small servers compare names exactly.
+        if self.requester.version() != ClientVersion::Http1 && target.transport.http1().is_some() {
+            self.request.outgoing.capitalize_names();
+        }
+
         let hedge_delay = self.hedge_delay(selector, lease);
         let upload = output.upload.insert(self.start_upload(lease, target));
         let response_ctx = self.response_context(lease);

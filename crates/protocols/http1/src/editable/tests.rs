@@ -93,3 +93,10 @@ fn edits_agree_with_a_list_of_pairs() {
         }
     }
 }
+
+#[test]
+fn names_get_their_usual_capitals() {
+    let mut head = Head::from_text("GET /a HTTP/1.1\r\nx--a: b-c\r\nsec-websocket-key: k\r\n\r\n");
+    head.capitalize_names();
+    assert_eq!(head.as_bytes(), b"GET /a HTTP/1.1\r\nX--A: b-c\r\nSec-WebSocket-Key: k\r\n\r\n");
+}
