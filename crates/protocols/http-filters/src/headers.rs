@@ -95,6 +95,19 @@ impl HeaderRules {
         }
     }
 
+    /// Moves the unconditional rules that let caches keep a response to the statuses below 400. No
+    /// purge reaches a browser that has stored an error.
+    pub fn keep_lifetimes_from_errors(&mut self) {
+        let take = |rules: &mut Vec<(Box<str>, Template)>| {
+            rules.extract_if(.., |(name, value)| gives_lifetime(name, value)).collect()
+        };
+        let rules = Self { set: take(&mut self.set), add: take(&mut self.add), ..Self::default() };
+        if !rules.is_empty() {
+            let entry = StatusRules { statuses: vec![(0, 399)], from_target: None, rules };
+            self.by_status.insert(0, entry);
+        }
+    }
+
     /// Whether `is_it` matches the name of any field that these rules remove or replace.
     #[inline]
     pub fn drops(&self, is_it: impl Fn(&str) -> bool) -> bool {
@@ -124,6 +137,24 @@ impl HeaderRules {
         rules
             .filter(|(name, _)| name.starts_with("access-control-"))
             .for_each(|(_, value)| value.add_vary(head));
+    }
+}
+
+/// Whether this field of a response may let a cache reuse it without validation.
+fn gives_lifetime(name: &str, value: &Template) -> bool {
+    let text = value.as_str().to_ascii_lowercase();
+    let is_lifetime = |directive: &str| {
+        directive.split_once('=').is_some_and(|(name, seconds)| {
+            matches!(name.trim(), "max-age" | "s-maxage") && seconds.trim() != "0"
+        })
+    };
+
+    match name {
+        "expires" => !matches!(&*text, "0" | "-1") && !text.contains("1970"),
+        "cache-control" | "cdn-cache-control" | "surrogate-control" => {
+            !text.contains("no-store") && (!value.is_fixed() || text.split(',').any(is_lifetime))
+        }
+        _ => false,
     }
 }
 

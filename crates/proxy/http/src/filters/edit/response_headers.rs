@@ -10,6 +10,7 @@ use crate::filters::{
 
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
     let mut rules = ctx.with_request_id(&ctx.policies_or_listeners().response)?;
+    rules.keep_lifetimes_from_errors();
     if rules.by_status.is_empty() {
         return Some(Box::new(ResponseHeaders(rules)));
     }
