@@ -12,6 +12,7 @@ use crate::filters::{
     CompileContext, Explanation, Filter, FilterChain, FilterState, Flow, Phase, RequestContext,
     ResponseBodyPlan, Stop,
 };
+use crate::message::event_stream::is_stream_type;
 
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
     Some(Box::new(CompressionFilter(Arc::clone(ctx.policies()?.compress.on()?))))
@@ -51,6 +52,12 @@ impl Filter for CompressionFilter {
 
     fn response_body(&self, body: &mut ResponseBodyPlan<'_>, state: &mut FilterState) {
         let Some(accepted) = state.get::<AcceptedEncoding>() else { return };
+        // An event stream would hold its compressor for hours, and leave none for pages.
+        let is_stream = body.head.get("content-type").is_some_and(is_stream_type);
+        if is_stream && body.head.get("content-length").is_none() {
+            return;
+        }
+
         let mut decision = self.0.decide(*accepted, body.head);
         // A response to HEAD has the headers that GET would have.
         if let CompressionDecision::Compressed(coding) = decision

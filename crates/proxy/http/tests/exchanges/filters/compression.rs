@@ -100,7 +100,7 @@ fn flushes_while_the_target_is_silent() {
             let (response, _) = client.send.send_request(requested, true).unwrap();
             let mut target = accept(world).await;
             target.read_request().await;
-            let head = "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n";
+            let head = "HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\ntransfer-encoding: chunked\r\n\r\n";
             target.send(head).await;
             let mut response = response.await.unwrap();
             assert_eq!(response.headers()["content-encoding"], coding);
@@ -189,5 +189,20 @@ fn head_and_304_responses_describe_the_compressed_body() {
             (Some("accept-encoding"), Some("\"a\""))
         );
         assert_eq!((response.body.len(), response.field("content-encoding")), (200, None));
+    });
+}
+
+#[test]
+fn an_event_stream_takes_no_compressor() {
+    run_scenario(&format!("{ONE_TARGET}{COMPRESS}"), async |world| {
+        let mut client = evenkeel_test_harness::http_proxy::connect(world);
+        client.send("GET / HTTP/1.1\r\nhost: a\r\naccept-encoding: gzip\r\n\r\n").await;
+        let mut target = accept(world).await;
+        target.read_request().await;
+
+        let head = "content-type: text/event-stream\r\ntransfer-encoding: chunked";
+        target.send(format!("HTTP/1.1 200 OK\r\n{head}\r\n\r\n1\r\na\r\n0\r\n\r\n")).await;
+        let response = client.read_response().await;
+        assert_eq!((response.field("content-encoding"), &*response.body), (None, &b"a"[..]));
     });
 }
