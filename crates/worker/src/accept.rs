@@ -320,14 +320,14 @@ impl WorkerContext {
                     ),
                 }
             }
-            Some(Err(TlsAcceptError::PlainHttp(stream)))
+            Some(Err(TlsAcceptError::PlainHttp(stream, first)))
                 if admitted.view.config.protocol() == Protocol::Http =>
             {
                 // This also logs it.
-                self.http.reject(admitted.client_info(), stream, Reason::PlainHttpOnTls).await;
-                return admitted.set_close_reason(Reason::PlainHttpOnTls);
+                let reason = self.http.redirect_to_tls(admitted.client_info(), stream, first).await;
+                return admitted.set_close_reason(reason);
             }
-            Some(Err(TlsAcceptError::PlainHttp(_))) => (Reason::PlainHttpOnTls, None, None),
+            Some(Err(TlsAcceptError::PlainHttp(..))) => (Reason::PlainHttpOnTls, None, None),
             Some(Err(TlsAcceptError::Failed { reason, server_name, detail })) => {
                 (reason, server_name, detail)
             }

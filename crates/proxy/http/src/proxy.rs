@@ -6,13 +6,14 @@ use std::rc::{Rc, Weak};
 
 use evenkeel_net::quic::{QuicConnection, StreamWindow};
 use evenkeel_net::{
-    BufferPool, Dial, DrainSignal, ResumedRelay, Stream, rt, take_wanted_descriptor,
+    Buffer, BufferPool, Dial, DrainSignal, ResumedRelay, Stream, rt, take_wanted_descriptor,
 };
 use evenkeel_state::{AdmittedConnection, ClientInfo};
 use evenkeel_types::Reason;
 
 use crate::downstream::connection::{self, Connection};
 use crate::downstream::h3::connection::H3Connection;
+use crate::downstream::plain_http;
 use crate::downstream::request_slot::{ClientConnection, SlotPool, new_pool};
 use crate::downstream::task::ConnectionTask;
 use crate::tunnel_acceptor::TunnelAcceptor;
@@ -116,6 +117,17 @@ impl HttpProxy {
         reason: Reason,
     ) -> impl Future<Output = ()> + use<> {
         connection::reject(Rc::clone(&self.shared), client_info, client, reason)
+    }
+
+    /// Responds to a client that has begun with plain HTTP on a port for TLS. `received` are its first
+    /// bytes. Returns the reason for the end of the connection.
+    pub fn redirect_to_tls(
+        &self,
+        client_info: ClientInfo,
+        client: Stream,
+        received: Buffer,
+    ) -> impl Future<Output = Reason> + use<> {
+        plain_http::redirect_to_tls(Rc::clone(&self.shared), client_info, client, received)
     }
 
     /// Closes the idle connections that have expired, that their target has closed, or that

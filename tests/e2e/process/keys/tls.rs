@@ -75,9 +75,7 @@ impl Backends {
         let known = anonymous.clone().with_certificate(&known);
         let served = |client: TlsClient| move |world: &Fixture| world.serves(&client).is_some();
         Some(match key {
-            "tls.certificates" => self.observable(stranger, |world| {
-                world.get("/").status_and_reason().1 == "plain-http-on-tls"
-            }),
+            "tls.certificates" => self.observable(stranger, |world| world.get("/").status == 307),
             "tls.certificates.cert" | "tls.certificates.key" => {
                 from(stranger, web(own), served(anonymous))
             }

@@ -166,12 +166,19 @@ fn plain_http_on_a_tls_port_gets_an_explanatory_error() {
     let proxy = launch(Config::http().target(&origin), &one("a"), |dir| {
         issue(dir, "a", &["a.test"], &rcgen::PKCS_ED25519);
     });
-    let output = run_ok("curl", &["-sSi", &format!("http://{}/", proxy.web())]);
-    assert!(
-        output.starts_with("HTTP/1.1 400 ")
-            && output.contains("x-evenkeel-reason: plain-http-on-tls"),
-        "{output}"
-    );
+    let url = format!("http://{}/a?b", proxy.web());
+    let output = run_ok("curl", &["-sSi", &url]);
+    let location = format!("location: https://{}/a?b\r\n", proxy.web());
+    assert!(output.starts_with("HTTP/1.1 307 ") && output.contains(&location), "{output}");
+
+    for option in ["-dsecret", "-HX-Forwarded-For: 192.0.2.1"] {
+        let output = run_ok("curl", &["-sSi", option, &url]);
+        assert!(
+            output.starts_with("HTTP/1.1 400 ")
+                && output.contains("x-evenkeel-reason: plain-http-on-tls"),
+            "{output}"
+        );
+    }
 }
 
 #[test]

@@ -178,8 +178,8 @@ impl ResolvesServerCert for ClockedResolver {
 /// Why a TLS connection could not be accepted.
 #[derive(Debug)]
 pub enum TlsAcceptError {
-    /// The client speaks plain HTTP. The stream is returned without the bytes already read.
-    PlainHttp(Stream),
+    /// The client speaks plain HTTP. The buffer has the bytes already read.
+    PlainHttp(Stream, Buffer),
     /// The caller has chosen to pass the connection through. The buffer has the bytes already read.
     Passthrough(Stream, Buffer),
     /// The handshake failed.
@@ -229,7 +229,7 @@ pub async fn accept_tls(
     }
     // TLS starts with a handshake record (0x16), HTTP with a letter of the method.
     if first.filled().first().is_some_and(u8::is_ascii_uppercase) {
-        return Err(TlsAcceptError::PlainHttp(stream));
+        return Err(TlsAcceptError::PlainHttp(stream, first));
     }
     while is_partial_hello(first.filled()) && !first.is_full() {
         let more = permit

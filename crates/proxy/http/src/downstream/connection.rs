@@ -8,7 +8,7 @@ use std::time::Duration;
 use evenkeel_http1::{ParseProgress, ParseStatus, forwarded_client, is_grpc, parse_request};
 use evenkeel_http2::PREFACE;
 use evenkeel_net::rt::{self, Deadline, Instant};
-use evenkeel_net::{DrainSignal, DrainWatch, Stream};
+use evenkeel_net::{Buffer, DrainSignal, DrainWatch, Stream};
 use evenkeel_state::{AdmittedConnection, ClientInfo, RequestFacts};
 use evenkeel_types::{ClientAddr, ListenerName, Reason};
 
@@ -557,7 +557,13 @@ impl Connection {
         let timeout = self.admitted.view.http.settings.write_timeout;
         let mut transfer = Transfer::of_whole(out.message(), &self.shared.buffers);
         let sent = self.client.send(&mut transfer, out.message(), timeout).await;
-        access_log::log_rejection(&self.admitted.client_info(), &self.client, begin, reason);
+        access_log::log_rejection(
+            &self.admitted.client_info(),
+            &self.client,
+            begin,
+            reason,
+            reason.status(),
+        );
         if sent.is_ok() { ConnectionNext::Linger } else { ConnectionNext::Close }
     }
 }
@@ -579,16 +585,28 @@ pub(crate) async fn reject(
 ) {
     let mut out = LocalResponse::new(&shared.buffers);
     local::write_error(&mut out, reason, ResponseOptions::closing(&shared.clock));
+    respond_and_close(&shared, &client_info, stream, shared.buffers.buffer(), &out, reason).await;
+}
+
+/// Sends the only response of a connection that is not served, and logs it with what was `received`.
+pub(super) async fn respond_and_close(
+    shared: &WorkerContext,
+    client_info: &ClientInfo,
+    stream: Stream,
+    received: Buffer,
+    out: &LocalResponse,
+    reason: Reason,
+) {
     let mut client = Downstream::new(
         Transport::Http1(stream),
-        shared.buffers.buffer(),
+        received,
         Deadline::after(DRAIN_IDLE_TIMEOUT),
         false,
     );
     let mut transfer = Transfer::of_whole(out.message(), &shared.buffers);
     let sent = client.send(&mut transfer, out.message(), DRAIN_IDLE_TIMEOUT).await;
     client_info.count_bytes(client.transport.received(), client.transport.sent());
-    access_log::log_rejection(&client_info, &client, (0, 0), reason);
+    access_log::log_rejection(client_info, &client, (0, 0), reason, out.head.status());
     if sent.is_ok() {
         client.linger(&|| false).await;
     }

@@ -5,6 +5,7 @@ pub(crate) mod client_stream;
 pub(crate) mod connection;
 pub(crate) mod h2;
 pub(crate) mod h3;
+pub(crate) mod plain_http;
 mod request_extras;
 mod request_head;
 pub(crate) mod request_slot;

@@ -248,6 +248,17 @@ pub(crate) fn write_redirect(
     finish_with_body(out, b"", options);
 }
 
+/// A redirect that no route has configured.
+pub(crate) fn write_temporary_redirect(
+    out: &mut LocalResponse,
+    location: &str,
+    options: ResponseOptions<'_>,
+) {
+    out.head.start_response(307, reason_phrase(307).as_bytes());
+    out.head.add("location", location.as_bytes());
+    finish_with_body(out, b"", options);
+}
+
 /// Responds with the allowed methods to an `OPTIONS` request that must not be forwarded any further
 /// (RFC 9110 §7.6.2).
 pub(crate) fn write_options(out: &mut LocalResponse, options: ResponseOptions<'_>) {

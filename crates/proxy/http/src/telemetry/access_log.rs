@@ -154,8 +154,9 @@ pub(crate) fn log_rejection(
     client: &Downstream,
     begin: (u64, u64),
     reason: Reason,
+    status: u16,
 ) {
-    client_info.count_response(reason.status());
+    client_info.count_response(status);
     if !client_info.worker.log.is_on() && !client_info.worker.tail.is_watched() {
         return;
     }
@@ -169,7 +170,7 @@ pub(crate) fn log_rejection(
         fields: LogField::OF_REQUEST.map(|field| malformed?.field(header_name(field))),
         malformed,
         detail: malformed.and_then(|head| head.detail(reason)),
-        status: reason.status(),
+        status,
         // A malformed request has not been consumed, but counts as received.
         bytes_in: client.bytes_consumed() + client.buffer.len() as u64 - begin.0,
         bytes_out: client.transport.sent() - begin.1,

@@ -217,7 +217,7 @@ fn detects_non_tls_clients() {
         let serve = async |stream: Result<Stream, TlsAcceptError>| match stream.unwrap_err() {
             TlsAcceptError::ChallengeAnswered => "challenge",
             TlsAcceptError::Passthrough(..) => "passthrough",
-            TlsAcceptError::PlainHttp(_) => "http",
+            TlsAcceptError::PlainHttp(..) => "http",
             TlsAcceptError::Other(reason) | TlsAcceptError::Failed { reason, .. } => {
                 reason.as_str()
             }
