@@ -20,7 +20,7 @@ use crate::context::WorkerContext;
 use crate::early_data::send_early_data;
 use crate::log::{self, ConnectionStats};
 use crate::outcome::PendingOutcome;
-use crate::peek;
+use crate::{peek, postgres};
 
 /// A target reads nothing before its connection is established, so a failed attempt can always be
 /// retried.
@@ -55,6 +55,7 @@ pub(crate) async fn serve(
     let ClientConnection { admitted, client, stats, .. } = &mut connection;
     let mut ahead = shared.buffers.buffer();
     let kind = wanted.as_ref().map_or(AgentKind::Streams, |routed| routed.kind);
+    let mut postgres_hello = None;
     let pool = if let Some(routed) = &mut wanted {
         std::mem::swap(&mut ahead, &mut routed.ahead);
         Ok(&routed.pool)
@@ -62,7 +63,8 @@ pub(crate) async fn serve(
         admitted.view.default_pool().ok_or(Reason::NoRoute)
     } else {
         // Boxed: rarely needed, and larger than the state of every connection.
-        Box::pin(peek::pool(admitted, client, &mut ahead, &mut stats.hello)).await
+        Box::pin(peek::pool(admitted, client, &mut ahead, &mut stats.hello, &mut postgres_hello))
+            .await
     };
     let pool = match pool {
         Ok(pool) => pool,
@@ -76,17 +78,14 @@ pub(crate) async fn serve(
     selector.set_traffic(kind);
     let mut begun = rt::Instant::now();
     stats.outcome = PendingOutcome::begin(admitted, selector.pool(), begun);
-    let reason = match connect(
-        &shared,
-        &mut selector,
-        admitted,
-        client,
-        &mut ahead,
-        stats,
-        &mut begun,
-    )
-    .await
-    {
+    let mut connected =
+        connect(&shared, &mut selector, admitted, client, &mut ahead, stats, &mut begun).await;
+    if let (Some(hello), Ok((_, target))) = (postgres_hello, &connected) {
+        let granted = Box::pin(postgres::request_tls(target, &mut ahead)).await;
+        connected = granted.and(connected);
+        ahead = *hello;
+    }
+    let reason = match connected {
         Ok((lease, target)) => {
             log::record(admitted, pool, stats, begun.elapsed(), Reason::Finished);
             let config = &admitted.view.config;

@@ -13,6 +13,7 @@ mod early_data;
 mod log;
 mod outcome;
 mod peek;
+mod postgres;
 mod proxy;
 #[cfg(test)]
 mod tests;

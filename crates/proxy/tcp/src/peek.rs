@@ -12,16 +12,20 @@ use evenkeel_state::{AdmittedConnection, ListenerView, Pool, RouteAction, TlsInf
 use evenkeel_tls::{ClientHelloPeek, peek_hello};
 use evenkeel_types::Reason;
 
+use crate::postgres;
+
 /// How long to wait for a TLS hello. Clients that speak TLS send it at once, in a packet or two.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pool that the listener's routes choose for this client. The bytes read stay in `first`, and
-/// the ClientHello information goes into `hello`, for the log.
+/// the ClientHello information goes into `hello`, for the log. For a PostgreSQL client, `first` gets
+/// its request for TLS, and `postgres_hello` the bytes that follow once the target has granted it.
 pub(crate) async fn pool<'o>(
     admitted: &'o AdmittedConnection,
     client: &Stream,
     first: &mut Buffer,
     hello: &mut Option<Rc<TlsInfo>>,
+    postgres_hello: &mut Option<Box<Buffer>>,
 ) -> Result<&'o Arc<Pool>, Reason> {
     let client_ip = admitted.live.client.ip();
     let random = random_number(admitted.worker.random());
@@ -38,7 +42,8 @@ pub(crate) async fn pool<'o>(
             ConnectionInfo { client: client_ip, random, ..ConnectionInfo::default() }
         }
         None => {
-            let read = rt::timeout(HELLO_TIMEOUT, read_client_hello(client, first)).await;
+            let read =
+                rt::timeout(HELLO_TIMEOUT, read_client_hello(client, first, postgres_hello)).await;
             let (host, protocols) = read.ok_or(Reason::TlsTimeout)??;
             if admitted.worker.log.is_on() {
                 *hello = Some(Rc::new(TlsInfo { server_name: host.clone(), ..TlsInfo::default() }));
@@ -71,20 +76,32 @@ fn reads_hello(when: &RouteConditions) -> bool {
 async fn read_client_hello(
     client: &Stream,
     first: &mut Buffer,
+    postgres_hello: &mut Option<Box<Buffer>>,
 ) -> Result<(Option<String>, Vec<String>), Reason> {
-    loop {
-        match poll_fn(|cx| client.poll_read(cx, first)).await {
-            Ok(0) => return Ok(Default::default()),
-            Ok(_) => {}
-            Err(_) => return Err(Reason::ClientReset),
-        }
+    let mut is_open = read_more(client, first).await?;
+    let is_postgres = postgres::accept_tls_request(client, first).await?;
+
+    let names = loop {
         match peek_hello(first.filled()) {
-            ClientHelloPeek::Tls { host, protocols } => return Ok((host, protocols)),
-            ClientHelloPeek::NotTls => return Ok(Default::default()),
-            ClientHelloPeek::Partial if first.is_full() => return Ok(Default::default()),
-            ClientHelloPeek::Partial => {}
+            ClientHelloPeek::Tls { host, protocols } => break (host, protocols),
+            ClientHelloPeek::Partial if is_open && !first.is_full() => {
+                is_open = read_more(client, first).await?;
+            }
+            ClientHelloPeek::Partial | ClientHelloPeek::NotTls => break Default::default(),
         }
+    };
+
+    if is_postgres {
+        *postgres_hello = Some(Box::new(first.take()));
+        first.append(&postgres::TLS_REQUEST);
     }
+    Ok(names)
+}
+
+/// Returns `false` if the client sends no more.
+async fn read_more(client: &Stream, first: &mut Buffer) -> Result<bool, Reason> {
+    let read = poll_fn(|cx| client.poll_read(cx, first)).await;
+    Ok(read.map_err(|_| Reason::ClientReset)? > 0)
 }
 
 /// What is known of a connection before it is served.

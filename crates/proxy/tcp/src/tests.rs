@@ -275,3 +275,39 @@ fn a_full_queue_rejects_at_once() {
         assert_eq!((world.waiting(), world.now()), (1, secs(0)));
     });
 }
+
+#[test]
+fn a_postgres_client_is_routed_by_the_name_in_its_handshake() {
+    const GSS_REQUEST: &[u8] = b"\0\0\0\x08\x04\xd2\x16\x30";
+    let config = format!(
+        "{ONE}\n[pool.b]\ntargets = ['10.0.0.1:2']\n\
+         [[listener.front.route]]\nwhen.host = 'b.test'\npool = 'b'"
+    );
+    let request = crate::postgres::TLS_REQUEST;
+    let extension = b"\0\x0f\0\0\0\x0b\0\x09\0\0\x06b.test";
+    let fixed = [&b"\x03\x03"[..], &[0; 32], b"\0\0\x02\x13\x01\x01\0"].concat();
+    let hello = [&b"\x16\x03\x01\0\x3e\x01\0\0\x3a"[..], &fixed, extension].concat();
+
+    for reply in [b"S", b"N"] {
+        run_scenario(&config, async |world| {
+            let client = world.connect();
+            for (sent, expected) in [(GSS_REQUEST, b"N"), (&request, b"S")] {
+                client.write(sent).await.unwrap();
+                assert_eq!(client.read().await.unwrap(), expected);
+            }
+            client.write(&hello).await.unwrap();
+
+            let target = accept(world).await;
+            assert_eq!(world.network.dialled(), [2]);
+            assert_eq!(target.read().await.unwrap(), request);
+            target.write(reply).await.unwrap();
+            if reply == b"S" {
+                assert_eq!(target.read().await.unwrap(), hello);
+                target.write(b"server hello").await.unwrap();
+                assert_eq!(client.read().await.unwrap(), b"server hello");
+            } else {
+                assert!(read_to_end(&client).await.is_err());
+            }
+        });
+    }
+}
