@@ -119,6 +119,11 @@ impl Call {
         self.state.is_at_final_chunk
     }
 
+    /// Whether the script has tried to change headers that were sent already.
+    pub fn has_late_edit(&self) -> bool {
+        self.state.has_late_edit
+    }
+
     /// The numbers on both sides of a yield are those of `lua/envoy.lua`.
     fn run(&mut self, direction: Direction, input: &Input<'_>) -> mlua::Result<u8> {
         let coroutine = match &self.coroutine {

@@ -45,6 +45,8 @@ pub(crate) struct CallState {
     pub(crate) direction: Direction,
     /// The head may grow to this length.
     pub(crate) max_head_bytes: usize,
+    /// The script has tried to change headers that were sent already.
+    pub(crate) has_late_edit: bool,
     /// The names of the fields that it has added, each followed by a space.
     pub(crate) added_names: Vec<u8>,
     /// A step that carries a message, and so is not returned through Lua.

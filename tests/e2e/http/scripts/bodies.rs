@@ -110,17 +110,31 @@ fn an_edited_page_is_compressed_and_buffered() {
 fn a_failure_in_a_stream_cuts_the_body_off_unless_it_may_pass() {
     let (origin, scripts) = (Origin::start("a"), Scripts::new());
     origin.set(|origin| origin.response_style = ResponseStyle::Chunked);
-    let late = "for chunk in h:bodyChunks() do end h:headers():add('x-late', 1)";
-    let table = scripts.table("own", "", late);
+    let table = scripts.table("own", "", "for chunk in h:bodyChunks() do end error('a secret')");
 
     let proxy = start(through(&origin, &table));
     let mut client = Client::connect(proxy.web());
     client.send(evenkeel_testkit::get("/"));
     assert!(client.try_response("GET").ok().is_none_or(|response| response.status == 503));
-    assert_logged(&proxy, "own.lua:2: the headers have been sent");
+    assert_logged(&proxy, "own.lua:2: a secret");
 
     proxy.reload(through(&origin, &format!("{table}on_error = 'pass'")));
     assert_eq!(get(&proxy, "/", "").origin(), "a");
+}
+
+#[test]
+fn a_header_after_the_last_chunk_is_logged_and_the_response_stays_whole() {
+    let scripts = Scripts::new();
+    let origin = ScriptedServer::responding_with(
+        "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n1\r\na\r\n1\r\nb\r\n0\r\n\r\n",
+    );
+    let late = "for chunk in h:bodyChunks() do end h:headers():add('x-late', 1)";
+
+    for keys in ["", "empty_last_chunk = false"] {
+        let proxy = start(through(&origin, &(scripts.table("own", "", late) + keys)));
+        assert_eq!(get(&proxy, "/", "").text(), "ab", "{keys}");
+        assert_logged(&proxy, "own.lua:2: the headers have been sent");
+    }
 }
 
 #[test]

@@ -178,6 +178,7 @@ impl Headers<'_> {
         match &mut self.message.trailers {
             Some(trailers) if self.section == Section::Trailers => Ok(trailers),
             _ if self.message.is_head_sent => {
+                self.call.has_late_edit = true;
                 fail("the headers have been sent; change them before bodyChunks() or trailers()")
             }
             _ => Ok(&mut self.message.head),

@@ -117,10 +117,12 @@ impl ScriptStream {
         Ok(())
     }
 
-    /// A response stays whole if the script fails only at the empty chunk that we have added. A request
-    /// does not, because the rest of the script may be a guard.
+    /// A response stays whole if the script fails only at the empty chunk that we have added, or by
+    /// changing a header after the last chunk. A request does not, because the rest of the script may be a guard.
     fn on_error(&self, script: &RunningScript) -> OnFilterError {
-        let is_whole = script.call.is_at_final_chunk() && !self.has_emptied_chunk;
+        let is_harmless =
+            script.call.is_at_final_chunk() || (self.has_ended && script.call.has_late_edit());
+        let is_whole = is_harmless && !self.has_emptied_chunk;
         if is_whole && self.direction == Direction::Response {
             OnFilterError::Pass
         } else {
