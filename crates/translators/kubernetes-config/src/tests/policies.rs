@@ -426,3 +426,43 @@ fn a_route_of_two_gateways_on_one_port_has_the_policies_of_both() {
         assert!(cluster.events().contains("PoliciesJoined HTTPRoute a/r"), "{guarded}");
     }
 }
+
+#[test]
+fn every_key_of_the_definition_is_accepted() {
+    let samples = [
+        OFFICE,
+        LOGIN,
+        PASSWORD,
+        TOKEN,
+        "ban_on: [401, 404]",
+        "buffer: true",
+        "challenge: {when: always}",
+        "compress: true",
+        "cors: true",
+        "deny: 10.0.0.0/8",
+        "errors: true",
+        "firewall: {name: main}",
+        "headers: {response: {set: {x-a: b}}}",
+        "login: {provider: staff, everyone: true}",
+        "maintenance: true",
+        "max_body_bytes: 1MiB",
+        "max_requests: 10",
+        "rate_limit: {rate: 10/s}",
+        "security_headers: true",
+        "timeouts: {response: 5s}",
+    ];
+    let definition = policy_definition();
+    let schema = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+    let keys = schema["properties"]["spec"]["properties"].as_object().unwrap();
+
+    for key in keys.keys().filter(|key| *key != "targetRefs") {
+        let sample = samples.iter().find(|sample| sample.starts_with(&format!("{key}:")));
+        let mut cluster = cluster("");
+        cluster.policy(
+            "a/p",
+            "HTTPRoute r",
+            sample.unwrap_or_else(|| panic!("no sample of {key}")),
+        );
+        assert_eq!(cluster.policy_problems("a/p"), "", "{key}");
+    }
+}

@@ -139,6 +139,9 @@ impl<'o> Policy<'o> {
             *name = "probe".into();
         }
 
+        // So does the provider of a login, without which its other keys cannot be read.
+        keys.remove("login");
+
         // The key set may come from another policy. One with HTTPS would need the system's authorities.
         let jwt = keys.entry("jwt").or_insert_with(|| json!({}));
         if combine::only_narrows(jwt) {
@@ -169,8 +172,8 @@ fn check_keys(written: &Keys) -> Result<(), Problem> {
         }
 
         // `jwt: false` would switch a guard off.
-        let is_list = ["allow", "deny"].contains(&name.as_str());
-        if keys::role(name) == Some(Role::Guard) && !is_list && !value.is_object() {
+        let takes_table = keys::all().any(|key| key.name == name && key.kind.section().is_some());
+        if keys::role(name) == Some(Role::Guard) && takes_table && !value.is_object() {
             return Err(invalid(format!("{name} must be a table of keys")));
         }
     }
