@@ -13,6 +13,8 @@ const UNSTORED: [&str; 6] = [
 ];
 /// These describe the stored body, so a 304 cannot change them (§3.2).
 const BOUND_TO_BODY: [&str; 4] = ["content-encoding", "content-md5", "content-range", "etag"];
+/// With these, a request may get less than the complete response.
+const SELECTORS: [&str; 4] = ["range", "if-range", "if-none-match", "if-modified-since"];
 /// Each validator, and the condition that carries it.
 const VALIDATORS: [(&str, &str); 2] =
     [("etag", "if-none-match"), ("last-modified", "if-modified-since")];
@@ -54,15 +56,38 @@ pub fn has_validator(response: &Head) -> bool {
 pub fn make_fetch_request(out: &mut Head, request: &Head, stored: Option<&Head>) {
     out.start_request("GET", request.target());
     out.append(request);
-    out.remove_if(|name| {
-        is_among(name, &["range", "if-range", "if-none-match", "if-modified-since"])
-    });
+    out.remove_if(|name| is_among(name, &SELECTORS));
 
     for (validator, condition) in VALIDATORS {
         if let Some(value) = stored.and_then(|stored| stored.get(validator)) {
             out.add(condition, value);
         }
     }
+}
+
+/// Whether a request may have a signature over its method, range and conditions, as those for object
+/// stores do. Such a request must reach its target unchanged.
+pub fn is_signed(request: &Head) -> bool {
+    let has_signature = |credentials: &[u8]| {
+        let scheme = credentials.split(|byte| *byte == b' ').next().unwrap_or_default();
+        !scheme.eq_ignore_ascii_case(b"basic") && !scheme.eq_ignore_ascii_case(b"bearer")
+    };
+    // A presigned URL lists its fields in `X-Amz-SignedHeaders` or `X-Goog-SignedHeaders`.
+    let signs_fields = |parameter: &str| {
+        let (name, fields) = parameter.split_once('=').unwrap_or_default();
+        name.ends_with("-SignedHeaders") && (fields.contains("range") || fields.contains("if-"))
+    };
+
+    request.get_all("authorization").any(has_signature)
+        || request.get("signature").is_some()
+        || request.target().split(['?', '&']).skip(1).any(signs_fields)
+}
+
+/// Whether the cache may send [its own request](make_fetch_request) in place of this one.
+pub fn allows_fetch_request(request: &Head) -> bool {
+    let is_plain =
+        request.method() == "GET" && !request.iter().any(|(name, _)| is_among(name, &SELECTORS));
+    is_plain || !is_signed(request)
 }
 
 /// The request fields that a response depends on.

@@ -36,7 +36,10 @@ pub use disk::record::{DiskKey, Record};
 pub use disk::transfers::{BlockClaim, Follower, Location, Transfers};
 pub use entry::{Entry, NewEntry};
 pub use fetches::{FetchEnd, FetchId, FetchWaiter};
-pub use fields::{copy_stored_fields, has_validator, make_fetch_request, updated_head};
+pub use fields::{
+    allows_fetch_request, copy_stored_fields, has_validator, is_signed, make_fetch_request,
+    updated_head,
+};
 pub use policy::{Freshness, Privacy, Receipt, is_server_failure};
 pub use purge::{Purge, PurgeError, PurgeKind};
 pub use ranges::{Part, complete_head, range_validator, widen_range};

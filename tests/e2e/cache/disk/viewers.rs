@@ -108,17 +108,11 @@ fn a_signed_range_keeps_its_conditions() {
 }
 
 #[test]
-fn small_signed_ranges_cause_only_one_denied_fetch() {
+fn signed_ranges_cause_no_other_fetch() {
     let (files, folder) = (FileServer::start(), TempDir::new());
     let proxy =
         start_loaded(on_disk(&files, folder.path(), 64, "cache.store_despite = 'credentials'"));
     let signed = ["range: bytes=0-9", "authorization: GET bytes=0-9"];
-
-    assert_eq!(get(&proxy, "/5000000/a", &signed).status, 206);
-    wait_until("the block to be denied", WAIT_TIMEOUT, || {
-        files.take_responses().iter().any(|(status, _)| *status == 403)
-    });
-    proxy.admin.assert_idle();
 
     for _ in 0..5 {
         assert_eq!(get(&proxy, "/5000000/a", &signed).status, 206);

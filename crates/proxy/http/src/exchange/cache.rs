@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use evenkeel_cache::{
     CacheDetail, CacheResult, CacheStatus, FetchEnd, FetchRole, FetchTicket, FetchWaiter, Lookup,
-    is_server_failure,
+    allows_fetch_request, is_server_failure,
 };
 use evenkeel_http1::Method;
 use evenkeel_net::rt::{self, Either, Instant};
@@ -175,6 +175,11 @@ impl Exchange<'_> {
             return StoredResponse::new(entry, CacheStatus::new(result, None));
         }
 
+        // Without a fetch in the background, nothing would renew the response.
+        if !allows_fetch_request(&self.request.outgoing) {
+            return None;
+        }
+
         let config = &query.policy.config;
         let detail = if entry.freshness.may_serve_while_revalidating(now, config) {
             CacheDetail::Revalidating
@@ -314,6 +319,7 @@ impl Exchange<'_> {
         is_promising
             && !query.is_repeated.get()
             && self.request.method == Method::Get
+            && allows_fetch_request(&self.request.outgoing)
             && !query.key.privacy.forbids_storing
             && self.last_refusal(query, lookup).is_none()
     }
@@ -322,7 +328,7 @@ impl Exchange<'_> {
         let is_current = lookup.entry().is_some_and(|entry| {
             entry.freshness.is_fresh(self.started.into_std()) || !entry.body.is_settled()
         });
-        if is_current || query.key.privacy.forbids_storing {
+        if is_current || query.key.privacy.forbids_storing || !allows_fetch_request(&self.request.outgoing) {
             return;
         }
 

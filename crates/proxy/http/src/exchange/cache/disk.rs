@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use evenkeel_cache::{
-    CacheResult, CacheStatus, Entry, FetchTicket, Lookup, range_validator, widen_range,
+    CacheResult, CacheStatus, Entry, FetchTicket, Lookup, is_signed, range_validator, widen_range,
 };
 use evenkeel_disk::store::{BLOCK_BYTES, SmallObject};
 use evenkeel_http1::Method;
@@ -138,13 +138,12 @@ impl Exchange<'_> {
         is_one_block_enough.then(|| start..start.saturating_add(BLOCK_BYTES))
     }
 
-    /// A signature in `Authorization` may cover the range, as it does for S3.
     fn widened_range(&self, query: &CacheQuery<'_>) -> Option<Range<u64>> {
         let request = &self.request.outgoing;
         let may_change = query.policy.config.disk
             && !query.is_repeated.get()
             && !query.key.privacy.forbids_storing
-            && request.get("authorization").is_none();
+            && !is_signed(request);
         widen_range(request.get("range").filter(|_| may_change)?, BLOCK_BYTES)
     }
 
@@ -165,7 +164,7 @@ impl Exchange<'_> {
 
         let is_complete = access.open.as_ref().is_some_and(|open| open.copy.object.is_complete());
         let cache = Arc::clone(&self.admitted.worker.cache);
-        let fetch = self.range_fetcher(query, entry, &range);
+        let fetch = self.range_fetcher(query, entry);
         let reader = Box::new(BlockReader::new(Arc::clone(entry), cache, access, fetch, range));
         if is_being_stored || query.is_repeated.get() || self.request.method == Method::Head {
             return Ok(Some(reader));

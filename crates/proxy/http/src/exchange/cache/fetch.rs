@@ -8,7 +8,7 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use evenkeel_cache::{FetchId, has_validator};
+use evenkeel_cache::{FetchId, has_validator, is_signed};
 use evenkeel_http1::{Head, Method};
 use evenkeel_net::Pooled;
 use evenkeel_net::rt::{self, Either};
@@ -45,6 +45,7 @@ impl Exchange<'_> {
     ) -> Option<Fetched> {
         let mut own_head = None;
         if self.request.method == Method::Get
+            && !is_signed(&self.request.outgoing)
             && (fill.stale.as_ref().is_some_and(|stale| has_validator(&stale.head))
                 || self.blocks_to_fetch(query, &fill).is_some())
         {
@@ -144,6 +145,10 @@ impl Exchange<'_> {
     }
 
     fn fetch_head(&self, query: &CacheQuery<'_>, fill: &mut Fill) -> Pooled<Head> {
+        if is_signed(&self.request.outgoing) {
+            return self.whole_request(None);
+        }
+
         fill.requested = self.blocks_to_fetch(query, fill);
         let stale = fill.stale.as_ref().map(|stale| &stale.head);
         fill.is_validating = stale.is_some_and(has_validator);

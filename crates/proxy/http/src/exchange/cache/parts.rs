@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use evenkeel_cache::{Entry, Part, Privacy, Receipt, Sender, range_validator};
+use evenkeel_cache::{Entry, Part, Privacy, Receipt, Sender, is_signed, range_validator};
 use evenkeel_config::Caching;
 use evenkeel_state::{FetchKind, Pool, TargetStatus};
 use evenkeel_types::{Reason, TargetId};
@@ -33,8 +33,6 @@ struct PartRequest {
     sender: Option<TargetId>,
     privacy: Privacy,
     config: Arc<Caching>,
-    /// The bytes that the client asks for, and its `Range`, which a signature may cover.
-    own_range: Option<(Range<u64>, Vec<u8>)>,
 }
 
 enum PartError {
@@ -44,13 +42,16 @@ enum PartError {
 }
 
 impl Exchange<'_> {
-    /// `None` if no other response can be combined with this one. `range` is the client's.
+    /// `None` if no other response can be combined with this one, or the request must not be changed.
     pub(super) fn range_fetcher(
         &self,
         query: &CacheQuery<'_>,
         entry: &Arc<Entry>,
-        range: &Range<u64>,
     ) -> Option<FetchRange> {
+        if is_signed(&self.request.outgoing) {
+            return None;
+        }
+
         let mut head = self.whole_request(None);
         head.add("if-range", range_validator(&entry.head)?);
 
@@ -59,15 +60,12 @@ impl Exchange<'_> {
             head.set("accept-encoding", "identity");
         }
 
-        let is_signed = head.get("authorization").is_some();
-        let written = if is_signed { self.request.outgoing.get("range") } else { None };
         let request = Rc::new(PartRequest {
             template: self.detached_fetch(query, head)?,
             entry: Arc::clone(entry),
             sender: find_sender(query.pool, &entry.sender),
             privacy: query.key.privacy,
             config: Arc::clone(&query.policy.config),
-            own_range: written.map(|value| (range.clone(), value.to_vec())),
         });
         Some(Box::new(move |range| Box::pin(Rc::clone(&request).fetch(range))))
     }
@@ -113,10 +111,7 @@ impl PartRequest {
     ) -> Result<FetchedPart, PartError> {
         let mut detached = self.template.copy();
         detached.preferred = preferred;
-        match &self.own_range {
-            Some((own, written)) if own == range => detached.request.outgoing.add("range", written),
-            _ => detached.request.outgoing.add("range", range_value(range)),
-        }
+        detached.request.outgoing.add("range", range_value(range));
 
         let pool = Arc::clone(detached.pool.shared());
         let target = Rc::clone(&detached.target);
