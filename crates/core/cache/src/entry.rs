@@ -1,6 +1,8 @@
 //! One stored response.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use evenkeel_config::Caching;
@@ -42,6 +44,7 @@ pub struct Entry {
     pub(crate) selector: Box<[u8]>,
     /// Until when it counts that a fetch for its successor has timed out.
     timed_out_until: Mutex<Option<Instant>>,
+    is_refused: AtomicBool,
     reservation: Reservation,
 }
 
@@ -72,6 +75,7 @@ impl Entry {
             varying,
             selector,
             timed_out_until: Mutex::default(),
+            is_refused: AtomicBool::new(false),
             reservation,
         }
     }
@@ -85,6 +89,17 @@ impl Entry {
     pub fn has_timed_out(&self, now: Instant) -> bool {
         let until = *self.timed_out_until.lock();
         until.is_some_and(|until| now < until)
+    }
+
+    /// Notes that the target has refused to renew it.
+    pub fn set_refused(&self) {
+        self.is_refused.store(true, Relaxed);
+    }
+
+    /// Whether the target has refused to renew it. That may have been the fault of one request, so it
+    /// stays for when the target fails, but every other request goes to the target.
+    pub fn is_refused(&self) -> bool {
+        self.is_refused.load(Relaxed)
     }
 
     /// Whether the bytes in a further response of the same version may be added to its body, and so reach

@@ -337,6 +337,11 @@ impl Fill {
         // One client's bad request must not remove what keeps the site up for the others.
         let is_outdated = status < 400 || matches!(status, 401 | 403 | 404 | 410 | 451);
 
+        let is_refusal = matches!(status, 400..500) && !matches!(status, 408 | 416 | 429);
+        if is_refusal && let Some(stale) = &self.stale {
+            stale.set_refused();
+        }
+
         if is_server_failure(status) {
             // No marker, since a pool that fails needs shared fetches most.
             drop(self.ticket);

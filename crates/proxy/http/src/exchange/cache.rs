@@ -176,7 +176,7 @@ impl Exchange<'_> {
         }
 
         // Without a fetch in the background, nothing would renew the response.
-        if !allows_fetch_request(&self.request.outgoing) {
+        if !allows_fetch_request(&self.request.outgoing) || entry.is_refused() {
             return None;
         }
 
@@ -328,7 +328,10 @@ impl Exchange<'_> {
         let is_current = lookup.entry().is_some_and(|entry| {
             entry.freshness.is_fresh(self.started.into_std()) || !entry.body.is_settled()
         });
-        if is_current || query.key.privacy.forbids_storing || !allows_fetch_request(&self.request.outgoing) {
+        if is_current
+            || query.key.privacy.forbids_storing
+            || !allows_fetch_request(&self.request.outgoing)
+        {
             return;
         }
 
