@@ -80,6 +80,8 @@ pub enum CacheDetail {
     Partial,
     /// The response is an event stream, or announces trailers.
     Stream,
+    /// Only the close of its connection ends the body, so a truncated one looks complete.
+    NoLength,
     /// The response has `X-Accel-Redirect`.
     AccelRedirect,
     /// The body exceeds the limit.
@@ -122,6 +124,7 @@ impl CacheDetail {
             Self::Vary => "vary",
             Self::Partial => "partial",
             Self::Stream => "stream",
+            Self::NoLength => "no-length",
             Self::AccelRedirect => "accel-redirect",
             Self::TooLarge => "too-large",
             Self::Memory => "memory",

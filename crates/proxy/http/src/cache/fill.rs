@@ -319,6 +319,8 @@ impl Fill {
             CacheDetail::Stream
         } else if is_too_large {
             CacheDetail::TooLarge
+        } else if response.framing == Framing::UntilClose {
+            CacheDetail::NoLength
         } else if (is_part && !self.is_own_part(leased)) || ctx.request.method() == "HEAD" {
             CacheDetail::Partial
         } else if worker.is_memory_scarce() {
