@@ -42,7 +42,7 @@ fn is_given_up(mut fetch: Fetch) -> bool {
 }
 
 #[test]
-fn without_a_strong_validator_a_distant_range_shares_the_fetch_of_the_whole_body() {
+fn without_a_strong_validator_a_distant_range_is_forwarded() {
     let (target, folder) = (ManualTarget::start(), TempDir::new());
     let proxy = start_patient(&target, &folder);
     let body = digits(6 * MIB);
@@ -55,11 +55,13 @@ fn without_a_strong_validator_a_distant_range_shares_the_fetch_of_the_whole_body
     let mut whole = send(&proxy, "GET /", &[]);
     whole.reader().head().unwrap();
     let mut second = send(&proxy, "GET /", &["range: bytes=6291446-"]);
-    fetch.write(&body[10..]);
+    let own = target.next();
+    assert_eq!(own.request.header("range"), Some("bytes=6291446-"));
+    own.respond("cache-control: no-store", "own");
+    assert_eq!(second.response("GET").text(), "own");
 
-    for client in [&mut first, &mut second] {
-        assert_eq!(client.response("GET").text(), body[body.len() - 10..]);
-    }
+    fetch.write(&body[10..]);
+    assert_eq!(first.response("GET").text(), body[body.len() - 10..]);
 }
 
 #[test]

@@ -138,11 +138,20 @@ impl Transfers {
         length
     }
 
+    /// Whether a transfer has this position in its present block, or is about to reach it.
+    pub fn is_near(&self, position: u64) -> bool {
+        self.state.lock().transfers.iter().any(|own| self.is_about_to_reach(own, position))
+    }
+
     fn coming<'s>(&self, state: &'s State, position: u64) -> Option<&'s Transfer> {
-        state.transfers.iter().filter(|own| own.range.contains(&position)).find(|own| {
-            let distance = position / self.block_bytes - own.range.start / self.block_bytes;
-            state.is_sequential || distance <= MAX_AWAITED_BLOCKS
-        })
+        let mut covering = state.transfers.iter().filter(|own| own.range.contains(&position));
+        covering.find(|own| state.is_sequential || self.is_about_to_reach(own, position))
+    }
+
+    fn is_about_to_reach(&self, transfer: &Transfer, position: u64) -> bool {
+        let first_block = transfer.range.start / self.block_bytes;
+        transfer.range.contains(&position)
+            && position / self.block_bytes - first_block <= MAX_AWAITED_BLOCKS
     }
 
     fn add(self: &Arc<Self>, state: &mut State, range: Range<u64>) -> Option<BlockClaim> {

@@ -95,6 +95,10 @@ impl BlockReader {
     /// Waits until the first bytes are checked, and the first missing ones are on their way, so that a
     /// failure can still be replaced by another response.
     pub(crate) async fn prepare(&self) -> Result<(), Reason> {
+        if self.0.borrow().is_far_ahead() {
+            return Err(Reason::CacheFailed);
+        }
+
         self.0.borrow_mut().follow_to_first_gap();
         poll_fn(|cx| self.0.borrow_mut().poll_source(cx)).await?;
 
@@ -260,6 +264,17 @@ impl Reader {
             }
             Location::Missing(_) => self.fetch_directly().map(Some),
         })
+    }
+
+    /// Whether it cannot fetch its first block, and would have to wait for many others before it.
+    fn is_far_ahead(&self) -> bool {
+        let (None, Some(open)) = (&self.fetch, &self.access.open) else { return false };
+        let position = self.left.start;
+
+        // A transfer stores a block before it moves on, so the disk is asked last.
+        !self.left.is_empty()
+            && !open.copy.transfers.is_near(position)
+            && !open.copy.object.has_block(position / BLOCK_BYTES)
     }
 
     /// Returns the first block that is neither stored nor about to arrive, and follows the transfers of
