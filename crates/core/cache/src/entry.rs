@@ -45,6 +45,8 @@ pub struct Entry {
     /// Until when it counts that a fetch for its successor has timed out.
     timed_out_until: Mutex<Option<Instant>>,
     is_refused: AtomicBool,
+    /// Until when it counts that a further part could not be shared.
+    unshared_until: Mutex<Option<Instant>>,
     reservation: Reservation,
 }
 
@@ -76,6 +78,7 @@ impl Entry {
             selector,
             timed_out_until: Mutex::default(),
             is_refused: AtomicBool::new(false),
+            unshared_until: Mutex::default(),
             reservation,
         }
     }
@@ -100,6 +103,17 @@ impl Entry {
     /// stays for when the target fails, but every other request goes to the target.
     pub fn is_refused(&self) -> bool {
         self.is_refused.load(Relaxed)
+    }
+
+    /// Notes that a further part could not be shared, which counts until this time.
+    pub fn set_unshared_part(&self, until: Instant) {
+        *self.unshared_until.lock() = Some(until);
+    }
+
+    /// Whether a further part could not be shared recently.
+    pub fn has_unshared_parts(&self, now: Instant) -> bool {
+        let until = *self.unshared_until.lock();
+        until.is_some_and(|until| now < until)
     }
 
     /// Whether the bytes in a further response of the same version may be added to its body, and so reach

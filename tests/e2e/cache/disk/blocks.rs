@@ -168,9 +168,7 @@ fn a_private_part_completes_a_response_that_has_begun_and_reaches_no_other_clien
     assert_eq!(subscriber.response("GET").text(), "012345012");
 
     let mut visitor = send(&proxy, "GET /", &["range: bytes=-2"]);
-    for _ in 0..2 {
-        target.next().write("HTTP/1.1 403 X\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
-    }
+    target.next().write("HTTP/1.1 403 X\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
     assert_eq!(visitor.response("GET").status, 403);
 }
 

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use evenkeel_cache::{Entry, Part, Privacy, Receipt, Sender, is_signed, range_validator};
 use evenkeel_config::Caching;
@@ -24,6 +24,8 @@ use crate::upstream::leased_response::LeasedResponse;
 
 /// So many targets are asked for the stored version. Each may have another validator for the same file.
 const MAX_ASKED_TARGETS: usize = 8;
+/// For how long requests for missing blocks are forwarded, after a part could not be shared.
+const UNSHARED_PART_MEMORY: Duration = Duration::from_secs(60);
 
 /// One client's requests for more of a body.
 struct PartRequest {
@@ -48,7 +50,8 @@ impl Exchange<'_> {
         query: &CacheQuery<'_>,
         entry: &Arc<Entry>,
     ) -> Option<FetchRange> {
-        if is_signed(&self.request.outgoing) {
+        // A part that is not shared is of no use, and the client's own request would follow it.
+        if is_signed(&self.request.outgoing) || entry.has_unshared_parts(self.started.into_std()) {
             return None;
         }
 
@@ -145,6 +148,9 @@ impl PartRequest {
         let at = leased.arrived.into_std();
         let receipt = Receipt { at, date: SystemTime::now(), delay: fetch.stats.waited };
         let is_shared = entry.accepts_part(head, self.privacy, &self.config, receipt);
+        if !is_shared {
+            entry.set_unshared_part(at + UNSHARED_PART_MEMORY);
+        }
         if is_shared
             && head.status() == 200
             && let Some(copy) = DiskCopy::of(&entry.body)
