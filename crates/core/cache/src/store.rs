@@ -285,8 +285,16 @@ impl ResponseCache {
     }
 
     /// The transfers of such a body, whose blocks count as memory of this cache.
-    pub fn new_transfers(&self, length: u64, block_bytes: u64) -> Arc<Transfers> {
-        Arc::new(Transfers::new(&self.memory, length, block_bytes))
+    pub fn new_transfers(self: &Arc<Self>, length: u64, block_bytes: u64) -> Arc<Transfers> {
+        Arc::new(Transfers::new(&self.memory, Arc::downgrade(self), length, block_bytes))
+    }
+
+    /// Evicts responses of at least so many bytes, if there are that many.
+    pub(crate) fn evict(&self, bytes: u64) {
+        let Some(index) = self.index.get() else { return };
+        let _locked = self.lock();
+        index.set_capacity(index.weight().saturating_sub(bytes));
+        index.set_capacity(self.index_capacity());
     }
 
     /// Whether a response is stored. If so, any later removal discards the copy that its body has now.

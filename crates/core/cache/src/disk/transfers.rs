@@ -5,13 +5,14 @@
 //! transfer that is about to reach them, or else claims them itself.
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
 use crate::memory::{Memory, Reservation};
+use crate::store::ResponseCache;
 
 /// A reader waits for a transfer that is at most so many blocks before its own.
 const MAX_AWAITED_BLOCKS: u64 = 1;
@@ -23,6 +24,8 @@ const GUARANTEED_TRANSFERS: u64 = 16;
 #[derive(Debug)]
 pub struct Transfers {
     memory: Arc<Memory>,
+    /// Its responses make room for blocks.
+    cache: Weak<ResponseCache>,
     length: u64,
     block_bytes: u64,
     state: Mutex<State>,
@@ -68,8 +71,13 @@ pub enum Location {
 }
 
 impl Transfers {
-    pub(crate) fn new(memory: &Arc<Memory>, length: u64, block_bytes: u64) -> Self {
-        Self { memory: Arc::clone(memory), length, block_bytes, state: Mutex::default() }
+    pub(crate) fn new(
+        memory: &Arc<Memory>,
+        cache: Weak<ResponseCache>,
+        length: u64,
+        block_bytes: u64,
+    ) -> Self {
+        Self { memory: Arc::clone(memory), cache, length, block_bytes, state: Mutex::default() }
     }
 
     /// Lets readers wait for a transfer however distant it is.
@@ -154,6 +162,21 @@ impl Transfers {
             && position / self.block_bytes - first_block <= MAX_AWAITED_BLOCKS
     }
 
+    /// Evicts responses from memory if need be, until the blocks of all transfers take half of it.
+    fn reserve_block(&self, reservation: &Reservation, capacity: usize) -> bool {
+        if reservation.try_resize(capacity) {
+            return true;
+        }
+
+        let in_transfers = self.memory.transfers.load(Relaxed) * self.block_bytes;
+        if in_transfers < self.memory.limit.load(Relaxed) / 2
+            && let Some(cache) = self.cache.upgrade()
+        {
+            cache.evict(capacity as u64);
+        }
+        reservation.try_resize(capacity)
+    }
+
     fn add(self: &Arc<Self>, state: &mut State, range: Range<u64>) -> Option<BlockClaim> {
         let reservation = Reservation::new(&self.memory, 0);
         let capacity = self.block_bytes.min(self.length) as usize;
@@ -163,7 +186,7 @@ impl Transfers {
 
         if self.memory.transfers.load(Relaxed) < GUARANTEED_TRANSFERS {
             reservation.resize(capacity);
-        } else if !reservation.try_resize(capacity) {
+        } else if !self.reserve_block(&reservation, capacity) {
             return None;
         }
         self.memory.transfers.fetch_add(1, Relaxed);

@@ -139,7 +139,7 @@ impl Copies {
     /// Adds an object to the store. Lookups find its copy, and so never miss its file.
     pub(super) fn create(
         self: &Arc<Self>,
-        cache: &ResponseCache,
+        cache: &Arc<ResponseCache>,
         record: Record,
         is_hidden: bool,
         create: impl FnOnce(Vec<u8>) -> Option<Arc<OpenObject>>,
@@ -156,7 +156,7 @@ impl Copies {
     /// Opens an object of the index. This blocks.
     pub(super) fn open(
         self: &Arc<Self>,
-        cache: &ResponseCache,
+        cache: &Arc<ResponseCache>,
         store: &Arc<Store>,
         name: ObjectName,
     ) -> Result<OpenCopy, StoreError> {
@@ -166,7 +166,7 @@ impl Copies {
     /// The same with another way to get the object and its metadata, unless it has a copy already.
     pub(super) fn open_with(
         self: &Arc<Self>,
-        cache: &ResponseCache,
+        cache: &Arc<ResponseCache>,
         name: ObjectName,
         read: &ReadObject<'_>,
     ) -> Result<OpenCopy, StoreError> {
@@ -195,7 +195,7 @@ impl Copies {
 
     fn new_copy(
         self: &Arc<Self>,
-        cache: &ResponseCache,
+        cache: &Arc<ResponseCache>,
         file: Arc<OpenObject>,
         record: Record,
     ) -> OpenCopy {
