@@ -32,6 +32,9 @@ pub struct CachePurge {
 pub struct Purged {
     /// How many responses this node has removed.
     pub removed: usize,
+    /// Whether the purge also covers responses on its disk, which `removed` does not count.
+    #[serde(default)]
+    pub also_on_disk: bool,
     /// The other nodes that have applied it.
     pub confirmed_nodes: Vec<String>,
     /// How many have not. They apply it when they reach this process again.

@@ -16,7 +16,7 @@ use evenkeel_admin::{
 use evenkeel_admin_api::{
     Connection, Deployment, Explain, Explanation, OldProcess, OtherNode, Plan, Purged, Resumed,
 };
-use evenkeel_cache::Purge;
+use evenkeel_cache::{Purge, PurgeKind};
 use evenkeel_config::edit::{RouteChange, RouteKeys};
 use evenkeel_config::{Change, Check, Config, Hints, certificate_errors, effective_config};
 use evenkeel_deploy::{DeployError, Deployer};
@@ -362,12 +362,14 @@ impl ProcessControl for BalancerControl {
 
     fn purge_cache(&self, purge: Purge) -> ControlFuture<'_, Purged> {
         Box::pin(async move {
+            let also_on_disk = purge.kind() != PurgeKind::Url
+                && self.balancer.registry.cache().second_level().is_some();
             let PurgeOutcome { removed, confirmed, late } = self.balancer.purger.purge(purge).await;
 
             // A connected node without the topic runs a release that has no cache.
             let (connected, expected) = self.balancer.peers.counts();
             let unconfirmed_nodes = late + expected.saturating_sub(connected);
-            Ok(Purged { removed, confirmed_nodes: confirmed, unconfirmed_nodes })
+            Ok(Purged { removed, also_on_disk, confirmed_nodes: confirmed, unconfirmed_nodes })
         })
     }
 

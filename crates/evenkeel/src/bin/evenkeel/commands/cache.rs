@@ -22,7 +22,9 @@ pub(crate) fn run(global: &GlobalArgs, command: CacheCommand) -> Result<Exit, Cl
         [] => String::new(),
         nodes => format!(" here; also purged on {}", sanitize(&nodes.join(", "))),
     };
-    let exit = output::print(&format!("removed {} {noun}{others}\n", purged.removed))?;
+    let on_disk =
+        if purged.also_on_disk { " from memory, and all that match from the disk" } else { "" };
+    let exit = output::print(&format!("removed {} {noun}{on_disk}{others}\n", purged.removed))?;
 
     match purged.unconfirmed_nodes {
         0 => Ok(exit),

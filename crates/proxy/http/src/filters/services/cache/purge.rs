@@ -68,8 +68,11 @@ fn select(target: &[u8], is_regex: bool) -> (PurgeKind, &[u8]) {
 pub(super) async fn execute(request: &mut SuspendedRequest<'_>) -> Result<(), Interrupt> {
     let purge = request.state.take::<Purge>().ok_or(Interrupt::Reject(Reason::Internal))?;
     let purges = &request.worker.purges;
+    let has_disk = request.worker.cache.second_level().is_some();
+    let also_on_disk = has_disk && purge.kind() != PurgeKind::Url;
     let removed = purges.execute(purge).await.ok_or(Interrupt::Reject(Reason::Overloaded))?;
 
-    let body = format!("purged {removed} stored responses\n");
+    let on_disk = if also_on_disk { " in memory, and all that match on the disk" } else { "" };
+    let body = format!("purged {removed} stored responses{on_disk}\n");
     Err(Interrupt::Respond { reason: Reason::RouteResponse, status: 200, body })
 }
