@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use evenkeel_testkit::{Client, Config, Evenkeel, Origin, Response, WAIT_TIMEOUT, wait_until};
 
-use crate::support::start;
+use crate::support::{run_in, start};
 
 /// One request from this address of the loopback network, after `preamble`.
 fn get(proxy: &Evenkeel, from: &str, preamble: &[u8], path: &str, lines: &str) -> Response {
@@ -112,5 +112,30 @@ fn hashing_affinity_and_the_log_use_the_forwarded_address() {
         let log = proxy.access_log();
         let line = log.iter().find(|line| line["client"] == "192.0.2.7:0").unwrap();
         assert!(line["proxy"].as_str().unwrap().starts_with("127.0.0.1:"), "{line}");
+    }
+}
+
+#[test]
+fn a_site_is_not_redirected_if_a_trusted_proxy_reports_https() {
+    const SITE: &str = "[site.'a.test']\ntargets = ['10.0.0.1:1']\n\
+        route = [{ when.path = '/api/**', targets = ['10.0.0.2:1'] }]\n\
+        [listener.http]\nbind = ':80'\nprotocol = 'http'\nhttp.trust_forwarded = '192.0.2.1'\n";
+    const RESTRICTED: &str = "[listener.https]\nbind = ':443'\nprotocol = 'http'\n\
+        tls.automatic = true\nallow = '10.0.0.0/8'";
+    let dir = evenkeel_testkit::TempDir::new();
+
+    for (more, from, scheme, path, expected) in [
+        ("", "192.0.2.1", "https", "/", "10.0.0.1:1"),
+        ("", "192.0.2.1", "https", "/api/a", "10.0.0.2:1"),
+        ("", "192.0.2.1", "http", "/api/a", "308"),
+        ("", "192.0.2.2", "https", "/", "308"),
+        (RESTRICTED, "192.0.2.1", "https", "/", "308"),
+    ] {
+        dir.write("a.toml", &format!("{SITE}{more}"));
+        let (url, field) = (format!("http://a.test{path}"), format!("x-forwarded-proto: {scheme}"));
+        let words = ["explain", "a.toml", "GET", &url, "--from", from, "-H", &field];
+        let (_, printed) = run_in(dir.path(), &words);
+        assert!(printed.lines().any(|line| line.contains(expected)), "{words:?}: {printed}");
+        assert_eq!(printed.contains("gets it"), expected != "308", "{words:?}: {printed}");
     }
 }

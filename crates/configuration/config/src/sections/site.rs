@@ -54,6 +54,7 @@ impl Table for SiteRouteKeys {
 }
 
 /// The table of a route, pool or listener that a site stands for.
+#[derive(Clone)]
 pub(super) struct Generated {
     /// Its own name, or for a route, that of its listener.
     pub(super) name: String,

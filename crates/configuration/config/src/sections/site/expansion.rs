@@ -1,6 +1,7 @@
 //! Rewrites sites as the tables of routes, pools and listeners.
 
 use std::collections::{HashMap, HashSet};
+use std::ops::Range;
 
 use super::address::{Port, SiteAddress, host_text};
 use super::listeners::{KnownListener, SiteListeners};
@@ -36,6 +37,8 @@ struct Site<'s> {
     redirect_from: Vec<CertificateName>,
     listener: KnownListener,
     port: Port,
+    /// Where its routes are in the expansion.
+    routes: Range<usize>,
 }
 
 impl Expansion {
@@ -50,8 +53,10 @@ impl Expansion {
         sites.retain(|site| taken.claim(site));
 
         let mut expansion = Self::default();
-        for site in &sites {
+        for site in &mut sites {
+            let first = expansion.routes.len();
             expansion.add_site(site);
+            site.routes = first..expansion.routes.len();
         }
         expansion.add_https_redirects(&sites, &mut listeners);
 
@@ -184,6 +189,9 @@ impl Expansion {
         for site in sites {
             let hosts: Vec<_> =
                 site.hosts().filter(|host| on_http.insert(host)).map(host_text).collect();
+            if listener.trusts_proxies && hosts.len() == site.hosts().count() {
+                self.serve_behind_proxy(site, &listener);
+            }
             if hosts.is_empty() || (has_shared_route && site.port == Port::HTTPS) {
                 continue;
             }
@@ -194,6 +202,21 @@ impl Expansion {
             let route = redirecting(route, &format!("https://{{host}}{}", site.port.suffix()));
             self.routes.push(Generated::new(&listener.name, route, site.reader));
         }
+    }
+
+    /// Serves a site on the `plain` listener too, for the clients that use HTTPS up to a trusted proxy.
+    /// A redirect would only bring them back there.
+    fn serve_behind_proxy(&mut self, site: &Site<'_>, plain: &KnownListener) {
+        if site.listener.may_restrict {
+            return;
+        }
+
+        let copy = |route: &Generated| {
+            let table = for_forwarded_https(&route.table)?;
+            Some(Generated { name: plain.name.clone(), table, ..route.clone() })
+        };
+        let copies: Option<Vec<_>> = self.routes[site.routes.clone()].iter().map(copy).collect();
+        self.routes.extend(copies.into_iter().flatten());
     }
 }
 
@@ -239,6 +262,7 @@ impl<'s> Site<'s> {
             redirect_from: reader.get(SITE.redirect_from),
             listener,
             port,
+            routes: 0..0,
         })
     }
 
@@ -301,6 +325,17 @@ impl Taken {
 fn main_route<'h>(name: &str, hosts: impl IntoIterator<Item = &'h CertificateName>) -> tree::Table {
     let hosts: Vec<_> = hosts.into_iter().map(host_text).collect();
     tree::Table::new().with("name", name).with("site", name).with("when.host", hosts)
+}
+
+/// The same route for the requests with `X-Forwarded-Proto: https`; `None` if its `when` is invalid.
+fn for_forwarded_https(route: &tree::Table) -> Option<tree::Table> {
+    let when = route.get(ROUTE.when.name())?.data.as_table()?;
+    let mut copy = route.clone();
+    copy.remove(ROUTE.issuer.name());
+    if !when.contains_key("handed_over") {
+        copy.set("when.header.x-forwarded-proto", "https");
+    }
+    Some(copy)
 }
 
 fn redirecting(route: tree::Table, origin: &str) -> tree::Table {

@@ -4,6 +4,7 @@
 
 use super::address::Port;
 use super::{Generated, SITE, SiteKeys};
+use crate::sections::listener::http::HTTP;
 use crate::sections::listener::port_ranges;
 use crate::sections::listener::tls::TLS;
 use crate::sections::listener::{LISTENER, ListenerKeys};
@@ -21,6 +22,10 @@ pub(super) struct KnownListener {
     pub(super) has_redirect: bool,
     /// It was added for a site.
     pub(super) is_added: bool,
+    /// It has `http.trust_forwarded`.
+    pub(super) trusts_proxies: bool,
+    /// It has keys that may keep clients from its sites.
+    pub(super) may_restrict: bool,
 }
 
 impl KnownListener {
@@ -37,6 +42,9 @@ impl KnownListener {
         let reader = &listener.reader;
         let protocol = reader.item(LISTENER.protocol).and_then(|item| item.value.as_str());
         let tls = reader.item(LISTENER.tls).map(|item| item.value);
+
+        let http = reader.table.and_then(|table| table.get(LISTENER.http.name())?.data.as_table());
+        let trust = http.and_then(|http| http.get(HTTP.trust_forwarded.name()));
 
         let mut ports = Vec::new();
         if let Some(bind) = reader.item(LISTENER.bind)
@@ -55,8 +63,27 @@ impl KnownListener {
                 .and_then(Data::as_table)
                 .is_some_and(|tls| tls.contains_key(TLS.redirect_from.name())),
             is_added: false,
+            trusts_proxies: trust.is_some_and(|value| value.data.as_bool() != Some(false)),
+            may_restrict: reader.table.is_some_and(may_restrict),
         }
     }
+}
+
+/// Whether a listener has any key but those that only say how clients connect.
+fn may_restrict(listener: &tree::Table) -> bool {
+    const CONNECTION_KEYS: [&str; 7] = [
+        LISTENER.bind.name(),
+        LISTENER.protocol.name(),
+        LISTENER.tls.name(),
+        LISTENER.http.name(),
+        LISTENER.timeouts.name(),
+        LISTENER.compress.name(),
+        LISTENER.security_headers.name(),
+    ];
+
+    let tls = listener.get(LISTENER.tls.name()).and_then(|tls| tls.data.as_table());
+    tls.is_some_and(|tls| tls.contains_key(TLS.client_ca.name()))
+        || listener.members().iter().any(|key| !CONNECTION_KEYS.contains(&&*key.name))
 }
 
 /// The configured listeners, and those that were added so far.
@@ -145,6 +172,8 @@ impl SiteListeners {
             has_tls: port.has_tls,
             has_redirect: false,
             is_added: true,
+            trusts_proxies: false,
+            may_restrict: false,
         };
         self.known.push(listener.clone());
         listener

@@ -10,18 +10,22 @@ use crate::message::request_context::{ParseContext, RouteMatch};
 pub(super) type KeptFields = Option<HeaderScratch>;
 
 impl ParseContext<'_> {
-    /// Before routing: hides the fields that `Connection` lists, and certificates that only the
-    /// client vouches for.
+    /// Before routing: hides the fields that `Connection` lists, and the certificates and the scheme
+    /// that only the client vouches for.
     #[inline]
     pub(super) fn hide_dropped_fields<'r>(
         &self,
         request: &mut RequestHead<'r>,
         kept: &'r mut KeptFields,
     ) {
-        if request.kinds.has(FieldKind::Connection) || request.kinds.has(FieldKind::ClientCert) {
+        let kinds = [FieldKind::Connection, FieldKind::ClientCert, FieldKind::XForwardedProto];
+        if kinds.into_iter().any(|kind| request.kinds.has(kind)) {
             hide(request, kept, |field| match field.kind {
                 FieldKind::Other => field.hop,
                 FieldKind::ClientCert => self.verifies_clients() || !self.trusts_peer(),
+                FieldKind::XForwardedProto => {
+                    self.view.config.trusts_forwarded() && !self.trusts_peer()
+                }
                 _ => false,
             });
         }
