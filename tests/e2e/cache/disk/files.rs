@@ -136,7 +136,7 @@ pub(super) fn content(path: &str, version: u64, range: Range<usize>) -> Vec<u8> 
     bytes
 }
 
-fn parse_range(value: &str, length: usize) -> Range<usize> {
+pub(super) fn parse_range(value: &str, length: usize) -> Range<usize> {
     match value.strip_prefix("bytes=").unwrap().split_once('-').unwrap() {
         ("", suffix) => length.saturating_sub(suffix.parse().unwrap())..length,
         (first, last) => {

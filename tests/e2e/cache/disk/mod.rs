@@ -5,6 +5,7 @@ mod comparison;
 mod faults;
 mod files;
 mod restarts;
+mod transparency;
 mod viewers;
 
 use std::fs;
