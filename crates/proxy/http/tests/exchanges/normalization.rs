@@ -126,3 +126,16 @@ fn a_short_chunked_upload_gets_a_length_and_a_stream_does_not() {
         });
     }
 }
+
+#[test]
+fn the_lifetime_of_a_header_rule_reaches_no_error() {
+    const RULE: &str = "[listener.front.headers.response.set]\ncache-control = 'max-age=999'";
+    for (status, expected) in [(200, "max-age=999"), (404, "no-cache"), (503, "no-cache")] {
+        run_scenario(&format!("{ONE_TARGET}\n{RULE}"), async |world| {
+            let (mut client, target) = start_exchange(world, GET).await;
+            let fields = "cache-control: no-cache\r\ncontent-length: 0";
+            target.send(format!("HTTP/1.1 {status} X\r\n{fields}\r\n\r\n")).await;
+            assert_eq!(client.read_response().await.field("cache-control"), Some(expected));
+        });
+    }
+}
