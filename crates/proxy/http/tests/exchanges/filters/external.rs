@@ -226,7 +226,7 @@ async fn status_with_edits(world: &Simulation, key: &str, edits: &str) -> u16 {
 }
 
 #[test]
-fn a_limit_by_a_header_that_is_removed_counts_only_its_value() {
+fn a_limit_by_a_header_that_is_removed_also_counts_by_address() {
     for (rule, edits) in [
         ("", "x-evenkeel-remove: x-key"),
         ("", "x-evenkeel-set-x-key: "),
@@ -243,7 +243,7 @@ fn a_limit_by_a_header_that_is_removed_counts_only_its_value() {
             for key in ["a", "b", "c", "a", "a", "", "", ""] {
                 statuses.push(status_with_edits(world, key, edits).await);
             }
-            assert_eq!(statuses, [200, 200, 200, 200, 429, 200, 200, 429], "{edits}");
+            assert_eq!(statuses, [200, 200, 429, 429, 429, 429, 429, 429], "{edits}");
         });
     }
 }
