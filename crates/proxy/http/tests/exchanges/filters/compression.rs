@@ -195,7 +195,7 @@ fn head_and_304_responses_describe_the_compressed_body() {
 #[test]
 fn an_event_stream_takes_no_compressor() {
     run_scenario(&format!("{ONE_TARGET}{COMPRESS}"), async |world| {
-        let mut client = evenkeel_test_harness::http_proxy::connect(world);
+        let mut client = connect(world);
         client.send("GET / HTTP/1.1\r\nhost: a\r\naccept-encoding: gzip\r\n\r\n").await;
         let mut target = accept(world).await;
         target.read_request().await;
