@@ -142,7 +142,8 @@ fn unambiguous_irregularities_are_normalised() {
 #[test]
 fn malformed_responses_become_a_502_and_close_the_target_connection() {
     let origin = Origin::start("a");
-    let proxy = start(Config::http().target(&origin).pool("retry = { attempts = 3 }\nlenient = false"));
+    let proxy =
+        start(Config::http().target(&origin).pool("retry = { attempts = 3 }\nlenient = false"));
     let mut client = Client::connect(proxy.web());
     for (n, (what, bytes)) in MALFORMED_RESPONSES.iter().enumerate() {
         origin.once(|b| {

@@ -100,7 +100,8 @@ fn flushes_while_the_target_is_silent() {
             let (response, _) = client.send.send_request(requested, true).unwrap();
             let mut target = accept(world).await;
             target.read_request().await;
-            let head = "HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\ntransfer-encoding: chunked\r\n\r\n";
+            let head =
+                "HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\ntransfer-encoding: chunked\r\n\r\n";
             target.send(head).await;
             let mut response = response.await.unwrap();
             assert_eq!(response.headers()["content-encoding"], coding);
