@@ -257,7 +257,7 @@ fn a_file_with_keys_is_read_again_when_it_changes() {
         std::fs::rename(proxy.dir().join("new"), proxy.dir().join("keys.json")).unwrap();
     };
     write(include_str!("../tokens/one.json"));
-    let jwt = "jwt = { jwks = 'keys.json' }\nhttp.h2c = true";
+    let jwt = "jwt = { jwks = 'keys.json', audience = 'shop' }\nhttp.h2c = true";
     proxy.reload(Config::http().target(&origin).listener(jwt));
     let [anna, renewed] = ["anna", "renewed"].map(bearer);
     assert_eq!(

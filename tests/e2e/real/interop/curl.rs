@@ -151,10 +151,10 @@ fn curl_path_traversal_above_the_root_is_rejected() {
         assert_eq!(status(path), "400", "{path}");
         assert!(origin.journal().is_empty(), "{path} reached the origin as {}", last(&origin).path);
     }
-    // Within the root the path is normalised, so that routes, logs and targets see the same one.
+    // Within the root, and without a rule to bypass, the path is forwarded as it is.
     for path in ["/a/../x", "/./x", "/a/%2e%2e/x"] {
         assert_eq!(status(path), "200", "{path}");
-        assert_eq!(last(&origin).path, "/x", "{path}");
+        assert_eq!(last(&origin).path, path);
     }
 }
 
