@@ -179,16 +179,13 @@ fn check_and_the_log_name_folders_that_only_an_htaccess_protects() {
     };
 
     let printed = check("");
-    let routes: Vec<_> = printed
-        .lines()
-        .filter_map(|line| line.get(line.find("{ when.path")?..=line.rfind('}')?))
-        .collect();
-    assert_eq!(routes.len(), 2, "{printed}");
-    assert!(php.serve("").wait_stderr("data/.htaccess denies access", WAIT_TIMEOUT).is_some());
+    assert_eq!(printed.matches("are treated as missing").count(), 2, "{printed}");
+    assert!(!check("serve_guarded = false").contains(".htaccess"));
 
-    let advised = format!("route = [{}]", routes.join(", "));
-    assert!(!check(&advised).contains(".htaccess"));
-    assert_outcomes(&php.serve(&advised), "/data/db.sqlite → 403\n/uploads/up.php → 404");
+    let proxy = php.serve("");
+    assert!(proxy.wait_stderr("data/.htaccess denies access", WAIT_TIMEOUT).is_some());
+    assert!(!get(&proxy, "/data/db.sqlite").text().contains("rows"));
+    assert_outcomes(&proxy, "/uploads/up.php → 404");
 }
 
 #[test]
