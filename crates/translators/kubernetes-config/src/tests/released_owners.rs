@@ -8,12 +8,13 @@ use super::requests::outcome;
 use crate::{Owners, OwnersError, translate};
 
 /// The objects that each release has read, and as the last one the ConfigMap that it has written.
-const RELEASED: [&str; 5] = [
+const RELEASED: [&str; 6] = [
     include_str!("../../../../../tests/compat/stored-data/v0.4.0/kubernetes/owners.json"),
     include_str!("../../../../../tests/compat/stored-data/v0.5.0/kubernetes/owners.json"),
     include_str!("../../../../../tests/compat/stored-data/v0.6.0/kubernetes/owners.json"),
     include_str!("../../../../../tests/compat/stored-data/v0.7.0/kubernetes/owners.json"),
     include_str!("../../../../../tests/compat/stored-data/v0.8.0/kubernetes/owners.json"),
+    include_str!("../../../../../tests/compat/stored-data/v0.9.0/kubernetes/owners.json"),
 ];
 
 /// The objects, and the record in the ConfigMap.

@@ -188,13 +188,14 @@ fn a_service_is_exposed_like_that_of_the_installation() {
 }
 
 /// The Gateway `a/g`, and as the last object the Service that each release has written for it.
-const RELEASED: [&str; 6] = [
+const RELEASED: [&str; 7] = [
     include_str!("../../../../../tests/compat/stored-data/v0.3.0/kubernetes/gateway-service.json"),
     include_str!("../../../../../tests/compat/stored-data/v0.4.0/kubernetes/gateway-service.json"),
     include_str!("../../../../../tests/compat/stored-data/v0.5.0/kubernetes/gateway-service.json"),
     include_str!("../../../../../tests/compat/stored-data/v0.6.0/kubernetes/gateway-service.json"),
     include_str!("../../../../../tests/compat/stored-data/v0.7.0/kubernetes/gateway-service.json"),
     include_str!("../../../../../tests/compat/stored-data/v0.8.0/kubernetes/gateway-service.json"),
+    include_str!("../../../../../tests/compat/stored-data/v0.9.0/kubernetes/gateway-service.json"),
 ];
 
 fn released_cluster(objects: &str) -> Cluster {
