@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use evenkeel_config::{Target, targets_of_json, targets_to_json};
-use evenkeel_disk::{ReplaceOptions, replace_file};
+use evenkeel_disk::{FileAccess, write_state};
 use evenkeel_state::{DeployedPools, DeployedTargets, PoolIdentity};
 use evenkeel_telemetry::humanize::cause;
 use evenkeel_types::decode_text;
@@ -45,12 +45,8 @@ pub(crate) fn read(path: &Path) -> Result<DeployedPools, StorageError> {
 }
 
 pub(crate) fn write(path: &Path, pools: &DeployedPools) -> Result<(), StorageError> {
-    let replace = || {
-        fs::create_dir_all(path.parent().unwrap_or(Path::new("")))?;
-        let options = ReplaceOptions { is_durable: true, ..ReplaceOptions::default() };
-        replace_file(path, &print(pools), &options)
-    };
-    replace().map_err(|error| StorageError::Write(path.to_owned(), error))
+    write_state(path, &print(pools), FileAccess::Umask)
+        .map_err(|error| StorageError::Write(path.to_owned(), error))
 }
 
 /// The entry of one pool.

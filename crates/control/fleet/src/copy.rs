@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use evenkeel_disk::{FileAccess, ReplaceOptions, replace_file};
+use evenkeel_disk::{FileAccess, write_state};
 use evenkeel_telemetry::humanize::cause;
 use evenkeel_types::decode_text;
 use serde::{Deserialize, Serialize};
@@ -65,15 +65,7 @@ pub(crate) fn read(path: &Path) -> Result<Option<LocalCopy>, CopyError> {
 }
 
 pub(crate) fn write(path: &Path, copy: &LocalCopy) -> Result<(), CopyError> {
-    let replace = || {
-        fs::create_dir_all(path.parent().unwrap_or(Path::new("")))?;
-        // A configuration may have password hashes.
-        let options = ReplaceOptions {
-            access: FileAccess::Owner,
-            is_durable: true,
-            ..ReplaceOptions::default()
-        };
-        replace_file(path, &String::from_utf8_lossy(&encode(copy)), &options)
-    };
-    replace().map_err(|error| CopyError::Write(path.to_owned(), error))
+    // A configuration may have password hashes.
+    write_state(path, &String::from_utf8_lossy(&encode(copy)), FileAccess::Owner)
+        .map_err(|error| CopyError::Write(path.to_owned(), error))
 }

@@ -23,7 +23,9 @@ pub use folder::{Folder, FolderEntry, leaves_folder, read_folder};
 pub use known::KnownFile;
 pub use private::{PrivatePath, is_private, mark_private};
 pub use reader::{FileReader, SendFile, SharedFile};
-pub use replace::{FileAccess, ReplaceOptions, is_protected, replace_file, rewrite_file};
+pub use replace::{
+    FileAccess, ReplaceOptions, is_protected, replace_file, rewrite_file, write_state,
+};
 pub use spelling::is_spelled_exactly;
 pub use spool::{Spool, SpoolLimits};
 pub use threads::{DiskTask, spawn};

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 pub struct ReplaceOptions {
     /// Who may read and write the new file.
     pub access: FileAccess,
-    /// Waits until the file and its name are on the disk, so that they survive a power failure.
-    pub is_durable: bool,
+    /// The file has no use after a power failure, so nothing waits for the disk.
+    pub is_transient: bool,
     /// The caller keeps other writers away. The temporary file then has a fixed name, so that the
     /// next write removes one that a crash has left.
     pub is_only_writer: bool,
@@ -33,12 +33,22 @@ pub enum FileAccess {
 }
 
 /// Replaces a file by renaming, so that readers see either the old text or the new one, never a
-/// part. A symbolic link is replaced, not followed. This blocks.
+/// part. A symbolic link is replaced, not followed. This blocks until the file and its name are on the
+/// disk.
 ///
 /// # Errors
 /// If no file can be written in its folder, or put in its place.
 pub fn replace_file(path: &Path, text: &str, options: &ReplaceOptions) -> io::Result<()> {
     replace_bytes(path, text.as_bytes(), options)
+}
+
+/// Like [`replace_file`] for a file of the state folder. It creates the folders that are missing.
+///
+/// # Errors
+/// If that folder or the file cannot be written.
+pub fn write_state(path: &Path, text: &str, access: FileAccess) -> io::Result<()> {
+    path.parent().map_or(Ok(()), create_folder)?;
+    replace_file(path, text, &ReplaceOptions { access, ..ReplaceOptions::default() })
 }
 
 /// Gives a file of the user a new text, and keeps its owner, group, mode, ACL and hard links.
@@ -71,6 +81,22 @@ pub fn is_protected(error: &io::Error) -> bool {
     matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | ResourceBusy)
 }
 
+/// Creates a folder with its parents, and waits until their names are on the disk.
+fn create_folder(folder: &Path) -> io::Result<()> {
+    let missing: Vec<&Path> = folder.ancestors().take_while(|one| !one.exists()).collect();
+    fs::create_dir_all(folder)?;
+    missing.into_iter().try_for_each(sync_name)
+}
+
+/// A name is a change to its folder.
+fn sync_name(path: &Path) -> io::Result<()> {
+    match File::open(path.with_file_name(".")) {
+        // A process may write in a folder that it cannot read.
+        Err(error) if is_protected(&error) => Ok(()),
+        folder => folder?.sync_all(),
+    }
+}
+
 fn replace_bytes(path: &Path, content: &[u8], options: &ReplaceOptions) -> io::Result<()> {
     let temporary = if options.is_only_writer {
         path.with_added_extension("new")
@@ -88,11 +114,7 @@ fn replace_bytes(path: &Path, content: &[u8], options: &ReplaceOptions) -> io::R
         return Err(error);
     }
 
-    // The new name is a change to the folder.
-    if options.is_durable {
-        File::open(path.with_file_name("."))?.sync_all()?;
-    }
-    Ok(())
+    if options.is_transient { Ok(()) } else { sync_name(path) }
 }
 
 /// Writes into a file that cannot be replaced. Unlike [`replace_file`], this is not atomic.
@@ -137,7 +159,7 @@ fn write_new(
     }
 
     file.write_all(content)?;
-    if options.is_durable {
+    if !options.is_transient {
         file.sync_all()?;
     }
     Ok(())
@@ -174,7 +196,7 @@ mod tests {
 
         let shared = FileAccess::PermissionsOf(model);
         for (access, mode) in [(shared, 0o664), (FileAccess::Owner, 0o600)] {
-            let options = ReplaceOptions { access, is_durable: true, is_only_writer: true };
+            let options = ReplaceOptions { access, is_transient: false, is_only_writer: true };
             replace_file(&path, &mode.to_string(), &options).unwrap();
 
             assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, mode);

@@ -69,7 +69,7 @@ impl Subsystem for PidFile {
             let _ = replace_file(
                 place,
                 &format!("{}\n", std::process::id()),
-                &ReplaceOptions::default(),
+                &ReplaceOptions { is_transient: true, ..ReplaceOptions::default() },
             );
         }
     }
@@ -116,7 +116,11 @@ impl WrittenFile {
     /// Writes the whole file, or nothing.
     fn new(place: PathBuf) -> io::Result<Self> {
         check_replaceable(&place)?;
-        replace_file(&place, &format!("{}\n", std::process::id()), &ReplaceOptions::default())?;
+        replace_file(
+            &place,
+            &format!("{}\n", std::process::id()),
+            &ReplaceOptions { is_transient: true, ..ReplaceOptions::default() },
+        )?;
         Ok(Self(place))
     }
 }

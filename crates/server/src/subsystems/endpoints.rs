@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::limits::MAX_FILE_BYTES;
-use evenkeel_disk::{FileAccess, ReplaceOptions, replace_file};
+use evenkeel_disk::{FileAccess, write_state};
 use evenkeel_net::task::spawn_blocking;
 use evenkeel_types::PoolName;
 use tracing::debug;
@@ -81,12 +81,7 @@ fn read(path: &Path) -> Option<Vec<PoolName>> {
 }
 
 fn write(path: &Path, endpoints: &BTreeSet<PoolName>) -> io::Result<()> {
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder)?;
-    }
-
     let mut lines = vec![VERSION_LINE];
     lines.extend(endpoints.iter().map(PoolName::as_str));
-    let options = ReplaceOptions { access: FileAccess::Owner, ..ReplaceOptions::default() };
-    replace_file(path, &(lines.join("\n") + "\n"), &options)
+    write_state(path, &(lines.join("\n") + "\n"), FileAccess::Owner)
 }

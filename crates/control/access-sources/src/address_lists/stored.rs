@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::{AddressList, AddressRanges};
-use evenkeel_disk::{ReplaceOptions, describe_io_error, replace_file};
+use evenkeel_disk::{FileAccess, describe_io_error, write_state};
 use evenkeel_net::task::spawn_blocking;
 use evenkeel_state::ReachedLimits;
 use tokio::time::{Instant, sleep};
@@ -67,8 +67,7 @@ async fn write(list: &Arc<AddressList>, folder: &Path) -> io::Result<()> {
             return Ok(());
         };
 
-        std::fs::create_dir_all(&folder)?;
-        replace_file(&folder.join(file_name(&list)), &text, &ReplaceOptions::default())
+        write_state(&folder.join(file_name(&list)), &text, FileAccess::Umask)
     };
     spawn_blocking(writing).await?
 }

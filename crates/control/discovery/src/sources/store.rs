@@ -1,13 +1,13 @@
 //! Persists the last applied list of a discovery source, for the next start.
 
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use evenkeel_config::limits::{MAX_FILE_BYTES, MAX_VALUES};
 use evenkeel_config::{DiscoverySource, Target, TargetList, targets_of_json, targets_to_json};
 use evenkeel_config::{parse_json, url_without_credentials};
-use evenkeel_disk::{ReplaceOptions, WatchedFile, describe_io_error, replace_file};
+use evenkeel_disk::{FileAccess, WatchedFile, describe_io_error, write_state};
 use evenkeel_net::task::spawn_blocking;
 use evenkeel_tls::sha256;
 use evenkeel_types::PoolName;
@@ -96,7 +96,7 @@ impl TargetStore {
                 Ok(renamed) => renamed,
                 Err(error) => return (None, Err(error)),
             };
-            let written = replace(&dir, &path, &text).map(|()| {
+            let written = write_state(&path, &text, FileAccess::Umask).map(|()| {
                 // Records the file's identity, so that the next write parses it only if another
                 // process has changed it.
                 let _ = file.read_changed(0);
@@ -210,12 +210,6 @@ fn back_up_if_unusable(file: &mut WatchedFile) -> io::Result<Option<String>> {
         path.display(),
         backup.display()
     )))
-}
-
-/// Replaces the file by renaming, so that a crash leaves the old text or the new one.
-fn replace(dir: &Path, path: &Path, text: &str) -> io::Result<()> {
-    std::fs::create_dir_all(dir)?;
-    replace_file(path, text, &ReplaceOptions::default())
 }
 
 #[cfg(test)]

@@ -77,7 +77,7 @@ impl StoreFolder {
         }
 
         let options =
-            ReplaceOptions { access: FileAccess::Owner, is_durable: true, is_only_writer: true };
+            ReplaceOptions { access: FileAccess::Owner, is_transient: false, is_only_writer: true };
         replace_file(&self.journal(), &format!("{text}checksum {}", checksum_line(text)), &options)
     }
 

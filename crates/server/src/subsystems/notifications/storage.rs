@@ -3,13 +3,12 @@
 //! The file also has the sites that are in trouble, since only a client can show that this is over.
 //! It says whether the process runs, so that the next start can tell a crash from a shutdown.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::limits::MAX_FILE_BYTES;
-use evenkeel_disk::{FileAccess, ReplaceOptions, replace_file};
+use evenkeel_disk::{FileAccess, write_state};
 use evenkeel_net::task::spawn_blocking;
 use evenkeel_notify::StoredState;
 use evenkeel_state::{unix_time, uptime};
@@ -107,7 +106,9 @@ impl Writer {
             return;
         }
 
-        match spawn_blocking(move || write(&path, content)).await {
+        match spawn_blocking(move || write_state(&path, &content.into_json(), FileAccess::Owner))
+            .await
+        {
             Ok(Ok(())) => self.written = next,
             Ok(Err(error)) if !self.has_warned => {
                 self.has_warned = true;
@@ -127,13 +128,4 @@ fn path(balancer: &Balancer) -> Option<PathBuf> {
 
 fn read(path: &Path) -> Option<StoredState> {
     StoredState::from_json(&read_regular(path, MAX_FILE_BYTES).ok()?)
-}
-
-fn write(path: &Path, content: StoredState) -> io::Result<()> {
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder)?;
-    }
-
-    let options = ReplaceOptions { access: FileAccess::Owner, ..ReplaceOptions::default() };
-    replace_file(path, &content.into_json(), &options)
 }
