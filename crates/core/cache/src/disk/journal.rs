@@ -9,7 +9,7 @@
 //! validate N                responses that were last validated before N must be validated again
 //! pool N NAME ADDRESS...    the pool's responses from N on are valid; those of unlisted pools are not
 //! purge N KIND TEXT ALIAS...
-//! closed                    the process has written all its removals
+//! closed                    all removals so far are on the disk
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,7 +95,7 @@ impl Journal {
         }
     }
 
-    /// `is_closed`: all removals have reached the disk, and no more will follow.
+    /// `is_closed`: all removals so far have reached the disk.
     pub fn encode(&self, is_closed: bool) -> String {
         let mut lines = vec![
             VERSION_LINE.to_owned(),

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use evenkeel_cache::{Journal, usable_memory};
 use evenkeel_disk::store::{FolderLock, ObjectName, SHARDS, StoreError};
-use evenkeel_state::{Limit, Registry};
+use evenkeel_state::{Limit, Registry, uptime};
 
 use super::level::{DiskLevel, OPEN_POLL_INTERVAL, Phase, addresses};
 
@@ -19,6 +19,8 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(30);
 const EAGER_LOAD_TIME: Duration = Duration::from_millis(250);
 /// How long writes in progress may take when the folder is closed, before and after new blocks are refused.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(750);
+/// After a reboot, the container that contributes a pool may start this much later than the process.
+const POOL_TIMEOUT: Duration = Duration::from_mins(10);
 const SWEEP_BATCH: usize = 64;
 /// After a search of all files, the next one waits so many times as long as that has taken.
 const SWEEP_REST_FACTOR: u32 = 10;
@@ -294,8 +296,14 @@ impl FolderThread {
 
     fn update_pools(&self, journal: &mut Journal) {
         let snapshot = self.registry.snapshot();
+        let has_sources = snapshot.base.docker.is_some() || snapshot.base.kubernetes.is_some();
+        let awaits_pools = has_sources && uptime() < POOL_TIMEOUT;
+
         for name in journal.pools() {
             let pool = snapshot.pools.get(name.as_str());
+            if pool.is_none() && awaits_pools {
+                continue;
+            }
             journal.update_pool(&name, pool.map(|pool| addresses(pool)));
         }
     }

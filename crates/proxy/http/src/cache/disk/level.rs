@@ -25,6 +25,8 @@ pub(crate) const OPEN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const RECENT_READS: u64 = 4096;
 
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// After so long without a removal, the journal says that all are on the disk.
+const QUIET_TIME: Duration = Duration::from_secs(2);
 /// After more removals before the folder is open, every response is validated instead.
 const MAX_EARLY_REMOVALS: usize = 1024;
 
@@ -33,13 +35,22 @@ pub(crate) struct DiskLevel {
     pub(super) store: Arc<Store>,
     pub(super) copies: Arc<Copies>,
     pub(super) phase: Mutex<Phase>,
-    /// Held while the journal is written. True if the last write has failed.
-    writing: Mutex<bool>,
+    /// Held while the journal is written.
+    writing: Mutex<WrittenJournal>,
+    /// `None`: nothing was removed since the folder was opened.
+    last_removal: Mutex<Option<Instant>>,
     pub(super) folder_thread: OnceLock<Thread>,
     hits: AtomicU64,
     /// The serial numbers of objects that workers have read once. Each has one possible place.
     recent_reads: Box<[AtomicU64]>,
     this: Weak<Self>,
+}
+
+#[derive(Debug, Default)]
+struct WrittenJournal {
+    has_failed: bool,
+    /// It says that all removals are on the disk.
+    is_closed: bool,
 }
 
 #[derive(Debug)]
@@ -57,6 +68,7 @@ impl DiskLevel {
             copies: Arc::default(),
             phase: Mutex::new(Phase::Opening(Vec::new())),
             writing: Mutex::default(),
+            last_removal: Mutex::default(),
             folder_thread: OnceLock::new(),
             hits: AtomicU64::new(0),
             recent_reads: (0..RECENT_READS).map(|_| AtomicU64::new(0)).collect(),
@@ -112,15 +124,29 @@ impl DiskLevel {
         Ok(purges.ok_or(StoreError::Gone)?.is_some_and(|purges| !purges.cover(&record)))
     }
 
-    /// Writes the journal if it has changed. This blocks.
+    /// Writes the journal if it has changed. It counts as closed while nothing is being removed, so that a
+    /// kill at such a time costs no validations. This blocks.
     pub(super) fn write_journal(&self) -> Result<(), StoreError> {
-        let mut has_failed = self.writing.lock();
+        let mut written = self.writing.lock();
+        let is_quiet = self.last_removal.lock().is_none_or(|at| at.elapsed() >= QUIET_TIME);
+        let is_closed = is_quiet
+            && (written.is_closed
+                || self.store.usage().is_loaded && self.store.sync_deletions().is_ok());
+
+        let is_outdated = written.has_failed || is_closed != written.is_closed;
         let changed =
-            self.with_journal(|own| (own.take_changes() || *has_failed).then(|| own.clone()));
+            self.with_journal(|own| (own.take_changes() || is_outdated).then(|| own.clone()));
         let Some(journal) = changed.flatten() else { return Ok(()) };
 
-        let result = self.store.write_journal(&journal.encode(false));
-        *has_failed = result.is_err();
+        let text = journal.encode(is_closed);
+        let result = if written.is_closed && !is_closed {
+            // If this fails, the journal that says `closed` is deleted.
+            self.store.begin_journal(&text)
+        } else {
+            self.store.write_journal(&text)
+        };
+        written.has_failed = result.is_err();
+        written.is_closed = is_closed || written.is_closed && written.has_failed;
         result
     }
 
@@ -144,12 +170,14 @@ impl SecondLevel for DiskLevel {
     fn invalidate(&self, url: &[u8]) -> usize {
         let count = self.store.remove_group(DiskKey::hash_of_url(url));
         if count > 0 {
+            *self.last_removal.lock() = Some(Instant::now());
             self.wake_folder_thread();
         }
         count
     }
 
     fn remove(&self, removal: Removal) {
+        *self.last_removal.lock() = Some(Instant::now());
         match &mut *self.phase.lock() {
             Phase::Opening(early) if early.len() < MAX_EARLY_REMOVALS => early.push(removal),
             Phase::Opening(early) if matches!(early.last(), Some(Removal::Unknown)) => {}
