@@ -7,6 +7,7 @@ mod hosts;
 mod prefetch;
 mod size_guard;
 mod stored;
+mod stored_hosts;
 mod urls;
 
 use std::path::PathBuf;
@@ -27,7 +28,7 @@ pub(super) async fn follow_list(
     startup: StartupGuard,
 ) {
     if list.has_hosts() {
-        return hosts::follow(list, names, startup).await;
+        return hosts::follow(list, names, state_dir, startup).await;
     }
     let Some(path) = list.path.clone() else {
         return urls::follow(list, names, state_dir, startup).await;

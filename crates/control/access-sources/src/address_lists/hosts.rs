@@ -1,5 +1,6 @@
 //! Follows the host names of a list. Each name has its own task, so a silent one delays no other.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,11 +12,23 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
+use super::stored_hosts;
 use crate::refresh::{Retry, Schedule, Source, StartupGuard, keep_fresh};
 
 /// Runs until it is aborted.
-pub(super) async fn follow(list: Arc<AddressList>, names: NameResolver, startup: StartupGuard) {
+pub(super) async fn follow(
+    list: Arc<AddressList>,
+    names: NameResolver,
+    state_dir: Option<PathBuf>,
+    startup: StartupGuard,
+) {
     let mut tasks = JoinSet::new();
+    if let Some(folder) = state_dir {
+        stored_hosts::restore(&list, &folder).await;
+        let limits = Arc::clone(names.registry().limits());
+        spawn_in(&mut tasks, stored_hosts::store_changes(Arc::clone(&list), folder, limits));
+    }
+
     for host in &list.hosts {
         let source = HostName {
             list: Arc::clone(&list),
