@@ -56,6 +56,7 @@ impl Error {
             }
             StartError::PidFile { .. }
             | StartError::Deployments(_)
+            | StartError::Orders(_)
             | StartError::Log(_)
             | StartError::Privileges(_)
             | StartError::Source(_) => ErrorKind::Config,

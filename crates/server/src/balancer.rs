@@ -16,6 +16,7 @@ use evenkeel_config::contribution::Rejection;
 use evenkeel_config::{Change, Config, Hints, effective_config};
 use evenkeel_discovery::NameResolver;
 use evenkeel_fleet::Deployments;
+use evenkeel_history::History;
 use evenkeel_net::SessionTickets;
 use evenkeel_peer_channel::{Peer, PeerChannel};
 use evenkeel_peer_sync::drift::DriftMonitor;
@@ -71,6 +72,7 @@ pub(crate) struct Balancer {
     pub(crate) peers: Arc<PeerChannel>,
     pub(crate) drift: Arc<DriftMonitor>,
     pub(crate) purger: Arc<CachePurger>,
+    pub(crate) history: Arc<History>,
 }
 
 /// The result of a reload that was applied.
@@ -115,6 +117,7 @@ impl Balancer {
             upgrade: UpgradeProgress::default(),
             peers: peer_channel(&registry),
             drift: Arc::default(),
+            history: History::new(Arc::clone(registry.tail().history())),
             purger: Arc::new(CachePurger::new(Arc::clone(&registry))),
             old_processes: Arc::new(OldProcesses::new(Arc::clone(&registry))),
             registry,
@@ -293,6 +296,7 @@ impl Balancer {
             let before = Arc::clone(&self.registry.snapshot().base);
             let is_file = matches!(source, ConfigSource::File);
             let is_shared = matches!(source, ConfigSource::Fleet(_));
+            self.file_state().is_withdrawn |= matches!(source, ConfigSource::Revision);
             let changes = match source {
                 ConfigSource::Revision | ConfigSource::Fleet(Deployments::Restore) => {
                     self.registry.roll_back(config)

@@ -253,10 +253,10 @@ fn a_flood_on_three_machines_stays_within_the_bound_and_others_are_served() {
 }
 
 #[test]
-fn with_store_bans_only_the_bans_of_an_operator_outlast_a_restart() {
+fn only_the_bans_of_an_operator_outlast_a_restart() {
     let state = evenkeel_testkit::TempDir::new();
     let config = site("ban = { after = '1/h', on = 'address-denied' }")
-        .top_level(state.expand("state_dir = '{dir}'\nstore_bans = true"));
+        .top_level(state.expand("state_dir = '{dir}'"));
     let [kept, lifted] = [1, 2].map(|client| client_address(client).to_string());
 
     let first = start(&config);
@@ -277,11 +277,10 @@ fn with_store_bans_only_the_bans_of_an_operator_outlast_a_restart() {
     assert!((1..=3_600).contains(&bans(&second)[0].expires_in_s));
 }
 
-/// After a trial as root, the service could not store its deployments in such a folder.
 #[test]
 fn without_store_bans_a_ban_creates_no_folder() {
     let state = evenkeel_testkit::TempDir::new();
-    let proxy = start(site("").top_level(state.expand("state_dir = '{dir}'")));
+    let proxy = start(site("").top_level(state.expand("state_dir = '{dir}'\nstore_bans = false")));
 
     run_cli_on(&proxy, &["ban", "add", "192.0.2.7", "--for", "1h"]).expect_success();
     proxy.signal(evenkeel_testkit::signal::SIGTERM);

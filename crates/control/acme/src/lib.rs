@@ -38,4 +38,4 @@ pub use diagnose::diagnose;
 pub use local::{local_root, stored_local_roots};
 pub use manager::Manager;
 pub use storage::files::{StateDirs, StorageError};
-pub use storage::owner::transfer_storage;
+pub use storage::owner::transfer_state;

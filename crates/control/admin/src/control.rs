@@ -87,6 +87,16 @@ pub trait ProcessControl: Send + Sync + 'static {
     /// comments.
     fn save(&self, edit: SavedEdit) -> ControlFuture<'_, ()>;
 
+    /// Returns once the orders and bans so far are on the disk.
+    fn store_orders(&self) -> ControlFuture<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Why the last write of orders and bans has failed.
+    fn storage_error(&self) -> Option<String> {
+        None
+    }
+
     /// Reads the configuration files.
     fn config_files(&self) -> ControlFuture<'_, StoredFiles> {
         Box::pin(async { Err(no_file()) })

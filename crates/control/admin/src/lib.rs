@@ -14,6 +14,7 @@ mod audit;
 mod caller;
 mod control;
 mod dashboard;
+mod durability;
 mod error;
 mod extract;
 mod handlers;
@@ -41,4 +42,5 @@ pub use control::{
 pub use router::AdminApi;
 pub use server::accept::{AdminSocket, serve, serve_until};
 pub use views::history_sites::is_implied_redirect;
+pub use views::orders::describe_order;
 pub use views::tail::take_tail_messages;

@@ -61,6 +61,7 @@ impl AdminApi {
         dashboard::routes(paths)
             .fallback(unknown_path)
             .method_not_allowed_fallback(wrong_method)
+            .layer(from_fn_with_state(Arc::clone(&self.0), crate::durability::report))
             .layer(from_fn_with_state(Arc::clone(&self.0), authorize))
             .with_state(Arc::clone(&self.0))
     }

@@ -45,6 +45,7 @@ struct State {
     has_thread: bool,
     is_finishing: bool,
     error: Option<String>,
+    has_unwritten_totals: bool,
     last_loss: Option<Instant>,
     writing_since: Option<Instant>,
 }
@@ -120,6 +121,12 @@ impl History {
             return None;
         };
         Some((path, fault))
+    }
+
+    /// Whether totals wait in memory, because the last write has failed.
+    pub fn has_unwritten_totals(&self) -> bool {
+        let state = self.state.lock();
+        state.settings.is_some() && state.has_unwritten_totals
     }
 
     /// Opens the file for reading. This blocks, as does the use of the result.
@@ -202,6 +209,7 @@ impl History {
 
         let mut state = self.state.lock();
         state.writing_since = None;
+        state.has_unwritten_totals = written.is_err() && !writer.pending.sites.is_empty();
         state.error = written.err().map(|error| error.to_string());
         if dropped > 0 {
             state.last_loss = Some(Instant::now());

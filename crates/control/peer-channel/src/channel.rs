@@ -39,6 +39,8 @@ pub enum Topic {
     Purges = 5,
     /// Which notifications have been sent.
     Notifications = 6,
+    /// The primaries in use, and the generated secret.
+    Choices = 7,
 }
 
 /// How two nodes have found each other.

@@ -1,7 +1,7 @@
 //! What the nodes of a pair or a cluster tell each other over the peer channel.
 //!
 //! Owns: one topic in each module: entries of affinity tables, rate limits and bans, digests of the
-//! configuration, and purges of the cache.
+//! configuration, purges of the cache, and the choices of primaries and of the generated secret.
 //!
 //! Does not know: how nodes find each other, or the proxies.
 
@@ -9,6 +9,7 @@
 #![allow(clippy::disallowed_types)]
 
 pub mod affinity;
+pub mod choices;
 pub mod drift;
 pub mod limits;
 pub mod purge;

@@ -42,6 +42,17 @@ impl BanRecord {
         self.ban.cause.is_none()
     }
 
+    /// The record as it was `elapsed` ago, had it existed then.
+    #[must_use]
+    pub fn before(mut self, elapsed: Duration) -> Self {
+        self.kept_for += elapsed;
+        // A ban that is lifted has nothing left at any time.
+        if !self.ban.remaining.is_zero() {
+            self.ban.remaining += elapsed;
+        }
+        self
+    }
+
     /// The record as it is after `elapsed`; `None` if it need not be remembered that long.
     pub fn after(mut self, elapsed: Duration) -> Option<Self> {
         self.kept_for = self.kept_for.checked_sub(elapsed)?;

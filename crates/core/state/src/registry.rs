@@ -12,6 +12,7 @@ pub(crate) mod credentials;
 pub(crate) mod deployments;
 pub(crate) mod discovery;
 pub(crate) mod health;
+pub(crate) mod orders;
 pub(crate) mod sources;
 pub(crate) mod targets;
 
@@ -97,6 +98,8 @@ pub struct Registry {
     awaited_sources: Mutex<Vec<String>>,
     service_targets: watch::Sender<Option<ServiceTargets>>,
     own_key: TokenKey,
+    /// It is locked before `store`.
+    order_times: Mutex<orders::OrderTimes>,
     process_stats: ProcessStats,
 }
 
@@ -152,11 +155,12 @@ impl Registry {
             awaited_sources: Mutex::default(),
             service_targets: watch::Sender::new(None),
             own_key,
+            order_times: Mutex::default(),
             process_stats: ProcessStats::default(),
         }
     }
 
-    /// What cookies are signed with if no secret is configured.
+    /// A random key that an upgrade keeps. It is the first [`Snapshot::secret`].
     pub fn own_key(&self) -> &TokenKey {
         &self.own_key
     }

@@ -7,7 +7,7 @@
 //! DNS ────────┘
 //! ```
 //!
-//! No lock, and no clock except for the validity of certificates: the output depends only on the
+//! No lock, and no clock except for the validity of certificates and the age of the secret: the output depends only on the
 //! commands and their times, so a run can be replayed. [`Registry`] adds the lock and publishes the
 //! result.
 //!
@@ -23,6 +23,7 @@ mod events;
 mod failback;
 mod inheritance;
 mod membership;
+mod orders;
 mod pool_admin_state;
 mod primary;
 mod publish_throttle;
@@ -53,6 +54,7 @@ use crate::access::login::LoginState;
 use crate::certificates::{CertificateRenewal, CertificateStore};
 use crate::clock::unix_time;
 use crate::events::EventKind;
+use crate::orders::{DatedOrder, GeneratedSecret};
 use crate::pools::affinity_cookies::AffinityCookies;
 use crate::pools::affinity_table::AffinityTables;
 use crate::pools::deployed::{DeployedPools, DeployedTargets};
@@ -120,6 +122,10 @@ pub(crate) enum Command<'c> {
     MarkProven { pool: &'c str },
     /// An earlier process used this target as the pool's primary.
     SelectPrimary { pool: &'c str, target: TargetId },
+    /// An earlier process had these orders.
+    RestoreOrders(&'c [DatedOrder]),
+    /// An earlier process or another node signs with this secret.
+    AdoptSecret(GeneratedSecret),
     /// An earlier process still uses these targets, which this one lacks.
     AddLeaving(&'c [(PoolName, TargetAddr)]),
     /// An earlier process had these members, in these states.
@@ -238,8 +244,10 @@ pub(crate) struct RoutingState {
     /// Distinguishes this process from others.
     identity: u64,
     random: SplitMix64,
-    /// For cookies, if no secret is configured.
-    own_key: TokenKey,
+    secret: GeneratedSecret,
+    /// For cookies, if no secret is configured: the key of `secret`, and the one that it has replaced.
+    cookie_keys: Vec<TokenKey>,
+    pending_orders: orders::PendingOrders,
     signals: mpsc::Sender<TargetReport>,
     throttle: PublishThrottle,
     /// Whether the next snapshot differs from the last one.
@@ -315,6 +323,7 @@ impl RoutingState {
         now: Duration,
     ) -> Self {
         let config = Arc::new(config);
+        let secret = GeneratedSecret { key: own_key.clone(), created: unix_time() };
         let mut store = Self {
             workers,
             base: Arc::clone(&config),
@@ -336,11 +345,13 @@ impl RoutingState {
             last_pool: 0,
             identity: SplitMix64::new(seed).next_u64(),
             random: SplitMix64::new(seed),
-            own_key,
+            secret: secret.clone(),
+            cookie_keys: vec![own_key],
+            pending_orders: orders::PendingOrders::default(),
             signals,
             throttle: PublishThrottle::default(),
             is_changed: false,
-            last: Arc::new(Snapshot::empty(Arc::clone(&config))),
+            last: Arc::new(Snapshot::empty(Arc::clone(&config), secret)),
         };
         store.apply(Config::clone(&config), now);
         store.last = Arc::new(store.build(now));
@@ -436,6 +447,8 @@ impl RoutingState {
                 }
             }
             Command::SelectPrimary { pool, target } => self.select_primary(pool, target),
+            Command::RestoreOrders(orders) => self.restore_orders(orders, now),
+            Command::AdoptSecret(secret) => self.adopt_secret(secret, now),
             Command::AddLeaving(targets) => self.add_leaving(targets, now),
             Command::ResumeMembers(pools) => self.resume_members(pools, now),
             Command::Resolved { host, addresses, stale } => self.resolved(host, addresses, stale),
@@ -476,6 +489,7 @@ impl RoutingState {
     }
 
     fn publish(&mut self, effects: &mut CommandEffects, now: Duration) {
+        self.apply_pending_orders(now);
         let next = Arc::new(self.build(now));
         let before = std::mem::replace(&mut self.last, Arc::clone(&next));
         effects.events = events::changes(&before, &next, |pool, target| {

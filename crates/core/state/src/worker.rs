@@ -16,7 +16,6 @@ use evenkeel_bans::{Bans, Offender};
 use evenkeel_cache::{Purge, ResponseCache};
 use evenkeel_config::{Config, Country};
 use evenkeel_rate_limit::RateLimitKey;
-use evenkeel_tls::TokenKey;
 use evenkeel_types::{
     ClientAddr, IdMap, ListenerName, PoolName, Reason, SplitMix64, TargetId, WorkerId,
 };
@@ -135,8 +134,6 @@ pub struct Worker {
     swept: Cell<u64>,
     listeners: RefCell<HashMap<ListenerName, Rc<LocalListener>>>,
     token_cache: RefCell<WorkerTokenCache>,
-    /// See [`Registry::own_key`].
-    own_key: TokenKey,
     /// The result of [`Worker::pass_key`], with the generation that it is for.
     pass_key: RefCell<Option<(u64, Rc<PassKey>)>>,
     /// By [`Pool::number`].
@@ -199,7 +196,6 @@ impl Worker {
             swept: Cell::new(0),
             listeners: RefCell::default(),
             token_cache: RefCell::default(),
-            own_key: registry.own_key().clone(),
             pass_key: RefCell::default(),
             pools: RefCell::default(),
         }
@@ -215,7 +211,7 @@ impl Worker {
         }
 
         let snapshot = self.published.load();
-        let secret = snapshot.config.shared_key().unwrap_or(&self.own_key);
+        let secret = snapshot.config.shared_key().unwrap_or(&snapshot.secret.key);
         let key = Rc::new(PassKey::new(secret.reveal().as_bytes()));
 
         self.pass_key.replace(Some((generation, Rc::clone(&key))));

@@ -17,6 +17,7 @@ mod fleet;
 mod history;
 mod keywords;
 mod log;
+mod orders;
 mod overview;
 mod paths;
 mod problem;
@@ -53,6 +54,7 @@ pub use fleet::{
 pub use history::{Answers, History, Traffic};
 pub use keywords::UnknownKeyword;
 pub use log::{LogStatus, SetLogFilter};
+pub use orders::{OUTLASTS_HEADER, Order, Outlasts};
 pub use overview::{ListenerRoute, Overview};
 pub use paths::{
     PREFIX, connection_path, connections_path, drain_path, give_up_path, pool_path, route_path,

@@ -95,6 +95,13 @@ pub struct Status {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub mutes: Option<Vec<Mute>>,
+    /// The drains, disabled targets, pauses and maintenances in force.
+    #[serde(default)]
+    pub orders: Vec<crate::Order>,
+    /// Why a restart would lose orders and bans; omitted while they are stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub storage_error: Option<String>,
     /// The processes from before upgrades that still finish connections, oldest first.
     #[serde(default)]
     pub old_processes: Vec<OldProcess>,

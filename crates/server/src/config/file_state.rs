@@ -14,11 +14,13 @@ pub(crate) struct FileState {
     /// The configuration that was last compared with `saved`, and whether it differs. With ten
     /// thousand routes, comparing takes too long to repeat for each request.
     compared: Option<(Weak<Config>, bool)>,
+    /// A rollback has withdrawn `saved`.
+    pub(crate) is_withdrawn: bool,
 }
 
 impl FileState {
     pub(crate) fn new(saved: Arc<Config>) -> Self {
-        Self { rejection: None, saved, compared: None }
+        Self { rejection: None, saved, compared: None, is_withdrawn: false }
     }
 
     pub(crate) fn saved(&self) -> Arc<Config> {

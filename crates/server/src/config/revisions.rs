@@ -34,6 +34,19 @@ pub(crate) struct Revision {
 /// The code of scripts and their modules, by the paths under which they were read.
 pub(crate) type ScriptFiles = BTreeMap<String, String>;
 
+impl Revision {
+    /// A configuration that has not been replaced.
+    pub(crate) fn of(config: &Config) -> Self {
+        let scripts = script_files(config);
+        Self {
+            text: DeferredText::of(config),
+            scripts,
+            until: SystemTime::now(),
+            changes: Vec::new(),
+        }
+    }
+}
+
 pub(crate) fn script_files(config: &Config) -> ScriptFiles {
     let files = config.scripts.iter().flat_map(|script| script.code.program.files());
     files.map(|file| (file.path.clone(), file.text.clone())).collect()
@@ -62,13 +75,7 @@ impl Revisions {
         let changes =
             changes.iter().take(MAX_CHANGE_LINES).map(ToString::to_string).chain(more).collect();
         self.earlier.truncate(MAX_REVISIONS - 1);
-        self.earlier.push_front(Revision {
-            text: DeferredText::of(replaced),
-            scripts: script_files(replaced),
-            until: SystemTime::now(),
-            changes,
-        });
-
+        self.earlier.push_front(Revision { changes, ..Revision::of(replaced) });
         let texts = self.earlier.iter_mut().map(|revision| &mut revision.text);
         print_unshared(texts.collect(), running);
     }

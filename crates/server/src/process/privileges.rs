@@ -59,11 +59,6 @@ pub(crate) fn confine(config: &Config, file: Option<&Path>) -> Result<(), String
             )
         })?;
     }
-    if let Some(user) = user {
-        super::state_dir::prepare_deployments_for(user, config, file);
-        super::state_dir::prepare_cache_for(user, config);
-        super::state_dir::prepare_history_for(user, config, file);
-    }
     let storage = user.and_then(|user| super::state_dir::prepare_for(user, config, file));
     process::drop_privileges(user, group, &keep).map_err(|error| {
         format!(

@@ -30,6 +30,7 @@ pub enum ShutdownOutcome {
 /// on the same Ctrl-C, and an impatient user presses it twice. Only a later one stops the balancer
 /// at once.
 const SIGNAL_DEBOUNCE_INTERVAL: Duration = Duration::from_millis(500);
+const HISTORY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Lets connections finish within `grace`, closes the rest, and returns the outcome.
 pub(crate) async fn drain(
@@ -54,6 +55,10 @@ pub(crate) async fn drain(
     let mut joined = std::pin::pin!(async {
         let _ = joined.await;
         balancer.old_processes.all_exited().await;
+        // After an upgrade, only this process has the totals that wait for room on the disk.
+        while balancer.new_process_id().is_some() && balancer.history.has_unwritten_totals() {
+            tokio::time::sleep(HISTORY_POLL_INTERVAL).await;
+        }
     });
     let outcome = first_of(&mut joined, grace, again).await;
     if outcome == ShutdownOutcome::Finished {

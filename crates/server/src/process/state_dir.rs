@@ -1,10 +1,11 @@
-//! Where state is stored if the configuration has no `state_dir`.
+//! The state folder: where it is, what each file in it is called, and who owns it.
 
+use std::ffi::{OsStr, OsString};
 use std::fs::DirBuilder;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use evenkeel_acme::{StateDirs, transfer_storage};
+use evenkeel_acme::{StateDirs, transfer_state};
 use evenkeel_config::Config;
 use evenkeel_net::process::is_root;
 use tracing::warn;
@@ -19,16 +20,54 @@ pub fn certificate_folder(config: &Config, file: Option<&Path>) -> PathBuf {
 /// The file for the deployed targets of a configuration in this file.
 pub(crate) fn deployments_file(config: &Config, file: Option<&Path>) -> Option<PathBuf> {
     let folder = certificate_folder(config, file).with_file_name("deployments");
-    if config.state_dir.is_some() || provided().is_some() {
+    if is_dedicated(config) {
         return Some(folder.join("pools.json"));
     }
 
-    // All balancers of a user share the default folder, and are told apart by their files. The file
-    // itself may be a link that changes with each version.
-    let file = std::path::absolute(file?).ok()?;
+    Some(folder.join(instance_name(file?)?).with_extension("json"))
+}
+
+/// The path without an extension of the files that only this balancer uses, also in a `state_dir` that
+/// others share. `None` if nothing identifies it.
+pub(crate) fn instance_path(
+    config: &Config,
+    file: Option<&Path>,
+    is_program: bool,
+) -> Option<PathBuf> {
+    let name = match file {
+        Some(file) => instance_name(file)?,
+        // A command such as `evenkeel http` is its own configuration.
+        None if is_program => {
+            let words: Vec<OsString> = std::env::args_os().skip(1).collect();
+            hashed_name(&words.join(OsStr::new("\0")))
+        }
+        None if config.state_dir.is_some() => "pools".to_owned(),
+        None => return None,
+    };
+    Some(certificate_folder(config, file).with_file_name("deployments").join(name))
+}
+
+/// Whether the state folder was chosen for this balancer, unlike the default one.
+pub(crate) fn is_dedicated(config: &Config) -> bool {
+    config.state_dir.is_some() || provided().is_some()
+}
+
+/// The folder for the last copies of lists and discovered targets, if there is no `state_dir`.
+pub(crate) fn copies_folder(config: &Config, file: Option<&Path>) -> Option<PathBuf> {
+    let default = state_dirs(config, file).default;
+    provided().or_else(|| Some(default.join("deployments").join(instance_name(file?)?)))
+}
+
+/// All balancers of a user share the default folder, and are told apart by their files. The file
+/// itself may be a link that changes with each version.
+fn instance_name(file: &Path) -> Option<String> {
+    let file = std::path::absolute(file).ok()?;
     let place = file.parent()?.canonicalize().ok()?.join(file.file_name()?);
-    let hash = evenkeel_balance::hash_bytes(place.as_os_str().as_encoded_bytes());
-    Some(folder.join(format!("{hash:016x}.json")))
+    Some(hashed_name(place.as_os_str()))
+}
+
+fn hashed_name(identity: &OsStr) -> String {
+    format!("{:016x}", evenkeel_balance::hash_bytes(identity.as_encoded_bytes()))
 }
 
 /// The file for a node's copy of the document that its fleet shares.
@@ -47,14 +86,6 @@ pub(crate) fn notifications_file(config: &Config, file: Option<&Path>) -> Option
     Some(deployments_file(config, file)?.with_extension("notifications.json"))
 }
 
-/// The file for the operator's bans.
-pub(crate) fn bans_file(config: &Config, file: Option<&Path>) -> Option<PathBuf> {
-    if !config.store_bans {
-        return None;
-    }
-    Some(deployments_file(config, file)?.with_extension("bans"))
-}
-
 /// The file for the history.
 pub(crate) fn history_file(config: &Config, file: Option<&Path>) -> PathBuf {
     if let Some(named) = config.history.as_ref().and_then(|history| history.file.as_ref()) {
@@ -68,36 +99,54 @@ pub(crate) fn history_file(config: &Config, file: Option<&Path>) -> PathBuf {
     folder.join(stem.unwrap_or("history".as_ref())).with_extension("db")
 }
 
-/// Gives the default folder of the history to the user that the process is about to become. If this fails,
-/// a problem reports it.
-pub(crate) fn prepare_history_for(user: u32, config: &Config, file: Option<&Path>) {
-    if config.history.as_ref().is_some_and(|history| history.file.is_none())
-        && let Some(folder) = history_file(config, file).parent()
-        && std::fs::create_dir_all(folder).is_ok()
-    {
-        let _ = transfer_storage(folder, user);
+/// Gives the state to the user that the process is about to become, who could create no folder itself.
+/// Returns the folder of certificates if it has content, which must still be readable afterwards.
+///
+/// What fails here is reported by the first write.
+pub(crate) fn prepare_for(user: u32, config: &Config, file: Option<&Path>) -> Option<PathBuf> {
+    let certificates = certificate_folder(config, file);
+    let root = certificates.parent()?;
+    let has_automatic_tls = config.listeners.iter().any(|one| one.automatic_tls().is_some());
+
+    let _ = std::fs::create_dir_all(root.join("deployments"));
+    if config.history.as_ref().is_some_and(|history| history.file.is_none()) {
+        let _ = std::fs::create_dir(root.join("history"));
     }
+    if has_automatic_tls {
+        let _ = DirBuilder::new().mode(0o700).create(&certificates);
+    }
+
+    if let Err(error) = transfer_state(root, user, is_dedicated(config)) {
+        warn!("privileges.user: cannot change the owner of {error}");
+    }
+    prepare_cache_for(user, config);
+
+    if !has_automatic_tls {
+        return None;
+    }
+    if has_content(&certificates) {
+        return Some(certificates);
+    }
+    warn_of_unused_certificates(&certificates, config, file);
+    None
 }
 
-/// Gives the folder of deployments to the user that the process is about to become. If this fails, the
-/// first deployment reports it.
-pub(crate) fn prepare_deployments_for(user: u32, config: &Config, file: Option<&Path>) {
-    let path = deployments_file(config, file);
-    if let Some(folder) = path.as_deref().and_then(Path::parent)
-        && (config.admin.is_some()
-            || config.fleet.is_some()
-            || config.notify.is_some()
-            || config.store_bans
-            || config.listeners.iter().any(|one| one.accepts_agents()))
-        && std::fs::create_dir_all(folder).is_ok()
+/// Gives what a run as root has stored in the folder of the service to the user of that service.
+pub(crate) fn return_to_service(config: &Config, file: Option<&Path>) {
+    let root = Path::new(SYSTEM_STATE_DIR);
+    if is_root()
+        && certificate_folder(config, file).parent() == Some(root)
+        && let Ok(folder) = root.metadata()
+        && folder.uid() != 0
+        && let Err(error) = transfer_state(root, folder.uid(), true)
     {
-        let _ = transfer_storage(folder, user);
+        warn!("the service may be unable to use its state; cannot change the owner of {error}");
     }
 }
 
 /// Creates the folder of the cache for the user that the process is about to become. A folder that
 /// exists keeps its owner, since it may hold other files. If this fails, `status` reports it.
-pub(crate) fn prepare_cache_for(user: u32, config: &Config) {
+fn prepare_cache_for(user: u32, config: &Config) {
     let Some(disk) = &config.cache.disk else { return };
     if let Some(parent) = disk.folder.parent() {
         let _ = std::fs::create_dir_all(parent);
@@ -126,32 +175,17 @@ pub(crate) fn state_dirs(config: &Config, file: Option<&Path>) -> StateDirs {
 }
 
 /// systemd's `StateDirectory=`; several folders are separated by colons.
-pub(crate) fn provided() -> Option<PathBuf> {
+fn provided() -> Option<PathBuf> {
     let all = std::env::var("STATE_DIRECTORY").ok()?;
     all.split(':').next().filter(|dir| !dir.is_empty()).map(PathBuf::from)
 }
 
-/// Gives the certificate folder to the user that the process is about to become, and creates it if
-/// necessary. Returns it if it has content, which must still be readable afterwards.
-pub(crate) fn prepare_for(user: u32, config: &Config, file: Option<&Path>) -> Option<PathBuf> {
-    if config.listeners.iter().all(|listener| listener.automatic_tls().is_none()) {
-        return None;
-    }
+fn has_content(folder: &Path) -> bool {
+    folder.read_dir().is_ok_and(|mut all| all.next().is_some())
+}
 
-    // If this fails, the first order reports it.
-    let folder = certificate_folder(config, file);
-    let _ = std::fs::create_dir_all(folder.parent()?);
-    let _ = DirBuilder::new().mode(0o700).create(&folder);
-
-    if let Err(error) = transfer_storage(&folder, user) {
-        warn!("privileges.user: cannot change the owner of {error}");
-    }
-
-    let has_content = |folder: &Path| folder.read_dir().is_ok_and(|mut all| all.next().is_some());
-    if has_content(&folder) {
-        return Some(folder);
-    }
-
+/// A user has another default folder than root.
+fn warn_of_unused_certificates(folder: &Path, config: &Config, file: Option<&Path>) {
     let former = certificate_folder(&Config { privileges: None, ..config.clone() }, file);
     if has_content(&former) {
         warn!(
@@ -160,5 +194,4 @@ pub(crate) fn prepare_for(user: u32, config: &Config, file: Option<&Path>) -> Op
             folder.display()
         );
     }
-    None
 }

@@ -30,6 +30,9 @@ pub enum StartError {
     /// The stored deployments cannot be read.
     #[error(transparent)]
     Deployments(evenkeel_deploy::StorageError),
+    /// The stored orders cannot be read.
+    #[error(transparent)]
+    Orders(crate::OrdersError),
     /// The pid file cannot be written.
     #[error("cannot write the pid file {}: {}", path.display(), with_advice(source))]
     PidFile {

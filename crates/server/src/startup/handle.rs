@@ -48,6 +48,12 @@ pub fn run(mut config: Config, mut options: Options) -> Result<ShutdownOutcome, 
         ));
     }
     let release_memory = options.release_memory;
+    let file = options.file.clone();
+    let place = Config {
+        state_dir: config.state_dir.clone(),
+        privileges: config.privileges.clone(),
+        ..Config::default()
+    };
     let running = Server::start_with(config, options).inspect_err(report)?;
     if let Some(release) = release_memory {
         // This thread has read the configuration, and only waits from now on.
@@ -56,6 +62,7 @@ pub fn run(mut config: Config, mut options: Options) -> Result<ShutdownOutcome, 
     let mut reaper = supervisor::Reaper::default();
     reaper.run_until(|| running.thread.as_ref().is_none_or(JoinHandle::is_finished));
     let outcome = running.wait();
+    crate::process::state_dir::return_to_service(&place, file.as_deref());
     release_memory.iter().for_each(|release| release());
     reaper.exit_with_new_processes();
     Ok(outcome)

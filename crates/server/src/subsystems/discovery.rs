@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_access_sources::AccessSources;
+use evenkeel_config::Config;
 use evenkeel_discovery::{DiscoveryPaths, DiscoverySources, DnsWatcher};
 
 use crate::balancer::Balancer;
@@ -31,7 +32,7 @@ impl Discovery {
     /// the old process of an upgrade has `preserved` is applied first, so that their results
     /// replace it.
     pub(super) async fn start(balancer: &Balancer, preserved: PreservedState) -> Self {
-        let dirs = discovery_dirs(balancer.file.as_deref());
+        let dirs = discovery_dirs(&balancer.registry.snapshot().base, balancer.file.as_deref());
         // Start the discovery sources first, since they may list names to resolve.
         let mut sources = DiscoverySources::new(Arc::clone(&balancer.registry), dirs.clone());
         sources.set_changed_sources(carry_over::apply(balancer, preserved).await);
@@ -59,9 +60,9 @@ impl Subsystem for Discovery {
 
 /// Where discovery sources read and store files. Relative paths start at the folder of the
 /// configuration.
-fn discovery_dirs(file: Option<&Path>) -> DiscoveryPaths {
+fn discovery_dirs(config: &Config, file: Option<&Path>) -> DiscoveryPaths {
     DiscoveryPaths {
         folder: file.and_then(Path::parent).map(Path::to_owned).unwrap_or_default(),
-        state_dir: state_dir::provided(),
+        state_dir: state_dir::copies_folder(config, file),
     }
 }

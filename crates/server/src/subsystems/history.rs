@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evenkeel_history::{History, Settings};
+use evenkeel_history::Settings;
 
 use super::admin::SharedApi;
 use crate::balancer::Balancer;
@@ -11,7 +11,6 @@ use crate::process::state_dir::history_file;
 
 pub(super) struct StoredHistory {
     pub(super) balancer: Arc<Balancer>,
-    pub(super) history: Arc<History>,
     pub(super) api: SharedApi,
     /// No configuration has been applied yet, and no old process has served until now.
     pub(super) is_starting: bool,
@@ -33,20 +32,20 @@ impl Subsystem for StoredHistory {
         Box::pin(async move {
             Ok(prepared(async move {
                 if std::mem::take(&mut self.is_starting) && settings.is_some() {
-                    self.history.handle_start();
+                    self.balancer.history.handle_start();
                 }
                 self.balancer.registry.tail().set_history(settings.is_some());
-                self.history.configure(settings);
+                self.balancer.history.configure(settings);
             }))
         })
     }
 
     fn replaced(&mut self) {
-        self.history.handle_replaced();
+        self.balancer.history.handle_replaced();
     }
 
     fn drain(&mut self) -> BoxFuture<'_, ()> {
-        Box::pin(async move { self.history.handle_stop() })
+        Box::pin(async move { self.balancer.history.handle_stop() })
     }
 
     fn stop(&mut self) -> BoxFuture<'_, ()> {
@@ -54,7 +53,7 @@ impl Subsystem for StoredHistory {
             if let Some(api) = self.api.get() {
                 api.flush_history();
             }
-            self.history.finish();
+            self.balancer.history.finish();
         })
     }
 }

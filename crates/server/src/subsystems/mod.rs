@@ -3,7 +3,6 @@
 mod acme;
 mod admin;
 mod affinity_sync;
-mod bans;
 mod cluster;
 mod deployments;
 mod discovery;
@@ -18,6 +17,7 @@ mod history;
 mod listeners;
 mod logs;
 mod notifications;
+pub(crate) mod orders;
 mod takeover;
 mod telemetry;
 #[cfg(not(portable))]
@@ -26,7 +26,6 @@ mod vrrp;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use evenkeel_history::History;
 use evenkeel_net::{FdChannel, WorkerDialer};
 use evenkeel_peer_channel::Topic;
 use evenkeel_tunnel_server::WorkerRouter;
@@ -89,6 +88,7 @@ pub(crate) async fn create(
     let acme = acme::Acme::load(balancer).await;
     // Like the certificates, these subscribe to the peer channel before any peer connects.
     let sharing = evenkeel_peer_sync::limits::run(registry(), Arc::clone(&balancer.peers));
+    let choices = evenkeel_peer_sync::choices::run(registry(), &balancer.peers);
     let drift = drift::compare(own());
     let purges = Arc::clone(&balancer.purger).run(balancer.peers.subscribe(Topic::Purges));
     // These three learn the targets, so that the first client finds them.
@@ -96,17 +96,17 @@ pub(crate) async fn create(
     let cluster = cluster::join(balancer, router, handover.is_some(), with.shutdown).await?;
     let endpoints = endpoints::StoredEndpoints::restore(balancer, handover.is_some());
     let notified = notifications::StoredNotifications::restore(balancer, handover.is_some());
-    let bans = bans::StoredBans::restore(balancer, handover.is_some());
     let cache_folder = disk_cache::CacheFolder::open(registry(), handover.is_some()).await;
     let is_starting = handover.is_none();
     let takeover = takeover::begin(balancer, handover, workers.clone()).await?;
     fleet.share_pool_states().await?;
-    let history = History::new(Arc::clone(balancer.registry.tail().history()));
+    let orders = Arc::new(orders::OrderStore::new(balancer, fleet.node(), options.takes_over));
+    orders.restore(!is_starting).await.map_err(StartError::Orders)?;
     let admin = admin::Admin::new(
         own(),
         Arc::clone(&deployer),
         fleet.node(),
-        Arc::clone(&history),
+        Arc::clone(&orders),
         with.admin,
     );
     let api = admin.api();
@@ -124,6 +124,7 @@ pub(crate) async fn create(
         task("memory trimming", with.trimmer.watch()),
         Box::new(cluster),
         task("shared limits and bans", sharing),
+        task("shared choices", choices),
         finite_task("configuration drift", drift),
         Box::new(cache_folder),
         task("cache purges", purges),
@@ -144,8 +145,8 @@ pub(crate) async fn create(
         Box::new(acme),
         finite_task("stored deployments", deployer.store_changes()),
         task("stored endpoints", endpoints.store_changes()),
-        Box::new(bans),
         Box::new(fleet),
+        Box::new(orders),
         task("watchdog", watchdog::watch(own(), workers, manager, options.signals)),
         Box::new(admin),
         task("notifications", notifications::send(own(), Arc::clone(&api))),
@@ -154,7 +155,7 @@ pub(crate) async fn create(
         task("signals", with.signals.run(own(), manager)),
         finite_task("health socket", health_socket::report(own(), options.service_manager)),
         Box::new(logs::LogFiles(own())),
-        Box::new(history::StoredHistory { balancer: own(), history, api, is_starting }),
+        Box::new(history::StoredHistory { balancer: own(), api, is_starting }),
         // Last, since preparing it writes a file that other programs see.
         Box::new(with.pid_file),
     ])

@@ -7,15 +7,21 @@ use std::sync::Arc;
 use evenkeel_config::{Config, diff, export_files, to_toml};
 use evenkeel_net::task::spawn_blocking;
 use evenkeel_types::PoolName;
+use tracing::warn;
 
 use crate::balancer::Balancer;
 use crate::config::loader::reload_text;
+use crate::config::revisions::Revision;
 use crate::upgrade::preserved::PreservedState;
 
 /// Runs on another thread, because ten thousand routes or certificates take a while.
 pub(crate) async fn collect(balancer: &Balancer) -> io::Result<PreservedState> {
     let registry = Arc::clone(&balancer.registry);
     let revisions = balancer.revisions().printed();
+    let withdrawn = {
+        let file = balancer.file_state();
+        file.is_withdrawn.then(|| file.saved())
+    };
     let collected = spawn_blocking(move || {
         let config = registry.snapshot().running_config();
         PreservedState {
@@ -25,6 +31,11 @@ pub(crate) async fn collect(balancer: &Balancer) -> io::Result<PreservedState> {
             files: export_files(&config),
             config_text: Some(to_toml(&config)),
             revisions,
+            rollback: withdrawn
+                .iter()
+                .flat_map(|file| [file, &config])
+                .map(|one| Revision::of(one))
+                .collect(),
             lookups: registry.export_lookups(),
             rate_limit_seed: Some(evenkeel_state::rate_limit_seed(None)),
             ..PreservedState::default()
@@ -36,6 +47,14 @@ pub(crate) async fn collect(balancer: &Balancer) -> io::Result<PreservedState> {
 /// Applies what the start has not used yet. Returns the pools whose discovery source has changed.
 pub(crate) async fn apply(balancer: &Balancer, preserved: PreservedState) -> Vec<PoolName> {
     balancer.revisions().earlier = preserved.revisions.into();
+    if let Some(withdrawn) = preserved.withdrawn {
+        warn!(
+            "upgrade: the configuration in the file was rolled back, and stays withdrawn until a reload"
+        );
+        let mut file = balancer.file_state();
+        file.set_saved(withdrawn);
+        file.is_withdrawn = true;
+    }
     if let Some((text, file)) = preserved.config_text.zip(balancer.file.clone()) {
         let config = balancer.registry.snapshot().running_config();
         let running = Arc::clone(&config);

@@ -5,13 +5,14 @@ use std::cell::RefCell;
 use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
+use std::sync::Arc;
 
-use evenkeel_config::{Config, Hints};
+use evenkeel_config::{Config, Hints, diff};
 use evenkeel_net::FdChannel;
 use parking_lot::Mutex;
 use tracing::warn;
 
-use crate::config::loader::{LoadError, load_file_inheriting};
+use crate::config::loader::{LoadError, load_file_inheriting, load_revision};
 use crate::config::reload_error::ReloadError;
 use crate::upgrade::protocol::{FAILED, InheritedState, MAX_ERROR_BYTES, UPGRADE_ENV_VAR};
 
@@ -31,7 +32,28 @@ struct Received {
 /// Like [`load_file`](crate::load_file).
 pub fn load_file_to_run(path: &Path) -> Result<(Config, Hints), LoadError> {
     load_file_inheriting(path, peek(|state| std::mem::take(&mut state.preserved.files)))
+        .and_then(|loaded| continue_rollback(loaded, path))
         .inspect_err(|error| report_failure(&ReloadError::from(error.clone()).lines().join("\n")))
+}
+
+/// Returns the configuration of the old process if the file still has the one that a rollback has
+/// withdrawn, and otherwise that of the file.
+fn continue_rollback(loaded: (Config, Hints), path: &Path) -> Result<(Config, Hints), LoadError> {
+    let rollback = peek(|state| std::mem::take(&mut state.preserved.rollback)).unwrap_or_default();
+    let [withdrawn, running] = &rollback[..] else { return Ok(loaded) };
+
+    let file = Arc::new(loaded.0.clone());
+    let is_file = |config: &Config| diff(config, &file).is_empty();
+    if !load_revision(withdrawn, path, &file).is_ok_and(|(config, _)| is_file(&config)) {
+        return Ok(loaded);
+    }
+
+    let running = load_revision(running, path, &file)?;
+    if is_file(&running.0) {
+        return Ok(loaded);
+    }
+    peek(|state| state.preserved.withdrawn = Some(file));
+    Ok(running)
 }
 
 /// In an upgrade, tells the old process why this one is about to exit.

@@ -7,10 +7,11 @@
 
 use std::num::NonZeroU16;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use std::{fmt, io};
 
-use evenkeel_config::{FileMode, InheritedFile, InheritedFiles, Privileges, WorkerCount};
+use evenkeel_config::{Config, FileMode, InheritedFile, InheritedFiles, Privileges, WorkerCount};
 use evenkeel_net::FdChannel;
 use evenkeel_types::Capability;
 
@@ -33,6 +34,10 @@ pub(crate) struct PreservedState {
     pub(crate) config_text: Option<String>,
     /// The newest first.
     pub(crate) revisions: Vec<Revision>,
+    /// After a rollback: the configuration of the file, and then the running one. Otherwise it is empty.
+    pub(crate) rollback: Vec<Revision>,
+    /// Only in the new process: the configuration of the file, if that stays withdrawn.
+    pub(crate) withdrawn: Option<Arc<Config>>,
     /// See [`evenkeel_state::Registry::export_lookups`].
     pub(crate) lookups: Vec<String>,
     pub(crate) rate_limit_seed: Option<u64>,
@@ -99,10 +104,13 @@ impl PreservedState {
             ]);
         }
         self.config_text.iter().for_each(|text| add(&["config", text]));
-        for Revision { text, scripts, until, changes } in &self.revisions {
-            let until_ms = until.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-            add(&["revision", &text.to_toml(), &until_ms.to_string(), &changes.join("\n")]);
-            scripts.iter().for_each(|(path, code)| add(&["revision-script", path, code]));
+        for (kind, revisions) in [("revision", &self.revisions), ("rollback", &self.rollback)] {
+            let of_script = format!("{kind}-script");
+            for Revision { text, scripts, until, changes } in revisions {
+                let until_ms = until.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+                add(&[kind, &text.to_toml(), &until_ms.to_string(), &changes.join("\n")]);
+                scripts.iter().for_each(|(path, code)| add(&[&of_script, path, code]));
+            }
         }
         self.lookups.iter().for_each(|record| add(&["lookup", record]));
         self.rate_limit_seed.iter().for_each(|seed| add(&["rate-limit-seed", &seed.to_string()]));
@@ -135,20 +143,26 @@ impl PreservedState {
                 });
             }
             [b"config", text, ..] => self.config_text = parsed(text),
-            [b"revision", text, until_ms, changes, ..] => self.revisions.push(Revision {
-                text: str::from_utf8(text).ok()?.into(),
-                scripts: ScriptFiles::new(),
-                until: UNIX_EPOCH.checked_add(Duration::from_millis(parsed(until_ms)?))?,
-                changes: parsed::<String>(changes)?.lines().map(str::to_owned).collect(),
-            }),
-            [b"revision-script", path, code, ..] => {
-                self.revisions.last_mut()?.scripts.insert(parsed(path)?, parsed(code)?);
+            [kind @ (b"revision" | b"rollback"), text, until_ms, changes, ..] => {
+                self.revisions_of(kind).push(Revision {
+                    text: str::from_utf8(text).ok()?.into(),
+                    scripts: ScriptFiles::new(),
+                    until: UNIX_EPOCH.checked_add(Duration::from_millis(parsed(until_ms)?))?,
+                    changes: parsed::<String>(changes)?.lines().map(str::to_owned).collect(),
+                });
+            }
+            [kind @ (b"revision-script" | b"rollback-script"), path, code, ..] => {
+                self.revisions_of(kind).last_mut()?.scripts.insert(parsed(path)?, parsed(code)?);
             }
             [b"lookup", record, ..] => self.lookups.push(parsed(record)?),
             [b"rate-limit-seed", seed, ..] => self.rate_limit_seed = parsed(seed),
             _ => return None,
         }
         Some(())
+    }
+
+    fn revisions_of(&mut self, kind: &[u8]) -> &mut Vec<Revision> {
+        if kind.starts_with(b"rollback") { &mut self.rollback } else { &mut self.revisions }
     }
 }
 
@@ -197,7 +211,7 @@ mod tests {
             }],
             lookups: vec!["addresses\na.test\n::1".into()],
             rate_limit_seed: Some(u64::MAX),
-            received: Vec::new(),
+            ..PreservedState::default()
         }
     }
 

@@ -126,6 +126,11 @@ impl NewProcess {
         Self { pid: pid.get() }
     }
 
+    /// Sends a signal, such as `signal::SIGTERM`.
+    pub fn signal(&self, signal: i32) {
+        let _ = command("kill").args([format!("-{signal}"), self.pid.to_string()]).output();
+    }
+
     /// Whether it still runs.
     pub fn is_running(&self) -> bool {
         let status = fs::read_to_string(format!("/proc/{}/stat", self.pid)).unwrap_or_default();
@@ -136,7 +141,7 @@ impl NewProcess {
 
 impl Drop for NewProcess {
     fn drop(&mut self) {
-        let _ = command("kill").args(["-9", &self.pid.to_string()]).output();
+        self.signal(libc::SIGKILL);
     }
 }
 
@@ -227,6 +232,8 @@ impl Launcher {
         let words = self.wrap.into_iter().chain([self.bin.to_string_lossy().into_owned()]);
         let mut words = words.chain(self.args.iter().map(|word| dir.expand(word)));
         let mut command = command(&words.next().unwrap_or_default());
+        // Without a `state_dir`, what the proxy stores must not stay on this machine.
+        command.env("XDG_STATE_HOME", dir.path().join("default-state"));
         command.args(words).current_dir(dir.path()).envs(self.env);
         let running = match ChildProcess::spawn(command) {
             Ok(running) => running,

@@ -93,14 +93,13 @@ section! {
     /// A file that contains the process id while the process runs. A relative path starts at the
     /// working directory.
     pub pid_file: Option<PathBuf> = text("a file name", MAX_PATH_BYTES).privileged();
-    /// A folder for what should survive a restart: automatic certificates, deployments, and the last
-    /// known targets of pools with `discover`. Without this key, the folder that systemd provides
-    /// (`StateDirectory=`). If there is none, no discovered targets are stored, and the rest goes to a
-    /// [default folder](../guides/https.md#storage).
+    /// The [folder](state.md) for what outlasts a restart: an operator's orders, automatic certificates,
+    /// deployments, and the last copies of lists and discovered targets. Without this key, the folder that
+    /// systemd provides (`StateDirectory=`), or else a default folder.
     pub state_dir: Option<PathBuf> = text("a folder such as \"/var/lib/evenkeel\"", MAX_PATH_BYTES).privileged();
     /// Store an operator's [bans](access-control.md#bans) in `state_dir`, so that they survive a restart.
-    /// Why this default: A ban would create files, which a read-only machine or another account may not expect.
-    pub store_bans: bool = flag(false);
+    /// Why this default: A restart must not let in those who were banned.
+    pub store_bans: bool = flag(true);
     pub admin: Option<Admin> = one().privileged(),
         read Admin::read(&reader.table_or_defaults(TOP.admin)),
         print |config, out| {

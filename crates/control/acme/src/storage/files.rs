@@ -149,7 +149,7 @@ pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
     let options = ReplaceOptions {
         access: FileAccess::Owner,
         // The simulation writes thousands of files, and has no power failures.
-        is_durable: !cfg!(test),
+        is_transient: cfg!(test),
         is_only_writer: true,
     };
     replace_file(path, text, &options)

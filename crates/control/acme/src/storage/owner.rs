@@ -17,24 +17,43 @@ use super::files::StorageError;
 
 /// The folders of CAs, and their files.
 const DEPTH: u32 = 2;
-/// What the state folder holds, sorted.
-const STATE_FOLDERS: [&str; 2] = ["certificates", "deployments"];
+/// The folders in the state folder.
+const STATE_FOLDERS: [&str; 3] = ["certificates", "deployments", "history"];
+/// Its files are the last copies of lists and discovered targets, and have one of these in their names.
+const COPY_MARKS: [&str; 3] = [".hosts.", ".list.", ".targets."];
 
-/// Makes `user` the owner of a storage folder and its content, and lets it reach the folder.
+/// Makes `user` the owner of all that is stored in the state folder, and lets it reach the folder. With
+/// `includes_root`, the user also gets the folder itself, unless that has other content.
 ///
 /// # Errors
 /// If an entry cannot be opened or changed.
-pub fn transfer_storage(storage: &Path, user: u32) -> Result<(), StorageError> {
-    transfer(&CWD, storage, user, DEPTH).map_err(StorageError::at(storage))?;
+pub fn transfer_state(root: &Path, user: u32, includes_root: bool) -> Result<(), StorageError> {
+    for folder in STATE_FOLDERS.map(|name| root.join(name)).iter().filter(|one| one.exists()) {
+        transfer(&CWD, folder, user, DEPTH).map_err(StorageError::at(folder))?;
+    }
 
     // Missing parents were created with the storage's mode. One with other content stays as it is.
-    for path in storage.ancestors().skip(1) {
-        let Ok(parent) = open(&CWD, path) else { break };
-        if !allow_search(&parent, user).map_err(StorageError::at(path))? {
+    for path in root.ancestors() {
+        let Ok(folder) = open(&CWD, path) else { break };
+        let names = names_in(&folder).map_err(StorageError::at(path))?;
+        let has_only_state =
+            if path == root { names.iter().all(|name| is_state(name)) } else { names.len() == 1 };
+        if !has_only_state {
             break;
         }
+
+        let changed = if path == root && includes_root {
+            transfer(&CWD, root, user, 1)
+        } else {
+            allow_search(&folder, user)
+        };
+        changed.map_err(StorageError::at(path))?;
     }
     Ok(())
+}
+
+fn is_state(name: &str) -> bool {
+    STATE_FOLDERS.contains(&name) || COPY_MARKS.iter().any(|mark| name.contains(mark))
 }
 
 fn transfer(parent: &dyn AsFd, name: &Path, user: u32, depth: u32) -> io::Result<()> {
@@ -67,21 +86,21 @@ fn transfer(parent: &dyn AsFd, name: &Path, user: u32, depth: u32) -> io::Result
     if opened.st_uid == user { Ok(()) } else { fchown(&file, Some(user), None) }
 }
 
-/// Returns whether the folder holds nothing but our state.
-fn allow_search(folder: &File, user: u32) -> io::Result<bool> {
+fn names_in(folder: &File) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in Dir::read_from(folder)? {
         names.push(entry?.file_name().to_string_lossy().into_owned());
     }
     names.retain(|name| name != "." && name != "..");
-    names.sort();
+    Ok(names)
+}
 
-    let has_only_state = names.len() == 1 || names == STATE_FOLDERS;
+fn allow_search(folder: &File, user: u32) -> io::Result<()> {
     let metadata = folder.metadata()?;
-    if has_only_state && metadata.uid() != user && metadata.mode() & 0o777 == 0o700 {
+    if metadata.uid() != user && metadata.mode() & 0o777 == 0o700 {
         fchmod(folder, Mode::from_raw_mode(0o711))?;
     }
-    Ok(has_only_state)
+    Ok(())
 }
 
 fn open(parent: &dyn AsFd, name: &Path) -> io::Result<File> {

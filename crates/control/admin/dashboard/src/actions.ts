@@ -35,8 +35,9 @@ const OWN_POOL = "If the pool is in this node's own file, it applies only here";
 const isStateShared = (of: Target, status: Status) => sharesChanges(status) && !/^agent:\w{16}$/.test(of.address);
 
 function stateDuration(of: Target, status: Status): string[] {
-  if (!isStateShared(of, status)) return ["This lasts until you enable it, or until a restart.", ...onlyHere(status)];
-  return [`${SHARED_POOL} It lasts until you enable it, even across restarts.`, `${OWN_POOL}, and a restart ends it.`];
+  const own = status.storage_error ? "This lasts until you enable it, or until a restart, since orders cannot be stored." : "This lasts until you enable it, also across restarts.";
+  if (!isStateShared(of, status)) return [own, ...onlyHere(status)];
+  return [`${SHARED_POOL} It lasts until you enable it, even across restarts.`, `${OWN_POOL}. ${own}`];
 }
 
 /** How long an edit of a pool's targets lasts. `local` is the text outside a fleet. */
@@ -341,7 +342,7 @@ export function ban(network: string, hours: number): Action {
     effect: [
       "New connections and requests from this network are rejected on all listeners and nodes, also for other sites.",
       "If you reach this dashboard through Evenkeel from that network, you are banned too.",
-      `The ban lasts for ${duration(hours * 3600)}, or until you lift it under Activity, Bans. With store_bans, it outlasts a restart.`,
+      `The ban lasts for ${duration(hours * 3600)}, or until you lift it under Activity, Bans. It outlasts a restart, unless store_bans is off or the overview says that it cannot be stored.`,
     ],
     call: { method: "POST", path: "bans", body: { network, expires_in_s: hours * 3600 } },
     line: ["ban", "add", network, "--for", `${hours}h`],

@@ -45,6 +45,16 @@ export interface Status {
   ended_problems: Problem[];
   /** Absent without a receiver of notifications. */
   mutes?: Mute[] | null;
+  orders: Order[];
+  /** Why a restart would lose orders and bans. */
+  storage_error?: string;
+}
+
+export interface Order {
+  pool: string;
+  target: string | null;
+  state: string;
+  age_s: number;
 }
 
 export interface Mute {

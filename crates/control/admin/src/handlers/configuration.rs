@@ -17,6 +17,7 @@ use serde::Deserialize;
 use crate::app::{ApiResult, AppState, PeerInfo, SharedState, outcome};
 use crate::audit::AuditEntry;
 use crate::control::{ApiRejection, ReloadMode};
+use crate::durability::Kept;
 use crate::extract::{EmptyBody, EmptyQuery, QueryParams, TomlBody, bad_input, flag};
 
 pub(crate) type Headers<const N: usize> = [(HeaderName, HeaderValue); N];
@@ -92,7 +93,7 @@ pub(crate) async fn replace(
     QueryParams(query): QueryParams<ReplaceQuery>,
     headers: HeaderMap,
     TomlBody(text, _permit): TomlBody,
-) -> ApiResult<(Headers<1>, Json<Plan>)> {
+) -> ApiResult<(Headers<1>, Option<Extension<Kept>>, Json<Plan>)> {
     let _alone = if query.dry_run { None } else { Some(app.registry.lock_changes().await) };
     let (current, etag) = app.control.config();
     let if_match = if_match(&headers, etag)?;
@@ -106,7 +107,8 @@ pub(crate) async fn replace(
         app.record_plan(&peer, "replace-config", &result);
     }
     let plan = result?;
-    Ok(([etag_header(&app.control.config().1)], Json(plan)))
+    let kept = (!query.dry_run).then(|| Kept::of_edit(plan.fleet_revision.is_some()));
+    Ok(([etag_header(&app.control.config().1)], kept, Json(plan)))
 }
 
 /// How long a configuration may wait for its confirmation.

@@ -16,7 +16,7 @@ use crate::extract::{EmptyBody, EmptyQuery, JsonObject, PathParams, QueryParams,
 use crate::views::convert;
 
 /// Begins or ends a pool's drain or maintenance. Work in flight is finished, and targets keep their
-/// own states. The change survives reloads and upgrades, but not a restart.
+/// own states. The change survives reloads, upgrades and restarts.
 #[cfg_attr(test, utoipa::path(patch, path = "/api/v1/pools/{pool}", operation_id = "edit_pool", tag = "changes",
     params(("pool" = String, Path, description = "The pool's name")),
     request_body = EditPool,

@@ -12,6 +12,7 @@ use serde::Deserialize;
 use super::configuration::{Headers, etag_header, if_match};
 use crate::app::{ApiResult, PeerInfo, SharedState};
 use crate::control::ApiRejection;
+use crate::durability::Kept;
 use crate::extract::{EmptyBody, EmptyQuery, QueryParams, flag};
 use crate::time_format::rfc3339;
 
@@ -59,7 +60,7 @@ pub(crate) async fn rollback(
     QueryParams(query): QueryParams<RollbackQuery>,
     headers: HeaderMap,
     _: EmptyBody,
-) -> ApiResult<(Headers<1>, Json<Plan>)> {
+) -> ApiResult<(Headers<1>, Option<Extension<Kept>>, Json<Plan>)> {
     let fleet = app.writable_fleet();
     let _alone = if fleet.is_none() { Some(app.registry.lock_changes().await) } else { None };
 
@@ -91,7 +92,8 @@ pub(crate) async fn rollback(
     if !query.dry_run {
         app.record_plan(&peer, "rollback", &result);
     }
-    result.map(|plan| ([etag_header(&etag())], Json(plan)))
+    let kept = (!query.dry_run).then(|| Kept::of_edit(fleet.is_some()));
+    result.map(|plan| ([etag_header(&etag())], kept, Json(plan)))
 }
 
 /// Keeps a configuration that was reloaded with `confirm`.

@@ -19,6 +19,7 @@ use super::target_changes::SaveQuery;
 use crate::app::{ApiResult, AppState, PeerInfo, SharedState, outcome};
 use crate::audit::AuditEntry;
 use crate::control::{ApiRejection, RouteLocator, SavedEdit};
+use crate::durability::Kept;
 use crate::extract::{EmptyBody, EmptyQuery, JsonObject, PathParams, QueryParams, bad_input};
 use crate::views::convert;
 
@@ -92,7 +93,7 @@ pub(crate) async fn add(
     PathParams(listener): PathParams<String>,
     QueryParams(query): QueryParams<SaveQuery>,
     JsonObject(RouteKeys(keys)): JsonObject<RouteKeys>,
-) -> ApiResult<(StatusCode, Json<Plan>)> {
+) -> ApiResult<(StatusCode, Extension<Kept>, Json<Plan>)> {
     let name = keys.get("name").and_then(|name| name.as_str());
     let route = name.ok_or_else(|| bad_input("the route has no name").at("name"))?.to_owned();
     let change = RouteChange::Add(edit::RouteKeys::of_json(keys.into_iter().collect()));
@@ -100,7 +101,7 @@ pub(crate) async fn add(
     let headers = HeaderMap::new();
     let (_, plan) =
         app.change_route(&peer, "add-route", locator, change, query.save, &headers).await?;
-    Ok((StatusCode::CREATED, Json(plan)))
+    Ok((StatusCode::CREATED, kept(&plan, query.save), Json(plan)))
 }
 
 /// Adds a route, or replaces the one with this name, keeping its position.
@@ -128,12 +129,16 @@ pub(crate) async fn put(
     QueryParams(query): QueryParams<SaveQuery>,
     headers: HeaderMap,
     JsonObject(RouteKeys(keys)): JsonObject<RouteKeys>,
-) -> ApiResult<(StatusCode, Json<Plan>)> {
+) -> ApiResult<(StatusCode, Extension<Kept>, Json<Plan>)> {
     let change = RouteChange::Put(edit::RouteKeys::of_json(keys.into_iter().collect()));
     let locator = RouteLocator { listener, route };
     let (was_there, plan) =
         app.change_route(&peer, "set-route", locator, change, query.save, &headers).await?;
-    Ok((if was_there { StatusCode::OK } else { StatusCode::CREATED }, Json(plan)))
+    Ok((
+        if was_there { StatusCode::OK } else { StatusCode::CREATED },
+        kept(&plan, query.save),
+        Json(plan),
+    ))
 }
 
 /// Changes some keys of a route, and keeps the others. Tables are merged, null removes a key
@@ -161,12 +166,12 @@ pub(crate) async fn patch(
     QueryParams(query): QueryParams<SaveQuery>,
     headers: HeaderMap,
     JsonObject(RouteKeys(keys)): JsonObject<RouteKeys>,
-) -> ApiResult<Json<Plan>> {
+) -> ApiResult<(Extension<Kept>, Json<Plan>)> {
     let change = RouteChange::Merge(edit::RouteKeys::of_json(keys.into_iter().collect()));
     let locator = RouteLocator { listener, route };
     let (_, plan) =
         app.change_route(&peer, "edit-route", locator, change, query.save, &headers).await?;
-    Ok(Json(plan))
+    Ok((kept(&plan, query.save), Json(plan)))
 }
 
 /// Removes a route. Requests in progress are finished.
@@ -191,12 +196,16 @@ pub(crate) async fn remove(
     QueryParams(query): QueryParams<SaveQuery>,
     headers: HeaderMap,
     _: EmptyBody,
-) -> ApiResult<Json<Plan>> {
+) -> ApiResult<(Extension<Kept>, Json<Plan>)> {
     let locator = RouteLocator { listener, route };
     let (_, plan) = app
         .change_route(&peer, "remove-route", locator, RouteChange::Remove, query.save, &headers)
         .await?;
-    Ok(Json(plan))
+    Ok((kept(&plan, query.save), Json(plan)))
+}
+
+fn kept(plan: &Plan, save: bool) -> Extension<Kept> {
+    Kept::of_edit(save || plan.fleet_revision.is_some())
 }
 
 impl AppState {

@@ -15,6 +15,7 @@ use serde::Deserialize;
 use crate::app::{ApiResult, AppState, PeerInfo, SharedState};
 use crate::control::fleet::SharedEdit;
 use crate::control::{ApiRejection, SavedEdit};
+use crate::durability::Kept;
 use crate::extract::{
     EmptyBody, EmptyQuery, JsonObject, PathParams, QueryParams, address, bad_input, flag,
 };
@@ -37,13 +38,13 @@ pub(crate) async fn add(
     PathParams(pool): PathParams<String>,
     _: EmptyQuery,
     JsonObject(new): JsonObject<NewTarget>,
-) -> ApiResult<(StatusCode, Json<Target>)> {
+) -> ApiResult<(StatusCode, Extension<Kept>, Json<Target>)> {
     let save = new.save;
     let target = validate_new_target(new)?;
     let address = target.address.clone();
     let result = app.add(&peer, &pool, target, save).await;
     app.record(&peer, "add-target", &format!("{pool} {address}"), result)?;
-    Ok((StatusCode::CREATED, app.target_view(&pool, &address)?))
+    Ok((StatusCode::CREATED, app.kept_edit(&pool, save), app.target_view(&pool, &address)?))
 }
 
 /// Changes a target's weight, priority, limit or state.
@@ -65,13 +66,13 @@ pub(crate) async fn edit(
     PathParams((pool, target)): PathParams<(String, String)>,
     _: EmptyQuery,
     JsonObject(edit): JsonObject<EditTarget>,
-) -> ApiResult<Json<Target>> {
+) -> ApiResult<(Extension<Kept>, Json<Target>)> {
     let address = app.target_address(Some(&pool), &target)?;
     let save = edit.save;
     let edit = validate_edit(&edit)?;
     let result = app.edit(&pool, &address, edit, save).await;
     app.record(&peer, "edit-target", &format!("{pool} {address}"), result)?;
-    app.target_view(&pool, &address)
+    Ok((app.kept_change(&pool, &address, edit, save).await, app.target_view(&pool, &address)?))
 }
 
 /// Drains a target: it finishes its work and keeps its clients with affinity, but gets nothing
@@ -91,12 +92,12 @@ pub(crate) async fn drain(
     PathParams((pool, target)): PathParams<(String, String)>,
     _: EmptyQuery,
     _: EmptyBody,
-) -> ApiResult<Json<Target>> {
+) -> ApiResult<(Extension<Kept>, Json<Target>)> {
     let address = app.target_address(Some(&pool), &target)?;
     let edit = TargetEdit { admin_state: Some(AdminState::Draining), ..TargetEdit::default() };
     let result = app.edit(&pool, &address, edit, false).await;
     app.record(&peer, "drain-target", &format!("{pool} {address}"), result)?;
-    app.target_view(&pool, &address)
+    Ok((app.kept_change(&pool, &address, edit, false).await, app.target_view(&pool, &address)?))
 }
 
 /// Whether to save.
@@ -129,11 +130,11 @@ pub(crate) async fn remove(
     PathParams((pool, target)): PathParams<(String, String)>,
     QueryParams(query): QueryParams<SaveQuery>,
     _: EmptyBody,
-) -> ApiResult<StatusCode> {
+) -> ApiResult<(StatusCode, Extension<Kept>, ())> {
     let address = app.target_address(Some(&pool), &target)?;
     let result = app.remove(&pool, &address, query.save).await;
     app.record(&peer, "remove-target", &format!("{pool} {address}"), result)?;
-    Ok(StatusCode::NO_CONTENT)
+    Ok((StatusCode::NO_CONTENT, app.kept_edit(&pool, query.save), ()))
 }
 
 impl AppState {
@@ -218,6 +219,30 @@ impl AppState {
         .await
     }
 
+    fn kept_edit(&self, pool: &str, save: bool) -> Extension<Kept> {
+        Kept::of_edit(save || self.is_deployed(pool) || self.fleet_of(pool).is_some())
+    }
+
+    /// Where the part of an edit is kept that lasts least.
+    async fn kept_change(
+        &self,
+        pool: &str,
+        address: &TargetAddr,
+        edit: TargetEdit,
+        save: bool,
+    ) -> Extension<Kept> {
+        let is_agent = matches!(address, TargetAddr::Agent(_));
+        if (TargetEdit { admin_state: None, ..edit }) == TargetEdit::default() {
+            return Extension(if is_agent { Kept::WithOrders } else { self.kept_state(pool) });
+        }
+
+        // The response is about the settings, and `status` reports a failure to store the state.
+        if edit.admin_state.is_some() {
+            let _ = self.control.store_orders().await;
+        }
+        if is_agent { Extension(Kept::InMemory) } else { self.kept_edit(pool, save) }
+    }
+
     /// Changes to deployed targets are always stored, so the response must wait for that.
     fn is_deployed(&self, pool: &str) -> bool {
         self.registry.snapshot().deployed.contains_key(pool)
@@ -291,7 +316,7 @@ fn validate_edit(edit: &EditTarget) -> ApiResult<TargetEdit> {
         ));
     }
     if edit.save && edit.state.is_some() {
-        let message = "the state of a target is not part of the file; to drain it permanently, save weight = 0";
+        let message = "the state of a target is not part of the file, and is stored without `save`";
         return Err(bad_input(message).at("save"));
     }
     Ok(TargetEdit {

@@ -7,6 +7,7 @@ mod firewalls;
 pub(crate) mod history_notes;
 pub(crate) mod history_sites;
 pub(crate) mod mutes;
+pub(crate) mod orders;
 mod outcomes;
 pub(crate) mod overview;
 pub(crate) mod problems;

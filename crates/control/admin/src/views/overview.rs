@@ -114,6 +114,8 @@ impl AppState {
             fleet: self.control.fleet().map(FleetControl::status),
             problems: self.problems(snapshot).into_iter().take(MAX_PROBLEMS).collect(),
             ended_problems: self.monitor().ledger.ended(),
+            orders: super::orders::list(&self.registry),
+            storage_error: self.control.storage_error(),
             mutes: super::mutes::list(&self.registry, snapshot),
         }
     }

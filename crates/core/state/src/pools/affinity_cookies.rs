@@ -26,10 +26,10 @@ pub struct AffinityCookies {
 }
 
 impl AffinityCookies {
-    /// `own`: the key if none is configured.
+    /// `own`: the keys if none is configured.
     pub(crate) fn new<'t>(
         config: &AffinityCookie,
-        own: &TokenKey,
+        own: &[TokenKey],
         pool: &str,
         members: impl Iterator<Item = (&'t TargetAddr, TargetId)>,
     ) -> Self {
@@ -49,12 +49,11 @@ impl AffinityCookies {
     pub(crate) fn set_members<'t>(
         &mut self,
         config: &AffinityCookie,
-        own: &TokenKey,
+        own: &[TokenKey],
         pool: &str,
         members: impl Iterator<Item = (&'t TargetAddr, TargetId)>,
     ) {
-        let keys =
-            if config.keys.is_empty() { std::slice::from_ref(own) } else { &config.keys[..] };
+        let keys = if config.keys.is_empty() { own } else { &config.keys[..] };
         let mut before = std::mem::take(&mut self.tokens);
         for (address, id) in members {
             if let Some(token) = before.remove(&id) {
@@ -157,7 +156,7 @@ mod tests {
             ["10.0.0.1:80", "10.0.0.2:80"].map(|address| address.parse::<TargetAddr>().unwrap());
         AffinityCookies::new(
             &config,
-            &random_key(),
+            &[random_key()],
             "app",
             members.iter().zip([TargetId(1), TargetId(2)]),
         )
@@ -231,7 +230,7 @@ mod tests {
             ["10.0.0.2:80", "10.0.0.3:80"].map(|address| address.parse::<TargetAddr>().unwrap());
         cookies.set_members(
             &config,
-            &random_key(),
+            &[random_key()],
             "app",
             members.iter().zip([TargetId(2), TargetId(3)]),
         );

@@ -21,6 +21,7 @@ use crate::access::jwt::KeySet;
 use crate::access::login::LoginState;
 use crate::certificates::{CertificateStore, ListenerCertificates};
 use crate::counters::ListenerCounters;
+use crate::orders::GeneratedSecret;
 use crate::pools::affinity_table::AffinityTables;
 use crate::pools::deployed::{DeployedPools, carry_over, substitute};
 use crate::pools::pool::Pool;
@@ -45,6 +46,8 @@ pub struct Snapshot {
     pub deployed: Arc<DeployedPools>,
     /// The contributed objects that are rejected.
     pub rejected: Arc<[Rejection]>,
+    /// What signs the affinity cookies and passes that have no secret of their own.
+    pub secret: GeneratedSecret,
     /// All listeners.
     pub listeners: HashMap<ListenerName, Arc<ListenerView>>,
     /// All pools.
@@ -126,7 +129,7 @@ impl Snapshot {
     }
 
     /// The state before the first snapshot.
-    pub(crate) fn empty(config: Arc<Config>) -> Self {
+    pub(crate) fn empty(config: Arc<Config>, secret: GeneratedSecret) -> Self {
         Self {
             generation: 0,
             base: Arc::clone(&config),
@@ -138,6 +141,7 @@ impl Snapshot {
             removed_pools: HashMap::new(),
             key_sets: Vec::new(),
             logins: Vec::new(),
+            secret,
             certificates: CertificateStore::default(),
             in_service: OnceLock::new(),
             with_affinity_table: OnceLock::new(),

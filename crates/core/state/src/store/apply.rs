@@ -99,7 +99,7 @@ impl RoutingState {
                 let anew = || {
                     Arc::new(AffinityCookies::new(
                         &cookie,
-                        &self.own_key,
+                        &self.cookie_keys,
                         config.name.as_str(),
                         members,
                     ))

@@ -30,8 +30,7 @@ impl RoutingState {
     /// Builds the next snapshot. Pools that did not change are shared with the last one.
     pub(super) fn build(&mut self, now: Duration) -> Snapshot {
         let generation = self.last.generation + 1;
-        let addresses = &self.addresses;
-        let stale = &self.stale;
+        let (addresses, stale) = (&self.addresses, &self.stale);
         let location = |address: &TargetAddr| match address {
             TargetAddr::Ip(addr) => TargetLocation::fixed(DialAddr::Addresses(Arc::new([*addr]))),
             TargetAddr::Unix(path) => {
@@ -113,6 +112,7 @@ impl RoutingState {
             removed_pools,
             key_sets: self.key_sets.all(),
             logins: self.logins.clone(),
+            secret: self.secret.clone(),
             certificates: self.certificates.clone(),
             in_service: std::sync::OnceLock::new(),
             with_affinity_table: std::sync::OnceLock::new(),

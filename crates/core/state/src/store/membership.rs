@@ -162,7 +162,7 @@ impl RoutingState {
             let members = state.members.iter().map(|(address, member)| (address, member.id));
             Arc::make_mut(cookies).set_members(
                 cookie,
-                &self.own_key,
+                &self.cookie_keys,
                 config.name.as_str(),
                 members,
             );

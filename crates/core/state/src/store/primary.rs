@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use evenkeel_config::HealthCheck;
 use evenkeel_health::{HealthState, Outcome};
-use evenkeel_types::{IdMap, Reason, TargetAddr, TargetId};
+use evenkeel_types::{IdMap, PoolName, Reason, TargetAddr, TargetId};
 
 use super::events::PendingEvent;
 use super::{PoolState, RoutingState};
@@ -107,6 +107,28 @@ impl PoolState {
 }
 
 impl RoutingState {
+    /// Each pool with a single primary. If a probe has confirmed the one in use, the pool has its address,
+    /// and whether probes have excluded all others.
+    pub(crate) fn used_primaries(&self) -> Vec<(PoolName, Option<(TargetAddr, bool)>)> {
+        let used = |pool: &Pool| {
+            let selection = &self.pools.get(pool.name())?.primary;
+            let target = pool.targets.iter().find(|one| Some(one.id) == selection.selected)?;
+            let is_only =
+                pool.targets.iter().filter(|one| selection.is_candidate(one)).count() == 1;
+            let is_confirmed = target.health != HealthState::Unknown;
+            is_confirmed.then(|| (target.address.clone(), is_only))
+        };
+        let pools = self.last.pools.values().filter(|pool| has_single_primary(&pool.config));
+        pools.map(|pool| (pool.name().clone(), used(pool))).collect()
+    }
+
+    pub(crate) fn is_primary_candidate(&self, pool: &str, target: &Target) -> bool {
+        let state = self.pools.get(pool);
+        state.is_some_and(|state| {
+            has_single_primary(&state.config) && state.primary.is_candidate(target)
+        })
+    }
+
     pub(super) fn select_primary(&mut self, pool: &str, target: TargetId) {
         if let Some(state) = self.pools.get_mut(pool) {
             state.primary.selected = Some(target);

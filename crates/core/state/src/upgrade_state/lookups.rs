@@ -10,6 +10,7 @@ use evenkeel_config::{
 };
 use evenkeel_types::{PoolName, TargetAddr};
 
+use crate::orders::GeneratedSecret;
 use crate::pools::deployed::{DeployedPools, DeployedTargets};
 use crate::pools::identity::PoolIdentity;
 use crate::registry::Registry;
@@ -26,6 +27,8 @@ const KEYS: &str = "keys";
 const LIST: &str = "list";
 /// Followed by the name of a list of addresses, and the state of its host names in JSON.
 const LIST_HOSTS: &str = "list-hosts";
+/// Followed by the key of the generated secret, and when it was created.
+const SECRET: &str = "secret";
 
 impl Registry {
     /// Records of resolved names, discovered targets and fetched key sets. They may be large, and
@@ -68,6 +71,8 @@ impl Registry {
                     .extend(list.content.with(|all| format!("{LIST}\n{}\n{all}", list.source())));
             }
         }
+        let GeneratedSecret { key, created } = &snapshot.secret;
+        records.insert(format!("{SECRET}\n{}\n{created}", key.reveal()));
         records.into_iter().collect()
     }
 
@@ -86,6 +91,11 @@ impl Registry {
                     changed_sources.extend(self.inherit_targets(pool, rest));
                 }
                 [DEPLOYED, pool, lists] => deployed.extend(parse_deployed(pool, lists)),
+                [SECRET, key, created] => {
+                    if let (Ok(key), Ok(created)) = (key.parse(), created.parse()) {
+                        self.orders().adopt_secret(GeneratedSecret { key, created });
+                    }
+                }
                 [KEYS, url, json] => self.inherit_keys(url, json),
                 [LIST, source, networks] => self.inherit_list(source, networks),
                 [LIST_HOSTS, list, json] => self.inherit_hosts(list, json),

@@ -11,7 +11,7 @@ mod tests;
 use std::io;
 use std::time::Duration;
 
-use evenkeel_admin_api::{ErrorBody, NODE_HEADER, PREFIX};
+use evenkeel_admin_api::{ErrorBody, NODE_HEADER, OUTLASTS_HEADER, Outlasts, PREFIX, Status};
 use evenkeel_http_client::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use evenkeel_http_client::{Bytes, Connection, Error, Method, Request, StatusCode};
 use evenkeel_telemetry::humanize::cause;
@@ -25,7 +25,7 @@ pub(crate) use event_stream::EventStream;
 
 use crate::api_access::{AdminToken, ApiUrl};
 use crate::cli::GlobalArgs;
-use crate::output::CliError;
+use crate::output::{self, CliError};
 
 /// The timeouts of one call.
 #[derive(Debug, Clone, Copy)]
@@ -54,6 +54,8 @@ pub(crate) struct ApiClient {
     /// Another node of the cluster that should handle the requests.
     node: Option<String>,
     connection: Option<Connection>,
+    /// What the last change outlasts, if the API has said so.
+    outlasts: Option<Outlasts>,
     /// `Some` until dropped.
     runtime: Option<Runtime>,
 }
@@ -93,7 +95,15 @@ impl ApiClient {
         timeouts: Timeouts,
     ) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(Self { url, token, timeouts, node: None, connection: None, runtime: Some(runtime) })
+        Ok(Self {
+            url,
+            token,
+            timeouts,
+            node: None,
+            connection: None,
+            outlasts: None,
+            runtime: Some(runtime),
+        })
     }
 
     /// Directs further requests to this node of the cluster; `None` for the process itself.
@@ -127,7 +137,7 @@ impl ApiClient {
     /// # Errors
     /// See [`ApiError`].
     pub(crate) fn change(&mut self, change: ChangeRequest<'_>) -> Result<Bytes, ApiError> {
-        match self.call(&change.method, change.path, change.body.clone()) {
+        let response = match self.call(&change.method, change.path, change.body.clone()) {
             // It may have waited for an upgrade. Nothing was changed, and a new connection reaches
             // the new process.
             Err(error) if error.is(Reason::Draining) => {
@@ -135,7 +145,20 @@ impl ApiClient {
                 self.call(&change.method, change.path, change.body)
             }
             done => done,
+        }?;
+
+        if self.outlasts == Some(Outlasts::Reload)
+            && let Ok(Status { storage_error: Some(why), .. }) =
+                self.read(&format!("{PREFIX}/status"))
+        {
+            output::warning(&output::sanitize(&format!("this will not outlast a restart: {why}")));
         }
+        Ok(response)
+    }
+
+    /// What the last change outlasts, if the API has said so.
+    pub(crate) fn outlasts(&self) -> Option<Outlasts> {
+        self.outlasts
     }
 
     /// Makes a change, and decodes the response.
@@ -216,8 +239,14 @@ impl ApiClient {
         let request = self.request(method, path, body)?;
         let response = connection.send(request).await.map_err(connection_error)?;
         let status = response.status;
+        let word = response.headers.get(OUTLASTS_HEADER);
+        let outlasts = word.and_then(|word| Outlasts::parse(word.as_bytes()));
         let (body, connection) =
             response.finish(MAX_RESPONSE_BYTES).await.map_err(connection_error)?;
+
+        if *method != Method::GET {
+            self.outlasts = outlasts;
+        }
         self.connection = Some(connection);
         if status.is_success() { Ok(body) } else { Err(self.rejection_error(status, &body)) }
     }

@@ -159,11 +159,7 @@ fn check_same(
 fn write_like(path: &Path, text: &str, model: &Path) -> std::io::Result<()> {
     let metadata = fs::metadata(model)?;
     let access = FileAccess::PermissionsOf(model.to_owned());
-    replace_file(
-        path,
-        text,
-        &ReplaceOptions { access, is_durable: true, ..ReplaceOptions::default() },
-    )?;
+    replace_file(path, text, &ReplaceOptions { access, ..ReplaceOptions::default() })?;
 
     // Only root may do this. If the service then cannot read the file, its upgrade fails.
     let _ = lchown(path, Some(metadata.uid()), Some(metadata.gid()));

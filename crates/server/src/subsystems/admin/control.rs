@@ -37,6 +37,7 @@ use crate::config::save::save;
 use crate::config::warnings;
 use crate::explain::explain_with;
 use crate::process::seed::seed;
+use crate::subsystems::orders::OrderStore;
 use crate::upgrade::spawn::replace_process;
 
 #[derive(Debug, Clone)]
@@ -44,7 +45,7 @@ pub(super) struct BalancerControl {
     pub(super) balancer: Arc<Balancer>,
     pub(super) deployer: Arc<Deployer>,
     pub(super) fleet: Option<Arc<Node>>,
-    pub(super) history: Arc<History>,
+    pub(super) orders: Arc<OrderStore>,
 }
 
 impl BalancerControl {
@@ -96,7 +97,7 @@ fn in_fleet(advice: &str) -> ApiRejection {
 
 impl ProcessControl for BalancerControl {
     fn history(&self) -> Option<&Arc<History>> {
-        Some(&self.history)
+        Some(&self.balancer.history)
     }
 
     fn reload(&self, how: ReloadMode) -> ControlFuture<'_, Plan> {
@@ -350,6 +351,17 @@ impl ProcessControl for BalancerControl {
         Box::pin(async {
             task.await.unwrap_or_else(|_| Err(deploy_rejection(&DeployError::Stopping)))
         })
+    }
+
+    fn store_orders(&self) -> ControlFuture<'_, ()> {
+        Box::pin(async {
+            let stored = self.orders.flush().await;
+            stored.map_err(|error| ApiRejection::new(Reason::SaveFailed, error.to_string()))
+        })
+    }
+
+    fn storage_error(&self) -> Option<String> {
+        self.orders.last_error()
     }
 
     fn explain(&self, request: &Explain) -> Result<Explanation, ExplainError> {

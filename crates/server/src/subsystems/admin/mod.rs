@@ -10,7 +10,6 @@ use std::time::Duration;
 use evenkeel_admin::{AdminAccess, AdminApi, AuditLog};
 use evenkeel_deploy::Deployer;
 use evenkeel_fleet::Node;
-use evenkeel_history::History;
 use evenkeel_net::{BoundSocket, Transport};
 use evenkeel_state::Registry;
 use tokio::sync::oneshot;
@@ -19,6 +18,7 @@ use tracing::error;
 use crate::balancer::Balancer;
 use crate::lifecycle::{BoxFuture, Subsystem, Tasks};
 use crate::process::fd_limits::max_api_connections;
+use crate::subsystems::orders::OrderStore;
 use crate::upgrade::protocol::InheritedState;
 use control::BalancerControl;
 use socket::AdminSocket;
@@ -36,7 +36,7 @@ pub(super) struct Admin {
     balancer: Arc<Balancer>,
     deployer: Arc<Deployer>,
     fleet: Option<Arc<Node>>,
-    history: Arc<History>,
+    orders: Arc<OrderStore>,
     socket: Option<AdminSocket>,
     /// It is needed even without a socket, because it also collects the metrics for export.
     api: SharedApi,
@@ -49,10 +49,10 @@ impl Admin {
         balancer: Arc<Balancer>,
         deployer: Arc<Deployer>,
         fleet: Option<Arc<Node>>,
-        history: Arc<History>,
+        orders: Arc<OrderStore>,
         socket: Option<AdminSocket>,
     ) -> Self {
-        Self { balancer, deployer, fleet, history, socket, api: Arc::default(), serving: None }
+        Self { balancer, deployer, fleet, orders, socket, api: Arc::default(), serving: None }
     }
 
     fn serve(&mut self, api: AdminApi, socket: BoundSocket) {
@@ -82,7 +82,7 @@ impl Subsystem for Admin {
                 balancer: Arc::clone(balancer),
                 deployer: Arc::clone(&self.deployer),
                 fleet: self.fleet.clone(),
-                history: Arc::clone(&self.history),
+                orders: Arc::clone(&self.orders),
             });
             let audit = Arc::clone(&balancer.logs) as Arc<dyn AuditLog>;
             let api =

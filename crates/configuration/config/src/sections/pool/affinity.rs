@@ -68,7 +68,7 @@ table! {
     /// Where the secret is stored that signs cookies: set exactly one of the two. Several nodes
     /// with the same secret accept each other's cookies. To replace the secret, write the new one
     /// in front of the old one, separated by white space: the first one signs, and all are
-    /// accepted. Without a secret, cookies are valid until the process ends.
+    /// accepted. Without a secret, one is [generated and stored](state.md).
     AFFINITY_SECRET: AffinitySecretKeys = "pool.NAME.affinity.secret";
 
     /// The environment variable that contains it.

@@ -5,6 +5,7 @@ import { Charts } from "../parts/charts";
 import { Events } from "../parts/events";
 import { Flow } from "../parts/flow/flow";
 import { Mutes } from "../parts/mutes";
+import { Orders } from "../parts/orders";
 import { Placement } from "../parts/placement";
 import { ProblemDetails, ProblemList } from "../parts/problems";
 import { Reason } from "../parts/reason";
@@ -31,6 +32,7 @@ export function OverviewPage({ overview, events }: Props) {
         <p>{more}</p>
         <ProblemList label="Other problems" problems={others} shown={MAX_PROBLEMS} />
         <ProblemList label="Ended problems" problems={overview.status.ended_problems} shown={MAX_ENDED_PROBLEMS} />
+        <Orders status={overview.status} />
         {overview.status.mutes && <Mutes mutes={overview.status.mutes} />}
       </section>
       <Charts of="" events={events} uptime={overview.status.uptime_s} />

@@ -125,7 +125,7 @@ pub(crate) async fn cancel(
 }
 
 /// Holds new requests and connections in the pool's queue. Work in flight continues. The pause
-/// survives reloads and upgrades, but not a restart.
+/// survives reloads, upgrades and restarts.
 #[cfg_attr(test, utoipa::path(post, path = "/api/v1/pools/{pool}/pause", operation_id = "pause_pool", tag = "changes",
     params(("pool" = String, Path, description = "The pool's name, or a site")),
     request_body = PausePool,

@@ -14,7 +14,7 @@ Examples:
   evenkeel ban remove 192.0.2.7
   evenkeel status bans
 
-A ban applies on all nodes of a pair or cluster. With store_bans, it outlasts a restart.";
+A ban applies on all nodes of a pair or cluster, and outlasts a restart.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BanCommand {

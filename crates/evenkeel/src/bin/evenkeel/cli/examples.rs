@@ -173,8 +173,7 @@ Examples:
   evenkeel target drain app 10.0.0.7:8080
   evenkeel target drain app 10.0.0.7:8080 --wait --timeout 30s --then close
 
-This lasts until `target enable` or a restart; `target set … --weight 0 --save` drains permanently.
-In a fleet, it applies to all nodes and survives restarts.";
+This lasts until `target enable`, also across restarts. In a fleet, it applies to all nodes.";
 
 pub(super) const TARGET_ENABLE: &str = "\
 Example:
@@ -184,7 +183,7 @@ pub(super) const TARGET_DISABLE: &str = "\
 Example:
   evenkeel target disable app 10.0.0.7:8080
 
-This lasts until `target enable` or a restart. In a fleet, it applies to all nodes and survives restarts.";
+This lasts until `target enable`, also across restarts. In a fleet, it applies to all nodes.";
 
 pub(super) const ROUTE: &str = "\
 Examples:

@@ -14,14 +14,14 @@ Examples:
   evenkeel pool pause app --max-wait 1m
   evenkeel pool resume app
 
-A restart ends a drain or a pause, except in a fleet. Targets keep their own states.";
+A drain or a pause outlasts a restart. Targets keep their own states.";
 
 pub(super) const MAINTENANCE_EXAMPLES: &str = "\
 Examples:
   evenkeel maintenance on app
   evenkeel maintenance off app
 
-Browsers get the page in `errors.pages.maintenance`. A restart ends the maintenance, except in a fleet.";
+Browsers get the page in `errors.pages.maintenance`. The maintenance outlasts a restart.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PoolCommand {

@@ -1,7 +1,7 @@
 //! `evenkeel route`: show and change the routes of a listener while it serves.
 
 use evenkeel_admin_api::{
-    Plan, Route as ApiRoute, RouteKeys as ApiRouteKeys, route_path, routes_path,
+    Outlasts, Plan, Route as ApiRoute, RouteKeys as ApiRouteKeys, route_path, routes_path,
 };
 use evenkeel_config::edit::RouteKeys;
 
@@ -10,6 +10,9 @@ use crate::client::{ApiClient, ChangeRequest};
 use crate::commands::config::reload;
 use crate::exit::Exit;
 use crate::output::{self, CliError, sanitize};
+
+/// Follows a change that is only in the running configuration.
+pub(super) const UNSAVED: &str = "until the next reload or restart; --save keeps it\n";
 
 /// Makes the change, or prints the routes.
 pub(crate) fn run(global: &GlobalArgs, route: &Route) -> Result<Exit, CliError> {
@@ -24,15 +27,15 @@ fn execute(client: &mut ApiClient, route: &Route) -> Result<String, CliError> {
             let mut keys = read(keys)?;
             keys.0.insert("name".to_owned(), place.name.as_str().into());
             let path = with_save(routes_path(place.listener.as_str()), *save);
-            send_change(client, ChangeRequest::post(&path).with_json(&keys), *save)
+            send_change(client, ChangeRequest::post(&path).with_json(&keys))
         }
         Route::Set { place, keys, save } => {
             let path = with_save(route_path(place.listener.as_str(), place.name.as_str()), *save);
-            send_change(client, ChangeRequest::patch(&path).with_json(&read(keys)?), *save)
+            send_change(client, ChangeRequest::patch(&path).with_json(&read(keys)?))
         }
         Route::Remove { listener, route, save } => {
             let path = with_save(route_path(listener.as_str(), route), *save);
-            send_change(client, ChangeRequest::delete(&path), *save)
+            send_change(client, ChangeRequest::delete(&path))
         }
     }
 }
@@ -71,17 +74,12 @@ fn with_save(path: String, save: SaveArgs) -> String {
     if save.save { path + "?save=1" } else { path }
 }
 
-fn send_change(
-    client: &mut ApiClient,
-    change: ChangeRequest<'_>,
-    save: SaveArgs,
-) -> Result<String, CliError> {
+fn send_change(client: &mut ApiClient, change: ChangeRequest<'_>) -> Result<String, CliError> {
     let plan: Plan = client.submit(change)?;
     if plan.fleet_revision.is_some() {
         return Ok(reload::render(&plan));
     }
 
-    let lasts =
-        if save.save { "saved" } else { "until the next reload or restart; --save keeps it" };
-    Ok(format!("{}{lasts}\n", reload::render(&plan)))
+    let is_unsaved = client.outlasts() == Some(Outlasts::Nothing);
+    Ok(reload::render(&plan) + if is_unsaved { UNSAVED } else { "saved\n" })
 }

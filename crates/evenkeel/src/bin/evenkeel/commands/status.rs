@@ -287,6 +287,7 @@ fn overview(
     text.push_str(&table::problems::open(&status.problems, table_style));
     text.push_str(&table::problems::ended(&status.ended_problems, table_style));
     text.extend(status.mutes.iter().flatten().map(super::config::notify::mute_line));
+    text.push_str(&order_lines(&status));
     text.push_str(&table::listeners(&listeners, table_style));
     text.push_str(&protocols::broken_keys(&listeners, table_style));
     text.push_str(&protocols::agents(&listeners, table_style));
@@ -398,6 +399,17 @@ pub(super) fn standby(status: &Status) -> String {
 fn connections(open: usize) -> String {
     let plural = if open == 1 { "" } else { "s" };
     format!("{} open connection{plural}", count(open as u64))
+}
+
+/// The orders in force, with their ages.
+fn order_lines(status: &Status) -> String {
+    let line =
+        |order: &evenkeel_admin_api::Order| format!("{order} (ordered {} ago)", age(order.age_s));
+    let lost = status
+        .storage_error
+        .iter()
+        .map(|why| format!("orders and bans will not outlast a restart: {why}"));
+    status.orders.iter().map(line).chain(lost).map(|line| output::sanitize(&line) + "\n").collect()
 }
 
 #[cfg(test)]

@@ -4,8 +4,8 @@ pub(super) mod last_target;
 use std::io::IsTerminal;
 
 use evenkeel_admin_api::{
-    Duty, EditTarget, NewTarget, Target as ApiTarget, TargetState, drain_path, target_path,
-    targets_path,
+    Duty, EditTarget, NewTarget, Outlasts, Target as ApiTarget, TargetState, drain_path,
+    target_path, targets_path,
 };
 use evenkeel_telemetry::humanize::plural;
 use evenkeel_types::TargetName;
@@ -24,11 +24,15 @@ pub(crate) fn run(global: &GlobalArgs, target: &Target) -> Result<Exit, CliError
     {
         output::warning(&text);
     }
-    let reported = execute(
+    let mut reported = execute(
         &mut client,
         target,
         &mut drain_report(std::io::stdout().is_terminal(), output::print_more),
     )?;
+
+    if client.outlasts() == Some(Outlasts::Nothing) {
+        reported += super::route::UNSAVED;
+    }
 
     // A wait has named them already.
     if !matches!(target, Target::Drain { wait: true, .. }) {

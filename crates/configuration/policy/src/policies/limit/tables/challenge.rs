@@ -23,8 +23,8 @@ section! {
     pub except: Vec<AddressGroup> = one_or_list(&CLIENTS, MAX_NETWORKS);
     let (key, secret_from) = secret::read(reader, CHALLENGE.secret, "CHALLENGE_SECRET", pass_key).unzip();
     /// The secret that signs passes, of at least 32 bytes and the same on all nodes. Without this key,
-    /// the secret of `[sync]`, `[fleet]` or `[cluster]` signs them, or else a random key, which survives an
-    /// upgrade but not a restart.
+    /// the secret of `[sync]`, `[fleet]` or `[cluster]` signs them, or else one that is
+    /// [generated and stored](state.md).
     pub secret as secret_from: Option<SecretSource> = one(),
         read secret_from;
     /// Derived from `secret`.

@@ -39,7 +39,7 @@ fn update(path: &Path, text: &str, access: FileAccess) -> Result<Exit, CliError>
         return output::print(&format!("{file} is up to date\n"));
     }
 
-    let options = ReplaceOptions { access, is_durable: true, is_only_writer: false };
+    let options = ReplaceOptions { access, ..ReplaceOptions::default() };
     replace_file(path, text, &options)
         .map_err(|error| CliError::failed(format!("cannot write {file}: {}", cause(&error))))?;
     output::print(&format!("{file} was written\n"))

@@ -1,6 +1,6 @@
 //! `evenkeel rollback`: return to an earlier configuration.
 
-use evenkeel_admin_api::{PREFIX, Revision};
+use evenkeel_admin_api::{Outlasts, PREFIX, Revision};
 
 use crate::cli::{GlobalArgs, RollbackArgs};
 use crate::client::{ApiClient, ChangeRequest};
@@ -26,9 +26,11 @@ pub(crate) fn run(global: &GlobalArgs, args: &RollbackArgs) -> Result<Exit, CliE
         return output::print(&plan::render(&changes));
     }
 
-    let lasts = match changes.fleet_revision {
-        Some(_) => "",
-        None => "until the next reload or restart; the file was not changed\n",
+    let is_unsaved = client.outlasts() == Some(Outlasts::Nothing);
+    let lasts = if is_unsaved {
+        "until the next reload or restart; the file was not changed\n"
+    } else {
+        ""
     };
     output::print(&(reload::render(&changes) + lasts))
 }

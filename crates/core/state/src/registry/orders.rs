@@ -1,0 +1,124 @@
+//! The orders, the chosen primaries and the generated secret, for the store and for other nodes.
+
+use std::collections::BTreeMap;
+
+use super::Registry;
+use crate::clock::{unix_time, uptime};
+use crate::orders::{DatedOrder, GeneratedSecret, Order, PrimaryChoice};
+use crate::store::{ChangeOrigin, Command, RoutingState};
+
+/// The times that the routing state lacks, since it has no wall clock.
+#[derive(Debug, Default)]
+pub(super) struct OrderTimes {
+    since: BTreeMap<Order, i64>,
+    /// By the name of the pool.
+    primaries: BTreeMap<String, PrimaryChoice>,
+}
+
+/// The part of the registry for these; see [`Registry::orders`].
+#[derive(Debug, Clone, Copy)]
+pub struct OrderCommands<'r>(&'r Registry);
+
+impl Registry {
+    /// What an operator has ordered, and what the process has chosen.
+    pub fn orders(&self) -> OrderCommands<'_> {
+        OrderCommands(self)
+    }
+}
+
+impl OrderCommands<'_> {
+    /// The orders in force, sorted. One that no earlier call has listed is dated now.
+    pub fn list(self) -> Vec<DatedOrder> {
+        let mut times = self.0.order_times.lock();
+        let mut orders = self.0.read(|store| store.orders(uptime()));
+        orders.sort();
+
+        let now = unix_time();
+        let date = |(order, is_discovered)| {
+            let since = times.since.get(&order).copied().unwrap_or(now);
+            DatedOrder { order, since, is_discovered }
+        };
+        let dated: Vec<DatedOrder> = orders.into_iter().map(date).collect();
+        times.since = dated.iter().map(|one| (one.order.clone(), one.since)).collect();
+        dated
+    }
+
+    /// Applies the orders of an earlier process.
+    pub fn restore(self, orders: &[DatedOrder]) {
+        let mut times = self.0.order_times.lock();
+        times.since.extend(orders.iter().map(|one| (one.order.clone(), one.since)));
+        let _ = self.0.change(Command::RestoreOrders(orders), ChangeOrigin::Operator);
+    }
+
+    /// Like [`Self::restore`] after an upgrade, in which the old process has passed the states of all
+    /// subjects that exist.
+    pub fn resume(self, orders: &[DatedOrder]) {
+        let snapshot = self.0.snapshot();
+        let exists = |Order { pool, target, .. }: &Order| {
+            let Some(pool) = snapshot.pools.get(pool.as_str()) else { return false };
+            let has = |address: &String| {
+                pool.targets.iter().any(|one| one.address.to_string() == *address)
+            };
+            target.as_ref().is_none_or(has)
+        };
+        let (passed, awaited): (Vec<DatedOrder>, Vec<DatedOrder>) =
+            orders.iter().cloned().partition(|one| exists(&one.order));
+
+        self.0
+            .order_times
+            .lock()
+            .since
+            .extend(passed.into_iter().map(|one| (one.order, one.since)));
+        self.restore(&awaited);
+    }
+
+    /// The primary that each pool has used last, by the name of the pool.
+    pub fn primaries(self) -> BTreeMap<String, PrimaryChoice> {
+        let mut times = self.0.order_times.lock();
+        let mut before = std::mem::take(&mut times.primaries);
+        let now = unix_time();
+
+        for (pool, used) in self.0.read(RoutingState::used_primaries) {
+            let last = before.remove(pool.as_str());
+            let Some((address, is_only)) = used else {
+                let last = last.map(|last| PrimaryChoice { held_since: None, ..last });
+                times.primaries.extend(last.map(|last| (pool.to_string(), last)));
+                continue;
+            };
+
+            let address = address.to_string();
+            let is_failover = last.as_ref().is_some_and(|last| last.address != address);
+            let last = last.filter(|last| last.address == address);
+            let chosen_at = last.as_ref().and_then(|last| last.chosen_at);
+            let choice = PrimaryChoice {
+                address,
+                chosen_at: chosen_at.or((is_only || is_failover).then_some(now)),
+                held_since: last.and_then(|last| last.held_since).or(Some(now)),
+            };
+            times.primaries.insert(pool.to_string(), choice);
+        }
+        times.primaries.clone()
+    }
+
+    /// Uses the primary that an earlier process or another node has chosen, unless this node knows that
+    /// it is not one.
+    pub fn adopt_primary(self, pool: &str, choice: PrimaryChoice) {
+        let snapshot = self.0.snapshot();
+        let Some(own) = snapshot.pools.get(pool) else { return };
+        let found = own.targets.iter().find(|target| target.address.to_string() == choice.address);
+        let Some(target) = found else { return };
+
+        let mut times = self.0.order_times.lock();
+        if self.0.read(|store| store.is_primary_candidate(pool, target)) {
+            times.primaries.insert(pool.to_owned(), choice);
+            self.0.select_primary(pool, target.id);
+        }
+    }
+
+    /// Signs with the secret of an earlier process or of another node.
+    pub fn adopt_secret(self, secret: GeneratedSecret) {
+        if secret != self.0.snapshot().secret {
+            let _ = self.0.change(Command::AdoptSecret(secret), ChangeOrigin::Operator);
+        }
+    }
+}
