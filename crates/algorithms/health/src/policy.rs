@@ -48,7 +48,7 @@ pub struct PassivePolicy {
     pub eject_for: Duration,
     /// The longest ejection. For each such period without an ejection, one repetition is forgotten.
     pub max_eject_for: Duration,
-    /// The largest share of a pool's targets that may be ejected at the same time, in percent,
+    /// The largest share of a pool's targets that stay ejected while none works, in percent,
     /// rounded down; but with two or more targets, one may always be ejected. 0: never eject; more
     /// than 100 counts as 100.
     pub max_ejected_percent: u8,

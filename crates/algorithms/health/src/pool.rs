@@ -133,7 +133,7 @@ impl<K: Copy + Ord> PoolHealth<K> {
     }
 
     /// Does what is due at `now`: ends ejections whose time is up (`EjectionOver`), forgets earlier
-    /// ones, and restores ejected targets if no other is left (`NoTarget`).
+    /// ones, and restores ejected targets if no other works (`NoTarget`).
     pub fn poll(&mut self, now: Duration) -> Vec<Transition<K>> {
         let now = self.advance(now);
         let mut transitions = Vec::new();
@@ -146,12 +146,13 @@ impl<K: Copy + Ord> PoolHealth<K> {
         if self.count.is_emptied_by_ejection() {
             transitions.extend(self.release_all(now));
         }
+        transitions.extend(self.release_beyond_cap(now));
         transitions
     }
 
     /// When [`poll`](Self::poll) next has something to do; may be in the past.
     pub fn next_deadline(&self) -> Option<Duration> {
-        if self.count.is_emptied_by_ejection() {
+        if self.count.is_emptied_by_ejection() || self.ejected_beyond_cap() > 0 {
             return Some(self.latest);
         }
         self.deadlines.first().map(|&(at, _)| at)
@@ -209,7 +210,7 @@ impl<K: Copy + Ord> PoolHealth<K> {
     /// spare it.
     fn evaluate(&mut self, key: K, outcome: Outcome, now: Duration) -> Option<Transition<K>> {
         let passive = self.policy.passive?;
-        let spare = self.count.available >= 2
+        let is_within_cap = self.count.available >= 2
             && self.count.ejected < passive.max_ejected(self.targets.len());
         let median = self.median_us(&passive, now);
         let target = self.targets.get_mut(&key)?;
@@ -225,9 +226,15 @@ impl<K: Copy + Ord> PoolHealth<K> {
             ejection_reason.get_or_insert(Reason::ErrorShare);
         }
 
+        let has_working_sibling =
+            self.count.working > usize::from(target.is_working(&self.policy));
+        // A slow target still serves, so the cap always applies to it.
+        let is_spare =
+            |reason| is_within_cap || (has_working_sibling && reason != Reason::SlowAnswers);
+
         let avoided = matches!(outcome, Outcome::Avoided).then_some(Reason::ErrorShare);
         self.update_target(key, |target, policy| match ejection_reason {
-            Some(reason) if spare && passive.ejects_for(reason) => {
+            Some(reason) if is_spare(reason) && passive.ejects_for(reason) => {
                 target.eject(reason, policy, now)
             }
             reason => target.suppress_ejection(reason.or(avoided), policy, now),
@@ -260,6 +267,33 @@ impl<K: Copy + Ord> PoolHealth<K> {
             .collect()
     }
 
+    /// How many ejected targets must return because all others fail too.
+    fn ejected_beyond_cap(&self) -> usize {
+        let Some(passive) = self.policy.passive else { return 0 };
+        if self.count.available > self.count.failing {
+            return 0;
+        }
+        self.count.shown_ejected.saturating_sub(passive.max_ejected(self.targets.len()))
+    }
+
+    /// No target works, so the cause is probably shared, and a few targets must not bear all the load.
+    /// Those whose ejections end first return, as failing targets.
+    fn release_beyond_cap(&mut self, now: Duration) -> Vec<Transition<K>> {
+        let surplus = self.ejected_beyond_cap();
+        if surplus == 0 {
+            return Vec::new();
+        }
+
+        let ejection = |(key, state)| match state {
+            HealthState::Ejected { until, .. } => Some((until, key)),
+            _ => None,
+        };
+        let ejected: BTreeSet<(Duration, K)> = self.states().filter_map(ejection).collect();
+
+        let release = |(_, key)| self.update_target(key, |target, _| target.release_as_failing(now));
+        ejected.into_iter().take(surplus).filter_map(release).collect()
+    }
+
     /// The only place where a target changes, so that counts and deadlines stay consistent.
     fn update_target(
         &mut self,
@@ -289,6 +323,9 @@ impl<K: Copy + Ord> PoolHealth<K> {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct PoolCounts {
     available: usize,
+    failing: usize,
+    /// See [`TargetHealth::is_working`].
+    working: usize,
     /// Includes ejected targets whose state shows as down.
     ejected: usize,
     shown_ejected: usize,
@@ -299,6 +336,8 @@ impl PoolCounts {
         let state = target.state(policy);
         Self {
             available: usize::from(state.is_available()),
+            failing: usize::from(matches!(state, HealthState::Failing { .. })),
+            working: usize::from(target.is_working(policy)),
             ejected: usize::from(target.is_ejected()),
             shown_ejected: usize::from(matches!(state, HealthState::Ejected { .. })),
         }
@@ -307,6 +346,8 @@ impl PoolCounts {
     fn add(&mut self, target: &TargetHealth, policy: &HealthPolicy) {
         let one = Self::of(target, policy);
         self.available += one.available;
+        self.failing += one.failing;
+        self.working += one.working;
         self.ejected += one.ejected;
         self.shown_ejected += one.shown_ejected;
     }
@@ -314,6 +355,8 @@ impl PoolCounts {
     fn subtract(&mut self, target: &TargetHealth, policy: &HealthPolicy) {
         let one = Self::of(target, policy);
         self.available -= one.available;
+        self.failing -= one.failing;
+        self.working -= one.working;
         self.ejected -= one.ejected;
         self.shown_ejected -= one.shown_ejected;
     }

@@ -21,12 +21,13 @@ use evenkeel_types::Reason;
 ///  A  consecutive connect errors or broken responses ≥ connect_errors, or share of 5xx ≥
 ///     http_5xx_percent, or consecutive 5xx ≥ consecutive_5xx while another target succeeds;
 ///     provided that the target is available, is not the last available one, and
-///     the ejected share stays within max_ejected_percent
+///     another target works or the ejected share stays within max_ejected_percent
 ///  B  `rise` consecutive successes, times 2, 4 or 8 after repeated flapping
 ///  C  any of these:
 ///     - the ejection time has passed (ejection-over)
 ///     - `rise` consecutive probes succeeded since, if connect errors caused it (probe-succeeded)
 ///     - no target of the pool is available any more (no-target)
+///     - all available targets are failing, and more than max_ejected_percent are ejected (no-target)
 ///     - ejection was switched off (policy-changed)
 ///
 ///  The reported state is the first that applies:

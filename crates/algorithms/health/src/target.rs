@@ -62,6 +62,12 @@ impl TargetHealth {
         }
     }
 
+    /// Whether it is available, and its latest responses are not all errors.
+    pub(crate) fn is_working(&self, policy: &HealthPolicy) -> bool {
+        matches!(self.state(policy), HealthState::Unknown | HealthState::Up)
+            && !self.ejector.has_only_errors()
+    }
+
     /// Whether it is ejected, even if its state shows as down.
     pub(crate) fn is_ejected(&self) -> bool {
         self.ejector.ejection().is_some()
@@ -239,6 +245,13 @@ impl TargetHealth {
     /// Ends an ejection early.
     pub(crate) fn release(&mut self, reason: Reason, now: Duration) -> Option<Reason> {
         self.ejector.end(now).then_some(reason)
+    }
+
+    /// Ends an ejection early, although nothing shows that the target works.
+    pub(crate) fn release_as_failing(&mut self, now: Duration) -> Option<Reason> {
+        let reason = self.ejector.ejection()?.reason;
+        self.suppressed = Some(SuppressedEjection { reason, last_seen: now });
+        self.release(Reason::NoTarget, now)
     }
 
     /// Keeps the state that the new policy still maintains, and drops the rest.

@@ -126,6 +126,11 @@ impl Ejector {
         }
     }
 
+    /// Whether the latest report had responses, and none of them was a success.
+    pub(crate) fn has_only_errors(&self) -> bool {
+        self.consecutive_5xx.is_some_and(|errors| errors.count > 0)
+    }
+
     pub(crate) fn confirm_fault(&mut self) {
         if let Some(errors) = &mut self.consecutive_5xx {
             errors.is_confirmed = true;

@@ -178,7 +178,7 @@ fn still_used(pool: &Pool, target: &Target, reason: Reason) -> ErrorDetail {
     {
         "because `passive.connect_errors` is 0"
     } else if members(pool).any(|other| is_used(&other)) {
-        "because max_ejected_percent allows no more ejections"
+        "because no other target is known to work"
     } else {
         "because no other target is left"
     };

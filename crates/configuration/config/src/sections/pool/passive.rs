@@ -56,10 +56,10 @@ section! {
     /// The longest ejection; at least `eject_for`.
     /// Why this default: A repaired target returns by itself within minutes.
     pub max_eject_for: Duration = wait(seconds(300));
-    /// The largest share of a pool's targets that may be ejected at the same time. The last
-    /// available one is never ejected. A target that fails, but is not ejected for one of these
-    /// reasons, is still used, and its state is `failing` until it has worked for a whole `window`.
-    /// Why this default: If most targets fail, the cause is probably shared, and ejecting more
+    /// The largest share of a pool's targets that stay ejected [while no target works](balancing.md#order-of-preference);
+    /// 0: none is ever ejected. The others are used, and their state is `failing` until they have worked
+    /// for a whole `window`.
+    /// Why this default: If all targets fail, the cause is probably shared, and ejecting more
     /// would overload the rest.
     pub max_ejected_percent: u8 = count(0, 100).or(50);
     /// HTTP: [requests that keep failing](balancing.md#requests-that-keep-failing) at a target go to
