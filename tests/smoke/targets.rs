@@ -37,7 +37,7 @@ fn a_refused_request_is_retried_on_another_target() {
 fn a_request_that_keeps_failing_may_go_to_the_backup() {
     let [primary, backup] = ["primary", "backup"].map(Origin::start);
     let config = Config::http().target(&primary).target_with(&backup, "priority = 1");
-    let proxy = start(config.pool(FIRST).pool("passive.avoid_failing = true"));
+    let proxy = start(config.pool(FIRST));
 
     let visit = |path| get(&proxy, path, &[]);
     let state = || proxy.admin.target("app", &primary).state;

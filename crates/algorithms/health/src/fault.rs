@@ -17,7 +17,7 @@
 //!
 //! [`FaultPolicy::max_streak`] rules out both for a URL that has failed on no other target.
 //!
-//! If no other traffic decides, and the pool allows it, a long [`Streak`] sends the failing requests elsewhere.
+//! If no other traffic decides, a long [`Streak`] sends the failing requests elsewhere.
 //!
 //! A success takes no lock, unless its client or page is still in doubt.
 

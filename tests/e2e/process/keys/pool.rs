@@ -259,7 +259,7 @@ impl Backends {
             "health.fall" => self.reported(probed("fall = 9")),
             "passive.slow_factor" => self.reported(pool("passive = { slow_factor = 9 }")),
             "passive.grpc_status" => self.reported(pool("passive = { grpc_status = 'INTERNAL' }")),
-            "passive.avoid_failing" => self.reported(pool("passive = { avoid_failing = true }")),
+            "passive.avoid_failing" => self.reported(pool("passive = { avoid_failing = false }")),
             "passive.window" => self.reported(pool("passive = { window = '9s' }")),
             "passive.eject_for" => self.reported(pool("passive = { eject_for = '9s' }")),
             "slow_start" => self.reported(pool("slow_start = '30s'")),

@@ -130,7 +130,7 @@ fn assert_pool_defaults(pool: &crate::Pool) {
         (&None, &None, None, &None)
     );
     let passive = PassiveHealth {
-        avoid_failing: false,
+        avoid_failing: true,
         connect_errors: 3,
         http_5xx_percent: 50,
         consecutive_5xx: None,

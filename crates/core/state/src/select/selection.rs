@@ -331,6 +331,10 @@ impl Pool {
                 if self.target_slots[own.slot.0 as usize].live.record.has_long_streak()
                     && self.avoidance().is_some() =>
             {
+                // The client stays bound to its own target, which has its session.
+                if own.returning.is_none() {
+                    self.remember(context, own.slot);
+                }
                 return Ok(self.substitute(own, context, tried).unwrap_or(own));
             }
             // A returning client stays assigned to its current target until the original one is

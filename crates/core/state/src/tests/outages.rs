@@ -19,7 +19,6 @@ use self::cell::{Cell, Failure, Fault, Harm, Pages, Traffic};
 const MAX_LOST: u64 = 30;
 /// With more than twice the losses of a release and this many, a cell is clearly worse.
 const MAX_EXTRA_LOST: u64 = 5;
-const AVOID: &str = "passive.avoid_failing = true";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Spare {
@@ -62,7 +61,7 @@ impl Row {
         format!("{fault:?} {failure:?} {spare:?} {algorithm}{affinity}")
     }
 
-    fn config(self, keys: &str) -> Config {
+    fn config(self) -> Config {
         let second = if self.fault == Fault::TwoTargets { "'10.0.0.1:2', " } else { "" };
         let last = match self.spare {
             Spare::Equal => "'10.0.0.1:3']",
@@ -71,7 +70,7 @@ impl Row {
         };
         let affinity = if self.has_affinity { "affinity.by = 'client-ip'" } else { "" };
         let targets = format!("targets = ['10.0.0.1:1', {second}{last}");
-        super::config(&format!("algorithm = '{}'\n{affinity}\n{keys}\n{targets}", self.algorithm))
+        super::config(&format!("algorithm = '{}'\n{affinity}\n{targets}", self.algorithm))
     }
 
     fn run(self, config: &Config, traffic: Traffic) -> Harm {
@@ -105,7 +104,7 @@ fn record(path: &str) {
     let mut text = String::new();
     for row in Row::all() {
         text += &(row.name() + ":");
-        let config = row.config(AVOID);
+        let config = row.config();
         for harm in traffic().into_iter().map(|traffic| row.run(&config, traffic)) {
             write!(
                 text,
@@ -136,7 +135,7 @@ fn recorded(text: &str) -> Vec<Harm> {
 }
 
 #[test]
-fn with_the_key_no_outage_lasts_and_healthy_targets_are_ejected_no_more_often_than_in_the_releases()
+fn no_outage_lasts_and_healthy_targets_are_ejected_no_more_often_than_in_the_releases()
 {
     if let Ok(path) = std::env::var("EVENKEEL_OUTAGES") {
         return record(&path);
@@ -149,11 +148,11 @@ fn with_the_key_no_outage_lasts_and_healthy_targets_are_ejected_no_more_often_th
     let mut ejections_before = [0; 2];
     // The step is a prime, so the usual size has some cells of each kind.
     for (index, (row, traffic)) in cells().into_iter().enumerate().step_by(test_size(137, 1)) {
-        let harm = row.run(&row.config(AVOID), traffic);
+        let harm = row.run(&row.config(), traffic);
         let broken_targets = if row.fault == Fault::TwoTargets { 2 } else { 1 };
         if row.spare == Spare::Emergency {
             assert_eq!(harm.served_by_emergency, 0, "{row:?} {traffic:?}");
-        } else if !row.has_affinity {
+        } else {
             assert!(harm.lost <= MAX_LOST * broken_targets, "{row:?} {traffic:?}: {harm:?}");
         }
 
@@ -190,17 +189,6 @@ fn two_broken_targets_that_take_turns_at_being_ejected_stay_avoided() {
     let pause = Duration::from_secs(2);
     let traffic = Traffic { clients: 2, pages: Pages::Two, pause, has_monitor: false };
 
-    let harm = row.run(&row.config(AVOID), traffic);
+    let harm = row.run(&row.config(), traffic);
     assert!(harm.lost <= 2 * MAX_LOST, "{harm:?}");
-}
-
-#[test]
-fn without_the_key_no_cell_is_worse_than_in_the_last_release() {
-    let last = recorded(include_str!("outages/0.8.0.txt"));
-
-    for (index, (row, traffic)) in cells().into_iter().enumerate().step_by(test_size(137, 7)) {
-        let harm = row.run(&row.config(""), traffic);
-        assert!(harm.lost <= last[index].lost, "{row:?} {traffic:?}");
-        assert!(last[index].has_ejected_healthy_target || !harm.has_ejected_healthy_target);
-    }
 }

@@ -66,7 +66,8 @@ impl Exchange<'_> {
             return Box::pin(self.hand_over_response(kept, output)).await;
         }
 
-        self.set_affinity_cookie(leased.lease.pool(), leased.lease.id(), &mut leased.response.head);
+        let bound = leased.lease.affinity_target();
+        self.set_affinity_cookie(leased.lease.pool(), bound, &mut leased.response.head);
 
         let next = if leased.lease.pool().closes_on_down {
             // Boxed: large and rarely needed, so it must not enlarge the state of every request.

@@ -63,9 +63,10 @@ section! {
     /// would overload the rest.
     pub max_ejected_percent: u8 = count(0, 100).or(50);
     /// HTTP: [requests that keep failing](balancing.md#requests-that-keep-failing) at a target go to
-    /// another one, even if no ejection is justified. It has no effect in a pool with `affinity`.
-    /// Why this default: The other target may be a maintenance page, or may not know a client's session.
-    pub avoid_failing: bool = flag(false);
+    /// another one, even if no ejection is justified. Turn it off if a backup is only a maintenance page.
+    /// Why this default: An idle backup cannot show whether a client or a page is at fault, so a broken
+    /// primary would never be left.
+    pub avoid_failing: bool = flag(true);
 }
 
 /// Envoy's `consecutive_5xx` has the same default.

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use evenkeel_balance::{Algorithm, AttemptOutcome};
 use evenkeel_health::{Failure, FailureClass, Fault, FaultPolicy, Outcome};
 use evenkeel_http1::{GrpcStatus, Head};
-use evenkeel_types::Reason;
+use evenkeel_types::{Reason, TargetId};
 
 use super::Lease;
 use super::flags::Flag;
@@ -269,7 +269,14 @@ impl Lease {
         self.avoided().is_none_or(|avoided| self.target().priority == avoided.priority)
     }
 
+    /// The target to which affinity binds the client. A substitute does not take its place.
+    #[inline]
+    pub fn affinity_target(&self) -> TargetId {
+        self.avoided().map_or_else(|| self.id(), |avoided| avoided.id)
+    }
+
     /// The target that this one stands in for.
+    #[inline]
     fn avoided(&self) -> Option<&Target> {
         let slot = self.client.as_ref()?.avoided?;
         Some(&self.pool.targets[slot.0 as usize])

@@ -15,10 +15,9 @@ use crate::pools::pool::Pool;
 const LAST_WORKING_TIER: usize = 1;
 
 impl Pool {
-    /// The settings of a pool that avoids failing targets. One with affinity never does.
+    /// The settings of a pool that avoids failing targets.
     pub(crate) fn avoidance(&self) -> Option<&PassiveHealth> {
-        let passive = self.config.passive.as_ref()?;
-        (passive.avoid_failing && self.config.affinity.is_none()).then_some(passive)
+        self.config.passive.as_ref().filter(|passive| passive.avoid_failing)
     }
 
     /// The selection that replaces `own`, whose target has a long streak. It holds its permit instead.
@@ -32,7 +31,9 @@ impl Pool {
     ) -> Option<Selection> {
         let passive = self.avoidance()?;
         let request = context.page?;
-        if request.is_subrequest || context.bound_target.is_some() || !self.may_avoid(own) {
+        // Without affinity, only a connection that is authenticated at its target binds a request.
+        let is_pinned = context.bound_target.is_some() && self.config.affinity.is_none();
+        if request.is_subrequest || is_pinned || !self.may_avoid(own) {
             return None;
         }
 
