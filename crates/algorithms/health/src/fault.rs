@@ -245,6 +245,7 @@ impl TargetRecord {
         }
 
         self.replies.clear();
+        self.silence.end_streak();
         self.refusals.end();
     }
 }

@@ -282,21 +282,26 @@ impl ClientConnection {
         let is_resumed = self.stats.inherited.is_some();
         let measurement = lease.map_or(0, Lease::measurement);
         let mut has_responded = false;
-        let mut has_requested = is_resumed;
+        let mut awaits_reply = is_resumed;
+        if let Some(lease) = lease.filter(|lease| !is_resumed && lease.expects_greeting()) {
+            awaits_reply = true;
+            lease.await_reply(admitted.live.client.ip());
+        }
         let mut count = || {
             admitted.count_bytes(client.received(), client.sent());
             let Some(lease) = lease else { return };
             lease.count_bytes(meter, target.received(), target.sent());
-            if !has_requested && target.received() == 0 && client.received() > 0 {
-                has_requested = true;
-                lease.record_request();
+            if !awaits_reply && target.received() == 0 && client.received() > 0 {
+                awaits_reply = true;
+                lease.await_reply(admitted.live.client.ip());
             }
             if !has_responded && target.received() > 0 {
                 has_responded = true;
                 self.stats.outcome.end(admitted, self.stats.queued, Reason::Finished);
                 lease.set_protocol_error(None);
                 if !is_resumed {
-                    lease.record_reply(admitted.live.client.ip(), measurement);
+                    let is_greeting = client.received() == 0;
+                    lease.record_reply(admitted.live.client.ip(), measurement, is_greeting);
                 }
             }
         };
@@ -321,6 +326,9 @@ impl ClientConnection {
             lease.count_bytes(meter, target.received(), target.sent());
         }
         if target.received() == 0 && !is_resumed {
+            if !awaits_reply && matches!(reason, Reason::TargetReset | Reason::TargetClosed) {
+                lease.await_reply(admitted.live.client.ip());
+            }
             self.handle_no_reply(lease, reason);
         }
 

@@ -21,15 +21,33 @@ impl Lease {
         self.live().measurement.load(Relaxed)
     }
 
-    /// A TCP client has sent its first bytes, and the target none yet.
-    pub fn record_request(&self) {
-        if !self.pool.config.keep_port {
-            self.live().record.silence.record_request(uptime());
+    /// Whether the target speaks first on TCP connections.
+    pub fn expects_greeting(&self) -> bool {
+        self.live().record.silence.greets()
+    }
+
+    /// The target's first reply to a TCP client is due.
+    pub fn await_reply(&self, client: Option<IpAddr>) {
+        if self.pool.config.keep_port {
+            return;
+        }
+
+        let live = self.live();
+        let sent_bytes = || live.worker_counters().map(|counters| counters.bytes_from.read()).sum();
+        let streak =
+            live.record.silence.record_awaited(client.map(hash_client), &sent_bytes, uptime());
+
+        if let Some(length) = streak
+            && self.can_compare_replies()
+            && !self.is_judged_by_probes()
+        {
+            self.fail_unreplied(length, Reason::RequestTimeout);
         }
     }
 
     /// The target has sent its first byte to a TCP client, whose relay began during `measurement`.
-    pub fn record_reply(&self, client: Option<IpAddr>, measurement: u8) {
+    /// `is_greeting`: the client has sent nothing yet.
+    pub fn record_reply(&self, client: Option<IpAddr>, measurement: u8, is_greeting: bool) {
         if measurement == self.measurement() {
             self.counters().replied_relays.add(1);
         }
@@ -37,7 +55,7 @@ impl Lease {
         let live = self.live();
         live.record.refusals.end();
         reset_streak(&live.broken_in_a_row);
-        live.record.silence.record_reply();
+        live.record.silence.record_reply(client.map(hash_client), is_greeting);
         if self.can_compare_replies() {
             live.record.replies.record_reply(client.map(hash_client), uptime());
         }
@@ -64,19 +82,24 @@ impl Lease {
             self.pool.live.unreplied_suspect.store(self.slot.0, Relaxed);
         }
 
-        let health = self.pool.config.health.as_ref();
-        let is_judged_by_probes = health.is_some_and(HealthCheck::speaks_protocol);
-        if is_judged_by_probes || !streak.is_due_to_target() {
-            return false;
+        let is_failure = !self.is_judged_by_probes() && streak.is_due_to_target();
+        if is_failure {
+            self.fail_unreplied(streak.length, reason);
         }
+        is_failure
+    }
 
-        // The earlier connections of the streak have failed too.
-        let earlier = streak.length.saturating_sub(1);
-        let counted = live.broken_in_a_row.fetch_max(earlier, Relaxed);
+    /// Counts a failure for each of the last connections that has not counted yet.
+    fn fail_unreplied(&self, connections: u32, reason: Reason) {
+        let earlier = connections.saturating_sub(1);
+        let counted = self.live().broken_in_a_row.fetch_max(earlier, Relaxed);
         self.counters().failures.add(earlier.saturating_sub(counted).into());
 
         self.body_failed(reason);
-        true
+    }
+
+    fn is_judged_by_probes(&self) -> bool {
+        self.pool.config.health.as_ref().is_some_and(HealthCheck::speaks_protocol)
     }
 
     /// With `keep_port`, the client chooses the service, and so whether there is a reply.

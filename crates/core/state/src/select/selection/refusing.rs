@@ -16,6 +16,7 @@ use evenkeel_types::SplitMix64;
 use super::PoolLoads;
 use crate::clock::uptime;
 use crate::pools::pool::Pool;
+use crate::pools::target::Target;
 
 /// The most targets that are looked at, which bounds the cost in a large pool.
 const MAX_SIBLINGS: usize = 64;
@@ -117,6 +118,11 @@ impl Pool {
     ) -> impl Iterator<Item = TargetIndex> {
         let own = &self.targets[refusing.0 as usize];
         let needs_reply = own.live.record.replies.streak() > 0;
+        // A sibling's first replies may be on their way. Nobody waits for it until they have arrived.
+        let may_reply = |other: &Target| {
+            let replies = &other.live.record.replies;
+            replies.is_replying() || (replies.streak() == 0 && other.max_connections.is_none())
+        };
 
         self.available_slots().take(MAX_SIBLINGS).filter(move |slot| {
             let other = &self.targets[slot.0 as usize];
@@ -124,7 +130,7 @@ impl Pool {
                 && other.tier(self.fail_open) == Some(0)
                 && !loads.tried.contains(*slot)
                 && !other.live.record.refusals.is_refusing()
-                && (!needs_reply || other.live.record.replies.is_replying())
+                && (!needs_reply || may_reply(other))
         })
     }
 }
