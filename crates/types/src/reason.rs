@@ -249,7 +249,7 @@ reasons! {
     TextMessage "text-message" [500] "The tunnel peer sent a WebSocket text message, but tunnels use only binary messages.";
     WindowExceeded "window-exceeded" [500] "The tunnel peer sent more data than its flow-control window allows.";
     TargetFailed "target-failed" [502] "The target responded with a server error.";
-    TargetDown "target-down" [502] "Probes marked the target as down, and its pool has `health.close_on_down`.";
+    TargetDown "target-down" [502] "The target has lost its replication role, or it is down and either acknowledges nothing or its pool has `health.close_on_down`.";
     Failback "failback" [502] "A preferred target has returned, and the pool has `health.close_on_failback`.";
     WriteTimeout "write-timeout" [504] "The receiver accepted no data for too long.";
     BufferFailed "buffer-failed" [507] "The body cannot be buffered: the disk is full or not writable, or `buffers.max_bytes` is used up.";

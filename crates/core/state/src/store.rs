@@ -17,6 +17,7 @@ mod agents;
 mod apply;
 mod build;
 mod compile;
+mod closing;
 mod contributions;
 mod deployments;
 mod events;
@@ -684,18 +685,7 @@ impl PoolState {
                 live.prove();
             }
         }
-        if matches!(transition.to, HealthState::Down { .. })
-            && !matches!(transition.from, HealthState::Down { .. })
-            && self.config.health.as_ref().is_some_and(|health| health.close_on_down)
-            && let Some(live) = self.lives.get(&transition.key)
-        {
-            live.down_signal.count_down();
-        }
-        if !matches!(transition.to, HealthState::Down { .. })
-            && let Some(live) = self.lives.get(&transition.key)
-        {
-            live.down_signal.cancel_deferred();
-        }
+        self.signal_connections(&transition);
         if matches!(transition.to, HealthState::HalfOpen { .. })
             && let (Some(live), Some(breaker)) =
                 (self.lives.get(&transition.key), &self.config.breaker)
@@ -707,22 +697,6 @@ impl PoolState {
         let first = self.transitions.remove(&transition.key);
         self.transitions
             .extend(Transition::join(first, Some(transition)).map(|joined| (joined.key, joined)));
-    }
-
-    /// Closes what `close_on_down` has spared on a full target, once that target fails for another cause,
-    /// or another one has become the only primary. Returns true if anything is closed.
-    fn close_deferred(&self, probed: TargetId, outcome: Outcome) -> bool {
-        let health = self.config.health.as_ref();
-        match outcome {
-            Outcome::ProbeFailed(_) => self.lives.get(&probed).is_some_and(|live| {
-                !live.down_signal.is_full() && live.down_signal.count_deferred()
-            }),
-            Outcome::ProbeOk if health.is_some_and(HealthCheck::has_single_primary) => {
-                let others = self.lives.iter().filter(|(id, _)| **id != probed);
-                others.filter(|(_, live)| live.down_signal.count_deferred()).count() > 0
-            }
-            _ => false,
-        }
     }
 
     /// Whether a target gets work now, and did not before.

@@ -59,8 +59,9 @@ impl UpgradedRelay<'_> {
         };
         let is_websocket = relay.is_websocket();
         let _open = is_websocket.then(|| Rc::clone(&self.shared.open_websockets));
+        let target = relay.target();
         let relaying = relay.run_until_moved(self.drain, &count, describe);
-        let reason = match rt::either(relaying, self.must_end(is_websocket)).await {
+        let reason = match rt::either(relaying, self.must_end(target, is_websocket)).await {
             rt::Either::Left(Reason::IdleTimeout) => Reason::IdleTimeout,
             rt::Either::Left(reason) | rt::Either::Right(reason @ Reason::ClientVanished) => {
                 return reason;
@@ -72,7 +73,7 @@ impl UpgradedRelay<'_> {
     }
 
     /// Waits until the relay must end, in the cases in which its task is not simply dropped.
-    async fn must_end(&self, is_websocket: bool) -> Reason {
+    async fn must_end(&self, target: &Stream, is_websocket: bool) -> Reason {
         let closed = async {
             if !is_websocket {
                 return pending().await;
@@ -91,7 +92,11 @@ impl UpgradedRelay<'_> {
         let timeout = self.admitted.view.http.settings.client_ack_timeout;
         let vanished = pin!(client_vanished(self.client_socket, timeout));
 
-        match rt::either(closed, rt::either(Lease::went_down(self.lease), vanished)).await {
+        let went_down = Lease::relay_must_end(self.lease, async |live, timeout| {
+            target.is_gone_while(|| live.is_down(), timeout).await
+        });
+
+        match rt::either(closed, rt::either(went_down, vanished)).await {
             rt::Either::Left(reason) | rt::Either::Right(rt::Either::Left(reason)) => reason,
             rt::Either::Right(rt::Either::Right(())) => Reason::ClientVanished,
         }

@@ -312,7 +312,10 @@ impl ClientConnection {
             record
         };
         let relaying = relay.run_until_moved(drain, &mut count, describe);
-        let reason = match rt::either(relaying, Lease::went_down(lease)).await {
+        let must_end = Lease::relay_must_end(lease, async |live, timeout| {
+            target.is_gone_while(|| live.is_down(), timeout).await
+        });
+        let reason = match rt::either(relaying, must_end).await {
             rt::Either::Left(reason) => reason,
             rt::Either::Right(reason) => {
                 client.reset_on_drop(true);

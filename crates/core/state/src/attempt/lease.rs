@@ -8,6 +8,7 @@ mod report;
 use std::cell::{Cell, OnceCell};
 use std::future::{Future, poll_fn};
 use std::net::IpAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::task::Poll;
@@ -144,11 +145,39 @@ impl Lease {
     }
 
     /// Waits until the target goes down, if there is a lease and its pool closes connections then.
-    pub fn went_down(lease: Option<&Self>) -> impl Future<Output = Reason> {
+    pub fn went_down(lease: Option<&Self>) -> impl Future<Output = Reason> + Unpin {
         // Boxed, so that it does not enlarge the state of every connection.
         let mut signal = (lease.filter(|lease| lease.pool.closes_on_down))
             .map(|lease| Box::pin(lease.target().went_down()));
         poll_fn(move |cx| signal.as_mut().map_or(Poll::Pending, |signal| signal.as_mut().poll(cx)))
+    }
+
+    /// Like [`Self::went_down`] for a relay, which also ends if its target is down and `is_gone`. That
+    /// gets the target and the time for which it may acknowledge nothing, and returns false if it is up again.
+    pub fn relay_must_end<'l>(
+        lease: Option<&'l Self>,
+        is_gone: impl AsyncFn(&TargetLive, Duration) -> bool + 'l,
+    ) -> impl Future<Output = Reason> {
+        let timeout = |lease: &Self| lease.pool.config.retry.ack_timeout;
+        let probed =
+            lease.filter(|lease| lease.pool.config.health.is_some() && !timeout(lease).is_zero());
+
+        let mut went_down = Self::went_down(lease);
+        let mut vanished = probed.map(|lease| {
+            Box::pin(async move {
+                loop {
+                    lease.live().until_down().await;
+                    if is_gone(lease.live(), timeout(lease)).await {
+                        return Reason::TargetDown;
+                    }
+                }
+            })
+        });
+
+        poll_fn(move |cx| match (Pin::new(&mut went_down).poll(cx), &mut vanished) {
+            (Poll::Pending, Some(vanished)) => vanished.as_mut().poll(cx),
+            (polled, _) => polled,
+        })
     }
 
     #[inline]

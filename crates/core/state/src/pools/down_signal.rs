@@ -27,6 +27,33 @@ pub(crate) struct DownSignal {
     is_deferred: AtomicBool,
 }
 
+/// Whether probes find a target down now.
+#[derive(Debug, Default)]
+pub(crate) struct ProbeSignal {
+    is_down: AtomicBool,
+    falls: DownSignal,
+}
+
+impl ProbeSignal {
+    pub(crate) fn set_down(&self, is_down: bool) {
+        if self.is_down.swap(is_down, SeqCst) != is_down && is_down {
+            self.falls.count(Reason::TargetDown);
+            self.falls.publish(self.falls.counted());
+        }
+    }
+
+    pub(crate) fn is_down(&self) -> bool {
+        self.is_down.load(SeqCst)
+    }
+
+    pub(crate) async fn until_down(&self) {
+        let falls = self.falls.counted();
+        if !self.is_down() {
+            self.falls.exceeds(falls).await;
+        }
+    }
+}
+
 impl DownSignal {
     pub(crate) fn count(&self, reason: Reason) {
         self.is_failback.store(reason == Reason::Failback, SeqCst);

@@ -17,7 +17,7 @@ use evenkeel_types::{
 use super::activity_flag::ActivityFlag;
 use crate::atomic::AtomicU32;
 use crate::counters::{Counter, PerWorker, TargetCounters, TargetTotals, in_flight};
-use crate::pools::down_signal::DownSignal;
+use crate::pools::down_signal::{DownSignal, ProbeSignal};
 use crate::pools::idle_connections::{IdleConnections, IdlePermit, PassedConnection, WaitingProbe};
 use crate::pools::shared_limit::SharedLimit;
 use crate::pools::timeout_history::TimeoutHistory;
@@ -219,7 +219,7 @@ impl Target {
             && self.health == HealthState::Unknown
     }
 
-    /// Waits until `close_on_down` or `close_on_failback` ends the work begun with this snapshot.
+    /// Waits until a lost role, `close_on_down` or `close_on_failback` ends the work begun with this snapshot.
     pub async fn went_down(&self) -> Reason {
         self.live.down_signal.exceeds(self.times_down).await
     }
@@ -385,6 +385,7 @@ pub struct TargetLive {
     /// The uptime in seconds from which a bad response is an event again.
     next_bad_response_event_s: AtomicU64,
     pub(crate) down_signal: DownSignal,
+    pub(crate) probe_signal: ProbeSignal,
     /// What the kernel has forwarded to it, bypassing the workers.
     pub dsr: DsrCounters,
     pub(crate) activity: ActivityFlag,
@@ -418,6 +419,7 @@ impl TargetLive {
             next_bad_response_event_s: AtomicU64::new(0),
             inherited: OnceLock::new(),
             down_signal: DownSignal::default(),
+            probe_signal: ProbeSignal::default(),
             dsr: DsrCounters::default(),
             activity: ActivityFlag::default(),
             own_counters: PerWorker::new(workers),
@@ -497,6 +499,16 @@ impl TargetLive {
     /// Records whether the last probe failed only because the target has no room for another client.
     pub fn set_full(&self, is_full: bool) {
         self.down_signal.set_full(is_full);
+    }
+
+    /// Whether probes find it down.
+    pub fn is_down(&self) -> bool {
+        self.probe_signal.is_down()
+    }
+
+    /// Waits until [`Self::is_down`].
+    pub async fn until_down(&self) {
+        self.probe_signal.until_down().await;
     }
 
     /// Whether its current error is about an HTTP response.

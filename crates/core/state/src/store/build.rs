@@ -10,7 +10,7 @@ use evenkeel_balance::{
     hash_target, reduced_weights,
 };
 use evenkeel_config::edit::AdminState;
-use evenkeel_config::{
+use evenkeel_config::{HealthCheck, 
     Action, AffinitySource, DiscoverySource, EligibleTarget, ReplicationRole, Service, SourceAddr,
 };
 use evenkeel_health::{HealthState, ServerReport};
@@ -296,7 +296,7 @@ fn build_pool(
         fail_open,
         several_primaries,
         closes_on_down: (state.config.health.as_ref())
-            .is_some_and(|health| health.close_on_down || health.close_on_failback),
+            .is_some_and(HealthCheck::closes_connections),
         streak_limit: streak_limit(&state.config),
         is_limited: state.config.has_limit() || admin_state.holds_requests(),
         tracks_latency: state.config.chooses_by_latency()

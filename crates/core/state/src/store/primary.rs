@@ -21,6 +21,8 @@ use crate::status::error_detail::ErrorDetail;
 #[derive(Debug, Default)]
 pub(super) struct PrimarySelection {
     selected: Option<TargetId>,
+    /// The last selected target that a probe has confirmed.
+    confirmed: Option<TargetId>,
     /// Why the last probe failed, for each target whose last probe did.
     failed_probes: IdMap<TargetId, Reason>,
 }
@@ -55,6 +57,8 @@ impl PrimarySelection {
                 && !target.emergency
                 && !matches!(target.health, HealthState::Down { .. });
         }
+        self.close_former_primaries(targets);
+
         let mut primaries: Vec<_> = targets.iter().filter(|one| self.is_primary(one)).collect();
         primaries.sort_by_key(|target| target.is_held_back);
         match primaries[..] {
@@ -62,6 +66,22 @@ impl PrimarySelection {
                 primaries.iter().map(|target| target.address.clone()).collect()
             }
             _ => Vec::new(),
+        }
+    }
+
+    /// Once another primary has taken over, a write in an older session would be lost.
+    fn close_former_primaries(&mut self, targets: &mut [Arc<Target>]) {
+        let selected = self.selected;
+        let is_confirmed =
+            targets.iter().any(|target| Some(target.id) == selected && self.is_primary(target));
+        if !is_confirmed || std::mem::replace(&mut self.confirmed, selected) == selected {
+            return;
+        }
+
+        let targets = targets.iter_mut().filter_map(Arc::get_mut);
+        for former in targets.filter(|target| Some(target.id) != selected && !target.emergency) {
+            former.live.down_signal.count(Reason::TargetDown);
+            former.times_down = former.live.down_signal.counted();
         }
     }
 

@@ -218,6 +218,11 @@ impl HealthCheck {
         self.probes.iter().filter_map(|probe| probe.own_tls.as_deref())
     }
 
+    /// Whether the result of a probe can end the work of a target at once.
+    pub fn closes_connections(&self) -> bool {
+        self.close_on_down || self.close_on_failback || self.role() != ReplicationRole::Any
+    }
+
     /// Whether only one primary may be used at a time.
     pub fn has_single_primary(&self) -> bool {
         self.role() == ReplicationRole::Primary && !self.multi_primary
