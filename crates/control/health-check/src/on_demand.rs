@@ -73,7 +73,7 @@ async fn run_checks(
         };
         if port == Port::Traffic {
             for call in &mut spec.destinations {
-                call.destination = target.destination.for_probe(None, health.timeout);
+                call.destination = target.destination.for_probe(None, health.connect_timeout());
             }
         }
 
@@ -100,7 +100,7 @@ async fn run_checks(
 }
 
 fn describe(spec: &TargetProbeSpec) -> String {
-    let timeout = evenkeel_config::duration_text(spec.health.timeout);
+    let timeout = evenkeel_config::duration_text(spec.timeout());
     let Some((probe, call)) = spec.checks().next() else { return String::new() };
     let address = call.destination.addresses().first();
     let to = address.map(|address| format!(" to {address}")).unwrap_or_default();

@@ -2,6 +2,7 @@
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -55,10 +56,12 @@ pub(crate) async fn run_probe(spec: &TargetProbeSpec, dialer: &WorkerDialer) -> 
             Err(_) => return None,
         };
         let checking = async { making_room(spec, run_checks(spec, streams?)).await };
-        let checking = timeout_excluding_stalls(spec.health.timeout, checking);
+        let checking = timeout_excluding_stalls(spec.timeout(), checking);
         let (waited, agent_line) = tokio::join!(checking, server_report::ask_agent(spec));
         let timeout_error = spec.take_timeout_error();
         let has_switched_tls = spec.take_switched_tls();
+        let has_connected = spec.report_flags.has_connected.swap(false, Relaxed);
+        let is_slow = has_connected && waited.output.is_none();
         let checks = waited.output.unwrap_or(Err(timeout_error));
         let result = server_report::apply(spec, agent_line.as_deref(), checks);
         let is_full = matches!(result, Err(ProbeError::Full { .. }));
@@ -89,6 +92,7 @@ pub(crate) async fn run_probe(spec: &TargetProbeSpec, dialer: &WorkerDialer) -> 
         let error = reason.zip(detail).map(|(reason, what)| ErrorDetail { reason, what });
         for live in spec.lives() {
             live.set_full(is_full);
+            live.set_slow(is_slow && reason == Some(Reason::ProbeTimeout));
 
             // An error recorded by an earlier probe no longer applies.
             let is_old = live.error().is_some_and(|known| is_outdated(spec, live, &known));
@@ -107,7 +111,7 @@ async fn making_room(
     checks: impl Future<Output = Result<(), ProbeError>>,
 ) -> Result<(), ProbeError> {
     let mut checks = pin!(checks);
-    let prompt = MAX_PROMPT_RESPONSE_TIME.min(spec.health.timeout / 4);
+    let prompt = MAX_PROMPT_RESPONSE_TIME.min(spec.health.connect_timeout() / 4);
     if let Ok(result) = timeout(prompt, &mut checks).await {
         return result;
     }
@@ -234,12 +238,36 @@ async fn run_check(
             return datagram::dns(&call.destination, request).await;
         }
         Check::Udp { send, expect } => {
-            return datagram::udp(&call.destination, send, expect.as_deref()).await;
+            return datagram::udp(&call.destination, send, expect.as_deref(), spec.timeout()).await;
+        }
+        Check::Tcp if spec.is_for_udp && probe.port.is_none() && call.tls.is_none() => {
+            return check_udp_server(spec, call).await;
         }
         _ => {}
     }
     let socket = dial(call).await?;
     check_over(spec, probe, call, Box::new(socket)).await
+}
+
+/// A `tcp` check of a target that may have no TCP port. It decides only where it has had a response before.
+async fn check_udp_server(spec: &TargetProbeSpec, call: &CheckDestination) -> Result<(), ProbeError> {
+    let flags = &spec.report_flags;
+    let connect_timeout = spec.health.connect_timeout().min(spec.timeout() / 2);
+    let dialled = timeout(connect_timeout, dial(call)).await;
+    let Err(error) = dialled.unwrap_or_else(|_| Err(Reason::ProbeTimeout.into())) else {
+        flags.has_accepted_tcp.store(true, Relaxed);
+        return Ok(());
+    };
+
+    let is_refused = matches!(error, ProbeError::Target { reason: Reason::ProbeRefused, .. });
+    let was_refused = flags.has_refused_tcp.fetch_or(is_refused, Relaxed);
+    if flags.has_accepted_tcp.load(Relaxed) || (was_refused && !is_refused) {
+        return Err(error);
+    }
+
+    // A refusal shows that the machine is on.
+    let time = if is_refused { connect_timeout / 2 } else { spec.timeout() - connect_timeout };
+    datagram::udp(&call.destination, &[], None, time).await
 }
 
 async fn check_via_agent(
@@ -249,7 +277,7 @@ async fn check_via_agent(
     stream: RelayedStream,
 ) -> Result<(), ProbeError> {
     if matches!(probe.check, Check::Tcp) && call.tls.is_none() {
-        let is_open = is_port_open(stream, spec.health.timeout / 2).await;
+        let is_open = is_port_open(stream, spec.health.connect_timeout() / 2).await;
         return if is_open { Ok(()) } else { Err(Reason::ProbeRefused.into()) };
     }
     let response = check_over(spec, probe, call, Box::new(stream.clone())).await;
@@ -282,6 +310,7 @@ async fn check_over(
     call: &CheckDestination,
     transport: Transport,
 ) -> Result<(), ProbeError> {
+    spec.report_flags.has_connected.store(true, Relaxed);
     let Some(peer) = &call.tls else {
         return check(spec, probe, call, transport, spec.protocol.requires_http2()).await;
     };

@@ -27,7 +27,7 @@ const MIN_AGENT_TIMEOUT: Duration = Duration::from_secs(2);
 /// arrives, so that a slow agent does not delay the probes.
 pub(crate) async fn ask_agent(spec: &TargetProbeSpec) -> Option<String> {
     spec.health.agent_check.as_ref()?;
-    let max_time = spec.health.timeout.max(MIN_AGENT_TIMEOUT);
+    let max_time = spec.health.connect_timeout().max(MIN_AGENT_TIMEOUT);
     if spec.transcript.is_some() {
         return valid_line(spec, max_time).await;
     }
@@ -40,7 +40,7 @@ pub(crate) async fn ask_agent(spec: &TargetProbeSpec) -> Option<String> {
         spawn_in(&mut running, record_line(detached, max_time.max(spec.health.interval)));
 
         // A silent agent must not look like a probe that has timed out.
-        let _ = timeout(spec.health.timeout / 2, running.join_next()).await;
+        let _ = timeout(spec.health.connect_timeout() / 2, running.join_next()).await;
     }
     None
 }

@@ -5,6 +5,7 @@ use std::num::NonZeroU16;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use evenkeel_config::{Check, HealthCheck, HttpCheck, PoolProtocol, ProbeSpec, Route};
 use evenkeel_http1::HeadLimits;
@@ -28,6 +29,8 @@ pub(crate) struct TargetProbeSpec {
     pub(crate) protocol: PoolProtocol,
     /// Whether the pool's traffic uses TLS.
     pub(crate) pool_uses_tls: bool,
+    /// Whether only UDP listeners use the pool.
+    pub(crate) is_for_udp: bool,
     /// Where errors are recorded.
     pub(crate) live: Arc<TargetLive>,
     /// The same for the other targets that get the result of this probe.
@@ -58,6 +61,12 @@ pub(crate) struct ReportFlags {
     pub(crate) has_drain_status: AtomicBool,
     /// The last agent check has failed, and that is logged.
     pub(crate) has_agent_failed: AtomicBool,
+    /// A check of the running probe has connected.
+    pub(crate) has_connected: AtomicBool,
+    /// The target of a UDP pool has accepted a TCP connection, so it must go on doing so.
+    pub(crate) has_accepted_tcp: AtomicBool,
+    /// Its machine has refused one, so it is off if it no longer does.
+    pub(crate) has_refused_tcp: AtomicBool,
 }
 
 /// The server that a probe loads: the first address of its first check.
@@ -144,7 +153,7 @@ impl TargetProbeSpec {
         let call = |probe: &ProbeSpec| CheckDestination {
             destination: target
                 .destination
-                .for_probe(target.health_port.or(probe.port.map(NonZeroU16::get)), health.timeout),
+                .for_probe(target.health_port.or(probe.port.map(NonZeroU16::get)), health.connect_timeout()),
             tls: tls_connector(target, probe, pool.config.protocol),
             host: host(pool, target, probe),
             script_route: script_route(pool, &probe.check).cloned(),
@@ -160,6 +169,7 @@ impl TargetProbeSpec {
             target: target.id,
             protocol: pool.config.protocol,
             pool_uses_tls: target.peer.is_some(),
+            is_for_udp: pool.is_for_udp,
             live: Arc::clone(&target.live),
             followers: Vec::new(),
             health: health.clone(),
@@ -176,6 +186,11 @@ impl TargetProbeSpec {
             agent_task: Arc::default(),
             destinations: health.probes.iter().map(call).collect(),
         })
+    }
+
+    /// The longest time for one probe.
+    pub(crate) fn timeout(&self) -> Duration {
+        self.health.probe_timeout(self.is_for_udp)
     }
 
     pub(crate) fn address(&self) -> ProbeAddr {
@@ -199,6 +214,7 @@ impl TargetProbeSpec {
         let Self {
             protocol,
             pool_uses_tls,
+            is_for_udp,
             health,
             form,
             destinations,
@@ -218,6 +234,7 @@ impl TargetProbeSpec {
             && health.agent_check == other.health.agent_check
             && *protocol == other.protocol
             && *pool_uses_tls == other.pool_uses_tls
+            && *is_for_udp == other.is_for_udp
             && *form == other.form
             && dialled.eq(other.destinations.iter().map(|call| &call.destination))
             && self.settings().eq(other.settings())
@@ -264,6 +281,7 @@ impl TargetProbeSpec {
     /// Whether `other` has the same checks and connection settings, though perhaps other addresses.
     pub(crate) fn has_same_checks(&self, other: &Self) -> bool {
         self.health == other.health
+            && self.is_for_udp == other.is_for_udp
             && self.form == other.form
             && self.settings().eq(other.settings())
     }

@@ -281,6 +281,7 @@ struct PoolState {
     canary_percent: u8,
     is_deployed: bool,
     site_host: Option<Arc<str>>,
+    is_for_udp: bool,
     script_routes: Vec<Arc<evenkeel_config::Route>>,
     /// Which target it uses, if only one primary may be used.
     primary: primary::PrimarySelection,

@@ -94,3 +94,4 @@ pub use evenkeel_schema::extension::{
 };
 pub use evenkeel_schema::values::secret::{Secret, SecretSource};
 pub use evenkeel_schema::values::service_url::{ServiceUrl, ServiceUrlTls};
+pub use crate::sections::listener::udp::udp_only_pools;

@@ -1,21 +1,25 @@
 //! UDP health checks: a DNS query, or an arbitrary datagram.
 
+use std::future::poll_fn;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
+use std::task::Poll;
 use std::time::Duration;
 
 use evenkeel_config::{DnsCode, DnsRecord};
 use evenkeel_net::datagram::DatagramSocket;
-use evenkeel_net::socket::failed_addrs::{self, DialAttempt};
+use evenkeel_net::socket::failed_addrs::DialAttempt;
 use evenkeel_types::{Destination, Reason};
 use hickory_proto::op::{Message, MessageType, Query};
 use hickory_proto::rr::{Name, RecordType};
 
 use crate::error::ProbeError;
 
-/// A closed port rejects datagrams immediately. A server that stays silent for this fraction of the
-/// timeout is assumed to accept them.
-const SILENCE_TIMEOUT_DIVISOR: u32 = 2;
+/// A server that stays silent for this percentage of the timeout is assumed to accept datagrams. The
+/// kernel needs three seconds to report a machine that is off.
+const SILENCE_PERCENT: u32 = 85;
+/// This machine is not off, and rejects a datagram for a closed port immediately.
+const MAX_LOOPBACK_SILENCE: Duration = Duration::from_millis(100);
 
 /// The maximum size of a reply.
 const MAX_REPLY_BYTES: usize = 64 << 10;
@@ -31,7 +35,7 @@ pub(crate) struct DnsCheck<'p> {
 
 /// Queries a name server.
 pub(crate) async fn dns(to: &Destination, dns_check: DnsCheck<'_>) -> Result<(), ProbeError> {
-    any_address(to, |address, _| dns_at(to, address, dns_check)).await
+    any_address(to, to.timeout(), |address| dns_at(to, address, dns_check)).await
 }
 
 async fn dns_at(
@@ -79,8 +83,9 @@ pub(crate) async fn udp(
     to: &Destination,
     bytes: &[u8],
     expected: Option<&[u8]>,
+    time: Duration,
 ) -> Result<(), ProbeError> {
-    any_address(to, |address, time| udp_at(to, address, time, bytes, expected)).await
+    any_address(to, time, |address| udp_at(to, address, time, bytes, expected)).await
 }
 
 async fn udp_at(
@@ -92,10 +97,11 @@ async fn udp_at(
 ) -> Result<(), ProbeError> {
     let socket = send(to, address, bytes).await?;
     let Some(expected) = expected else {
-        return socket
-            .wait_for_icmp_error(time / SILENCE_TIMEOUT_DIVISOR)
-            .await
-            .map_err(|error| classify_io_error(&error));
+        let mut silence = time * SILENCE_PERCENT / 100;
+        if address.ip().is_loopback() {
+            silence = MAX_LOOPBACK_SILENCE.min(time / 2);
+        }
+        return socket.wait_for_icmp_error(silence).await.map_err(|error| classify_io_error(&error));
     };
     let mut space = vec![0; MAX_REPLY_BYTES];
     let len = socket.receive(&mut space).await.map_err(|error| classify_io_error(&error))?;
@@ -104,31 +110,39 @@ async fn udp_at(
     if is_there { Ok(()) } else { Err(Reason::ProbeBody.into()) }
 }
 
-/// Probes all addresses of a name, each within its share of the timeout, and passes if any does.
-/// Flows may use any of the addresses, and move only away from those known to have failed.
+/// Probes all addresses of a name at once, and passes if any does. Flows may use any of the addresses,
+/// and move only away from those known to have failed.
 async fn any_address<F: Future<Output = Result<(), ProbeError>>>(
     to: &Destination,
-    probe_addr: impl Fn(SocketAddr, Duration) -> F,
+    time: Duration,
+    probe_addr: impl Fn(SocketAddr) -> F,
 ) -> Result<(), ProbeError> {
     if let [only] = to.addresses() {
-        return probe_addr(*only, to.timeout()).await;
+        return probe_addr(*only).await;
     }
-    let share = to.timeout() / to.addresses().len().max(1) as u32;
-    let mut last_error = None;
-    let mut has_passed = false;
-    for &address in failed_addrs::sorted(to.addresses()).iter() {
+
+    // An address that times out must not make the whole probe time out.
+    let limit = time - time / 10;
+    let probe_in_time = async |address: SocketAddr| {
         let attempt = DialAttempt::new(address);
-        let result = tokio::time::timeout(share, probe_addr(address, share)).await;
+        let result = tokio::time::timeout(limit, probe_addr(address)).await;
         let result = result.unwrap_or_else(|_| Err(Reason::ProbeTimeout.into()));
         attempt.finish(result.is_err().then_some(Reason::ProbeFailed));
-        match result {
-            Ok(()) => has_passed = true,
-            // An address of a family that this machine lacks must not hide what the others did.
-            Err(ProbeError::Local) if last_error.is_some() => {}
-            Err(error) => last_error = Some(error),
-        }
-    }
-    if has_passed { Ok(()) } else { Err(last_error.unwrap_or_else(|| Reason::ProbeFailed.into())) }
+        result
+    };
+    let mut running: Vec<_> =
+        to.addresses().iter().map(|address| Box::pin(probe_in_time(*address))).collect();
+
+    let mut results = Vec::new();
+    poll_fn(|cx| {
+        running.retain_mut(|probe| probe.as_mut().poll(cx).map(|end| results.push(end)).is_pending());
+        if running.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
+
+    // An address of a family that this machine lacks must not hide what the others did.
+    let best = results.into_iter().min_by_key(|end| (end.is_err(), *end == Err(ProbeError::Local)));
+    best.unwrap_or_else(|| Err(Reason::ProbeFailed.into()))
 }
 
 async fn send(

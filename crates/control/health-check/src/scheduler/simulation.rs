@@ -111,7 +111,7 @@ impl World {
         let server = self.servers.entry(spec.address()).or_default();
         server.starts.push(now);
 
-        let deadline = now + spec.health.timeout;
+        let deadline = now + spec.timeout();
         let (end, outcome) = match behaviour {
             Behaviour::SmallBacklog(time) if server.busy_until > Some(now + 5 * time) => {
                 (deadline, Outcome::ProbeOk)

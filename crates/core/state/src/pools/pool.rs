@@ -120,6 +120,8 @@ pub struct Pool {
     pub is_deployed: bool,
     /// The host that its targets get in requests, if the pool is written within a site.
     pub site_host: Option<Arc<str>>,
+    /// Whether only UDP listeners use it.
+    pub is_for_udp: bool,
     /// The routes with `php` or `fastcgi` that lead to it. Probes find their scripts through them.
     pub script_routes: Vec<Arc<evenkeel_config::Route>>,
     /// Every member in the order of the configuration; the emergency target, if any, comes last.
@@ -228,9 +230,11 @@ fn take_one(left: &AtomicU32) -> bool {
 pub(crate) const AGENT_RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Tiers, in the order in which they are tried: available targets; new targets that have yet to
-/// pass a probe; the emergency target; ejected targets (only suspected to be bad); with
-/// `fail_open`, those that probes found down.
-pub(crate) const TIERS: usize = 5;
+/// pass a probe; the emergency target; ejected targets (only suspected to be bad); those
+/// that respond too slowly to probes; with `fail_open`, all that probes found down.
+pub(crate) const TIERS: usize = 6;
+/// The first tier with targets that are down.
+pub(crate) const FIRST_DOWN_TIER: usize = 4;
 
 /// When targets are used that probes found down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -291,10 +295,13 @@ impl Target {
             TargetStatus::Unknown => Some(usize::from(self.joined)),
             TargetStatus::Failing(_) => Some(usize::from(self.joined && !self.is_proved)),
             TargetStatus::Ejected(_) => Some(3),
+            TargetStatus::Down(Reason::ProbeWrongRole) => None,
             TargetStatus::Down(_) if fail_open == FailOpen::Now { priority: self.priority } => {
                 Some(0)
             }
-            TargetStatus::Down(_) if fail_open != FailOpen::Never => Some(4),
+            // A probe that times out does not show the role.
+            TargetStatus::Down(_) if self.is_slow && !self.needs_role => Some(FIRST_DOWN_TIER),
+            TargetStatus::Down(_) if fail_open != FailOpen::Never => Some(FIRST_DOWN_TIER + 1),
             _ => None,
         }
     }

@@ -178,6 +178,8 @@ pub struct Target {
     pub is_held_back: bool,
     /// Clients with affinity go elsewhere too: its drain is complete, or it is an unneeded backup.
     pub ends_affinity: bool,
+    /// Its last probe has connected, and then timed out.
+    pub(crate) is_slow: bool,
     /// How often it has gone down.
     pub(crate) times_down: u64,
     /// Its health state, from probes and traffic.
@@ -382,6 +384,8 @@ pub struct TargetLive {
     error: ArcSwapOption<ErrorDetail>,
     report: ArcSwapOption<ServerReport>,
     has_new_report: AtomicBool,
+    /// See [`Target::is_slow`].
+    pub(crate) is_slow: AtomicBool,
     /// The uptime in seconds from which a bad response is an event again.
     next_bad_response_event_s: AtomicU64,
     pub(crate) down_signal: DownSignal,
@@ -416,6 +420,7 @@ impl TargetLive {
             error: ArcSwapOption::empty(),
             report: ArcSwapOption::empty(),
             has_new_report: AtomicBool::new(false),
+            is_slow: AtomicBool::new(false),
             next_bad_response_event_s: AtomicU64::new(0),
             inherited: OnceLock::new(),
             down_signal: DownSignal::default(),
@@ -499,6 +504,13 @@ impl TargetLive {
     /// Records whether the last probe failed only because the target has no room for another client.
     pub fn set_full(&self, is_full: bool) {
         self.down_signal.set_full(is_full);
+    }
+
+    /// Records whether the last probe has connected, and then timed out. It takes effect with its outcome.
+    pub fn set_slow(&self, is_slow: bool) {
+        if self.is_slow.swap(is_slow, SeqCst) != is_slow && (is_slow || self.is_down()) {
+            self.has_new_report.store(true, SeqCst);
+        }
     }
 
     /// Whether probes find it down.

@@ -18,7 +18,7 @@ use evenkeel_types::{PoolName, SplitMix64, Weight};
 
 use crate::access::limits::RateLimiter;
 use crate::pools::affinity_table::AffinityTables;
-use crate::pools::pool::{Pool, TIERS};
+use crate::pools::pool::{FIRST_DOWN_TIER, Pool};
 use crate::pools::target::{Target, TargetStatus};
 use crate::select::selection::{PoolLoads, SelectionContext, TriedTargets};
 
@@ -234,8 +234,8 @@ impl<'p> AnswerCandidates<'p> {
     /// The targets with the best available priority. Backups stay out of a response while a preferred
     /// target is available, whatever its family.
     fn best(loads: &'p PoolLoads<'p>) -> Option<Self> {
-        // The last tier holds the targets that are down, which `on_all_down` handles.
-        let tier = loads.pool.tiers[..TIERS - 1].iter().position(|table| !table.is_empty())?;
+        // The last tiers hold the targets that are down, which `on_all_down` handles.
+        let tier = loads.pool.tiers[..FIRST_DOWN_TIER].iter().position(|table| !table.is_empty())?;
         let all =
             Self { loads, tier, family: AddressFamily::Any, priority: None, taken: Vec::new() };
 

@@ -30,6 +30,7 @@ impl RoutingState {
         self.pools.reserve(config.pools.len());
 
         let mut site_hosts = hosts_by_pool(&config);
+        let udp_pools = evenkeel_config::udp_only_pools(&config);
         let mut script_routes = script_routes_by_pool(&config);
         for pool in &config.pools {
             let old = old_pools.remove(&pool.name);
@@ -38,6 +39,9 @@ impl RoutingState {
             let site_host = site_hosts.remove(&pool.name);
             state.needs_refresh |= state.site_host != site_host;
             state.site_host = site_host;
+
+            let is_for_udp = udp_pools.contains(pool.name.as_str());
+            state.needs_refresh |= std::mem::replace(&mut state.is_for_udp, is_for_udp) != is_for_udp;
 
             let routes = script_routes.remove(&pool.name).unwrap_or_default();
             state.needs_refresh |= state.script_routes != routes;
@@ -137,6 +141,7 @@ impl RoutingState {
             canary_percent: 0,
             is_deployed: false,
             site_host: None,
+            is_for_udp: false,
             script_routes: Vec::new(),
             vacancy: Vacancy::No,
             needs_refresh: false,

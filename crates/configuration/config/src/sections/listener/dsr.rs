@@ -382,20 +382,8 @@ fn check_pool(cx: &ReadContext<'_>, placed: &NamedSection<'_, Arc<Pool>>, dsr: &
     if pool.has_limit() || pool.targets.iter().any(|target| target.max_connections.is_some()) {
         hint("which does not enforce connection limits", "let the targets limit them");
     }
-    match &pool.health {
-        None => {
-            hint("which sees no responses, so it cannot detect a failed target", "add `health`");
-        }
-        Some(health) => {
-            let has_tcp_probe =
-                health.probes.iter().any(|one| one.check == Check::Tcp && one.port.is_none());
-            if has_tcp_probe && dsr.transport == DsrTransport::Udp {
-                hint(
-                    "which forwards UDP, but is probed by TCP",
-                    "write check = \"udp\" in its `health`",
-                );
-            }
-        }
+    if pool.health.is_none() {
+        hint("which sees no responses, so it cannot detect a failed target", "add `health`");
     }
 }
 

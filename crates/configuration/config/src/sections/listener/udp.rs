@@ -154,8 +154,6 @@ pub(crate) fn check(
     let listeners = || listeners.iter().filter_map(|listener| listener.value.as_ref());
     let udp = listeners().filter(|listener| listener.udp().is_some());
     let used: HashSet<&str> = udp.flat_map(pools_of).collect();
-    let others = listeners().filter(|listener| listener.udp().is_none());
-    let shared: HashSet<&str> = others.flat_map(pools_of).collect();
     for placed in pools.iter().filter(|pool| used.contains(pool.name)) {
         let Some(pool) = &placed.value else { continue };
         let targets = pool.targets.iter().map(|target| &target.address).chain(&pool.emergency);
@@ -193,21 +191,24 @@ pub(crate) fn check(
                 Some("write send_proxy_protocol = \"v2\"".into()),
             );
         }
-        let has_tcp_probe = pool.health.as_ref().is_some_and(|health| {
-            health.probes.iter().any(|one| one.check == Check::Tcp && one.port.is_none())
-        });
-        if has_tcp_probe && !shared.contains(placed.name) {
-            let message = format!(
-                "the targets of the pool {:?} serve UDP, but are probed by TCP",
-                placed.name
-            );
-            cx.hint(
-                &placed.position,
-                message,
-                "write check = \"udp\", or \"dns\", in its `health`",
-            );
+    }
+}
+
+/// The names of the pools to which only datagrams are sent.
+pub fn udp_only_pools(config: &crate::Config) -> HashSet<&str> {
+    let is_udp = |listener: &Listener| {
+        listener.udp().is_some()
+            || listener.dsr().is_some_and(|dsr| dsr.transport == super::dsr::DsrTransport::Udp)
+    };
+    let listeners = || config.listeners.iter().map(|listener| &**listener);
+
+    let mut pools: HashSet<&str> = listeners().filter(|one| is_udp(one)).flat_map(pools_of).collect();
+    if !pools.is_empty() {
+        for shared in listeners().filter(|one| !is_udp(one)).flat_map(pools_of) {
+            pools.remove(shared);
         }
     }
+    pools
 }
 
 /// A PROXY header forged by a client looks like one from its proxy, so guessing which datagrams

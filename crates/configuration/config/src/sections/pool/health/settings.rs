@@ -29,6 +29,7 @@ section! {
     /// `exec`: a program must exit with status 0. `dns`: it must respond to a query. `udp`: its
     /// port must not be unreachable, and it must reply if `expect` is set. Applications that embed
     /// [the library](../guides/library.md) can add `custom:NAME`.
+    /// In a pool that serves only UDP, `tcp` means `udp` for a target that has never accepted a connection.
     /// Why this default: It works with every protocol. Use a health endpoint if you have one.
     check: CheckKind = word().or_text("tcp"),
         print |health, out| health.probes.iter().take(1).for_each(|first| first.print(out));
@@ -116,10 +117,9 @@ section! {
     /// share the server.
     pub down_interval: Option<Duration> = inherited_wait();
     /// The longest time for one probe. If a probe takes longer than `interval`, the next one begins
-    /// when it ends.
-    /// Why this default: A healthy target responds within a second, and each probe ends before the
-    /// next begins.
-    pub timeout: Duration = wait(seconds(1));
+    /// when it ends. Without this key, 1 s; but a probe waits 5 s for an HTTP or gRPC response once it has
+    /// connected, and for a UDP check without `expect`.
+    pub timeout: Option<Duration> = inherited_wait();
     /// Consecutive successes after which a target that was down is up. The first probe of a new
     /// target decides at once.
     /// Why this default: A server that is still starting may pass one probe by chance.
@@ -172,7 +172,27 @@ table! {
     address: CustomSyntax = form("an address such as \"192.0.2.1\"");
 }
 
+/// A healthy target accepts a connection within this time, and a database responds.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A busy site may need this long for a page. The kernel reports a machine that is off after three seconds.
+const PATIENT_TIMEOUT: Duration = Duration::from_secs(5);
+
 impl HealthCheck {
+    /// The longest time for a probe's connection attempt.
+    pub fn connect_timeout(&self) -> Duration {
+        self.timeout.unwrap_or(DEFAULT_TIMEOUT)
+    }
+
+    /// The longest time for a whole probe. `is_for_udp`: its pool serves only UDP.
+    pub fn probe_timeout(&self, is_for_udp: bool) -> Duration {
+        let is_patient = self.probes.iter().any(|probe| match probe.check {
+            Check::Http(_) | Check::Grpc { .. } | Check::Udp { expect: None, .. } => true,
+            Check::Tcp => is_for_udp && probe.port.is_none(),
+            _ => false,
+        });
+        self.timeout.unwrap_or(if is_patient { PATIENT_TIMEOUT } else { DEFAULT_TIMEOUT })
+    }
+
     /// One check with this timeout, for probes that no configuration asks for.
     pub fn single(check: Check, timeout: Duration) -> Self {
         Self {
@@ -180,7 +200,7 @@ impl HealthCheck {
             interval: timeout,
             fast_interval: None,
             down_interval: None,
-            timeout,
+            timeout: Some(timeout),
             rise: 1,
             fall: 1,
             multi_primary: false,
