@@ -98,6 +98,11 @@ impl<K: Copy + Ord> PoolHealth<K> {
         }
     }
 
+    /// Forgets that a target has passed its probes, so that the next one decides.
+    pub fn await_probe(&mut self, key: K) -> Option<Transition<K>> {
+        self.update_target(key, |target, _| target.forget_passed_probes())
+    }
+
     /// Removes a target. Returns whether it existed.
     pub fn remove(&mut self, key: K) -> bool {
         let Some(target) = self.targets.remove(&key) else { return false };

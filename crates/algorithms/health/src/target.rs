@@ -242,6 +242,14 @@ impl TargetHealth {
         due.or(self.state(policy).reason()).or(Some(Reason::PolicyChanged))
     }
 
+    pub(crate) fn forget_passed_probes(&mut self) -> Option<Reason> {
+        let has_passed = self.rise_fall.state() == ProbeState::Up;
+        if has_passed {
+            self.rise_fall = RiseFall::new();
+        }
+        has_passed.then_some(Reason::Enabled)
+    }
+
     /// Ends an ejection early.
     pub(crate) fn release(&mut self, reason: Reason, now: Duration) -> Option<Reason> {
         self.ejector.end(now).then_some(reason)

@@ -556,6 +556,10 @@ impl RoutingState {
         {
             if admin_state == AdminState::Enabled && member.admin_state != AdminState::Enabled {
                 state.slow_start.begin(member.id, now);
+
+                // Its server may have been stopped since the last probe.
+                member.joined = true;
+                state.health.await_probe(member.id);
             }
             member.admin_state = admin_state;
             member.ends_affinity &= admin_state != AdminState::Enabled;

@@ -165,7 +165,7 @@ pub struct Target {
     pub(crate) pool_admin_state: AdminState,
     /// Where it is listed.
     pub listing: TargetOrigin,
-    /// It is probed, and was added to a pool that was already serving, so it gets traffic only
+    /// It is probed, and was added to or enabled in a pool that was already serving, so it gets traffic only
     /// after passing a probe. So does every new agent. Other targets that a pool starts with get
     /// traffic until a probe fails.
     pub(crate) joined: bool,
@@ -216,9 +216,10 @@ impl Target {
     /// connected agent does not prove that its server works, and a database may have the wrong
     /// role.
     pub(crate) fn awaits_probe(&self) -> bool {
-        (self.needs_role || self.joined && matches!(self.address, TargetAddr::Agent(_)))
-            && !self.is_proved
-            && self.health == HealthState::Unknown
+        let is_new_agent = self.joined && matches!(self.address, TargetAddr::Agent(_));
+        let needs_probe =
+            if self.is_proved { self.needs_role && self.joined } else { self.needs_role || is_new_agent };
+        needs_probe && self.health == HealthState::Unknown
     }
 
     /// Waits until a lost role, `close_on_down` or `close_on_failback` ends the work begun with this snapshot.

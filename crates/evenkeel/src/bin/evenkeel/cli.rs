@@ -119,8 +119,14 @@ impl GlobalArgs {
     /// # Errors
     /// If an option for the admin API is given to a subcommand that does not use it.
     pub(crate) fn check(&self, subcommand: &CliCommand) -> Result<(), CliError> {
-        if self.api.len() > 1 && !matches!(subcommand, CliCommand::Deploy(_)) {
-            return Err(CliError::usage("only `deploy` takes --api several times"));
+        let takes_several = matches!(
+            subcommand,
+            CliCommand::Deploy(_) | CliCommand::Target(Target::Drain { .. } | Target::Enable { .. })
+        );
+        if self.api.len() > 1 && !takes_several {
+            return Err(CliError::usage(
+                "only `deploy`, `target drain` and `target enable` take --api several times",
+            ));
         }
         if subcommand.calls_api() || (self.api.is_empty() && self.token.is_none()) {
             return Ok(());
@@ -595,12 +601,18 @@ pub(crate) enum Target {
         /// Then close the remaining connections: at once, or with --wait after the timeout
         #[arg(long, value_name = "close")]
         then: Option<DrainAction>,
+        /// Drain even the last working target of its pool
+        #[arg(long)]
+        force: bool,
     },
-    /// Use a drained or disabled target again
+    /// Use a drained or disabled target again, and wait until it has passed a probe
     #[command(after_help = examples::TARGET_ENABLE)]
     Enable {
         #[command(flatten)]
         place: TargetArgs,
+        /// Longest time to wait for a passed probe; 0 does not wait
+        #[arg(long, value_name = "TIME", default_value = "2m", value_parser = values::duration)]
+        timeout: Duration,
     },
     /// Send nothing to a target, not even from clients with affinity
     #[command(after_help = examples::TARGET_DISABLE)]

@@ -74,6 +74,23 @@ impl ApiClient {
         Self::at(url, global)
     }
 
+    /// A client for each `--api`, with the text that precedes its messages if there are several.
+    pub(crate) fn for_each_api(global: &GlobalArgs) -> Result<Vec<(Self, String)>, CliError> {
+        // The parser drops those before the subcommand if there are some after it.
+        let is_api = |word: &std::ffi::OsString| {
+            matches!(word.to_string_lossy().split('=').next(), Some("--api" | "--admin-url"))
+        };
+        if std::env::args_os().filter(is_api).count() > global.api.len() {
+            return Err(CliError::usage("write every --api after the subcommand"));
+        }
+
+        if global.api.len() < 2 {
+            return Ok(vec![(Self::new(global)?, String::new())]);
+        }
+        let named = |url: &ApiUrl| Ok((Self::at(url.clone(), global)?, format!("{url}: ")));
+        global.api.iter().map(named).collect()
+    }
+
     /// Like [`ApiClient::new`], for this address.
     pub(crate) fn at(url: ApiUrl, global: &GlobalArgs) -> Result<Self, CliError> {
         let token = global.token.clone().or_else(AdminToken::from_environment);

@@ -16,7 +16,7 @@ use crate::commands::fleet;
 use crate::output::{self, CliError, sanitize};
 use crate::progress::Progress;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The default of `--idle`: long enough to notice a client that is in use.
 const DEFAULT_IDLE: Duration = Duration::from_secs(10);
 /// How long closed connections may take to end.

@@ -2,6 +2,7 @@
 
 pub(super) mod last_target;
 use std::io::IsTerminal;
+use std::time::{Duration, Instant};
 
 use evenkeel_admin_api::{
     Duty, EditTarget, NewTarget, Outlasts, Target as ApiTarget, TargetState, drain_path,
@@ -12,33 +13,53 @@ use evenkeel_types::TargetName;
 
 use crate::cli::{DrainAction, GlobalArgs, SaveArgs, Target, TargetArgs, TargetSettingsArgs};
 use crate::client::{ApiClient, ChangeRequest};
-use crate::commands::drain::{Drain, DrainReporter, WaitOptions, drain_report};
+use crate::commands::drain::{Drain, DrainReporter, POLL_INTERVAL, WaitOptions, drain_report};
 use crate::exit::Exit;
 use crate::output::{self, CliError};
 
 /// Makes the change and prints the result.
 pub(crate) fn run(global: &GlobalArgs, target: &Target) -> Result<Exit, CliError> {
-    let mut client = ApiClient::new(global)?;
-    if let Some(TargetArgs { pool, address }) = taken_out(target)
-        && let Some(text) = last_target::warning(&mut client, pool.as_str(), &address.to_string())
-    {
-        output::warning(&text);
-    }
-    let mut reported = execute(
-        &mut client,
-        target,
-        &mut drain_report(std::io::stdout().is_terminal(), output::print_more),
-    )?;
-
-    if client.outlasts() == Some(Outlasts::Nothing) {
-        reported += super::route::UNSAVED;
+    let mut nodes = ApiClient::for_each_api(global)?;
+    for (client, prefix) in &mut nodes {
+        check_last_target(client, prefix, target)?;
     }
 
-    // A wait has named them already.
-    if !matches!(target, Target::Drain { wait: true, .. }) {
-        super::fleet::warn_of_other_nodes(&mut client);
+    // No node may go on sending work while the command waits for another one.
+    let mut changes = Vec::new();
+    for (client, _) in &mut nodes {
+        changes.push(execute(client, target)?);
+    }
+
+    let mut reported = String::new();
+    for ((client, prefix), change) in nodes.iter_mut().zip(changes) {
+        let is_unsaved = client.outlasts() == Some(Outlasts::Nothing);
+        let mut report = drain_report(std::io::stdout().is_terminal(), output::print_more);
+        reported += prefix;
+        reported += &complete(client, target, change, &mut report)?;
+        if is_unsaved {
+            reported += super::route::UNSAVED;
+        }
+
+        // A wait has named them already.
+        if !matches!(target, Target::Drain { wait: true, .. }) {
+            super::fleet::warn_of_other_nodes(client);
+        }
     }
     output::print(&reported)
+}
+
+/// Refuses to drain the last working target, and warns of any other change that takes it out.
+fn check_last_target(client: &mut ApiClient, prefix: &str, change: &Target) -> Result<(), CliError> {
+    let Some(TargetArgs { pool, address }) = taken_out(change) else { return Ok(()) };
+    let Some(text) = last_target::warning(client, pool.as_str(), &address.to_string()) else {
+        return Ok(());
+    };
+
+    if matches!(change, Target::Drain { force: false, .. }) {
+        return Err(CliError::failed(format!("{prefix}{text}; add --force to drain it all the same")));
+    }
+    output::warning(&format!("{prefix}{text}"));
+    Ok(())
 }
 
 /// The target that this change takes out of service.
@@ -52,27 +73,64 @@ fn taken_out(change: &Target) -> Option<&TargetArgs> {
     }
 }
 
-/// Returns the final message; `report` receives the progress of an awaited drain.
-fn execute(
-    client: &mut ApiClient,
-    target: &Target,
-    report: &mut DrainReporter<'_>,
-) -> Result<String, CliError> {
+/// Makes the change, and describes it.
+fn execute(client: &mut ApiClient, target: &Target) -> Result<String, CliError> {
     match target {
         Target::Add { place, name, share, save } => add(client, place, name.as_ref(), share, *save),
         Target::Remove { place, save } => remove(client, place, *save),
         Target::Set { place, share, save } => set(client, place, share, *save),
-        Target::Drain { place, wait: true, timeout, idle, then } => {
-            drain(client, place)?;
+        Target::Drain { place, .. } => drain(client, place),
+        Target::Enable { place, .. } => set_admin_state(client, place, Duty::Enabled, "enabled"),
+        Target::Disable { place } => set_admin_state(client, place, Duty::Disabled, "disabled"),
+    }
+}
+
+/// Waits for what follows a change, and returns the final message. `report` receives the progress of a drain.
+fn complete(
+    client: &mut ApiClient,
+    target: &Target,
+    change: String,
+    report: &mut DrainReporter<'_>,
+) -> Result<String, CliError> {
+    match target {
+        Target::Drain { place, wait: true, timeout, idle, then, .. } => {
             let options = WaitOptions { timeout: *timeout, idle: *idle, then: *then };
             Drain::Target(place).wait(client, options, report)
         }
         Target::Drain { place, then: Some(DrainAction::Close), .. } => {
-            Ok(drain(client, place)? + &Drain::Target(place).close(client)?)
+            Ok(change + &Drain::Target(place).close(client)?)
         }
-        Target::Drain { place, .. } => drain(client, place),
-        Target::Enable { place } => set_admin_state(client, place, Duty::Enabled, "enabled"),
-        Target::Disable { place } => set_admin_state(client, place, Duty::Disabled, "disabled"),
+        Target::Enable { place, timeout } if !timeout.is_zero() => {
+            let seen = await_probe(client, place, *timeout)?;
+            Ok(format!("enabled {} in {}: {}\n", place.address, place.pool, describe_status(&seen)))
+        }
+        _ => Ok(change),
+    }
+}
+
+/// Waits until an enabled target has passed a probe, if its pool has any.
+fn await_probe(
+    client: &mut ApiClient,
+    place: &TargetArgs,
+    timeout: Duration,
+) -> Result<ApiTarget, CliError> {
+    let begun = Instant::now();
+    loop {
+        let seen: ApiTarget = client.read(&path(place))?;
+        let is_down = seen.state == TargetState::Down && !seen.standby;
+        if !seen.pending && !is_down {
+            return Ok(seen);
+        }
+
+        if begun.elapsed() >= timeout {
+            return Err(CliError::failed(format!(
+                "{} in {} is enabled, but has not passed a probe: {}",
+                place.address,
+                place.pool,
+                describe_status(&seen)
+            )));
+        }
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

@@ -121,29 +121,14 @@ pub(super) fn probe_lines(probes: &[FailedProbe]) -> String {
 }
 
 fn nodes(global: &GlobalArgs, pool: &str) -> Result<Vec<Node>, CliError> {
-    // The parser drops those before the subcommand if there are some after it.
-    let is_api = |word: &std::ffi::OsString| {
-        matches!(word.to_string_lossy().split('=').next(), Some("--api" | "--admin-url"))
-    };
-    if std::env::args_os().filter(is_api).count() > global.api.len() {
-        return Err(CliError::usage("write every --api after `deploy`"));
-    }
-
-    let node = |client, prefix| Node {
+    let node = |(client, prefix)| Node {
         client,
         prefix,
         pool: pool.to_owned(),
         deployment: None,
         reported: None,
     };
-    if global.api.len() < 2 {
-        return Ok(vec![node(ApiClient::new(global)?, String::new())]);
-    }
-    global
-        .api
-        .iter()
-        .map(|url| Ok(node(ApiClient::at(url.clone(), global)?, format!("{url}: "))))
-        .collect()
+    Ok(ApiClient::for_each_api(global)?.into_iter().map(node).collect())
 }
 
 fn switch(

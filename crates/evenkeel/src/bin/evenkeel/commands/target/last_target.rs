@@ -1,6 +1,6 @@
 //! Warns before the last available target of a pool is taken out of service.
 
-use evenkeel_admin_api::{PREFIX, Pool, Target, TargetState, pool_path, target_path};
+use evenkeel_admin_api::{PREFIX, Pool, Target, TargetState, pool_path, target_path, targets_path};
 use evenkeel_types::{AgentId, TargetAddr};
 
 use crate::client::ApiClient;
@@ -14,10 +14,9 @@ pub(in crate::commands) fn warning(
     address: &str,
 ) -> Option<String> {
     let counts: Pool = client.read(&pool_path(pool)).ok()?;
-    if counts.available > 1 {
-        return None;
-    }
-    describe(&counts, &client.read(&target_path(pool, address)).ok()?)
+    let target: Target = client.read(&target_path(pool, address)).ok()?;
+    let all: Vec<Target> = client.read(&targets_path(pool)).ok()?;
+    describe(&counts, &target, &all)
 }
 
 /// The warnings for all pools that have this agent.
@@ -28,21 +27,32 @@ pub(in crate::commands) fn agent_warnings(client: &mut ApiClient, agent: AgentId
     targets.iter().filter_map(|target| warning(client, &target.pool, &address)).collect()
 }
 
-fn describe(pool: &Pool, target: &Target) -> Option<String> {
+/// A target that awaits a probe may be stopped.
+fn is_working(target: &Target) -> bool {
+    matches!(target.state, TargetState::Up | TargetState::Unknown)
+        && !target.pending
+        && !target.emergency
+}
+
+fn describe(pool: &Pool, target: &Target, all: &[Target]) -> Option<String> {
+    let others = || all.iter().filter(|other| other.id != target.id);
+    if target.emergency || others().any(is_working) {
+        return None;
+    }
+
+    let has_pending = others().any(|other| other.pending);
     let (what, last_resort) = match target.state {
-        _ if target.emergency => return None,
-        TargetState::Up | TargetState::Unknown if pool.available == 1 && !target.pending => {
-            ("is the last available target of", pool.last_resort)
-        }
+        _ if is_working(target) => ("is the last available target of", pool.last_resort),
         // It is not available, but gets the pool's traffic.
         TargetState::Failing | TargetState::Ejected | TargetState::HalfOpen
-            if pool.available == 0 && pool.last_resort == 1 =>
+            if !has_pending && pool.last_resort == 1 =>
         {
             ("is the last target in use in", 0)
         }
         _ => return None,
     };
     let effect = match &pool.emergency {
+        _ if has_pending => "new clients go to targets that have not passed a probe".to_owned(),
         Some(address) => format!("new clients go to the emergency target {address}"),
         None if last_resort > 0 => "new clients go to targets that fail their checks".to_owned(),
         None => "the pool rejects new clients".to_owned(),
@@ -75,7 +85,10 @@ mod tests {
                 "name": "app", "algorithm": "random", "targets": 2, "available": available,
                 "last_resort": last_resort, "emergency": emergency, "in_flight": 0, "waiting": 0,
             });
-            let warning = describe(&serde_json::from_value(pool).unwrap(), &seen(state, 0));
+            let target = seen(state, 0);
+            let has_sibling = available > usize::from(is_working(&target));
+            let sibling = Target { id: 2, ..seen(if has_sibling { Up } else { Down }, 0) };
+            let warning = describe(&serde_json::from_value(pool).unwrap(), &target, &[sibling]);
             let effect = warning.as_ref().map(|text| text.split_once("without it, ").unwrap().1);
             assert_eq!(effect, expected, "{state} {available} {last_resort}");
         }
