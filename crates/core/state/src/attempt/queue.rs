@@ -97,7 +97,9 @@ impl PoolRef {
 
     /// Counts a client that waits only for its own target, and returns that.
     fn join_own_target(&self, context: &SelectionContext) -> Option<Arc<TargetLive>> {
-        self.config.affinity.as_ref().filter(|affinity| affinity.wait)?;
+        if !self.has_affinity_wait() {
+            return None;
+        }
 
         let live = &self.target_slots[self.own_slot(context)?.0 as usize].live;
         live.waiting.fetch_add(1, Relaxed);
@@ -111,7 +113,9 @@ impl PoolRef {
         context: &SelectionContext,
         tried: &TriedTargets,
     ) -> Option<Lease> {
-        if !self.target_slots.iter().any(|slot| slot.live.record.refusals.is_refusing()) {
+        let may_move = self.moves_after_wait() && self.has_affinity_wait();
+        let is_refusing = |slot: &TargetSlot| slot.live.record.refusals.is_refusing();
+        if !may_move && !self.target_slots.iter().any(is_refusing) {
             return None;
         }
 
@@ -177,8 +181,7 @@ impl QueueEntry {
     #[cold]
     fn has_own_share(&self) -> bool {
         let Pool { config, target_slots, live, .. } = &*self.pool;
-        if target_slots.len() < 2 || !config.affinity.as_ref().is_some_and(|affinity| affinity.wait)
-        {
+        if target_slots.len() < 2 || !self.pool.has_affinity_wait() {
             return false;
         }
 

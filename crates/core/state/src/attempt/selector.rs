@@ -531,14 +531,17 @@ impl TargetSelector {
     pub fn try_next(&mut self, worker: &Worker, now: Instant) -> Result<Lease, Reason> {
         self.refresh_pool(worker);
         self.exclude_unsuitable();
-        match self
-            .pool
-            .lease(&self.selection_context(worker, now), &self.tried)
-            .map_err(|reason| self.last_failure.unwrap_or(reason))?
-        {
-            LeaseGrant::Now(lease) => Ok(self.granted(lease)),
-            LeaseGrant::Wait(_) => Err(Reason::QueueFull),
-        }
+        let context = self.selection_context(worker, now);
+        let grant = self.pool.lease(&context, &self.tried);
+
+        let lease = match grant.map_err(|reason| self.last_failure.unwrap_or(reason))? {
+            LeaseGrant::Now(lease) => Some(lease),
+            LeaseGrant::Wait(_) if self.pool.moves_after_wait() => {
+                self.pool.last_resort(&context, &self.tried)
+            }
+            LeaseGrant::Wait(_) => None,
+        };
+        lease.map(|lease| self.granted(lease)).ok_or(Reason::QueueFull)
     }
 
     /// Counts a retry only now: after the failure, there may have been no other target to try.

@@ -75,7 +75,7 @@ pub struct TriedTargets {
     /// All of them may be tried again.
     again: bool,
     /// The client cannot wait, so a target that turns its clients away is better than none.
-    accepts_refusing: bool,
+    is_last_resort: bool,
     /// The slots of agents that cannot serve the client, as bits.
     pub(crate) excluded: u64,
 }
@@ -102,7 +102,7 @@ impl TriedTargets {
 
     /// The same targets, for a client that cannot wait.
     pub(crate) fn as_last_resort(&self) -> Self {
-        Self { accepts_refusing: true, ..*self }
+        Self { is_last_resort: true, ..*self }
     }
 
     /// The same targets, in another version of their pool.
@@ -392,17 +392,30 @@ impl Pool {
             .or_else(|| if self.waits_for_own_target(context, tried) { None } else { by_number() })
     }
 
-    /// Returns true if the pool has `affinity.wait`, and only a limit can keep a client from its
-    /// target.
+    /// Whether a client whose target is at its limit waits for it.
     #[inline]
-    fn waits_for_own_target(&self, context: &SelectionContext, tried: &TriedTargets) -> bool {
-        let waits = self.config.affinity.as_ref().is_some_and(|affinity| affinity.wait);
-        waits && self.is_own_target_eligible(context, tried)
+    pub(crate) fn has_affinity_wait(&self) -> bool {
+        let affinity = self.config.affinity.as_ref();
+        affinity.is_some_and(|affinity| affinity.wait.unwrap_or(!self.config.limits.fair))
     }
 
-    /// Kept out of line, so that its caller is inlined and pools without `affinity.wait` make no call.
+    /// Whether such a client moves to another target once it cannot wait any longer.
+    pub(crate) fn moves_after_wait(&self) -> bool {
+        self.config.affinity.as_ref().is_some_and(|affinity| affinity.wait.is_none())
+    }
+
+    /// Returns true if the client waits for its target, and only a limit can keep it from that.
+    #[inline]
+    fn waits_for_own_target(&self, context: &SelectionContext, tried: &TriedTargets) -> bool {
+        self.has_affinity_wait() && self.is_own_target_eligible(context, tried)
+    }
+
+    /// Kept out of line, so that its caller is inlined and pools without affinity make no call.
     #[inline(never)]
     fn is_own_target_eligible(&self, context: &SelectionContext, tried: &TriedTargets) -> bool {
+        if tried.is_last_resort && self.moves_after_wait() {
+            return false;
+        }
         let Some(slot) = self.own_slot(context) else { return false };
 
         let target = &self.targets[slot.0 as usize];

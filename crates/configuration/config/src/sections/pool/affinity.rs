@@ -59,9 +59,9 @@ section! {
     /// would lose it again.
     pub fail_back: bool = flag(false);
     /// If a client's target is at its limit, wait for it in the pool's queue, for up to
-    /// `limits.queue_timeout`, instead of moving to a free target.
-    /// Why this default: Where affinity only serves a cache, another target is better than a wait.
-    pub wait: bool = flag(false);
+    /// `limits.queue_timeout`, instead of moving to a free target. With `true`, the client is then rejected.
+    /// Without this key, it then moves, and a UDP flow or a client of `limits.fair` moves at once.
+    pub wait: Option<bool> = inherited_flag();
 }
 
 table! {

@@ -444,7 +444,7 @@ fn check_fair_queue(
     } else if limits.pending == 0 {
         let message = "`limits.fair` orders the queue, but with `limits.pending = 0` there is none";
         reader.conflict(POOL.limits, message, "remove one of them");
-    } else if affinity.is_some_and(|affinity| affinity.wait) {
+    } else if affinity.is_some_and(|affinity| affinity.wait == Some(true)) {
         let message =
             "with `affinity.wait`, the first request of a fair queue could hold up all others";
         reader.conflict(POOL.limits, message, "remove `affinity.wait` or `limits.fair`");

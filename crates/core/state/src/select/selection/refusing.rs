@@ -35,7 +35,7 @@ impl Pool {
         loads: &PoolLoads<'_>,
         context: PickContext,
     ) -> Option<TargetIndex> {
-        if loads.tried.accepts_refusing || !self.avoids_refusing_targets() {
+        if loads.tried.is_last_resort || !self.avoids_refusing_targets() {
             return Some(refusing);
         }
 
