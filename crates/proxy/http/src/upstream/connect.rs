@@ -90,12 +90,8 @@ impl Connector<'_> {
         }
     }
 
-    /// An idle connection that stays open, if the target has no room for a new one beside it.
+    /// An idle connection that stays open. The target may accept no new one beside it.
     async fn observe_idle(&self) -> Option<Upstream> {
-        if !self.lease.target().has_surplus_connections() {
-            return None;
-        }
-
         let options = ConnectOptions { doubts_reuse: false, ..self.options };
         let upstream = http1::try_get(&Connector { options, ..*self })?;
         persistence::stays_open(&upstream, self.lease).await.then_some(upstream)

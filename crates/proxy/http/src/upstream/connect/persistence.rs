@@ -28,8 +28,7 @@ pub(super) fn is_shown_by(idle: &IdleConnection, lease: &Lease) -> bool {
     has_stayed_open
 }
 
-/// Waits until the connection has stayed open, or has closed. A busy target with `max_connections`
-/// has no room for a connection that would show this while it is idle.
+/// Waits until the connection has stayed open, or has closed. That delays only a target's first requests.
 pub(super) async fn stays_open(upstream: &Upstream, lease: &Lease) -> bool {
     let live = &lease.target().live;
     let until = Instant::now() + MIN_OPEN_TIME;
