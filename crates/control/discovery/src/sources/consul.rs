@@ -108,7 +108,7 @@ impl ConsulSource {
         let more = if query.is_empty() { String::new() } else { format!("&{query}") };
         let index = self.index;
         let wait = LONG_POLL_WAIT.as_secs();
-        let path = format!("/v1/health/service/{name}?passing=1&index={index}&wait={wait}s{more}");
+        let path = format!("/v1/health/service/{name}?index={index}&wait={wait}s{more}");
         let reply = self
             .service
             .client()

@@ -97,7 +97,11 @@ pub(super) fn json_list(body: &[u8]) -> Result<Vec<Json>, String> {
 /// The instances in a response from Consul's `/v1/health/service/…`.
 pub(super) fn of_consul(body: &[u8]) -> Result<ConsulListing, String> {
     let mut ids = HashMap::new();
-    let list = collect(json_list(body)?.iter().map(|entry| {
+    let mut entries = json_list(body)?;
+    // Like Consul's DNS, this keeps the instances whose checks only warn.
+    entries.retain(|entry| !has_check(entry, "critical") && !has_check(entry, "maintenance"));
+
+    let list = collect(entries.iter().map(|entry| {
         let target = of_instance(entry)?;
         if let Some(node) = entry["Node"]["Node"].as_str()
             && let Some(service) = entry["Service"]["ID"].as_str()
@@ -110,6 +114,11 @@ pub(super) fn of_consul(body: &[u8]) -> Result<ConsulListing, String> {
     Ok(ConsulListing { list, ids })
 }
 
+fn has_check(entry: &Json, status: &str) -> bool {
+    let checks = entry["Checks"].as_array();
+    checks.is_some_and(|checks| checks.iter().any(|check| check["Status"] == status))
+}
+
 fn of_instance(entry: &Json) -> Result<Target, String> {
     let service = &entry["Service"];
     let node = &entry["Node"];
@@ -120,7 +129,8 @@ fn of_instance(entry: &Json) -> Result<Target, String> {
     let address = host.and_then(|host| at(&host, port));
     let address =
         address.ok_or_else(|| format!("the instance {} has no usable address", service["ID"]))?;
-    let weight = service["Weights"]["Passing"].as_u64();
+    let state = if has_check(entry, "warning") { "Warning" } else { "Passing" };
+    let weight = service["Weights"][state].as_u64();
     let name = text(&service["ID"]).and_then(|id| id.parse().ok());
     Ok(Target { name, weight: weight_of(weight), ..Target::new(address) })
 }

@@ -398,7 +398,7 @@ async fn consul_uses_blocking_queries() {
     document.set(&instance(1));
     let its = Arc::clone(&document);
     let server = serve(None, move |target, _| {
-        let query = target.strip_prefix("/v1/health/service/web?passing=1&index=").unwrap();
+        let query = target.strip_prefix("/v1/health/service/web?index=").unwrap();
         let (index, more) = query.split_once('&').unwrap();
         assert_eq!(more, "wait=300s&tag=v2");
         let (version, text) = its.after(index.parse().unwrap());

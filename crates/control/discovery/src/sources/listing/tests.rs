@@ -63,6 +63,19 @@ fn consul_lists_instances_with_weights() {
 }
 
 #[test]
+fn a_warning_lowers_the_weight_and_a_critical_check_removes_the_instance() {
+    let instance = |port: u16, status: &str| {
+        let weights = json!({ "Passing": 10, "Warning": 2 });
+        json!({
+            "Service": { "Address": "10.0.0.1", "Port": port, "Weights": weights },
+            "Checks": [{ "Status": "passing" }, { "Status": status }],
+        })
+    };
+    let all = json!([instance(1, "passing"), instance(2, "warning"), instance(3, "critical")]);
+    assert_eq!(shown(&instances(&all.to_string())), ["10.0.0.1:1 0/10", "10.0.0.1:2 0/2"]);
+}
+
+#[test]
 fn instances_give_their_names_to_targets() {
     for (id, expected) in [("web-1", Some("web-1")), ("not a name", None)] {
         let consul = json!([{ "Service": { "ID": id, "Address": "10.0.0.1", "Port": 80 } }]);
