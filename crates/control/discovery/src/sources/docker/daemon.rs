@@ -1,6 +1,6 @@
 //! Lists the containers of a daemon, and waits for the events that make a listing outdated.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use evenkeel_config::JsonBudget;
@@ -136,7 +136,7 @@ impl Daemon {
         self.due = Instant::now() + if has_event { RECHECK_DELAY } else { RESYNC_INTERVAL };
 
         let unshared_networks = networks::unshared(members.iter().chain(&all));
-        let daemon_host = self.host.clone();
+        let daemon_host = self.machine_host();
         Ok(Listing { members, unhealthy, all, unshared_networks, remote_networks, daemon_host })
     }
 
@@ -145,6 +145,16 @@ impl Daemon {
         let response = self.service.client().await?.get("/networks", &[], Duration::ZERO).await?;
         let Ok(response) = response.require_ok() else { return Ok(Vec::new()) };
         Ok(networks::beyond_one_machine(&read_list(response, budget).await?))
+    }
+
+    /// In a container, the loopback address is not the machine's. The runtime then names that in `/etc/hosts`.
+    fn machine_host(&self) -> String {
+        if !self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()) {
+            return self.host.clone();
+        }
+
+        let hosts = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
+        networks::machine_address(&hosts).map_or_else(|| self.host.clone(), |ip| ip.to_string())
     }
 
     async fn get_filtered(&self, filters: &Json) -> Result<Response, Error> {

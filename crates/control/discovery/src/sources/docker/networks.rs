@@ -54,6 +54,19 @@ pub(super) fn beyond_one_machine(networks: &[Json]) -> Vec<String> {
     reaching.filter_map(|network| network["Name"].as_str()).map(str::to_owned).collect()
 }
 
+/// The address that a hosts file gives to the machine of Docker or Podman, unless we run on that machine.
+pub(super) fn machine_address(hosts: &str) -> Option<IpAddr> {
+    let is_machine = |name: &str| ["host.docker.internal", "host.containers.internal"].contains(&name);
+    let address = |line: &str| {
+        let mut words = line.split('#').next()?.split_whitespace();
+        let ip: IpAddr = words.next()?.parse().ok()?;
+        words.any(is_machine).then_some(ip)
+    };
+
+    let addresses = hosts.lines().filter_map(address);
+    addresses.filter(|ip| !evenkeel_net::is_local(*ip)).min_by_key(IpAddr::is_ipv6)
+}
+
 /// A container's address, with the prefix length of its network.
 fn subnet(network: &Json) -> Option<IpNet> {
     let read = |address: &str, length: &str| {
@@ -83,5 +96,14 @@ mod tests {
         assert!(is_same("172.18.0.2", None) && is_same("172.18.0.1", None));
         assert!(is_same("192.0.2.1", Some("0123456789ab")));
         assert!(!is_same("192.0.2.1", Some("0123")) && !is_same("192.0.2.1", None));
+    }
+
+    #[test]
+    fn the_machine_is_found_by_the_name_that_the_runtime_gives_it() {
+        let hosts = "127.0.0.1 localhost\n2001:db8::1\thost.docker.internal\n\
+                     198.51.100.1 gateway host.docker.internal # Docker\n";
+        assert_eq!(machine_address(hosts), "198.51.100.1".parse().ok());
+        assert_eq!(machine_address("127.0.0.1 host.containers.internal"), None);
+        assert_eq!(machine_address("# 198.51.100.1 host.docker.internal"), None);
     }
 }
