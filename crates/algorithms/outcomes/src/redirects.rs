@@ -27,6 +27,8 @@ pub struct LoopCounter {
     graph: RedirectGraph,
     samples: u64,
     requests: u64,
+    /// For each page to which the targets redirect other pages: the samples, and their requests.
+    destinations: BTreeMap<u32, (u64, u64)>,
 }
 
 /// Where URLs have recently redirected to. URLs are known by their hashes.
@@ -64,16 +66,31 @@ impl LoopCounter {
 
     /// Takes any sample, and ignores those of other targets.
     pub fn handle_sample(&mut self, sample: &RequestSample, now: Duration) {
-        let Some(redirect) = sample.facts.exact_redirect else { return };
         let target = sample.facts.target;
         if target.is_some_and(|target| !self.targets.contains(&target)) {
             return;
         }
 
+        if let Some(by_page) = sample.facts.redirect.filter(|by_page| by_page.from != by_page.to)
+            && target.is_some()
+            && (self.destinations.len() < MAX_URLS || self.destinations.contains_key(&by_page.to))
+        {
+            let (samples, requests) = self.destinations.entry(by_page.to).or_default();
+            *samples += 1;
+            *requests += sample.weight;
+        }
+
+        let Some(redirect) = sample.facts.exact_redirect else { return };
         if self.graph.handle_redirect(redirect.from, redirect.to, now) && target.is_some() {
             self.samples += 1;
             self.requests += sample.weight;
         }
+    }
+
+    /// About how many requests were redirected from other pages to the most frequent destination.
+    pub fn diverted(&self) -> u64 {
+        let frequent = self.destinations.values().filter(|(samples, _)| *samples >= MIN_LOOPING_SAMPLES);
+        frequent.map(|(_, requests)| *requests).max().unwrap_or(0)
     }
 
     /// About how many requests were part of a loop.

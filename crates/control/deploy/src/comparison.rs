@@ -13,6 +13,9 @@ use serde::{Deserialize, Serialize};
 
 /// By how much the share of redirects may exceed the old one without a warning.
 const REDIRECT_MARGIN: f64 = 0.2;
+/// The same for redirects to one page, which fail the canary. Clients that follow them to the canary make
+/// half of its requests.
+const DIVERSION_MARGIN: f64 = 0.4;
 
 /// The traffic of both versions in the same period. The nodes of a fleet report it in etcd.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +43,9 @@ pub struct Traffic {
     /// About how many of them were part of a loop. Version 0.7 does not report them.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub looping: u64,
+    /// About how many of them led from other pages to one page; 0 if the operator allows that.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub diverted: u64,
     /// The TCP connections on which the target has sent nothing. Version 0.6 does not report them.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub unreplied: u64,
@@ -65,7 +71,7 @@ impl Comparison {
         let ComparisonResult::Worse(Regression { symptom, new, old }) =
             compare(&new, &old, Timing::Concurrent)
         else {
-            return None;
+            return self.diversion();
         };
 
         let reason = match symptom {
@@ -80,6 +86,21 @@ impl Comparison {
             reason,
             format!("{new} requests to the new targets {symptom}, against {old} to the old ones"),
         ))
+    }
+
+    /// A broken version may send everyone to its login or setup page.
+    fn diversion(&self) -> Option<(Reason, String)> {
+        let [new, old] = [&self.new, &self.old]
+            .map(|side| BadShare { bad: side.diverted.min(side.redirects), total: side.requests });
+
+        new.is_worse_than(old, DIVERSION_MARGIN).then(|| {
+            let why = format!(
+                "{} of {} requests to the new targets were redirected to one other page, against {} of {} \
+                 to the old ones; if that is intended, add --allow-redirects",
+                new.bad, new.total, old.bad, old.total
+            );
+            (Reason::CanaryErrors, why)
+        })
     }
 
     /// What may be wrong with the new targets, but is no evidence against them. The texts have no
@@ -105,6 +126,7 @@ impl Traffic {
         self.client_errors = self.client_errors.saturating_add(other.client_errors);
         self.redirects = self.redirects.saturating_add(other.redirects);
         self.looping = self.looping.saturating_add(other.looping);
+        self.diverted = self.diverted.saturating_add(other.diverted);
         self.unreplied = self.unreplied.saturating_add(other.unreplied);
 
         for (us, count) in &other.latencies_us {
@@ -294,6 +316,7 @@ mod tests {
 
         for (unknown, symptom) in [
             (Traffic { redirects: 100, looping: 90, ..serving.clone() }, "in a loop"),
+            (Traffic { redirects: 100, diverted: 90, ..serving.clone() }, "to one other page"),
             (Traffic { unreplied: 100, ..serving.clone() }, "got no reply"),
         ] {
             assert!(why(&unknown, &serving).unwrap().contains(symptom));

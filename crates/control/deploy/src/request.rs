@@ -32,6 +32,7 @@ pub(crate) struct Canary {
     pub(crate) percent: u8,
     pub(crate) duration: Duration,
     pub(crate) min_requests: u64,
+    pub(crate) allows_redirects: bool,
     pub(crate) drain_timeout: Duration,
 }
 
@@ -151,6 +152,7 @@ fn canary(new: &NewCanary, targets: &[Target], pool: &Pool) -> Result<Canary, De
     Ok(Canary {
         percent: new.percent,
         duration: Duration::from_millis(new.duration_ms.into()),
+        allows_redirects: new.allow_redirects,
         min_requests: new.min_requests.unwrap_or(DEFAULT_MIN_REQUESTS).into(),
         drain_timeout: Duration::from_millis(
             new.drain_timeout_ms.unwrap_or(DEFAULT_TIMEOUT_MS).into(),

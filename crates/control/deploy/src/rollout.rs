@@ -16,7 +16,7 @@ use std::time::Duration;
 use evenkeel_admin_api::{Deployment, DeploymentState};
 use evenkeel_config::duration_text;
 use evenkeel_health::HealthState;
-use evenkeel_state::{DeployedTargets, Pool, PoolIdentity};
+use evenkeel_state::{LoopWatch, DeployedTargets, Pool, PoolIdentity};
 use evenkeel_types::{Reason, TargetId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -183,9 +183,14 @@ impl Rollout {
             }
 
             let is_warming_up = begun.elapsed() < WARM_UP.min(canary.duration / 2);
+            let traffic = |side: &Measurement, loops: &LoopWatch| Traffic {
+                looping: loops.looping(),
+                diverted: if canary.allows_redirects { 0 } else { loops.diverted() },
+                ..side.traffic()
+            };
             let comparison = Comparison {
-                new: Traffic { looping: new_loops.looping(), ..new.traffic() },
-                old: Traffic { looping: old_loops.looping(), ..old.traffic() },
+                new: traffic(&new, &new_loops),
+                old: traffic(&old, &old_loops),
                 is_warming_up,
             };
             if let Some((reason, why)) = comparison.regression() {

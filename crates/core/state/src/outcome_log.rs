@@ -237,6 +237,11 @@ impl Drop for OutcomeWatch {
 }
 
 impl LoopWatch {
+    /// See [`LoopCounter::diverted`].
+    pub fn diverted(&self) -> u64 {
+        self.log.collect().loop_watches.get(&self.number).map_or(0, LoopCounter::diverted)
+    }
+
     /// About how many requests were part of a loop so far.
     pub fn looping(&self) -> u64 {
         self.log.collect().loop_watches.get(&self.number).map_or(0, LoopCounter::looping)

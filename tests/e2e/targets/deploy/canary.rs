@@ -32,7 +32,7 @@ fn failing_slow_and_dying_versions_are_rolled_back() {
 }
 
 #[test]
-fn a_redirect_fails_a_canary_only_in_a_loop() {
+fn a_redirect_fails_a_canary_in_a_loop_or_if_it_leaves_the_page() {
     let [old, new] = ["old", "new"].map(Origin::start);
     let proxy = start(config(&old).pool("health = true"));
     let plan =
@@ -45,6 +45,12 @@ fn a_redirect_fails_a_canary_only_in_a_loop() {
 
     redirect_to("/cart?id=1");
     assert_fails(&proxy, format!("deploy app {new} --canary 50% --for 1h"), &["in a loop"]);
+
+    redirect_to("/login?next=/cart");
+    assert_fails(&proxy, format!("deploy app {new} --canary 50% --for 1h"), &["--allow-redirects"]);
+    let allowed = "--canary 50% --for 4s --min-requests 10 --allow-redirects";
+    cli(&proxy, format!("deploy app {new} {allowed}")).expect_success();
+    cli(&proxy, format!("deploy app {old}")).expect_success();
 
     redirect_to("/cart?id=1&lang=en");
     let output = cli(&proxy, format!("deploy app {new} --canary 50% --for 4s --min-requests 10"));

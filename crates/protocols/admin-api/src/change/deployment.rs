@@ -43,6 +43,9 @@ pub struct NewCanary {
     #[serde(default, deserialize_with = "non_null", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub min_requests: Option<u32>,
+    /// Whether the new targets may redirect most requests to one page.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_redirects: bool,
     /// How long after a rollback their remaining connections are closed; 30,000 by default.
     #[serde(default, deserialize_with = "non_null", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]

@@ -44,6 +44,9 @@ pub(crate) struct DeployArgs {
     /// Roll back if the canary gets fewer requests [default: 100]
     #[arg(long, value_name = "COUNT", requires = "canary")]
     pub(crate) min_requests: Option<u32>,
+    /// Do not roll back if the canary redirects most requests to one page
+    #[arg(long, requires = "canary")]
+    pub(crate) allow_redirects: bool,
     /// End the deployment in progress instead
     #[arg(long, conflicts_with_all = ["targets", "canary", "health", "timeout"])]
     pub(crate) cancel: bool,

@@ -140,6 +140,7 @@ fn switch(
         percent,
         duration_ms: args.duration,
         min_requests: args.min_requests,
+        allow_redirects: args.allow_redirects,
         drain_timeout_ms: Some(args.drain_timeout.as_millis().try_into().unwrap_or(u32::MAX)),
     });
     let new = NewDeployment {
