@@ -54,8 +54,7 @@ fn a_failing_guard_is_not_replaced_by_a_backup_that_admits_everybody() {
     let [app, auth, sorry] = ["app", "auth", "sorry"].map(Origin::start);
     let targets = format!("targets = ['{auth}', {{ address = '{sorry}', priority = 1 }}]");
     let config = guarded(&app, "forward_auth.pool = 'auth'");
-    let proxy =
-        start(config.append(format!("[pool.auth]\n{targets}")));
+    let proxy = start(config.append(format!("[pool.auth]\n{targets}")));
     assert_eq!(get(&proxy, "/", &[]).status, 200);
 
     auth.set(|origin| origin.status = 500);

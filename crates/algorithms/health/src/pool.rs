@@ -231,8 +231,7 @@ impl<K: Copy + Ord> PoolHealth<K> {
             ejection_reason.get_or_insert(Reason::ErrorShare);
         }
 
-        let has_working_sibling =
-            self.count.working > usize::from(target.is_working(&self.policy));
+        let has_working_sibling = self.count.working > usize::from(target.is_working(&self.policy));
         // A slow target still serves, so the cap always applies to it.
         let is_spare =
             |reason| is_within_cap || (has_working_sibling && reason != Reason::SlowAnswers);
@@ -295,7 +294,8 @@ impl<K: Copy + Ord> PoolHealth<K> {
         };
         let ejected: BTreeSet<(Duration, K)> = self.states().filter_map(ejection).collect();
 
-        let release = |(_, key)| self.update_target(key, |target, _| target.release_as_failing(now));
+        let release =
+            |(_, key)| self.update_target(key, |target, _| target.release_as_failing(now));
         ejected.into_iter().take(surplus).filter_map(release).collect()
     }
 

@@ -89,7 +89,8 @@ impl LoopCounter {
 
     /// About how many requests were redirected from other pages to the most frequent destination.
     pub fn diverted(&self) -> u64 {
-        let frequent = self.destinations.values().filter(|(samples, _)| *samples >= MIN_LOOPING_SAMPLES);
+        let frequent =
+            self.destinations.values().filter(|(samples, _)| *samples >= MIN_LOOPING_SAMPLES);
         frequent.map(|(_, requests)| *requests).max().unwrap_or(0)
     }
 

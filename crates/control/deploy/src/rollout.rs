@@ -16,7 +16,7 @@ use std::time::Duration;
 use evenkeel_admin_api::{Deployment, DeploymentState};
 use evenkeel_config::duration_text;
 use evenkeel_health::HealthState;
-use evenkeel_state::{LoopWatch, DeployedTargets, Pool, PoolIdentity};
+use evenkeel_state::{DeployedTargets, LoopWatch, Pool, PoolIdentity};
 use evenkeel_types::{Reason, TargetId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};

@@ -250,7 +250,10 @@ async fn run_check(
 }
 
 /// A `tcp` check of a target that may have no TCP port. It decides only where it has had a response before.
-async fn check_udp_server(spec: &TargetProbeSpec, call: &CheckDestination) -> Result<(), ProbeError> {
+async fn check_udp_server(
+    spec: &TargetProbeSpec,
+    call: &CheckDestination,
+) -> Result<(), ProbeError> {
     let flags = &spec.report_flags;
     let connect_timeout = spec.health.connect_timeout().min(spec.timeout() / 2);
     let dialled = timeout(connect_timeout, dial(call)).await;

@@ -151,9 +151,10 @@ impl TargetProbeSpec {
         }
 
         let call = |probe: &ProbeSpec| CheckDestination {
-            destination: target
-                .destination
-                .for_probe(target.health_port.or(probe.port.map(NonZeroU16::get)), health.connect_timeout()),
+            destination: target.destination.for_probe(
+                target.health_port.or(probe.port.map(NonZeroU16::get)),
+                health.connect_timeout(),
+            ),
             tls: tls_connector(target, probe, pool.config.protocol),
             host: host(pool, target, probe),
             script_route: script_route(pool, &probe.check).cloned(),

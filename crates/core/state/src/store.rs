@@ -16,8 +16,8 @@
 mod agents;
 mod apply;
 mod build;
-mod compile;
 mod closing;
+mod compile;
 mod contributions;
 mod deployments;
 mod events;
@@ -41,7 +41,7 @@ use std::time::Duration;
 
 use evenkeel_config::contribution::{Contribution, Origin};
 use evenkeel_config::edit::{AdminState, TargetEdit};
-use evenkeel_config::{Change, Config, HealthCheck};
+use evenkeel_config::{Change, Config};
 use evenkeel_health::{HealthState, Outcome, PoolHealth, SlowStart, Transition};
 use evenkeel_route::RouteTable;
 use evenkeel_tls::{TlsConnector, TokenKey};

@@ -142,7 +142,11 @@ mod tests {
     }
 
     /// The first of 40 connections, one each second, at which the target is failing.
-    fn first_failure(silence: &Silence, client: fn(u32) -> u32, bytes: fn(u32) -> u64) -> Option<u32> {
+    fn first_failure(
+        silence: &Silence,
+        client: fn(u32) -> u32,
+        bytes: fn(u32) -> u64,
+    ) -> Option<u32> {
         (1..=40).find_map(|number| {
             let now = Duration::from_secs(10 + u64::from(number));
             silence.record_awaited(NonZeroU32::new(client(number)), &|| bytes(number), now)

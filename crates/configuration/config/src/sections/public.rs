@@ -28,6 +28,7 @@ pub use crate::sections::listener::tls::{
     Cipher, ClientCaEntry, ClientCertificates, ClientPolicy, Tls, TlsFiles, TlsVersion,
 };
 pub use crate::sections::listener::tunnel::{StaticToken, Tenant, TunnelService};
+pub use crate::sections::listener::udp::udp_only_pools;
 pub use crate::sections::listener::udp::{
     FlowKeyMode, OnDown, ProxyHeaderMode, ReplyPort, UdpService,
 };
@@ -94,4 +95,3 @@ pub use evenkeel_schema::extension::{
 };
 pub use evenkeel_schema::values::secret::{Secret, SecretSource};
 pub use evenkeel_schema::values::service_url::{ServiceUrl, ServiceUrlTls};
-pub use crate::sections::listener::udp::udp_only_pools;

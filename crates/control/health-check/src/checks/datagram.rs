@@ -101,7 +101,10 @@ async fn udp_at(
         if address.ip().is_loopback() {
             silence = MAX_LOOPBACK_SILENCE.min(time / 2);
         }
-        return socket.wait_for_icmp_error(silence).await.map_err(|error| classify_io_error(&error));
+        return socket
+            .wait_for_icmp_error(silence)
+            .await
+            .map_err(|error| classify_io_error(&error));
     };
     let mut space = vec![0; MAX_REPLY_BYTES];
     let len = socket.receive(&mut space).await.map_err(|error| classify_io_error(&error))?;
@@ -135,7 +138,8 @@ async fn any_address<F: Future<Output = Result<(), ProbeError>>>(
 
     let mut results = Vec::new();
     poll_fn(|cx| {
-        running.retain_mut(|probe| probe.as_mut().poll(cx).map(|end| results.push(end)).is_pending());
+        running
+            .retain_mut(|probe| probe.as_mut().poll(cx).map(|end| results.push(end)).is_pending());
         if running.is_empty() { Poll::Ready(()) } else { Poll::Pending }
     })
     .await;

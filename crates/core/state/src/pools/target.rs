@@ -217,8 +217,11 @@ impl Target {
     /// role.
     pub(crate) fn awaits_probe(&self) -> bool {
         let is_new_agent = self.joined && matches!(self.address, TargetAddr::Agent(_));
-        let needs_probe =
-            if self.is_proved { self.needs_role && self.joined } else { self.needs_role || is_new_agent };
+        let needs_probe = if self.is_proved {
+            self.needs_role && self.joined
+        } else {
+            self.needs_role || is_new_agent
+        };
         needs_probe && self.health == HealthState::Unknown
     }
 

@@ -235,7 +235,8 @@ impl<'p> AnswerCandidates<'p> {
     /// target is available, whatever its family.
     fn best(loads: &'p PoolLoads<'p>) -> Option<Self> {
         // The last tiers hold the targets that are down, which `on_all_down` handles.
-        let tier = loads.pool.tiers[..FIRST_DOWN_TIER].iter().position(|table| !table.is_empty())?;
+        let tier =
+            loads.pool.tiers[..FIRST_DOWN_TIER].iter().position(|table| !table.is_empty())?;
         let all =
             Self { loads, tier, family: AddressFamily::Any, priority: None, taken: Vec::new() };
 

@@ -41,7 +41,8 @@ impl RoutingState {
             state.site_host = site_host;
 
             let is_for_udp = udp_pools.contains(pool.name.as_str());
-            state.needs_refresh |= std::mem::replace(&mut state.is_for_udp, is_for_udp) != is_for_udp;
+            state.needs_refresh |=
+                std::mem::replace(&mut state.is_for_udp, is_for_udp) != is_for_udp;
 
             let routes = script_routes.remove(&pool.name).unwrap_or_default();
             state.needs_refresh |= state.script_routes != routes;

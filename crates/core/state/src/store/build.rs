@@ -296,8 +296,7 @@ fn build_pool(
         tiers,
         fail_open,
         several_primaries,
-        closes_on_down: (state.config.health.as_ref())
-            .is_some_and(HealthCheck::closes_connections),
+        closes_on_down: (state.config.health.as_ref()).is_some_and(HealthCheck::closes_connections),
         streak_limit: streak_limit(&state.config),
         is_limited: state.config.has_limit() || admin_state.holds_requests(),
         tracks_latency: state.config.chooses_by_latency()

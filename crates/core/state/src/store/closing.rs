@@ -19,7 +19,9 @@ impl PoolState {
         let was_down = matches!(transition.from, HealthState::Down { .. });
         if reason == Reason::ProbeWrongRole {
             live.down_signal.count(Reason::TargetDown);
-        } else if !was_down && self.config.health.as_ref().is_some_and(|health| health.close_on_down) {
+        } else if !was_down
+            && self.config.health.as_ref().is_some_and(|health| health.close_on_down)
+        {
             live.down_signal.count_down();
         }
     }

@@ -135,8 +135,7 @@ fn recorded(text: &str) -> Vec<Harm> {
 }
 
 #[test]
-fn no_outage_lasts_and_healthy_targets_are_ejected_no_more_often_than_in_the_releases()
-{
+fn no_outage_lasts_and_healthy_targets_are_ejected_no_more_often_than_in_the_releases() {
     if let Ok(path) = std::env::var("EVENKEEL_OUTAGES") {
         return record(&path);
     }

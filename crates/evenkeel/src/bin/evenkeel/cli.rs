@@ -121,7 +121,8 @@ impl GlobalArgs {
     pub(crate) fn check(&self, subcommand: &CliCommand) -> Result<(), CliError> {
         let takes_several = matches!(
             subcommand,
-            CliCommand::Deploy(_) | CliCommand::Target(Target::Drain { .. } | Target::Enable { .. })
+            CliCommand::Deploy(_)
+                | CliCommand::Target(Target::Drain { .. } | Target::Enable { .. })
         );
         if self.api.len() > 1 && !takes_several {
             return Err(CliError::usage(

@@ -11,7 +11,7 @@ use evenkeel_balance::Algorithm;
 use evenkeel_types::{BindAddr, PoolName, TargetAddr};
 
 use super::{LISTENER, ListenerKeys};
-use crate::{Check, DiscoverySource, Listener, Pool, VirtualRouter};
+use crate::{DiscoverySource, Listener, Pool, VirtualRouter};
 use evenkeel_schema::prelude::*;
 
 section! {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use evenkeel_types::{PoolName, ProxyVersion, TargetAddr};
 
 use crate::sections::pool::loops::pools_of;
-use crate::{Check, Listener, Pool};
+use crate::{Listener, Pool};
 use evenkeel_schema::prelude::*;
 
 section! {
@@ -202,7 +202,8 @@ pub fn udp_only_pools(config: &crate::Config) -> HashSet<&str> {
     };
     let listeners = || config.listeners.iter().map(|listener| &**listener);
 
-    let mut pools: HashSet<&str> = listeners().filter(|one| is_udp(one)).flat_map(pools_of).collect();
+    let mut pools: HashSet<&str> =
+        listeners().filter(|one| is_udp(one)).flat_map(pools_of).collect();
     if !pools.is_empty() {
         for shared in listeners().filter(|one| !is_udp(one)).flat_map(pools_of) {
             pools.remove(shared);

@@ -56,7 +56,8 @@ pub(super) fn beyond_one_machine(networks: &[Json]) -> Vec<String> {
 
 /// The address that a hosts file gives to the machine of Docker or Podman, unless we run on that machine.
 pub(super) fn machine_address(hosts: &str) -> Option<IpAddr> {
-    let is_machine = |name: &str| ["host.docker.internal", "host.containers.internal"].contains(&name);
+    let is_machine =
+        |name: &str| ["host.docker.internal", "host.containers.internal"].contains(&name);
     let address = |line: &str| {
         let mut words = line.split('#').next()?.split_whitespace();
         let ip: IpAddr = words.next()?.parse().ok()?;

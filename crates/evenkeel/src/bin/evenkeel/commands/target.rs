@@ -49,14 +49,20 @@ pub(crate) fn run(global: &GlobalArgs, target: &Target) -> Result<Exit, CliError
 }
 
 /// Refuses to drain the last working target, and warns of any other change that takes it out.
-fn check_last_target(client: &mut ApiClient, prefix: &str, change: &Target) -> Result<(), CliError> {
+fn check_last_target(
+    client: &mut ApiClient,
+    prefix: &str,
+    change: &Target,
+) -> Result<(), CliError> {
     let Some(TargetArgs { pool, address }) = taken_out(change) else { return Ok(()) };
     let Some(text) = last_target::warning(client, pool.as_str(), &address.to_string()) else {
         return Ok(());
     };
 
     if matches!(change, Target::Drain { force: false, .. }) {
-        return Err(CliError::failed(format!("{prefix}{text}; add --force to drain it all the same")));
+        return Err(CliError::failed(format!(
+            "{prefix}{text}; add --force to drain it all the same"
+        )));
     }
     output::warning(&format!("{prefix}{text}"));
     Ok(())

@@ -53,7 +53,7 @@ fn sent_request(words: &[&str]) -> (String, String) {
     let api = FakeApi::start(|_| FakeResponse::Json(200, String::new()));
     let cli = Cli::try_parse_from([&["evenkeel", "target"], words].concat()).unwrap();
     let CliCommand::Target(target) = cli.subcommand else { panic!("{words:?}") };
-    execute(&mut api.client(), &target, &mut |_, _| Ok(())).unwrap();
+    execute(&mut api.client(), &target).unwrap();
     let mut requests = api.received();
     assert_eq!(requests.len(), 1);
     let requests = requests.remove(0);
