@@ -13,3 +13,4 @@ mod discovery;
 mod drain;
 mod drain_completion;
 mod maintenance;
+mod preference;

@@ -365,7 +365,7 @@ fn redis_clients_stay_with_one_master_and_leave_it_when_it_is_demoted() {
     let ports = [reserve_port(), reserve_port()];
     let servers = ports.each_ref().map(Redis::on);
     let health = "health = { check = 'redis', role = 'primary', interval = '1s', rise = 1, \
-                  fall = 2, close_on_down = true }";
+                  fall = 2 }";
     let config = Config::tcp().targets(servers.iter().map(|server| &server.addr)).pool(health);
     let proxy = start(config);
     let write = || Session::connect(proxy.web()).command(&["INCR", "n"]);

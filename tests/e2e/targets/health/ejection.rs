@@ -146,7 +146,7 @@ fn settle() {
 }
 
 #[test]
-fn no_more_than_the_permitted_share_is_ejected() {
+fn the_permitted_share_applies_only_while_no_target_works() {
     let good = Origin::start("good");
     let bad = ["b1", "b2", "b3"].map(Origin::start);
     bad.iter().for_each(|origin| origin.set(|o| o.status = 500));
@@ -157,12 +157,15 @@ fn no_more_than_the_permitted_share_is_ejected() {
             .pool("passive = { min_requests = 10, max_ejected_percent = 50 }"),
     );
     let load = load(&proxy);
-    wait_until("two to be ejected", WAIT_TIMEOUT, || ejected(&proxy) == 2);
+    wait_until("three to be ejected", WAIT_TIMEOUT, || ejected(&proxy) == 3);
+    assert_eq!(proxy.admin.target("app", &good).state, TargetState::Up);
+
+    good.set(|o| o.status = 500);
+    wait_until("one to return", WAIT_TIMEOUT, || ejected(&proxy) == 2);
     let began = Instant::now();
     while began.elapsed() < ms(800) {
         assert_eq!(ejected(&proxy), 2, "half of four");
     }
-    assert_eq!(proxy.admin.target("app", &good).state, TargetState::Up);
     drop(load);
 }
 

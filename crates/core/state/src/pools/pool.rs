@@ -295,7 +295,8 @@ impl Target {
             TargetStatus::Unknown => Some(usize::from(self.joined)),
             TargetStatus::Failing(_) => Some(usize::from(self.joined && !self.is_proved)),
             TargetStatus::Ejected(_) => Some(3),
-            TargetStatus::Down(Reason::ProbeWrongRole) => None,
+            // A primary can serve reads, but a replica no writes.
+            TargetStatus::Down(Reason::ProbeWrongRole) if self.needs_primary => None,
             TargetStatus::Down(_) if fail_open == FailOpen::Now { priority: self.priority } => {
                 Some(0)
             }

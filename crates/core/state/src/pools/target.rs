@@ -173,6 +173,8 @@ pub struct Target {
     pub(crate) is_proved: bool,
     /// Its pool's probes check the replication role.
     pub(crate) needs_role: bool,
+    /// That role is the primary's.
+    pub(crate) needs_primary: bool,
     /// It gets no traffic, because its pool uses another target as the primary, or it is staged and
     /// no canary.
     pub is_held_back: bool,

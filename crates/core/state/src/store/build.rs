@@ -433,6 +433,7 @@ fn build_target(
     let mut probes = pool.config.health.iter().flat_map(|health| &health.probes);
     let probes_need_room = config.health_port.is_none()
         && probes.any(|probe| probe.port.is_none() && probe.check != evenkeel_config::Check::Tcp);
+    let role = pool.config.health.as_ref().map(HealthCheck::role).unwrap_or_default();
     let is_proved = member.live.is_proved();
     let is_new_agent = matches!(config.address, TargetAddr::Agent(_)) && !is_proved;
 
@@ -462,11 +463,8 @@ fn build_target(
         listing: listing.unwrap_or(TargetOrigin::Config),
         joined: (member.joined || is_new_agent) && pool.config.health.is_some(),
         is_proved,
-        needs_role: pool
-            .config
-            .health
-            .as_ref()
-            .is_some_and(|health| health.role() != ReplicationRole::Any),
+        needs_role: role != ReplicationRole::Any,
+        needs_primary: role == ReplicationRole::Primary,
         is_held_back: listing == Some(TargetOrigin::Staged) && pool.canary_percent == 0,
         ends_affinity: member.ends_affinity,
         is_slow: member.live.is_slow.load(std::sync::atomic::Ordering::SeqCst),

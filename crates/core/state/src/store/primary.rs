@@ -254,6 +254,22 @@ mod tests {
     }
 
     #[test]
+    fn sessions_end_when_another_primary_takes_over_or_the_role_is_lost() {
+        let registry = registry("");
+        let closings = |index: usize| registry.snapshot().pools["db"].targets[index].times_down;
+        probe(&registry, &[(0, OK), (1, REPLICA)]);
+
+        probe(&registry, &[(0, LOST), (0, LOST)]);
+        assert_eq!(closings(0), 0);
+        probe(&registry, &[(1, OK)]);
+        assert_eq!(closings(0), 1);
+
+        let before = closings(1);
+        probe(&registry, &[(1, REPLICA), (1, REPLICA)]);
+        assert_eq!(closings(1), before + 1);
+    }
+
+    #[test]
     fn the_primary_in_use_stays_until_it_is_down_demoted_or_drained() {
         let registry = registry("");
         assert_eq!(probe(&registry, &[(0, REPLICA), (1, OK), (0, OK)]), [1]);
