@@ -107,7 +107,7 @@ fn a_rolling_restart_waits_for_each_server_on_all_balancers() {
     run(format!("enable app {a}")).expect_success();
     assert!(proxies.iter().all(|proxy| proxy.admin.target("app", &a).state == Up));
     let drained = run_cli_on(&proxies[0], &["target", "drain", "app", &b.to_string()]);
-    assert_eq!(drained.expect_success().stderr, "");
+    assert_eq!((drained.code, drained.stderr.as_str()), (Some(0), ""));
 }
 
 #[test]
@@ -148,13 +148,13 @@ fn a_machine_that_is_off_loses_its_connections_and_fails_its_udp_probes() {
             ["app", "any", "udp"].iter().all(|pool| proxy.admin.targets(pool)[0].state == state)
         };
         wait_until("all to be up", WAIT_TIMEOUT, || all_are(Up));
-        let mut sender = TcpStream::connect(proxy.web()).unwrap();
+        let sender = TcpStream::connect(proxy.web()).unwrap();
         wait_until("the relay", WAIT_TIMEOUT, || proxy.admin.targets("app")[0].in_flight == 1);
 
         far.ip(&["address", "flush", "dev", &device]).unwrap();
         near.ip(&["neighbour", "flush", "all"]).unwrap();
         wait_until("the end of the connection", 2 * WAIT_TIMEOUT, || {
-            sender.write(b"line").is_err()
+            (&sender).write(b"line").is_err()
         });
         wait_until("all to be down", 2 * WAIT_TIMEOUT, || all_are(Down));
     });
