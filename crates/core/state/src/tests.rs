@@ -90,7 +90,7 @@ fn previewing_the_next_lease_does_not_take_it() {
     for algorithm in evenkeel_balance::Algorithm::ALL {
         for affinity in [
             "",
-            "affinity = { by = \"client-ip\" }\n",
+            "affinity = { by = \"client-ip\", wait = false }\n",
             "limits = { connections = 9, pending = 1 }\n",
         ] {
             let snapshot =

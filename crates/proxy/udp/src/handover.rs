@@ -157,8 +157,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flows_round_trip_and_those_of_the_first_release_are_read() {
-        let released = ["192.0.2.1:9 10.0.0.1 10.0.1.5:53 true 2".to_owned()];
+    fn flows_round_trip_and_those_of_the_last_release_are_read() {
+        let released = ["+192.0.2.1:9 10.0.0.1 10.0.1.5:53 true 2 false 0 0 -".to_owned()];
         let plain = HandoverFlow::read_all(&released).remove(0);
         assert_eq!((plain.is_proven, plain.replies_due, plain.lane), (true, 2, 0));
         let full = HandoverFlow {
@@ -172,8 +172,8 @@ mod tests {
         let mut lines = Vec::new();
         plain.write(&mut lines);
         full.write(&mut lines);
-        assert!(lines[0].starts_with(&format!("{} ", released[0])));
-        assert!(lines[4].starts_with('+') && lines.iter().all(|line| line.len() < 250));
+        assert_eq!(lines[0], released[0][1..]);
+        assert!(lines.iter().all(|line| line.len() < 250));
         assert_eq!(HandoverFlow::read_all(&lines), [plain, full]);
     }
 }

@@ -277,13 +277,20 @@ fn the_last_available_target_is_never_ejected() {
 }
 
 #[test]
-fn the_ejected_share_is_bounded() {
+fn the_ejected_share_is_bounded_only_while_no_target_works() {
     let mut health = pool(HealthPolicy { probe: None, ..BOTH }, 5);
-    (0..5).for_each(|key| assert!(health.handle(key, HALF_FAIL, at(0)).is_some()));
-    assert_eq!(health.available(), 3);
+    (0..4).for_each(|key| assert!(health.handle(key, HALF_FAIL, at(0)).is_some()));
+    assert_eq!((health.available(), health.next_deadline()), (1, Some(at(30))));
+
+    assert_eq!(health.handle(4, HALF_FAIL, at(1)), marked_failing(4, Reason::ErrorShare));
+    assert_eq!(health.next_deadline(), Some(at(1)));
+    let returned: Vec<_> = health.poll(at(1)).into_iter().map(|change| change.to).collect();
+    assert_eq!(returned, [HealthState::Failing { reason: Reason::ErrorShare }; 2]);
+    assert_eq!(health.handle(0, HALF_FAIL, at(2)), None);
+
     health.poll(at(30));
     let gone = health.handle(4, HALF_FAIL, at(30)).unwrap();
-    assert_eq!(gone.to, ejected(Reason::ErrorShare, 60), "room is there again");
+    assert_eq!(gone.to, ejected(Reason::ErrorShare, 60), "others may work again");
 }
 
 #[test]
@@ -292,6 +299,7 @@ fn hidden_ejection_counts_towards_the_limit() {
     health.handle(0, HALF_FAIL, at(0));
     health.handle(1, HALF_FAIL, at(0));
     take_down(&mut health, 0, 0);
+    health.handle(3, Outcome::Responses { requests: 1, failures_5xx: 1 }, at(0));
     assert_eq!(health.handle(2, HALF_FAIL, at(0)), marked_failing(2, Reason::ErrorShare));
 }
 
@@ -571,8 +579,8 @@ fn check_step(
             let passive = health.policy.passive.unwrap();
             assert!(until >= now && until <= now + passive.max_eject_for);
             assert!(
-                health.count.ejected <= passive.max_ejected(health.len()),
-                "the share is capped"
+                health.count.working > 0 || health.count.ejected <= passive.max_ejected(health.len()),
+                "the share is capped while no target works"
             );
             assert!(health.available() >= 1, "the last one stays");
         }

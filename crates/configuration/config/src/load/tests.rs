@@ -185,7 +185,7 @@ fn tables_that_turn_something_on_have_defaults_too() {
     assert_eq!(
         (
             health.interval.as_secs(),
-            health.probe_timeout(false).as_secs(),
+            health.connect_timeout().as_secs(),
             health.rise,
             health.fall
         ),

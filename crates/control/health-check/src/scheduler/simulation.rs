@@ -24,7 +24,10 @@ enum Behaviour {
     SmallBacklog(Duration),
     /// To any number at once, after this long.
     Parallel(Duration),
+    /// It accepts no connection.
     Silent,
+    /// It accepts connections, and never responds.
+    Hanging,
     Refusing,
 }
 
@@ -121,7 +124,10 @@ impl World {
                 (*server.busy_until.insert(done), Outcome::ProbeOk)
             }
             Behaviour::Parallel(time) => (now + time, Outcome::ProbeOk),
-            Behaviour::Silent => (deadline, Outcome::ProbeOk),
+            Behaviour::Silent => {
+                (now + spec.health.connect_timeout(), Outcome::ProbeFailed(Reason::ProbeTimeout))
+            }
+            Behaviour::Hanging => (deadline, Outcome::ProbeOk),
             Behaviour::Refusing => (now + MS, Outcome::ProbeFailed(Reason::ProbeRefused)),
         };
         let timeout = Outcome::ProbeFailed(Reason::ProbeTimeout);
@@ -259,11 +265,13 @@ fn sites_recover_after_their_server_has_hung() {
 
 #[test]
 fn a_shared_server_that_hangs_is_found_down_on_time() {
-    let mut world = World::of_sites(150, "2s");
-    world.run(5 * SECOND, |_| Behaviour::Parallel(5 * MS));
-    world.run(9 * SECOND, |_| Behaviour::Silent);
+    for (behaviour, seconds) in [(Behaviour::Silent, 9), (Behaviour::Hanging, 20)] {
+        let mut world = World::of_sites(150, "2s");
+        world.run(5 * SECOND, |_| Behaviour::Parallel(5 * MS));
+        world.run(seconds * SECOND, |_| behaviour);
 
-    assert_eq!(world.up("p"), 0);
+        assert_eq!(world.up("p"), 0);
+    }
 }
 
 #[test]

@@ -109,7 +109,7 @@ impl ProbedTarget {
             address: self.spec.address(),
             queued_at: now,
             deadline: due + slack,
-            timeout: self.spec.timeout(),
+            timeout: self.spec.health.connect_timeout(),
             is_down: self.is_down,
             has_timed_out: self.has_timed_out,
         }

@@ -90,11 +90,14 @@ impl Connector<'_> {
         }
     }
 
-    /// An idle connection that stays open. The target may accept no new one beside it.
+    /// An idle connection that is seen to stay open. Any other is closed, since the target may accept no
+    /// new one beside it.
     async fn observe_idle(&self) -> Option<Upstream> {
+        let is_worth_a_wait = persistence::is_worth_a_wait(self.lease);
         let options = ConnectOptions { doubts_reuse: false, ..self.options };
         let upstream = http1::try_get(&Connector { options, ..*self })?;
-        persistence::stays_open(&upstream, self.lease).await.then_some(upstream)
+
+        (is_worth_a_wait && persistence::stays_open(&upstream, self.lease).await).then_some(upstream)
     }
 
     /// Takes the place of an idle connection on any worker, and that connection itself if it suits.

@@ -214,12 +214,13 @@ fn a_target_that_closes_after_each_response_loses_no_post() {
 #[test]
 fn a_target_that_closes_late_neither_loses_nor_delays_a_post() {
     run_scenario(ONE_TARGET, async |world| {
-        let (mut client, closing) = start_exchange(world, GET).await;
+        let (mut client, mut closing) = start_exchange(world, GET).await;
         closing.send(OK_RESPONSE).await;
         client.read_response().await;
 
         client.send(POST).await;
         assert_eq!(accept(world).await.read_request().await.body, b"x=1");
+        assert_eq!(closing.wait_for_close().await, CloseKind::Closed);
         assert!(world.now() < Duration::from_millis(10), "{:?}", world.now());
     });
 }

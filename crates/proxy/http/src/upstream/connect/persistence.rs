@@ -14,6 +14,7 @@ use crate::upstream::idle_pool::IdleConnection;
 
 /// A server that closes after each response has done so within this time.
 const MIN_OPEN_TIME: Duration = Duration::from_millis(100);
+const DIALS_PER_WAIT: u64 = 16;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Returns true, and tells the target, if this connection has stayed open.
@@ -28,7 +29,14 @@ pub(super) fn is_shown_by(idle: &IdleConnection, lease: &Lease) -> bool {
     has_stayed_open
 }
 
-/// Waits until the connection has stayed open, or has closed. That delays only a target's first requests.
+/// Whether a request should wait for [`stays_open`]. A target at its `max_connections` has no room for a
+/// new connection, and a quick sender of such requests leaves none idle for long enough.
+pub(super) fn is_worth_a_wait(lease: &Lease) -> bool {
+    lease.target().has_surplus_connections()
+        || lease.counters().connects.read().is_multiple_of(DIALS_PER_WAIT)
+}
+
+/// Waits until the connection has stayed open, or has closed.
 pub(super) async fn stays_open(upstream: &Upstream, lease: &Lease) -> bool {
     let live = &lease.target().live;
     let until = Instant::now() + MIN_OPEN_TIME;
