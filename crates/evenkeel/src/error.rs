@@ -56,7 +56,7 @@ impl Error {
             }
             StartError::PidFile { .. }
             | StartError::Deployments(_)
-            | StartError::Orders(_)
+            | StartError::Orders(..)
             | StartError::Log(_)
             | StartError::Privileges(_)
             | StartError::Source(_) => ErrorKind::Config,

@@ -76,5 +76,4 @@ pub use service::Service;
 pub use startup::error::StartError;
 pub use startup::handle::{Server, ServerHandle, run};
 pub use startup::options::Options;
-pub use subsystems::orders::OrdersError;
 pub use upgrade::early::load_file_to_run;

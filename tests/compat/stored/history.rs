@@ -31,7 +31,10 @@ fn a_released_history_gives_the_same_reports_and_takes_new_requests() {
 
         let reports: Value = release.read("history/reports.json").parse().unwrap();
         for (line, released) in members(&reports) {
-            assert_contains(&query(&proxy, &Vec::from_iter(line.split(' '))), released, line);
+            let mut report = query(&proxy, &Vec::from_iter(line.split(' ')));
+            // The recording has a later date than this run, after which the history has a previous period.
+            report["previous"].take();
+            assert_contains(&report, released, line);
         }
     }
 }

@@ -9,7 +9,6 @@
 
 use std::time::Duration;
 
-use crate::Stream;
 use crate::tcp_stats::TcpStats;
 
 /// Gives a client three times its timeout, so that usually the caller decides first.
@@ -64,27 +63,6 @@ impl Probing {
     pub(crate) fn max_retransmission_pause(self) -> Option<Duration> {
         let Self::Within(timeout) = self else { return None };
         Some((timeout / 8).clamp(MIN_RETRANSMISSION_PAUSE, MAX_RETRANSMISSION_PAUSE))
-    }
-}
-
-impl Stream {
-    /// Probes a server for as long as it `is_doubted`. Returns true once it has acknowledged nothing
-    /// for `timeout`.
-    pub async fn is_gone_while(&self, is_doubted: impl Fn() -> bool, timeout: Duration) -> bool {
-        // A tunnel finds out by itself whether its agent is gone.
-        let Some(socket) = self.transport_socket() else { return std::future::pending().await };
-
-        socket.set_probing(Probing::Frequent);
-        while is_doubted() {
-            let silence = socket.tcp_stats().and_then(|stats| stats.silence());
-            if silence.is_some_and(|silence| silence >= timeout) {
-                return true;
-            }
-            crate::rt::sleep(MIN_INTERVAL).await;
-        }
-
-        socket.set_probing(Probing::Regular);
-        false
     }
 }
 

@@ -31,8 +31,11 @@ pub enum StartError {
     #[error(transparent)]
     Deployments(evenkeel_deploy::StorageError),
     /// The stored orders cannot be read.
-    #[error(transparent)]
-    Orders(crate::OrdersError),
+    #[error(
+        "cannot read the stored orders in {}: {}; remove the file to start without them",
+        .0.display(), evenkeel_telemetry::humanize::cause(.1)
+    )]
+    Orders(PathBuf, #[source] io::Error),
     /// The pid file cannot be written.
     #[error("cannot write the pid file {}: {}", path.display(), with_advice(source))]
     PidFile {

@@ -101,7 +101,7 @@ pub(crate) async fn create(
     let takeover = takeover::begin(balancer, handover, workers.clone()).await?;
     fleet.share_pool_states().await?;
     let orders = Arc::new(orders::OrderStore::new(balancer, fleet.node(), options.takes_over));
-    orders.restore(!is_starting).await.map_err(StartError::Orders)?;
+    orders.restore(!is_starting).await?;
     let admin = admin::Admin::new(
         own(),
         Arc::clone(&deployer),

@@ -22,10 +22,10 @@ use tracing::{info, warn};
 
 use self::bans::BansWriter;
 use self::file::Content;
-pub use self::file::OrdersError;
 use crate::balancer::Balancer;
 use crate::lifecycle::{BoxFuture, Subsystem, Tasks};
 use crate::process::state_dir::{instance_path, is_dedicated};
+use crate::startup::error::StartError;
 use crate::upgrade::protocol::InheritedState;
 
 const BANS_EXTENSION: &str = "bans";
@@ -93,7 +93,7 @@ impl OrderStore {
 
     /// Applies what is stored. In an upgrade, call it once the old process has passed its state, which
     /// the files only complete.
-    pub(super) async fn restore(&self, is_upgrade: bool) -> Result<(), OrdersError> {
+    pub(super) async fn restore(&self, is_upgrade: bool) -> Result<(), StartError> {
         let registry = &self.balancer.registry;
         let config = Arc::clone(&registry.snapshot().base);
         let Some(own) = self.path(&config) else { return Ok(()) };
@@ -126,7 +126,15 @@ impl OrderStore {
             self.log_orders();
         }
 
-        self.writer.lock().await.replaced = (source != own).then_some(source);
+        let has_files = [file::EXTENSION, BANS_EXTENSION]
+            .iter()
+            .any(|extension| source.with_extension(extension).exists());
+        let mut writer = self.writer.lock().await;
+        if !has_files {
+            writer.written = Some((own.with_extension(file::EXTENSION), None));
+        } else if source != own {
+            writer.replaced = Some(source);
+        }
         Ok(())
     }
 
@@ -168,6 +176,11 @@ impl OrderStore {
             let has_orders = !content.orders.is_empty() || !registry.bans().is_empty();
             return if has_orders { Err(StoreError::NoFolder) } else { Ok(()) };
         };
+
+        // A balancer with nothing to store starts no thread for it.
+        if content.is_empty() && registry.bans().is_empty() && writer.has_no_files(&path) {
+            return Ok(());
+        }
 
         let folder = path.with_file_name("");
         let written = spawn_blocking(move || {
@@ -287,6 +300,10 @@ impl Subsystem for Arc<OrderStore> {
 }
 
 impl Writer {
+    fn has_no_files(&self, path: &Path) -> bool {
+        matches!(&self.written, Some((known, None)) if *known == path.with_extension(file::EXTENSION))
+    }
+
     fn store(&mut self, path: &Path, content: Option<Content>) -> io::Result<()> {
         let next = (path.with_extension(file::EXTENSION), content);
         if self.written.as_ref() == Some(&next) {

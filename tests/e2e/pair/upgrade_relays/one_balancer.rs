@@ -56,7 +56,8 @@ fn a_connection_of_an_old_process_is_shown_counted_and_closed() {
                 drop(proxy.reload(config(target).to_string().replace(".web", ".new")));
             }
             _ => {
-                let drain = format!("target drain app {target} --wait --timeout 1ms --then close");
+                let drain =
+                    format!("target drain app {target} --force --wait --timeout 1ms --then close");
                 assert!(cli(&proxy, &drain).contains("closed 1 connection"));
             }
         }

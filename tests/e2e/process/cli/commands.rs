@@ -377,7 +377,8 @@ fn targets_are_added_changed_drained_and_removed() {
         ["a", "b"].map(|name| client.responses_from(name))
     };
     let output = run(&["add", "app", &second, "--weight", "3"]).expect_success();
-    assert_eq!(output, format!("added {second} in app: unknown, weight 3, 0 in flight\n"));
+    let unsaved = "until the next reload or restart; --save keeps it\n";
+    assert_eq!(output, format!("added {second} in app: unknown, weight 3, 0 in flight\n{unsaved}"));
     assert_eq!(responses(40), [10, 30]);
     assert!(
         run(&["set", "app", &second, "--weight", "1", "--max-connections", "9"])
@@ -394,7 +395,7 @@ fn targets_are_added_changed_drained_and_removed() {
     assert_eq!(responses(10), [10, 0]);
     assert_eq!(
         run(&["remove", "app", &second]).expect_success(),
-        format!("removed {second} in app\n")
+        format!("removed {second} in app\n{unsaved}")
     );
     assert!(proxy.admin.targets("app").iter().all(|target| target.address != second));
 
@@ -471,8 +472,18 @@ fn remaining_connections_of_a_drain_or_pool_are_closed_on_request() {
     let proxy = start(Config::tcp().target(&origin));
     let address = origin.to_string();
     let mut left = Client::idle(proxy.web());
-    let drain =
-        ["target", "drain", "app", &address, "--wait", "--timeout", "100ms", "--then", "close"];
+    let drain = [
+        "target",
+        "drain",
+        "app",
+        &address,
+        "--force",
+        "--wait",
+        "--timeout",
+        "100ms",
+        "--then",
+        "close",
+    ];
     let output = run_cli_on(&proxy, &drain);
     assert!(output.code == Some(0) && output.stderr.contains("last available"), "{output:?}");
     assert_eq!(output.stdout, format!("1 in flight\nclosed 1 connection of {address} in app\n"));

@@ -21,7 +21,7 @@ fn a_drain_has_a_bar_on_a_terminal() {
     origin.wait_requests(1);
     let binary = binary();
     let line = format!(
-        "'{binary}' target drain app {origin} --wait --timeout 1h --api {}",
+        "'{binary}' target drain app {origin} --force --wait --timeout 1h --api {}",
         proxy.admin.addr()
     );
     let mut terminal = command("script");

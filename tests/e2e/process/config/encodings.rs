@@ -146,9 +146,10 @@ const OTHER_KEYS: [&str; 20] = [
 
 /// Source files that read only what the kernel or a child process wrote, or systemd's unit files,
 /// or that pass the bytes on to the PEM reader or to a client.
-const OTHER_READERS: [&str; 15] = [
+const OTHER_READERS: [&str; 17] = [
     // Reads only what it has written itself.
     "control/access-sources/src/address_lists/stored.rs",
+    "control/access-sources/src/address_lists/stored_hosts.rs",
     "core/disk/src/store/folder.rs",
     "evenkeel/src/bin/evenkeel/commands/config/import/kept.rs",
     // Reads the recorded files of releases, in tests.
@@ -161,6 +162,7 @@ const OTHER_READERS: [&str; 15] = [
     "core/net/src/process/socket_owner.rs",
     "core/net/src/sys/linux/usage.rs",
     "evenkeel/src/bin/evenkeel/commands/config/import/original.rs",
+    "control/discovery/src/sources/docker/daemon.rs",
     "proxy/dsr/src/pins.rs",
     "proxy/http/src/files/lookup.rs",
     "tunnel/agent/src/system.rs",

@@ -284,7 +284,9 @@ fn balancers_that_share_a_state_dir_have_their_own_orders_also_after_a_move() {
 fn an_upgrade_keeps_a_configuration_withdrawn_until_its_file_changes() {
     let home = TempDir::new();
     let version = |text: &str| {
-        Config::http().targets(TARGETS).route("path = '/'", format!("respond.body = '{text}'"))
+        Config::http()
+            .targets(TARGETS)
+            .route("path = '/'", format!("respond = {{ status = 200, body = '{text}' }}"))
     };
     let mut service = Service::start(&version("good"), home.path());
     let served = |service: &Service| Client::connect(service.proxy.web()).get("/").text();

@@ -232,16 +232,8 @@ fn every_crate_that_logs_is_a_known_module() {
         let for_product = manifest.split("[dev-dependencies]").next().unwrap();
         if for_product.contains("\ntracing.workspace") {
             let name = folder.file_name().unwrap().to_str().unwrap();
-            // These crates log under the names that released filters use.
-            let modules = match name {
-                "access-sources" => vec!["discovery"],
-                "worker" => vec!["server"],
-                "peer-sync" => vec!["affinity-sync", "drift", "shared-limits"],
-                _ => vec![name],
-            };
-            found.extend(
-                modules.iter().map(|name| format!("evenkeel_{}=info", name.replace('-', "_"))),
-            );
+            let module = if name == "worker" { "server" } else { name };
+            found.push(format!("evenkeel_{}=info", module.replace('-', "_")));
         }
     }
     found.sort();

@@ -130,7 +130,7 @@ fn taking_out_the_last_available_target_warns() {
     run(format!("target drain app {a}")).expect_success();
     wait_problems(&proxy, &[]);
     for (change, severity) in [
-        ("drain", "warning"),
+        ("drain --force", "warning"),
         ("disable", "warning"),
         ("set --weight 0", "critical"),
         ("remove", "warning"),

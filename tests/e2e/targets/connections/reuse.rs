@@ -117,7 +117,8 @@ fn a_connection_that_the_server_closes_is_not_used_again() {
         result.assert_none_lost("connections of four requests");
         if announce {
             assert_eq!(result.responses_2xx, 400, "an announced close surprises nobody: {result}");
-            assert_eq!(a.journal().connections(), 100);
+            // The first connection is closed early if the first POST finds it too new to be trusted.
+            assert!((100..=101).contains(&a.journal().connections()));
             assert_eq!(proxy.admin.target("app", &a).failures, 0);
         }
         assert_eq!(client.connections(), 1, "the client's connection is kept");

@@ -49,8 +49,8 @@ fn a_redirect_fails_a_canary_in_a_loop_or_if_it_leaves_the_page() {
     redirect_to("/login?next=/cart");
     assert_fails(&proxy, format!("deploy app {new} --canary 50% --for 1h"), &["--allow-redirects"]);
     let allowed = "--canary 50% --for 4s --min-requests 10 --allow-redirects";
-    cli(&proxy, format!("deploy app {new} {allowed}")).expect_success();
-    cli(&proxy, format!("deploy app {old}")).expect_success();
+    assert_eq!(cli(&proxy, format!("deploy app {new} {allowed}")).code, Some(0));
+    assert_eq!(cli(&proxy, format!("deploy app {old}")).code, Some(0));
 
     redirect_to("/cart?id=1&lang=en");
     let output = cli(&proxy, format!("deploy app {new} --canary 50% --for 4s --min-requests 10"));
@@ -81,8 +81,8 @@ fn a_loop_is_judged_by_the_url_that_the_client_has_written() {
 
         // The target's own path is another URL for the client.
         new.set(|o| o.headers = vec![("location".into(), "/cart".into())]);
-        let output =
-            cli(&proxy, format!("deploy app {new} --canary 50% --for 3s --min-requests 10"));
+        let options = "--canary 50% --for 3s --min-requests 10 --allow-redirects";
+        let output = cli(&proxy, format!("deploy app {new} {options}"));
         assert_eq!(output.code, Some(0), "{keys}: {output:?}");
     }
 }

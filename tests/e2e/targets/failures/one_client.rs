@@ -28,8 +28,8 @@ fn a_broken_page_ejects_nothing_but_a_broken_target_is_ejected() {
         assert_eq!(client.get("/broken").status, 500, "{keys}: the client has moved");
         wait_until("the failover", WAIT_TIMEOUT, || {
             Client::connect(proxy.web()).get("/").status == 200
+                && proxy.admin.target("app", &origins[0]).state == TargetState::Ejected
         });
-        wait_state(&proxy, &origins[0], TargetState::Ejected);
     }
 }
 

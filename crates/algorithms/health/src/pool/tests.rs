@@ -579,7 +579,8 @@ fn check_step(
             let passive = health.policy.passive.unwrap();
             assert!(until >= now && until <= now + passive.max_eject_for);
             assert!(
-                health.count.working > 0 || health.count.ejected <= passive.max_ejected(health.len()),
+                health.count.working > 0
+                    || health.count.ejected <= passive.max_ejected(health.len()),
                 "the share is capped while no target works"
             );
             assert!(health.available() >= 1, "the last one stays");

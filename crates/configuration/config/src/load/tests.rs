@@ -183,12 +183,7 @@ fn tables_that_turn_something_on_have_defaults_too() {
     );
     let health = pool.health.as_ref().unwrap();
     assert_eq!(
-        (
-            health.interval.as_secs(),
-            health.connect_timeout().as_secs(),
-            health.rise,
-            health.fall
-        ),
+        (health.interval.as_secs(), health.connect_timeout().as_secs(), health.rise, health.fall),
         (2, 1, 2, 3)
     );
     let Check::Http(HttpCheck { method, path, host, status, body, .. }) = &health.probes[0].check

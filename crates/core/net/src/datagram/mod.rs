@@ -239,6 +239,8 @@ impl DatagramSocket {
         if let Some(source) = source.filter(|source| source.is_ipv4() == to.is_ipv4()) {
             socket.bind(&SocketAddr::new(source, 0).into())?;
         }
+        // Otherwise the kernel reports a closed port, but not a machine that is unreachable.
+        sys::udp::enable_icmp_errors(socket.as_fd(), to.is_ipv6())?;
         socket.connect(&to.into())?;
         Ok(Self(tokio::net::UdpSocket::from_std(socket.into())?))
     }

@@ -10,8 +10,9 @@ use evenkeel_balance::{
     hash_target, reduced_weights,
 };
 use evenkeel_config::edit::AdminState;
-use evenkeel_config::{HealthCheck, 
-    Action, AffinitySource, DiscoverySource, EligibleTarget, ReplicationRole, Service, SourceAddr,
+use evenkeel_config::{
+    Action, AffinitySource, DiscoverySource, EligibleTarget, HealthCheck, ReplicationRole, Service,
+    SourceAddr,
 };
 use evenkeel_health::{HealthState, ServerReport};
 use evenkeel_types::{AgentId, Destination, DialAddr, IdMap, PoolName, Reason, TargetAddr, Weight};

@@ -97,7 +97,8 @@ impl Connector<'_> {
         let options = ConnectOptions { doubts_reuse: false, ..self.options };
         let upstream = http1::try_get(&Connector { options, ..*self })?;
 
-        (is_worth_a_wait && persistence::stays_open(&upstream, self.lease).await).then_some(upstream)
+        (is_worth_a_wait && persistence::stays_open(&upstream, self.lease).await)
+            .then_some(upstream)
     }
 
     /// Takes the place of an idle connection on any worker, and that connection itself if it suits.

@@ -9,13 +9,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_disk::{FileAccess, write_state};
 use evenkeel_state::{DatedOrder, GeneratedSecret, Order, OrderKind, PrimaryChoice};
-use evenkeel_telemetry::humanize::cause;
 use serde::{Deserialize, Serialize};
+
+use crate::startup::error::StartError;
 
 pub(super) const EXTENSION: &str = "orders";
 const VERSION: u64 = 1;
@@ -29,14 +30,6 @@ pub(super) struct Content {
     pub(super) primaries: BTreeMap<String, PrimaryChoice>,
     pub(super) secret: Option<GeneratedSecret>,
 }
-
-/// The file exists, but cannot be used.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "cannot read the stored orders in {}: {}; remove the file to start without them",
-    .0.display(), cause(.1)
-)]
-pub struct OrdersError(PathBuf, #[source] io::Error);
 
 #[derive(Serialize, Deserialize)]
 struct Json {
@@ -95,13 +88,13 @@ impl Content {
 
 /// `None` if there is no file. That includes a default folder that is closed to this user, who cannot
 /// have written there.
-pub(super) fn read(path: &Path) -> Result<Option<Content>, OrdersError> {
+pub(super) fn read(path: &Path) -> Result<Option<Content>, StartError> {
     if !path.is_file() {
         return Ok(None);
     }
     let text = crate::config::loader::read_regular(path, MAX_FILE_BYTES).map_err(io::Error::other);
     let content = text.and_then(|text| parse(&text));
-    content.map(Some).map_err(|error| OrdersError(path.to_owned(), error))
+    content.map(Some).map_err(|error| StartError::Orders(path.to_owned(), error))
 }
 
 pub(super) fn write(path: &Path, content: &Content) -> io::Result<()> {

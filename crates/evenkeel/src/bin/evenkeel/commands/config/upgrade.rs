@@ -21,8 +21,10 @@ struct Running {
 /// Waits until the new process serves.
 pub(crate) fn run(global: &GlobalArgs) -> Result<Exit, CliError> {
     let mut client = ApiClient::new(global)?;
-    let Running { version } = client.read(&format!("{PREFIX}/status"))?;
-    if is_too_old(&version) {
+    // The request for the upgrade reports an API that cannot be used.
+    if let Ok(Running { version }) = client.read(&format!("{PREFIX}/status"))
+        && is_too_old(&version)
+    {
         return Err(CliError::failed(format!(
             "the running process has version {}, and an upgrade needs 0.9.0 or later; restart it instead",
             output::sanitize(&version)
