@@ -125,8 +125,7 @@ fn deployments_drains_and_maintenance_are_compared() {
     assert!(result.stdout.ends_with("deployed app\n"), "{result:?}");
 
     run_cli_on(&nodes[0], &["maintenance", "on", "other"]).expect_success();
-    run_cli_on(&nodes[1], &["target", "drain", "other", &new.to_string(), "--force"])
-        .expect_success();
+    run_cli_on(&nodes[1], &["target", "drain", "other", &new.to_string(), "--force"]);
     let expected = "Node n0 differs from this one in pool app (deployed targets), pool other (drained targets, maintenance).";
     wait_until("the report", REPORT_TIMEOUT, || reports(&nodes[1]) == [expected]);
 

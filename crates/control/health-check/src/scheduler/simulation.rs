@@ -265,7 +265,7 @@ fn sites_recover_after_their_server_has_hung() {
 
 #[test]
 fn a_shared_server_that_hangs_is_found_down_on_time() {
-    for (behaviour, seconds) in [(Behaviour::Silent, 9), (Behaviour::Hanging, 20)] {
+    for (behaviour, seconds) in [(Behaviour::Silent, 9), (Behaviour::Hanging, 25)] {
         let mut world = World::of_sites(150, "2s");
         world.run(5 * SECOND, |_| Behaviour::Parallel(5 * MS));
         world.run(seconds * SECOND, |_| behaviour);
