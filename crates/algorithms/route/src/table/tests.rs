@@ -417,7 +417,7 @@ fn letter_case_and_a_final_slash_do_not_avoid_a_guard() {
         ("/metrics", "/metrics/"),
         ("/metrics", "/Metrics//"),
         ("/metrics/", "/metrics"),
-        ("/users/*/secrets", "/Users/Anna/SECRETS/"),
+        ("/teams/*/secrets", "/Teams/Red/SECRETS/"),
         ("/büro/**", "/B%C3%9CRO/x"),
         ("/secret", "/%C5%BFecret"),
         ("~/api/(admin|root)", "/API/Root/"),

@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::clock::uptime;
-use crate::pools::pool::Pool;
 
 /// The age from which traffic has an answer refreshed, unless `resolver.min_ttl` is longer.
 pub const ANSWER_REFRESH_AGE: Duration = Duration::from_secs(3);
@@ -101,21 +100,6 @@ impl AnswerAge {
         self.refresh_at.store(millis(refresh_at), Release);
         self.requested_at.store(NEVER, Release);
         self.renewed.notify_waiters();
-    }
-}
-
-impl Pool {
-    /// Notes that a client needs the pool. Returns whether it should wait for fresh addresses.
-    #[inline]
-    pub fn awaits_fresh_addresses(&self) -> bool {
-        self.uses_dns && self.has_old_answer()
-    }
-
-    #[inline(never)]
-    fn has_old_answer(&self) -> bool {
-        let now = uptime();
-        let listing = self.live.listing_answer.handle_use(now);
-        self.live.name_answers.handle_use(now).or(listing).is_some()
     }
 }
 

@@ -367,6 +367,19 @@ impl Pool {
         max
     }
 
+    /// Notes that a client needs the pool. Returns whether it should wait for fresh addresses.
+    #[inline]
+    pub fn awaits_fresh_addresses(&self) -> bool {
+        self.uses_dns && self.has_old_answer()
+    }
+
+    #[inline(never)]
+    fn has_old_answer(&self) -> bool {
+        let now = crate::clock::uptime();
+        let listing = self.live.listing_answer.handle_use(now);
+        self.live.name_answers.handle_use(now).or(listing).is_some()
+    }
+
     /// Why no target can be selected.
     #[cold]
     pub(crate) fn no_target_reason(&self) -> Reason {
