@@ -141,6 +141,11 @@ impl OutrankedGuards {
         let mut pairs = Vec::new();
         for (route, guards) in &self.by_route {
             let alike = guards.iter().filter(|one| one.leads_like(*route, routes, &has_same_pool));
+            // A regular expression does not show whether it matches any path of the other route.
+            let has_path = routes.routes[*route].when.path.is_some();
+            let alike = alike.filter(|one| {
+                !has_path || one.when.path.as_ref().is_none_or(|path| path.regex().is_none())
+            });
             pairs.extend(alike.map(|guard| (*route, guard.route)));
         }
         pairs.sort_unstable();
@@ -175,6 +180,14 @@ impl OutrankedGuards {
         for route in outranking {
             self.by_route.entry(route).or_default().push(Arc::clone(&guard));
         }
+    }
+}
+
+impl RouteSet<'_> {
+    /// The routes whose guards also apply to the requests of this one, which outranks them.
+    pub fn guards_outranked_by(&self, route: usize) -> Vec<usize> {
+        let pairs = OutrankedGuards::new(self.routes).pairs(*self).into_iter();
+        pairs.filter(|pair| pair.0 == route).map(|(_, guard)| guard).collect()
     }
 }
 

@@ -42,25 +42,27 @@ fn check_and_explain_show_a_guard_that_loses_to_a_host_route() {
         let action = if key == "respond" { "" } else { "pool = 'app'" };
         let routes = admin_route(&format!("{action}\n{guard}")) + HOST_ROUTE;
         let checked = run_on(&routes, "check", &[]);
-        let hint = format!(
-            "hint: route \"admin\" is shadowed by route \"host=shop.test\": requests that match both skip its `{key}`"
-        );
+        let is_limit = ["rate_limit", "max_requests", "max_body_bytes"].contains(&key);
+        let hint = if is_limit {
+            format!(
+                "hint: route \"admin\" is shadowed by route \"host=shop.test\": requests that match both skip its `{key}`"
+            )
+        } else {
+            format!("route \"admin\" protects, so its `{key}` applies")
+        };
         assert!(checked.code == Some(0) && checked.stderr.contains(&hint), "{checked:?}");
         let page = run_on(&routes, "explain", &["http://shop.test:8080/admin/x"]).expect_success();
-        assert!(
-            page.contains(&format!("admin matches too, but loses: its `{key}` is skipped")),
-            "{page}"
-        );
+        let skipped = format!("admin matches too, but loses: its `{key}` is skipped");
+        assert_eq!(page.contains(&skipped), is_limit, "{page}");
     }
 }
 
 #[test]
 fn the_advice_for_a_shadowed_guard_works() {
     let forbidden = "respond.status = 403";
-    let both = format!("{HOST_ROUTE}\nwhen.path = '/admin/**'").replace("pool = 'app'", forbidden);
     for routes in [
         admin_route(&format!("order = 1\n{forbidden}")) + HOST_ROUTE,
-        format!("{}{HOST_ROUTE}\n{both}", admin_route(forbidden)),
+        format!("{}{HOST_ROUTE}\nserve_guarded = false", admin_route(forbidden)),
     ] {
         assert_eq!(run_on(&routes, "check", &[]).stderr, "");
         let page = run_on(&routes, "explain", &["http://shop.test:8080/admin/x"]).expect_success();

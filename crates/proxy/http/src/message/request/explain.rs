@@ -275,8 +275,12 @@ fn shadowed_guards(
     taken: Option<usize>,
 ) -> Vec<(usize, Vec<&'static str>)> {
     let routes = view.config.routes();
-    let Some(taken) = taken.and_then(|index| routes.get(index)) else { return Vec::new() };
-    let matching = routes.iter().enumerate();
+    let in_force = taken.map(|index| view.config.route_set().guards_outranked_by(index));
+    let Some((taken, in_force)) = taken.and_then(|index| routes.get(index)).zip(in_force) else {
+        return Vec::new();
+    };
+
+    let matching = routes.iter().enumerate().filter(|(index, _)| !in_force.contains(index));
     let matching =
         matching.filter(|(_, route)| route.when.matches(request) && !route.when.matches_all());
     let skipped = matching.map(|(index, route)| (index, route.guards_skipped_by(taken)));
