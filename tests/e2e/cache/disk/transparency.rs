@@ -127,5 +127,5 @@ fn run(seed: u64) {
 
 #[test]
 fn a_cache_changes_no_result() {
-    run(0);
+    (0..3).for_each(run);
 }

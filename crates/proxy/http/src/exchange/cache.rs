@@ -226,6 +226,10 @@ impl Exchange<'_> {
                 }
 
                 self.set_cache_status(miss(detail));
+                if self.has_current_copy(&leased.response.head) {
+                    return Box::pin(self.send_not_modified(leased)).await;
+                }
+
                 let deliver = async {
                     let mut output = FetchOutput { upload: None, response: Some(*leased) };
                     self.deliver_fetched(&mut output).await

@@ -27,8 +27,31 @@ use crate::message::response::{Response, write_persistence};
 use crate::sources::delivery::ResponseBody;
 use crate::sources::local::reason_phrase;
 use crate::sources::origin::NotedOrigin;
+use crate::upstream::leased_response::LeasedResponse;
 
 impl Exchange<'_> {
+    /// Whether a response has the client's `If-None-Match`, which the fetch has left out.
+    pub(super) fn has_current_copy(&self, response: &Head) -> bool {
+        let request = &self.request.outgoing;
+        response.status() == 200
+            && request.get("if-none-match").is_some()
+            && Selection::of_stored(request, response, 0) == Selection::NotModified
+    }
+
+    /// Responds with 304 in place of a response that is not stored, and abandons its body.
+    pub(super) async fn send_not_modified(&mut self, leased: Box<LeasedResponse>) -> Served {
+        let mut head = self.shared.buffers.head();
+        head.start_response(304, reason_phrase(304).as_bytes());
+        head.append_if(&leased.response.head, |name| {
+            !["content-length", "transfer-encoding", "connection"].iter().any(|own| name.is(own))
+        });
+        drop(leased);
+
+        let mut response = self.frame_stored(head, None);
+        let mut body = ResponseBody::Whole(&[], self.shared.buffers.buffer());
+        Served::Done(self.deliver(&mut response, &mut body, Instant::now()).await)
+    }
+
     pub(super) async fn send_stored(
         &mut self,
         stored: StoredResponse,
