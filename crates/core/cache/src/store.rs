@@ -16,7 +16,7 @@ use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
 
 use crate::body::{Body, BodyWriter};
-use crate::disk::transfers::Transfers;
+use crate::disk::transfers::{Evict, Transfers};
 use crate::entry::{Entry, NewEntry};
 use crate::fetches::{FetchEnd, FetchId, FetchKey, FetchWaiter, Fetches};
 use crate::fields::write_selector;
@@ -114,6 +114,12 @@ pub enum FetchRole {
     Wait(FetchWaiter),
     /// Repeat the lookup, which is outdated.
     Repeat,
+}
+
+impl Evict for ResponseCache {
+    fn evict(&self, bytes: u64) {
+        Self::evict(self, bytes);
+    }
 }
 
 impl ResponseCache {
@@ -286,7 +292,7 @@ impl ResponseCache {
 
     /// The transfers of such a body, whose blocks count as memory of this cache.
     pub fn new_transfers(self: &Arc<Self>, length: u64, block_bytes: u64) -> Arc<Transfers> {
-        Arc::new(Transfers::new(&self.memory, Arc::downgrade(self), length, block_bytes))
+        Arc::new(Transfers::new(&self.memory, Arc::<Self>::downgrade(self), length, block_bytes))
     }
 
     /// Evicts responses of at least so many bytes, if there are that many.

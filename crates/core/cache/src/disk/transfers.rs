@@ -12,7 +12,6 @@ use std::task::{Context, Poll, Waker};
 use parking_lot::Mutex;
 
 use crate::memory::{Memory, Reservation};
-use crate::store::ResponseCache;
 
 /// A reader waits for a transfer that is at most so many blocks before its own.
 const MAX_AWAITED_BLOCKS: u64 = 1;
@@ -20,12 +19,17 @@ const MAX_AWAITED_BLOCKS: u64 = 1;
 /// So many transfers get their block even if other responses occupy all memory.
 const GUARANTEED_TRANSFERS: u64 = 16;
 
+/// A cache that can free memory.
+pub(crate) trait Evict: Send + Sync {
+    fn evict(&self, bytes: u64);
+}
+
 /// The transfers of one body.
 #[derive(Debug)]
 pub struct Transfers {
     memory: Arc<Memory>,
     /// Its responses make room for blocks.
-    cache: Weak<ResponseCache>,
+    cache: Weak<dyn Evict>,
     length: u64,
     block_bytes: u64,
     state: Mutex<State>,
@@ -73,7 +77,7 @@ pub enum Location {
 impl Transfers {
     pub(crate) fn new(
         memory: &Arc<Memory>,
-        cache: Weak<ResponseCache>,
+        cache: Weak<dyn Evict>,
         length: u64,
         block_bytes: u64,
     ) -> Self {
