@@ -42,7 +42,7 @@ exec chroot "$root" env -i PATH=/run/bin:/usr/sbin:/usr/bin:/sbin:/bin sh -euxc 
     [ "$(stat -c %U /proc/$old)" = evenkeel ]
 
     as_nobody() { setpriv --reuid nobody --regid nogroup --clear-groups evenkeel "$@" 2>&1; }
-    as_nobody status
+    as_nobody status | grep "group evenkeel-admin"
     as_nobody target add app 127.0.0.1:1 | grep "group evenkeel-admin"
     gpasswd --add nobody evenkeel-admin
     as_nobody target add app 127.0.0.1:1

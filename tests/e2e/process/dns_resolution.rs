@@ -139,7 +139,11 @@ fn f42_vanished_name_is_reported_until_it_resolves_again() {
     let a = Origin::start("a");
     let server = NameServer::new(localhost);
     let name = format!("app.evenkeel.internal:{}", port(&a));
-    let proxy = start(config(&server, "200ms").target(&name));
+    let keeping = |timeout| {
+        let text = config(&server, timeout).target(&name).to_string();
+        text.replace("[resolver]", "[resolver]\non_nxdomain = 'keep'")
+    };
+    let proxy = start(keeping("200ms"));
     let target = || proxy.admin.target("app", &name);
     wait_until("the name to resolve", WAIT_TIMEOUT, || is_resolved(&proxy));
     assert_eq!(Client::connect(proxy.web()).get("/").status, 200);
@@ -170,7 +174,7 @@ fn f42_vanished_name_is_reported_until_it_resolves_again() {
         assert!(proxy.wait_stderr(&line, WAIT_TIMEOUT).is_some(), "{}", proxy.stderr());
         server.set_responder(localhost);
         // Changed settings resolve every name at once, however long it has failed.
-        proxy.reload(config(&server, timeout).target(&name));
+        proxy.reload(keeping(timeout));
         wait_until("it to be fresh again", WAIT_TIMEOUT, || target().stale_since.is_none());
         proxy
             .admin

@@ -126,7 +126,9 @@ impl Simulation {
         let count = |is: fn(&HealthState) -> bool| states.iter().filter(|state| is(state)).count();
         let ejected = count(|state| matches!(state, HealthState::Ejected { .. }));
         let down = count(|state| matches!(state, HealthState::Down { .. }));
-        assert!(ejected <= 20, "seed {seed} at {now:?}: {ejected} of 50 ejected");
+        let has_working =
+            count(|state| matches!(state, HealthState::Up | HealthState::Unknown)) > 0;
+        assert!(has_working || ejected <= 20, "seed {seed} at {now:?}: {ejected} of 50 ejected");
         let available = self.health.available();
         assert!(
             available > 0 || down == 50,

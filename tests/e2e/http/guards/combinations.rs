@@ -13,7 +13,6 @@ const REQUIREMENTS: &[&str] = &[
     "jwt.require.groups = 'staff'",
     "jwt.require.scope = 'read'",
     "jwt.require.sub = '~otto|eve'",
-    "jwt.audience = 'shop'",
     "jwt.issuer = 'https://id.example.com'",
     "jwt.headers.x-user = 'sub'",
     "headers.request.set.x-copy = '{header:x-user}{header:x-auth-role}{header:x-name}'",
@@ -71,7 +70,7 @@ fn requirements_only_narrow_and_forged_identities_have_no_effect() {
         strict.extend(&loose);
         let config = evenkeel_testkit::Config::http()
             .target(&origin)
-            .listener(format!("jwt.public_key = '{KEYS}'\n{listener}"))
+            .listener(format!("jwt.public_key = '{KEYS}'\njwt.audience = 'shop'\n{listener}"))
             .add_pool("auth", [&service], "")
             .route("header.x-user = 'FORGED'", "order = 1\nrespond.status = 418\njwt = false");
         let routes = [

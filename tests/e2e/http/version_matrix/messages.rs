@@ -130,7 +130,7 @@ fn rule_07_the_limit_on_fields_is_exact() {
 fn the_limit_on_the_bytes_of_a_head_is_exact() {
     for_all_versions("", async |pair| {
         let others = "PUT / HTTP/1.1\r\nhost: a.test\r\nx-a: \r\ncontent-length: 1\r\n\r\n".len();
-        let [below, at, above] = [16_383, 16_384, 16_385].map(|all| "v".repeat(all - others));
+        let [below, at, above] = [32_767, 32_768, 32_769].map(|all| "v".repeat(all - others));
         for value in [below, at] {
             let (mut client, mut target) =
                 pair.begin("PUT", &[("x-a", &value)], BodyLength::Length(1)).await;
@@ -148,7 +148,7 @@ fn the_limit_on_the_bytes_of_a_head_is_exact() {
 #[test]
 fn oversized_head_is_rejected_with_its_reason() {
     for_all_versions("", async |pair| {
-        let mut client = pair.request("GET", &[("cookie", &"a".repeat(20_000))], EMPTY).await;
+        let mut client = pair.request("GET", &[("cookie", &"a".repeat(40_000))], EMPTY).await;
         assert_eq!(client.status().await, 431);
         assert_eq!(client.fields["x-evenkeel-reason"], "head-too-large");
     });

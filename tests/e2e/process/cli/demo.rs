@@ -59,10 +59,7 @@ fn demo_serves_and_suggests_working_commands() {
     let secure = address(
         &demo.wait_stdout("curl -k https://", WAIT_TIMEOUT).unwrap().replace("https", "http"),
     );
-    assert!(
-        Client::connect(secure).get("/").text().contains("TLS"),
-        "plain HTTP is told what the port is for"
-    );
+    assert_eq!(Client::connect(secure).get("/").status, 307, "plain HTTP is redirected");
     // The commands that it suggests work as printed.
     let hint = output.lines().find(|line| line.contains("evenkeel status targets")).unwrap();
     assert!(hint.contains(binary()), "the program is not named as it was started: {hint}");

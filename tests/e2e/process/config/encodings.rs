@@ -357,7 +357,10 @@ fn a_running_process_reads_every_encoding() {
             .route("path = '/users'", "pool = 'app'\nbasic_auth.users = '{files}/users'")
             .route(
                 "path = '/jwks'",
-                format!("pool = 'app'\njwt.jwks = 'http://{}/'", issuer.addr()),
+                format!(
+                    "pool = 'app'\njwt = {{ jwks = 'http://{}/', audience = 'shop' }}",
+                    issuer.addr()
+                ),
             )
             .route("path = '/toml'", "pool = 'toml'")
             .route("path = '/json'", "pool = 'json'")

@@ -300,7 +300,9 @@ fn policies_that_change_nothing_give_the_same_bytes_as_none() {
     let origin = Origin::start("a");
     let idle = "pool = 'app'\nrewrite = { strip_prefix = '/none', query.remove = 'none' }\ndeny = '192.0.2.1'\n\
                 headers = { request.remove = 'x-none', response.remove = 'x-none' }\nrate_limit.rate = '1000/s'";
-    let proxy = start(Config::http().target(&origin));
+    // By default, a rule that reads the path would make it canonical.
+    let config = Config::http().listener("http.path = 'canonical'").target(&origin);
+    let proxy = start(&config);
     let exchange = |request: &str| {
         let mut client = Client::connect(proxy.web());
         client.send(request);
@@ -326,7 +328,7 @@ fn policies_that_change_nothing_give_the_same_bytes_as_none() {
         "PUT / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n",
     ];
     let fast = requests.map(exchange);
-    proxy.reload(Config::http().without_default_pool().target(&origin).route("", idle));
+    proxy.reload(config.without_default_pool().route("", idle));
     assert_eq!(requests.map(exchange), fast);
     assert_eq!(origin.journal().len(), 2 * requests.len());
 }

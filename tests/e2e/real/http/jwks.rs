@@ -225,8 +225,11 @@ fn unusual_encodings_are_read_and_skipped_keys_are_reported() {
     issuer.serve(set);
     let dir = TempDir::new();
     for source in [issuer.url("/keys"), dir.write("keys.json", set).display().to_string()] {
-        let proxy =
-            start(Config::http().target(&origin).listener(format!("jwt.jwks = '{source}'")));
+        let proxy = start(
+            Config::http()
+                .target(&origin)
+                .listener(format!("jwt = {{ jwks = '{source}', audience = 'shop' }}")),
+        );
         wait_keys(&proxy, "web");
         assert_eq!(status(&proxy, bearer("anna").rsplit(' ').next().unwrap()), 200, "{source}");
         let message = "key \"coin\" is skipped: `crv` is \"secp256k1\"";

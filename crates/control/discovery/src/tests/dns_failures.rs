@@ -70,7 +70,10 @@ async fn f42_bad_response_never_replaces_a_good_one() {
     // A negative response that came too late would count as a timeout, which is a different reason
     // and so a change.
     tokio::join!(
-        assert_kept(["nxdomain.test", "empty.test", "blocked.test"], "timeout = \"10s\""),
+        assert_kept(
+            ["nxdomain.test", "empty.test", "blocked.test"],
+            "timeout = '10s'\non_nxdomain = 'keep'"
+        ),
         assert_kept(["servfail.test", "refused.test", "silent.test"], "timeout = \"100ms\""),
     );
 }

@@ -125,9 +125,11 @@ async fn concurrent_lookups_are_bounded() {
 #[tokio::test]
 #[ignore = "takes long"]
 async fn missing_name_is_reported_and_dropped_if_configured() {
-    for (settings, is_dropped) in
-        [("", false), ("on_nxdomain = \"drop\"", true), ("max_stale = \"100ms\"", true)]
-    {
+    for (settings, is_dropped) in [
+        ("on_nxdomain = 'keep'", false),
+        ("", true),
+        ("on_nxdomain = 'keep'\nmax_stale = '100ms'", true),
+    ] {
         let server = NameServer::with_records(|| vec![a(0, "10.0.0.1")]);
         let harness = Harness::new(server.addr, settings, &["app.test"]);
         harness.until("app.test", &["10.0.0.1"]).await;

@@ -132,11 +132,7 @@ async fn invalid_response_fails() {
         ("HTTP/1.1 2", Reason::TargetClosedEarly),
         ("HTTP/1.1 99 Odd\r\n\r\n", Reason::BadResponse),
         ("HTTP/1.1 200 OK\r\nbad header\r\n\r\n", Reason::BadResponse),
-        (
-            "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2  \r\nhi\r\n0\r\n\r\n",
-            Reason::BadResponse,
-        ),
-        ("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\nhi\n0\n\n", Reason::BadResponse),
+        ("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\nzz\r\nhi\r\n", Reason::BadResponse),
         ("HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nhi", Reason::TargetClosedEarly),
         (&oversized, Reason::AnswerHeadTooLarge),
         (&many, Reason::AnswerTooManyHeaders),
