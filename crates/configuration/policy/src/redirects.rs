@@ -87,9 +87,16 @@ pub(crate) fn is_local(address: &TargetAddr) -> bool {
 
 /// The absolute form of a reference, without its fragment.
 fn resolve(base: &ServiceUrl, reference: &str) -> Option<String> {
-    let mut target = ::url::Url::parse(&base.url).ok()?.join(reference).ok()?;
+    let parsed = ::url::Url::parse(&base.url).ok()?;
+    let mut target = parsed.join(reference).ok()?;
     target.set_fragment(None);
-    Some(target.into())
+    if target.origin() != parsed.origin() {
+        return Some(target.into());
+    }
+
+    // The library drops a default port, but a provider may derive its issuer from the `Host` as written.
+    let authority = base.url.split_once("://")?.1.split(['/', '?']).next()?;
+    Some(format!("{}://{authority}{}", target.scheme(), &target[::url::Position::BeforePath..]))
 }
 
 #[cfg(test)]

@@ -181,7 +181,7 @@ fn the_word_is_found_in_five_places_and_uploads_pass_in_all_versions() {
     };
 
     let site = Site::new();
-    let proxy = start(firewall.add_to(site.config(), ""));
+    let proxy = start(firewall.add_to(site.config(), "").append("body_bytes = '4MiB'"));
 
     for case in cases() {
         let what = format!("{} {:?} with {} bytes", case.path, case.field, case.body.len());
