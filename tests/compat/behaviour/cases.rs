@@ -4,7 +4,8 @@ use evenkeel_types::SplitMix64;
 
 const RECORDED_SEED: u64 = 1;
 
-const LISTENERS: [&str; 3] = ["", "jwt.public_key = '{files}/key.pem'", "scripts = 'tag'"];
+const LISTENERS: [&str; 3] =
+    ["", "jwt = { public_key = '{files}/key.pem', audience = 'shop' }", "scripts = 'tag'"];
 
 const SITES: [&str; 5] = [
     "targets = ['{a}']",
@@ -53,7 +54,7 @@ const GUARDS: [&str; 10] = [
     "allow = '127.0.0.2'",
     "deny = '127.0.0.1'",
     "basic_auth.users = '{files}/users'",
-    "jwt.public_key = '{files}/key.pem'",
+    "jwt = { public_key = '{files}/key.pem', audience = 'shop' }",
     "forward_auth.pool = 'auth'",
     "scripts = 'tag'",
     "scripts = 'check'",

@@ -20,7 +20,7 @@ const TABLES: [Table; 4] = [
         edits: &["cache.ttl=5m", "cache.ttl=", "cache=false"],
     },
     Table {
-        of_site: &["jwt = { public_key = '{files}/key.pem', optional = true }"],
+        of_site: &["jwt = { public_key = '{files}/key.pem', audience = 'shop', optional = true }"],
         of_route: &["", "jwt = true", "jwt = false"],
         of_snippet: "jwt.optional = true",
         edits: &["jwt.headers.x-user=sub", "jwt.optional=", "headers.request.set.x-tag=1"],
