@@ -65,11 +65,14 @@ pub(super) fn parse(cx: &ReadContext<'_>, file: usize, text: &str) -> Option<Tab
             // files.
             let is_small = text.len() <= MAX_RECOVERED_BYTES;
             let all = if is_small { DeTable::parse_recoverable(text).1 } else { Vec::new() };
-            let errors = if all.is_empty() {
+            let line_ends: Vec<_> = text.match_indices('\n').map(|(at, _)| at).collect();
+            let mut errors: Vec<SyntaxError> = if all.is_empty() {
                 vec![first]
             } else {
                 all.into_iter().map(Into::into).collect()
             };
+            // The parser reports errors in values after those of the structure, which they may cause.
+            errors.sort_by_key(|error| line_of(error, &line_ends));
             syntax_problems(cx, file, text, &errors);
             None
         }
@@ -128,5 +131,20 @@ fn syntax_problems(cx: &ReadContext<'_>, file: usize, text: &str, errors: &[Synt
             _ => (format!("this is not TOML: {}", error.message()), None),
         };
         cx.problem(&Position { file, span }, message, advice);
+
+        // A string without its closing quote takes the brackets after it, so the rest is misread.
+        if is_unclosed_string(error) && text[line_start..start].ends_with([']', '}']) {
+            break;
+        }
     }
+}
+
+fn line_of(error: &SyntaxError, line_ends: &[usize]) -> usize {
+    let start = error.span().map_or(0, |span| span.start);
+    line_ends.partition_point(|end| *end < start)
+}
+
+fn is_unclosed_string(error: &SyntaxError) -> bool {
+    ["invalid basic string, expected `\"`", "invalid literal string, expected `'`"]
+        .contains(&error.message())
 }
