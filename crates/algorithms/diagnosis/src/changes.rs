@@ -9,7 +9,7 @@ use evenkeel_outcomes::{
     ChangedParts, ComparisonResult, History, Period, Phase, Regression, Reload, Scope, SiteKey,
     Symptom,
 };
-use evenkeel_types::{PoolName, Reason};
+use evenkeel_types::{PoolName, Reason, TargetAddr};
 
 use crate::finding::{Cause, Finding, FindingKey, describe_outcome, percent};
 use crate::rules::worst_severity;
@@ -58,7 +58,8 @@ enum ChangeKind {
     EarlierReload,
     /// A reload has read other content from a file, such as a password file.
     Content,
-    Deployment(PoolName),
+    /// With the command that undoes it.
+    Deployment(String),
 }
 
 impl ChangeWatch {
@@ -74,18 +75,22 @@ impl ChangeWatch {
         self.add(kind, reload, history);
     }
 
-    /// `at` is the uptime at which the pool has switched.
+    /// `at` is the uptime at which the pool has switched from the `previous` targets.
     pub fn add_deployment(
         &mut self,
         pool: &PoolName,
         summary: &str,
+        previous: &[TargetAddr],
         at: Duration,
         history: &History,
     ) {
         let parts = ChangedParts::of_pool(pool.clone());
         let change =
             Reload { at, parts, summary: format!("pool {pool} {summary}"), is_of_content: false };
-        self.add(ChangeKind::Deployment(pool.clone()), change, history);
+        let targets: Vec<_> = previous.iter().map(shell_word).collect();
+        let targets = if targets.is_empty() { "TARGET".to_owned() } else { targets.join(" ") };
+        let command = format!("evenkeel deploy {pool} {targets}");
+        self.add(ChangeKind::Deployment(command), change, history);
     }
 
     /// Names the change in the findings of each site that it has made worse. A site without such a
@@ -287,11 +292,17 @@ impl Change {
                     .to_owned()
             }
             ChangeKind::Content => "Restore that file, and run `evenkeel reload`.".to_owned(),
-            ChangeKind::Deployment(pool) => {
-                format!("To roll back, run `evenkeel deploy {pool}` with the previous targets.")
-            }
+            ChangeKind::Deployment(command) => format!("To roll back, run `{command}`."),
         }
     }
+}
+
+/// An address as one argument of a shell. Those of IPv6 and of Unix sockets may need quotes.
+fn shell_word(address: &TargetAddr) -> String {
+    let text = address.to_string();
+    let is_plain =
+        text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b":._/-".contains(&byte));
+    if is_plain { text } else { format!("'{}'", text.replace('\'', "'\\''")) }
 }
 
 /// Returns true if most requests with the symptom do not arrive at their site any more.

@@ -522,12 +522,28 @@ fn a_problem_that_gets_worse_is_reported_once_more() {
     assert_eq!(world.ledger.take_worsened(), []);
 }
 
-#[test]
-fn servers_that_stop_after_a_deployment_are_no_reason_to_roll_back() {
+fn world_after_deployment() -> World {
     let mut world = World::healthy();
     let at = Duration::from_secs(world.now);
-    world.diagnosis.changes.add_deployment(&"app".parse().unwrap(), "switched", at, &world.history);
+    let pool = "app".parse().unwrap();
+    let previous = ["10.0.0.1:80", "[::1]:80"].map(|address| address.parse().unwrap());
+    world.diagnosis.changes.add_deployment(&pool, "switched", &previous, at, &world.history);
     world.run(3, |_| ());
+    world
+}
+
+#[test]
+fn the_advice_to_roll_back_a_deployment_has_the_whole_command() {
+    let mut world = world_after_deployment();
+    world.run(14, |it| it.progress = ended(500, Reason::Finished));
+
+    let text = world.only_problem();
+    assert!(text.contains("run `evenkeel deploy app 10.0.0.1:80 '[::1]:80'`."), "{text}");
+}
+
+#[test]
+fn servers_that_stop_after_a_deployment_are_no_reason_to_roll_back() {
+    let mut world = world_after_deployment();
     world.run(14, |it| it.progress = ended(503, Reason::ConnectRefused));
 
     let text = world.only_problem();

@@ -8,7 +8,7 @@ use evenkeel_config::Config;
 use evenkeel_net::WorkerDialer;
 use evenkeel_net::task::spawn_blocking;
 use evenkeel_state::{DeployedPools, EventKind, Pool, Registry};
-use evenkeel_types::{BindAddr, ListenerName, PoolName, Reason};
+use evenkeel_types::{BindAddr, ListenerName, PoolName, Reason, TargetAddr};
 
 use crate::error::DeployError;
 use crate::storage::{self, StorageError};
@@ -56,8 +56,14 @@ impl Context {
         Ok(())
     }
 
-    pub(crate) fn report(&self, pool: &PoolName, reason: Reason, what: &str) {
-        let kind = EventKind::Deployment { pool: pool.clone(), what: what.to_owned() };
+    pub(crate) fn report(
+        &self,
+        pool: &PoolName,
+        reason: Reason,
+        what: &str,
+        previous: Vec<TargetAddr>,
+    ) {
+        let kind = EventKind::Deployment { pool: pool.clone(), what: what.to_owned(), previous };
         self.registry.events().emit(kind, reason);
     }
 }

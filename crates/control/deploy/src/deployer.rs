@@ -96,7 +96,7 @@ impl Deployer {
                 for pool in stored.keys() {
                     if !continued.get(pool).is_some_and(|name| current.contains_key(name)) {
                         let what = "it is gone, or its changed `targets` replace the deployed ones";
-                        self.context.report(pool, Reason::DeploymentEnded, what);
+                        self.context.report(pool, Reason::DeploymentEnded, what, Vec::new());
                     }
                 }
                 stored = current;

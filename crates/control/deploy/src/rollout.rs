@@ -95,7 +95,9 @@ impl Rollout {
             }
         };
 
-        self.context.report(&self.pool.name, reason, &message);
+        let replaced = if state == DeploymentState::Failed { &[][..] } else { &self.pool.targets };
+        let previous = replaced.iter().map(|target| target.address.clone()).collect();
+        self.context.report(&self.pool.name, reason, &message, previous);
         self.progress.send_modify(|progress| progress.view.reason = Some(reason.to_string()));
         self.show(state, message);
 
@@ -202,7 +204,10 @@ impl Rollout {
             let requests = comparison.new.requests;
             self.progress.send_modify(|progress| progress.canary = Some(comparison));
             if begun.elapsed() < canary.duration {
-                self.show(DeploymentState::Canary, figures);
+                let left = canary.duration.saturating_sub(begun.elapsed()).as_secs() + 1;
+                let left = duration_text(Duration::from_secs(left));
+                let share = format!("{} % of new clients, {left} left", canary.percent);
+                self.show(DeploymentState::Canary, format!("{share}; {figures}"));
             } else if requests < canary.min_requests {
                 let why = format!(
                     "too few requests to compare: {requests} in {}, and {} are needed; raise the share or the time, or lower --min-requests",

@@ -66,6 +66,8 @@ pub enum EventKind {
         pool: PoolName,
         /// What happened and why, in one sentence.
         what: String,
+        /// After a switch, the targets that the pool had before.
+        previous: Vec<TargetAddr>,
     },
     /// Something has happened to a node of the cluster.
     Node {

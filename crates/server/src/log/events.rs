@@ -118,7 +118,7 @@ fn log_event(event: &Event) {
         EventKind::Discovery { pool, error } => {
             log_discovery(pool, error.as_deref(), event.reason);
         }
-        EventKind::Deployment { pool, what } => {
+        EventKind::Deployment { pool, what, .. } => {
             log_if!(reason == Reason::Deployed, info else warn, %pool, %reason, "pool {pool}: {what} ({reason})");
         }
         EventKind::Keys { source, error } => {

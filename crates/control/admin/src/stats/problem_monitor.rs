@@ -43,9 +43,9 @@ impl ProblemMonitor {
         let mut is_full = false;
         registry.outcomes().observe(&mut |history, seen| {
             for event in events.iter().filter(|event| event.reason == Reason::Deployed) {
-                if let EventKind::Deployment { pool, what } = &event.kind {
+                if let EventKind::Deployment { pool, what, previous } = &event.kind {
                     let at = now.saturating_sub(event.at.elapsed().unwrap_or_default());
-                    self.diagnosis.changes.add_deployment(pool, what, at, history);
+                    self.diagnosis.changes.add_deployment(pool, what, previous, at, history);
                 }
             }
 

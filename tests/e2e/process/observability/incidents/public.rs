@@ -299,10 +299,10 @@ fn deploy_wrong_host() {
     let incident = Incident::simple(server.config()).warm_up();
 
     run_cli_on(&incident.proxy, &["deploy", "app", &release.addr.to_string()]).expect_success();
-    let problem =
-        incident.expect(&["`rewrite.host`", "after a deployment", "`evenkeel deploy app`"]);
+    let rollback = format!("`evenkeel deploy app {}`", server.addr);
+    let problem = incident.expect(&["`rewrite.host`", "after a deployment", &rollback]);
 
-    incident.cure_by_command(&problem, "deploy", &[&server.addr.to_string()]);
+    incident.cure_by_command(&problem, "deploy", &[]);
 }
 
 /// <https://github.com/kubernetes/ingress-nginx/issues/8685>
@@ -378,9 +378,10 @@ fn deploy_double_chunked() {
 
     run_cli_on(&incident.proxy, &["deploy", "app", &release.addr.to_string()]).expect_success();
     release.set_broken(true);
-    let problem = incident.expect(&["bad-response", "after a deployment", "`evenkeel deploy app`"]);
+    let rollback = format!("`evenkeel deploy app {}`", server.addr);
+    let problem = incident.expect(&["bad-response", "after a deployment", &rollback]);
 
-    incident.cure_by_command(&problem, "deploy", &[&server.addr.to_string()]);
+    incident.cure_by_command(&problem, "deploy", &[]);
 }
 
 /// <https://github.com/haproxy/haproxy/issues/830>
