@@ -229,15 +229,29 @@ fn thin_out(
 /// Turns `GET /users/17;jsessionid=a` into `GET /users/*`. Numbers and long segments with a digit
 /// count as IDs, which also hides most tokens.
 fn without_ids(line: &str) -> String {
-    const MIN_TOKEN_BYTES: usize = 16;
+    const MIN_TOKEN_CHARS: usize = 16;
 
     let mut segments = Vec::new();
     for segment in line.split('/') {
         let segment = segment.split(';').next().unwrap_or_default();
-        let digits = segment.bytes().filter(u8::is_ascii_digit).count();
+        // The digits of an escape are no part of an ID.
+        let text = percent_encoding::percent_decode_str(segment).decode_utf8_lossy();
+        let digits = text.bytes().filter(u8::is_ascii_digit).count();
 
-        let is_id = digits > 0 && (digits == segment.len() || segment.len() >= MIN_TOKEN_BYTES);
+        let is_id = digits > 0 && (digits == text.len() || text.chars().count() >= MIN_TOKEN_CHARS);
         segments.push(if is_id { "*" } else { segment });
     }
     segments.join("/")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_encoded_word_is_no_id() {
+        let word = "%D0%BF%D1%80%D0%B8%D0%B2%D0%B5%D1%82";
+        assert_eq!(without_ids(&format!("GET /{word}/17")), format!("GET /{word}/*"));
+        assert_eq!(without_ids("GET /reset/4f9ac1d2e7b3%2Bd5c8a"), "GET /reset/*");
+    }
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use evenkeel_telemetry::humanize::{cause, rfc3339};
+use evenkeel_types::is_unsafe_char;
 use rusqlite::{Connection, OpenFlags, Row, RowIndex, TransactionBehavior};
 
 /// The version of `schema.sql`, in the file's `user_version`.
@@ -81,6 +82,11 @@ pub(crate) fn empty() -> Result<Connection, HistoryError> {
 /// A time as events and problems have it. Such texts sort by time.
 pub(crate) fn time_text(time_ms: u64) -> String {
     rfc3339(UNIX_EPOCH + Duration::from_millis(time_ms))
+}
+
+/// Text that is safe in a terminal, also for a user's own queries.
+pub(crate) fn printable(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).replace(is_unsafe_char, "\u{fffd}")
 }
 
 /// Reads a column that cannot be negative. SQLite has only signed integers.

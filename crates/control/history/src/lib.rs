@@ -18,6 +18,7 @@ mod paths;
 mod pending;
 mod reader;
 mod retention;
+mod runs;
 mod sampling;
 mod service;
 mod sketch;

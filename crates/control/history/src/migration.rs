@@ -18,6 +18,8 @@ use crate::totals::{DAY_S, RESOLUTIONS};
 use crate::user_agents::BotCache;
 
 const TABLES: &str = include_str!("additions.sql");
+/// Files of 0.9.0 lack this table. That release ignores it, so the version is the same.
+const RUNS_TABLE: &str = include_str!("runs.sql");
 /// The version of those tables.
 const VERSION: i64 = 1;
 /// The most requests that one transaction counts.
@@ -43,6 +45,7 @@ pub(crate) fn add_tables(connection: &mut Connection, now_ms: u64) -> Result<(),
         transaction
             .execute("INSERT INTO additions VALUES (?1, ?2, 0)", [VERSION, signed(now_ms)])?;
     }
+    transaction.execute_batch(RUNS_TABLE)?;
     Ok(transaction.commit()?)
 }
 
@@ -50,6 +53,9 @@ pub(crate) fn add_tables(connection: &mut Connection, now_ms: u64) -> Result<(),
 pub(crate) fn add_temporary_tables(connection: &Connection) -> Result<(), HistoryError> {
     if !has_tables(connection)? {
         connection.execute_batch(&TABLES.replace("CREATE TABLE", "CREATE TEMP TABLE"))?;
+    }
+    if !connection.table_exists(None, "failure_runs")? {
+        connection.execute_batch(&RUNS_TABLE.replace("CREATE TABLE", "CREATE TEMP TABLE"))?;
     }
     Ok(())
 }

@@ -5,11 +5,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use evenkeel_admin_api::Totals;
 use evenkeel_telemetry::history::{RequestBatch, RequestFigures, RequestTexts};
-use evenkeel_types::{SplitMix64, is_unsafe_char};
+use evenkeel_types::SplitMix64;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::details::{Details, Visit};
 use crate::paths::is_page_request;
+use crate::runs::Runs;
 use crate::sampling::{Reservoir, limits};
 use crate::totals::{self, DAY_S};
 use crate::user_agents::BotCache;
@@ -24,6 +25,7 @@ pub(crate) const MAX_DAILY_VISITORS: usize = 1_000_000;
 #[derive(Debug)]
 pub(crate) struct Pending {
     pub(crate) sites: HashMap<Vec<u8>, PendingSite>,
+    pub(crate) runs: Runs,
     /// The requests for which there was no room.
     pub(crate) dropped: u64,
     samples: usize,
@@ -63,6 +65,7 @@ impl Pending {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             sites: HashMap::new(),
+            runs: Runs::default(),
             dropped: 0,
             samples: 0,
             minutes: 0,
@@ -105,10 +108,13 @@ impl Pending {
     /// Forgets what has been written.
     pub(crate) fn clear(&mut self) {
         self.sites.clear();
+        self.runs.clear();
         (self.samples, self.minutes) = (0, 0);
     }
 
     fn add_request(&mut self, figures: RequestFigures, texts: RequestTexts<'_>) {
+        self.runs.add(&figures, &texts);
+
         let second = figures.time_ms / 1_000;
         let day = second / DAY_S;
         let visit = Visit {
@@ -182,9 +188,4 @@ pub(crate) fn network_address(client: IpAddr) -> IpAddr {
 pub fn network_text(client: IpAddr) -> String {
     let prefix_length = if client.is_ipv4() { 24 } else { 48 };
     format!("{}/{prefix_length}", network_address(client))
-}
-
-/// Text that is safe in a terminal, also for a user's own queries.
-pub(crate) fn printable(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).replace(is_unsafe_char, "\u{fffd}")
 }

@@ -3,6 +3,7 @@
 mod agents;
 mod figures;
 mod incidents;
+mod kept_rows;
 mod notes;
 mod requests;
 mod steps;
@@ -18,10 +19,12 @@ use rusqlite::Connection;
 use self::agents::Agents;
 use self::figures::{Figures, PeriodRows};
 use self::incidents::Incident;
+use self::kept_rows::KeptRows;
 use self::requests::Selection;
 use self::steps::Steps;
 use crate::database::{self, HistoryError, signed, time_text};
 use crate::migration;
+use crate::runs;
 use crate::totals;
 use crate::writer::Settings;
 
@@ -36,6 +39,7 @@ const MAX_INCIDENTS: usize = 200;
 pub struct Reader {
     connection: Connection,
     now_ms: u64,
+    kept: KeptRows,
     /// When the history has begun.
     beginning_ms: u64,
     /// Earlier problems have been removed.
@@ -83,7 +87,8 @@ impl Reader {
         connection.execute_batch("BEGIN")?;
         let beginning_ms = figures::beginning_ms(&connection)?.unwrap_or(now_ms);
         let problems_from_ms = now_ms.saturating_sub(settings.config.keep.as_millis() as u64);
-        Ok(Self { connection, now_ms, beginning_ms, problems_from_ms })
+        let kept = KeptRows::read(&connection, now_ms)?;
+        Ok(Self { connection, now_ms, kept, beginning_ms, problems_from_ms })
     }
 
     /// The figures of all sites.
@@ -95,7 +100,7 @@ impl Reader {
         period: Period,
         known: &HashMap<String, KnownSite>,
     ) -> Result<HistorySites, HistoryError> {
-        let steps = Steps::new(period, self.now_ms);
+        let steps = Steps::new(period, self.kept);
         let stored = self.incidents(steps, None)?;
         let mut current = self.figures(steps.times_s(), None)?;
         let mut previous = self.previous_figures(steps, None)?;
@@ -160,7 +165,7 @@ impl Reader {
     pub fn site(&self, query: &SiteQuery) -> Result<SiteHistory, HistoryError> {
         let connection = &self.connection;
         let SiteQuery { site, pools, filter, .. } = query;
-        let steps = Steps::new(query.period, self.now_ms);
+        let steps = Steps::new(query.period, self.kept);
         let from_ms = steps.from_s * 1_000;
 
         let selection =
@@ -222,9 +227,14 @@ impl Reader {
 
     /// The stored problems of a period and of the one before, of one site or of all.
     fn incidents(&self, steps: Steps, of: Option<&SiteQuery>) -> rusqlite::Result<Vec<Incident>> {
-        let from_s = steps.previous_s(self.now_ms / 1_000).start;
+        let from_s = steps.previous_s(self.kept).start;
         let site = of.map(|query| (query.site.as_str(), &query.pools[..]));
-        notes::incidents(&self.connection, site, from_s * 1_000..steps.end_s * 1_000, self.now_ms)
+        let times_ms = from_s * 1_000..steps.end_s * 1_000;
+
+        let mut stored = notes::incidents(&self.connection, site, times_ms.clone(), self.now_ms)?;
+        let runs = runs::read(&self.connection, site, times_ms)?;
+        incidents::add_runs(&mut stored, &runs, self.now_ms);
+        Ok(stored)
     }
 
     fn figures(&self, times_s: Range<u64>, site: Option<&str>) -> rusqlite::Result<PeriodFigures> {
@@ -241,7 +251,7 @@ impl Reader {
         steps: Steps,
         site: Option<&str>,
     ) -> rusqlite::Result<Option<PeriodFigures>> {
-        let times_s = steps.previous_s(self.now_ms / 1_000);
+        let times_s = steps.previous_s(self.kept);
         let latest_start_ms = (times_s.start + (times_s.end - times_s.start) / 20) * 1_000;
         if self.beginning_ms > latest_start_ms {
             return Ok(None);

@@ -1,7 +1,7 @@
 //! Removes what is too old, and what does not fit.
 
 use evenkeel_config::HistoryStorage;
-use rusqlite::Connection;
+use rusqlite::{Connection, OptionalExtension};
 
 use crate::database::{signed, time_text, unsigned};
 use crate::totals::{DAY_S, RESOLUTIONS};
@@ -11,14 +11,23 @@ const CHUNK_ROWS: i64 = 500;
 /// The most such statements in one call. The next call continues.
 const MAX_CHUNKS: usize = 100;
 
-/// In the order in which their oldest rows are removed from a full file. Visitors go after requests,
-/// since they keep today's totals exact.
-const REMOVALS: [&str; 8] = [
-    "DELETE FROM requests WHERE id IN (SELECT id FROM requests ORDER BY id LIMIT ?1)",
+/// Requests keep one part in this many of a full file, while totals can get coarser instead.
+const REQUESTS_SHARE: u64 = 4;
+/// What a request takes beside its texts, with its entries in both indexes.
+const REQUEST_OVERHEAD_BYTES: u64 = 120;
+
+const REMOVE_REQUESTS: &str =
+    "DELETE FROM requests WHERE id IN (SELECT id FROM requests ORDER BY id LIMIT ?1)";
+
+/// In the order in which their oldest rows are removed if nothing else makes room. Visitors go after
+/// requests, since they keep today's totals exact.
+const REMOVALS: [&str; 9] = [
+    REMOVE_REQUESTS,
     "DELETE FROM details WHERE rowid IN (SELECT rowid FROM details ORDER BY seconds, start LIMIT ?1)",
     "DELETE FROM visitors WHERE (day, hash) IN (SELECT day, hash FROM visitors ORDER BY day LIMIT ?1)",
     "DELETE FROM events WHERE rowid IN (SELECT rowid FROM events ORDER BY time LIMIT ?1)",
     "DELETE FROM problems WHERE rowid IN (SELECT rowid FROM problems ORDER BY since LIMIT ?1)",
+    "DELETE FROM failure_runs WHERE rowid IN (SELECT rowid FROM failure_runs ORDER BY first_ms LIMIT ?1)",
     "DELETE FROM totals WHERE (seconds, start, site) IN
      (SELECT seconds, start, site FROM totals WHERE seconds = 60 ORDER BY start LIMIT ?1)",
     "DELETE FROM totals WHERE (seconds, start, site) IN
@@ -57,15 +66,24 @@ pub(crate) fn expire(
     connection.execute("DELETE FROM problems WHERE last_seen < ?1", [time_text(oldest_ms)])?;
     connection
         .execute("DELETE FROM critical_times WHERE last_seen < ?1", [time_text(oldest_ms)])?;
+    let sql = "DELETE FROM failure_runs WHERE coalesce(success_ms, last_ms) < ?1";
+    connection.execute(sql, [signed(oldest_ms)])?;
     Ok(())
 }
 
 /// Keeps a tenth of `size` free for the next write, and shrinks a file that is larger than `size`.
-pub(crate) fn make_room(connection: &Connection, size: u64) -> rusqlite::Result<()> {
+pub(crate) fn make_room(connection: &Connection, size: u64, now_ms: u64) -> rusqlite::Result<()> {
     let mut removals = REMOVALS.iter().peekable();
     for _ in 0..MAX_CHUNKS {
         if !is_full(connection, size)? {
             break;
+        }
+        if request_bytes(connection)? > size / REQUESTS_SHARE {
+            connection.execute(REMOVE_REQUESTS, [CHUNK_ROWS])?;
+            continue;
+        }
+        if remove_fine_rows(connection, now_ms / 1_000)? {
+            continue;
         }
         let Some(removal) = removals.peek() else { break };
 
@@ -88,6 +106,39 @@ pub(crate) fn make_room(connection: &Connection, size: u64) -> rusqlite::Result<
 pub(crate) fn is_full(connection: &Connection, size: u64) -> rusqlite::Result<bool> {
     let (_, used) = sizes(connection)?;
     Ok(used > size / 10 * 9)
+}
+
+/// Removes the oldest rows of minutes, or else of hours, whose requests longer rows count too. Those of
+/// the last two longer rows stay. Returns false if there are no others.
+fn remove_fine_rows(connection: &Connection, now_s: u64) -> rusqlite::Result<bool> {
+    let sql = "SELECT max(start) FROM
+               (SELECT start FROM totals WHERE seconds = ?1 AND start < ?2 ORDER BY start LIMIT ?3)";
+
+    for (rows, longer) in RESOLUTIONS.iter().zip(&RESOLUTIONS[1..]) {
+        let seconds = signed(rows.seconds);
+        let kept_from_s = signed(now_s.saturating_sub(2 * longer.seconds));
+        let last: Option<i64> =
+            connection.query_row(sql, [seconds, kept_from_s, CHUNK_ROWS], |row| row.get(0))?;
+        let Some(last) = last else { continue };
+
+        for table in ["totals", "details"] {
+            let sql = format!("DELETE FROM {table} WHERE seconds = ?1 AND start <= ?2");
+            connection.execute(&sql, [seconds, last])?;
+        }
+        return Ok(true);
+    }
+    Ok(false)
+}
+
+/// Estimates the size of the requests from the oldest ones, since measuring it would read them all.
+fn request_bytes(connection: &Connection) -> rusqlite::Result<u64> {
+    let sql = "SELECT (SELECT max(id) FROM requests) - min(id) + 1, CAST(avg(bytes) AS INTEGER) FROM
+               (SELECT id, length(site || client || network || host || path || referrer || user_agent
+                || pool || target) AS bytes FROM requests ORDER BY id LIMIT ?1) HAVING count(*) > 0";
+    let estimate = connection.query_row(sql, [CHUNK_ROWS], |row| {
+        Ok(unsigned(row, 0)?.saturating_mul(unsigned(row, 1)? + REQUEST_OVERHEAD_BYTES))
+    });
+    Ok(estimate.optional()?.unwrap_or(0))
 }
 
 /// The bytes of the file, and those that are in use.

@@ -65,7 +65,11 @@ impl World {
             time_ms: self.now_ms,
             client: request.client.parse().ok(),
             status: request.status,
-            reason: if request.status == 502 { Reason::TargetReset } else { Reason::Finished },
+            reason: match request.status {
+                502 => Reason::TargetReset,
+                503 => Reason::ConnectRefused,
+                _ => Reason::Finished,
+            },
             is_cache_hit: false,
             bytes_in: 10,
             bytes_out: 100,
@@ -79,7 +83,8 @@ impl World {
             path: request.path.as_bytes(),
             referrer: if request.path == "/" { b"news.test" } else { b"shop.test" },
             user_agent: request.user_agent.as_bytes(),
-            ..RequestTexts::default()
+            pool: b"app",
+            target: b"10.0.0.1:80",
         };
 
         let mut batch = RequestBatch::default();
@@ -433,4 +438,23 @@ fn many_requests_are_estimated_from_a_sample() {
     let all = world.reader().sites(last(30 * DAY_S), &HashMap::new()).unwrap();
     println!("{:?}", begun.elapsed());
     assert_eq!(all.summary.page_views, Some(rows - rounds));
+}
+
+#[test]
+fn many_sites_leave_requests_a_share_of_the_file_and_get_coarser_totals() {
+    let mut world = World::new(HistoryStorage { size: 1 << 20, ..HistoryStorage::default() });
+    for _ in 0..20 {
+        for _ in 0..60 {
+            world.add(1, PAGE);
+            (0..9).for_each(|site| world.add(1, Request { site: &format!("{site}"), ..PAGE }));
+            world.now_ms += 60_000;
+        }
+        world.write_after(0);
+    }
+
+    let day = world.day();
+    assert_eq!((day.totals.requests, day.summary.page_views), (1_200, Some(1_200)));
+    assert_eq!((day.step_s, day.requests.is_empty()), (3_600, false));
+    let hour = world.report(3_600, |_| ());
+    assert_eq!((hour.step_s, hour.totals.requests), (60, 60));
 }

@@ -11,11 +11,11 @@ use evenkeel_telemetry::history::{RequestBatch, RequestFigures};
 use evenkeel_types::{Reason, SplitMix64};
 use rusqlite::{Connection, ToSql, TransactionBehavior, params, params_from_iter};
 
-use crate::database::{self, HistoryError, signed, time_text};
+use crate::database::{self, HistoryError, printable, signed, time_text};
 use crate::details::{Details, DetailsTable};
 use crate::heartbeat::Heartbeat;
 use crate::migration::{self, Backfill};
-use crate::pending::{Pending, PendingSite, Sample, network_text, printable};
+use crate::pending::{Pending, PendingSite, Sample, network_text};
 use crate::retention;
 use crate::sampling::Budget;
 use crate::totals::{self, COLUMNS, DAY_S, RESOLUTIONS};
@@ -110,7 +110,7 @@ impl Writer {
 
         if now_ms.abs_diff(self.last_expiry_ms) >= EXPIRY_INTERVAL_MS {
             retention::expire(&connection, &settings.config, now_ms)?;
-            retention::make_room(&connection, settings.config.size)?;
+            retention::make_room(&connection, settings.config.size, now_ms)?;
             self.last_expiry_ms = now_ms;
         }
 
@@ -143,11 +143,12 @@ impl Writer {
             self.pending.sites.iter().map(|(name, site)| (printable(name), site)).collect();
         write_totals(&transaction, &sites)?;
         write_requests(&transaction, &sites, settings.geo.as_deref(), &mut self.random)?;
+        self.pending.runs.write(&transaction)?;
         write_notes(&transaction, &self.notes, now_ms)?;
         migration::record_last_request(&transaction)?;
 
         // A commit can start a checkpoint, which would let the file grow beyond its size.
-        retention::make_room(&transaction, settings.config.size)?;
+        retention::make_room(&transaction, settings.config.size, now_ms)?;
         transaction.commit()?;
 
         self.heartbeat.handle_commit(now_ms);

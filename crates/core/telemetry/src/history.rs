@@ -16,6 +16,8 @@ const BATCH_TEXT_BYTES: usize = 48 << 10;
 const MAX_PENDING_BATCHES: usize = 512;
 /// Longer texts are cut.
 const MAX_TEXT_BYTES: usize = 256;
+/// The length of a percent-encoded byte.
+const ESCAPE_BYTES: usize = 3;
 const TEXTS: usize = 8;
 
 /// The numbers of an ended request.
@@ -90,8 +92,12 @@ impl RequestBatch {
     pub fn push(&mut self, figures: RequestFigures, texts: RequestTexts<'_>) {
         let RequestTexts { site, method, host, path, referrer, user_agent, pool, target } = texts;
 
-        let lengths = [site, method, host, path, referrer, user_agent, pool, target].map(|text| {
-            let kept = &text[..text.len().min(MAX_TEXT_BYTES)];
+        let [site, method, host, referrer, user_agent, pool, target] =
+            [site, method, host, referrer, user_agent, pool, target]
+                .map(|text| &text[..text.len().min(MAX_TEXT_BYTES)]);
+        let path = cut_path(path);
+
+        let lengths = [site, method, host, path, referrer, user_agent, pool, target].map(|kept| {
             self.text.extend_from_slice(kept);
             kept.len() as u16
         });
@@ -152,7 +158,9 @@ impl HistoryBatch {
             // A busy worker will fill the next batch too.
             let next = RequestBatch {
                 requests: Vec::with_capacity(BATCH_REQUESTS),
-                text: Vec::with_capacity(BATCH_TEXT_BYTES + TEXTS * MAX_TEXT_BYTES),
+                text: Vec::with_capacity(
+                    BATCH_TEXT_BYTES + (TEXTS + ESCAPE_BYTES) * MAX_TEXT_BYTES,
+                ),
             };
             self.queue.send(std::mem::replace(&mut batch, next));
         }
@@ -165,4 +173,17 @@ impl HistoryBatch {
             self.queue.send(batch);
         }
     }
+}
+
+/// An escape counts as one byte, or a path in Cyrillic would be cut after 42 letters.
+fn cut_path(path: &[u8]) -> &[u8] {
+    if path.len() <= MAX_TEXT_BYTES {
+        return path;
+    }
+
+    let mut end = 0;
+    for _ in 0..MAX_TEXT_BYTES {
+        end += if path.get(end) == Some(&b'%') { ESCAPE_BYTES } else { 1 };
+    }
+    &path[..end.min(path.len())]
 }

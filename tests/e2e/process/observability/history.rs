@@ -46,6 +46,27 @@ fn wait_for_requests(proxy: &Evenkeel, count: u64) -> SiteHistory {
 }
 
 #[test]
+fn an_outage_without_a_probe_lasts_from_the_first_failed_request_to_the_first_success() {
+    let mut origin = Origin::start("a");
+    let state = TempDir::new();
+    let proxy = start(config(state.path(), &origin));
+
+    origin.stop();
+    assert_eq!(visit(&proxy, 0, "/"), 503);
+    // Failures are an outage once they span a second.
+    std::thread::sleep(std::time::Duration::from_millis(1_100));
+    assert_eq!(visit(&proxy, 0, "/"), 503);
+    wait_for_requests(&proxy, 2);
+    origin.restart();
+    assert_eq!(visit(&proxy, 0, "/"), 200);
+
+    let SiteHistory { outages, requests, .. } = wait_for_requests(&proxy, 3);
+    let times: Vec<_> =
+        outages.iter().map(|one| [one.since.as_ref(), one.until.as_ref()]).collect();
+    assert_eq!(times, [[Some(&requests[2].time), Some(&requests[0].time)]], "{outages:?}");
+}
+
+#[test]
 fn the_history_outlasts_an_upgrade_a_stop_and_a_kill_and_has_no_secrets() {
     let origin = Origin::start("a");
     let state = TempDir::new();

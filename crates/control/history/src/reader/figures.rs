@@ -14,13 +14,11 @@ use crate::totals::{self, COLUMNS, DAY_S, RESOLUTIONS};
 /// With the details of fewer of its requests, the figures of a period would mislead.
 const MIN_DETAILED_PERCENT: u64 = 95;
 
-/// What is counted for a period. Its people include those who have also come before it.
+/// What is counted for a period. Its visitors include those who have also come before it.
 #[derive(Debug, Default)]
 pub(super) struct Figures {
     pub(super) totals: Totals,
     pub(super) details: Details,
-    /// The visitors that the totals lack, because they have come earlier on the same UTC day.
-    pub(super) returning: u64,
     pub(super) observed_ms: u64,
     pub(super) outage_ms: u64,
 }
@@ -38,7 +36,6 @@ impl Figures {
     pub(super) fn add(&mut self, other: &Self) {
         totals::add(&mut self.totals, other.totals.clone());
         self.details.add(&other.details);
-        self.returning += other.returning;
         self.observed_ms += other.observed_ms;
         self.outage_ms += other.outage_ms;
     }
@@ -49,7 +46,7 @@ impl Figures {
             && (details.requests > 0 || totals.requests == 0);
 
         Summary {
-            people: is_detailed.then_some(details.people.min(totals.visitors + self.returning)),
+            people: is_detailed.then_some(details.people.min(totals.visitors)),
             page_views: is_detailed.then_some(details.page_views),
             requests: totals.requests,
             bot_requests: is_detailed.then_some(details.bot_requests),
@@ -77,10 +74,9 @@ impl PeriodRows {
         site: Option<&str>,
     ) -> rusqlite::Result<BTreeMap<String, Figures>> {
         let mut sites = read_rows(connection, &self.of_begun_day, site, true)?;
-        for Figures { totals, details, returning, .. } in sites.values_mut() {
+        for Figures { totals, details, .. } in sites.values_mut() {
             details.people = details.people.max(details.people_sketch.count());
-            *returning =
-                (details.people + details.bot_sketch.count()).saturating_sub(totals.visitors);
+            totals.visitors = totals.visitors.max(details.people + details.bot_sketch.count());
         }
 
         for (name, figures) in read_rows(connection, &self.others, site, false)? {

@@ -1,13 +1,18 @@
 //! Turns stored problems into one row for each incident, and tells which of them are outages.
 //!
 //! One incident leaves several problems: failing requests precede the probes that find their cause, and both
-//! processes of an upgrade store what they see.
+//! processes of an upgrade store what they see. Problems begin and end with a delay, so the requests
+//! themselves give the times of an outage where they can.
 
+use std::collections::HashMap;
 use std::ops::Range;
+use std::time::Duration;
 
 use evenkeel_admin_api::{Problem, ProblemKind, Severity};
+use evenkeel_config::duration_text;
 
 use crate::database::time_text;
+use crate::runs::Run;
 
 /// Problems that follow each other within this time are one incident.
 const MAX_GAP_MS: u64 = 10_000;
@@ -34,6 +39,8 @@ pub(super) struct Incident {
     times_ms: Range<u64>,
     is_open: bool,
     is_outage: bool,
+    /// Why its end is not known exactly.
+    doubt: Option<String>,
 }
 
 impl Incident {
@@ -44,7 +51,7 @@ impl Incident {
         is_open: bool,
         critical_ms: Option<Range<u64>>,
     ) -> Self {
-        let mut incident = Self { problem, times_ms, is_open, is_outage: false };
+        let mut incident = Self { problem, times_ms, is_open, is_outage: false, doubt: None };
         if !OUTAGE_KINDS.iter().any(|kind| incident.is(*kind)) {
             return incident;
         }
@@ -92,12 +99,22 @@ impl Incident {
             since: Some(time_text(self.times_ms.start)),
             until: (!self.is_open).then(|| time_text(self.times_ms.end)),
             fix: self.problem.fix.clone().filter(|_| self.is_open),
+            evidence: self.doubt.iter().chain(&self.problem.evidence).cloned().collect(),
             ..self.problem.clone()
         }
     }
 
     fn is(&self, kind: ProblemKind) -> bool {
         self.problem.kind == kind.as_str()
+    }
+
+    /// Whether it is an outage that reports the failures of this run.
+    fn reports(&self, run: &Run) -> bool {
+        let end_ms = run.success_ms.unwrap_or(run.last_ms);
+        self.is_outage
+            && (self.is(ProblemKind::PoolUnavailable) || self.is(ProblemKind::RequestsFailing))
+            && self.problem.subject.as_ref() == Some(&run.pool)
+            && self.overlaps(&(run.first_ms..end_ms + MAX_GAP_MS))
     }
 
     fn has_same_traffic(&self, other: &Self) -> bool {
@@ -145,8 +162,77 @@ impl Incident {
             self.problem = later.problem;
         }
         self.problem.sites = sites;
+        self.doubt = later.doubt.or(self.doubt.take());
         self.times_ms.end = end_ms;
         self.is_open = is_open;
+    }
+}
+
+/// Adds an outage for each run, and ends the problems that report a run with its first success. The
+/// result is sorted by start.
+pub(super) fn add_runs(stored: &mut Vec<Incident>, runs: &[Run], now_ms: u64) {
+    let mut by_pool = HashMap::<_, Vec<_>>::new();
+    for incident in stored.iter_mut().filter(|one| one.is_outage) {
+        by_pool.entry(incident.problem.subject.clone()).or_default().push(incident);
+    }
+
+    let mut measured = Vec::new();
+    for run in runs {
+        let of_pool = by_pool.get_mut(&Some(run.pool.clone())).into_iter().flatten();
+        let mut reports: Vec<_> = of_pool.filter(|one| one.reports(run)).collect();
+        let last_report = reports.iter().map(|one| (one.times_ms.end, one.is_open)).max();
+        let outage = outage_of(run, last_report, now_ms);
+
+        if let Some(success_ms) = run.success_ms {
+            let is_late = |end_ms| (success_ms..=success_ms + MAX_LEAD_MS).contains(&end_ms);
+            for report in reports.iter_mut().filter(|one| is_late(one.times_ms.end)) {
+                report.times_ms = report.times_ms.start.min(success_ms)..success_ms;
+                report.is_open = false;
+            }
+        }
+        measured.push(outage);
+    }
+
+    stored.append(&mut measured);
+    stored.sort_by_key(Incident::start_ms);
+}
+
+/// `last_report` is the end of the problems that report the run, and whether they are open.
+fn outage_of(run: &Run, last_report: Option<(u64, bool)>, now_ms: u64) -> Incident {
+    // A probe may have found the pool working long before the next request.
+    let probed_ms = last_report.filter(|(end_ms, is_open)| !is_open && *end_ms >= run.last_ms);
+    let probed_ms = probed_ms.map(|(end_ms, _)| end_ms);
+    let end_ms = probed_ms.into_iter().chain(run.success_ms).min();
+
+    let silence_ms = end_ms.unwrap_or(now_ms).saturating_sub(run.last_ms);
+    let silence = duration_text(Duration::from_secs(silence_ms / 1_000));
+    let doubt = if silence_ms <= MAX_GAP_MS || end_ms != run.success_ms {
+        None
+    } else if end_ms.is_some() {
+        Some(format!("The end is only a bound: no request came in the last {silence} before it."))
+    } else {
+        Some(format!("The end is not known: no request has come for {silence}."))
+    };
+
+    let Run { pool, failures, reason, .. } = run;
+    let problem = Problem {
+        kind: ProblemKind::RequestsFailing.to_string(),
+        severity: Severity::Critical,
+        subject: Some(pool.clone()),
+        sites: vec![run.site.clone()],
+        message: format!("Requests reached no target of pool {pool} ({reason})."),
+        evidence: vec![format!("{failures} requests failed in a row.")],
+        details: Vec::new(),
+        fix: None,
+        since: None,
+        until: None,
+    };
+    Incident {
+        problem,
+        times_ms: run.first_ms..end_ms.unwrap_or(run.last_ms),
+        is_open: end_ms.is_none() && silence_ms <= MAX_GAP_MS,
+        is_outage: true,
+        doubt,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use super::kept_rows::KeptRows;
 use crate::totals::{DAY_S, RESOLUTIONS};
 
 /// The lengths that a step of a chart may have.
@@ -44,11 +45,11 @@ pub(super) struct RowSpan {
 }
 
 impl Steps {
-    pub(super) fn new(period: Period, now_ms: u64) -> Self {
-        let until_ms = period.until_ms.unwrap_or(now_ms);
+    pub(super) fn new(period: Period, kept: KeptRows) -> Self {
+        let until_ms = period.until_ms.unwrap_or(kept.now_ms);
         match period.start {
-            PeriodStart::Before(length_s) => Self::before(until_ms, length_s, now_ms / 1_000),
-            PeriodStart::At(from_s) => Self::between(from_s, until_ms, now_ms),
+            PeriodStart::Before(length_s) => Self::before(until_ms, length_s, kept),
+            PeriodStart::At(from_s) => Self::between(from_s, until_ms, kept),
         }
     }
 
@@ -72,33 +73,34 @@ impl Steps {
     }
 
     /// The period before. If its first rows have expired, it is moved back rather than made longer.
-    pub(super) fn previous_s(self, now_s: u64) -> Range<u64> {
+    pub(super) fn previous_s(self, kept: KeptRows) -> Range<u64> {
         let length_s = self.end_s - self.from_s;
         let wanted_s = self.from_s.saturating_sub(length_s);
 
-        let from_s = wanted_s - wanted_s % first_row_s(wanted_s, now_s);
+        let from_s = wanted_s - wanted_s % first_row_s(wanted_s, kept);
         let until_s = from_s + length_s;
-        from_s..nearest(until_s, last_row_s(from_s..until_s, now_s))
+        from_s..nearest(until_s, last_row_s(from_s..until_s, kept))
     }
 
-    fn before(until_ms: u64, length_s: u64, now_s: u64) -> Self {
+    fn before(until_ms: u64, length_s: u64, kept: KeptRows) -> Self {
         let wanted_s = (until_ms / 1_000).saturating_sub(length_s);
         let shortest_s = shortest_step(length_s);
-        let step_s = shortest_s.max(first_row_s(wanted_s - wanted_s % shortest_s, now_s));
+        let step_s = shortest_s.max(first_row_s(wanted_s - wanted_s % shortest_s, kept));
 
         let from_s = wanted_s - wanted_s % step_s;
         let until_s = until_ms.div_ceil(1_000);
-        let end_s = until_s.next_multiple_of(last_row_s(from_s..until_s, now_s));
+        let end_s = until_s.next_multiple_of(last_row_s(from_s..until_s, kept));
         Self { from_s, until_ms, end_s, step_s }
     }
 
-    fn between(wanted_s: u64, until_ms: u64, now_ms: u64) -> Self {
+    fn between(wanted_s: u64, until_ms: u64, kept: KeptRows) -> Self {
+        let now_ms = kept.now_ms;
         let now_s = now_ms / 1_000;
-        let row_s = first_row_s(wanted_s, now_s);
+        let row_s = first_row_s(wanted_s, kept);
         let from_s = nearest(wanted_s, row_s);
 
         let until_s = (until_ms / 1_000).max(from_s + row_s);
-        let last_s = nearest(until_s, last_row_s(from_s..until_s, now_s));
+        let last_s = nearest(until_s, last_row_s(from_s..until_s, kept));
 
         // A period that has not ended yet is compared with one that is as long as its past part.
         let end_s = if until_ms >= now_ms { (now_s + 1).next_multiple_of(60) } else { last_s };
@@ -129,19 +131,20 @@ pub(super) fn rows_of(times_s: Range<u64>, is_allowed: impl Fn(u64) -> bool) -> 
 }
 
 /// The length of the shortest rows that reach back to this time.
-fn first_row_s(time_s: u64, now_s: u64) -> u64 {
-    let kept = RESOLUTIONS.iter().find(|rows| rows.has_row(time_s - time_s % rows.seconds, now_s));
-    kept.map_or(DAY_S, |rows| rows.seconds)
+fn first_row_s(time_s: u64, kept: KeptRows) -> u64 {
+    let found =
+        RESOLUTIONS.iter().find(|rows| kept.has_row(**rows, time_s - time_s % rows.seconds));
+    found.map_or(DAY_S, |rows| rows.seconds)
 }
 
 /// The length of the shortest rows with which these times can end. They must reach back to the end of
 /// the last longer row.
-fn last_row_s(times_s: Range<u64>, now_s: u64) -> u64 {
+fn last_row_s(times_s: Range<u64>, kept: KeptRows) -> u64 {
     let Range { start, end } = times_s;
     let mut pairs = RESOLUTIONS.iter().zip(&RESOLUTIONS[1..]);
-    let kept =
-        pairs.find(|(rows, longer)| rows.has_row(start.max(end - end % longer.seconds), now_s));
-    kept.map_or(DAY_S, |(rows, _)| rows.seconds)
+    let found =
+        pairs.find(|(rows, longer)| kept.has_row(**rows, start.max(end - end % longer.seconds)));
+    found.map_or(DAY_S, |(rows, _)| rows.seconds)
 }
 
 fn nearest(time_s: u64, row_s: u64) -> u64 {

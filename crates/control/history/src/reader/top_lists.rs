@@ -6,6 +6,7 @@ use std::collections::{HashMap, HashSet};
 use evenkeel_admin_api::{HistoryFilter, TopEntry, TopLists, TopOrder, Totals};
 use evenkeel_telemetry::history::RequestFigures;
 use evenkeel_types::Reason;
+use percent_encoding::percent_decode_str;
 use rusqlite::{Connection, Row, ToSql, params, params_from_iter};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -25,21 +26,21 @@ const MAX_READ: u64 = 25_000;
 /// A filter skips most rows cheaply, and a small sample would miss a rare value.
 const MAX_READ_WITH_FILTER: u64 = 50_000;
 
-/// The first seven are the values of [`Sums::lists`]. A site's links to itself are no referrers.
-const READ_COLUMNS: &str =
-    "path, iif(referrer = host, '', referrer), country, network, user_agent, error,
-    client, weight, time_ms, status, reason, cache_hit, bytes_in, bytes_out, latency_us, target_us, method";
+/// The first seven are the values of [`Sums::lists`].
+const READ_COLUMNS: &str = "path, referrer, country, network, user_agent, error, client, weight,
+    time_ms, status, reason, cache_hit, bytes_in, bytes_out, latency_us, target_us, method, host";
 const PATH: usize = 0;
 const USER_AGENT: usize = 4;
 const CLIENT: usize = 6;
 const METHOD: usize = 16;
+const HOST: usize = 17;
 
 /// Which entries the top lists have.
 #[derive(Debug, Clone)]
 pub struct ListOptions {
     /// What they are sorted by.
     pub order: TopOrder,
-    /// Only the values that contain this text, in any case.
+    /// Only the values that contain this text, in any case. Percent-encoded values are also searched decoded.
     pub search: String,
     /// The most entries of each list.
     pub limit: usize,
@@ -65,6 +66,8 @@ struct Sums {
     details: Details,
     weights: WholeWeights,
     visitors: HashSet<u64>,
+    /// The hosts under which the site was requested. Links from them are no referrers.
+    hosts: HashSet<String>,
     is_estimate: bool,
 }
 
@@ -185,6 +188,9 @@ impl Sums {
                 list.add(value, amounts);
             }
         }
+        if !self.hosts.contains(text(HOST)?) {
+            self.hosts.insert(text(HOST)?.to_owned());
+        }
         if visit.is_page_view() {
             self.viewed_pages.add(text(PATH)?, amounts);
         }
@@ -223,7 +229,7 @@ impl Sums {
             requested_pages: paths.top(options, |path| !is_asset(path.as_bytes())),
             viewed_pages: top(&self.viewed_pages),
             assets: paths.top(options, |path| is_asset(path.as_bytes())),
-            referrers: top(referrers),
+            referrers: referrers.top(options, |host| !self.hosts.contains(host)),
             countries: top(countries),
             networks: top(networks),
             clients: top(clients),
@@ -246,7 +252,12 @@ impl List {
 
     fn top(&self, options: &ListOptions, is_listed: impl Fn(&str) -> bool) -> Vec<TopEntry> {
         let search = options.search.to_lowercase();
-        let is_found = |value: &str| search.is_empty() || value.to_lowercase().contains(&search);
+        let has_search = |text: &str| text.to_lowercase().contains(&search);
+        let is_found = |value: &str| {
+            search.is_empty()
+                || has_search(value)
+                || has_search(&percent_decode_str(value).decode_utf8_lossy())
+        };
 
         let listed = self.0.iter().filter(|(value, _)| is_listed(value) && is_found(value));
         let mut entries: Vec<_> =
@@ -260,6 +271,7 @@ impl List {
         first
             .map(|(value, [requests, target_us])| TopEntry {
                 value: value.clone(),
+                network: None,
                 requests,
                 target_us,
             })

@@ -73,8 +73,7 @@ fn every_period_has_its_own_visitors_and_all_sites_agree_with_the_report() {
         let in_steps: u64 = report.steps.iter().map(|step| step.requests).sum();
         assert_eq!([report.totals.requests, in_steps], [2 * visits; 2], "{period:?}");
         assert_eq!(report.summary.page_views, Some(2 * visits), "{period:?}");
-        let visitors: u64 = report.steps.iter().map(|step| step.visitors).sum();
-        assert_eq!(report.totals.visitors, visitors, "{period:?}");
+        assert_eq!(report.totals.visitors, visits + days, "{period:?}");
         assert_eq!(report.summary.people, Some(visits + days), "{period:?}");
 
         let all = world.reader().sites(period, &known).unwrap();
@@ -89,4 +88,20 @@ fn every_period_has_its_own_visitors_and_all_sites_agree_with_the_report() {
     assert!((38_000..42_000).contains(&summary.p95_us.unwrap()), "{summary:?}");
     assert!((9_500..10_500).contains(&previous.p95_us.unwrap()), "{previous:?}");
     assert_eq!(world.report(7 * DAY_S, |_| ()).previous, None);
+}
+
+#[test]
+fn paths_in_other_scripts_stay_apart_and_are_found_by_their_letters() {
+    let mut world = World::new(HistoryStorage::default());
+    let folder = evenkeel_types::percent::encode_component(&"статья-".repeat(10));
+    for ending in ["1", "2", "photo.jpg"] {
+        world.add(1, Request { path: &format!("/{folder}{ending}"), ..READER });
+    }
+    world.add(1, Request { path: &"/a".repeat(500), ..READER });
+    world.write_after(1);
+
+    let top = world.report(DAY_S, |query| query.lists.search = "СТАТЬЯ".into()).top;
+    assert_eq!([top.viewed_pages.len(), top.assets.len()], [2, 1]);
+    let long = world.report(DAY_S, |query| query.lists.search = "/a/a".into()).top;
+    assert_eq!(long.pages[0].value.len(), 256);
 }

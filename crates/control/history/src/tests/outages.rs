@@ -26,6 +26,12 @@ impl World {
         }
     }
 
+    /// Adds a request with this status, and lets time pass.
+    fn request(&mut self, status: u16, pause_s: u64) {
+        self.add(1, Request { status, ..PAGE });
+        self.write_after(pause_s);
+    }
+
     fn end_and_start(&mut self, phase: Phase, pause_s: u64) {
         self.writer.heartbeat.phase = phase;
         self.write_after(0);
@@ -61,6 +67,57 @@ fn an_outage_has_one_row_with_its_cause_and_advice_only_while_it_lasts() {
 
     let other = world.report(DAY_S, |query| (query.site, query.pools) = ("blog".into(), vec![]));
     assert_eq!((other.summary.outage_ms, other.outages), (0, vec![]));
+}
+
+#[test]
+fn an_outage_lasts_from_the_first_failed_request_to_the_first_success() {
+    let mut world = World::new(HistoryStorage::default());
+    world.request(200, 10);
+    world.request(503, 10);
+    // The problem begins after several failures, and ends well after the first success.
+    for status in [503, 503, 500, 200, 200] {
+        world.request(status, 0);
+        world.suffer("pool-unavailable", "critical", 20, 8);
+    }
+
+    let day = world.day();
+    assert_eq!(rows(&day.incidents), [("pool-unavailable", 10, Some(44))]);
+    assert_eq!((day.summary.outage_ms, &day.outages[0].evidence), (34_000, &vec![]));
+}
+
+#[test]
+fn a_quiet_site_has_an_outage_without_a_problem_and_its_end_is_only_a_bound() {
+    let mut world = World::new(HistoryStorage::default());
+    // One failure is no outage.
+    world.request(503, 5);
+    world.request(200, 5);
+    world.request(503, 30);
+    world.request(503, 180);
+
+    let unknown = world.day().outages;
+    assert_eq!(rows(&unknown), [("requests-failing", 10, Some(40))]);
+    assert_eq!(unknown[0].evidence[0], "The end is not known: no request has come for 3m.");
+
+    // The success may come to the new process of an upgrade.
+    world.writer = Writer::new(2);
+    world.request(200, 2);
+    let bounded = world.day().outages;
+    assert_eq!(rows(&bounded), [("requests-failing", 10, Some(220))]);
+    assert!(bounded[0].evidence[0].starts_with("The end is only a bound"), "{bounded:?}");
+}
+
+#[test]
+fn a_probe_ends_an_outage_before_the_next_request_does() {
+    let mut world = World::new(HistoryStorage::default());
+    world.request(503, 2);
+    world.request(503, 0);
+    world.suffer("pool-unavailable", "critical", 2, 58);
+    world.write_after(3_000);
+    world.request(200, 2);
+
+    let outages = world.day().outages;
+    assert_eq!(rows(&outages), [("pool-unavailable", 0, Some(60))]);
+    assert!(outages[0].evidence.is_empty(), "{outages:?}");
 }
 
 #[test]

@@ -165,7 +165,7 @@ pub struct SiteHistory {
     pub step_s: u64,
     /// The totals of each step, the oldest first.
     pub steps: Vec<Totals>,
-    /// The sum of all steps. It is exact without a filter, and is otherwise derived from the stored requests.
+    /// The sum of all steps, with the visitors who have also come before the period. It is exact without a filter, and is otherwise derived from the stored requests.
     pub totals: Totals,
     /// Set if the totals end later than the period, because only those of hours or days are left.
     pub totals_until: Option<String>,
@@ -241,6 +241,11 @@ pub struct TopLists {
 pub struct TopEntry {
     /// The value, as its filter takes it.
     pub value: String,
+    /// For a client, the network that a ban must cover: the /64 of an IPv6 address, or all addresses
+    /// that `history.short_addresses` has merged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub network: Option<String>,
     /// How many requests have it.
     pub requests: u64,
     /// The time of the targets for those requests.

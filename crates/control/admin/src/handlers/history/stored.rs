@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 use evenkeel_admin_api::{Audience, HistoryFilter, HistorySites, SiteHistory, TopOrder};
+use evenkeel_bans::{client_network, display_network};
 use evenkeel_history::{
     HistoryError, ListOptions, Period, PeriodStart, Reader, SiteQuery, network_text,
 };
@@ -142,7 +143,13 @@ pub(crate) async fn site(
         let is_known = is_running || reader.has_site(&query.site)?;
         is_known.then(|| reader.site(&query)).transpose()
     });
-    let report = report.await?.ok_or(unknown)?;
+    let mut report = report.await?.ok_or(unknown)?;
+
+    let config = Arc::clone(&app.registry.snapshot().config);
+    let is_shortened = config.history.as_ref().is_some_and(|history| history.short_addresses);
+    for entry in &mut report.top.clients {
+        entry.network = entry.value.parse().ok().map(|client| network_to_ban(client, is_shortened));
+    }
     Ok(Json(SiteHistory { node: app.node_name(), ..report }))
 }
 
@@ -222,6 +229,14 @@ fn list_options(query: &ReportQuery) -> ApiResult<ListOptions> {
     Ok(ListOptions { order: query.by.unwrap_or(default.order), search, limit })
 }
 
+fn network_to_ban(client: IpAddr, is_shortened: bool) -> String {
+    if is_shortened {
+        network_text(client)
+    } else {
+        display_network(client_network(client)).to_string()
+    }
+}
+
 fn stored_address(text: &str) -> ApiResult<String> {
     let invalid = |_| bad_input(format!("{text:?} is not an IP address")).at("client");
     Ok(text.parse::<IpAddr>().map_err(invalid)?.to_canonical().to_string())
@@ -240,6 +255,15 @@ fn stored_network(text: &str) -> ApiResult<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_ban_covers_all_addresses_that_a_listed_client_stands_for() {
+        let network =
+            |text: &str, is_shortened| network_to_ban(text.parse().unwrap(), is_shortened);
+        assert_eq!(network("192.0.2.7", false), "192.0.2.7");
+        assert_eq!(network("192.0.2.0", true), "192.0.2.0/24");
+        assert_eq!(network("2001:db8:1:2::3", false), "2001:db8:1:2::/64");
+    }
 
     #[test]
     fn addresses_are_compared_in_their_stored_form() {
