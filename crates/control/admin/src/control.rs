@@ -140,6 +140,11 @@ pub trait ProcessControl: Send + Sync + 'static {
     /// How the running configuration relates to the file.
     fn file_status(&self) -> FileStatus;
 
+    /// What the configuration file had when it was last applied or saved to; `None` without a file.
+    fn saved_config(&self) -> Option<std::sync::Arc<evenkeel_config::Config>> {
+        None
+    }
+
     /// Removes stored responses, on all nodes.
     fn purge_cache(&self, purge: Purge) -> ControlFuture<'_, Purged>;
 

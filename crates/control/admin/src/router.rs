@@ -22,7 +22,7 @@ use crate::handlers::configuration::{files, notifications, sites};
 use crate::handlers::pool_changes::deployments;
 use crate::handlers::{
     bans, certificates, cluster, configuration, events, explain, fleet, health, history, listing,
-    log, pool_changes, revisions, routes, target_changes, targets, traffic, vrrp,
+    log, pool_changes, revisions, routes, target_changes, target_origin, targets, traffic, vrrp,
 };
 use crate::middleware::authorize;
 use crate::stats::history::TrafficHistory;
@@ -129,6 +129,7 @@ api_routes! {
     "/api/v1/reasons/classes" => get(history::reason_classes);
     "/api/v1/status" => get(listing::status);
     "/api/v1/listeners" => get(listing::listeners);
+    "/api/v1/overview/routes" => get(routes::summaries);
     "/api/v1/routes" => get(routes::figures);
     "/api/v1/listeners/{listener}/routes" => get(routes::list), post(routes::add);
     "/api/v1/listeners/{listener}/routes/{route}" => get(routes::show), put(routes::put), patch(routes::patch), delete(routes::remove);
@@ -145,6 +146,7 @@ api_routes! {
     "/api/v1/pools/{pool}/deployment" => get(deployments::show), post(deployments::start), patch(deployments::edit), delete(deployments::cancel);
     "/api/v1/pools/{pool}/pause" => post(deployments::pause);
     "/api/v1/pools/{pool}/resume" => post(deployments::resume);
+    "/api/v1/pools/{pool}/origin" => get(target_origin::show);
     "/api/v1/pools/{pool}/targets" => get(targets::pool_targets), post(target_changes::add);
     "/api/v1/pools/{pool}/targets/{target}" => get(listing::target), patch(target_changes::edit), delete(target_changes::remove);
     "/api/v1/pools/{pool}/targets/{target}/drain" => post(target_changes::drain);

@@ -13,6 +13,8 @@ pub struct Ban {
     pub key: BanKey,
     /// How long it still lasts; zero if it was lifted.
     pub remaining: Duration,
+    /// When it was added or last changed, in seconds since 1970.
+    pub since: u64,
     /// The last offence; `None` for an operator's ban.
     pub cause: Option<Cause>,
 }

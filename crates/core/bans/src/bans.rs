@@ -9,6 +9,7 @@
 //! Only the control plane locks the table. Workers read an immutable set and write to a bounded
 //! queue, so they never wait. Publishing is a step of its own, so that many changes share one set.
 
+use std::cmp::Reverse;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -193,6 +194,17 @@ impl Bans {
         let mut bans: Vec<Ban> = selected.map(|(key, entry)| entry.to_ban(key, now)).collect();
         bans.sort_by_key(|ban| address_bits(ban.key.network));
         bans
+    }
+
+    /// The newest `limit` of the operators' bans that are in force, and how many there are in all.
+    pub fn of_operators(&self, limit: usize) -> (Vec<Ban>, usize) {
+        let now = self.now();
+        let table = self.table();
+        let mut all: Vec<_> = table.active(now).filter(|(_, one)| one.cause.is_none()).collect();
+        all.sort_unstable_by_key(|(_, entry)| Reverse(entry.version()));
+
+        let newest = all.iter().take(limit).map(|(key, entry)| entry.to_ban(key, now));
+        (newest.collect(), all.len())
     }
 
     /// How many bans are in force.

@@ -36,6 +36,13 @@ pub(crate) struct Version {
     pub(crate) node: u64,
 }
 
+impl Version {
+    /// The counter follows the time of day in milliseconds, so it also tells when the change was made.
+    pub(crate) fn unix_time(self) -> u64 {
+        self.counter / 1_000
+    }
+}
+
 impl BanRecord {
     /// Whether an operator has added or lifted the ban.
     pub fn is_by_operator(&self) -> bool {
@@ -63,7 +70,7 @@ impl BanRecord {
 
 impl fmt::Display for BanRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Ban { key, remaining, cause } = &self.ban;
+        let Ban { key, remaining, cause, .. } = &self.ban;
         let Version { counter, node } = self.version;
         let listener = key.listener.as_ref().map_or(ABSENT, |name| name.as_str());
         let network = display_network(key.network);
@@ -96,10 +103,12 @@ impl FromStr for BanRecord {
             is_shared: scope == "shared",
         };
         let remaining = Duration::from_millis(parse(remaining_ms)?);
+        let version = Version { counter: parse(counter)?, node: parse(node)? };
+        let cause = optional(cause).map(Cause::from);
 
         Ok(Self {
-            ban: Ban { key, remaining, cause: optional(cause).map(Cause::from) },
-            version: Version { counter: parse(counter)?, node: parse(node)? },
+            ban: Ban { key, remaining, since: version.unix_time(), cause },
+            version,
             kept_for: Duration::from_millis(parse(kept_ms)?),
         })
     }

@@ -160,10 +160,15 @@ impl BanTable {
 }
 
 impl Entry {
+    pub(crate) fn version(&self) -> Version {
+        self.version
+    }
+
     pub(crate) fn to_ban(&self, key: &BanKey, now: Duration) -> Ban {
         Ban {
             key: key.clone(),
             remaining: self.until.saturating_sub(now),
+            since: self.version.unix_time(),
             cause: self.cause.clone(),
         }
     }

@@ -78,4 +78,4 @@ pub use stored_history::{
     TopEntry, TopLists, TopOrder, Totals,
 };
 pub use tail::{EndedRequest, TailMessage};
-pub use target::{Latency, Target, TargetOrder, TargetState};
+pub use target::{Latency, ListedBy, Target, TargetOrder, TargetOrigin, TargetState, TargetStore};

@@ -98,6 +98,15 @@ pub struct Status {
     /// The drains, disabled targets, pauses and maintenances in force.
     #[serde(default)]
     pub orders: Vec<crate::Order>,
+    /// The newest 10 of the bans that operators have added.
+    #[serde(default)]
+    pub bans: Vec<crate::Ban>,
+    /// How many bans of operators are in force.
+    #[serde(default)]
+    pub bans_total: usize,
+    /// Whether `store_bans` is on, so that these bans outlast a restart.
+    #[serde(default)]
+    pub stores_bans: bool,
     /// Why a restart would lose orders and bans; omitted while they are stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
@@ -160,6 +169,9 @@ pub struct Listener {
     /// Ended requests (HTTP) by reason, which is the one in the access log; or dropped datagrams
     /// (UDP).
     pub requests_ended: BTreeMap<String, u64>,
+    /// Responses with a 5xx status, whether from a target or from the balancer.
+    #[serde(default)]
+    pub server_errors: u64,
     /// Rejections and failures by reason: the larger count of `connections_ended` and
     /// `requests_ended`, since a request often ends its connection too, without normal endings.
     #[serde(default)]
@@ -349,6 +361,9 @@ pub struct Pool {
     pub deployed: bool,
     /// Configured targets, without the emergency target.
     pub targets: usize,
+    /// Those of them that a deployment has yet to switch to. They do not count as available.
+    #[serde(default)]
+    pub staged: usize,
     /// Available targets, without those that are failing.
     pub available: usize,
     /// Targets that work, but have another replication role than the pool wants.

@@ -41,6 +41,8 @@ keyword_enum! {
         State "state",
         /// The lowest address first.
         Address "address",
+        /// By name, and those without one by address.
+        Name "name",
         /// Their weight.
         Weight "weight",
         /// Requests.
@@ -54,6 +56,60 @@ keyword_enum! {
         /// What is in flight.
         InFlight "in-flight",
     }
+}
+
+keyword_enum! {
+    /// Where the list of a pool's targets is kept.
+    TargetStore {
+        /// In a configuration file. A reload undoes an edit that was not saved.
+        File "file",
+        /// With the pool's deployment. Every edit is stored there, and the file is not changed.
+        Deployment "deployment",
+        /// In the shared configuration of a fleet. Every edit is stored there, for all nodes.
+        Fleet "fleet",
+        /// At a source, such as Docker or the agents of an endpoint. Only states can be changed here.
+        Source "source",
+        /// Only in this process, since no file has the pool.
+        Process "process",
+    }
+}
+
+keyword_enum! {
+    /// What has put a target into its pool.
+    ListedBy {
+        /// The pool's list of targets. Only these targets can be removed.
+        Pool "pool",
+        /// The pool's discovery source.
+        Discovery "discovery",
+        /// It is a connected agent, whose state and weight apply only to this node.
+        Agent "agent",
+        /// A deployment that has yet to switch.
+        Deployment "deployment",
+        /// The pool's key `emergency`.
+        Emergency "emergency",
+        /// Nothing lists it any more, and it finishes its work.
+        Nothing "nothing",
+    }
+}
+
+/// What decides whether an edit of a pool's targets works, and how long it lasts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct TargetOrigin {
+    /// Where the list of the pool's targets is kept.
+    pub store: TargetStore,
+    /// What lists the target; omitted if the pool does not have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub listed_by: Option<ListedBy>,
+    /// The state that an operator has given this target, apart from that of its pool; omitted if the
+    /// pool does not have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub state: Option<crate::Duty>,
+    /// The target's weight in the configuration file, as it was last applied or saved; null if the
+    /// file does not have the target.
+    pub file_weight: Option<u16>,
 }
 
 impl TargetState {

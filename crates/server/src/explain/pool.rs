@@ -11,6 +11,7 @@ use evenkeel_state::{
     AffinityKey, AttemptFailure, Availability, Pool, RetryDecision, SelectionCause, SendState,
     Target, TargetSelector, TargetStatus, decide_retry, uptime,
 };
+use evenkeel_types::Reason;
 
 use super::ExplainContext;
 
@@ -80,10 +81,12 @@ pub(super) fn explain(
 
 fn candidate(target: &Target) -> Candidate {
     let status = target.status();
+    let reason =
+        if target.is_in_maintenance() { Some(Reason::Maintenance) } else { status.reason() };
     Candidate {
         address: target.address.to_string(),
         state: status.as_str().parse().ok(),
-        reason: status.reason().map(|reason| reason.as_str().to_owned()),
+        reason: reason.map(|reason| reason.as_str().to_owned()),
         weight: target.weight.as_u16(),
         priority: target.priority,
         emergency: target.emergency,

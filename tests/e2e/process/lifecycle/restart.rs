@@ -216,18 +216,25 @@ fn an_order_is_listed_with_its_age_and_ends_with_its_subject() {
     assert_eq!(home.path().read_dir().unwrap().count(), 0, "nothing is stored yet");
 
     run_cli_on(&service.proxy, &["target", "disable", "app", TARGETS[0]]).expect_success();
-    let age = |service: &Service| service.proxy.admin.status().orders[0].age_s;
+    run_cli_on(&service.proxy, &["ban", "add", NETWORKS[0]]).expect_success();
+    let age = |service: &Service| {
+        let status = service.proxy.admin.status();
+        status.orders[0].age_s.min(status.bans[0].age_s)
+    };
     wait_until("two seconds", WAIT_TIMEOUT, || age(&service) >= 2);
     service.restart(signal::SIGKILL);
     assert!(age(&service) >= 2);
 
     let order = "127.0.0.1:1 in app is disabled";
     assert!(service.proxy.wait_stderr(order, WAIT_TIMEOUT).is_some(), "{}", service.proxy.stderr());
-    assert!(run_cli_on(&service.proxy, &["status"]).stdout.contains(&format!("{order} (ordered ")));
+    let status = run_cli_on(&service.proxy, &["status"]).stdout;
+    assert!(status.contains(&format!("{order} (ordered ")), "{status}");
+    assert!(status.contains(&format!("{} is banned for another ", NETWORKS[0])), "{status}");
 
     let neighbour = Service::start(&all, home.path());
     assert_eq!(neighbour.state(), BTreeSet::new());
 
+    run_cli_on(&service.proxy, &["ban", "remove", NETWORKS[0]]).expect_success();
     write_config(&service.dir, &Config::http().targets(&TARGETS[1..]));
     service.restart(signal::SIGTERM);
     write_config(&service.dir, &all);

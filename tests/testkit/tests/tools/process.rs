@@ -141,6 +141,7 @@ fn listener(name: &str, bound: &[&str]) -> Listener {
         bytes_out: 0,
         connections_ended: std::collections::BTreeMap::new(),
         requests_ended: std::collections::BTreeMap::new(),
+        server_errors: 0,
         errors: std::collections::BTreeMap::new(),
         recent: evenkeel_admin_api::Traffic::default(),
         tls: None,

@@ -13,6 +13,7 @@ use serde::Deserialize;
 use crate::app::{ApiResult, AppState, PeerInfo, SharedState};
 use crate::control::ApiRejection;
 use crate::extract::{EmptyBody, EmptyQuery, JsonObject, QueryParams, bad_input};
+use crate::views::orders;
 
 const DURATION_RANGE_S: RangeInclusive<u64> = 1..=365 * 24 * 3600;
 
@@ -20,7 +21,7 @@ const DURATION_RANGE_S: RangeInclusive<u64> = 1..=365 * 24 * 3600;
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/bans", operation_id = "bans", tag = "traffic",
     responses((status = 200, body = Vec<Ban>))))]
 pub(crate) async fn list(State(app): SharedState, _: EmptyQuery) -> Json<Vec<Ban>> {
-    Json(app.registry.bans().active(|_| true).into_iter().map(view).collect())
+    Json(app.registry.bans().active(|_| true).into_iter().map(orders::ban).collect())
 }
 
 /// Bans a network, on all nodes. Its new connections and requests are rejected.
@@ -53,7 +54,7 @@ pub(crate) async fn add(
     let result =
         added.map_err(|full| ApiRejection::new(Reason::Conflict, full.to_string()).at("network"));
     app.record(&peer, "add-ban", &network, result)?;
-    Ok(Json(Ban { network, listener, expires_in_s, reason: None, shared: true }))
+    Ok(Json(Ban { network, listener, expires_in_s, age_s: 0, reason: None, shared: true }))
 }
 
 #[derive(Deserialize)]
@@ -93,9 +94,9 @@ pub(crate) async fn remove(
     let subject = display_network(network).to_string();
     let result = if lifted.is_empty() {
         let enclosing = bans.active(|key| key.network.contains(&network.addr())).pop();
-        Err(no_such_ban(&subject, enclosing.map(view)))
+        Err(no_such_ban(&subject, enclosing.map(orders::ban)))
     } else {
-        Ok(Json(lifted.into_iter().map(view).collect()))
+        Ok(Json(lifted.into_iter().map(orders::ban).collect()))
     };
     app.record(&peer, "remove-ban", &subject, result)
 }
@@ -122,14 +123,4 @@ fn no_such_ban(network: &str, enclosing: Option<Ban>) -> ApiRejection {
         message += &format!("; there is one of {} on {listener}", ban.network);
     }
     ApiRejection::not_found(message).at("network")
-}
-
-fn view(ban: evenkeel_bans::Ban) -> Ban {
-    Ban {
-        network: display_network(ban.key.network).to_string(),
-        listener: ban.key.listener.map(|name| name.to_string()),
-        expires_in_s: ban.remaining.as_secs() + 1,
-        reason: ban.cause.map(|cause| cause.to_string()),
-        shared: ban.key.is_shared,
-    }
 }

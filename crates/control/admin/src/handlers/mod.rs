@@ -16,6 +16,7 @@ pub(crate) mod revisions;
 pub(crate) mod routes;
 pub(crate) mod target_changes;
 mod target_names;
+pub(crate) mod target_origin;
 pub(crate) mod targets;
 pub(crate) mod traffic;
 pub(crate) mod vrrp;

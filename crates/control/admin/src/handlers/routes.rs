@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::{Extension, Json};
-use evenkeel_admin_api::{Plan, Route, RouteFigures, RouteKeys};
+use evenkeel_admin_api::{ListenerRoute, Plan, Route, RouteFigures, RouteKeys};
 use evenkeel_config::before_credential;
 use evenkeel_config::edit::{self, RouteChange};
 use evenkeel_config::privileged::key_in_route;
@@ -21,7 +21,7 @@ use crate::audit::AuditEntry;
 use crate::control::{ApiRejection, RouteLocator, SavedEdit};
 use crate::durability::Kept;
 use crate::extract::{EmptyBody, EmptyQuery, JsonObject, PathParams, QueryParams, bad_input};
-use crate::views::convert;
+use crate::views::{convert, overview};
 
 /// Requests, statuses and latencies of the routes of all HTTP listeners, in the order of the
 /// configuration.
@@ -37,6 +37,13 @@ pub(crate) async fn figures(State(app): SharedState, _: EmptyQuery) -> Json<Vec<
         latency: convert::latency(&totals),
     });
     Json(routes.collect())
+}
+
+/// The routes as the overview has them, but all of them.
+#[cfg_attr(test, utoipa::path(get, path = "/api/v1/overview/routes", operation_id = "overview_routes", tag = "routes",
+    responses((status = 200, body = Vec<ListenerRoute>))))]
+pub(crate) async fn summaries(State(app): SharedState, _: EmptyQuery) -> Json<Vec<ListenerRoute>> {
+    Json(overview::routes(&app.registry.snapshot(), &app.history, usize::MAX))
 }
 
 /// The routes of a listener, in the order of the configuration.

@@ -22,7 +22,7 @@ use crate::views::convert;
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, into_params(parameter_in = Query))]
 pub(crate) struct TargetPageQuery {
-    /// Only those with this text in their address, state or reason.
+    /// Only those with each of these words in their name, address, state or reason, in any case.
     search: Option<String>,
     /// The order; by default that of the configuration, with the emergency target last.
     #[cfg_attr(test, param(inline))]
@@ -49,6 +49,7 @@ pub(crate) async fn pool_targets(
     let pool = app.pool(&name)?;
     let mut found: Vec<&Target> = pool.targets.iter().map(|target| &**target).collect();
     if let Some(wanted) = query.search.filter(|text| !text.is_empty()) {
+        let wanted = wanted.to_lowercase();
         let mut text = String::new();
         found.retain(|target| {
             let status = target.status();
@@ -56,7 +57,8 @@ pub(crate) async fn pool_targets(
             let _ = write!(text, "{} {} ", target.address, status.as_str());
             text.extend(status.reason().map(evenkeel_types::Reason::as_str));
             text.extend(target.name.iter().flat_map(|name| [" ", name.as_str()]));
-            text.contains(&wanted)
+            let text = text.to_lowercase();
+            wanted.split_whitespace().all(|word| text.contains(word))
         });
     }
     if let Some(order) = query.sort {
@@ -76,6 +78,12 @@ pub(crate) async fn pool_targets(
 fn sort(targets: &mut [&Target], order: TargetOrder, history: &TrafficHistory) {
     let sort_key: fn(&Target, &TrafficHistory) -> u64 = match order {
         TargetOrder::Address => return targets.sort_by_key(|target| &target.address),
+        TargetOrder::Name => {
+            return targets.sort_by_cached_key(|target| {
+                let name = target.name.as_ref().map(|name| name.as_str().to_lowercase());
+                (name, target.address.clone())
+            });
+        }
         TargetOrder::State => |target, _| match convert::state(target.status()) {
             TargetState::Up => 0,
             TargetState::Unknown => 1,

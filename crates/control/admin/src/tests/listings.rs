@@ -240,6 +240,8 @@ fn pool_targets_support_search_sort_and_paging() {
         ("sort=weight&limit=2", "3", &[2, 1]),
         ("sort=state&limit=1", "3", &[2]),
         ("search=drain", "1", &[2]),
+        ("search=DRAIN%2010.0.0", "1", &[2]),
+        ("sort=name&reverse=1&limit=1", "3", &[9]),
         ("search=0.9:&sort=p99", "1", &[9]),
     ] {
         let response = test_api.get(&format!("/api/v1/pools/app/targets?{query}"));
@@ -252,4 +254,48 @@ fn pool_targets_support_search_sort_and_paging() {
         );
         assert_eq!(response.header("x-total-count"), Some(total), "{query}");
     }
+}
+
+#[test]
+fn the_origin_of_a_target_has_its_own_state_and_what_lists_it() {
+    use api::{Duty, ListedBy, TargetStore};
+
+    let test_api = TestApi::new();
+    assert!(test_api.json("PATCH", "/api/v1/pools/app", r#"{"draining": true}"#).status < 300);
+    for (target, listed_by, state) in [
+        ("10.0.0.2:80", Some(ListedBy::Pool), Some(Duty::Enabled)),
+        ("10.0.0.9:80", Some(ListedBy::Emergency), Some(Duty::Enabled)),
+        ("10.0.0", None, None),
+    ] {
+        let origin: api::TargetOrigin =
+            test_api.read(&format!("/api/v1/pools/app/origin?target={target}"));
+        let store = TargetStore::Process;
+        assert_eq!(origin, api::TargetOrigin { store, listed_by, state, file_weight: None });
+    }
+}
+
+#[test]
+fn the_status_lists_the_newest_bans_of_operators() {
+    let test_api = TestApi::new();
+    for host in 1..=12 {
+        let ban = format!(r#"{{"network": "192.0.2.{host}", "expires_in_s": 3600}}"#);
+        assert_eq!(test_api.json("POST", "/api/v1/bans", &ban).status, 200);
+    }
+
+    let api::Status { bans, bans_total, .. } = test_api.read("/api/v1/status");
+    assert_eq!((bans.len(), bans_total, bans[0].network.as_str()), (10, 12, "192.0.2.12"));
+    assert!(bans[0].age_s < 3_600, "{bans:?}");
+}
+
+#[test]
+fn the_routes_that_the_overview_omits_can_be_listed() {
+    let mut config = "listener.web = { bind = ':81', protocol = 'http' }\n".to_owned();
+    for number in 0..300 {
+        config += &format!("site.'http://site{number}.test:81'.respond.status = 200\n");
+    }
+    let test_api = TestApi::with(&config, None);
+
+    let overview: api::Overview = test_api.read("/api/v1/overview");
+    let all: Vec<api::ListenerRoute> = test_api.read("/api/v1/overview/routes");
+    assert_eq!([overview.routes.len(), all.len()], [200, 300]);
 }

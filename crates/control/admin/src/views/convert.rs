@@ -131,6 +131,7 @@ pub(crate) fn pool(pool: &Pool, history: &TrafficHistory) -> api::Pool {
         paused: pool.admin_state.pause_s > 0,
         deployed: pool.is_deployed,
         targets: pool.targets.iter().filter(|target| !target.emergency).count(),
+        staged: members().filter(|target| target.is_staged()).count(),
         available: available(pool),
         standby: members().filter(|target| target.status().is_standby()).count(),
         last_resort: members().filter(|target| is_last_resort(pool, target)).count(),
@@ -226,6 +227,7 @@ pub(crate) fn listener(
         bytes_out: counts.bytes_out,
         connections_ended: named(&counts.connection_ends),
         requests_ended: named(&counts.request_ends),
+        server_errors: counts.server_errors,
         errors: named(&errors),
         recent: history.recent(&SeriesKey::Listener(view.config.name.clone())),
         agent: view.config.agent.as_ref().map(|agent| api::Uplinks {
@@ -281,6 +283,7 @@ pub(crate) struct ListenerCounts {
     pub(crate) sockets: u64,
     pub(crate) closed: u64,
     pub(crate) requests: u64,
+    pub(crate) server_errors: u64,
     pub(crate) bytes_in: u64,
     pub(crate) bytes_out: u64,
     /// Response bytes before and after compression.
@@ -307,6 +310,7 @@ pub(crate) fn listener_counts(view: &ListenerView) -> ListenerCounts {
         sum.sockets += cell.open_sockets();
         sum.closed += cell.connection_ends.total();
         sum.requests += cell.requests.read();
+        sum.server_errors += cell.responses[4].read();
         sum.bytes_in += cell.bytes_in.read();
         sum.bytes_out += cell.bytes_out.read();
         sum.compressed[0] += cell.compressed_from.read();
@@ -394,7 +398,7 @@ pub(crate) fn event(event: &Event) -> api::Event {
             view.pool = Some(pool.to_string());
             view.lines.extend(error.clone());
         }
-        EventKind::Deployment { pool, what } => {
+        EventKind::Deployment { pool, what, .. } => {
             view.kind = api::EventKind::Deployment;
             view.pool = Some(pool.to_string());
             view.lines.push(what.clone());

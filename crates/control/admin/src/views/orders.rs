@@ -1,6 +1,7 @@
-//! The orders in force, in the API.
+//! The orders and bans in force, in the API.
 
-use evenkeel_admin_api::Order;
+use evenkeel_admin_api::{Ban, Order};
+use evenkeel_bans::display_network;
 use evenkeel_state::{DatedOrder, OrderKind, Registry, unix_time};
 
 /// An order as a sentence.
@@ -20,6 +21,17 @@ pub(crate) fn list(registry: &Registry) -> Vec<Order> {
         is_completion
     });
     orders.iter().map(convert).collect()
+}
+
+pub(crate) fn ban(ban: evenkeel_bans::Ban) -> Ban {
+    Ban {
+        network: display_network(ban.key.network).to_string(),
+        listener: ban.key.listener.map(|name| name.to_string()),
+        expires_in_s: ban.remaining.as_secs() + 1,
+        age_s: unix_time().unsigned_abs().saturating_sub(ban.since),
+        reason: ban.cause.map(|cause| cause.to_string()),
+        shared: ban.key.is_shared,
+    }
 }
 
 fn convert(DatedOrder { order, since, .. }: &DatedOrder) -> Order {

@@ -21,6 +21,8 @@ use crate::views::convert::{self, ordered_pools};
 const MAX_TARGETS: usize = 200;
 /// The maximum number of problems listed, for the same reason.
 const MAX_PROBLEMS: usize = 100;
+/// The most bans in the status. `GET bans` has all.
+const MAX_BANS: usize = 10;
 
 impl AppState {
     /// The overview as JSON. A new one is computed only after a second, or after a change.
@@ -64,7 +66,7 @@ impl AppState {
             status,
             recent: self.history.recent(&SeriesKey::All),
             listeners: self.listeners(snapshot),
-            routes: routes(snapshot, &self.history),
+            routes: routes(snapshot, &self.history, MAX_ROUTES),
             pools: ordered_pools(snapshot).map(|pool| convert::pool(pool, &self.history)).collect(),
             states,
             targets,
@@ -87,6 +89,7 @@ impl AppState {
         let count = |wanted| statuses.iter().filter(|seen| **seen == wanted).count();
         let old_processes = self.control.old_processes();
         let in_old: usize = old_processes.iter().map(|old| old.connections).sum();
+        let (bans, bans_total) = self.registry.bans().of_operators(MAX_BANS);
         Status {
             version: process_info.version,
             pid: process_info.pid,
@@ -115,6 +118,9 @@ impl AppState {
             problems: self.problems(snapshot).into_iter().take(MAX_PROBLEMS).collect(),
             ended_problems: self.monitor().ledger.ended(),
             orders: super::orders::list(&self.registry),
+            bans: bans.into_iter().map(super::orders::ban).collect(),
+            bans_total,
+            stores_bans: snapshot.base.store_bans,
             storage_error: self.control.storage_error(),
             mutes: super::mutes::list(&self.registry, snapshot),
         }
@@ -166,10 +172,15 @@ impl AppState {
     }
 }
 
-fn routes(snapshot: &Snapshot, history: &TrafficHistory) -> Vec<ListenerRoute> {
+/// The first `limit` routes of each listener.
+pub(crate) fn routes(
+    snapshot: &Snapshot,
+    history: &TrafficHistory,
+    limit: usize,
+) -> Vec<ListenerRoute> {
     let listeners = snapshot.config.listeners.iter();
     let all = listeners.flat_map(|listener| {
-        listener.routes().iter().take(MAX_ROUTES).map(move |route| (listener, route))
+        listener.routes().iter().take(limit).map(move |route| (listener, route))
     });
     let shown = all.map(|(listener, route)| {
         let (when, action) = route_texts(route);

@@ -291,6 +291,7 @@ pub(crate) fn bans(bans: &[Ban], table_style: TableStyle) -> String {
         (number("ENDS-IN"), |ban| age(ban.expires_in_s)),
         (text("REASON"), |ban| ban.reason.as_deref().unwrap_or("operator").to_owned()),
         (text("SHARED").drop_order(1), |ban| if ban.shared { "yes" } else { "no" }.to_owned()),
+        (number("AGE").drop_order(2), |ban| age(ban.age_s)),
     ];
     render(table_style, columns, bans, |_| PLAIN)
 }

@@ -14,6 +14,9 @@ pub struct Ban {
     pub listener: Option<String>,
     /// Seconds until it ends.
     pub expires_in_s: u64,
+    /// Seconds since it was added or last changed.
+    #[serde(default)]
+    pub age_s: u64,
     /// The reason of the last offence; null if an operator has added it.
     pub reason: Option<String>,
     /// Whether other nodes get it.

@@ -400,6 +400,10 @@ impl ProcessControl for BalancerControl {
         self.balancer.file_state().status(&self.balancer.registry.snapshot().base)
     }
 
+    fn saved_config(&self) -> Option<Arc<evenkeel_config::Config>> {
+        self.balancer.file.as_ref().map(|_| self.balancer.file_state().saved())
+    }
+
     fn is_replaced(&self) -> bool {
         self.balancer.new_process_id().is_some()
     }

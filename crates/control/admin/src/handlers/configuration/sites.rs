@@ -205,10 +205,12 @@ struct FoundSite {
 impl AppState {
     async fn find_site(&self, name: &str) -> ApiResult<FoundSite> {
         let mut stored = self.control.config_files().await?;
-        let hint = if self.control.fleet().is_some() {
+        let hint = if !stored.is_valid {
+            "a problem in the files may hide it; correct them until `evenkeel check` passes"
+        } else if self.control.fleet().is_some() {
             "a site that the fleet shares is changed in its shared configuration"
         } else {
-            "it may have been written as routes, or added at run time"
+            "it may have been written as routes, added at run time, or restored by a rollback"
         };
 
         let name = name.to_owned();

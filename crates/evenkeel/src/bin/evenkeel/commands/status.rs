@@ -401,7 +401,7 @@ fn connections(open: usize) -> String {
     format!("{} open connection{plural}", count(open as u64))
 }
 
-/// The orders in force, with their ages.
+/// The orders and bans in force, with their ages.
 fn order_lines(status: &Status) -> String {
     let line =
         |order: &evenkeel_admin_api::Order| format!("{order} (ordered {} ago)", age(order.age_s));
@@ -409,7 +409,20 @@ fn order_lines(status: &Status) -> String {
         .storage_error
         .iter()
         .map(|why| format!("orders and bans will not outlast a restart: {why}"));
-    status.orders.iter().map(line).chain(lost).map(|line| output::sanitize(&line) + "\n").collect()
+    let ban_line = |ban: &evenkeel_admin_api::Ban| {
+        let place = ban.listener.as_ref().map(|name| format!(" on {name}")).unwrap_or_default();
+        let left = age(ban.expires_in_s);
+        format!(
+            "{} is banned{place} for another {left} (ordered {} ago)",
+            ban.network,
+            age(ban.age_s)
+        )
+    };
+    let more = (status.bans_total > status.bans.len())
+        .then(|| format!("{} bans in all; `evenkeel status bans` lists them", status.bans_total));
+
+    let lines = status.orders.iter().map(line).chain(status.bans.iter().map(ban_line));
+    lines.chain(more).chain(lost).map(|line| output::sanitize(&line) + "\n").collect()
 }
 
 #[cfg(test)]

@@ -139,6 +139,7 @@ mod tests {
             bytes_out: 0,
             connections_ended: BTreeMap::new(),
             requests_ended: BTreeMap::new(),
+            server_errors: 0,
             errors: BTreeMap::new(),
             recent: evenkeel_admin_api::Traffic::default(),
             tls: None,
