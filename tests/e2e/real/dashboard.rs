@@ -28,6 +28,24 @@ fn the_history_and_everyday_jobs_need_no_shell() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
+fn drafts_survive_and_edits_do_not_undo_those_of_others() {
+    run_scenario("drafts.mjs");
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn consequences_and_failures_are_those_that_the_api_knows() {
+    run_scenario("claims.mjs");
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn every_page_keeps_its_view_and_offers_a_read_token_no_change() {
+    run_scenario("views.mjs");
+}
+
+#[test]
 #[ignore = "needs chromium, goaccess and faketime"]
 fn a_replayed_day_agrees_with_goaccess_and_shows_its_outages() {
     need!("goaccess", "faketime");

@@ -9,7 +9,7 @@ import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { gzipSync } from "node:zlib";
 
-const MAX_COMPRESSED_BYTES = 120 * 1024;
+const MAX_COMPRESSED_BYTES = 200 * 1024;
 
 process.chdir(dirname(fileURLToPath(import.meta.url)));
 

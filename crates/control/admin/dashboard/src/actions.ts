@@ -2,7 +2,7 @@
 import { type Call, segment } from "./api";
 import { duration } from "./format";
 import { sharesChanges } from "./status";
-import type { Agent, Ban, ClusterNode, Connection, FleetConfig, FleetNode, SiteKeys, Status, Target } from "./types";
+import type { Agent, Ban, ClusterNode, Connection, FleetConfig, FleetNode, SiteKeys, Status } from "./types";
 
 export interface Action {
   title: string;
@@ -18,133 +18,13 @@ export interface Action {
   isDestructive?: boolean;
   /** A harmful consequence, which must be confirmed a second time. */
   warning?: string;
+  /** Whether it changes a file or only the running configuration. An automatic rollback undoes both. */
+  edits?: "file" | "running";
+  /** The effect says that it outlasts a restart, so the dialog must report a response that denies this. */
+  outlastsRestart?: boolean;
 }
 
-const target = ({ pool, address }: Target) => `pools/${segment(pool)}/targets/${segment(address)}`;
-
-function inProgress(number: number, status: Status): string {
-  if (sharesChanges(status)) return `Its work in flight (${number} on this node) is allowed to finish.`;
-  return number === 0 ? "It has no work in flight." : `Its work in flight (${number}) is allowed to finish.`;
-}
-
-// The API does not report whether a pool is shared, so the texts for a fleet cover both cases.
-const SHARED_POOL = "If the pool is shared, this is stored and applies to all nodes.";
-const OWN_POOL = "If the pool is in this node's own file, it applies only here";
-
-/** Where a target's admin state is kept. That of an agent is never shared. */
-const isStateShared = (of: Target, status: Status) => sharesChanges(status) && !/^agent:\w{16}$/.test(of.address);
-
-function stateDuration(of: Target, status: Status): string[] {
-  const own = status.storage_error ? "This lasts until you enable it, or until a restart, since orders cannot be stored." : "This lasts until you enable it, also across restarts.";
-  if (!isStateShared(of, status)) return [own, ...onlyHere(status)];
-  return [`${SHARED_POOL} It lasts until you enable it, even across restarts.`, `${OWN_POOL}. ${own}`];
-}
-
-/** How long an edit of a pool's targets lasts. `local` is the text outside a fleet. */
-function editDuration(status: Status, local: string): string[] {
-  if (!status.fleet) return [local];
-  if (status.fleet.read_only) return [`This applies only to node ${status.fleet.node}, until a reload or a change of the shared configuration.`];
-  return [`${SHARED_POOL} A reload does not undo it.`, `${OWN_POOL}, until a reload or a change of the shared configuration.`];
-}
-
-const onlyHere = ({ fleet }: Status) => (fleet ? [`This applies only to node ${fleet.node}.`] : []);
-
-export function drain(of: Target, status: Status): Action {
-  return {
-    title: `Drain ${of.address}`,
-    effect: [
-      "It gets no new work, except from clients with affinity to it.",
-      inProgress(of.in_flight, status),
-      ...stateDuration(of, status),
-    ],
-    call: { method: "POST", path: `${target(of)}/drain` },
-    line: ["target", "drain", of.pool, of.address],
-    label: "Drain",
-  };
-}
-
-export function enable(of: Target, status: Status): Action {
-  return {
-    title: `Enable ${of.address}`,
-    effect: [
-      "It gets its share of the traffic again, as soon as it is up.",
-      ...(isStateShared(of, status) ? [SHARED_POOL] : onlyHere(status)),
-    ],
-    call: { method: "PATCH", path: target(of), body: { state: "enabled" } },
-    line: ["target", "enable", of.pool, of.address],
-    label: "Enable",
-  };
-}
-
-export function disable(of: Target, status: Status): Action {
-  return {
-    title: `Disable ${of.address}`,
-    effect: [
-      "It gets no traffic at all, not even from clients with affinity to it.",
-      inProgress(of.in_flight, status),
-      ...stateDuration(of, status),
-    ],
-    call: { method: "PATCH", path: target(of), body: { state: "disabled" } },
-    line: ["target", "disable", of.pool, of.address],
-    label: "Disable",
-    isDestructive: true,
-  };
-}
-
-export function remove(of: Target, save: boolean, status: Status): Action {
-  return {
-    title: `Remove ${of.address}`,
-    effect: [
-      `It is removed from pool ${of.pool}, and its counters are discarded.`,
-      inProgress(of.in_flight, status),
-      ...editDuration(status, save ? "It is also removed from the configuration file." : "The configuration file still has it: a reload brings it back."),
-    ],
-    call: { method: "DELETE", path: `${target(of)}${save ? "?save=1" : ""}` },
-    line: ["target", "remove", of.pool, of.address, ...(save ? ["--save"] : [])],
-    label: "Remove",
-    isDestructive: true,
-  };
-}
-
-/** The share of a pool's traffic that a weight gives, among targets of the same priority. */
-function share(of: Target, weight: number, others: Target[] | undefined): string {
-  if (!others) return "…";
-  const peers = others.filter((other) => other.id !== of.id && other.priority === of.priority && !other.emergency
-    && (other.state === "up" || other.state === "unknown"));
-  const all = peers.reduce((sum, other) => sum + other.weight, weight);
-  return all === 0 ? "0 %" : `${Math.round((weight / all) * 100)} %`;
-}
-
-export function changeWeight(of: Target, weight: number, others: Target[] | undefined, save: boolean, status: Status): Action {
-  return {
-    title: `Weight of ${of.address}`,
-    effect: [
-      `Its share of the pool's traffic: ${share(of, of.weight, others)} → ${share(of, weight, others)}.`,
-      ...editDuration(status, save ? "It is also written to the configuration file." : "The configuration file keeps the old weight: a reload brings it back."),
-    ],
-    call: { method: "PATCH", path: target(of), body: { weight, ...(save && { save }) } },
-    line: ["target", "set", of.pool, of.address, "--weight", String(weight), ...(save ? ["--save"] : [])],
-    label: "Set weight",
-  };
-}
-
-export function add(pool: string, { address, name, weight }: Pick<Target, "address" | "name" | "weight">, save: boolean, status: Status): Action {
-  const options = [...(name ? ["--name", name] : []), ...(weight === 1 ? [] : ["--weight", String(weight)]), ...(save ? ["--save"] : [])];
-  return {
-    title: `Add a target to ${pool}`,
-    effect: [
-      "It gets its share of the traffic as soon as it is up.",
-      ...editDuration(status, save ? "It is also written to the configuration file." : "The configuration file does not have it: a reload removes it."),
-    ],
-    call: {
-      method: "POST",
-      path: `pools/${segment(pool)}/targets`,
-      body: { address, ...(name && { name }), ...(weight !== 1 && { weight }), ...(save && { save }) },
-    },
-    line: ["target", "add", pool, address, ...options],
-    label: "Add",
-  };
-}
+export const onlyHere = ({ fleet }: Status): string[] => (fleet ? [`This applies only to node ${fleet.node}.`] : []);
 
 export function close({ id, client }: Connection): Action {
   return {
@@ -182,12 +62,15 @@ export function move({ id, name, endpoint, streams }: Agent, to: string): Action
   };
 }
 
-export function drainOrEnable({ name, state, tunnels }: ClusterNode): Action {
+/** `hasOthers` says whether another node could take its agents. */
+export function drainOrEnable({ name, state, tunnels }: ClusterNode, hasOthers: boolean): Action {
+  const moves = hasOthers ? `Its tunnels (${tunnels}) move to other nodes` : `Its tunnels (${tunnels}) have nowhere to go`;
+  const warning = hasOthers || state === "draining" ? undefined : "No other node is active, so the cluster will have no active node.";
   const [label, effect] = state === "draining"
     ? ["Enable", "It accepts agents again."]
-    : ["Drain", `Its tunnels (${tunnels}) move to other nodes, and /ready fails. Clients are still served.`];
+    : ["Drain", `${moves}, and /ready fails. Clients are still served.`];
   const line = ["node", label.toLowerCase()];
-  return { title: `${label} node ${name}`, effect: [effect], call: { method: "POST", path: line.join("/") }, line, label };
+  return { title: `${label} node ${name}`, effect: [effect], call: { method: "POST", path: line.join("/") }, line, label, warning };
 }
 
 export function reload(file: string, needsConfirmation: boolean, status: Status): Action {
@@ -227,12 +110,13 @@ export function rollback(steps: number, status: Status): Action {
   };
 }
 
-export function replace(text: string): Action {
+export function replace(text: string, etag: string | null): Action {
   return {
     title: "Apply this configuration",
     effect: ["It replaces the current one at once, until the next reload or restart. The file is not changed."],
-    call: { method: "PUT", path: "config", body: text },
-    dryRun: { method: "PUT", path: "config?dry_run=1", body: text },
+    call: { method: "PUT", path: "config", body: text, etag },
+    dryRun: { method: "PUT", path: "config?dry_run=1", body: text, etag },
+    edits: "running",
     line: [],
     label: "Apply",
     isDestructive: true,
@@ -240,8 +124,8 @@ export function replace(text: string): Action {
 }
 
 /** What all changes of a configuration file share. */
-function ofFile(effect: string, call: Call): Pick<Action, "effect" | "call" | "dryRun" | "line"> {
-  return { effect: [`${effect} The files are then reloaded.`], call, dryRun: { ...call, path: `${call.path}?dry_run=1` }, line: [] };
+function ofFile(effect: string, call: Call): Pick<Action, "effect" | "call" | "dryRun" | "line" | "edits"> {
+  return { effect: [`${effect} The files are then reloaded.`], call, dryRun: { ...call, path: `${call.path}?dry_run=1` }, line: [], edits: "file" };
 }
 
 export function saveFile(file: string, text: string, etag: string | null): Action {
@@ -336,14 +220,17 @@ export function unmute(site: string): Action {
   };
 }
 
-export function ban(network: string, hours: number): Action {
+export function ban(network: string, hours: number, { stores_bans, storage_error }: Status): Action {
+  const loss = stores_bans ? storage_error : "store_bans is off";
   return {
     title: `Ban ${network || "an address"}`,
     effect: [
       "New connections and requests from this network are rejected on all listeners and nodes, also for other sites.",
       "If you reach this dashboard through Evenkeel from that network, you are banned too.",
-      `The ban lasts for ${duration(hours * 3600)}, or until you lift it under Activity, Bans. It outlasts a restart, unless store_bans is off or the overview says that it cannot be stored.`,
+      `The ban lasts for ${duration(hours * 3600)}, or until you lift it under Activity, Bans.`,
+      loss ? `A restart ends it: ${loss}.` : "It outlasts a restart.",
     ],
+    outlastsRestart: !loss,
     call: { method: "POST", path: "bans", body: { network, expires_in_s: hours * 3600 } },
     line: ["ban", "add", network, "--for", `${hours}h`],
     label: "Ban",

@@ -50,10 +50,25 @@ function token(): string | null {
   return sessionStorage.getItem(KEY) ?? localStorage.getItem(KEY);
 }
 
+/** Whether a header can carry it. An earlier release has stored tokens without checking that. */
+function isSendable(token: string): boolean {
+  return /^[\x20-\x7e\x80-\xff]*$/.test(token);
+}
+
+/** Throws unless the API accepts the token. */
+export async function checkToken(token: string): Promise<void> {
+  if (!isSendable(token)) throw new ApiError("unauthorized", "The token is wrong.");
+  await send({ method: "GET", path: "status" }, { headers: { authorization: `Bearer ${token}` } });
+}
+
+export function unreachable(): ApiError {
+  return new ApiError("unreachable", "The balancer does not respond.");
+}
+
 export async function send({ method, path, body, etag }: Call, init: RequestInit = {}): Promise<Response> {
   const headers = new Headers(init.headers);
   const known = token();
-  if (known !== null) headers.set("authorization", `Bearer ${known}`);
+  if (known !== null && isSendable(known) && !headers.has("authorization")) headers.set("authorization", `Bearer ${known}`);
   if (etag) headers.set("if-match", etag);
   if (body !== undefined) {
     headers.set("content-type", typeof body === "string" ? "application/toml" : "application/json");
@@ -64,12 +79,12 @@ export async function send({ method, path, body, etag }: Call, init: RequestInit
     response = await fetch(`/api/v1/${path}`, { ...init, method, headers });
   } catch (error) {
     if (init.signal?.aborted) throw error;
-    throw new ApiError("unreachable", "The balancer does not respond.");
+    throw unreachable();
   }
   onlyReads = response.headers.get("evenkeel-access") === "read-only";
   if (response.ok) return response;
   const failure = await response.json().catch(() => null);
-  // A site with `login` stands in front. Reloading by itself would discard what the user has typed.
+  // A site with `login` stands in front.
   if (failure?.error?.reason === "login-required") {
     throw new ApiError("login-required", "Your session has ended. Reload the page to log in again.");
   }

@@ -70,3 +70,18 @@ export function percent(part: number, whole: number): string {
   const share = Math.min(part / whole, 1) * 100;
   return share < 0.1 ? "< 0.1 %" : `${share.toFixed(share < 10 ? 1 : 0)} %`;
 }
+
+/** One character beyond ASCII, percent-encoded as UTF-8. */
+const ENCODED_CHARACTER = /%[cd][\da-f]%[89ab][\da-f]|%e[\da-f](%[89ab][\da-f]){2}|%f[0-4](%[89ab][\da-f]){3}/gi;
+
+/** A path with its letters decoded. Escapes of ASCII and of invisible characters stay, since they could disguise it. */
+export function pathText(path: string): string {
+  return path.replace(ENCODED_CHARACTER, (escapes) => {
+    try {
+      const character = decodeURIComponent(escapes);
+      return /[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}]/u.test(character) ? escapes : character;
+    } catch {
+      return escapes;
+    }
+  });
+}

@@ -1,6 +1,6 @@
 // Keeps what the page shows up to date.
 import { useCallback, useEffect, useRef, useState } from "preact/hooks";
-import { ApiError, eventData, send } from "./api";
+import { ApiError, eventData, send, unreachable } from "./api";
 import type { Change, History, Traffic } from "./types";
 
 const SECOND = 1000;
@@ -10,6 +10,8 @@ const MAX_EVENTS = 1024;
 const MAX_SECONDS = 900;
 /** One response that was stuck must not freeze the page for minutes. */
 const MAX_BACKOFF = 4 * SECOND;
+/** A connection that has stalled is given up after this time, so that the next poll gets a new one. */
+const TIMEOUT = 30 * SECOND;
 
 export interface Polled<T> {
   data: T | undefined;
@@ -19,11 +21,20 @@ export interface Polled<T> {
   refresh: () => void;
 }
 
+interface PollOptions {
+  /** Returns a suffix for the path, and is called for each request. */
+  more?: () => string;
+  /** After this time without a response, there is an error, although the request continues. */
+  silenceMs?: number;
+  /** The data of the last path stays until that of a new one has arrived, so that the page keeps its height. */
+  keepsLast?: boolean;
+}
+
 /**
  * Polls a path while the page is visible. Slow responses are polled less often, so that they do not
- * keep the control plane busy. `more` returns a suffix for the path, and is called for each request.
+ * keep the control plane busy.
  */
-export function usePolled<T>(path: string | null, everyMs = SECOND, more?: () => string): Polled<T> {
+export function usePolled<T>(path: string | null, everyMs = SECOND, { more, silenceMs = TIMEOUT, keepsLast }: PollOptions = {}): Polled<T> {
   const [state, setState] = useState<{ path: string | null; data?: T; total?: number; error?: ApiError }>({ path });
   const refresh = useRef(() => {});
   useEffect(() => {
@@ -32,6 +43,9 @@ export function usePolled<T>(path: string | null, everyMs = SECOND, more?: () =>
     let timer: ReturnType<typeof setTimeout> | undefined;
     let isFetching = false;
     let isRefreshQueued = false;
+    const fail = (error: ApiError) => {
+      if (!stop.signal.aborted) setState((old) => ({ ...(old.path === path && old), path, error }));
+    };
     const poll = async () => {
       clearTimeout(timer);
       if (isFetching) {
@@ -41,21 +55,27 @@ export function usePolled<T>(path: string | null, everyMs = SECOND, more?: () =>
       if (document.hidden) return;
       isFetching = true;
       const begun = performance.now();
+      const silence = setTimeout(() => fail(unreachable()), silenceMs);
       try {
-        const response = await send({ method: "GET", path: path + (more?.() ?? "") }, { signal: stop.signal });
+        const signal = AbortSignal.any([stop.signal, AbortSignal.timeout(TIMEOUT)]);
+        const response = await send({ method: "GET", path: path + (more?.() ?? "") }, { signal });
         setState({ path, data: await response.json(), total: Number(response.headers.get("x-total-count")) });
       } catch (error) {
         if (stop.signal.aborted) return;
-        if (error instanceof ApiError) setState((old) => ({ ...(old.path === path && old), path, error }));
+        fail(error instanceof ApiError ? error : unreachable());
         if (error instanceof ApiError && error.reason === "unauthorized") {
           // Until there is another token.
           isFetching = false;
           return;
         }
+      } finally {
+        clearTimeout(silence);
       }
       isFetching = false;
       const took = performance.now() - begun;
-      timer = setTimeout(poll, isRefreshQueued ? 50 : Math.min(Math.max(everyMs - took, took * 10), everyMs + MAX_BACKOFF));
+      // A request that has met silence says nothing about its cost.
+      const backoff = took < silenceMs ? took * 10 : 0;
+      timer = setTimeout(poll, isRefreshQueued ? 50 : Math.min(Math.max(everyMs - took, backoff), everyMs + MAX_BACKOFF));
       isRefreshQueued = false;
     };
     refresh.current = poll;
@@ -67,8 +87,8 @@ export function usePolled<T>(path: string | null, everyMs = SECOND, more?: () =>
       document.removeEventListener("visibilitychange", poll);
     };
   }, [path, everyMs]);
-  const data = state.path === path ? state.data : undefined;
-  return { data, total: state.total ?? 0, error: state.error, refresh: useCallback(() => refresh.current(), []) };
+  const { data, error } = state.path === path || keepsLast ? state : { data: undefined, error: undefined };
+  return { data, total: state.total ?? 0, error, refresh: useCallback(() => refresh.current(), []) };
 }
 
 export interface Seconds {
@@ -83,7 +103,7 @@ export function useHistory(of: string): Seconds | undefined {
   const newest = known?.of === of ? known.newest : 0;
   const after = useRef(0);
   after.current = newest;
-  const response = usePolled<History>(`history?${of ? `${of}&` : ""}after=`, SECOND, () => String(after.current)).data;
+  const response = usePolled<History>(`history?${of ? `${of}&` : ""}after=`, SECOND, { more: () => String(after.current) }).data;
   useEffect(() => {
     if (!response || response.newest === newest) return;
     const ended = Math.round(Date.parse(response.ended) / SECOND);
@@ -102,8 +122,8 @@ export function useEvents(isOn: boolean, onEvents: () => void): Change[] {
   useEffect(() => {
     if (!isOn) return;
     const stop = new AbortController();
-    follow(stop.signal, (batch, isRestart) => {
-      setEvents((old) => [...batch.reverse(), ...(isRestart ? [] : old)].slice(0, MAX_EVENTS));
+    follow(stop.signal, (batch, isFirst) => {
+      setEvents((old) => [...batch.toReversed(), ...(isFirst ? [] : old)].slice(0, MAX_EVENTS));
       onEvents();
     });
     return () => stop.abort();
@@ -111,19 +131,18 @@ export function useEvents(isOn: boolean, onEvents: () => void): Change[] {
   return events;
 }
 
-/** Reads the stream of events, again whenever it breaks. `EventSource` cannot send a token. */
-async function follow(signal: AbortSignal, emit: (batch: Change[], isRestart: boolean) => void) {
-  let last = 0;
+/**
+ * Reads the stream of events, again whenever it breaks. `EventSource` cannot send a token. Each stream begins with all
+ * stored events, and replaces the list, since it may come from another process.
+ */
+async function follow(signal: AbortSignal, emit: (batch: Change[], isFirst: boolean) => void) {
   while (!signal.aborted) {
     try {
-      const headers: Record<string, string> = last ? { "last-event-id": String(last) } : {};
-      const response = await send({ method: "GET", path: "events" }, { signal, headers });
+      const response = await send({ method: "GET", path: "events" }, { signal });
+      emit([], true);
       for await (const messages of eventData<Change | { lost: number }>(response)) {
         const batch = messages.filter((message) => "sequence" in message);
-        if (batch.length === 0) continue;
-        // A process that was started anew counts from 1.
-        emit(batch, batch[0]!.sequence <= last);
-        last = batch[batch.length - 1]!.sequence;
+        if (batch.length > 0) emit(batch, false);
       }
     } catch {
       // It is tried again; that the balancer is gone is shown by what is polled.

@@ -1,10 +1,13 @@
 // Status summaries, event descriptions and the colour of each state.
 import { createContext } from "preact";
 import { count } from "./format";
-import type { Change, FleetNode, Overview, Pool, Problem, State, Status, Target } from "./types";
+import type { Change, FleetNode, Listener, Overview, Pool, Problem, State, Status, Target } from "./types";
 
 /** What each reason means, by its name. */
 export const Reasons = createContext<Record<string, string>>({});
+
+/** The status of the process, for dialogs. */
+export const CurrentStatus = createContext<Status | undefined>(undefined);
 
 /** How good a state is: it determines colour and order. */
 export type Tone = "good" | "idle" | "warn" | "bad";
@@ -54,28 +57,36 @@ export function poolTone({ problems, states }: Overview, pool: Pool): Tone {
 
 const POOL_PROBLEMS = new Set(["pool-unavailable", "targets-down", "several-primaries", "requests-failing", "requests-rejected", "requests-slow", "redirect-loop"]);
 
+/** Such as `3 of 3`. The targets of a running deployment do not count until it has switched. */
+export function availability({ available, targets, staged }: Pool): string {
+  return `${available} of ${targets - staged}`;
+}
+
+/** Whether the running configuration has changes that the files lack, as after a rollback. */
+export function differsFromFiles({ problems }: Overview): boolean {
+  return problems.some(({ kind }) => kind === "unsaved-changes");
+}
+
 /** Its name, or else its address. */
 export function targetTitle({ name, address }: Target): string {
   return name ?? address;
 }
 
 export interface Rejection {
-  reason: string;
+  /** Null for the responses with a 5xx status, whatever their reason. */
+  reason: string | null;
   /** Where it happened. */
   at: string;
   count: number;
 }
 
-/** Rejections by listeners and failures of targets, the most frequent first. */
-export function rejections({ listeners, targets }: Pick<Overview, "listeners" | "targets">): Rejection[] {
-  const rejected = listeners.flatMap(({ name, errors }) =>
-    Object.entries(errors).map(([reason, number]) => ({ reason, at: `listener ${name}`, count: number })));
-  const failed = targets.map((target) => ({
-    reason: "target-failed",
-    at: `${targetTitle(target)} in ${target.pool}`,
-    count: target.answers["5xx"] ?? 0,
-  }));
-  return [...rejected, ...failed.filter(({ count }) => count > 0)].sort((a, b) => b.count - a.count);
+/** What listeners have counted, the most frequent first. The counters of a target would vanish with it. */
+export function rejections(listeners: Listener[]): Rejection[] {
+  const all = listeners.flatMap(({ name, errors, server_errors }) => {
+    const counts: [string | null, number][] = [...Object.entries(errors), [null, server_errors]];
+    return counts.map(([reason, number]) => ({ reason, at: `listener ${name}`, count: number }));
+  });
+  return all.filter(({ count }) => count > 0).sort((a, b) => b.count - a.count);
 }
 
 export interface Summary {
@@ -95,6 +106,8 @@ export function summary({ status, recent, problems, states, pools }: Overview): 
   if (status.draining) return { tone: "warn", title: "The balancer is stopping", more: "It is draining its open connections." };
   const [worst] = problems;
   if (worst) return { tone: SEVERITY_TONES[worst.severity], title: worst.message, more: traffic };
+  const deploying = pools.filter(({ staged }) => staged > 0).map(({ name }) => name);
+  if (deploying.length > 0) return { tone: "idle", title: `A deployment is running in ${deploying.join(", ")}`, more: traffic };
   if (total === 0) return { tone: "idle", title: "There are no targets", more: traffic };
   const unknown = Object.values(states).reduce((sum, pool) => sum + (pool.unknown ?? 0), 0);
   if (unknown > 0) {
@@ -110,7 +123,7 @@ export function summary({ status, recent, problems, states, pools }: Overview): 
 
 /** An event as a sentence without its reason. */
 export function describeEvent(event: Change): string {
-  const target = event.target_name ?? event.target;
+  const target = event.target_name ? `${event.target_name} (${event.target})` : event.target;
 
   switch (event.kind) {
     case "target":
@@ -121,7 +134,7 @@ export function describeEvent(event: Change): string {
     case "discovery":
       return `Discovery for pool ${event.pool}`;
     case "deployment":
-      return `Deployment to pool ${event.pool}`;
+      return `Deployment to pool ${event.pool}${eventTone(event) === "bad" ? " failed" : ""}`;
     case "router":
       return `Virtual router ${event.router} is ${event.role}`;
     case "node":

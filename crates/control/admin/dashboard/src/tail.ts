@@ -1,10 +1,12 @@
 // Follows the stream of requests.
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { ApiError, eventData, send } from "./api";
+import { load, store } from "./storage";
 import type { EndedRequest } from "./types";
 
 export const MAX_ROWS = 500;
 const RECONNECT_MS = 1000;
+const STORAGE_KEY = "tail";
 
 export type Row = EndedRequest & { id: number };
 
@@ -19,12 +21,38 @@ interface Tail {
 }
 
 const EMPTY: Tail = { rows: [], missed: 0, isOpen: false, hasGap: false };
-let lastId = 0;
+let lastId = load<Captured>(STORAGE_KEY)?.rows[0]?.id ?? 0;
+
+/** The rows that the page had when it was left. */
+interface Captured extends Pick<Tail, "rows" | "missed"> {
+  query: string;
+}
+
+export function forgetCaptured(): void {
+  store(STORAGE_KEY, undefined);
+}
+
+function restored(query: string): Tail {
+  const captured = load<Captured>(STORAGE_KEY);
+  return captured?.query === query && captured.rows.length > 0 ? { ...EMPTY, rows: captured.rows, missed: captured.missed, hasGap: true } : EMPTY;
+}
 
 /** The latest requests that match a query. While paused, the stream is closed, and costs the balancer nothing. */
 export function useTail(query: string, isPaused: boolean): Tail {
   const [tail, setTail] = useState(EMPTY);
-  useEffect(() => setTail(EMPTY), [query]);
+  useEffect(() => setTail(restored(query)), [query]);
+
+  const captured = useRef<Captured>(undefined);
+  captured.current = { query, rows: tail.rows, missed: tail.missed };
+  useEffect(() => {
+    const save = () => store(STORAGE_KEY, captured.current);
+    addEventListener("pagehide", save);
+    return () => {
+      removeEventListener("pagehide", save);
+      save();
+    };
+  }, []);
+
   useEffect(() => {
     if (isPaused) return setTail(closed);
     const stop = new AbortController();

@@ -46,6 +46,10 @@ export interface Status {
   /** Absent without a receiver of notifications. */
   mutes?: Mute[] | null;
   orders: Order[];
+  /** The newest bans of operators. */
+  bans: Ban[];
+  bans_total: number;
+  stores_bans: boolean;
   /** Why a restart would lose orders and bans. */
   storage_error?: string;
 }
@@ -76,6 +80,7 @@ export interface Listener {
   http3: number;
   requests: number;
   errors: Counts;
+  server_errors: number;
   recent: Traffic;
   tls?: { min_version: string; failures: Counts };
 }
@@ -94,7 +99,9 @@ export interface Pool {
   name: string;
   algorithm: string;
   targets: number;
+  staged: number;
   available: number;
+  draining: boolean;
   last_resort: number;
   paused: boolean;
   maintenance: boolean;
@@ -133,6 +140,19 @@ export interface Target {
   connect_errors: number;
   answers: Counts;
   recent: Traffic;
+}
+
+export interface TargetOrigin {
+  store: "file" | "deployment" | "fleet" | "source" | "process";
+  listed_by?: "pool" | "discovery" | "agent" | "deployment" | "emergency" | "nothing";
+  state?: "enabled" | "draining" | "disabled";
+  file_weight: number | null;
+}
+
+export interface Deployment {
+  state: string;
+  message: string;
+  targets: string[];
 }
 
 export interface Problem {
@@ -258,6 +278,7 @@ export interface Ban {
   network: string;
   listener: string | null;
   expires_in_s: number;
+  age_s: number;
   reason: string | null;
   shared: boolean;
 }
@@ -404,6 +425,7 @@ export interface Agent {
   id: string;
   name: string | null;
   endpoint: string;
+  drained: boolean;
   nodes: string[];
   tunnels: number;
   streams: number;

@@ -85,7 +85,7 @@ async function changeTargets({ page, admin, open, press, dialog, agree }) {
   await choose("up", "Close connections");
   await agree([`connection close --pool app --target ${at}`], "Close all", "close-connections");
   await choose("up", "Remove");
-  await agree(["a reload brings it back"], "Remove", "remove-target");
+  await agree(["a reload does not bring it back"], "Remove", "remove-target");
   assert.equal(await known(), undefined);
   await checkAccess(page, "pool");
 }
@@ -224,18 +224,17 @@ async function deployAndPause({ page, admin, see, open }) {
   await page.getByText("This pool is paused").waitFor({ state: "detached" });
 }
 
-async function changeConfiguration({ page, admin, see, open, press, dialog, agree }) {
+async function changeConfiguration({ page, admin, see, open, press, dialog, agree, type }) {
   const algorithm = async () => (await api(admin, "GET", "pools/app")).algorithm;
   await open("Configuration");
   await see(/\d+ days left/);
   const written = readFileSync(file, "utf8");
   await press("Show what is running");
-  await page.getByRole("textbox", { name: /^Running/ }).waitFor();
-  await page.waitForFunction(() => document.querySelector("textarea").value !== "");
-  await page.getByRole("textbox").fill(written.replace('"app"', '"nowhere"'));
+  await page.getByRole("textbox", { name: "The running configuration" }).waitFor();
+  await type(written.replace('"app"', '"nowhere"'));
   await press("What would change?");
   await see('there is no pool "nowhere"');
-  await page.getByRole("textbox").fill(`${written.replace("/new/", "/store/")}algorithm = "maglev"`);
+  await type(`${written.replace("/new/", "/store/")}algorithm = "maglev"`);
   await press("What would change?");
   await see('what matches { path = "/store/**" } moves from pool app to split app 90, next 10');
   await press("Apply …");

@@ -48,8 +48,8 @@ ${tables}`);
 }
 
 /** Plans a text, and applies it. The dialog stays open. */
-async function apply({ page, press, dialog }, text, hasTrial = true) {
-  await page.getByRole("textbox").fill(text);
+async function apply({ page, press, dialog, type }, text, hasTrial = true) {
+  await type(text);
   await press("What would change?");
   await press("Apply …");
   await hands(page).unfold();
@@ -66,7 +66,7 @@ async function changeConfiguration(scene, [lb1, lb2], shared) {
   const stored = async () => (await lb2.api("fleet/config")).config;
   await open("Configuration");
   await see("The fleet has no configuration yet.");
-  await page.getByRole("textbox").fill(shared.replace('pool = "app"', 'pool = "nowhere"'));
+  await scene.type(shared.replace('pool = "app"', 'pool = "nowhere"'));
   await press("What would change?");
   await see('there is no pool "nowhere"');
   await apply(scene, shared);
@@ -83,11 +83,12 @@ async function changeConfiguration(scene, [lb1, lb2], shared) {
   await see("The change was withdrawn: on lb1");
   await picture(page, "fleet-withdrawn");
   await press("Close", dialog);
-  assert.deepEqual([await page.getByRole("textbox").inputValue(), await stored()], [failing, shared]);
+  await scene.hasText(failing);
+  assert.equal(await stored(), shared);
 
   // Another operator's change is not undone unnoticed.
   await lb2.api("pools/app/targets", { method: "POST", headers: { "content-type": "application/json" }, body: `{"address": "${(await origin("blue")).at}"}` });
-  await see("has changed since you began to edit revision 1");
+  await see("has changed since you began to edit it");
   assert.ok(await page.getByRole("button", { name: "Apply …" }).isDisabled());
   await checkAccess(page, "outdated draft");
   await picture(page, "fleet-outdated");
@@ -108,7 +109,7 @@ async function changeConfiguration(scene, [lb1, lb2], shared) {
   await press("1 step back …");
   await agree(["All nodes return to that shared configuration", "evenkeel rollback 1"], "Roll back", "rollback", true);
   assert.equal(await stored(), before);
-  await page.waitForFunction((text) => document.querySelector("textarea").value === text, before);
+  await scene.hasText(before);
   await picture(page, "fleet-configuration");
 
   await press("Reload this node's file");
@@ -180,7 +181,7 @@ async function story(browser) {
   await row(/^lb2/).waitFor({ state: "detached" });
   await picture(page, "fleet-store");
   await scene.open("Configuration");
-  await page.getByRole("textbox").fill(shared);
+  await scene.type(shared);
   await scene.press("What would change?");
   await see("nothing was changed, and the nodes keep serving");
   await picture(page, "fleet-store-editor");

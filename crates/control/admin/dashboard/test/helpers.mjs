@@ -7,6 +7,7 @@ import { createRequire } from "node:module";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { chromium } from "playwright-core";
 
 export const [program, pictures] = process.argv.slice(2);
@@ -98,6 +99,11 @@ export async function lookAtAllWidths(page, name) {
   }
 }
 
+/** Waits for a condition. */
+export async function until(holds) {
+  for (const begun = Date.now(); !(await holds()); await sleep(20)) assert.ok(Date.now() - begun < 30_000, `${holds} does not hold`);
+}
+
 /** What a user does again and again. */
 export function hands(page) {
   const dialog = page.getByRole("dialog").last();
@@ -112,6 +118,16 @@ export function hands(page) {
     dialog,
     press,
     unfold,
+    /** Replaces the text of the editor. */
+    async type(text) {
+      await page.locator(".editor").getByRole("textbox").press("ControlOrMeta+a");
+      await page.keyboard.insertText(text);
+    },
+    /** Waits until the editor has a text. That must be short, since the editor renders only the lines in view. */
+    async hasText(text) {
+      const shown = async () => (await page.locator(".cm-line").allTextContents()).join("\n");
+      await until(async () => (await shown()) === text).catch(async () => assert.equal(await shown(), text));
+    },
     async open(view) {
       const tab = (name) => page.getByRole("navigation").getByRole("link", { name, exact: true });
       const group = Object.keys(GROUPS).find((name) => GROUPS[name].includes(view));

@@ -144,7 +144,7 @@ async function doJobs({ page, open, press, dialog, agree }) {
   await edit("docs.localhost", () => field("Switch the site off").check());
   await page.getByText("Switched off", { exact: true }).waitFor();
   assert.equal(await status("docs.localhost", "/"), 503);
-  await edit("docs.localhost", () => field("Switch the site off").uncheck(), "`maintenance` no longer applies");
+  await edit("docs.localhost", () => field("Switch the site off").uncheck(), "maintenance no longer applies");
   assert.equal(await status("docs.localhost", "/"), 200);
 
   await edit("docs.localhost", async () => {
@@ -181,7 +181,7 @@ async function doJobs({ page, open, press, dialog, agree }) {
   await lookAtAllWidths(page, "first-site-plan");
 }
 
-async function onlyRead({ page, open, press, dialog }) {
+async function onlyRead({ page, open, press }) {
   const tokens = 'token.env = "TOKEN", read_token.env = "READ_TOKEN", group';
   writeFileSync(path("evenkeel.toml"), readFileSync(path("evenkeel.toml"), "utf8").replace("group", tokens));
   assert.ok((await page.request.post(`http://127.0.0.1:${admin}/api/v1/reload`)).ok());
@@ -190,9 +190,8 @@ async function onlyRead({ page, open, press, dialog }) {
   await press("Continue");
   await page.getByText("Read-only", { exact: true }).waitFor();
   await open("Bans");
-  await press("Add a ban");
-  await dialog.getByText("Your token only reads").waitFor();
-  assert.ok(await dialog.getByRole("button", { name: "Ban", exact: true }).isDisabled());
+  await page.getByText("Nobody is banned.").waitFor();
+  assert.equal(await page.getByRole("button", { name: "Add a ban" }).count(), 0);
   await lookAtAllWidths(page, "read-only");
 }
 

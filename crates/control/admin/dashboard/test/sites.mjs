@@ -151,12 +151,13 @@ async function readRows({ page, row }) {
   }
 }
 
-async function editFile({ page, open, press, agree }) {
+async function editFile({ page, open, press, agree, type, hasText }) {
   await open("Configuration");
-  assert.equal(await page.getByRole("textbox").inputValue(), text("evenkeel.toml"));
+  await hasText(text("evenkeel.toml"));
   await page.getByRole("combobox").selectOption("sites/docs.toml");
   const edited = `# The manual.\n${text("sites/docs.toml")}max_requests = 50\n`;
-  await page.getByRole("textbox", { name: "sites/docs.toml" }).fill(edited);
+  await hasText(text("sites/docs.toml"));
+  await type(edited);
   await press("What would change?");
   await page.getByText("route docs.localhost: max_requests unset → 50").waitFor();
   await lookAtAllWidths(page, "files");
@@ -166,7 +167,7 @@ async function editFile({ page, open, press, agree }) {
 }
 
 /** A site with a backup, a snippet and Windows line ends, whose files change while the user edits it. */
-async function editWhatIsInEffect({ page, open, press, dialog, agree }, { admin, port, target }) {
+async function editWhatIsInEffect({ page, open, press, dialog, agree, type }, { admin, port, target }) {
   const command = (...args) => promisify(execFile)(program, [...args, "--api", `127.0.0.1:${admin}`]);
   const field = (label) => dialog.getByLabel(label, { exact: true });
   const FILE = "sites/blog.toml";
@@ -226,7 +227,8 @@ targets = ['${target}', { address = "127.0.0.1:2", priority = 1 }] # with a back
   await open("Configuration");
   await page.getByRole("combobox").selectOption(FILE);
   const edited = text(FILE).replace("= 7", "= 8");
-  await page.getByRole("textbox", { name: FILE }).fill(edited.replaceAll("\r", ""));
+  await page.getByRole("textbox", { name: FILE }).waitFor();
+  await type(edited.replaceAll("\r", ""));
   await press("What would change?");
   await press("Save …");
   await agree([], "Save", "replace-file", true);

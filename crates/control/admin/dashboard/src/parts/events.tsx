@@ -7,7 +7,7 @@ import { Reason } from "./reason";
 const MAX_LINES = 20;
 
 export function Events({ events, max = 200 }: { events: Change[]; max?: number }) {
-  if (events.length === 0) return <p class="nothing">Nothing has changed since the process started.</p>;
+  if (events.length === 0) return <p class="nothing">No events.</p>;
   return (
     <>
       <ol class="events">

@@ -1,6 +1,6 @@
 // A search field that narrows a list.
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
+import { useParameter } from "../address";
 
 interface FieldProps {
   /** What is filtered, in the plural. */
@@ -25,7 +25,7 @@ export interface Filter<T> {
 
 /** `respell` gives a second spelling of a typed word, which matches too. */
 export function useFilter<T>(of: string, hint: string, rows: T[], text: (row: T) => unknown[], respell = (word: string) => word): Filter<T> {
-  const [typed, setTyped] = useState("");
+  const [typed, setTyped] = useParameter("filter");
   const words = typed.toLowerCase().split(/\s+/).filter(Boolean).map((word) => [word, respell(word)]);
   const matches = (row: T) => {
     const all = text(row).join(" ").toLowerCase();

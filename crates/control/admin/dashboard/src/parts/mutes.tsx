@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import { mute, unmute } from "../actions";
 import { moment } from "../format";
 import type { Mute } from "../types";
-import { Confirm } from "./confirm";
+import { ChangeButton, Confirm } from "./confirm";
 
 export function Mutes({ mutes }: { mutes: Mute[] }) {
   const [isAdding, setAdding] = useState(false);
@@ -13,10 +13,10 @@ export function Mutes({ mutes }: { mutes: Mute[] }) {
       {mutes.map(({ site, until }) => (
         <p key={site}>
           Notifications{site !== "*" && ` of ${site}`} are muted until {moment(until)}.{" "}
-          <button class="quiet" onClick={() => setEnding(site)}>Unmute …</button>
+          <ChangeButton class="quiet" onClick={() => setEnding(site)}>Unmute …</ChangeButton>
         </p>
       ))}
-      <p><button class="quiet" onClick={() => setAdding(true)}>Mute notifications …</button></p>
+      <p><ChangeButton class="quiet" onClick={() => setAdding(true)}>Mute notifications …</ChangeButton></p>
       {isAdding && <NewMute onClose={() => setAdding(false)} />}
       {ending && <Confirm action={unmute(ending)} onClose={() => setEnding(undefined)} />}
     </>

@@ -1,4 +1,5 @@
 // The tabs: one row of groups, and a second row with the views of the current group.
+import { isReadOnly } from "../api";
 import type { Overview } from "../types";
 
 interface View {
@@ -27,7 +28,7 @@ const GROUPS: Group[] = [
       { path: "listeners", label: "Listeners" },
       { path: "routes", label: "Routes", isUsed: ({ routes }) => routes.length > 0 },
       { path: "pools", label: "Pools", isUsed: ({ pools }) => pools.length > 0 },
-      { path: "explain", label: "Explain" },
+      { path: "explain", label: "Explain", isUsed: () => !isReadOnly() },
     ],
   },
   {
@@ -55,6 +56,13 @@ interface Props {
   overview: Overview;
   /** The path of the current view. It is shown even if its feature is unused. */
   view: string;
+}
+
+/** Why the address has no page, if that is so. */
+export function missingView({ overview, view }: Props): string | undefined {
+  if (view === "fleet" && !overview.status.fleet) return "This process is not a node of a fleet.";
+  if (view === "explain" && isReadOnly()) return "An explanation may show credentials, so it needs the admin token.";
+  return GROUPS.some(({ views }) => views.some(({ path }) => path === view)) ? undefined : "There is no such page.";
 }
 
 function shownGroups({ overview, view }: Props): Group[] {

@@ -29,7 +29,7 @@ export function ProblemList({ label, problems, shown }: { label: string; problem
     <ul aria-label={label}>
       {problems.slice(0, max).map((problem) => (
         <li>
-          <span class={`state ${problem.until ? "idle" : SEVERITY_TONES[problem.severity]}`}>{problem.until ? "ended" : problem.severity}</span> {problem.message}
+          <span class={`state ${problem.until ? "idle" : SEVERITY_TONES[problem.severity]}`}>{problem.until ? "ended" : problem.severity}</span> {withCode(problem.message)}
           <ProblemDetails problem={problem} />
         </li>
       ))}

@@ -1,9 +1,9 @@
 // The choice to write a change to the configuration file as well.
-import type { Status } from "../types";
+import type { Status, TargetOrigin } from "../types";
 
-/** A fleet has no such choice, because a shared pool is not in the node's file. */
-export function canSave(status: Status): boolean {
-  return status.config_file !== null && !status.fleet;
+/** A new target can be saved if the file lacks it, and a change of another one if the file has it. */
+export function canSave({ store, file_weight }: TargetOrigin, isNew: boolean, status: Status): boolean {
+  return store === "file" && (file_weight === null) === isNew && !status.fleet;
 }
 
 export function Save({ value, set }: { value: boolean; set: (value: boolean) => void }) {

@@ -1,6 +1,7 @@
 // Sortable tables that stay fast with ten thousand rows, because only some rows exist in the page.
 import type { ComponentChildren } from "preact";
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
+import { useParameter } from "../address";
 
 export interface Column<T> {
   name: string;
@@ -22,13 +23,22 @@ interface Props<T> {
   id: (row: T) => string | number;
   /** Shown if there are no rows. */
   nothing: string;
+  /** The parameter of the address that has the order, if a page has a second table. */
+  parameter?: string;
   /** If the API sorts the rows, and `rows` is only the part of them that begins at `offset`. */
-  part?: { offset: number; total: number; onView: (first: number, order: Order | undefined) => void };
+  part?: { offset: number; total: number; onView: (first: number) => void };
 }
 
 export interface Order {
   name: string;
   isDown: boolean;
+}
+
+/** The order in the address: the name of a column, after a minus sign if it descends. */
+export function useOrder(parameter = "sort"): [Order | undefined, (order: Order) => void] {
+  const [text, setText] = useParameter(parameter);
+  const order = useMemo(() => (text ? { name: text.replace(/^-/, ""), isDown: text.startsWith("-") } : undefined), [text]);
+  return [order, ({ name, isDown }) => setText(isDown ? `-${name}` : name)];
 }
 
 const ROW = 52;
@@ -38,14 +48,14 @@ const MAX_HEIGHT = 640;
 const SPARE = 6;
 
 /** Scrolls in a box of its own, and renders the rows in view. All rows have the same height. */
-export function Table<T>({ label, rows, columns, id, nothing, part }: Props<T>) {
-  const [order, setOrder] = useState<Order>();
+export function Table<T>({ label, rows, columns, id, nothing, parameter, part }: Props<T>) {
+  const [order, setOrder] = useOrder(parameter);
   const [top, setTop] = useState(0);
   const container = useRef<HTMLDivElement>(null);
   const sorted = useMemo(() => (part ? rows : sortRows(rows, columns, order)), [rows, order]);
   const { offset, total } = part ?? { offset: 0, total: rows.length };
   const first = Math.max(0, Math.min(Math.floor(top / ROW) - SPARE, total - 1));
-  useEffect(() => part?.onView(first, order), [first, order]);
+  useEffect(() => part?.onView(first), [first]);
   // A list that has become shorter has scrolled, or was made anew.
   useEffect(() => setTop(container.current?.scrollTop ?? 0), [total]);
   if (total === 0) return <p class="nothing">{nothing}</p>;
@@ -83,8 +93,8 @@ export function Table<T>({ label, rows, columns, id, nothing, part }: Props<T>) 
 const ROWS_PER_STEP = 250;
 
 /** Scrolls with the page, so cells can wrap. A button adds rows to a long list. */
-export function WrappingTable<T>({ label, rows, columns, id, nothing }: Omit<Props<T>, "part">) {
-  const [order, setOrder] = useState<Order>();
+export function WrappingTable<T>({ label, rows, columns, id, nothing }: Omit<Props<T>, "part" | "parameter">) {
+  const [order, setOrder] = useOrder();
   const [limit, setLimit] = useState(ROWS_PER_STEP);
   const sorted = useMemo(() => sortRows(rows, columns, order), [rows, order]);
   if (rows.length === 0) return <p class="nothing">{nothing}</p>;

@@ -3,13 +3,13 @@ import { useState } from "preact/hooks";
 import { move } from "../actions";
 import { count, span } from "../format";
 import { usePolled } from "../polling";
-import { Confirm } from "../parts/confirm";
+import { ChangeButton, Confirm } from "../parts/confirm";
 import { useFilter } from "../parts/filter";
 import { type Column, Table } from "../parts/table";
 import type { Agent, ClusterNode } from "../types";
 
 export function AgentsPage() {
-  const { data: agents, refresh } = usePolled<Agent[]>("agents", 2000);
+  const { data: agents, error, refresh } = usePolled<Agent[]>("agents", 2000);
   const nodes = usePolled<ClusterNode[]>("nodes").data ?? [];
   const [chosen, setChosen] = useState<Agent>();
   const destinations = nodes.filter(({ own, state, agents_address }) => !own && state === "active" && agents_address);
@@ -18,7 +18,13 @@ export function AgentsPage() {
     {
       name: "Agent",
       key: ({ name, id }) => name ?? id,
-      cell: ({ name, id }) => <div class="who"><b>{name ?? id}</b>{name && <small>{id}</small>}</div>,
+      cell: ({ name, id, drained, nodes }) => (
+        <div class="who">
+          <span><b>{name ?? id}</b> {drained && <span class="state warn">drained here</span>}</span>
+          {name && <small class="extra">{id}</small>}
+          <small class="brief">{nodes.join(", ")}</small>
+        </div>
+      ),
     },
     { name: "Endpoint", key: ({ endpoint }) => endpoint, cell: ({ endpoint }) => endpoint },
     { name: "Nodes", key: (one) => one.nodes.join(), cell: (one) => one.nodes.join(", ") || "–", isExtra: true },
@@ -27,18 +33,19 @@ export function AgentsPage() {
     { name: "Streams here", key: ({ streams }) => streams, cell: ({ streams }) => streams, isNumber: true, isExtra: true },
     {
       name: "Move",
-      cell: (one) => one.tunnels > 0 && destinations.length > 0 && <button aria-label={`Move ${one.id}`} onClick={() => setChosen(one)}>Move</button>,
+      cell: (one) => one.tunnels > 0 && destinations.length > 0 && <ChangeButton aria-label={`Move ${one.id}`} onClick={() => setChosen(one)}>Move</ChangeButton>,
     },
   ];
   return (
     <>
       <header class="title">
-        <div><h1>Agents</h1><p>{agents ? count(agents.length, "agent") : "Loading …"}</p></div>
+        <div><h1>Agents</h1>{agents && <p>{count(agents.length, "agent")}</p>}</div>
         {filter.field}
       </header>
       <section class="card">
         <Table label="All agents" rows={filter.shown} columns={columns} id={(one) => `${one.endpoint} ${one.id}`}
-          nothing={filter.noMatch ?? "No agent is connected."} />
+          nothing={agents ? filter.noMatch ?? "No agent is connected." : error?.message ?? "Loading …"} />
+        {agents?.some(({ tunnels }) => tunnels === 0) && <p class="more">An agent can be moved only on the dashboard of a node that it is connected to.</p>}
       </section>
       {chosen && <MoveDialog agent={chosen} destinations={destinations} onClose={() => { setChosen(undefined); refresh(); }} />}
     </>
@@ -46,7 +53,9 @@ export function AgentsPage() {
 }
 
 function MoveDialog({ agent, destinations, onClose }: { agent: Agent; destinations: ClusterNode[]; onClose: () => void }) {
-  const [to, setTo] = useState("");
+  const [chosen, setTo] = useState("");
+  // The chosen node may fail while the dialog is open.
+  const to = destinations.some(({ name }) => name === chosen) ? chosen : "";
   return (
     <Confirm action={move(agent, to)} onClose={onClose}>
       <label>Destination node

@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import { type Action, drainOrEnable } from "../actions";
 import { bytes, count, latency, span } from "../format";
 import { usePolled } from "../polling";
-import { Confirm } from "../parts/confirm";
+import { ChangeButton, Confirm } from "../parts/confirm";
 import { Events } from "../parts/events";
 import { useFilter } from "../parts/filter";
 import { Placement } from "../parts/placement";
@@ -11,6 +11,9 @@ import { Reason } from "../parts/reason";
 import { type Column, Table } from "../parts/table";
 import { nodeTone } from "../status";
 import type { Change, ClusterNode, NodeLink } from "../types";
+
+/** The last figure of a node that is gone says nothing about the present. */
+const load = ({ state }: ClusterNode, percent: number): string => (state === "unreachable" || state === "left" ? "–" : `${percent} %`);
 
 const NODE_COLUMNS: Column<ClusterNode>[] = [
   { name: "Node", key: ({ name }) => name, cell: (node) => <div class="who"><b>{node.name}</b><small>{node.own ? "this one" : node.address}</small></div> },
@@ -23,8 +26,8 @@ const NODE_COLUMNS: Column<ClusterNode>[] = [
   { name: "Zone", key: ({ zone }) => zone ?? "", cell: ({ zone }) => zone ?? "–", isExtra: true },
   { name: "Version", cell: ({ version }) => version, isExtra: true },
   { name: "Round trip", key: (node) => node.round_trip_us ?? 0, cell: (node) => latency(node.round_trip_us ?? 0), isNumber: true, isExtra: true },
-  { name: "CPU", key: ({ cpu_percent }) => cpu_percent, cell: ({ cpu_percent }) => `${cpu_percent} %`, isNumber: true, isExtra: true },
-  { name: "Memory", key: (node) => node.memory_percent, cell: (node) => `${node.memory_percent} %`, isNumber: true, isExtra: true },
+  { name: "CPU", key: ({ cpu_percent }) => cpu_percent, cell: (node) => load(node, node.cpu_percent), isNumber: true, isExtra: true },
+  { name: "Memory", key: (node) => node.memory_percent, cell: (node) => load(node, node.memory_percent), isNumber: true, isExtra: true },
   { name: "Share", cell: ({ share }) => share ?? "–", isNumber: true, isExtra: true },
   { name: "Tunnels", key: ({ tunnels }) => tunnels, cell: ({ tunnels }) => tunnels, isNumber: true },
 ];
@@ -46,23 +49,25 @@ export function ClusterPage({ events }: { events: Change[] }) {
     const text = nodes ? "This process is not part of a cluster. A [cluster] table in the configuration starts one." : "Loading …";
     return <header class="title"><div><h1>Cluster</h1><p>{text}</p></div></header>;
   }
-  const own = nodes.filter((node) => node.own).map(drainOrEnable)[0];
+  const hasOthers = nodes.some(({ own, state }) => !own && state === "active");
+  const own = nodes.filter((node) => node.own).map((node) => drainOrEnable(node, hasOthers))[0];
   const active = nodes.filter(({ state }) => state === "active").length;
   return (
     <>
       <header class="title">
         <div><h1>Cluster</h1><p>{active} of {count(nodes.length, "node")} active</p></div>
-        {own && <button onClick={() => setAction(own)}>{own.label} this node</button>}
+        {own && <ChangeButton onClick={() => setAction(own)}>{own.label} this node</ChangeButton>}
       </header>
       <Placement />
       <section class="card">
         <header><h2>Nodes</h2>{filter.field}</header>
         <Table label="All nodes" rows={filter.shown} columns={NODE_COLUMNS} id={({ name }) => name} nothing={filter.noMatch ?? ""} />
+        {nodes.length > 1 && <p class="more">To drain another node, open its own dashboard.</p>}
       </section>
       <div class="pair">
         <section class="card">
           <h2>Links from this node</h2>
-          <Table label="All links" rows={links} columns={LINK_COLUMNS} id={({ node, worker }) => `${node} ${worker}`}
+          <Table label="All links" parameter="links" rows={links} columns={LINK_COLUMNS} id={({ node, worker }) => `${node} ${worker}`}
             nothing="None. A link opens when a request needs an agent of another node." />
         </section>
         <section class="card">

@@ -1,17 +1,33 @@
 // The configuration: what is in use, and what another text would change.
 import { useEffect, useState } from "preact/hooks";
-import { type ApiError, send } from "../api";
+import { useParameter } from "../address";
+import { type ApiError, isReadOnly, send } from "../api";
 import { confirm, type Action, reload, replace, rollback } from "../actions";
 import { count, moment, span } from "../format";
 import { usePolled } from "../polling";
-import { Changes, Confirm, Problem } from "../parts/confirm";
-import { sharesChanges } from "../status";
-import type { Certificate, CertificateRenewal, Change, FleetStatus, Overview, Plan, Revision, Status } from "../types";
+import { ChangeButton, Confirm } from "../parts/confirm";
+import { DraftEditor } from "../parts/draft-editor";
+import { differsFromFiles, sharesChanges } from "../status";
+import type { Certificate, CertificateRenewal, Change, FleetStatus, Overview, Revision, Status } from "../types";
 import { FileEditor } from "./files";
 import { SharedEditor } from "./shared";
 
-export function ConfigurationPage({ overview: { status }, events }: { overview: Overview; events: Change[] }) {
-  return status.fleet ? <FleetConfiguration status={status} fleet={status.fleet} /> : <OwnConfiguration status={status} events={events} />;
+export function ConfigurationPage({ overview, events }: { overview: Overview; events: Change[] }) {
+  const { status } = overview;
+  return status.fleet ? <FleetConfiguration status={status} fleet={status.fleet} /> : <OwnConfiguration overview={overview} events={events} />;
+}
+
+const NEEDS_TOKEN = <p>The configuration may contain credentials, so showing it needs the admin token.</p>;
+
+/** Says so if the files are not what runs. */
+export function DiffersFromFiles({ overview }: { overview: Overview }) {
+  if (!differsFromFiles(overview)) return null;
+  return (
+    <p class="problem">
+      What runs differs from the files, because of a rollback or of changes that were not saved. Saving any file or site reloads all files, which
+      undoes that difference.
+    </p>
+  );
 }
 
 function FleetConfiguration({ status, fleet }: { status: Status; fleet: FleetStatus }) {
@@ -22,10 +38,10 @@ function FleetConfiguration({ status, fleet }: { status: Status; fleet: FleetSta
     <>
       <header class="title">
         <div><h1>Configuration</h1><p>Fleet {fleet.name}{file && ` · node ${fleet.node} also has its own file, ${file}`}</p></div>
-        {file && <button onClick={() => setReloading(true)}>Reload this node's file</button>}
+        {file && <ChangeButton onClick={() => setReloading(true)}>Reload this node's file</ChangeButton>}
       </header>
       <Certificates />
-      <SharedEditor fleet={fleet} />
+      {isReadOnly() ? NEEDS_TOKEN : <SharedEditor fleet={fleet} />}
       {!fleet.read_only && <Revisions status={status} onChosen={setAction} />}
       {isReloading && file && <ReloadDialog file={file} status={status} onClose={() => setReloading(false)} />}
       {action && <Confirm action={action} onClose={() => setAction(undefined)} />}
@@ -33,27 +49,31 @@ function FleetConfiguration({ status, fleet }: { status: Status; fleet: FleetSta
   );
 }
 
-function OwnConfiguration({ status, events }: { status: Status; events: Change[] }) {
+function OwnConfiguration({ overview, events }: { overview: Overview; events: Change[] }) {
+  const { status } = overview;
   const [action, setAction] = useState<Action>();
   const [isReloading, setReloading] = useState(false);
-  const [wantsRunning, setWantsRunning] = useState(false);
+  const [shown, setShown] = useParameter("show");
   const file = status.config_file;
-  const showsFiles = file !== null && !wantsRunning;
+  const showsFiles = file !== null && shown !== "running";
   // Another operator, or an automatic rollback, may replace the configuration.
   const version = events.find(({ kind }) => kind === "config")?.sequence;
   return (
     <>
       <header class="title">
         <div><h1>Configuration</h1><p>{file ?? "This process was started without a file."}</p></div>
-        {file && <button class="main" onClick={() => setReloading(true)}>Reload the file</button>}
+        {file && <ChangeButton class="main" onClick={() => setReloading(true)}>Reload the file</ChangeButton>}
       </header>
-      <section class="card" aria-labelledby="text">
-        <header>
-          <h2 id="text">{showsFiles ? "Your files" : "Running configuration, expanded and with run-time changes"}</h2>
-          {file && <button onClick={() => setWantsRunning(showsFiles)}>{showsFiles ? "Show what is running" : "Show the files"}</button>}
-        </header>
-        {showsFiles ? <FileEditor version={version} /> : <RunningEditor version={version} />}
-      </section>
+      <DiffersFromFiles overview={overview} />
+      {isReadOnly() ? NEEDS_TOKEN : (
+        <section class="card" aria-labelledby="text">
+          <header>
+            <h2 id="text">{showsFiles ? "Your files" : "Running configuration, expanded and with run-time changes"}</h2>
+            {file && <button onClick={() => setShown(showsFiles ? "running" : "")}>{showsFiles ? "Show what is running" : "Show the files"}</button>}
+          </header>
+          {showsFiles ? <FileEditor version={version} /> : <RunningEditor version={version} />}
+        </section>
+      )}
       <Revisions status={status} onChosen={setAction} />
       <Certificates />
       {isReloading && file && <ReloadDialog file={file} status={status} onClose={() => setReloading(false)} />}
@@ -64,51 +84,20 @@ function OwnConfiguration({ status, events }: { status: Status; events: Change[]
 
 /** Edits the running configuration, and leaves the files as they are. */
 function RunningEditor({ version }: { version: number | undefined }) {
-  const [{ current, text }, setTexts] = useState({ current: "", text: "" });
-  const [plan, setPlan] = useState<Plan>();
+  const [running, setRunning] = useState<{ text: string; etag: string | null }>();
   const [error, setError] = useState<ApiError>();
-  const [action, setAction] = useState<Action>();
-  const load = async (keepsEdits: boolean) => {
-    const response = await send({ method: "GET", path: "config" });
-    const loaded = await response.text();
-    setTexts((old) => ({ current: loaded, text: keepsEdits && old.text !== old.current ? old.text : loaded }));
-  };
-  useEffect(() => void load(true).catch(setError), [version]);
-  const setText = (edited: string) => {
-    setTexts((old) => ({ ...old, text: edited }));
-    setPlan(undefined);
-  };
-  const compare = async () => {
-    setError(undefined);
-    setPlan(undefined);
+  const load = async () => {
     try {
-      const response = await send(replace(text).dryRun!);
-      setPlan(await response.json());
+      const response = await send({ method: "GET", path: "config" });
+      setRunning({ text: await response.text(), etag: response.headers.get("etag") });
     } catch (error) {
       setError(error as ApiError);
     }
   };
-  const isChanged = text !== current;
-  const done = (isDone: boolean) => {
-    setAction(undefined);
-    if (!isDone) return;
-    setPlan(undefined);
-    load(false).catch(setError);
-  };
-  return (
-    <>
-      <textarea aria-labelledby="text" spellcheck={false} rows={Math.min(32, text.split("\n").length + 1)} value={text}
-        onInput={(event) => setText(event.currentTarget.value)} />
-      {error && <Problem error={error} />}
-      {plan && <Changes plan={plan} />}
-      <footer>
-        {isChanged && <button onClick={() => setText(current)}>Discard</button>}
-        <button disabled={!isChanged} onClick={compare}>What would change?</button>
-        <button class="main" disabled={!isChanged || !plan} onClick={() => setAction(replace(text))}>Apply …</button>
-      </footer>
-      {action && <Confirm action={action} onClose={done} />}
-    </>
-  );
+  useEffect(() => void load(), [version]);
+
+  if (!running) return <p class="nothing">{error?.message ?? "Loading …"}</p>;
+  return <DraftEditor name="running" title="The running configuration" stored={running.text} reload={load} actionFor={(text) => replace(text, running.etag)} />;
 }
 
 function ReloadDialog({ file, status, onClose }: { file: string; status: Status; onClose: (isDone: boolean) => void }) {
@@ -132,7 +121,7 @@ export function Unconfirmed({ left }: { left: number | null }) {
     <>
       {left !== null && (
         <aside class="unconfirmed" aria-label="Unconfirmed configuration">
-          This configuration will be rolled back in {span(left)}. <button onClick={() => setOpen(true)}>Keep it …</button>
+          This configuration will be rolled back in {span(left)}. <ChangeButton onClick={() => setOpen(true)}>Keep it …</ChangeButton>
         </aside>
       )}
       {isOpen && <Confirm action={confirm} onClose={() => setOpen(false)} />}
@@ -154,7 +143,7 @@ function Revisions({ status, onChosen }: { status: Status; onChosen: (action: Ac
       <ol class="rejections revisions">
         {data.map(({ steps, until, changes }) => (
           <li key={steps}>
-            <button onClick={() => onChosen(rollback(steps, status))}>{count(steps, "step")} back …</button>
+            {isReadOnly() ? <b>{steps}</b> : <button onClick={() => onChosen(rollback(steps, status))}>{count(steps, "step")} back …</button>}
             <div>
               In use until {moment(until)}, replaced by {isShared && changes.length === 0 ? "a text with the same settings." : "these changes:"}
               {changes.map((line) => <small>{line}</small>)}

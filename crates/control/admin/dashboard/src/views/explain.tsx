@@ -1,7 +1,8 @@
 // How a request would be handled, and why. Nothing is sent to a target.
 import type { ComponentChildren } from "preact";
-import { useState } from "preact/hooks";
-import { type ApiError, send } from "../api";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { fillForm, only, setParameters, useView } from "../address";
+import { ApiError, send } from "../api";
 import type { Action } from "../actions";
 import { Equivalents, Problem } from "../parts/confirm";
 import { Reason, StateMark } from "../parts/reason";
@@ -9,10 +10,23 @@ import type { Explanation, Overview } from "../types";
 
 type ExplainRequest = Pick<Action, "call" | "line">;
 
+/** The fields that are part of the address. Headers may have credentials. */
+const LINKED_FIELDS = ["request", "from", "listener"];
+
+/** Completes what was typed, such as `post example.com/cart`. */
+function requestLine(written: string): string {
+  const [first = "", ...rest] = written.split(/\s+/);
+  if (/^(tcp|udp|dns)$/i.test(first) && rest.length > 0) return [first.toLowerCase(), ...rest].join(" ");
+
+  const [method, url] = rest.length > 0 ? [first.toUpperCase(), rest.join(" ")] : ["GET", first];
+  const startsWithHost = /^[^/]*[.:]|^localhost/.test(url) && !url.includes("://");
+  return `${method} ${startsWithHost ? "http://" : ""}${url}`;
+}
+
 function explainRequest(form: FormData): ExplainRequest {
   const field = (name: string) => String(form.get(name)).trim();
   const [written, listener, from] = [field("request"), field("listener"), field("from")];
-  const request = written.includes(" ") ? written : `GET ${written}`;
+  const request = requestLine(written);
   const headers = field("headers").split("\n").map((line) => line.trim()).filter(Boolean);
   const body = { request, ...(headers.length && { headers }), ...(from && { from }), ...(listener && { listener }) };
   const options = [...headers.map((line) => ["-H", line]), ["--from", from], ["--listener", listener]].filter(([, value]) => value);
@@ -21,20 +35,34 @@ function explainRequest(form: FormData): ExplainRequest {
 
 export function ExplainPage({ overview }: { overview: Overview }) {
   const [{ submitted, response, error }, setResult] = useState<{ submitted?: ExplainRequest; response?: Explanation; error?: ApiError }>({});
-  const submit = async (event: Event) => {
-    event.preventDefault();
-    const submitted = explainRequest(new FormData(event.currentTarget as HTMLFormElement));
+  const form = useRef<HTMLFormElement>(null);
+  const explain = async () => {
+    const submitted = explainRequest(new FormData(form.current!));
     try {
       setResult({ submitted, response: await (await send(submitted.call)).json() });
     } catch (error) {
-      setResult({ error: error as ApiError });
+      const { reason, message, problems } = error as ApiError;
+      setResult({ error: new ApiError(reason, message.replace("with --listener", "as the listener"), problems) });
     }
+  };
+
+  const query = only(useView().query, LINKED_FIELDS);
+  const [submissions, setSubmissions] = useState(0);
+  useLayoutEffect(() => {
+    fillForm(form.current!, query, LINKED_FIELDS);
+    if (new URLSearchParams(query).has("request")) explain();
+  }, [query, submissions]);
+  const submit = (event: Event) => {
+    event.preventDefault();
+    const fields = new FormData(form.current!);
+    setParameters(Object.fromEntries(LINKED_FIELDS.map((name) => [name, String(fields.get(name)).trim() || null])));
+    setSubmissions(submissions + 1);
   };
   return (
     <>
       <header class="title"><div><h1>Explain</h1><p>How a request would be handled now. Nothing is sent or counted.</p></div></header>
       <div class="pair">
-        <form class="card stack" onSubmit={submit}>
+        <form ref={form} class="card stack" onSubmit={submit}>
           <label>Request <input name="request" required placeholder="GET https://example.com/shop, tcp :3306, udp :53" /></label>
           <label>Headers, one per line <textarea name="headers" rows={3} spellcheck={false} placeholder="x-canary: 1" /></label>
           <label>Address of the client <input name="from" placeholder="127.0.0.1" /></label>

@@ -3,8 +3,9 @@ import { useState } from "preact/hooks";
 import { type Action, forget } from "../actions";
 import { count, short } from "../format";
 import { usePolled } from "../polling";
-import { Confirm } from "../parts/confirm";
+import { ChangeButton, Confirm } from "../parts/confirm";
 import { useFilter } from "../parts/filter";
+import { withCode } from "../parts/problems";
 import { type Column, Table } from "../parts/table";
 import { FLEET_TONES } from "../status";
 import type { Fleet, FleetNode, FleetStatus, FleetTraffic } from "../types";
@@ -25,7 +26,7 @@ export function FleetPage({ status }: { status: FleetStatus }) {
     <>
       <header class="title"><div><h1>Fleet {name}</h1><p>{describe(fleet)}</p></div></header>
       {store_error && <p class="problem fleet-problem" role="alert">The store cannot be used: {store_error}</p>}
-      {warnings.map((text) => <p key={text} class="problem fleet-problem">{text}</p>)}
+      {warnings.map((text) => <p key={text} class="problem fleet-problem">{withCode(text)}</p>)}
       {fleet.change && <p role="status">Node {fleet.change.node} is trying a change of the shared configuration.</p>}
       <section class="card">
         <header><h2>Nodes</h2>{filter.field}</header>
@@ -64,7 +65,7 @@ function columns({ status, nodes, traffic }: Fleet, onChosen: (action: Action) =
   const stateMark = ({ state }: FleetNode) => <span class={`state ${FLEET_TONES[state]}`}>{state}</span>;
   const change: Column<FleetNode> = {
     name: "Change",
-    cell: (node) => node.state === "unreachable" && <button aria-label={`Forget ${node.name}`} onClick={() => onChosen(forget(node))}>Forget</button>,
+    cell: (node) => node.state === "unreachable" && <ChangeButton aria-label={`Forget ${node.name}`} onClick={() => onChosen(forget(node))}>Forget</ChangeButton>,
   };
 
   return [

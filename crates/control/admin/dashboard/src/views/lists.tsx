@@ -4,8 +4,9 @@ import { count, latency, percent, short } from "../format";
 import { Charts } from "../parts/charts";
 import { useFilter } from "../parts/filter";
 import { type Column, Table } from "../parts/table";
+import { useRoutes } from "../routes";
 import type { Change, Listener, Overview, Pool, Route, Traffic } from "../types";
-import { poolTone, rejections } from "../status";
+import { availability, poolTone, rejections } from "../status";
 import { RejectionList } from "./overview";
 
 function statColumn(name: string, value: (recent: Traffic) => number, text: (value: number, recent: Traffic) => string): Column<{ recent?: Traffic }> {
@@ -41,10 +42,10 @@ export function PoolsPage({ overview }: { overview: Overview }) {
     link("Pool", "pools"),
     {
       name: "Targets up",
-      key: ({ available, targets }) => available - targets,
+      key: ({ available, targets, staged }) => available + staged - targets,
       cell: (pool) => (
         <span class={`state ${poolTone(overview, pool)}`}>
-          {pool.available} of {pool.targets}{pool.paused && ", paused"}{pool.deployed && ", deployed"}
+          {availability(pool)}{pool.staged > 0 && ", deploying"}{pool.paused && ", paused"}{pool.deployed && ", deployed"}
         </span>
       ),
     },
@@ -93,14 +94,8 @@ function useRouteFilter(routes: Route[]) {
   return useFilter("routes", "name, host, path or pool", routes, ({ route, listener, when, action }) => [route, listener, when, action]);
 }
 
-/** Says so if the overview has only some of a listener's routes. */
-function OmittedRoutes({ listener, routes }: { listener: Listener; routes: Route[] }) {
-  const known = routes.filter((route) => route.listener === listener.name).length;
-  if (listener.routes <= known) return null;
-  return <p>These are the first {known} of {listener.routes} routes of {listener.name}; <code>evenkeel route list {listener.name}</code> has all.</p>;
-}
-
-export function RoutesPage({ overview: { routes, listeners } }: { overview: Overview }) {
+export function RoutesPage({ overview }: { overview: Overview }) {
+  const { routes, isPartial } = useRoutes(overview);
   const filter = useRouteFilter(routes);
   const listener: Column<Route> = {
     name: "Listener",
@@ -113,8 +108,7 @@ export function RoutesPage({ overview: { routes, listeners } }: { overview: Over
       <header class="title"><h1>Routes</h1>{filter.field}</header>
       <section class="card">
         <Table label="All routes" rows={filter.shown} columns={[ROUTE, listener, ...ROUTE_DETAILS]} id={(one) => `${one.listener} ${one.route}`}
-          nothing={filter.noMatch ?? "No listener has routes."} />
-        {listeners.map((one) => <OmittedRoutes key={one.name} listener={one} routes={routes} />)}
+          nothing={isPartial ? "Loading …" : filter.noMatch ?? "No listener has routes."} />
       </section>
     </>
   );
@@ -122,7 +116,8 @@ export function RoutesPage({ overview: { routes, listeners } }: { overview: Over
 
 export function ListenerPage({ name, overview, events }: { name: string; overview: Overview; events: Change[] }) {
   const listener = overview.listeners.find((known) => known.name === name);
-  const filter = useRouteFilter(overview.routes.filter((route) => route.listener === name));
+  const { routes, isPartial } = useRoutes(overview);
+  const filter = useRouteFilter(routes.filter((route) => route.listener === name));
   if (!listener) return <p class="nothing">There is no listener {name}. <a href="#/">Back to the overview</a></p>;
   return (
     <>
@@ -133,11 +128,10 @@ export function ListenerPage({ name, overview, events }: { name: string; overvie
       <section class="card" aria-labelledby="routes">
         <header><h2 id="routes">Routes</h2>{filter.noMatch && filter.field}</header>
         <Table label="All routes" rows={filter.shown} columns={[ROUTE, ...ROUTE_DETAILS]} id={({ route }) => route}
-          nothing={filter.noMatch ?? "This listener has no routes."} />
-        <OmittedRoutes listener={listener} routes={overview.routes} />
+          nothing={isPartial ? "Loading …" : filter.noMatch ?? "This listener has no routes."} />
         {listener.pool && <p class="more">Requests that match no route go to pool <a href={`#/pools/${listener.pool}`}>{listener.pool}</a>.</p>}
       </section>
-      <RejectionList found={rejections({ listeners: [listener], targets: [] })} />
+      <RejectionList found={rejections([listener])} />
     </>
   );
 }

@@ -1,6 +1,6 @@
 // Asks for the token, once.
 import { useState } from "preact/hooks";
-import { read, type ApiError, setToken } from "../api";
+import { type ApiError, checkToken, setToken } from "../api";
 
 export function Login({ isWrong, onDone }: { isWrong: boolean; onDone: () => void }) {
   const [token, setText] = useState("");
@@ -8,9 +8,9 @@ export function Login({ isWrong, onDone }: { isWrong: boolean; onDone: () => voi
   const [problem, setProblem] = useState(isWrong ? "The token is no longer valid." : "");
   const enter = async (event: Event) => {
     event.preventDefault();
-    setToken(token.trim(), isRemembered);
     try {
-      await read("status");
+      await checkToken(token.trim());
+      setToken(token.trim(), isRemembered);
       onDone();
     } catch (error) {
       const { reason, message } = error as ApiError;

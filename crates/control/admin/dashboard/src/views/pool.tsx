@@ -1,19 +1,21 @@
 // One pool: its traffic and its targets, which can be changed here.
 import { useMemo, useRef, useState } from "preact/hooks";
 import { segment } from "../api";
-import { add } from "../actions";
+import { useParameter } from "../address";
 import { count, latency, percent, short } from "../format";
 import { usePolled } from "../polling";
 import { Charts } from "../parts/charts";
-import { Confirm } from "../parts/confirm";
+import { ChangeButton, Confirm } from "../parts/confirm";
+import { RunningDeployment } from "../parts/deployment";
 import { FilterField } from "../parts/filter";
 import { Reason, StateMark } from "../parts/reason";
 import { canSave, Save } from "../parts/save";
-import { type Column, type Order, Table } from "../parts/table";
-import { targetTitle } from "../status";
-import type { Change, Overview, Status, Target } from "../types";
+import { type Column, Table, useOrder } from "../parts/table";
+import { availability, targetTitle } from "../status";
+import { add } from "../target-actions";
+import type { Change, Overview, Target, TargetOrigin } from "../types";
 import { SlowRequests } from "./slow";
-import { TargetDialog } from "./target";
+import { TargetDialog, useOrigin } from "./target";
 
 interface Props {
   name: string;
@@ -25,7 +27,8 @@ export function PoolPage({ name, overview, events }: Props) {
   const pool = overview.pools.find((known) => known.name === name);
   const [opened, setOpened] = useState<Target>();
   const [isAdding, setAdding] = useState(false);
-  const [wanted, setWanted] = useState("");
+  const [wanted, setWanted] = useParameter("filter");
+  const origin = useOrigin(name, "").data;
   const own = useMemo(() => events.filter((event) => event.pool === name), [events, name]);
   const targets = useTargets(pool ? name : null, wanted.trim());
   if (!pool) return <p class="nothing">There is no pool {name}. <a href="#/">Back to the overview</a></p>;
@@ -41,13 +44,16 @@ export function PoolPage({ name, overview, events }: Props) {
       <header class="title">
         <div>
           <h1>{name}</h1>
-          <p>{pool.available} of {pool.targets} targets up · {facts.filter(Boolean).join(" · ")}</p>
+          <p>{availability(pool)} targets up · {facts.filter(Boolean).join(" · ")}</p>
         </div>
-        <button class="main" onClick={() => setAdding(true)}>Add a target</button>
+        {origin && origin.store !== "source" && <ChangeButton class="main" onClick={() => setAdding(true)}>Add a target</ChangeButton>}
       </header>
       {pool.paused && (
         <p class="problem">This pool is paused, and holds {count(pool.waiting, "request")}. To continue: <code>evenkeel pool resume {name}</code></p>
       )}
+      {pool.draining && <p class="problem">This pool is drained, so its targets get no new work. To end that: <code>evenkeel pool enable {name}</code></p>}
+      {pool.maintenance && <p class="problem">This pool is in maintenance. To end that: <code>evenkeel maintenance off {name}</code></p>}
+      <RunningDeployment pool={pool} />
       {pool.discovery?.fault && <p class="problem">{pool.discovery.fault}</p>}
       <Charts of={`pool=${segment(name)}`} events={own} uptime={overview.status.uptime_s} />
       <section class="card" aria-labelledby="targets">
@@ -56,11 +62,11 @@ export function PoolPage({ name, overview, events }: Props) {
           {(pool.targets > 10 || wanted) && <FilterField of="targets" hint="name, address, state or reason" value={wanted} onInput={setWanted} />}
         </header>
         <Table label="All targets" rows={targets.rows ?? []} part={targets} columns={columns(setOpened)} id={({ id }) => id}
-          nothing={targets.rows ? "No targets." : "Loading …"} />
+          nothing={targets.rows ? (wanted ? "Nothing matches the filter." : "No targets.") : "Loading …"} />
       </section>
       <SlowRequests pool={name} />
       {target && <TargetDialog target={target} overview={overview} onClose={done} />}
-      {isAdding && <AddDialog pool={name} status={overview.status} onClose={done} />}
+      {isAdding && origin && <AddDialog pool={name} ofPool={origin} overview={overview} onClose={done} />}
     </>
   );
 }
@@ -76,18 +82,15 @@ const SORT_KEYS: Record<string, string> = {
 /** The targets around those in view. The last ones stay until others have arrived. */
 function useTargets(pool: string | null, search: string) {
   const [offset, setOffset] = useState(0);
-  const [order, setOrder] = useState<Order>();
+  const [order] = useOrder();
   const sortKey = order && SORT_KEYS[order.name];
-  const sort = sortKey ?? (order?.name === "Target" ? "address" : "state");
+  const sort = sortKey ?? (order?.name === "Target" ? "name" : "state");
   const reverse = order !== undefined && order.isDown !== Boolean(sortKey);
   const query = `search=${encodeURIComponent(search)}&sort=${sort}&reverse=${reverse}&offset=${offset}&limit=${2 * BLOCK}`;
   const { data, total, refresh } = usePolled<Target[]>(pool && `pools/${segment(pool)}/targets?${query}`);
   const last = useRef({ rows: data, offset, total });
   if (data) last.current = { rows: data, offset, total };
-  const onView = (first: number, wanted: Order | undefined) => {
-    setOffset(first - (first % BLOCK));
-    setOrder(wanted);
-  };
+  const onView = (first: number) => setOffset(first - (first % BLOCK));
   return { ...last.current, onView, refresh };
 }
 
@@ -95,7 +98,7 @@ function columns(open: (target: Target) => void): Column<Target>[] {
   return [
     {
       name: "Target",
-      key: ({ address }) => address,
+      key: targetTitle,
       cell: (target) => (
         <div class="who">
           <span><b>{targetTitle(target)}</b>{target.name && <small> {target.address}</small>}</span>
@@ -119,18 +122,21 @@ function columns(open: (target: Target) => void): Column<Target>[] {
     { name: "In progress", key: ({ in_flight }) => in_flight, cell: ({ in_flight }) => short(in_flight), isNumber: true, isExtra: true },
     {
       name: "Change",
-      cell: (target) => <button aria-label={`Change ${target.address}`} onClick={() => open(target)}>Change</button>,
+      cell: (target) => <ChangeButton aria-label={`Change ${target.address}`} onClick={() => open(target)}>Change</ChangeButton>,
     },
   ];
 }
 
-function AddDialog({ pool, status, onClose }: { pool: string; status: Status; onClose: () => void }) {
+function AddDialog({ pool, ofPool, overview, onClose }: { pool: string; ofPool: TargetOrigin; overview: Overview; onClose: () => void }) {
   const [address, setAddress] = useState("");
   const [name, setName] = useState("");
   const [weight, setWeight] = useState(1);
-  const [save, setSave] = useState(false);
+  const [wantsSave, setSave] = useState(false);
+  const origin = useOrigin(pool, address).data ?? ofPool;
+  const offersSave = canSave(origin, true, overview.status);
+  const save = offersSave && wantsSave;
   return (
-    <Confirm action={add(pool, { address, name, weight }, save, status)} onClose={onClose}>
+    <Confirm action={add({ pool, address, name, weight }, save, origin, overview)} onClose={onClose}>
       <label>Address
         <input required autofocus placeholder="10.0.0.7:8080" value={address} onInput={(event) => setAddress(event.currentTarget.value)} />
       </label>
@@ -140,7 +146,7 @@ function AddDialog({ pool, status, onClose }: { pool: string; status: Status; on
       <label>Weight
         <input type="number" min="0" max="1000" required value={weight} onInput={(event) => setWeight(event.currentTarget.valueAsNumber || 0)} />
       </label>
-      {canSave(status) && <Save value={save} set={setSave} />}
+      {offersSave && <Save value={save} set={setSave} />}
     </Confirm>
   );
 }

@@ -1,69 +1,24 @@
 // The editor of a fleet's shared configuration.
 import { useEffect, useState } from "preact/hooks";
-import { type ApiError, send } from "../api";
 import { replaceShared } from "../actions";
 import { usePolled } from "../polling";
-import { Changes, Confirm, Problem, readPlan } from "../parts/confirm";
-import type { FleetConfig, FleetStatus, Plan } from "../types";
-
-/** An edited text, and the configuration from which the edits began. */
-interface Draft {
-  text: string;
-  base: FleetConfig;
-}
+import { Confirm } from "../parts/confirm";
+import { type DialogProps, DraftEditor } from "../parts/draft-editor";
+import type { FleetConfig, FleetStatus } from "../types";
 
 export function SharedEditor({ fleet }: { fleet: FleetStatus }) {
   // The text may have 1 MiB, so we mainly follow the revision.
   const { data: stored, error: readError, refresh } = usePolled<FleetConfig>("fleet/config", 30_000);
   useEffect(refresh, [fleet.revision, fleet.store_error]);
-
-  const [draft, setDraft] = useState<Draft>();
-  const [checked, setChecked] = useState<{ draft: Draft; plan?: Plan; error?: ApiError }>();
-  const [applying, setApplying] = useState<FleetConfig>();
-  // A draft ends once it is stored, which may be after its dialog was closed. A withdrawn one stays.
-  useEffect(() => setDraft((old) => (old?.text === stored?.config ? undefined : old)), [stored?.config]);
   if (!stored) return <p class="nothing">{readError?.message ?? "Loading …"}</p>;
 
-  const text = draft?.text ?? stored.config;
-  const isOutdated = draft !== undefined && draft.base.config !== stored.config;
-  // A drain also makes a revision, but leaves the text as it was read.
-  const base = isOutdated ? draft.base : stored;
-  const edited = { config: text, revision: base.revision };
-  const { plan, error } = (!isOutdated && checked?.draft === draft && checked) || {};
-
-  const edit = (text: string) => setDraft(text === stored.config ? undefined : { text, base });
-  const compare = async () => {
-    if (!draft) return;
-    setChecked(undefined);
-    try {
-      setChecked({ draft, plan: await readPlan(await send(replaceShared(edited, true).dryRun!)) });
-    } catch (error) {
-      setChecked({ draft, error: error as ApiError });
-    }
-  };
+  const { config, revision } = stored;
   return (
     <section class="card" aria-labelledby="text">
-      <h2 id="text">Shared configuration{stored.revision > 0 && `, revision ${stored.revision}`}</h2>
+      <h2 id="text">Shared configuration{revision > 0 && `, revision ${revision}`}</h2>
       <Notices fleet={fleet} />
-      <textarea aria-labelledby="text" spellcheck={false} readOnly={fleet.read_only} value={text}
-        rows={Math.max(4, Math.min(32, text.split("\n").length + 1))} onInput={(event) => edit(event.currentTarget.value)} />
-      {isOutdated && !applying && (
-        <div class="problem" role="alert">
-          <p>The shared configuration has changed since you began to edit revision {base.revision}. Your text would undo that change.</p>
-          <details><summary>Revision {stored.revision}</summary><pre tabIndex={0}>{stored.config}</pre></details>
-        </div>
-      )}
-      {error && <Problem error={error} />}
-      {plan && <Changes plan={plan} />}
-      {!fleet.read_only && (
-        <footer>
-          {draft && <button onClick={() => setDraft(undefined)}>Discard</button>}
-          {isOutdated && <button onClick={() => setDraft({ text, base: stored })}>Keep my text</button>}
-          <button disabled={!draft || isOutdated} onClick={compare}>What would change?</button>
-          <button class="main" disabled={!plan} onClick={() => setApplying(edited)}>Apply …</button>
-        </footer>
-      )}
-      {applying && <ApplyDialog edited={applying} onClose={() => { setApplying(undefined); refresh(); }} />}
+      <DraftEditor name="shared" title="The shared configuration" stored={config} isReadOnly={fleet.read_only} reload={refresh}
+        actionFor={(text) => replaceShared({ config: text, revision }, true)} dialog={(props) => <ApplyDialog {...props} revision={revision} />} />
     </section>
   );
 }
@@ -79,7 +34,9 @@ function Notices({ fleet: { read_only, revision, store_error, rejection } }: { f
   );
 }
 
-function ApplyDialog({ edited, onClose }: { edited: FleetConfig; onClose: () => void }) {
+function ApplyDialog({ text, revision, onClose }: DialogProps & { revision: number }) {
+  // A later revision must reject the text, so the dialog keeps the one that it was opened with.
+  const [edited] = useState<FleetConfig>({ config: text, revision });
   const [hasTrial, setTrial] = useState(true);
   return (
     <Confirm action={replaceShared(edited, hasTrial)} onClose={onClose}>

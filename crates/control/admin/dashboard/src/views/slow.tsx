@@ -1,6 +1,6 @@
 // "Why was it slow?": what the flight recorder has kept.
 import { segment } from "../api";
-import { count, latency, moment } from "../format";
+import { count, latency, moment, pathText } from "../format";
 import { usePolled } from "../polling";
 import { Reason } from "../parts/reason";
 import type { RecordedRequest, Slow } from "../types";
@@ -22,7 +22,7 @@ export function SlowPage() {
 export function SlowRequests({ pool }: { pool?: string }) {
   const { data } = usePolled<Slow>(pool ? `slow?pool=${segment(pool)}` : "slow", 2000);
   const paths = data?.paths.map((one): Ranked => ({
-    figure: latency(one.median_us), name: one.request, note: `About ${count(one.requests, "request")} to ${one.site}`,
+    figure: latency(one.median_us), name: pathText(one.request), note: `About ${count(one.requests, "request")} to ${one.site}`,
   }));
   const clients = data?.clients.map((one): Ranked => ({
     figure: `${one.percent} %`, name: one.client, note: `About ${count(one.requests, "request")}`,
@@ -72,7 +72,7 @@ function Request({ one }: { one: RecordedRequest }) {
     <li>
       <b>{latency(one.total_us)}</b>
       <div>
-        <span>{one.request ?? "A client"} → {one.target ?? "no target"} in {one.pool}{one.status && `: ${one.status}`}</span>
+        <span>{pathText(one.request ?? "A client")} → {one.target ?? "no target"} in {one.pool}{one.status && `: ${one.status}`}</span>
         <div class="phases" aria-hidden="true">
           {phases.map(([key]) => <i key={key} class={key} style={{ flexGrow: one.phases[key] }} />)}
         </div>

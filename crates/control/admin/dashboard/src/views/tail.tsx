@@ -1,32 +1,40 @@
 // Requests as they end, like `evenkeel tail`.
-import { useState } from "preact/hooks";
-import { clock, count, latency } from "../format";
+import { useEffect, useRef } from "preact/hooks";
+import { type Changes, fillForm, only, setParameters, useParameter, useView } from "../address";
+import { clock, count, latency, pathText } from "../format";
 import { Problem } from "../parts/confirm";
 import { type Column, Table } from "../parts/table";
 import type { Tone } from "../status";
 import { MAX_ROWS, type Row, useTail } from "../tail";
 
+const FIELDS = ["host", "path", "status", "client", "min_duration_ms"];
+
+/** The rows show a client with its port, which the filter does not take. */
+const withoutPort = (client: string): string => client.replace(/^([\d.]+):\d+$|^\[(.+)\](?::\d+)?$/, "$1$2");
+
 export function TailPage() {
-  const [query, setQuery] = useState("");
-  const [isPaused, setPaused] = useState(false);
+  const query = only(useView().query, FIELDS);
+  const [paused, setPaused] = useParameter("paused");
+  const isPaused = paused !== "";
   const { rows, missed, isOpen, hasGap, error } = useTail(query, isPaused);
   const submit = (event: Event) => {
     event.preventDefault();
-    const filters = new URLSearchParams();
+    const changes: Changes = { paused: null };
     new FormData(event.currentTarget as HTMLFormElement).forEach((value, name) => {
       const text = String(value).trim();
-      if (text) filters.set(name, text);
+      changes[name] = (name === "client" ? withoutPort(text) : text) || null;
     });
-    setQuery(filters.toString());
-    setPaused(false);
+    setParameters(changes);
   };
+  const form = useRef<HTMLFormElement>(null);
+  useEffect(() => fillForm(form.current!, query, FIELDS), [query]);
   return (
     <>
       <header class="title">
         <div><h1>Live requests</h1><p>The last {MAX_ROWS} HTTP requests, the newest first, without queries and headers.</p></div>
-        <button onClick={() => setPaused(!isPaused)}>{isPaused ? "Resume" : "Pause"}</button>
+        <button onClick={() => setPaused(isPaused ? "" : "1")}>{isPaused ? "Resume" : "Pause"}</button>
       </header>
-      <form class="card tail-filters" onSubmit={submit}>
+      <form ref={form} class="card tail-filters" onSubmit={submit}>
         <label>Host <input name="host" placeholder="*.example.com" /></label>
         <label>Path <input name="path" placeholder="/api/**" /></label>
         <label>Status <input name="status" placeholder="404,5xx" /></label>
@@ -71,7 +79,7 @@ const COLUMNS: Column<Row>[] = [
       </div>
     ),
   },
-  { name: "Request", cell: ({ method, path, host, client }) => twoLines(`${method ?? "–"} ${path ?? ""}`, [host, `from ${client.replace(/:0$/, "")}`]) },
+  { name: "Request", cell: ({ method, path, host, client }) => twoLines(`${method ?? "–"} ${pathText(path ?? "")}`, [host, `from ${client.replace(/:0$/, "")}`]) },
   {
     name: "Target",
     cell: ({ target, route, pool, attempts, cache, cache_detail }) =>

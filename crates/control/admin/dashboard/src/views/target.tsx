@@ -1,12 +1,13 @@
 // What can be done with a target.
 import { useState } from "preact/hooks";
 import { segment } from "../api";
-import { closeAll, type Action, disable, drain, enable, remove, changeWeight } from "../actions";
+import { type Action, closeAll } from "../actions";
 import { usePolled } from "../polling";
-import { Confirm } from "../parts/confirm";
+import { Confirm, Waiting } from "../parts/confirm";
 import { Reason, StateMark } from "../parts/reason";
 import { canSave, Save } from "../parts/save";
-import type { Overview, Target } from "../types";
+import { changeWeight, disable, drain, enable, isServing, obstacle, remove, type Subject } from "../target-actions";
+import type { Overview, Target, TargetOrigin } from "../types";
 
 type Choice = "drain" | "enable" | "disable" | "weight" | "close" | "remove";
 
@@ -28,7 +29,7 @@ interface Props {
 /** What happens if no other available target can take over from this one. */
 function lastTargetWarning(target: Target, { pools }: Overview): string | undefined {
   const pool = pools.find(({ name }) => name === target.pool);
-  const isAvailable = target.state === "up" || target.state === "unknown";
+  const isAvailable = isServing(target);
   const isLastResort = ["failing", "ejected", "half-open"].includes(target.state);
   if (!pool || target.emergency) return undefined;
   if (isAvailable ? pool.available !== 1 || target.pending : !isLastResort || pool.available > 0 || pool.last_resort !== 1) return undefined;
@@ -38,22 +39,55 @@ function lastTargetWarning(target: Target, { pools }: Overview): string | undefi
   return `This is the last available target of pool ${pool.name}. ${effect}`;
 }
 
+/** The origin of a pool's targets, and of the one with this address. */
+export function useOrigin(pool: string, address: string) {
+  return usePolled<TargetOrigin>(`pools/${segment(pool)}/origin?${new URLSearchParams({ target: address })}`, 2000, { keepsLast: true });
+}
+
+/** Why some choices are missing. */
+const LIMITS: Partial<Record<NonNullable<TargetOrigin["listed_by"]>, string>> = {
+  discovery: "It was discovered, so change its weight or remove it where it is listed.",
+  deployment: "It belongs to a deployment that has not switched yet.",
+  emergency: "It is the pool's emergency target, which only the configuration changes.",
+  nothing: "It has been removed, and finishes its work.",
+};
+
+/** What can work, the most likely first. */
+function choicesFor({ target, origin: { store, listed_by, state } }: Subject): Choice[] {
+  const isListed = listed_by === "pool" && store !== "source";
+  if (listed_by !== "pool" && listed_by !== "agent" && listed_by !== "discovery") return ["close"];
+
+  const states: Choice[] = state === "enabled" ? ["drain", "disable"] : state === "draining" ? ["enable", "disable"] : ["enable"];
+  const weight: Choice[] = isListed || listed_by === "agent" ? ["weight"] : [];
+  const first = target.weight === 0 && state === "enabled" ? [...weight, ...states] : [...states, ...weight];
+  return isListed ? [...first, "close", "remove"] : [...first, "close"];
+}
+
 export function TargetDialog({ target, overview, onClose }: Props) {
-  const { status } = overview;
-  const isOff = target.state === "draining" || target.state === "disabled";
-  const choices: Choice[] = [isOff ? "enable" : "drain", ...(target.state === "disabled" ? [] : ["disable" as const]), "weight", "close", "remove"];
+  const { data: origin, error } = useOrigin(target.pool, target.address);
+  return origin ? <Choices subject={{ target, origin, overview }} onClose={onClose} /> : <Waiting error={error} onClose={onClose} />;
+}
+
+function Choices({ subject, onClose }: { subject: Subject; onClose: () => void }) {
+  const { target, origin, overview } = subject;
+  // The choices stay as they were, so that a change by another operator cannot switch the selected one.
+  const [choices] = useState(() => choicesFor(subject));
   const [choice, setChoice] = useState<Choice>(choices[0]!);
   const [weight, setWeight] = useState(target.weight);
-  const [save, setSave] = useState(false);
-  const others = usePolled<Target[]>(choice === "weight" ? `pools/${segment(target.pool)}/targets` : null, 60_000).data;
+  const [savedChoice, setSavedChoice] = useState<Choice>();
+  const offersSave = (choice === "weight" || choice === "remove") && canSave(origin, false, overview.status);
+  const save = offersSave && savedChoice === choice;
+  const members = usePolled<Target[]>(choice === "weight" ? `pools/${segment(target.pool)}/targets` : null, 60_000).data;
   const actions: Record<Choice, () => Action> = {
-    enable: () => enable(target, status),
-    drain: () => drain(target, status),
-    disable: () => disable(target, status),
-    weight: () => changeWeight(target, weight, others, save, status),
-    close: () => closeAll(target.pool, target.address, status),
-    remove: () => remove(target, save, status),
+    enable: () => enable(subject),
+    drain: () => drain(subject),
+    disable: () => disable(subject),
+    weight: () => changeWeight(subject, weight, members, save),
+    close: () => closeAll(target.pool, target.address, overview.status),
+    remove: () => remove(subject, save),
   };
+  const why = obstacle(subject);
+  const limit = origin.listed_by && LIMITS[origin.listed_by];
   const isLeaving = ["drain", "disable", "remove"].includes(choice) || (choice === "weight" && weight === 0);
   const warning = isLeaving ? lastTargetWarning(target, overview) : undefined;
   const title = target.name ? `${target.name} (${target.address})` : target.address;
@@ -61,6 +95,8 @@ export function TargetDialog({ target, overview, onClose }: Props) {
     <Confirm action={{ ...actions[choice](), title, warning }} onClose={onClose}>
       <p class="facts"><StateMark {...target} /> <Reason name={target.reason} /></p>
       {target.fault && <p class="problem">{target.fault}</p>}
+      {why && <p>It gets no traffic, because {why}.</p>}
+      {limit && <p>{limit}</p>}
       <fieldset class="choices">
         <legend>What to do</legend>
         {choices.map((name) => (
@@ -75,7 +111,7 @@ export function TargetDialog({ target, overview, onClose }: Props) {
           <input type="number" min="0" max="1000" required value={weight} onInput={(event) => setWeight(event.currentTarget.valueAsNumber || 0)} />
         </label>
       )}
-      {canSave(status) && (choice === "weight" || choice === "remove") && <Save value={save} set={setSave} />}
+      {offersSave && <Save value={save} set={(isOn) => setSavedChoice(isOn ? choice : undefined)} />}
     </Confirm>
   );
 }

@@ -1,6 +1,7 @@
 // The traffic diagram: line width shows the request rate, and colour shows the state.
 import { useEffect, useRef, useState } from "preact/hooks";
 import { percent } from "../../format";
+import { useRoutes } from "../../routes";
 import type { Overview } from "../../types";
 import { graph, type Node } from "./graph";
 
@@ -28,7 +29,8 @@ export function Flow({ overview }: { overview: Overview }) {
     return () => seen.disconnect();
   }, []);
   const [showsAll, setShowsAll] = useState(false);
-  const { columns, rows, nodes, links, omitted } = graph(overview, showsAll);
+  const { routes } = useRoutes(overview);
+  const { columns, rows, nodes, links, omitted } = graph({ ...overview, routes }, showsAll);
   // A phone has room for what matters most.
   const first = width < 560 ? columns.length - 2 : 0;
   const number = columns.length - first;

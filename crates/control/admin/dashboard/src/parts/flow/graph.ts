@@ -1,7 +1,7 @@
 // The path of the traffic as nodes and links: clients → listeners → routes → pools → targets.
 import { count, latency, short } from "../../format";
 import type { Listener, Overview, Pool, State, Target } from "../../types";
-import { byUrgency, poolTone, targetTitle, targetTone, type Tone } from "../../status";
+import { availability, byUrgency, poolTone, targetTitle, targetTone, type Tone } from "../../status";
 
 export interface Node {
   id: string;
@@ -169,7 +169,7 @@ function poolNode(overview: Overview, pool: Pool, column: number, row: number): 
     id: `pool ${pool.name}`,
     column,
     title: pool.name,
-    detail: `${pool.available} of ${pool.targets} ${overview.states[pool.name]?.unknown ? "in use" : "up"} · ${perSecond(pool.recent.requests)}`,
+    detail: `${availability(pool)} ${overview.states[pool.name]?.unknown ? "in use" : "up"}${pool.staged ? `, ${pool.staged} new` : ""} · ${perSecond(pool.recent.requests)}`,
     tone: poolTone(overview, pool),
     href: `#/pools/${encodeURIComponent(pool.name)}`,
     row,

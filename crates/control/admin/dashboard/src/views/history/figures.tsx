@@ -20,7 +20,7 @@ function availability(share: number): string {
 }
 
 export const FIGURES: Figure[] = [
-  { name: "Visitors", value: (s) => s.people, format: short, isGain: true, note: () => "without bots" },
+  { name: "Visitors", value: (s) => s.people, format: short, isGain: true, note: () => "without bots, each once per UTC day" },
   { name: "Page views", value: (s) => s.page_views, format: short, isGain: true, note: (s) => `of ${short(s.requests)} requests` },
   {
     name: "Failed", value: (s) => (s.requests ? s.failed / s.requests : null), format: (share) => percent(share, 1), isGain: false, isShare: true,
@@ -29,7 +29,7 @@ export const FIGURES: Figure[] = [
   { name: "Latency (p95)", value: (s) => s.p95_us, format: latency, isGain: false, note: () => "95 % are faster" },
   {
     name: "Availability", value: (s) => (s.observed_ms ? 1 - s.outage_ms / s.observed_ms : null), format: availability, isGain: true, isShare: true,
-    note: (s) => (s.outage_ms ? `down for ${duration(s.outage_ms / 1000)}` : "no outage"),
+    note: (s) => (s.outage_ms ? `down for ${duration(s.outage_ms / 1000)}` : s.observed_ms ? "no outage" : "not known for this period"),
   },
 ];
 
@@ -65,7 +65,7 @@ export function Figures({ of, isSum }: { of: Compared; isSum?: boolean }) {
             <dd>
               <strong>{figureText(figure, of.summary)}</strong>
               <Trend figure={figure} of={of} />
-              <small>{isSum && figure.name === "Availability" ? "mean of all sites" : figure.note(of.summary)}</small>
+              <small>{isSum && of.summary.observed_ms > 0 && figure.name === "Availability" ? "mean of all sites" : figure.note(of.summary)}</small>
             </dd>
           </div>
         ))}

@@ -1,5 +1,6 @@
 // The period and the filters of a report. They are the query of the page's address, so links and the back button work.
 import { useState } from "preact/hooks";
+import { type Changes, only, withChanges } from "../../address";
 import { dated } from "../../format";
 import type { Covered } from "./types";
 
@@ -8,19 +9,15 @@ export const DAY_S = 24 * HOUR_S;
 export const POLL_MS = 15_000;
 const PERIODS: [string, number][] = [["Hour", HOUR_S], ["Day", DAY_S], ["Week", 7 * DAY_S], ["Month", 30 * DAY_S]];
 
-/** Changes to a query; null removes a parameter. */
-export type Changes = Record<string, string | null>;
+const PERIOD_PARAMETERS = ["last_s", "from", "until"];
+
+/** The label of each parameter that filters a report by a value. */
+export const FILTERS: Record<string, string> = {
+  page: "Page", referrer: "Referrer", country: "Country", network: "Network", client: "Client", user_agent: "User agent", error: "Error",
+  browser: "Browser", system: "System", bot: "Bot",
+};
 
 export const seconds = (time: string) => Date.parse(time) / 1000;
-
-export function withChanges(query: string, changes: Changes): URLSearchParams {
-  const parameters = new URLSearchParams(query);
-  for (const [name, value] of Object.entries(changes)) {
-    if (value === null) parameters.delete(name);
-    else parameters.set(name, value);
-  }
-  return parameters;
-}
 
 /** The address of a report with a changed query. Without `site`, that of all sites. */
 export function address(site: string, query: string, changes: Changes = {}): string {
@@ -30,7 +27,12 @@ export function address(site: string, query: string, changes: Changes = {}): str
 
 /** The part of a query that names its period. */
 export function periodOf(query: string): string {
-  return String(new URLSearchParams([...new URLSearchParams(query)].filter(([name]) => ["last_s", "from", "until"].includes(name))));
+  return only(query, PERIOD_PARAMETERS);
+}
+
+/** The part of a query that the API takes for the report of a site. */
+export function reportQuery(query: string): string {
+  return only(query, [...PERIOD_PARAMETERS, ...Object.keys(FILTERS), "audience", "failed", "by"]);
 }
 
 /** A period around a time in Unix seconds. */
@@ -94,4 +96,11 @@ function Dates({ parameters, show }: { parameters: URLSearchParams; show: (chang
 
 export function describe({ from, until, totals_until, node }: Covered): string {
   return `${dated(from)} to ${dated(totals_until ?? until)}${node ? `, only on node ${node}` : ""}`;
+}
+
+/** Says so if the report has other ends than the dates that were chosen. */
+export function Rounding({ covered, query }: { covered: Covered; query: string }) {
+  const wanted = new URLSearchParams(query).get("from");
+  if (!wanted || Math.abs(seconds(wanted) - seconds(covered.from)) <= HOUR_S) return null;
+  return <p class="remark" role="note">Only the totals of whole UTC days are kept for that time, so this period differs from your local days.</p>;
 }

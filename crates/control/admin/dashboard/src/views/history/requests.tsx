@@ -1,9 +1,10 @@
 // The newest requests of a report.
 import { useState } from "preact/hooks";
-import { latency, moment } from "../../format";
+import type { Changes } from "../../address";
+import { latency, moment, pathText } from "../../format";
 import { Reason } from "../../parts/reason";
 import { statusTone } from "../tail";
-import { type Changes, seconds } from "./period";
+import { seconds } from "./period";
 import type { SiteHistory, StoredRequest } from "./types";
 
 const FIRST_REQUESTS = 10;
@@ -36,7 +37,7 @@ function Request({ request, link }: { request: StoredRequest; link: Props["link"
     <li class={tone}>
       <time dateTime={time}>{moment(time)}</time>
       <div>
-        <span><span class={`state ${tone}`}>{status || "none"}</span> {method} {path && <a href={link({ page: path })}>{path}</a>}</span>
+        <span><span class={`state ${tone}`}>{status || "none"}</span> {method} {path && <a href={link({ page: path })}>{pathText(path)}</a>}</span>
         {reason !== "finished" && <Reason name={reason} />}
         <small>{client && <><a href={link({ client })}>{client}</a> · </>}{facts.join(" · ")}</small>
       </div>

@@ -1,14 +1,15 @@
 // What the clients of one site got in a period.
 import { useMemo } from "preact/hooks";
+import type { Changes } from "../../address";
 import { segment } from "../../api";
-import { bytes, count, latency, moment, short, span } from "../../format";
+import { bytes, count, latency, moment, pathText, short, span } from "../../format";
 import { usePolled } from "../../polling";
 import { Chart, type Line, type Mark } from "../../parts/chart";
 import { Events } from "../../parts/events";
 import { eventTone, SEVERITY_TONES } from "../../status";
 import { Figures } from "./figures";
 import { Incidents } from "./incidents";
-import { address, around, type Changes, DAY_S, describe, HOUR_S, periodOf, Periods, POLL_MS, seconds } from "./period";
+import { address, around, DAY_S, describe, FILTERS, HOUR_S, periodOf, Periods, POLL_MS, reportQuery, Rounding, seconds } from "./period";
 import { Requests } from "./requests";
 import { Unavailable } from "./sites";
 import { TopLists } from "./top";
@@ -32,17 +33,13 @@ const BYTES: Line<Totals>[] = [
   { label: "in", value: (t) => t.bytes_in, color: "--p90" },
 ];
 
-const FILTERS: Record<string, string> = {
-  page: "Page", referrer: "Referrer", country: "Country", network: "Network", client: "Client", user_agent: "User agent", error: "Error",
-  browser: "Browser", system: "System", bot: "Bot",
-};
 const AUDIENCES: [string, string | null][] = [["Everyone", null], ["People", "people"], ["Bots", "bots"]];
 
 export function SiteHistoryPage({ site, query }: { site: string; query: string }) {
-  const { data: report, error } = usePolled<SiteHistory>(`history/sites/${segment(site)}?${query}`, POLL_MS);
+  const { data: report, error } = usePolled<SiteHistory>(`history/sites/${segment(site)}?${reportQuery(query)}`, POLL_MS, { keepsLast: true });
   const parameters = new URLSearchParams(query);
   const link = (changes: Changes) => address(site, query, changes);
-  const onlyFailed = parameters.has("failed");
+  const onlyFailed = parameters.get("failed") === "true";
 
   return (
     <>
@@ -61,8 +58,8 @@ export function SiteHistoryPage({ site, query }: { site: string; query: string }
           Only failed requests
         </label>
         {[...parameters].filter(([name]) => Object.hasOwn(FILTERS, name)).map(([name, value]) => (
-          <button key={name} aria-label={`Remove the filter ${FILTERS[name]}: ${value}`} onClick={() => (location.hash = link({ [name]: null }))}>
-            {FILTERS[name]}: {value} ✕
+          <button key={name} aria-label={`Remove the filter ${FILTERS[name]}: ${pathText(value)}`} onClick={() => (location.hash = link({ [name]: null }))}>
+            {FILTERS[name]}: {pathText(value)} ✕
           </button>
         ))}
       </div>
@@ -81,6 +78,7 @@ function Report({ report, site, query, link }: Props & { site: string; query: st
   const { step_s } = report;
   return (
     <>
+      <Rounding covered={report} query={query} />
       <Figures of={report} />
       <section aria-label="Requests over time">
         <Chart title="Requests" lines={TRAFFIC} format={short} {...chart} />
@@ -97,7 +95,7 @@ function Report({ report, site, query, link }: Props & { site: string; query: st
         <Chart title="Latency" lines={LATENCY} format={latency} {...chart} />
         <Chart title="Bytes" lines={BYTES} format={bytes} isBinary {...chart} />
       </section>
-      <Requests key={query} report={report} link={link} />
+      <Requests key={reportQuery(query)} report={report} link={link} />
     </>
   );
 }
@@ -121,9 +119,10 @@ function useChartProps(report: SiteHistory, link: Props["link"]) {
   return { history, whole: totals, span: length, marks, onPick, isGap: (step: Totals) => step.requests === 0 };
 }
 
-function Happened({ report: { incidents, outages, events }, link }: Props) {
+function Happened({ report, link }: Props) {
+  const { incidents, outages, events } = report;
   return (
-    <Incidents problems={incidents} outages={outages} link={link}>
+    <Incidents problems={incidents} outages={outages} observedMs={report.summary.observed_ms} covered={report} link={link}>
       {events.length > 0 && (
         <details class="fold">
           <summary>{count(events.length, "event")}, such as deployments and changes of targets</summary>

@@ -7,7 +7,7 @@ import { useFilter } from "../../parts/filter";
 import { type Column, Table } from "../../parts/table";
 import { type Figure, FIGURES, Figures, figureText, Trend } from "./figures";
 import { Incidents } from "./incidents";
-import { address, describe, Periods, POLL_MS } from "./period";
+import { address, describe, periodOf, Periods, POLL_MS, Rounding } from "./period";
 import type { HistorySites, SiteTotals } from "./types";
 
 export function Unavailable({ error }: { error: ApiError | undefined }) {
@@ -34,8 +34,9 @@ function column(figure: Figure): Column<SiteTotals> {
   };
 }
 
-export function HistoryPage({ query }: { query: string }) {
-  const { data, error } = usePolled<HistorySites>(`history/sites?${query}`, POLL_MS);
+export function HistoryPage({ query: whole }: { query: string }) {
+  const query = periodOf(whole);
+  const { data, error } = usePolled<HistorySites>(`history/sites?${query}`, POLL_MS, { keepsLast: true });
   const sites = data?.sites.filter((one) => !one.is_internal) ?? [];
   const filter = useFilter("sites", "name", sites, ({ site }: SiteTotals) => [site]);
 
@@ -48,18 +49,19 @@ export function HistoryPage({ query }: { query: string }) {
     <>
       <header class="title">
         <div><h1>History</h1>{data && <p>{describe(data)}</p>}</div>
-        <Periods site="" query={query} />
+        <Periods site="" query={whole} />
       </header>
       {data ? (
         <>
+          <Rounding covered={data} query={query} />
           <Figures of={data} isSum={sites.length > 1} />
           <section class="card" aria-label="Sites">
-            {sites.length > 10 && <header>{filter.field}</header>}
+            {(sites.length > 10 || filter.shown.length < sites.length) && <header>{filter.field}</header>}
             <Table label="Figures of all sites" rows={filter.shown} columns={columns} id={({ site }) => site}
               nothing={filter.noMatch ?? "There were no requests in this period."} />
             <Internal entries={data.sites.filter((one) => one.is_internal)} query={query} />
           </section>
-          <Incidents problems={data.outages} outages={data.outages}
+          <Incidents problems={data.outages} outages={data.outages} observedMs={data.sites[0]?.summary.observed_ms ?? 0} covered={data}
             link={(changes, { sites }) => address(sites?.length === 1 ? sites[0]! : "", query, changes)} />
         </>
       ) : <Unavailable error={error} />}

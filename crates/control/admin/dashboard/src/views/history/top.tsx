@@ -1,15 +1,16 @@
 // The top lists of a report. Each value is a link that filters the report.
 import { useEffect, useRef, useState } from "preact/hooks";
-import { type Action, ban } from "../../actions";
+import { useParameter, withChanges } from "../../address";
 import { segment } from "../../api";
-import { latency, short } from "../../format";
+import { latency, pathText, short } from "../../format";
 import { usePolled } from "../../polling";
-import { Confirm, Problem } from "../../parts/confirm";
+import { BanDialog, banOf } from "../../parts/ban";
+import { ChangeButton, Problem } from "../../parts/confirm";
 import { FilterField } from "../../parts/filter";
-import { address, POLL_MS, withChanges } from "./period";
+import type { Ban } from "../../types";
+import { address, POLL_MS, reportQuery } from "./period";
 import type { ListName, SiteHistory, TopEntry } from "./types";
 
-const BAN_HOURS = 24;
 /** How many entries a card shows, then its dialog, and at most. */
 const [CARD_ENTRIES, DIALOG_ENTRIES, MAX_ENTRIES] = [8, 100, 1000];
 /** A search waits this long for the next letter. */
@@ -59,18 +60,17 @@ export function TopLists({ report, ...props }: Props & { report: SiteHistory }) 
   );
 }
 
-/** The choice in each card, by its first list. It outlasts the card, which a new filter replaces. */
-const chosenLists = new Map<List, List>();
-
 function Card({ lists, report, ...props }: Props & { lists: List[]; report: SiteHistory }) {
-  const [chosen, setChosen] = useState(chosenLists.get(lists[0]!));
+  const [parameter, setParameter] = useParameter("lists");
+  const chosenNames = parameter.split(",").filter(Boolean);
+  const chosen = lists.find(({ name }) => chosenNames.includes(name));
   const [isExtended, setExtended] = useState(false);
   const shown = chosen ?? lists.find(({ name }) => report.top[name].length > 0) ?? lists[0]!;
   const entries = report.top[shown.name];
 
   const choose = (one: List) => {
-    chosenLists.set(lists[0]!, one);
-    setChosen(one);
+    const ofOtherCards = chosenNames.filter((name) => !lists.some((own) => own.name === name));
+    setParameter([...ofOtherCards, one.name].join());
   };
   return (
     <section class="card" aria-label={shown.title}>
@@ -96,10 +96,8 @@ function Extended({ list, onClose, site, query }: Props & { list: List; onClose:
   }, [typed]);
 
   const [limit, setLimit] = useState(DIALOG_ENTRIES);
-  const { data, error } = usePolled<SiteHistory>(`history/sites/${segment(site)}?${withChanges(query, { search, limit: String(limit) })}`, 4 * POLL_MS);
-  // The last result stays while the next one loads.
-  const entries = useRef<TopEntry[]>(undefined);
-  if (data) entries.current = data.top[list.name];
+  const { data, error } = usePolled<SiteHistory>(`history/sites/${segment(site)}?${withChanges(reportQuery(query), { search, limit: String(limit) })}`, 4 * POLL_MS, { keepsLast: true });
+  const entries = data?.top[list.name];
 
   return (
     <dialog ref={dialog} class="extended" aria-label={list.title} onClose={onClose}>
@@ -110,11 +108,11 @@ function Extended({ list, onClose, site, query }: Props & { list: List; onClose:
         </header>
         <div tabIndex={0} role="group" aria-label="Entries">
           {error && <Problem error={error} />}
-          {!entries.current?.length && <p class="nothing" role="status">{entries.current ? "Nothing matches the search." : "Loading …"}</p>}
-          <Entries list={list} entries={entries.current ?? []} site={site} query={query} onFollow={onClose} />
+          {!error && !entries?.length && <p class="nothing" role="status">{entries ? "Nothing matches the search." : "Loading …"}</p>}
+          <Entries list={list} entries={entries ?? []} site={site} query={query} onFollow={onClose} />
         </div>
         <footer>
-          {entries.current?.length === DIALOG_ENTRIES && limit < MAX_ENTRIES && <button type="button" onClick={() => setLimit(MAX_ENTRIES)}>Show more</button>}
+          {entries?.length === DIALOG_ENTRIES && limit < MAX_ENTRIES && <button type="button" onClick={() => setLimit(MAX_ENTRIES)}>Show more</button>}
           <button type="button" onClick={() => dialog.current?.close()}>Close</button>
         </footer>
       </div>
@@ -123,7 +121,10 @@ function Extended({ list, onClose, site, query }: Props & { list: List; onClose:
 }
 
 function Entries({ list: { name, filter }, entries, site, query, onFollow }: Props & { list: List; entries: TopEntry[]; onFollow?: () => void }) {
-  const [action, setAction] = useState<Action>();
+  const hasBans = name === "networks" || name === "clients";
+  const { data: bans = [], refresh } = usePolled<Ban[]>(hasBans ? "bans" : null, POLL_MS);
+  const [banning, setBanning] = useState<string>();
+  const text = ({ value }: TopEntry) => (filter === "page" ? pathText(value) : value);
   const isByTime = new URLSearchParams(query).get("by") === "time";
   const amount = (entry: TopEntry) => (isByTime ? entry.target_us : entry.requests);
 
@@ -132,15 +133,15 @@ function Entries({ list: { name, filter }, entries, site, query, onFollow }: Pro
       <ol class="bars">
         {entries.map((entry) => (
           <li key={entry.value} style={{ "--share": `${(100 * amount(entry)) / (amount(entries[0]!) || 1)}%` }}>
-            <a href={address(site, query, { [filter]: entry.value })} title={entry.value} onClick={onFollow}>{entry.value}</a>
-            {(name === "networks" || name === "clients") && (
-              <button type="button" class="quiet" aria-label={`Ban ${entry.value}`} onClick={() => setAction(ban(entry.value, BAN_HOURS))}>Ban …</button>
-            )}
+            <a href={address(site, query, { [filter]: entry.value })} title={text(entry)} onClick={onFollow}>{text(entry)}</a>
+            {hasBans && (banOf(entry.network ?? entry.value, bans) ? <span class="state warn">banned</span> : (
+              <ChangeButton type="button" class="quiet" aria-label={`Ban ${entry.value}`} onClick={() => setBanning(entry.network ?? entry.value)}>Ban …</ChangeButton>
+            ))}
             <b>{isByTime ? latency(entry.target_us) : short(entry.requests)}</b>
           </li>
         ))}
       </ol>
-      {action && <Confirm action={action} onClose={() => setAction(undefined)} />}
+      {banning && <BanDialog proposed={banning} bans={bans} onClose={() => { setBanning(undefined); refresh(); }} />}
     </>
   );
 }

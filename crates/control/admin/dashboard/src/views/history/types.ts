@@ -52,6 +52,8 @@ export interface HistorySites extends Covered, Compared {
 
 export interface TopEntry {
   value: string;
+  /** For a client, what a ban must cover. */
+  network?: string;
   requests: number;
   target_us: number;
 }

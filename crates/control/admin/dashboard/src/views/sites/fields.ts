@@ -81,7 +81,7 @@ export function fieldsOf(keys?: SiteKeys): Fields {
   };
 }
 
-function hashesOf(keys?: SiteKeys): SiteKeys {
+export function hashesOf(keys?: SiteKeys): SiteKeys {
   return isTable(keys?.basic_auth) && isTable(keys.basic_auth.hashes) ? keys.basic_auth.hashes : {};
 }
 
@@ -89,9 +89,11 @@ function hashesOf(keys?: SiteKeys): SiteKeys {
 export const namesIn = (text: string) => text.split("\n").filter(Boolean);
 
 /** The patch with a new user, or a new password for a known one. */
-export function withUser(patch: SiteKeys, name: string, hash: string): SiteKeys {
-  const others = isTable(patch.basic_auth) ? patch.basic_auth : "basic_auth" in patch ? { users: null } : {};
-  return { ...patch, basic_auth: { ...others, hashes: { ...hashesOf(patch), [name]: hash } } };
+export function withUser(patch: SiteKeys, name: string, hash: string, keys?: SiteKeys): SiteKeys {
+  // A patch that removes the table removes all who are in it. The table itself stays for the new user.
+  const nobody = { users: null, hashes: Object.fromEntries(Object.keys(hashesOf(keys)).map((known) => [known, null])) };
+  const others: SiteKeys = isTable(patch.basic_auth) ? patch.basic_auth : "basic_auth" in patch ? nobody : {};
+  return { ...patch, basic_auth: { ...others, hashes: { ...hashesOf({ basic_auth: others }), [name]: hash } } };
 }
 
 /** The keys of a site with what snippets and a deployment make of them. */
@@ -133,13 +135,6 @@ export function targetSettings(text: string, keys: SiteKeys): string[] {
   return tables.flatMap(({ address, ...settings }) => Object.entries(settings).map(([key, value]) => `${address} has ${key} ${value}.`));
 }
 
-/** The fields of `current`, except those that the user has edited since `before`. */
-export function withEdits(fields: Fields, before: SiteKeys, current: SiteKeys): Fields {
-  const original = fieldsOf(before);
-  const edited = Object.entries(fields).filter(([field, text]) => text !== original[field as keyof Fields]);
-  return { ...fieldsOf(current), ...Object.fromEntries(edited) };
-}
-
 /** The merge patch for what the user has changed. For a new site, that is all its keys. */
 export function patchOf(fields: Fields, keys?: SiteKeys): SiteKeys {
   const before = fieldsOf(keys);
@@ -149,7 +144,7 @@ export function patchOf(fields: Fields, keys?: SiteKeys): SiteKeys {
 
   if (keys && fields.kind !== before.kind) {
     for (const key of ACTION_KEYS.filter((key) => key in keys && !used.includes(key))) patch[key] = null;
-    if (before.kind === "targets" && before.health) patch.health = null;
+    if (before.kind === "targets" && "health" in keys) patch.health = null;
     if (before.kind === "targets" && before.unverified) patch.tls = null;
   }
   if (used.includes("targets") && isEdited("targets")) patch.targets = withSettings(words(fields.targets), entries(keys?.targets));
@@ -169,9 +164,12 @@ export function patchOf(fields: Fields, keys?: SiteKeys): SiteKeys {
     const users = fields.users.trim();
     // Users that are written in the configuration itself must keep the site closed.
     const hasHashes = isTable(keys?.basic_auth) && "hashes" in keys.basic_auth;
-    patch.basic_auth = users ? { users } : hasHashes ? { users: null } : null;
+    patch.basic_auth = users ? { users, ...(hasHashes && { hashes: null }) } : hasHashes ? { users: null } : null;
   }
-  if (isEdited("names")) {
+  if (isEdited("names") && fields.names === "" && fields.users.trim() === "") {
+    // Keys such as `user_header` are invalid without users.
+    patch.basic_auth = null;
+  } else if (isEdited("names") && fields.users.trim() === "") {
     const removed = namesIn(before.names).filter((name) => !namesIn(fields.names).includes(name));
     patch.basic_auth = { ...(isTable(patch.basic_auth) && patch.basic_auth), hashes: Object.fromEntries(removed.map((name) => [name, null])) };
   }

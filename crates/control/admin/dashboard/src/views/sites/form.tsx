@@ -1,14 +1,18 @@
 // The form that adds, edits or removes a site. The plan follows in a second dialog.
-import { useEffect, useId, useRef, useState } from "preact/hooks";
-import { type ApiError, segment, send } from "../../api";
+import { useEffect, useId, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { ApiError, segment, send } from "../../api";
 import { type Action, addSite, editSite, removeSite } from "../../actions";
 import { Confirm, Problem } from "../../parts/confirm";
-import type { FilePlan, SavedSite, Site } from "../../types";
-import { CHECKED, editedFields, fieldsOf, HOST_FIELDS, inAscii, keysInEffect, type Kind, otherKeys, patchOf, type TextField, withEdits, withUser } from "./fields";
-import { checkRemovals, notesOf } from "./origins";
+import { useDraft } from "../../storage";
+import type { FilePlan, Overview, SavedSite, Site } from "../../types";
+import { DiffersFromFiles } from "../configuration";
+import { isSameFile } from "../files";
+import { CHECKED, editedFields, type Fields, fieldsOf, HOST_FIELDS, inAscii, keysInEffect, type Kind, otherKeys, patchOf, type TextField, withUser } from "./fields";
+import { merge } from "./merge";
+import { checkRemovals, lostAccess, notesOf } from "./origins";
 import { type ByField, explainRejection, type FieldName, isNamedAfter, type Rejection } from "./problems";
 import { withAsciiHost, withAsciiHosts } from "./punycode";
-import { hashOf, NO_USER, Users } from "./users";
+import { hashOf, isBegun, type User, Users } from "./users";
 
 const KINDS: [Kind, string][] = [["targets", "Servers"], ["files", "Files"], ["php", "PHP"], ["redirect", "Redirect"], ["other", "As in its file"]];
 
@@ -16,6 +20,7 @@ interface Props {
   /** The name of the site; absent for a new one. */
   name?: string;
   running?: Site;
+  overview: Overview;
   onClose: () => void;
 }
 
@@ -26,31 +31,66 @@ async function readSite(name: string): Promise<ReadSite> {
   return { ...(await response.json()), etag: response.headers.get("etag") };
 }
 
-export function SiteForm({ name, running, onClose }: Props) {
+/** What the user has typed, without passwords. */
+interface Draft {
+  address: string;
+  fields: Fields;
+  /** The fields as the file had them. */
+  base: Fields;
+  userNames: string[];
+}
+
+/** Says which values another operator has changed, so that the user's edits do not replace them unnoticed. */
+function conflictOf(conflicts: (keyof Fields)[], current: Fields): Rejection {
+  const fields = Object.fromEntries(conflicts.map((field) => [field, [`This was changed meanwhile, to “${current[field]}”.`]]));
+  return { error: new ApiError("conflict", "The site was changed meanwhile. To replace that change with yours, show the plan again."), fields };
+}
+
+export function SiteForm({ name, running, overview, onClose }: Props) {
   const dialog = useRef<HTMLDialogElement>(null);
   const [saved, setSaved] = useState<ReadSite>();
-  const [address, setAddress] = useState("");
-  const [fields, setFields] = useState(fieldsOf());
+  const [draft, setDraft] = useDraft<Draft>(`site:${name ?? ""}`);
+  const [isRestored] = useState(draft !== undefined);
+  const [users, setUsers] = useState<User[]>(draft?.userNames.map((name) => ({ name, password: "" })) ?? []);
   const [rejection, setRejection] = useState<Rejection>();
   const [isBusy, setBusy] = useState(false);
   const [action, setAction] = useState<Action>();
-  const [user, setUser] = useState(NO_USER);
   /** Undefined until the API has said that the host needs an issuer. */
   const [acceptsTerms, setAcceptsTerms] = useState<boolean>();
+
+  const inFile = fieldsOf(saved && keysInEffect(saved));
+  const typed: Draft = draft ?? { address: "", fields: inFile, base: inFile, userNames: [] };
+  const { address, fields } = typed;
+  const isReady = name === undefined || saved !== undefined;
+  // Several changes may come before the next render.
+  const latest = useRef(typed);
+  latest.current = typed;
+  const change = (changes: Partial<Draft>) => {
+    const next = { ...latest.current, ...changes };
+    const isEdited = next.address !== "" || next.userNames.length > 0 || JSON.stringify(next.fields) !== JSON.stringify(next.base);
+    latest.current = next;
+    setDraft(isEdited ? next : undefined);
+  };
+  const changeUsers = (changed: User[]) => {
+    setUsers(changed);
+    change({ userNames: changed.map((user) => user.name).filter(Boolean) });
+  };
+  /** Escape only closes the form, and keeps the draft. */
+  const end = () => {
+    setDraft(undefined);
+    dialog.current?.close();
+  };
+
   useEffect(() => {
     dialog.current?.showModal();
-    if (name === undefined) return;
-    readSite(name).then((site) => {
-      setFields(fieldsOf(keysInEffect(site)));
-      setSaved(site);
-    }, (error) => setRejection({ error, fields: {} }));
+    if (name !== undefined) readSite(name).then(setSaved, (error) => setRejection({ error, fields: {} }));
   }, []);
+  useLayoutEffect(() => dialog.current?.querySelector<HTMLElement>("input:not([type])")?.focus(), [isReady]);
   useEffect(() => dialog.current?.querySelector<HTMLElement>("[aria-invalid=true]")?.focus(), [rejection?.error]);
 
   // A pasted URL ends with a slash.
   const header = withAsciiHost(address.trim().replace(/\/$/, ""));
-  // A problem may cite the absolute path of a file whose name is relative.
-  const isOwnFile = (file: string) => (saved ? file === saved.file || file.endsWith(`/${saved.file}`) : isNamedAfter(file, header));
+  const isOwnFile = (file: string) => (saved ? isSameFile(file, saved.file) : isNamedAfter(file, header));
 
   // Problems are shown here, where the user can correct them. The dry run also names the file.
   const review = async (isRemoval: boolean): Promise<Action | undefined> => {
@@ -59,24 +99,32 @@ export function SiteForm({ name, running, onClose }: Props) {
     let edited: ByField<string> = {};
     let next: Action | undefined;
     try {
-      // The site may have changed since the form was opened. What the user has typed stays.
+      // The site may have changed since the form was opened.
       const site = saved && (await readSite(name!));
-      const current = site ? withEdits(fields, keysInEffect(saved), keysInEffect(site)) : fields;
+      const keys = site && keysInEffect(site);
+      const base = fieldsOf(keys);
+      const { fields: current, conflicts } = merge(latest.current.fields, latest.current.base, base);
       setSaved(site);
-      setFields(current);
+      change({ fields: current, base });
 
       const sent = inAscii(current);
-      let patch = isRemoval ? {} : patchOf(sent, site && keysInEffect(site));
+      let patch = isRemoval ? {} : patchOf(sent, keys);
       edited = { address: header, ...editedFields(sent, patch) };
-      if (site) checkRemovals(patch, site);
-      if (user.name && !isRemoval) patch = withUser(patch, user.name.trim(), await hashOf(user.password));
+      if (site && !isRemoval) checkRemovals(patch, current, site);
+      // The form hides the users while it has a password file.
+      const added = isRemoval || current.users !== "" ? [] : users.filter(isBegun);
+      for (const user of added) patch = withUser(patch, user.name.trim(), await hashOf(user.password), keys);
 
       const actionFor = (file: string): Action => {
         if (!site) return addSite(header, patch, file, acceptsTerms);
-        return isRemoval ? removeSite(name!, file, site.etag) : editSite(name!, patch, file, site.etag);
+        return isRemoval ? removeSite(name!, file, site.etag) : { ...editSite(name!, patch, file, site.etag), warning: lostAccess(current, site) };
       };
-      const { file }: FilePlan = await (await send(actionFor("").dryRun!)).json();
-      next = actionFor(file);
+      if (conflicts.length > 0 && !isRemoval) {
+        setRejection(conflictOf(conflicts, base));
+      } else {
+        const { file }: FilePlan = await (await send(actionFor("").dryRun!)).json();
+        next = actionFor(file);
+      }
     } catch (error) {
       if ((error as ApiError).problems.some((problem) => problem.includes("no issuer can certify"))) setAcceptsTerms((old) => old ?? false);
       setRejection(await explainRejection(error as ApiError, { edited, isOwnFile, isNew: !saved }));
@@ -85,9 +133,10 @@ export function SiteForm({ name, running, onClose }: Props) {
     setBusy(false);
     return next;
   };
+  // A disabled button would lose the focus, which returns to it from the plan.
   const submit = (event: Event) => {
     event.preventDefault();
-    review(false);
+    if (!isBusy) review(false);
   };
 
   const bind = (field: FieldName): Binding => ({
@@ -96,14 +145,12 @@ export function SiteForm({ name, running, onClose }: Props) {
     problems: rejection?.fields[field],
     origins: saved && field !== "address" ? notesOf(field, fields[field], saved, running) : [],
     set(value) {
-      if (field === "address") setAddress(value);
-      else setFields((old) => ({ ...old, [field]: value }));
+      change(field === "address" ? { address: value } : { fields: { ...latest.current.fields, [field]: value } });
       setRejection((old) => old && { ...old, fields: { ...old.fields, [field]: undefined } });
     },
   });
-  const setKind = (kind: Kind) => setFields((old) => ({ ...old, kind }));
+  const setKind = (kind: Kind) => change({ fields: { ...fields, kind } });
 
-  const isReady = name === undefined || saved !== undefined;
   const kept = saved ? otherKeys(keysInEffect(saved), fields.kind) : [];
   const withOrigin = (key: string) => (saved?.effective[key] ? `${key} (from ${saved.effective[key].origin})` : key);
   return (
@@ -111,6 +158,8 @@ export function SiteForm({ name, running, onClose }: Props) {
       <dialog ref={dialog} class={action ? "site-form covered" : "site-form"} aria-labelledby="site" onClose={onClose}>
         <form onSubmit={submit}>
           <h2 id="site">{name === undefined ? "Add a site" : `Edit ${saved?.address ?? name}`}</h2>
+          {isRestored && <p role="status">These are your unsaved edits. Cancel discards them.</p>}
+          <DiffersFromFiles overview={overview} />
           {name === undefined && (
             <Field label="Host" example="app.example.com" isRequired {...bind("address")}
               help="It gets HTTPS and a certificate. Write HOST:8443 for another port, or http://HOST for plain HTTP." />
@@ -125,24 +174,24 @@ export function SiteForm({ name, running, onClose }: Props) {
             </label>
           )}
           {isReady && <SiteFields kind={fields.kind} setKind={setKind} bind={bind} saved={saved} />}
-          {isReady && fields.users === "" && <Users names={fields.names} setNames={bind("names").set} user={user} setUser={setUser} />}
+          {isReady && fields.users === "" && <Users names={fields.names} setNames={bind("names").set} users={users} setUsers={changeUsers} />}
           {saved && <Check label="Switch the site off" help="Visitors get 503 until you switch it on again." {...bind("maintenance")} />}
           {saved && <small>In {saved.file}.{kept.length > 0 && ` These keys stay as they are: ${kept.map(withOrigin).join(", ")}.`}</small>}
           {rejection && <Problem error={rejection.error} />}
           <footer>
             {saved && (
-              <button type="button" class="destructive apart" disabled={isBusy} onClick={() => review(true)}>
+              <button type="button" class="destructive apart" aria-disabled={isBusy} onClick={() => isBusy || review(true)}>
                 Remove …
               </button>
             )}
-            <button type="button" onClick={() => dialog.current?.close()}>Cancel</button>
-            {isReady && <button class="main" disabled={isBusy}>Show the plan</button>}
+            <button type="button" onClick={end}>Cancel</button>
+            {isReady && <button class="main" aria-disabled={isBusy}>Show the plan</button>}
           </footer>
         </form>
       </dialog>
       {action && (
         <Confirm action={action} renew={() => review(action.call.method === "DELETE")}
-          onClose={(isDone) => (isDone ? dialog.current?.close() : setAction(undefined))} />
+          onClose={(isDone) => (isDone ? end() : setAction(undefined))} />
       )}
     </>
   );
@@ -216,7 +265,7 @@ function Field({ label, example, help, isRequired, value, hasHosts, problems, or
     <div class="field">
       <label>
         {label}
-        <input value={value} placeholder={example} required={isRequired} spellcheck={false} autocapitalize="none" autocomplete="off"
+        <input value={value} placeholder={example} required={isRequired} pattern={isRequired ? ".*[^\\s,].*" : undefined} spellcheck={false} autocapitalize="none" autocomplete="off"
           aria-invalid={problems !== undefined} aria-describedby={notes} onInput={(event) => set(event.currentTarget.value)} />
       </label>
       <div id={notes}>

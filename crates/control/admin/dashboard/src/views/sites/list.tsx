@@ -1,11 +1,14 @@
 // All sites: where each leads, whether that works, its certificate, and who may enter.
-import { useEffect, useMemo, useState } from "preact/hooks";
+import { useEffect, useMemo } from "preact/hooks";
+import { setParameters, useParameter } from "../../address";
+import { isReadOnly } from "../../api";
 import { count } from "../../format";
 import { usePolled } from "../../polling";
 import { useFilter } from "../../parts/filter";
 import { type Column, WrappingTable } from "../../parts/table";
 import type { Tone } from "../../status";
 import type { Change, Overview, Pool, Site, SiteGuard } from "../../types";
+import { DiffersFromFiles } from "../configuration";
 import { address as historyAddress } from "../history/period";
 import { SiteForm } from "./form";
 import { withAsciiHost } from "./punycode";
@@ -64,7 +67,7 @@ function serverHealth(site: Site, pools: Map<string, Pool>, { states }: Overview
   if (own.length === 0) return { text: "Needs no server" };
   const sum = (value: (pool: Pool) => number) => own.reduce((total, pool) => total + value(pool), 0);
   const available = sum((pool) => pool.available);
-  const targets = sum((pool) => pool.targets);
+  const targets = sum((pool) => pool.targets - pool.staged);
   const text = `${available} of ${targets} up`;
 
   if (own.some((pool) => pool.paused || pool.maintenance)) return { text: own.some((pool) => pool.paused) ? "Paused" : "Maintenance", tone: "warn" };
@@ -156,7 +159,8 @@ function Host({ site }: { site: Site }) {
 export function SitesPage({ overview, events }: { overview: Overview; events: Change[] }) {
   const { data: sites, error, refresh } = usePolled<Site[]>("sites", 3000);
   useEffect(refresh, [events.find(({ kind }) => kind === "config" || kind === "certificate")?.sequence]);
-  const [editing, setEditing] = useState<{ name?: string }>();
+  const [editing, setEditing] = useParameter("edit");
+  const [adding, setAdding] = useParameter("add");
 
   const pools = new Map(overview.pools.map((pool) => [pool.name, pool]));
   const sorted = useMemo(() => [...(sites ?? [])].sort(byHost), [sites]);
@@ -164,11 +168,13 @@ export function SitesPage({ overview, events }: { overview: Overview; events: Ch
     { site, destination: destination(site), health: health(site, pools, overview), certificate: certificate(site), access: access(site) }
   ));
   const troubled = rows.filter(hasProblem);
-  const [wantsTroubled, setWantsTroubled] = useState(false);
+  const [shown, setShown] = useParameter("show");
+  const wantsTroubled = shown === "problems";
   const filter = useFilter("sites", "host, destination or access", wantsTroubled && troubled.length ? troubled : rows, searchTexts, withAsciiHost);
   const total = count(rows.length, "site");
 
   const { config_file: file, fleet } = overview.status;
+  const canEdit = file !== null && !isReadOnly();
   const columns: Column<Row>[] = [
     { name: "Site", key: ({ site }) => site.hosts[0] ?? site.name, cell: ({ site }) => <Host site={site} /> },
     { name: "Destination", key: (row) => row.destination.text, cell: (row) => <Cell note={row.destination} /> },
@@ -176,8 +182,8 @@ export function SitesPage({ overview, events }: { overview: Overview; events: Ch
     { name: "Certificate", key: (row) => rank(row.certificate) * 1e6 + (row.site.certificate?.days_left ?? 1e5), cell: (row) => <Cell note={row.certificate} /> },
     { name: "Who may enter", key: (row) => row.access.text, cell: (row) => <Cell note={row.access} /> },
   ];
-  if (file) {
-    const button = ({ site: { name } }: Row) => <button aria-label={`Edit ${name}`} onClick={() => setEditing({ name })}>Edit</button>;
+  if (canEdit) {
+    const button = ({ site: { name } }: Row) => <button aria-label={`Edit ${name}`} onClick={() => setEditing(name)}>Edit</button>;
     columns.push({ name: "Change", cell: button });
   }
 
@@ -189,17 +195,18 @@ export function SitesPage({ overview, events }: { overview: Overview; events: Ch
           {rows.length > 0 && <p>{filter.shown.length < rows.length ? `${filter.shown.length.toLocaleString("en")} of ${total}` : total} · <a href="#/history">Visitors and outages</a></p>}
           {troubled.length > 0 && (
             <label class="check">
-              <input type="checkbox" checked={wantsTroubled} onInput={(event) => setWantsTroubled(event.currentTarget.checked)} />
+              <input type="checkbox" checked={wantsTroubled} onInput={(event) => setShown(event.currentTarget.checked ? "problems" : "")} />
               Show only the {troubled.length} with a problem
             </label>
           )}
         </div>
         <div class="tools">
           {rows.length > 0 && filter.field}
-          {file && !fleet && <button class="main" onClick={() => setEditing({})}>Add a site</button>}
+          {canEdit && !fleet && <button class="main" onClick={() => setAdding("1")}>Add a site</button>}
         </div>
       </header>
       {!file && <p>This process was started without a configuration file, so sites cannot be changed here.</p>}
+      <DiffersFromFiles overview={overview} />
       {fleet && (
         <p>
           This form writes only to the files of node {fleet.node}, so it cannot add or change the sites that the fleet shares.{" "}
@@ -210,8 +217,10 @@ export function SitesPage({ overview, events }: { overview: Overview; events: Ch
         <WrappingTable label="All sites" rows={filter.shown} columns={columns} id={({ site }) => `${site.listener} ${site.name}`}
           nothing={sites ? filter.noMatch ?? "There are no sites yet. A site is a host that is served over HTTPS, with an automatic certificate." : error?.message ?? "Loading …"} />
       </section>
-      {editing && <SiteForm name={editing.name} running={sites?.find(({ name }) => name === editing.name)}
-        onClose={() => { setEditing(undefined); refresh(); }} />}
+      {canEdit && (editing || adding) && (
+        <SiteForm key={editing} name={editing || undefined} running={sites?.find(({ name }) => name === editing)} overview={overview}
+          onClose={() => { setParameters({ edit: null, add: null }); refresh(); }} />
+      )}
     </>
   );
 }

@@ -1,7 +1,7 @@
 // Says where the values in the form of a site come from.
 import { ApiError } from "../../api";
 import type { SavedSite, Site, SiteKeys } from "../../types";
-import { fieldsOf, keyOf, keysInEffect, targetSettings, type TextField, words } from "./fields";
+import { type Fields, fieldsOf, hashesOf, keyOf, keysInEffect, namesIn, targetSettings, type TextField, words } from "./fields";
 
 /** The sentences under a field. `running` is the site as it serves clients. */
 export function notesOf(field: TextField, text: string, saved: SavedSite, running: Site | undefined): string[] {
@@ -19,15 +19,34 @@ export function notesOf(field: TextField, text: string, saved: SavedSite, runnin
   const inEffect = field === "targets" ? running?.targets : guards.find((guard) => !guard.of_listener)?.values;
   const isShown = (value: string) => words(shown).some((word) => word.includes(value) || value.startsWith(`${word}/`));
   if (!origin && inEffect && !inEffect.every(isShown)) notes.push(`The running site has ${inEffect.join(", ")}.`);
+  if (running && ["maintenance", "users"].includes(field)) {
+    const isOn = guards.some((guard) => !guard.of_listener);
+    const state = field === "users" ? (isOn ? "asks for a password" : "asks for no password") : isOn ? "is switched off" : "is switched on";
+    if (isOn !== Boolean(keys[key])) notes.push(`Unlike its file, the running site ${state}.`);
+  }
   if (guards.some((guard) => guard.of_listener)) notes.push(`The listener ${running?.listener} has such a rule too, and both apply.`);
   return notes;
 }
 
-/** Throws if a patch would remove a key that is not the site's own, since that has no effect. */
-export function checkRemovals(patch: SiteKeys, saved: SavedSite): void {
+/** Throws if a patch would remove a key or a user that is not the site's own, since that has no effect. */
+export function checkRemovals(patch: SiteKeys, fields: Fields, saved: SavedSite): void {
+  const removed = Object.keys(hashesOf(keysInEffect(saved))).filter((name) => !namesIn(fields.names).includes(name));
+  const foreign = removed.find((name) => !Object.hasOwn(hashesOf(saved.keys), name));
+  if (foreign !== undefined) {
+    throw new ApiError("bad-input", `The site has the user ${foreign} from ${saved.effective.basic_auth?.origin}. Remove it there, in the view Configuration.`);
+  }
+
   for (const [key, { origin }] of Object.entries(saved.effective)) {
     if (patch[key] === null && !(key in saved.keys)) {
       throw new ApiError("bad-input", `The site has ${key} from ${origin}. Remove it there, in the view Configuration.`);
     }
   }
+}
+
+/** Who loses access by a change of the password file, which the plan does not know. */
+export function lostAccess(fields: Fields, saved: SavedSite | undefined): string | undefined {
+  const before = fieldsOf(saved && keysInEffect(saved));
+  const file = fields.users.trim();
+  if (before.users && file !== before.users) return `The passwords in ${before.users} no longer count for this site.`;
+  return file && before.names ? `The password file replaces these users: ${namesIn(before.names).join(", ")}.` : undefined;
 }

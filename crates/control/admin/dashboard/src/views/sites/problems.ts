@@ -34,6 +34,12 @@ const WORDINGS: [RegExp, FieldName[]][] = [
   [/^(a|the) target |^the port is missing|is not a port|is only a port|IPv6 address needs|socket path|nor a host name|nor a pool/, ["targets", "php"]],
 ];
 
+/** Problems whose own advice needs a key that the form does not have. */
+const ADVICE: [RegExp, string][] = [
+  [/has neither a `pool` nor routes/, "This is the last site of its listener, which cannot be empty. Remove both in the view Configuration, or switch the site off."],
+  [/give one of them another `name`/, "Another site has this host, so this one needs a `name`. Add it in the view Configuration."],
+];
+
 export async function explainRejection(error: ApiError, context: Context): Promise<Rejection> {
   if (error.at === "address") {
     return { error: new ApiError(error.reason, "The site cannot be added; nothing was changed."), fields: { address: [error.message] } };
@@ -43,6 +49,12 @@ export async function explainRejection(error: ApiError, context: Context): Promi
   const fields: ByField<string[]> = {};
   const others: string[] = [];
   for (const problem of error.problems) {
+    const advice = ADVICE.find(([pattern]) => pattern.test(problem))?.[1];
+    if (advice && !onDisk.has(withoutLines(problem))) {
+      others.push(advice);
+      continue;
+    }
+
     const message = onDisk.has(withoutLines(problem)) ? undefined : ownMessage(problem, context);
     const names = message ? fieldsFor(message, context.edited) : [];
     for (const name of names) fields[name] = [...new Set(fields[name]).add(message!)];
