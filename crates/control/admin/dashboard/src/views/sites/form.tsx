@@ -9,7 +9,7 @@ import { DiffersFromFiles } from "../configuration";
 import { isSameFile } from "../files";
 import { CHECKED, editedFields, type Fields, fieldsOf, HOST_FIELDS, inAscii, keysInEffect, type Kind, otherKeys, patchOf, type TextField, withUser } from "./fields";
 import { merge } from "./merge";
-import { checkRemovals, lostAccess, notesOf } from "./origins";
+import { checkRemovals, lostAccess, notesOf, successorOf } from "./origins";
 import { type ByField, explainRejection, type FieldName, isNamedAfter, type Rejection } from "./problems";
 import { withAsciiHost, withAsciiHosts } from "./punycode";
 import { hashOf, isBegun, type User, Users } from "./users";
@@ -19,7 +19,8 @@ const KINDS: [Kind, string][] = [["targets", "Servers"], ["files", "Files"], ["p
 interface Props {
   /** The name of the site; absent for a new one. */
   name?: string;
-  running?: Site;
+  /** All that are running. */
+  sites: Site[];
   overview: Overview;
   onClose: () => void;
 }
@@ -46,7 +47,8 @@ function conflictOf(conflicts: (keyof Fields)[], current: Fields): Rejection {
   return { error: new ApiError("conflict", "The site was changed meanwhile. To replace that change with yours, show the plan again."), fields };
 }
 
-export function SiteForm({ name, running, overview, onClose }: Props) {
+export function SiteForm({ name, sites, overview, onClose }: Props) {
+  const running = sites.find((site) => site.name === name);
   const dialog = useRef<HTMLDialogElement>(null);
   const [saved, setSaved] = useState<ReadSite>();
   const [draft, setDraft] = useDraft<Draft>(`site:${name ?? ""}`);
@@ -117,7 +119,8 @@ export function SiteForm({ name, running, overview, onClose }: Props) {
 
       const actionFor = (file: string): Action => {
         if (!site) return addSite(header, patch, file, acceptsTerms);
-        return isRemoval ? removeSite(name!, file, site.etag) : { ...editSite(name!, patch, file, site.etag), warning: lostAccess(current, site) };
+        if (isRemoval) return { ...removeSite(name!, file, site.etag), warning: running && successorOf(running, sites) };
+        return { ...editSite(name!, patch, file, site.etag), warning: lostAccess(current, site) };
       };
       if (conflicts.length > 0 && !isRemoval) {
         setRejection(conflictOf(conflicts, base));

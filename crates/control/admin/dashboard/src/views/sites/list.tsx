@@ -218,7 +218,7 @@ export function SitesPage({ overview, events }: { overview: Overview; events: Ch
           nothing={sites ? filter.noMatch ?? "There are no sites yet. A site is a host that is served over HTTPS, with an automatic certificate." : error?.message ?? "Loading …"} />
       </section>
       {canEdit && (editing || adding) && (
-        <SiteForm key={editing} name={editing || undefined} running={sites?.find(({ name }) => name === editing)} overview={overview}
+        <SiteForm key={editing} name={editing || undefined} sites={sites ?? []} overview={overview}
           onClose={() => { setParameters({ edit: null, add: null }); refresh(); }} />
       )}
     </>

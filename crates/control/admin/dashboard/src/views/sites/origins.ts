@@ -50,3 +50,10 @@ export function lostAccess(fields: Fields, saved: SavedSite | undefined): string
   if (before.users && file !== before.users) return `The passwords in ${before.users} no longer count for this site.`;
   return file && before.names ? `The password file replaces these users: ${namesIn(before.names).join(", ")}.` : undefined;
 }
+
+/** Says so if a site with a wildcard would get the visitors of a site that is removed. */
+export function successorOf(removed: Site, sites: Site[]): string | undefined {
+  const covers = (pattern: string) => pattern.startsWith("*") && removed.hosts.some((host) => host.endsWith(pattern.replace(/^\*+/, "")));
+  const successor = sites.find((site) => site !== removed && site.listener === removed.listener && site.hosts.some(covers));
+  return successor && `Its visitors may then get the site ${successor.hosts.find(covers)}, with that site's rules for access.`;
+}
