@@ -56,6 +56,7 @@ impl ProblemMonitor {
         self.diagnosis.rate(&mut self.symptoms, &mut registry.outcomes().sites(), now.as_secs());
         registry.limits().set(Limit::TrafficHistory, "busy routes", is_full);
 
+        self.symptoms.iter_mut().for_each(|symptom| sites::excuse_switched_off(symptom, snapshot));
         self.symptoms.sort_by_key(|symptom| (symptom.severity, u64::MAX - symptom.affected));
         self.symptoms.truncate(MAX_SYMPTOMS);
         for symptom in &mut self.symptoms {

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-use evenkeel_admin_api::Overview;
+use evenkeel_admin_api::{Overview, Severity};
 use evenkeel_testkit::{Client, Config, TempDir, WAIT_TIMEOUT, reserve_port, wait_until};
 
 use super::harness::{FORWARDED, Incident, Server, advised, ok, ok_after, request, response};
@@ -52,6 +52,23 @@ fn an_apology_of_the_next_route_is_a_failure_of_the_first() {
 
     incident.expect(&["Critical", "the application's 500"]);
     assert!(incident.is_served(&request("/", "")));
+}
+
+#[test]
+#[ignore = "takes long"]
+fn switching_a_site_off_is_only_a_notice() {
+    let server = Server::working(ok);
+    let config = |keys: &str| {
+        let site = format!("[site.'shop.test']\nlistener = 'web'\npool = 'app'\n{keys}");
+        server.config().without_default_pool().append(site)
+    };
+    let requests = vec![request("/", ""); 3];
+    let incident = Incident::start(config(""), &requests).warm_up();
+
+    incident.proxy.reload(config("maintenance = true"));
+    let problem = incident.expect(&["503 (maintenance)", "after a change"]);
+    assert_eq!(problem.severity, Severity::Notice, "{problem:?}");
+    assert!(!format!("{problem:?}").contains("rollback"), "{problem:?}");
 }
 
 #[test]

@@ -1,10 +1,12 @@
-//! Names the sites that each finding concerns.
+//! Relates findings to the sites that they concern.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use evenkeel_admin_api::ProblemKind as Kind;
+use evenkeel_admin_api::{ProblemKind as Kind, Severity};
 use evenkeel_diagnosis::Finding;
+use evenkeel_outcomes::Scope;
 use evenkeel_state::Snapshot;
+use evenkeel_types::Reason;
 
 const MAX_SITES: usize = 100;
 
@@ -32,6 +34,26 @@ pub(super) fn add_sites(findings: &mut [Finding], snapshot: &Snapshot) {
         if pool_of(finding).is_some() {
             name_sites(finding);
         }
+    }
+}
+
+/// Makes the 503s of a site that is switched off as a whole a notice. A single closed route is no such
+/// evidence, since a mistyped path can lead all requests to it.
+pub(super) fn excuse_switched_off(finding: &mut Finding, snapshot: &Snapshot) {
+    let is_switched_off = |scope: &Scope| {
+        let listener = snapshot.listeners.get(&scope.site.listener);
+        let mut routes = listener.into_iter().flat_map(|view| view.config.routes());
+        routes.any(|route| {
+            route.is_site()
+                && route.policies.maintenance
+                && scope.site.name.as_deref() == Some(&*route.label)
+        })
+    };
+
+    let is_of_maintenance = finding.outcome.is_some_and(|it| it.reason == Reason::Maintenance);
+    if is_of_maintenance && finding.scopes.iter().all(is_switched_off) {
+        finding.severity = Severity::Notice;
+        finding.undo = None;
     }
 }
 
