@@ -131,11 +131,11 @@ groups:
           summary: "The targets of {{ $labels.pool }} are not up to date; see `evenkeel status pools`."
 
       - alert: EvenkeelCertificateExpires
-        expr: evenkeel_certificate_expires_days < 14
+        expr: evenkeel_problems{kind="certificate-expiring"} > 0
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.file }} is valid for less than two weeks."
+          summary: "A certificate of {{ $labels.instance }} was not renewed in time; see `evenkeel status certificates`."
 
       - alert: EvenkeelCertificateExpired
         expr: evenkeel_problems{kind="certificate-expired"} > 0
@@ -163,7 +163,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.file }} is broken, and a restart would fail; see `evenkeel status certificates`."
+          summary: "{{ $labels.file }} is broken, so its sites do not survive a restart; see `evenkeel status certificates`."
 
       - alert: EvenkeelPeerMissing
         expr: evenkeel_peers_connected < evenkeel_peers_expected

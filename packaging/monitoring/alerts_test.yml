@@ -341,22 +341,20 @@ tests:
           - exp_labels: { severity: warning, instance: a, pool: named }
             exp_annotations: { summary: "The targets of named are not up to date; see `evenkeel status pools`." }
 
-  - name: 13 days or expired, but not 14 days or renewed
+  - name: a certificate is overdue, but not one that is short-lived or renewed
     interval: 1m
     input_series:
-      - { series: 'evenkeel_certificate_expires_days{instance="a", file="soon.pem", name="a.test"}', values: '13x60' }
-      - { series: 'evenkeel_certificate_expires_days{instance="a", file="past.pem", name="a.test"}', values: '-1x60' }
-      - { series: 'evenkeel_certificate_expires_days{instance="a", file="later.pem", name="a.test"}', values: '14x60' }
-      - { series: 'evenkeel_certificate_expires_days{instance="a", file="renewed.pem", name="a.test"}', values: '13x30 89x29' }
+      - { series: 'evenkeel_problems{instance="a", kind="certificate-expiring"}', values: '1x60' }
+      - { series: 'evenkeel_problems{instance="short", kind="certificate-expiring"}', values: '0x60' }
+      - { series: 'evenkeel_certificate_expires_days{instance="short", file="a.pem", name="a.test"}', values: '6x60' }
+      - { series: 'evenkeel_problems{instance="renewed", kind="certificate-expiring"}', values: '1x30 0x29' }
     alert_rule_test:
       - { alertname: EvenkeelCertificateExpires, eval_time: 59m, exp_alerts: [] }
       - alertname: EvenkeelCertificateExpires
         eval_time: 60m
         exp_alerts:
-          - exp_labels: { severity: warning, instance: a, file: soon.pem, name: a.test }
-            exp_annotations: { summary: "soon.pem is valid for less than two weeks." }
-          - exp_labels: { severity: warning, instance: a, file: past.pem, name: a.test }
-            exp_annotations: { summary: "past.pem is valid for less than two weeks." }
+          - exp_labels: { severity: warning, instance: a, kind: certificate-expiring }
+            exp_annotations: { summary: "A certificate of a was not renewed in time; see `evenkeel status certificates`." }
 
   - name: the last day does not count
     interval: 1m
@@ -402,7 +400,7 @@ tests:
         eval_time: 10m
         exp_alerts:
           - exp_labels: { severity: warning, instance: a, file: bad.pem }
-            exp_annotations: { summary: "bad.pem is broken, and a restart would fail; see `evenkeel status certificates`." }
+            exp_annotations: { summary: "bad.pem is broken, so its sites do not survive a restart; see `evenkeel status certificates`." }
 
   - name: a missing peer and unshared requests, but not briefly
     interval: 1m

@@ -106,7 +106,7 @@ keyword_enum! {
         LimitReached "limit-reached",
         /// A node of the cluster is overloaded, or agents do not arrive there.
         NodeDegraded "node-degraded",
-        /// A certificate in use expires within 21 days.
+        /// A certificate in use expires within 21 days, or proportionally less if it lasts under 90 days.
         CertificateExpiring "certificate-expiring",
         /// The targets of a pool differ widely in latency, and its algorithm ignores that.
         UnevenLatency "uneven-latency",

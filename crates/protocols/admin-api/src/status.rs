@@ -257,6 +257,9 @@ pub struct Certificate {
     pub ends: Option<String>,
     /// Whole days until it expires; negative if it has expired.
     pub days_left: Option<i64>,
+    /// Whether a file should have been renewed by now, judged by its certificate's lifetime.
+    #[serde(default)]
+    pub expiring: bool,
     /// Whether an OCSP response is stapled.
     pub stapled: bool,
     /// The listeners that present it to clients.

@@ -3,8 +3,11 @@
 use evenkeel_tls::Certificate;
 
 /// How many days before a certificate expires a warning is given, and 0 for when it has expired.
-/// Renewal usually happens a month before, so at the first warning it has probably failed.
-pub const EXPIRY_WARNING_DAYS: [i64; 4] = [21, 7, 1, 0];
+/// Clients renew when a third of the lifetime is left, so at the first warning that has probably failed.
+const EXPIRY_WARNING_DAYS: [i64; 4] = [21, 7, 1, 0];
+
+/// With a shorter lifetime, [`EXPIRY_WARNING_DAYS`] shrink in proportion.
+const USUAL_LIFETIME_DAYS: i64 = 90;
 
 /// The length of a day.
 pub const SECONDS_PER_DAY: i64 = 24 * 60 * 60;
@@ -16,7 +19,7 @@ pub struct ExpiryWarning {
     pub file: String,
     /// When it or an issuer in its chain expires, in seconds since 1970.
     pub ends: i64,
-    /// The last one of [`EXPIRY_WARNING_DAYS`] that was reached.
+    /// The last warning that was reached, as its number of days for a lifetime of 90 days.
     pub days: i64,
     /// A sentence that names the file.
     pub what: String,
@@ -26,7 +29,7 @@ pub struct ExpiryWarning {
 pub fn expiry(file: &str, certificate: &Certificate, now: i64) -> Option<ExpiryWarning> {
     let ends = certificate.chain_not_after();
     let left = ends - now;
-    let days = EXPIRY_WARNING_DAYS.into_iter().rev().find(|days| left < days * SECONDS_PER_DAY)?;
+    let days = warning_step(certificate, left)?;
     let names = certificate.names().join(", ");
     let of = if names.is_empty() { String::new() } else { format!(" for {names}") };
     let subject = match certificate.expiring_issuer() {
@@ -38,6 +41,19 @@ pub fn expiry(file: &str, certificate: &Certificate, now: i64) -> Option<ExpiryW
         _ => format!("{file}: {subject} expires in {}", span(left)),
     };
     Some(ExpiryWarning { file: file.to_owned(), ends, days, what })
+}
+
+/// The last one of [`EXPIRY_WARNING_DAYS`] that is reached with `left` seconds left.
+fn warning_step(certificate: &Certificate, left: i64) -> Option<i64> {
+    let usual = USUAL_LIFETIME_DAYS * SECONDS_PER_DAY;
+    // A renewal on schedule may come too late for an intermediate that expires first.
+    let lifetime = match certificate.expiring_issuer() {
+        Some(_) => usual,
+        None => (certificate.not_after() - certificate.not_before()).clamp(0, usual),
+    };
+
+    let is_reached = |days: &i64| left < days * lifetime / USUAL_LIFETIME_DAYS;
+    EXPIRY_WARNING_DAYS.into_iter().rev().find(is_reached)
 }
 
 /// In whole days, or in hours if that is less than one.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use evenkeel_admin_api::{self as api, ProblemKind};
-use evenkeel_config::{CertificateName, Cipher, Route, Tls};
+use evenkeel_config::{CertificateName, Cipher, Route, Tls, expiry};
 use evenkeel_state::{
     AutomaticEntry, AutomaticStatus, HandshakeCounters, ListenerView, Registry, Snapshot,
     unix_time, uptime,
@@ -113,6 +113,7 @@ fn certificate(
         begins: known.map(|known| time(known.not_before())),
         ends: known.map(|known| time(known.chain_not_after())),
         days_left: known.map(|known| (known.chain_not_after() - now).div_euclid(DAY)),
+        expiring: known.is_some_and(|known| expiry(file, known, now).is_some()),
         stapled: known.iter().any(|known| known.is_stapled(now)),
         listeners: Vec::new(),
         pools: Vec::new(),
@@ -159,6 +160,7 @@ pub(crate) fn automatic(
         names: vec![name.to_string()],
         listeners: entry.listeners.iter().map(ToString::to_string).collect(),
         automatic: Some(renewal),
+        expiring: false,
         ..certificate(
             &format!("automatic:{name}"),
             status.certificate.as_deref(),

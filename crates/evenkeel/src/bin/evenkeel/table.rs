@@ -22,7 +22,6 @@ use evenkeel_admin_api::{
     Ban, Certificate, Client, Connection, Listener, ListenerTls, Pool, Target, TargetState,
     VirtualRouter,
 };
-use evenkeel_config::EXPIRY_WARNING_DAYS;
 
 use crate::color;
 use evenkeel_telemetry::humanize::{age, bytes, count, latency, plural};
@@ -332,7 +331,7 @@ fn urgency(one: &Certificate) -> Style {
             }
         }
         None | Some(..0) => BAD,
-        Some(days) if days < EXPIRY_WARNING_DAYS[0] => WARNING,
+        Some(_) if one.expiring => WARNING,
         Some(_) => PLAIN,
     }
 }

@@ -258,6 +258,7 @@ fn certificates_show_expiry_and_errors() {
         begins: None,
         ends: None,
         days_left: Some(60),
+        expiring: false,
         stapled: true,
         listeners: vec!["web".into()],
         pools: vec!["app".into()],
@@ -265,7 +266,12 @@ fn certificates_show_expiry_and_errors() {
         automatic: None,
     };
     let broken = Certificate { days_left: None, fault: Some("b.key: no".into()), ..good.clone() };
-    let soon = Certificate { days_left: Some(20), names: vec!["*.x".into()], ..good.clone() };
+    let soon = Certificate {
+        days_left: Some(20),
+        expiring: true,
+        names: vec!["*.x".into()],
+        ..good.clone()
+    };
     let expected = "\
 FILE   NAMES                    DAYS-LEFT  ISSUER  KEY    USED-BY  FAULT
 \u{1b}[31ma.pem  a.test b.test c.test +1          -  R11     ecdsa  web app  b.key: no\u{1b}[0m
@@ -288,6 +294,7 @@ fn long_error_does_not_drop_other_columns() {
         begins: None,
         ends: None,
         days_left: Some(60),
+        expiring: false,
         stapled: false,
         listeners: vec!["web".into()],
         pools: Vec::new(),

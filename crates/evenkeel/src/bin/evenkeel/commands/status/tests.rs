@@ -29,9 +29,10 @@ fn pool(name: &str, available: usize) -> String {
 }
 
 fn certificate(file: &str, days_left: i64) -> String {
+    let expiring = days_left < 21;
     format!(
         r#"{{"file":"{file}","names":["a.test"],"issuer":"R11","kind":"ecdsa","begins":null,"ends":null,
-        "days_left":{days_left},"stapled":false,"listeners":["web"],"pools":[],"fault":null}}"#
+        "days_left":{days_left},"expiring":{expiring},"stapled":false,"listeners":["web"],"pools":[],"fault":null}}"#
     )
 }
 
