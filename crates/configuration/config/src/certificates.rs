@@ -21,6 +21,11 @@ const CA_FILE_NAME: &str = "ca.crt";
 #[derive(Default)]
 pub(crate) struct LoadedTlsFiles(pub(crate) std::cell::RefCell<Vec<Arc<TlsFiles>>>);
 
+/// Attached to the [`Source`] of a process that starts. A listener's certificate that cannot be used
+/// is then a hint, since no running configuration would go on serving the other sites.
+#[derive(Debug)]
+pub struct ProcessStart;
+
 /// The result of reading one certificate, with advice if it is broken.
 pub(crate) struct LoadedCertificate {
     pub(crate) file: CertificateEntry,
@@ -275,6 +280,14 @@ impl TlsFiles {
         self
     }
 
+    /// The broken files and folders whose sites have no certificate. A broken file in a folder counts
+    /// only if that folder has no usable certificate, since it may belong to no site.
+    pub fn missing(&self) -> impl Iterator<Item = &CertificateEntry> {
+        let locations = self.settings.locations.iter();
+        let unusable = locations.filter(|location| valid_files(self, location).next().is_none());
+        unusable.flat_map(|location| files_at(self, location))
+    }
+
     /// The settings for client certificates and the content of their files, if any are requested.
     pub fn clients(&self) -> Option<(&ClientCertificates, &ClientCaEntry)> {
         self.settings.clients.as_ref().zip(self.client_ca.as_ref())
@@ -484,7 +497,11 @@ mod tests {
     /// An in-memory file system, and the running configuration. A folder exists as long as it
     /// contains a file.
     #[derive(Default)]
-    struct FakeDisk(RefCell<BTreeMap<&'static str, &'static str>>, Option<Config>);
+    struct FakeDisk(
+        RefCell<BTreeMap<&'static str, &'static str>>,
+        Option<Config>,
+        Option<ProcessStart>,
+    );
 
     impl FakeDisk {
         fn write(&self, name: &'static str, text: &'static str) {
@@ -506,7 +523,8 @@ mod tests {
             self.secret_file(path.unwrap_or_default())
         }
         fn attachments(&self) -> Vec<&dyn std::any::Any> {
-            self.1.iter().map(|running| running as _).collect()
+            let running = self.1.iter().map(|running| running as _);
+            running.chain(self.2.iter().map(|start| start as _)).collect()
         }
         fn last_authorities(&self, paths: &[&str]) -> Option<Arc<evenkeel_tls::TrustStore>> {
             crate::last_authorities(self, paths)
@@ -599,6 +617,30 @@ mod tests {
     }
 
     #[test]
+    fn a_start_goes_on_without_the_broken_certificates() {
+        let missing = |config: &Config| {
+            Vec::from_iter(config.tls_files[0].missing().map(|file| file.name.clone()))
+        };
+        let mut disk = disk();
+        disk.2 = Some(ProcessStart);
+
+        disk.write("own.pem", "nonsense");
+        disk.write("sites/unused.pem", "nonsense");
+        assert_eq!(missing(&load(CONFIG, "x", &disk).unwrap()), ["own.pem"]);
+
+        disk.0.borrow_mut().retain(|name, _| !name.starts_with("sites/"));
+        let started = load(CONFIG, "x", &disk).unwrap();
+        assert_eq!(missing(&started), ["own.pem", "sites/"]);
+
+        disk.write("own.pem", A);
+        assert_eq!(missing(&renewed(&started, &disk)), ["sites/"]);
+
+        // A reload rejects the folder, which has no last valid content.
+        (disk.1, disk.2) = (Some(started), None);
+        assert_eq!(load(CONFIG, "x", &disk).unwrap_err().list.len(), 1);
+    }
+
+    #[test]
     fn a_reload_keeps_the_last_valid_content_of_every_broken_file() {
         let mut disk = disk();
         disk.write("pool.pem", B);
@@ -608,7 +650,7 @@ mod tests {
         for file in ["own.pem", "ca.pem", "pool.pem", "sites/b.pem"] {
             disk.write(file, "nonsense");
         }
-        assert_eq!(load(&text, "x", &disk).unwrap_err().list.len(), 4, "a start refuses them");
+        assert_eq!(load(&text, "x", &disk).unwrap_err().list.len(), 4, "a check rejects them");
 
         disk.1 = Some(first.clone());
         let (next, hints) = load_with_hints(&text, "x", &disk).unwrap();

@@ -35,7 +35,7 @@ mod target_list;
 mod toml_tables;
 
 pub use certificate_expiry::expiries;
-pub use certificates::{CertificateChange, certificate_changes, certificate_errors};
+pub use certificates::{CertificateChange, ProcessStart, certificate_changes, certificate_errors};
 pub use credential_files::{CredentialFile, Credentials};
 pub use diff::{Change, ChangeSubject, diff, route_texts};
 pub use evenkeel_auth::unwrap_secret;

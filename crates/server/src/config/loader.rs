@@ -18,8 +18,8 @@ use evenkeel_config::limits::{
     MAX_PAGE_BYTES, MAX_SECRET_BYTES, MAX_USERS_BYTES,
 };
 use evenkeel_config::{
-    Config, Extensions, Hints, InheritedFiles, Problems, ServedFolder, Source, Table, load_shared,
-    load_tree, load_with_hints,
+    Config, Extensions, Hints, InheritedFiles, Problems, ProcessStart, ServedFolder, Source, Table,
+    load_shared, load_tree, load_with_hints,
 };
 use evenkeel_disk::{PrivatePath, mark_private};
 use evenkeel_telemetry::humanize::cause;
@@ -76,13 +76,15 @@ pub fn load_file_with(path: &Path, extensions: Extensions) -> Result<(Config, Hi
     Ok(with_stored_copy(load_beside(&text, path, &files)?, path, &files))
 }
 
-/// [`load_file`] with the certificates of the old process, if this is an upgrade.
+/// [`load_file`] for a process that starts, with the certificates of the old process if this is an
+/// upgrade.
 pub(crate) fn load_file_inheriting(
     path: &Path,
     inherited: Option<InheritedFiles>,
 ) -> Result<(Config, Hints), LoadError> {
     let text = read_main(path).map_err(|error| unreadable(path, &error))?;
-    let files = FileSource { inherited, ..FileSource::beside(path) };
+    let start = inherited.is_none().then_some(ProcessStart);
+    let files = FileSource { inherited, start, ..FileSource::beside(path) };
     Ok(with_stored_copy(load_beside(&text, path, &files)?, path, &files))
 }
 
@@ -313,6 +315,7 @@ pub struct FileSource {
     is_lossy: bool,
     /// See [`Source::inherited`].
     inherited: Option<InheritedFiles>,
+    start: Option<ProcessStart>,
     extensions: Extensions,
     /// These take precedence over the environment.
     variables: BTreeMap<String, String>,
@@ -348,6 +351,7 @@ impl FileSource {
             keeps_certificates: false,
             is_lossy: false,
             inherited: None,
+            start: None,
             extensions: Extensions::new(),
             variables: BTreeMap::new(),
             scripts: ScriptFiles::new(),
@@ -548,7 +552,8 @@ impl Source for FileSource {
         let running = self.running.as_deref().map(|config| config as _);
         let inherited = self.inherited.as_ref().map(|files| files as _);
         let clock = Some(&evenkeel_http::SCRIPT_CLOCK as _);
-        [running, inherited, clock].into_iter().flatten().collect()
+        let start = self.start.as_ref().map(|start| start as _);
+        [running, inherited, start, clock].into_iter().flatten().collect()
     }
 
     fn keeps_certificates(&self) -> bool {

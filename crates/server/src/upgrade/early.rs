@@ -26,7 +26,8 @@ struct Received {
 }
 
 /// [`load_file`](crate::load_file) for the file that this process is going to [`run`](crate::run).
-/// In an upgrade, broken certificate files keep their last valid content, as in a reload.
+/// A listener's broken certificate does not prevent the start. In an upgrade, it keeps its last valid
+/// content, as in a reload.
 ///
 /// # Errors
 /// Like [`load_file`](crate::load_file).

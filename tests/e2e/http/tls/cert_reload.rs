@@ -144,7 +144,7 @@ fn a_broken_certificate_file_does_not_prevent_the_removal_of_a_target() {
         person.visit(proxy.web(), "a.test").unwrap();
     }
     assert_eq!((a.journal().len(), b.journal().len()), (4, 0));
-    // At startup there is no last valid version to fall back on.
+    // A check has no last valid version to fall back on.
     let check = Command::new(binary()).arg("check").arg(proxy.config_path()).output().unwrap();
     assert_eq!(check.status.code(), Some(78), "{check:?}");
 }

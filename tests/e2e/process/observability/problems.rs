@@ -6,14 +6,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use evenkeel_admin_api::{Overview, TargetState};
 use evenkeel_testkit::{
-    Client, Config, Evenkeel, NewProcess, Origin, ScriptedServer, TempDir, TestCa, WAIT_TIMEOUT,
-    command, need, signal, wait_until,
+    Client, Config, Evenkeel, NewProcess, Origin, ScriptedServer, Stream, TempDir, TestCa,
+    TlsClient, WAIT_TIMEOUT, command, need, signal, wait_until,
 };
 use rcgen::date_time_ymd;
 use serde_json::json;
 
 use crate::process::helpers::{run_cli_on, wait_served};
-use crate::support::start;
+use crate::support::{binary, start};
 
 /// Waits until the overview has exactly these problems, each as its severity, kind and subject.
 #[track_caller]
@@ -99,6 +99,58 @@ fn expired_expiring_and_broken_certificates_are_problems_but_a_renewal_is_none()
     wait_problems(&proxy, &[]);
     dir.write("site.pem", "nonsense");
     wait_problems(&proxy, &[&format!("warning certificate-broken {name}")]);
+}
+
+#[test]
+fn the_warning_of_expiry_follows_the_lifetime() {
+    const HOUR: Duration = Duration::from_secs(3_600);
+    let dir = TempDir::new();
+    let authority = TestCa::new("problems");
+    let now = date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().unwrap();
+
+    // The lifetime and the time left, in hours.
+    let times = [(160, 159), (160, 60), (45 * 24, 14 * 24), (160, 30), (45 * 24, 10 * 24)];
+    let files = times.map(|(lifetime, left)| {
+        let file = dir.path().join(format!("{lifetime}-{left}.pem"));
+        let issued = authority.issue_with(&["a.test"], |params| {
+            params.not_after = now + HOUR * left;
+            params.not_before = params.not_after - HOUR * lifetime;
+        });
+        issued.write(&file);
+        file
+    });
+
+    let config = Config::http().target("127.0.0.1:1");
+    let proxy = start(config.listener(format!("tls.certificates = {files:?}")));
+    let warning = |index: usize| format!("warning certificate-expiring {}", files[index].display());
+    wait_problems(&proxy, &[&warning(3), &warning(4)]);
+}
+
+#[test]
+fn a_start_with_a_missing_certificate_serves_the_other_sites_until_it_is_back() {
+    let dir = TempDir::new();
+    let authority = TestCa::new("problems");
+    let [shop, blog] = ["shop.pem", "blog.pem"].map(|name| dir.path().join(name));
+    authority.issue(&["blog.test"]).write(&blog);
+
+    let config = Config::http().target("127.0.0.1:1");
+    let proxy = start(config.listener(format!("tls.certificates = [{shop:?}, {blog:?}]")));
+    let is_served = |host| {
+        let stream = Stream::connect(&proxy.web().into(), WAIT_TIMEOUT).unwrap();
+        TlsClient::trusting(&authority).connect(stream, host).is_ok()
+    };
+    wait_problems(&proxy, &[&format!("critical certificate-broken {}", shop.display())]);
+    assert_eq!(["shop.test", "blog.test"].map(is_served), [false, true]);
+
+    let file = proxy.config_path();
+    let check = command(binary()).arg("check").arg(file).output().unwrap();
+    assert_eq!(check.status.code(), Some(78), "{check:?}");
+    assert!(run_cli_on(&proxy, &["reload"]).stderr.contains("shop.pem cannot be read"));
+
+    authority.issue(&["shop.test"]).write(&shop);
+    wait_until("the certificate", WAIT_TIMEOUT, || is_served("shop.test"));
+    run_cli_on(&proxy, &["reload"]).expect_success();
+    wait_problems(&proxy, &[]);
 }
 
 #[test]

@@ -511,12 +511,17 @@ impl Problems {
 
     fn certificates(&mut self, snapshot: &Snapshot) {
         let listed = certificates::list(snapshot);
+        let listeners = snapshot.certificates.listeners().iter();
+        let missing: HashSet<_> =
+            listeners.flat_map(|own| own.files.missing()).map(|file| &file.name).collect();
+
         for certificate in &listed {
             if let Some(fault) = &certificate.fault {
                 let file = certificate.file.as_str();
                 let fault = without_file(fault, file);
                 let message = format!("Certificate file {file} cannot be used: {fault}");
-                self.add(Warning, ProblemKind::CertificateBroken, Some(file), &message);
+                let severity = if missing.contains(&certificate.file) { Critical } else { Warning };
+                self.add(severity, ProblemKind::CertificateBroken, Some(file), &message);
             }
         }
         let now = unix_time();

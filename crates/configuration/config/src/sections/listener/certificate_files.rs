@@ -3,7 +3,7 @@
 use evenkeel_tls::Certificate;
 
 use crate::certificates::{
-    LoadedCertificate, kept_files, last_valid, load_certificates, with_last_valid,
+    LoadedCertificate, ProcessStart, kept_files, last_valid, load_certificates, with_last_valid,
 };
 use evenkeel_schema::prelude::*;
 use evenkeel_schema::values::pem_hints::{hint, hint_notes};
@@ -138,10 +138,13 @@ fn report(
             item.cx.hint(&item.position, error, advice.clone().unwrap_or_default());
         } else if is_kept {
             item.cx.hint(&item.position, error, KEPT_LAST_VALID_HINT);
-        } else if is_folder || matches!(location, CertificateLocation::Files(_)) {
-            item.problem(error, advice.clone());
-        } else {
+        } else if !is_folder && matches!(location, CertificateLocation::Directory(_)) {
             item.cx.hint(&item.position, error, "it is ignored until it is fixed");
+        } else if item.cx.source().attachment::<ProcessStart>().is_some() {
+            let effect = "its sites have no certificate until it is fixed";
+            item.cx.hint(&item.position, error, advice.as_deref().unwrap_or(effect));
+        } else {
+            item.problem(error, advice.clone());
         }
     }
     if let Some(certificate) = &file.certificate {

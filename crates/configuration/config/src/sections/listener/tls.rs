@@ -11,7 +11,7 @@ use evenkeel_types::{BindAddr, ListenerName};
 use super::certificate_files::{CertificateEntry, CertificateKeys, CertificateLocation};
 use super::{LISTENER, ListenerKeys};
 use crate::certificates::LoadedTlsFiles;
-use crate::certificates::{AuthorityMessage, authority, last_authority};
+use crate::certificates::{AuthorityMessage, ProcessStart, authority, last_authority};
 use crate::{AutomaticTls, CertificateName, Listener, Protocol};
 use evenkeel_schema::impl_keyword;
 use evenkeel_schema::prelude::*;
@@ -24,7 +24,8 @@ type TlsReader<'a> = Reader<'a, TlsKeys>;
 section! {
     /// Terminates TLS. Enabled by this table. Changed files are reloaded automatically, even
     /// without `watch`. If a file is broken, its last valid content stays in use, also after a
-    /// reload, and `evenkeel status certificates` reports it. A start needs valid files.
+    /// reload, and `evenkeel status certificates` reports it. At a start, a broken certificate
+    /// affects only its own sites.
     TLS: TlsKeys = "listener.NAME.tls", alone certificates;
     pub struct Tls, read(reader, protocol: Option<Protocol>, content: &mut FileContent);
 
@@ -314,7 +315,12 @@ fn locations(
         && files.iter().all(|file| file.certificate.is_none())
         && reader.cx.count() == problems
     {
+        let source = reader.cx.source();
         match files.iter().find_map(|file| file.error.clone()) {
+            // A process may start without them, and an edit of a route then leaves them as they are.
+            Some(_)
+                if source.attachment::<ProcessStart>().is_some() || source.keeps_certificates() => {
+            }
             Some(error) => list.problem(error, Some("there is no other certificate".into())),
             None => list.problem("there is no certificate", Some("add at least one file".into())),
         }
