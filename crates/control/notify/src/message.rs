@@ -34,13 +34,13 @@ struct Content<'c> {
 }
 
 impl Message {
-    /// One message, or one for each change if the template has `{{key}}`.
-    pub(crate) fn all(receiver: &NotifyReceiver, node: &str, changes: &[Change]) -> Vec<Self> {
+    /// The changes of each message: all in one, or one each if the template has `{{key}}`.
+    pub(crate) fn split<'c>(receiver: &NotifyReceiver, changes: &'c [Change]) -> Vec<&'c [Change]> {
         let has_key = receiver.template.as_ref().is_some_and(|it| it.has(NotifyVariable::Key));
         if !has_key || changes.is_empty() {
-            return vec![Self::new(receiver, node, changes)];
+            return vec![changes];
         }
-        changes.chunks(1).map(|change| Self::new(receiver, node, change)).collect()
+        changes.chunks(1).collect()
     }
 
     /// `changes` has the worst first. Without any, this is a test message.

@@ -38,8 +38,9 @@ struct Sender {
 
 struct Attempt {
     receiver: String,
-    /// A test message has none.
-    changes: Vec<Change>,
+    is_test: bool,
+    /// The changes that the receiver has accepted.
+    delivered: Vec<Change>,
     result: Result<(), DeliveryError>,
 }
 
@@ -189,19 +190,18 @@ impl Sender {
         let _ = reply.send(self.error_text());
     }
 
-    fn handle_attempt(&mut self, Attempt { receiver, changes, result }: Attempt) {
+    fn handle_attempt(&mut self, Attempt { receiver, is_test, delivered, result }: Attempt) {
         let mut channels = self.channels.iter_mut();
         let Some(channel) = channels.find(|it| it.receiver.name == receiver) else { return };
 
         let now = uptime().as_secs();
-        let is_test = changes.is_empty();
-        match (&result, is_test) {
-            (Ok(()), false) => channel.tracker.handle_delivery(&changes, now),
-            (Err(error), false) => {
-                channel.tracker.handle_failure(error.retry_after().as_secs(), now);
-            }
-            (Ok(()), true) => channel.tracker.reset_retries(),
-            (Err(_), true) => {}
+        if !delivered.is_empty() {
+            channel.tracker.handle_delivery(&delivered, now);
+        }
+        match &result {
+            Ok(()) => channel.tracker.reset_retries(),
+            Err(_) if is_test => {}
+            Err(error) => channel.tracker.handle_failure(error.retry_after().as_secs(), now),
         }
 
         channel.is_sending &= is_test;
@@ -246,19 +246,21 @@ impl Sender {
     }
 }
 
-/// If one of several messages fails, all are repeated. Their keys make that harmless.
+/// Stops at the first message that fails. The next attempt continues with that one.
 async fn send(
     receiver: NotifyReceiver,
     node: String,
     changes: Vec<Change>,
     registry: Arc<Registry>,
 ) -> Attempt {
+    let mut delivered = Vec::new();
     let mut result = Ok(());
-    for message in Message::all(&receiver, &node, &changes) {
-        result = deliver(&receiver, message, &registry).await;
+    for part in Message::split(&receiver, &changes) {
+        result = deliver(&receiver, Message::new(&receiver, &node, part), &registry).await;
         if result.is_err() {
             break;
         }
+        delivered.extend_from_slice(part);
     }
-    Attempt { receiver: receiver.name, changes, result }
+    Attempt { receiver: receiver.name, is_test: changes.is_empty(), delivered, result }
 }

@@ -50,9 +50,9 @@ fn recipe(heading: &str, changes: &[Change]) -> Vec<Value> {
     let (_, section) = guide.split_once(&format!("### {heading}\n")).unwrap();
     let template = section.split("'''").nth(1).unwrap().parse().ok();
 
-    let messages =
-        Message::all(&NotifyReceiver { template, ..receiver(NotifyFormat::Json) }, "a", changes);
-    messages.iter().map(|message| message.body.parse().unwrap()).collect()
+    let receiver = NotifyReceiver { template, ..receiver(NotifyFormat::Json) };
+    let parts = Message::split(&receiver, changes).into_iter();
+    parts.map(|part| Message::new(&receiver, "a", part).body.parse().unwrap()).collect()
 }
 
 fn begun(problem: Problem) -> Change {

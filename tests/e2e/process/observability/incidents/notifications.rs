@@ -326,3 +326,17 @@ fn status_exits_with_the_codes_of_nagios() {
     proxy.admin.remove_target("app", &server.addr.to_string());
     assert!(check(&[]).starts_with("2 EVENKEEL CRITICAL: Pool app has no targets"));
 }
+
+#[test]
+fn a_batch_continues_with_the_message_that_was_throttled() {
+    let webhook = Webhook::start(&[200, 429, 200, 200]);
+    let files = TempDir::new();
+    let missing = ["a.pem", "b.pem", "c.pem"].map(|name| files.path().join(name));
+    let server = Server::working(ok);
+    let config = server.config().listener(format!("tls.certificates = {missing:?}"));
+    let _proxy = start(config.append(webhook.table("url") + "template = '{{key}} {{summary}}'"));
+
+    for name in ["/a.pem", "/b.pem", "/b.pem", "/c.pem"] {
+        webhook.expect(&[name]);
+    }
+}
