@@ -41,6 +41,8 @@ fn every_invalid_token_and_response_is_rejected() {
         (json!({ "response": { "access_token": "a\r\nb" } }), INVALID),
         (json!({ "response": { "token_type": "DPoP" } }), INVALID),
         (json!({ "response": { "error": "invalid_client" } }), "login-client-rejected"),
+        (json!({ "response": { "error": "unauthorized_client", "error_description": "invalid client secret" } }), "login-client-rejected"),
+        (json!({ "response": { "error": "unauthorized_client", "error_description": "client is not authorized" } }), INVALID),
         (json!({ "response": { "error": "redirect_uri_mismatch" } }), "login-address-rejected"),
         (json!({ "response": { "error": "invalid_grant" } }), "login-mismatch"),
         (json!({ "claims": lacking, "userinfo": { "sub": "8", "groups": ["editors"] } }), INVALID),

@@ -18,6 +18,8 @@ const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(60);
 const MAX_TRIED_ADDRESSES: usize = 20;
 /// It stands for the hosts of a route that does not list them.
 const ANY_HOST: &str = "HOST";
+const NO_OBJECTION: &str =
+    "the provider responds, and has no objection to the client's credentials";
 
 /// One finding about a provider.
 #[derive(Debug)]
@@ -158,7 +160,10 @@ async fn try_client(client: &ProviderClient, metadata: &Metadata, address: &str)
                 ..
             },
         ) => Err(error),
-        _ => Ok("the provider responds, and has no objection to the client's credentials".into()),
+        Some(error) if error.reason == Reason::LoginInvalid => {
+            Ok(format!("{NO_OBJECTION}; for an invented code, {error}"))
+        }
+        _ => Ok(NO_OBJECTION.to_owned()),
     }];
 
     if let Some(theirs) = reply.date.and_then(|date| httpdate::parse_http_date(&date).ok()) {

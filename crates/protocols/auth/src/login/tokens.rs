@@ -174,9 +174,17 @@ fn rejection(status: u16, error: Option<&str>, description: Option<&str>) -> Log
 
     let is_about_address =
         [error, description].into_iter().flatten().any(|text| text.contains("redirect_uri"));
+    // This error is about an authenticated client, but Gitea and Keycloak also use it for a wrong
+    // secret, and Gitea for an unknown code.
+    let is_about_secret = error == Some("unauthorized_client")
+        && description
+            .map(str::to_ascii_lowercase)
+            .is_some_and(|text| ["secret", "credentials"].iter().any(|word| text.contains(word)));
+    let is_rejected = status == 401 || error == Some("invalid_client") || is_about_secret;
+
     match (status, error) {
         (429 | 500.., _) => LoginError::new(Reason::LoginUnavailable, said),
-        (401, _) | (_, Some("invalid_client" | "unauthorized_client")) => LoginError::new(
+        _ if is_rejected => LoginError::new(
             Reason::LoginClientRejected,
             format!("{said}; check `client_id` and `client_secret`"),
         ),
