@@ -84,7 +84,23 @@ pub(crate) fn print(text: &str) -> Result<Exit, CliError> {
 pub(crate) fn print_json(value: &impl serde::Serialize) -> Result<Exit, CliError> {
     let json =
         serde_json::to_string_pretty(value).map_err(|error| CliError::failed(error.to_string()))?;
-    print(&format!("{json}\n"))
+    print(&terminal_json(&json))
+}
+
+/// Ends a JSON text with a line break, and escapes the characters that [`sanitize`] replaces. The
+/// serializer escapes only those below U+0020, so a raw line break is not inside a string.
+pub(crate) fn terminal_json(json: &str) -> String {
+    let mut text = String::with_capacity(json.len() + 1);
+    for character in json.chars() {
+        if character == '\n' || !is_unsafe_char(character) {
+            text.push(character);
+            continue;
+        }
+        for unit in character.encode_utf16(&mut [0; 2]) {
+            text += &format!("\\u{unit:04x}");
+        }
+    }
+    text + "\n"
 }
 
 /// Like [`print`], for continuous output; `false` once the reader has closed the pipe.
@@ -113,5 +129,14 @@ mod tests {
     fn untrusted_escapes_do_not_reach_the_terminal() {
         assert_eq!(sanitize("a\x1b[2Jb\nc"), "a [2Jb c");
         assert_eq!(sanitize("a\u{202e}b"), "a b");
+    }
+
+    #[test]
+    fn json_keeps_its_values_without_raw_control_or_direction_characters() {
+        let value = ["é\n\x1b\x7f\u{9b}\u{202e}\u{e0041}"];
+        let json = terminal_json(&serde_json::to_string_pretty(&value).unwrap());
+
+        assert_eq!(json, "[\n  \"é\\n\\u001b\\u007f\\u009b\\u202e\\udb40\\udc41\"\n]\n");
+        assert_eq!(serde_json::from_str::<[String; 1]>(&json).unwrap(), value);
     }
 }

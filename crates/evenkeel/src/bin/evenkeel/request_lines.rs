@@ -42,7 +42,7 @@ fn line(request: &EndedRequest, format: LineFormat, is_colored: bool) -> String 
         LineFormat::Text => summary(request) + &details(request),
         LineFormat::Brief => summary(request),
         LineFormat::Json => {
-            return sanitize(&serde_json::to_string(request).unwrap_or_default()) + "\n";
+            return output::terminal_json(&serde_json::to_string(request).unwrap_or_default());
         }
     };
 

@@ -233,7 +233,7 @@ fn json<T: Serialize + ?Sized>(args: &cli::Status, value: &T) -> String {
     let text =
         if args.watch { serde_json::to_string(value) } else { serde_json::to_string_pretty(value) };
     // Cannot fail with the API's plain types.
-    text.map(|text| text + "\n").unwrap_or_default()
+    text.map(|text| output::terminal_json(&text)).unwrap_or_default()
 }
 
 /// The pools, or only the requested one. An unknown pool is an error, not an empty table.
