@@ -71,7 +71,8 @@ pub enum Variable {
     Country,
     /// `{asn}`: the number of the client's autonomous system.
     Asn,
-    /// `{header:NAME}`: the first value of a request header, by its name in lower case.
+    /// `{header:NAME}`: the first value of a request header, by its name in lower case. Of
+    /// `X-Forwarded-For`, it has all values.
     Header(Box<str>),
     /// `{cookie:NAME}`: the first value of a cookie.
     Cookie(Box<str>),

@@ -254,6 +254,14 @@ impl TemplateValues for RequestContext<'_> {
                 return out.extend_from_slice(value.unwrap_or_default());
             }
             Variable::Group(number) => self.group(*number),
+            // A proxy may add a line of its own, and the first one is then the client's choice.
+            Variable::Header(name) if &**name == "x-forwarded-for" => {
+                for (index, line) in self.request.fields.find_all(name).enumerate() {
+                    out.extend_from_slice(if index == 0 { b"" } else { b", " });
+                    out.extend_from_slice(line);
+                }
+                return;
+            }
             Variable::Header(name) => {
                 return out.extend_from_slice(self.request.fields.find(name).unwrap_or_default());
             }

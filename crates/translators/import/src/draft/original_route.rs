@@ -90,10 +90,8 @@ impl Forwarding {
         route.set(key!("max_body_bytes"), UNLIMITED_BYTES, block);
         route.set_response_timeout(Some((MAX_TIMEOUT_MS, block.clone())));
 
-        // A rule copies only the first line of a header. Of a trusted proxy, all lines are kept.
-        let addresses =
-            (!from.table.has(key!("http.trust_forwarded"))).then_some("x-forwarded-for");
-        for name in PROXY_HEADERS.into_iter().chain(URL_HEADERS).chain(addresses) {
+        // The PROXY header names the peer, so the original adds it to `X-Forwarded-For` itself.
+        for name in PROXY_HEADERS.into_iter().chain(URL_HEADERS).chain(["x-forwarded-for"]) {
             route.header(
                 Side::Request,
                 name,
