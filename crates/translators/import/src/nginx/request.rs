@@ -409,9 +409,8 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
             auth::assign_variables(scope, &mut self.script.variables);
         }
         if let Some(line) = scope.real_ip() {
-            let is_noticed = scope.last("limit_req").is_some() || !scope.has_stock_real_ip();
             line.note(
-                if is_noticed { Status::Required } else { Status::Missing },
+                Status::Required,
                 "clients have the address of the proxy in front; `http.trust_forwarded` reads `X-Forwarded-For`, for a whole listener",
             );
         }

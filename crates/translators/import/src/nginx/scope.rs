@@ -255,14 +255,6 @@ impl<'l> Scope<'l> {
         (own.eq_ignore_ascii_case(source) && !networks.is_empty()).then(|| list(networks))
     }
 
-    /// Whether `X-Real-IP` is trusted from all private networks. Nginx Proxy Manager sets this in
-    /// every installation, so it does not show that there is a proxy in front.
-    pub(super) fn has_stock_real_ip(&self) -> bool {
-        let Some(proxies) = self.proxies("x-real-ip") else { return false };
-        let proxies = Vec::from_iter(proxies.data.strings());
-        ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16"].iter().all(|net| proxies.contains(net))
-    }
-
     /// The directive by which nginx takes the addresses of clients from a header, unless the
     /// listener does the same.
     pub(super) fn real_ip(&self) -> Option<&'l Line> {

@@ -307,7 +307,7 @@ fn client_addresses_from_an_untranslated_header_need_a_decision() {
 
     assert_eq!(status("set_real_ip_from 10.0.0.1;"), Status::Required);
     assert_eq!(status(&format!("{stock} real_ip_header True-Client-IP;")), Status::Required);
-    assert_eq!(status(&format!("{stock} real_ip_header X-Real-IP;")), Status::Missing);
+    assert_eq!(status(&format!("{stock} real_ip_header X-Real-IP;")), Status::Required);
 }
 
 #[test]
