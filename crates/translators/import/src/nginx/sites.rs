@@ -12,8 +12,8 @@ use crate::site::{self, Site, host_pattern};
 use crate::statement::{Error, Line};
 use crate::table::{PATH_REWRITES, Table};
 
-/// More hosts are written as routes, whose number has a clear limit.
-const MAX_HOSTS: usize = 2_000;
+/// More hosts are written as routes, whose number has a clear limit. Aliases add no routes.
+const MAX_HOSTS: usize = 4 * evenkeel_config::limits::MAX_ROUTES;
 
 /// Returns the routes of a server for some requests.
 pub(super) type Explore<'e, 'l> = dyn FnMut(&'l Line, RequestSet) -> Result<Vec<Route>, Error> + 'e;

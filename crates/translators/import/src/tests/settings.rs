@@ -2,7 +2,7 @@
 
 use evenkeel_config::{EmptySource, load, to_toml};
 
-use super::checked;
+use super::{checked, translate};
 use crate::Dialect;
 
 pub(crate) const HAPROXY: &str = "global
@@ -252,4 +252,17 @@ fn the_settings_of_caddy_keep_their_values() {
         health = { check = 'http', path = '/up', interval = '2s', timeout = '5s', rise = 1, fall = 1, expect.status = '200-299' }
         targets = ['10.0.0.1:81', '10.0.0.1:82']";
     assert_means(Dialect::Caddy, CADDY, ours);
+}
+
+#[test]
+fn thousands_of_names_become_sites() {
+    let server = |number| {
+        let names: String = (0..21).map(|alias| format!(" a{alias}.s{number}.test")).collect();
+        format!("server {{ listen 80; server_name{names}; return 204; }}\n")
+    };
+    let toml =
+        translate(Dialect::Nginx, &String::from_iter((0..100).map(server))).unwrap().brief_toml;
+
+    // The first server is the default one, which needs no site.
+    assert_eq!(toml.matches("\n[site.").count(), 99);
 }
