@@ -294,6 +294,7 @@ fn retries_that_would_end_sooner_need_a_decision_but_are_served() {
         ("attempts=11", false),
         ("attempts=12", true),
         ("attempts=3; middlewares.again.retry.initialinterval=1s", true),
+        ("attempts=3; middlewares.again.retry.timeout=5s", true),
     ] {
         let labels = traefik_labels(&format!(
             "routers.a.rule=Host(`shop.test`); routers.a.middlewares=again; middlewares.again.retry.{options}"

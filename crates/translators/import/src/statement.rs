@@ -253,6 +253,15 @@ impl Statement {
         Some(*status)
     }
 
+    /// Notes an unknown directive if it is a timeout, which cannot restrict access. Returns whether it is.
+    pub(crate) fn remark_timeout(&self) -> bool {
+        let is_timeout = self.word(0).trim_end_matches('s').ends_with("timeout");
+        if is_timeout {
+            self.note(Status::Required, "this is not translated; see docs/guides/timeouts.md");
+        }
+        is_timeout
+    }
+
     pub(crate) fn error(&self, message: &str) -> Error {
         Error::at(&self.location, message)
     }

@@ -68,7 +68,8 @@ impl Compiler<'_> {
 
         let mut handlers = Vec::new();
         for line in block.children() {
-            if !line.is(SITE_DIRECTIVES) && line.remark(REMARKS).is_none() {
+            if !line.is(SITE_DIRECTIVES) && line.remark(REMARKS).is_none() && !line.remark_timeout()
+            {
                 handlers.push(self.handler(line, &scope)?);
             }
         }

@@ -101,7 +101,8 @@ impl<'l> GlobalOptions<'l> {
         let nested =
             block.all("timeouts, listener_wrappers").into_iter().flat_map(|inner| inner.children());
         for line in block.children().iter().chain(nested) {
-            if server_option(line, listener).is_none() && line.remark(REMARKS).is_none() {
+            let is_translated = server_option(line, listener).is_some();
+            if !is_translated && line.remark(REMARKS).is_none() && !line.remark_timeout() {
                 return Err(Table::closed(line, UNKNOWN_DIRECTIVE_NOTE));
             }
         }

@@ -96,6 +96,8 @@ const PROXY_NOTES: &[NoteRule] = &[
         "monitor, option forwarded, option http_proxy, option transparent",
         "there is no such setting",
     ),
+    (Required, "filter bwlim-*", "there is no limit on bandwidth"),
+    (Missing, "filter trace", "see `[log]`"),
     (Unneeded, "filter cache", "the cache needs no filter"),
     (
         Missing,
@@ -217,9 +219,10 @@ impl Proxy {
             .collect();
         lines.retain(|line| !line.is("acl"));
         let mut unknown = None;
-        for line in
-            lines.iter().filter(|line| !line.is(SETTINGS) && line.remark(PROXY_NOTES).is_none())
-        {
+        let is_known = |line: &Line| {
+            line.is(SETTINGS) || line.remark(PROXY_NOTES).is_some() || line.remark_timeout()
+        };
+        for line in lines.iter().filter(|line| !is_known(line)) {
             line.note(Closed, UNKNOWN_DIRECTIVE_NOTE);
             unknown = Some(line.clone());
         }

@@ -191,5 +191,5 @@ pub(super) fn note_untranslated(block: &Line, unknown: &mut BTreeMap<usize, Line
 }
 
 fn is_unknown(line: &Line) -> bool {
-    !line.is(TRANSLATED) && line.remark(REMARKS).is_none()
+    !line.is(TRANSLATED) && line.remark(REMARKS).is_none() && !line.remark_timeout()
 }

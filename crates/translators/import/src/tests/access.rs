@@ -372,3 +372,31 @@ fn referers_that_routes_would_judge_differently_are_closed() {
         assert_eq!(notes[0].status, Status::Closed, "{lines}");
     }
 }
+
+#[test]
+fn a_directive_that_cannot_restrict_access_needs_a_decision_and_closes_nothing() {
+    let script = |param: &str| {
+        format!(
+            "location /app {{ fastcgi_pass z:9000; fastcgi_param SCRIPT_FILENAME /srv/a.php; \
+             fastcgi_param {param}; }}"
+        )
+    };
+    let worst = |dialect, lines: &str| {
+        let notes = checked(dialect, &around(dialect, lines)).0.notes;
+        [Status::Closed, Status::Required]
+            .into_iter()
+            .find(|status| notes.iter().any(|note| note.status == *status))
+    };
+
+    for (dialect, lines) in [
+        (Haproxy, "filter bwlim-out a default-limit 1m\nhttp-response set-bandwidth-limit a"),
+        (Haproxy, "srvtimeout 5000"),
+        (Nginx, "grpc_next_upstream_timeout 5s;"),
+        (Nginx, &script("HTTP_X_CIPHER $ssl_cipher")),
+        (Caddy, "reverse_proxy /a z {\ntransport http {\nidle_conn_timeout 5s\n}\n}"),
+    ] {
+        assert_eq!(worst(dialect, lines), Some(Status::Required), "{lines}");
+    }
+    assert_eq!(worst(Nginx, &script("HTTP_X_FORWARDED_FOR $proxy_add_x_forwarded_for")), None);
+    assert_eq!(worst(Nginx, &script("PHP_ADMIN_VALUE $ssl_cipher")), Some(Status::Closed));
+}

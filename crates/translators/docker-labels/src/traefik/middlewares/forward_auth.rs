@@ -13,9 +13,10 @@ use super::branch::Branch;
 use super::context::{Context, Environment};
 use crate::containers::name;
 
-const SUPPORTED: [&str; 8] = [
+const SUPPORTED: [&str; 9] = [
     "address",
     "trustforwardheader",
+    "authrequestheaders",
     "authresponseheaders",
     "maxresponsebodysize",
     "maxbodysize",
@@ -53,6 +54,10 @@ pub(super) fn apply(
         branch.add_guard_header(header)?;
     }
     branch.set(key!("forward_auth.copy_headers"), Vec::from_iter(copied));
+
+    if !options.list("authrequestheaders").is_empty() {
+        cx.effects.differs("the authentication service gets all headers of the request");
+    }
 
     let credentials = ["authorization", "cookie"].map(str::to_owned).into_iter();
     branch.credentials = credentials.filter(|name| !branch.request.contains_key(name)).collect();

@@ -118,7 +118,10 @@ pub(super) fn compress(
 }
 
 pub(super) fn retry(options: &Options<'_>, cx: &mut Context<'_>) -> Result<(), Unsupported> {
-    options.only(&["attempts", "initialinterval"])?;
+    // No option of retries can restrict access.
+    if options.only(&["attempts", "initialinterval"]).is_err() {
+        cx.effects.needs_decision("of `retry`, only `attempts` has an effect");
+    }
 
     // Traefik also counts the first attempt.
     let retries = options.positive("attempts").ok_or(Unsupported::invalid("attempts"))? - 1;

@@ -56,7 +56,7 @@ pub(super) fn route(
                 let buffers = !line.all("request_buffers, buffer_requests").is_empty();
                 route.set(key!("buffer.request"), buffers, option);
             }
-            _ if option.is("header_up, header_down, @*") => {}
+            _ if option.is("header_up, header_down, @*") || option.remark_timeout() => {}
             // This includes `handle_response`, which can hide a response or ask a further service.
             _ => return Err(unsupported(option).into()),
         }

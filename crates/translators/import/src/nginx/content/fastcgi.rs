@@ -21,6 +21,9 @@ const USUAL_PARAMS: &str = "QUERY_STRING REQUEST_METHOD CONTENT_TYPE CONTENT_LEN
     SERVER_PROTOCOL HTTPS REMOTE_ADDR REMOTE_PORT REMOTE_USER SERVER_ADDR SERVER_PORT HTTP_HOST HTTP_AUTHORIZATION";
 const OTHER_USUAL_PARAMS: &str = "* SCRIPT_FILENAME, * SERVER_SOFTWARE, * GATEWAY_INTERFACE, * REDIRECT_STATUS 200, \
     * REQUEST_SCHEME $scheme, * QUERY_STRING $args, * SCRIPT_NAME $fastcgi_script_name, * DOCUMENT_ROOT $realpath_root";
+/// These can confine a script, or choose what runs.
+const RESTRICTING_PARAMS: &str =
+    "* PHP_*, * SCRIPT_*, * PATH_*, * DOCUMENT_*, * REQUEST_URI, * REDIRECT_STATUS";
 
 /// What `SCRIPT_FILENAME` says.
 enum ScriptFile {
@@ -314,13 +317,21 @@ fn connect(
             | ("HTTP_PROXY" | "SERVER_NAME", Some("")) => route.cite(line),
             (_, Some("")) if line.word(3) == "if_not_empty" => route.cite(line),
             ("PATH_TRANSLATED", _) => line.note(Status::Changed, "PHP computes it itself"),
-            _ => {
-                // It may restrict the script, as `PHP_ADMIN_VALUE` does.
-                let value = variables.route_template(&line.word(2).replace("$document_root", root));
-                let value =
-                    value.ok_or_else(|| Table::closed(line, "this value cannot be expressed"))?;
-                route.set(parameter(name), value, line);
+            (_, Some("${proxy_add_x_forwarded_for}")) => {
+                line.note(Status::Changed, "the script gets only the client's address");
+                route.set(parameter(name), "{client_ip}", line);
             }
+            _ => match variables.route_template(&line.word(2).replace("$document_root", root)) {
+                Some(value) => route.set(parameter(name), value, line),
+                None if line.is(RESTRICTING_PARAMS) => {
+                    return Err(Table::closed(line, "this value cannot be expressed"));
+                }
+                None => {
+                    // Without a value, a client could set an `HTTP_*` parameter with a header.
+                    line.note(Status::Required, "this value cannot be expressed, so it is empty");
+                    route.set(parameter(name), "", line);
+                }
+            },
         }
     }
     Ok(())
