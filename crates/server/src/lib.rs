@@ -41,6 +41,7 @@ mod balancer;
 mod config;
 mod doctor;
 mod explain;
+mod key_sharing;
 mod lifecycle;
 mod log;
 mod process;
@@ -59,16 +60,17 @@ pub use config::reload_error::ReloadError;
 pub use config::save::fleet_init::{FleetInit, FleetInitError};
 pub use doctor::{
     FirewallTrial, MissingRequirement, advice_for_congestion, advice_for_targets, doctor,
-    doctor_of_issuers, doctor_of_reload, doctor_of_service, is_unreadable_for, needs_doctor,
-    try_address_lists, try_dns_providers, try_firewalls, try_login_providers,
+    doctor_of_issuers, doctor_of_keys, doctor_of_reload, doctor_of_service, is_unreadable_for,
+    needs_doctor, try_address_lists, try_dns_providers, try_firewalls, try_login_providers,
 };
-pub use evenkeel_acme::{local_root, stored_local_roots};
+pub use evenkeel_acme::{import_certificate, local_root, stored_local_roots};
 pub use evenkeel_config::{Change, Config, Problems};
 pub use evenkeel_http::ScriptSamples;
 pub use evenkeel_telemetry::log::LogError;
 pub use evenkeel_types::{BindAddr, ListenerName};
 pub use evenkeel_worker::remote;
 pub use explain::{explain, explain_with_samples};
+pub use key_sharing::{KeySharing, SharingError};
 pub use process::health_socket::{HealthError, query_health, serve_health};
 pub use process::shutdown::ShutdownOutcome;
 pub use process::state_dir::certificate_folder;

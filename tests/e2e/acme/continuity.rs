@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use evenkeel_testkit::{
     ChildProcess, TempDir, TestCa, TlsClient, WAIT_TIMEOUT, has_network_capabilities, reserve_port,
-    skip,
+    skip, wait_until,
 };
 
 use super::helpers::{site, visit, wait_renewed, wait_state};
@@ -90,4 +90,39 @@ fn a_new_user_gets_the_certificates_of_root_or_an_error() {
     let is_ok = process.wait_exit(WAIT_TIMEOUT).success();
     let printed = process.stderr();
     assert!(!is_ok && printed.contains("cannot read the certificates in"), "{printed}");
+}
+
+#[test]
+fn imported_certificates_are_served_without_an_order() {
+    let ca = ScriptedCa::start();
+    let state = TempDir::new();
+    let other = TestCa::new("Other client");
+    let now = rcgen::date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().unwrap();
+    let key_and_chain = |(host, age_days): (&str, u32)| {
+        const DAY: Duration = Duration::from_secs(86_400);
+        let issued = other.issue_with(&[host], |params| {
+            params.not_before = now - age_days * DAY;
+            params.not_after = params.not_before + 90 * DAY;
+        });
+        issued.key + &issued.cert
+    };
+
+    let config = site(&state, "names = ['a.example', 'b.example', 'due.example']");
+    let config = config.append(ca.issuer("main")).to_string();
+    let input = [("a.example", 1), ("b.example", 50), ("due.example", 80)].map(key_and_chain);
+
+    let mut import = Command::new(binary());
+    import.args(["certificate", "import", "-c"]).arg(state.write("import.toml", &config));
+    import.stdin(fs::File::open(state.write("input.pem", &input.concat())).unwrap());
+    let output = import.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+
+    let proxy = start(config);
+    wait_until("the renewal that is due", WAIT_TIMEOUT, || {
+        visit(&proxy, &ca.client(), "due.example").is_ok()
+    });
+    for host in ["a.example", "b.example"] {
+        visit(&proxy, &TlsClient::trusting(&other), host).unwrap();
+    }
+    assert_eq!(ca.issued().len(), 1);
 }

@@ -38,4 +38,5 @@ pub use diagnose::diagnose;
 pub use local::{local_root, stored_local_roots};
 pub use manager::Manager;
 pub use storage::files::{StateDirs, StorageError};
+pub use storage::import::import_certificate;
 pub use storage::owner::transfer_state;

@@ -284,6 +284,8 @@ pub(crate) struct ReferencedFiles {
     pub(crate) others: Vec<PathBuf>,
     /// Certificate files and what belongs to them.
     pub(crate) certificates: Vec<PathBuf>,
+    /// The keys and client certificates among `others`.
+    pub(crate) keys: Vec<PathBuf>,
     /// The folders of `files`.
     pub(crate) served: Vec<PathBuf>,
 }
@@ -586,6 +588,7 @@ impl Source for FileSource {
 
     fn key_file(&self, path: &str) -> Result<Vec<u8>, String> {
         let path = self.secret_path(path);
+        self.included.borrow_mut().keys.push(path.clone());
         read_bytes(&path, MAX_SECRET_BYTES).map_err(|error| self.record(error))
     }
 

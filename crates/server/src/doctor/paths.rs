@@ -31,6 +31,7 @@ pub fn doctor_of_service(config: &Config, file: &Path) -> Vec<MissingRequirement
             Access::Run => "run",
             Access::Connect => "connect to",
             Access::Write => "write to",
+            Access::Listen => "listen on",
         };
         // The output is a shell script, so a name must not leave its comment.
         let what = format!("{UNIT} cannot {verb} {}: {cause}", path.display())
@@ -39,6 +40,10 @@ pub fn doctor_of_service(config: &Config, file: &Path) -> Vec<MissingRequirement
         if !settings.is_empty() {
             commands.extend(service.drop_in_commands("paths.conf", &settings));
             commands.push("# then: systemctl restart evenkeel".to_owned());
+        }
+        // The script of a switch reads the commands line by line.
+        if commands.iter().any(|command| command.contains(char::is_control)) {
+            commands.clear();
         }
         Some(MissingRequirement { what, commands })
     };
@@ -64,9 +69,9 @@ fn used_paths(config: &Config, file: &Path, service: &Service) -> BTreeSet<(Path
     for (_, path) in relative_paths::programs(config) {
         add(&service.resolve(path), Access::Run);
     }
-    if let Some(path) = &config.buffers.folder {
-        add(&service.resolve(path), Access::Write);
-    }
+    let temporary = service.variables().remove("TMPDIR").unwrap_or_else(|| "/tmp".to_owned());
+    let buffers = config.buffers.folder.as_deref().unwrap_or(temporary.as_ref());
+    add(&service.resolve(buffers), Access::Write);
     if let Some(disk) = &config.cache.disk {
         add(&service.resolve(&disk.folder), Access::Write);
     }
@@ -74,11 +79,13 @@ fn used_paths(config: &Config, file: &Path, service: &Service) -> BTreeSet<(Path
         add(&folder.join(path), Access::Write);
     }
 
-    let listening = config.listeners.iter().flat_map(|listener| &listener.bind);
-    for address in listening.chain(config.admin.iter().map(|admin| &admin.bind)) {
+    for address in config.listeners.iter().flat_map(|listener| &listener.bind) {
         if let BindAddr::Unix(path) = address {
-            add(&service.resolve(path), Access::Write);
+            add(&service.resolve(path), Access::Listen);
         }
+    }
+    if let Some(BindAddr::Unix(path)) = config.admin.as_ref().map(|admin| &admin.bind) {
+        add(&service.resolve(path), Access::Write);
     }
 
     let daemon = config.docker.as_ref().and_then(|docker| docker.daemon());

@@ -13,6 +13,7 @@ use super::environment::split_quoted;
 use super::unit::Service;
 
 const HOMES: [&str; 3] = ["/home", "/root", "/run/user"];
+const MOUNT_KEYS: [&str; 2] = ["BindPaths", "BindReadOnlyPaths"];
 const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 /// `ProtectSystem=strict` does not apply to these.
 const KERNEL_FOLDERS: [&str; 3] = ["/dev", "/proc", "/sys"];
@@ -36,6 +37,8 @@ pub(crate) enum Access {
     Connect,
     /// Includes creating it.
     Write,
+    /// Creates a socket that other programs must see.
+    Listen,
 }
 
 /// Why the service cannot use a path.
@@ -55,10 +58,38 @@ impl Denial {
 }
 
 /// A file or folder whose mode denies the service the bits in `needed`.
-struct MissingPermission {
-    path: PathBuf,
-    metadata: Metadata,
+pub(crate) struct MissingPermission {
+    pub(crate) path: PathBuf,
+    pub(crate) metadata: Metadata,
     needed: u32,
+}
+
+impl Access {
+    fn writes(self) -> bool {
+        matches!(self, Self::Write | Self::Listen)
+    }
+}
+
+impl MissingPermission {
+    /// Whether the file's group already has the permission, so that the service can join it.
+    pub(crate) fn is_granted_to_group(&self) -> bool {
+        self.metadata.gid() != 0 && self.group_permissions() & self.needed == self.needed
+    }
+
+    /// Whether no user loses access if the file gets another group.
+    pub(crate) fn is_group_unused(&self) -> bool {
+        self.metadata.gid() == 0 || self.group_permissions() == 0
+    }
+
+    /// Its mode, with the permissions that the service's group needs for reading.
+    pub(crate) fn shared_mode(&self) -> u32 {
+        let group = if self.needed == READ { READ } else { READ | SEARCH };
+        self.metadata.mode() & 0o7707 | group << 3
+    }
+
+    fn group_permissions(&self) -> u32 {
+        (self.metadata.mode() >> 3) & (READ | WRITE | SEARCH)
+    }
 }
 
 impl Service {
@@ -71,36 +102,78 @@ impl Service {
 
         // A link may lead into a hidden folder, or lie in one.
         let real = resolve_links(path)?;
-        let hidden = self.hidden(path, access).or_else(|| self.hidden(&real, access));
-        hidden
+        self.harmful_mount(path, access)
+            .or_else(|| self.hidden(path, access))
+            .or_else(|| self.hidden(&real, access))
             .or_else(|| self.read_only(&real, access))
             .or_else(|| self.forbidden(path, &real, access))
     }
 
-    fn owns(&self, path: &Path) -> bool {
+    /// The files and folders on the way to `path` whose modes keep the service from reading it.
+    pub(crate) fn unreadable_steps(&self, path: &Path) -> Vec<MissingPermission> {
+        let real = resolve_links(path);
+        real.map(|real| self.missing_on_the_way(path, &real, Access::Read)).unwrap_or_default()
+    }
+
+    /// The name of its user, unless modes do not restrict the service.
+    pub(crate) fn restricted_user(&self) -> Option<&str> {
+        let capabilities = self.words("AmbientCapabilities");
+        let ignores_modes = capabilities.iter().any(|one| one.starts_with("CAP_DAC_"));
+        self.value("User").filter(|user| !ignores_modes && !["root", "0"].contains(user))
+    }
+
+    /// Its primary group, unless its user is unrestricted or dynamic.
+    pub(crate) fn group(&self) -> Option<u32> {
+        let (_, primary) = find_user(self.restricted_user()?)?;
+        self.value("Group").map_or(primary, find_group)
+    }
+
+    /// Whether the path is in a folder that systemd gives to the service.
+    pub(crate) fn owns(&self, path: &Path) -> bool {
         let is_in = |(key, parent): &(&str, &str)| {
             self.words(key).iter().any(|name| path.starts_with(Path::new(parent).join(name)))
         };
         path.starts_with("/run/credentials") || OWN_FOLDERS.iter().any(is_in)
     }
 
+    /// A mount of a link keeps the release that the link led to at the start, and a read-only `/tmp`
+    /// has no room for buffers.
+    fn harmful_mount(&self, path: &Path, access: Access) -> Option<Denial> {
+        let mounts = self.mounts();
+        let mut above = mounts.iter().filter(|mount| path.starts_with(&mount.destination));
+        let cause = above.find_map(|mount| match mount.harm()? {
+            Harm::Link => Some("its mount does not follow changes of a link"),
+            Harm::ReadOnlyTmp => access.writes().then_some("BindReadOnlyPaths= makes it read-only"),
+        })?;
+
+        // A drop-in can only remove all mounts.
+        let mut settings = Vec::from(MOUNT_KEYS.map(|key| format!("{key}=")));
+        for mount in &mounts {
+            match mount.harm() {
+                Some(_) => settings.extend(sharing_setting(&mount.destination)),
+                None => settings.push(mount.setting()),
+            }
+        }
+        Some(Denial::new(cause, settings))
+    }
+
     fn hidden(&self, path: &Path, access: Access) -> Option<Denial> {
-        let mount = match access {
-            Access::Write => setting("BindPaths", nearest_folder(path)),
-            _ => setting("BindReadOnlyPaths", nearest_folder(path)),
-        };
         let is_mounted = self.mount_of(path).is_some();
 
         // Nothing can be mounted below the inaccessible folders of `ProtectHome=yes`.
         let hides_homes =
             self.is_on("ProtectHome") || self.value("ProtectHome") == Some("tmpfs") && !is_mounted;
-        if hides_homes && is_below(path, &HOMES) {
-            let settings = ["ProtectHome=tmpfs".to_owned(), mount];
-            return Some(Denial::new("ProtectHome= hides it", settings));
-        }
+        let cause = if hides_homes && is_below(path, &HOMES) {
+            "ProtectHome= hides it"
+        } else if self.is_private_tmp(path) && !is_mounted && access != Access::Write {
+            "PrivateTmp= hides it"
+        } else {
+            return None;
+        };
 
-        let is_hidden = self.is_private_tmp(path) && !is_mounted && access != Access::Write;
-        is_hidden.then(|| Denial::new("PrivateTmp= hides it", [mount]))
+        let mut settings = Vec::from_iter(sharing_setting(path));
+        settings.extend(self.read_only(path, access).into_iter().flat_map(|one| one.settings));
+        Some(Denial::new(cause, settings))
     }
 
     fn read_only(&self, path: &Path, access: Access) -> Option<Denial> {
@@ -110,30 +183,17 @@ impl Service {
             || self.is_private_tmp(path)
             || self.listed_above(&["ReadWritePaths", "BindPaths"], path).is_some();
 
-        (access == Access::Write && !is_writable).then(|| {
-            let writable = setting("ReadWritePaths", nearest_folder(path));
-            Denial::new("ProtectSystem= makes it read-only", [writable])
+        (access.writes() && !is_writable).then(|| {
+            // With the minus, the service also starts while the folder is missing.
+            let folder = format!("-{}", nearest_folder(path).display()).replace('%', "%%");
+            Denial::new("ProtectSystem= makes it read-only", [format!("ReadWritePaths={folder:?}")])
         })
     }
 
     /// `real` is `path` with its links resolved.
     fn forbidden(&self, path: &Path, real: &Path, access: Access) -> Option<Denial> {
-        let name = self.value("User").filter(|user| !["root", "0"].contains(user))?;
-        if self.words("AmbientCapabilities").iter().any(|one| one.starts_with("CAP_DAC_")) {
-            return None;
-        }
-        // A dynamic user exists only while the service runs.
-        let user = find_user(name).map(|(user, _)| user);
-
-        // The folder of a link must be searchable too, like certbot's `live`. If the link itself is
-        // mounted, the service does not see that folder.
-        let mut missing = self.missing_permissions(user, real, access);
-        if let Some(folder) = path.parent().and_then(resolve_links)
-            && !real.starts_with(&folder)
-            && self.mount_of(&folder) == self.mount_of(real)
-        {
-            missing.extend(self.missing_permissions(user, &folder, Access::Read));
-        }
+        let name = self.restricted_user()?;
+        let missing = self.missing_on_the_way(path, real, access);
 
         let first = missing.first()?.path.display();
         let mut denial = Denial::new(format!("the user {name} has no permission for {first}"), []);
@@ -141,24 +201,40 @@ impl Service {
             .value("Group")
             .map_or_else(|| format!("\"$(id -g {})\"", shell_word(name)), shell_word);
         // Write access to a shared folder, such as `/var/log`, would give away too much.
-        let may_change_group = user.is_some() && matches!(access, Access::Read | Access::Run);
+        let may_change_group =
+            find_user(name).is_some() && matches!(access, Access::Read | Access::Run);
 
-        for MissingPermission { path, metadata, needed } in &missing {
-            let group = metadata.gid();
-            let group_permissions = (metadata.mode() >> 3) & (READ | WRITE | SEARCH);
-            // No user loses access if such a group is replaced.
-            let is_group_unused = group == 0 || group_permissions == 0;
-
-            if group != 0 && group_permissions & needed == *needed {
-                denial.settings.push(format!("SupplementaryGroups={group}"));
-            } else if may_change_group && is_group_unused {
-                let mode = if *needed == READ { "g=r" } else { "g=rx" };
-                let path = shell_word(&path.to_string_lossy());
+        for step in &missing {
+            if step.is_granted_to_group() {
+                denial.settings.push(format!("SupplementaryGroups={}", step.metadata.gid()));
+            } else if may_change_group && step.is_group_unused() {
+                let mode = if step.needed == READ { "g=r" } else { "g=rx" };
+                let path = shell_word(&step.path.to_string_lossy());
                 denial.commands.push(format!("chmod {mode} {path}"));
                 denial.commands.push(format!("chgrp {own_group} {path}"));
             }
         }
         Some(denial)
+    }
+
+    /// `real` is `path` with its links resolved.
+    fn missing_on_the_way(
+        &self,
+        path: &Path,
+        real: &Path,
+        access: Access,
+    ) -> Vec<MissingPermission> {
+        // A dynamic user exists only while the service runs.
+        let user = self.restricted_user().and_then(find_user).map(|(user, _)| user);
+
+        // The folder of a link must be searchable too, like certbot's `live`.
+        let mut missing = self.missing_permissions(user, real, access);
+        if let Some(folder) = path.parent().and_then(resolve_links)
+            && !real.starts_with(&folder)
+        {
+            missing.extend(self.missing_permissions(user, &folder, Access::Read));
+        }
+        missing
     }
 
     /// Examines a path without links, and then the folders above it.
@@ -178,11 +254,13 @@ impl Service {
         for step in path.ancestors().take_while(|step| step.starts_with(&top)) {
             let Ok(metadata) = step.metadata() else { continue };
             let needed = match access {
-                Access::Write if path.parent() == Some(step) && !path.exists() => WRITE | SEARCH,
+                _ if access.writes() && path.parent() == Some(step) && !path.exists() => {
+                    WRITE | SEARCH
+                }
                 _ if step != path => SEARCH,
                 Access::Read if !metadata.is_dir() => READ,
                 Access::Read | Access::Run => SEARCH,
-                Access::Connect | Access::Write => WRITE,
+                Access::Connect | Access::Write | Access::Listen => WRITE,
             };
             if self.permissions(user, &metadata) & needed != needed && !has_acl(step) {
                 missing.push(MissingPermission { path: step.to_owned(), metadata, needed });
@@ -207,19 +285,84 @@ impl Service {
         is_below(path, &TEMPORARY) && (self.is_on("PrivateTmp") || self.is_on("DynamicUser"))
     }
 
-    fn mount_of(&self, path: &Path) -> Option<PathBuf> {
-        self.listed_above(&["BindPaths", "BindReadOnlyPaths"], path)
+    fn mounts(&self) -> Vec<Mount> {
+        self.entries(&MOUNT_KEYS)
     }
 
-    /// The entry of these settings that contains a path. Of `SOURCE:DESTINATION`, the latter counts.
-    fn listed_above(&self, keys: &[&str], path: &Path) -> Option<PathBuf> {
-        let destination = |entry: String| {
-            resolve_links(entry.split(':').take(2).last()?.trim_start_matches(['-', '+']).as_ref())
-        };
-        let entries = keys.iter().flat_map(|key| self.values(key)).flat_map(split_quoted);
-        let path = resolve_links(path)?;
-        entries.filter_map(destination).find(|folder| path.starts_with(folder))
+    fn mount_of(&self, path: &Path) -> Option<PathBuf> {
+        self.listed_above(&MOUNT_KEYS, path)
     }
+
+    /// The entry of these settings that contains a path.
+    fn listed_above(&self, keys: &[&'static str], path: &Path) -> Option<PathBuf> {
+        let entries = self.entries(keys);
+        let path = resolve_links(path)?;
+        let mut folders = entries.iter().filter_map(|entry| resolve_links(&entry.destination));
+        folders.find(|folder| path.starts_with(folder))
+    }
+
+    fn entries(&self, keys: &[&'static str]) -> Vec<Mount> {
+        let mut all = Vec::new();
+        for key in keys {
+            let entries = self.values(key).into_iter().flat_map(split_quoted);
+            all.extend(entries.map(|entry| Mount::new(key, entry)));
+        }
+        all
+    }
+}
+
+/// An entry of `BindPaths=` or a similar setting.
+struct Mount {
+    key: &'static str,
+    /// `PATH`, or `SOURCE:DESTINATION` with further options.
+    entry: String,
+    destination: PathBuf,
+}
+
+#[derive(Clone, Copy)]
+enum Harm {
+    Link,
+    ReadOnlyTmp,
+}
+
+impl Mount {
+    fn new(key: &'static str, entry: String) -> Self {
+        let destination = entry.split(':').take(2).last().unwrap_or_default();
+        let destination = destination.trim_start_matches(['-', '+']).into();
+        Self { key, entry, destination }
+    }
+
+    /// Only a mount that a [`sharing_setting`] can replace counts.
+    fn harm(&self) -> Option<Harm> {
+        let path = &self.destination;
+        if self.entry.contains(':') || sharing_setting(path).is_none() {
+            return None;
+        }
+
+        if TEMPORARY.map(Path::new).contains(&path.as_path()) {
+            return (self.key == "BindReadOnlyPaths").then_some(Harm::ReadOnlyTmp);
+        }
+        // On some systems, `/home` itself is a link.
+        let mut steps = path.ancestors().filter(|step| step.components().count() > 2);
+        steps.any(Path::is_symlink).then_some(Harm::Link)
+    }
+
+    fn setting(&self) -> String {
+        let parts: Vec<_> = self.entry.split(':').map(|part| format!("{part:?}")).collect();
+        format!("{}={}", self.key, parts.join(":"))
+    }
+}
+
+/// The setting that shows the service all home folders, or the whole temporary folder with this path.
+/// A mount of the path itself would keep the folder that was there at the start.
+fn sharing_setting(path: &Path) -> Option<String> {
+    if is_below(path, &HOMES) {
+        return Some("ProtectHome=read-only".to_owned());
+    }
+
+    // `DynamicUser=` overrides `PrivateTmp=no`.
+    let folder = TEMPORARY.into_iter().find(|folder| path.starts_with(folder))?;
+    Some(format!("BindPaths={folder}"))
 }
 
 fn is_below(path: &Path, folders: &[&str]) -> bool {
@@ -240,18 +383,57 @@ fn nearest_folder(path: &Path) -> &Path {
     path.parent().filter(|_| !path.is_dir()).unwrap_or(path)
 }
 
-/// With the minus, the service also starts while the folder is missing.
-fn setting(key: &str, folder: &Path) -> String {
-    format!("{key}={:?}", format!("-{}", folder.display()).replace('%', "%%"))
-}
-
 #[cfg(test)]
 mod tests {
+    use evenkeel_testkit::TempDir;
+
     use super::*;
+
+    const SHIPPED: &str = include_str!("../../../../packaging/evenkeel.service");
+
+    /// The settings that repair this use of a path.
+    fn remedy(drop_in: &str, path: &Path, access: Access) -> Vec<String> {
+        // Root is not subject to the modes of this machine's files.
+        let unit = format!("{SHIPPED}User=root\n{drop_in}\n");
+        let settings = Service::of_text(&unit).denial(path, access).unwrap().settings;
+
+        let repaired = Service::of_text(&(unit + &settings.join("\n")));
+        assert_eq!(repaired.denial(path, access), None, "{settings:?}");
+        settings
+    }
+
+    #[test]
+    fn the_settings_for_hidden_folders_name_no_path_that_a_deployment_changes() {
+        let release = Path::new("/home/deploy/shop/current/public");
+        assert_eq!(remedy("", release, Access::Read), ["ProtectHome=read-only"]);
+        assert_eq!(remedy("", "/tmp/app/a.sock".as_ref(), Access::Connect), ["BindPaths=/tmp"]);
+        assert_eq!(remedy("", "/tmp/own.sock".as_ref(), Access::Listen), ["BindPaths=/tmp"]);
+    }
+
+    #[test]
+    fn a_read_only_tmp_is_replaced_and_other_mounts_stay() {
+        let drop_in = "BindReadOnlyPaths=\"-/tmp\" /srv/a:/srv/b";
+        assert_eq!(
+            remedy(drop_in, "/tmp".as_ref(), Access::Write)[2..],
+            ["BindPaths=/tmp", "BindReadOnlyPaths=\"/srv/a\":\"/srv/b\""]
+        );
+    }
+
+    #[test]
+    fn a_mount_of_a_link_is_replaced() {
+        let dir = TempDir::new();
+        let current = dir.path().join("current");
+        std::os::unix::fs::symlink(dir.path(), &current).unwrap();
+        let Some(general) = sharing_setting(&current) else {
+            evenkeel_testkit::skip!("the sandbox does not hide this temporary folder");
+        };
+
+        let drop_in = format!("BindReadOnlyPaths={}", current.display());
+        assert_eq!(remedy(&drop_in, &current, Access::Read)[2..], [general]);
+    }
 
     #[test]
     fn the_suggested_settings_remove_each_denial_of_the_sandbox() {
-        let shipped = include_str!("../../../../packaging/evenkeel.service");
         for (path, access, expected) in [
             ("/run/user/no one/site/a.html", Access::Read, Some("ProtectHome")),
             ("/run/user/no one/logs/a.log", Access::Write, Some("ProtectHome")),
@@ -262,7 +444,7 @@ mod tests {
             ("/dev/stdout", Access::Write, None),
             ("/etc/passwd", Access::Read, None),
         ] {
-            let denial = Service::of_text(shipped).denial(path.as_ref(), access);
+            let denial = Service::of_text(SHIPPED).denial(path.as_ref(), access);
             assert_eq!(
                 denial.as_ref().and_then(|one| one.cause.split('=').next()),
                 expected,
@@ -270,7 +452,7 @@ mod tests {
             );
 
             let drop_in = denial.map(|one| one.settings.join("\n")).unwrap_or_default();
-            let changed = Service::of_text(&format!("{shipped}{drop_in}"));
+            let changed = Service::of_text(&format!("{SHIPPED}{drop_in}"));
             assert_eq!(changed.denial(path.as_ref(), access), None, "{drop_in}");
         }
     }

@@ -5,6 +5,6 @@ mod access;
 mod environment;
 mod unit;
 
-pub(crate) use access::{Access, Denial};
+pub(crate) use access::{Access, Denial, MissingPermission};
 pub use unit::Service;
 pub(crate) use unit::UNIT;

@@ -74,8 +74,11 @@ impl Service {
 
     pub(crate) fn running(program: &Path) -> Option<Self> {
         let service = Self::find()?;
-        let start = service.words("ExecStart").first()?.trim_matches(['"', '@', '-', ':']);
-        is_same_file(start.as_ref(), program).then_some(service)
+        is_same_file(service.program()?.as_ref(), program).then_some(service)
+    }
+
+    pub(crate) fn program(&self) -> Option<&str> {
+        Some(self.words("ExecStart").first()?.trim_matches(['"', '@', '-', ':']))
     }
 
     pub(crate) fn of_text(text: &str) -> Self {
@@ -85,6 +88,11 @@ impl Service {
     /// A path that may be relative to its working directory.
     pub(crate) fn resolve(&self, path: &Path) -> PathBuf {
         Path::new(self.value("WorkingDirectory").unwrap_or("/").trim_start_matches('-')).join(path)
+    }
+
+    /// The folder for local drop-ins.
+    pub(crate) fn drop_in_folder(&self) -> &Path {
+        &self.folder
     }
 
     /// The commands that append settings to a drop-in.

@@ -115,23 +115,28 @@ fn a_key_of_root_behind_a_link_becomes_readable_for_the_service_only() {
     service.assert_is_repaired("cannot read {dir}/live/key.pem");
     let modes = private.map(|(path, _)| path.metadata().unwrap().permissions().mode() & 0o777);
     assert_eq!(modes, [0o640, 0o750, 0o750]);
+
+    // The path of the link is listed, since a renewal changes where it leads.
+    let list = std::fs::read_to_string(folder.join("evenkeel.service.d/keys.list")).unwrap();
+    assert_eq!(list, service.0.expand("# version 1\n{dir}/cert.pem\n{dir}/live/key.pem\n"));
+    assert!(!String::from_utf8_lossy(&service.run("doctor").stdout).contains("keys.list"));
 }
 
 #[test]
-fn the_folder_of_a_link_does_not_matter_if_the_link_is_mounted() {
-    let service = Installation::new(&format!("{LISTENER}{ROUTE}files.root = 'home/site'"));
+fn a_path_with_a_line_break_gets_no_command() {
+    let service = Installation::new(&format!("{LISTENER}{ROUTE}files.root = 'current'"));
     let folder = service.0.path();
-    for name in ["evenkeel.service.d", "home"] {
-        create_dir(folder.join(name)).unwrap();
+    let release = folder.join("a\nchmod 777 b");
+    for path in [&folder.join("evenkeel.service.d"), &release] {
+        create_dir(path).unwrap();
     }
-    symlink("/usr/share", folder.join("home/site")).unwrap();
-    set_permissions(folder.join("home"), Permissions::from_mode(0o700)).unwrap();
+    service.0.write("evenkeel.service.d/user.conf", "[Service]\nUser=nobody\n");
+    set_permissions(&release, Permissions::from_mode(0o700)).unwrap();
+    symlink(&release, folder.join("current")).unwrap();
 
-    let drop_in = service.0.expand("[Service]\nBindReadOnlyPaths={dir}/home/site\n");
-    service.0.write("evenkeel.service.d/paths.conf", &drop_in);
-
-    let check = service.run("check");
-    assert!(check.status.success(), "{check:?}");
+    let script = String::from_utf8(service.run("doctor").stdout).unwrap();
+    assert!(script.contains("cannot read"), "{script}");
+    assert!(script.lines().all(|line| line.starts_with('#')), "{script}");
 }
 
 #[test]

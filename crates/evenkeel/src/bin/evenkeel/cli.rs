@@ -182,7 +182,7 @@ pub(crate) enum CliCommand {
     /// Translate the configuration of another balancer, and list what could not be translated
     #[command(after_help = import::EXAMPLES)]
     Import(ImportArgs),
-    /// Renew, revoke or export a certificate, or trust the local CA
+    /// Renew, revoke, import or export a certificate, or trust the local CA
     #[command(subcommand, after_help = certificate::EXAMPLES)]
     Certificate(CertificateCommand),
     /// Print what this machine still needs to run a configuration file, with the root commands

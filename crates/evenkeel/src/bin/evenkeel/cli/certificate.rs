@@ -12,6 +12,14 @@ Examples:
   evenkeel certificate export mail.example.com --cert mail.crt --key mail.key
   evenkeel certificate trust";
 
+const IMPORT_EXAMPLES: &str = "\
+Examples:
+  evenkeel certificate import -c evenkeel.toml < key-and-chain.pem";
+
+const SHARE_EXAMPLES: &str = "\
+Examples:
+  evenkeel certificate share";
+
 const LOCAL_CA_EXAMPLES: &str = "\
 Examples:
   evenkeel certificate trust
@@ -38,6 +46,19 @@ pub(crate) enum CertificateCommand {
     /// Print an automatic certificate's private key and chain, or write them to files
     #[command(after_help = EXAMPLES)]
     Export(ExportArgs),
+    /// Store certificates of another ACME client as automatic ones, so that none is ordered early
+    ///
+    /// Standard input has private keys in PEM format, each followed by its chain. Run this as the
+    /// user who runs the balancer, before the balancer starts.
+    #[command(after_help = IMPORT_EXAMPLES)]
+    Import {
+        /// The configuration file, with the issuers and the state_dir
+        #[arg(short, long, value_name = "FILE")]
+        config: PathBuf,
+    },
+    /// Keep renewed keys readable for the systemd service; `doctor` prints a unit that runs this
+    #[command(after_help = SHARE_EXAMPLES)]
+    Share,
     #[command(flatten)]
     LocalCa(LocalCaCommand),
 }

@@ -57,7 +57,7 @@ fn every_example_is_a_command_line_that_parses() {
         let help = command.render_help().to_string();
         let (_, examples) = help.split_once("\nExample").unwrap();
         for line in examples.lines().filter_map(|line| line.trim().strip_prefix("evenkeel ")) {
-            let line = line.split(['>', '|']).next().unwrap();
+            let line = line.split(['<', '>', '|']).next().unwrap();
             parsed(line).unwrap_or_else(|error| panic!("{name}: {line}: {error}"));
             tried += 1;
         }

@@ -1,10 +1,12 @@
 //! `evenkeel certificate`: acts on an automatic certificate, or on the root of the issuer `local`.
 
 mod export;
+mod import;
 mod local_ca;
 mod trust_store;
 
 use evenkeel_admin_api::{Certificate, PREFIX, Revoked, segment};
+use evenkeel_server::KeySharing;
 use serde::de::DeserializeOwned;
 
 use crate::cli::{CertificateCommand, GlobalArgs};
@@ -21,8 +23,23 @@ pub(crate) fn run(global: &GlobalArgs, command: &CertificateCommand) -> Result<E
         CertificateCommand::Export(args) => {
             export::write(args, &post(global, &args.name, "export")?)
         }
+        CertificateCommand::Import { config } => import::run(config),
+        CertificateCommand::Share => share_keys(),
         CertificateCommand::LocalCa(command) => local_ca::run(command),
     }
+}
+
+fn share_keys() -> Result<Exit, CliError> {
+    let sharing = KeySharing::new().map_err(|error| CliError::failed(error.to_string()))?;
+    sharing.run(|path, result| {
+        let path = sanitize(&path.to_string_lossy());
+        match result {
+            Ok(()) => output::eprint(&format!("the service may now read {path}\n")),
+            Err(error) => {
+                output::warning(&format!("cannot share {path}: {}", sanitize(&error.to_string())));
+            }
+        }
+    })
 }
 
 fn post<T: DeserializeOwned>(global: &GlobalArgs, name: &str, action: &str) -> Result<T, CliError> {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use evenkeel_server::{
     Service, advice_for_congestion, advice_for_targets, check, doctor, doctor_of_issuers,
-    doctor_of_reload, doctor_of_service, needs_doctor,
+    doctor_of_keys, doctor_of_reload, doctor_of_service, needs_doctor,
 };
 
 use crate::cli::Run;
@@ -22,11 +22,13 @@ pub(crate) fn run(of: Run) -> Result<Exit, CliError> {
         [doctor(&config), doctor_of_service(&config, &file), doctor_of_issuers(&config, &file)]
             .concat();
 
-    // The service works without a reload, so this finding does not change the exit code.
+    // The service works until a reload or a renewal, so these findings do not change the exit code.
+    let keys = doctor_of_keys(&config, &file).as_ref().map(ToString::to_string);
     let reload = doctor_of_reload(&config, &file).as_ref().map(ToString::to_string);
     let can_reload = reload.is_none();
-    let advice =
-        reload.unwrap_or_default() + &advice_for_targets(&config) + &advice_for_congestion(&config);
+    let advice = [reload, keys].into_iter().flatten().collect::<String>()
+        + &advice_for_targets(&config)
+        + &advice_for_congestion(&config);
     if missing.is_empty() {
         let why = if !can_reload {
             "apart from the reload"
