@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::Command;
 
 use evenkeel_testkit::{
-    ExternalProcess, ReadyCheck, TempDir, TestCa, WAIT_TIMEOUT, command, need, reserve_port,
-    wait_until,
+    ExternalProcess, Origin, ReadyCheck, TempDir, TestCa, WAIT_TIMEOUT, command, need,
+    reserve_port, wait_until,
 };
 
 use crate::real::helpers::{run_ok, stderr_of, stdout_of};
@@ -198,6 +198,49 @@ fn assert_believes_only_its_proxies() {
     }
 }
 
+/// Applications count the hops from the right, so the proxy in front must be named only once.
+fn assert_gets_forwarded_for_as_sent() {
+    let (dir, port) = (TempDir::new(), reserve_port());
+    let text = format!(
+        "events {{}}\ndaemon off; pid {{dir}}/nginx.pid;\nhttp {{ access_log off;\n\
+         set_real_ip_from 127.0.1.5; real_ip_header X-Forwarded-For;\n\
+         server {{ listen {port}; sub_filter a b; location / {{ proxy_pass http://{{origin}}; }} }} }}"
+    );
+    let origin = Origin::start("a");
+    let text = dir.expand(&text).replace("{origin}", &origin.addr().to_string());
+    let copy = dir.path().join("copy");
+
+    let mut import = Command::new(binary());
+    import.args(["import", "nginx"]).arg(dir.write("original", &text));
+    let result = import.arg("--keep-original").arg(&copy).output().unwrap();
+    assert!(result.status.success(), "{}", stderr_of(&result));
+
+    let _original = start_original("nginx", &copy, &dir, 28_100);
+    let _proxy = start(stdout_of(&result));
+    let lines = ["-H", "X-Forwarded-For: 192.0.2.1", "-H", "X-Forwarded-For: 192.0.2.2"];
+    get(&format!("http://a.test:{}/", port.addr().port()), "127.0.1.5", &lines);
+
+    let seen = origin.journal().take();
+    assert_eq!(seen[0].header("x-forwarded-for"), Some("192.0.2.1, 192.0.2.2"));
+}
+
+#[test]
+fn printed_commands_are_quoted_and_a_line_break_in_a_path_is_refused() {
+    let dir = TempDir::new();
+    let original = dir.write("original", "events {}\nhttp { server { listen 8080; return 204; } }");
+    let import = |copy: &str| {
+        let mut import = Command::new(binary());
+        import.args(["import", "nginx"]).arg(&original);
+        import.arg("--keep-original").arg(dir.path().join(copy)).output().unwrap()
+    };
+
+    assert_eq!(import("a\nb").status.code(), Some(2));
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+
+    let said = stderr_of(&import("a; b"));
+    assert!(said.contains(&dir.expand("sh '{dir}/a; b.switch.sh'\n")), "{said}");
+}
+
 #[test]
 fn a_second_import_keeps_the_ports_of_its_copy_and_reloads_evenkeel() {
     let dir = TempDir::new();
@@ -257,6 +300,7 @@ fn a_kept_original_sees_the_address_the_scheme_and_the_port() {
     need!("nginx", "haproxy", "caddy", "curl");
     assert_sees_its_clients("nginx", NGINX);
     assert_believes_only_its_proxies();
+    assert_gets_forwarded_for_as_sent();
     assert_sees_its_clients("haproxy", HAPROXY);
     assert_sees_its_clients("caddy", CADDY);
 }

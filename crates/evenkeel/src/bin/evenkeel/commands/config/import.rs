@@ -46,8 +46,10 @@ pub(crate) fn run(import: &ImportArgs) -> Result<Exit, CliError> {
         return Err(CliError::usage("--config is only for `import compose`"));
     }
 
-    // The script of an earlier import must not outlast one that fails.
     if let Some(path) = &import.keep_original {
+        switch::check_path(path)?;
+        import.file.as_deref().map_or(Ok(()), switch::check_path)?;
+        // The script of an earlier import must not outlast one that fails.
         switch::remove_script(path)?;
     }
 
@@ -57,6 +59,9 @@ pub(crate) fn run(import: &ImportArgs) -> Result<Exit, CliError> {
     let earlier_copy = import.keep_original.as_deref().map(kept::earlier_copy);
     let kept = earlier_copy.map(|earlier| original.keep_original(&earlier));
     let kept = kept.transpose().map_err(|error| bad(error.to_string()))?;
+    for renewal in kept.iter().flat_map(|kept| &kept.renewals) {
+        switch::check_path(renewal.file.as_ref())?;
+    }
     let translation = match &kept {
         Some(kept) => kept.translation.clone(),
         None => original.translate().map_err(|error| bad(error.to_string()))?,

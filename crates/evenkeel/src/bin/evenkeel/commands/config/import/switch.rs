@@ -44,6 +44,16 @@ pub(super) fn remove_script(copy: &Path) -> Result<(), CliError> {
     })
 }
 
+/// Refuses a path that the scripts would take for two, since they keep one entry on each line.
+pub(super) fn check_path(path: &Path) -> Result<(), CliError> {
+    let absolute = path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    if absolute.to_string_lossy().contains(char::is_control) {
+        let problem = "has a line break or another control character; rename it";
+        return Err(CliError::usage(format!("the path {absolute:?} {problem}")));
+    }
+    Ok(())
+}
+
 impl Switch<'_> {
     /// Writes both scripts, and prints what the user has to do.
     pub(super) fn finish(&self) -> Result<(), CliError> {
@@ -76,8 +86,8 @@ impl Switch<'_> {
             "to switch, as root:\n  sh {}\n  \
              # It runs `evenkeel check` as the service's user, switches, and goes back if a site differs.\n\
              to go back:\n  sh {}\n",
-            switch.display(),
-            back.display()
+            shell_word(&switch.to_string_lossy()),
+            shell_word(&back.to_string_lossy())
         ));
         Ok(())
     }

@@ -314,7 +314,7 @@ fail() {
         [ "$had_original" = yes ] || say "$program was stopped before the switch; if you need it, run: systemctl start $program"
         if [ -n "$copy" ] && grep -qsF "$copy" "$drop_in" && ! compare_responses; then
             say "However, $program reads $copy, whose ports the import has moved."
-            say "Repeat the switch with --accept-differences, or go back with $copy.back.sh."
+            say "Repeat the switch with --accept-differences, or go back with: sh $(quote "$copy.back.sh")"
         fi
     else
         say "The files are restored, but a service does not start; see: journalctl -u $program -u evenkeel"
@@ -330,7 +330,7 @@ is_edited=no
 for argument in "$@"; do
     case $argument in
         --accept-differences) accepts_differences=yes ;;
-        -*) give_up "usage: sh $0 [--accept-differences] [EDITED-RESULT]" ;;
+        -*) give_up "usage: sh $(quote "$0") [--accept-differences] [EDITED-RESULT]" ;;
         *)
             result=$(cat "$argument") || give_up "cannot read $argument"
             is_edited=yes
