@@ -9,6 +9,7 @@ access_drop_in=/etc/systemd/system/evenkeel.service.d/paths.conf
 tab=$(printf '\t')
 closed='a closed connection'
 untrusted=' with an untrusted certificate'
+welcome_page=' with the welcome page of nginx'
 
 on_undo() { printf '%s\n' "$*" >>"$undo_log"; }
 
@@ -68,6 +69,12 @@ meaning() {
 
 # is_as_good BEFORE NOW
 is_as_good() {
+    # nginx has that page at `/` of each server without a root.
+    if [ "$1" != "${1%"$welcome_page"}" ]; then
+        [ "$(meaning "$2")" = rejected ] || is_as_good "${1%"$welcome_page"}" "$2"
+        return
+    fi
+
     case $(meaning "$1"):$1:$2 in
         unavailable:*:'no response') return 1 ;;
         unavailable:* | 429*) return ;;
@@ -83,6 +90,12 @@ is_as_good() {
 
 is_limited() { [ "${1%% *}" = 429 ] || [ "${1%% *}" = 503 ]; }
 
+# is_welcome_page ADDRESS URL RESPONSE
+is_welcome_page() {
+    [ "$program:${3%% *}" = nginx:200 ] &&
+        fetch "$1" "$2" --insecure | head -c 200 | grep -qF '<title>Welcome to nginx!</title>'
+}
+
 # Leaves out the requests whose responses differ already.
 record_responses() {
     printf %s "$requests" | while read -r address url; do
@@ -96,6 +109,7 @@ record_responses() {
         fi
 
         if [ "$response" != 'no response' ] && [ "$response" = "$again" ]; then
+            ! is_welcome_page "$address" "$url" "$response" || response=$response$welcome_page
             printf '%s\n' "$address $url $response"
         fi
     done >"$state/responses"
