@@ -208,7 +208,12 @@ print_drop_in() {
                 ExecStart= "ExecStart=$binary -c $active_copy" \
                 ExecReload= "ExecReload=$binary -c $active_copy -s reload"
             ;;
-        haproxy) echo "Environment=CONFIG=$active_copy" ;;
+        haproxy)
+            echo "Environment=CONFIG=$active_copy"
+            # Debian's unit reloads with /bin/kill, which a minimal system lacks.
+            [ -x /bin/kill ] || printf '%s\n' ExecReload= "ExecReload=$binary -Ws -f \$CONFIG -c -q \$EXTRAOPTS" \
+                "ExecReload=/bin/sh -c 'kill -USR2 \${MAINPID}'"
+            ;;
         caddy)
             printf '%s\n' ExecStart= "ExecStart=$binary run --adapter caddyfile --config $active_copy" \
                 ExecReload= "ExecReload=$binary reload --force --adapter caddyfile --config $active_copy"
