@@ -41,14 +41,16 @@ program_of() {
     systemctl show --property=ExecStart --value "$1" | sed -n '1s/^{ path=\([^ ]*\).*/\1/p'
 }
 
+# run_in_unit UNIT COMMAND [SETTING]
 # Runs a command as the unit runs its program: with its user, its variables and its sandbox.
 run_in_unit() {
     trial=/run/systemd/system/evenkeel-switch-check.service
     {
-        systemctl cat "$1.service"
+        # The trial must not start other units.
+        systemctl cat "$1.service" | grep -v '^Wants='
         printf '%s\n' '[Service]' Type=oneshot ExecStartPre= ExecStart= "ExecStart=$2" ExecStartPost= \
             ExecReload= ExecStop= ExecStopPost= PIDFile= Restart=no WatchdogSec=0 \
-            RuntimeDirectory= "StandardOutput=file:$state/output" StandardError=inherit
+            RuntimeDirectory= "StandardOutput=file:$state/output" StandardError=inherit "${3:-}"
     } >"$trial"
     : >"$state/output"
 

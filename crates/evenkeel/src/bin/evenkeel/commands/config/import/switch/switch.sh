@@ -5,7 +5,10 @@
 
 # The original runs with a file of its own, so that a further import does not affect it.
 active_copy=${original%/*}/evenkeel-kept
-access_drop_in=/etc/systemd/system/evenkeel.service.d/paths.conf
+drop_ins=/etc/systemd/system/evenkeel.service.d
+access_drop_in=$drop_ins/paths.conf
+keys_unit=/etc/systemd/system/evenkeel-keys.service
+keys_list=$drop_ins/keys.list
 tab=$(printf '\t')
 closed='a closed connection'
 untrusted=' with an untrusted certificate'
@@ -121,7 +124,7 @@ compare_responses() {
     begun=$(date +%s)
     while read -r address url before; do
         until now=$(ask "$address" "$url") && is_as_good "$before" "$now"; do
-            # After Caddy, handshakes fail until Evenkeel has ordered its own certificates.
+            # If Caddy had no certificate to take over, handshakes fail until Evenkeel has ordered one.
             if [ "$program:$now" = "caddy:$closed" ]; then patience=60; else patience=3; fi
 
             if [ "$(date +%s)" -ge $((begun + patience)) ]; then
@@ -161,21 +164,65 @@ install_result() {
     save "$config" && install -m $mode -g evenkeel "$state/result" "$config"
 }
 
+# The workers of the original may read files through their groups, also those of later deployments.
+join_original_groups() {
+    [ "$program" != haproxy ] || return 0
+    main=$(systemctl show --property=MainPID --value "$program")
+    [ "$main" != 0 ] || return 0
+
+    groups=$(
+        for process in "$main" $(grep -ls "^PPid:${tab}$main\$" /proc/[0-9]*/status | cut -d/ -f3); do
+            awk '$1 == "Uid:" && $2 == 0 { exit } /^(Gid|Groups):/ { for (i = 2; i <= NF; i++) print $i }' "/proc/$process/status"
+        done 2>/dev/null | grep -vx 0 | sort -nu | xargs
+    )
+    setting=SupplementaryGroups=$groups
+    if [ -n "$groups" ] && ! grep -qsx "$setting" "$access_drop_in"; then
+        say "Giving the service the groups of $program: $groups"
+        mkdir -p "$drop_ins" && printf '%s\n' '[Service]' "$setting" >>"$access_drop_in"
+    fi
+}
+
+# Prints those commands of `evenkeel doctor` that match a pattern, each once.
+print_remedies() {
+    "$evenkeel" doctor "$config" 2>/dev/null | grep -E "^(mkdir -p '?$drop_ins'?\$|$1)" | awk '!seen[$0]++'
+}
+
+# Prints the command that gives a file its present group and mode again.
+restoring_command() {
+    printf '%s\n' "{ chgrp $(stat -Lc %g "$1") $(quote "$1") && chmod $(stat -Lc %a "$1") $(quote "$1"); }"
+}
+
+# Sets up the unit that gives the service each renewed key.
+follow_keys() {
+    print_remedies "printf .* >'?($keys_unit|$drop_ins/keys\.(conf|list))'?\$" >"$state/remedies"
+    grep -q ^printf "$state/remedies" || return 0
+
+    cat "$keys_list" >"$state/keys" 2>/dev/null
+    save "$keys_unit" && save "$drop_ins/keys.conf" && save "$keys_list" && sh -e "$state/remedies" || return
+
+    # On the way back, these paths may lead to newer files.
+    grep -vxFf "$state/keys" "$keys_list" | while IFS= read -r key; do
+        if [ ! -f "$key" ] || [ "$(stat -Lc %G "$key")" = evenkeel ]; then continue; fi
+        on_undo "[ \"\$(stat -Lc %G $(quote "$key") 2>&1)\" != evenkeel ] || $(restoring_command "$key")"
+    done
+}
+
+# A reload of Evenkeel does not start the units that it wants.
+start_keys_unit() { [ ! -e "$keys_unit" ] || systemctl start "${keys_unit##*/}"; }
+
 # Runs those commands of `evenkeel doctor` that give the service its files. One may reveal the next.
 # shellcheck disable=SC2120 # `eval` sets the arguments.
 grant_access() {
-    save "$access_drop_in" || return
-    for _ in 1 2 3; do
+    save "$access_drop_in" && join_original_groups && follow_keys || return
+    for _ in 1 2 3 4; do
         "$evenkeel" check "$config" >/dev/null 2>&1 && return
-        "$evenkeel" doctor "$config" 2>/dev/null |
-            grep -E "^(chmod |chgrp |mkdir -p '${access_drop_in%/*}'$|printf .*/paths.conf'$)" |
-            awk '!seen[$0]++' >"$state/remedies"
+        print_remedies "chmod |chgrp |printf .* >>'?$access_drop_in'?\$" >"$state/remedies"
 
         while IFS= read -r remedy <&3; do
             case $remedy in
                 chmod* | chgrp*)
                     eval "set -- $remedy"
-                    on_undo "[ ! -e $(quote "$3") ] || { chgrp $(stat -c %g "$3") $(quote "$3") && chmod $(stat -c %a "$3") $(quote "$3"); }"
+                    on_undo "[ ! -e $(quote "$3") ] || $(restoring_command "$3")"
                     ;;
             esac
             say "Giving the service access: $remedy"
@@ -185,13 +232,39 @@ grant_access() {
     "$evenkeel" check "$config" >/dev/null
 }
 
-# The original may have read files as a user or a group that the service does not have.
+# The original may have read files as their owner.
 warn_of_private_files() {
     sed -n 's/.*root = "\(\/[^"]*\)".*/\1/p' "$config" | sort -u | while IFS= read -r root; do
         [ "$root" != /var/lib/letsencrypt ] || continue
-        file=$(timeout 10 find "$root/" -name '.*' -prune -o ! -type l ! -perm -o=r ! -group evenkeel -print -quit 2>/dev/null)
-        [ -z "$file" ] || say "warning: files such as $file get 403 unless the user evenkeel is in their group, $(stat -c %G "$file")"
+        file=$(timeout 10 find "$root/" -name '.*' -prune -o ! -type l ! -perm /go=r ! -user evenkeel -print -quit 2>/dev/null)
+        [ -z "$file" ] || say "warning: files such as $file get 403, since only their owner may read them"
     done
+}
+
+# Prints each key that Caddy has for a public certificate, and then that certificate.
+print_caddy_certificates() {
+    variables=$(tr '\0' '\n' <"/proc/$(systemctl show --property=MainPID --value caddy)/environ") 2>/dev/null
+    data=$(printf '%s\n' "$variables" | sed -n 's/^XDG_DATA_HOME=//p')
+    [ -n "$data" ] || data=$(printf '%s\n' "$variables" | sed -n 's/^HOME=//p')/.local/share
+
+    for key in "$data"/caddy/certificates/*/*/*.key; do
+        case ${key#"$data"/caddy/certificates/} in
+            local/* | *staging*/*/*) ;;
+            *) [ ! -f "$key" ] || awk 1 "$key" "${key%.key}.crt" ;;
+        esac
+    done
+}
+
+# The service writes them itself, since it owns its state folder.
+import_certificates() {
+    [ "$program:$had_original" = caddy:yes ] || return 0
+    print_caddy_certificates >"$state/certificates"
+
+    if [ -s "$state/certificates" ]; then
+        run_in_unit evenkeel "$evenkeel certificate import --config $config" "StandardInput=file:$state/certificates" &&
+            cat "$state/output" >&2
+    fi
+    rm "$state/certificates"
 }
 
 install_copy() {
@@ -269,6 +342,9 @@ switch_services() {
         systemctl stop "$program"
     fi
 
+    # That unit must stop before the modes of files are restored, or it would change them again.
+    [ ! -e "$keys_unit" ] || on_undo "systemctl stop ${keys_unit##*/}"
+    start_keys_unit || return
     apply "$evenkeel_action" evenkeel || return
     [ -n "$copy" ] || systemctl stop "$program" || return
 
@@ -278,6 +354,7 @@ switch_services() {
 }
 
 restore_services() {
+    [ "$had_evenkeel" = no ] || start_keys_unit
     if [ "$had_evenkeel" = no ]; then
         return_ports && systemctl stop evenkeel
     elif [ "$had_original" = yes ]; then
@@ -319,6 +396,20 @@ change_renewals() {
         on_undo "$(setting_command "$name" "$(sed -n "s/^$name *= *//p" "$file")" "$file")"
         eval "$(setting_command "$name" "$value" "$file")" || exit
     done
+}
+
+# Without its installer, certbot would not reload an nginx that has kept some servers.
+install_renewal_hooks() {
+    [ "$program" = nginx ] && [ -n "$copy" ] || return 0
+
+    { echo /etc/letsencrypt && printf %s "$renewals" | cut -f3 | sed 's|/renewal/[^/]*$||'; } | sort -u |
+        while IFS= read -r folder; do
+            hook=$folder/renewal-hooks/deploy/evenkeel-kept
+            if [ ! -d "$folder/renewal" ] || [ -e "$hook" ]; then continue; fi
+
+            printf '%s\n' '#!/bin/sh' 'exec systemctl try-reload-or-restart nginx' >"$state/hook"
+            save "$hook" && install -D -m 755 "$state/hook" "$hook" || exit
+        done
 }
 
 fail() {
@@ -409,6 +500,7 @@ if [ -z "$copy" ] && [ "$had_evenkeel" = yes ] && print_unusable_address; then
 fi
 
 record_responses || fail 'no site responds, so there is nothing to compare with'
+import_certificates || fail 'cannot take over the certificates of Caddy'
 change_units || fail 'cannot change the units'
 
 say 'Switching.'
@@ -416,6 +508,7 @@ switch_services || fail "a service does not start; see: journalctl -u $program -
 compare_responses || fail 'a site responds differently; if that is intended, add --accept-differences'
 check_challenges || fail 'certbot could not renew its certificates'
 change_renewals || fail 'cannot change the settings of certbot'
+install_renewal_hooks || fail 'cannot add a hook for certbot'
 
 restore_stop_times
 if [ "$is_edited" = yes ]; then printf '%s\n' "$imported" >"$installed"; else cp "$config" "$installed"; fi
