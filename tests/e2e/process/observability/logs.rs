@@ -527,7 +527,10 @@ fn access_log_supports_web_server_formats() {
         let request = format!(r#" +0000] "GET /a?b HTTP/{version}" 200 "#);
         let line =
             log.lines().find(|line| line.contains(&request)).unwrap_or_else(|| panic!("{log}"));
-        assert!(line.starts_with("127.0.0.1 - - [") && line.ends_with(r#" "-" "x\"y""#), "{line}");
+        assert!(
+            line.starts_with("127.0.0.1 - - [") && line.ends_with(r#" "-" "x\x22y""#),
+            "{line}"
+        );
     }
     assert!(log.lines().any(|line| line.contains(r#" +0000] "-" - "#)), "{log}");
 }

@@ -110,7 +110,8 @@ impl<'o> LineWriter<'o> {
     }
 
     /// Text from anywhere, hostile text included: quotes, backslashes, and control and invisible
-    /// characters are escaped, and bytes that are not UTF-8 are shown as U+FFFD.
+    /// characters are escaped, and bytes that are not UTF-8 are shown as U+FFFD. The Common and Combined
+    /// formats have the escapes of nginx instead.
     #[inline(always)]
     pub fn bytes(&mut self, key: &str, value: &[u8]) {
         self.key(key);
@@ -168,6 +169,7 @@ impl<'o> LineWriter<'o> {
                 self.out.push(b'"');
             }
             (PLAIN | QUOTE, _) => self.out.extend_from_slice(value),
+            (_, LineFormat::Common | LineFormat::Combined) => self.hex_escaped(value),
             _ => self.escaped(&String::from_utf8_lossy(value)),
         }
     }
@@ -185,8 +187,9 @@ impl<'o> LineWriter<'o> {
         let is_quoted = match self.format {
             LineFormat::Json => true,
             LineFormat::Text => !QuotingCheck::is_plain(value),
-            // These formats always quote the fields that could need it.
-            LineFormat::Common | LineFormat::Combined => false,
+            LineFormat::Common | LineFormat::Combined => {
+                return self.hex_escaped(value.to_string().as_bytes());
+            }
         };
         if is_quoted {
             self.out.push(b'"');
@@ -194,6 +197,19 @@ impl<'o> LineWriter<'o> {
         let _ = write!(EscapingWriter(self.out), "{value}");
         if is_quoted {
             self.out.push(b'"');
+        }
+    }
+
+    /// Writes quotes, backslashes and bytes outside of printable ASCII as `\xHH`, like nginx. Parsers
+    /// of its logs end a field at the next quotation mark.
+    #[cold]
+    fn hex_escaped(&mut self, value: &[u8]) {
+        for &byte in value {
+            if treatment(&[byte]) == ESCAPE {
+                let _ = write!(self.out, "\\x{byte:02X}");
+            } else {
+                self.out.push(byte);
+            }
         }
     }
 
@@ -403,7 +419,9 @@ mod tests {
             };
             for value in (0..=255).map(|byte| vec![b'a', byte]).chain([Vec::new()]) {
                 let text = String::from_utf8_lossy(&value);
-                assert_same(&text, &|line| line.bytes("k", &value));
+                if format != LineFormat::Combined || value.is_ascii() {
+                    assert_same(&text, &|line| line.bytes("k", &value));
+                }
                 assert_same(&text, &|line| line.display("k", &text));
             }
             for address in ["0.9.10.255:0", "127.0.0.1:65535", "[::1]:80"] {
@@ -422,16 +440,16 @@ mod tests {
             line.bytes("path", b"/a\"b c");
             line.version("HTTP/1.1");
             line.absent("referer");
-            line.bytes("user_agent", b"curl/8 (\"x\")");
+            line.bytes("user_agent", b"curl/8 (\"x\") \\\n\x7f\xc3\xa9\xff");
             line.number("status", 200);
             line.number("bytes_out", 17);
             line.text("end", "finished");
         };
-        let common = r#"10.0.0.1 - - "GET /a\"b c HTTP/1.1" 200 17"#;
+        let common = r#"10.0.0.1 - - "GET /a\x22b c HTTP/1.1" 200 17"#;
         assert_eq!(line(LineFormat::Common, request), common);
         assert_eq!(
             line(LineFormat::Combined, request),
-            format!(r#"{common} "-" "curl/8 (\"x\")""#)
+            format!(r#"{common} "-" "curl/8 (\x22x\x22) \x5C\x0A\x7F\xC3\xA9\xFF""#)
         );
         let connection = |line: &mut LineWriter<'_>| {
             line.display("client", &"[2001:db8::1]:4711");
