@@ -404,7 +404,7 @@ mod tests {
 
     #[test]
     fn the_settings_for_hidden_folders_name_no_path_that_a_deployment_changes() {
-        let release = Path::new("/home/deploy/shop/current/public");
+        let release = Path::new("/run/user/1000/shop/current/public");
         assert_eq!(remedy("", release, Access::Read), ["ProtectHome=read-only"]);
         assert_eq!(remedy("", "/tmp/app/a.sock".as_ref(), Access::Connect), ["BindPaths=/tmp"]);
         assert_eq!(remedy("", "/tmp/own.sock".as_ref(), Access::Listen), ["BindPaths=/tmp"]);
