@@ -13,14 +13,15 @@ const OTHERS = ["", "history", `history/${SITE}`, `pools/${SITE}`, "tail", "slow
 async function keepFiltersAndOrders({ page, balancer, go }) {
   await balancer.api("bans", "POST", { network: "192.0.2.1", expires_in_s: 3600 });
   const search = page.getByRole("searchbox");
+  // Each list begins on a page without a filter, so that nothing is typed into the last one.
+  const leave = () => go("slow").then(() => search.waitFor({ state: "detached" }));
   for (const view of LISTS) {
     await go(view);
-    await page.locator(`nav a[href="#/${view.split("/")[0]}"][aria-current="page"]`).waitFor();
     await search.fill("a b&c");
-    await go("slow");
-    await search.waitFor({ state: "detached" });
+    await leave();
     await page.goBack();
     assert.equal(await search.inputValue(), "a b&c", view);
+    await leave();
   }
 
   await go("routes");
@@ -34,7 +35,9 @@ async function keepFiltersAndOrders({ page, balancer, go }) {
 async function keepCapturedRequests({ page, balancer, go, see, press }) {
   await go("tail");
   await page.getByLabel("Client").fill("127.0.0.1:33895");
+  const filtered = page.waitForResponse((response) => response.url().includes("tail?client="));
   await press("Filter");
+  await filtered;
   await until(async () => (await balancer.visit(SITE, encodeURI(PAGE), BROWSER)) && page.getByText(`GET ${PAGE}`).count());
   await press("Pause");
 
