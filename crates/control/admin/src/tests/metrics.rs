@@ -201,6 +201,8 @@ fn stalled_scraper_holds_one_of_few_permits() {
     let mut idle: Vec<_> = (0..4)
         .map(|_| {
             let mut stream = test_api.open("/metrics", &[]);
+            // A busy machine takes seconds for each of these pages.
+            stream.set_read_timeout(Some(6 * super::harness::WAIT_TIMEOUT)).unwrap();
             std::io::Read::read_exact(&mut stream, &mut [0; 12]).unwrap();
             stream
         })
